@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use lustreapi_sys::Fid;
@@ -10,6 +11,7 @@ use lustreapi_sys::ioctl as num;
 use serde_json::Value;
 
 use crate::control::{CallRecord, Command, Status, Until};
+use crate::mdt::ParamFile;
 use crate::protocol;
 
 /// Why something could not be done.
@@ -77,6 +79,12 @@ impl Client {
         &self.root
     }
 
+    /// The file system's name.
+    pub fn fsname(&self) -> io::Result<String> {
+        let name = std::fs::read_to_string(self.root.join(protocol::FSNAME_FILE))?;
+        Ok(name.trim_end().to_owned())
+    }
+
     /// Says that this is the client node of that number.
     pub fn numbered(mut self, number: u32) -> Self {
         self.number = number;
@@ -138,6 +146,30 @@ impl Client {
     pub fn fid(&self, path: &Path) -> Result<Fid, ClientError> {
         let w = self.words(path, protocol::ioctl::PATH2FID, 16)?;
         Ok(Fid::new(u64::from(w[0]) | (u64::from(w[1]) << 32), w[2], w[3]))
+    }
+
+    /// All paths of a file or directory, relative to the root.
+    pub fn paths_of(&self, fid: Fid) -> Result<Vec<PathBuf>, ClientError> {
+        const ROOM: u32 = libc::PATH_MAX as u32;
+        let root = self.open(&self.root)?;
+        let mut paths = Vec::new();
+        loop {
+            // `struct getinfo_fid2path`: FID, record number, link number, room for the path.
+            let link = paths.len() as u32;
+            let mut body = Vec::with_capacity(32);
+            body.extend_from_slice(&fid.seq.to_ne_bytes());
+            for word in [fid.oid, fid.ver, u32::MAX, u32::MAX, link, ROOM] {
+                body.extend_from_slice(&word.to_ne_bytes());
+            }
+            let (_, answer) = self.ioctl(&fid.to_string(), num::FID2PATH, &body, root.as_fd())?;
+            let (head, path) = answer.split_at_checked(32).unwrap_or((&[0; 32], &[]));
+            let path = path.split(|byte| *byte == 0).next().unwrap_or_default();
+            paths.push(PathBuf::from(std::ffi::OsStr::from_bytes(path)));
+            // The link number goes up while there are more.
+            if head[24..28] == link.to_ne_bytes() {
+                return Ok(paths);
+            }
+        }
     }
 
     /// Gives a new file a chosen FID.
@@ -250,8 +282,22 @@ impl Client {
 
     /// What `lctl set_param` does.
     pub fn set_param(&self, pattern: &str, value: &str) -> Result<(), ClientError> {
-        self.command(&Command::SetParam { pattern: pattern.to_owned(), value: value.to_owned() }, &[])
-            .map(drop)
+        self.set(pattern, value, false)
+    }
+
+    /// What `lctl set_param -P` does: nothing is said of what matches no parameter or makes no sense.
+    pub fn set_param_permanently(&self, pattern: &str, value: &str) -> Result<(), ClientError> {
+        self.set(pattern, value, true)
+    }
+
+    fn set(&self, pattern: &str, value: &str, permanent: bool) -> Result<(), ClientError> {
+        let (pattern, value) = (pattern.to_owned(), value.to_owned());
+        self.command(&Command::SetParam { pattern, value, permanent }, &[]).map(drop)
+    }
+
+    /// The files behind the parameters.
+    pub fn param_files(&self) -> Result<Vec<ParamFile>, ClientError> {
+        self.typed(&Command::ParamFiles)
     }
 
     /// The server's state.

@@ -23,7 +23,12 @@ pub enum Command {
         pattern: String,
         /// The value.
         value: String,
+        /// Also for when an MDT starts (`-P`). Never fails.
+        #[serde(default)]
+        permanent: bool,
     },
+    /// The files behind the parameters: a list of [`crate::mdt::ParamFile`].
+    ParamFiles,
     /// Stops an MDT: calls to it block.
     StopMdt {
         /// Which.

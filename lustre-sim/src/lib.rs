@@ -9,3 +9,4 @@ pub mod library;
 pub mod mdt;
 pub mod protocol;
 pub mod server;
+pub mod tools;

@@ -28,10 +28,14 @@ pub fn find() -> io::Result<PathBuf> {
 pub fn make_dir(dir: &Path) -> io::Result<()> {
     let library = find()?;
     std::fs::create_dir_all(dir)?;
-    let link = dir.join(SONAME);
-    match std::fs::remove_file(&link) {
+    replace_link(&library, &dir.join(SONAME))
+}
+
+/// Makes a symbolic link, whatever was there.
+pub(crate) fn replace_link(target: &Path, link: &Path) -> io::Result<()> {
+    match std::fs::remove_file(link) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    std::os::unix::fs::symlink(library, link)
+    std::os::unix::fs::symlink(target, link)
 }

@@ -306,6 +306,8 @@ pub mod ioctl {
     pub const GETMDNAME: u64 = ioc(2, 131, 128);
     /// `LL_IOC_GET_MDTIDX`: the MDT's index of the file behind the descriptor, an `int`.
     pub const GET_MDTIDX: u64 = ioc(2, 175, 4);
+    /// `LL_IOC_GETOBDCOUNT`: how many OSTs there are, or MDTs if the number given is not 0.
+    pub const GETOBDCOUNT: u64 = ioc(2, 168, 8);
     /// `LL_IOC_DATA_VERSION`: `struct ioc_data_version`, two 64-bit words: version, flags.
     pub const DATA_VERSION: u64 = ioc(2, 218, 16);
     /// `LL_IOC_HSM_DATA_VERSION`: sets the data version of the last archive.

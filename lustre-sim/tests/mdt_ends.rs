@@ -397,7 +397,7 @@ fn cancels_go_to_the_agent_that_runs_the_victim() {
     let other = ClientId(2);
     world.register(&[]);
     world.event(FsEvent::Mount { client: other, uuid: "other".to_owned() });
-    world.call_as(other, &Cred::root(), Call::Register { archives: vec![] }).unwrap();
+    world.call_as(other, &Cred::root(), Call::Register { receiver: 1, archives: vec![] }).unwrap();
     let (_, _) = archiving(&mut world);
     let fid = world.create();
     world.request(Action::Archive, &[fid], b"").unwrap();

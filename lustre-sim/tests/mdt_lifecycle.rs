@@ -188,7 +188,7 @@ fn a_list_on_its_way_when_the_mdt_dies_is_sent_again() {
 fn registration_is_all_or_nothing() {
     let mut world = World::new(FsConfig { mdts: 3, ..FsConfig::default() }, 0);
     let agents = |world: &World| world.fs.mdts().iter().map(|mdt| mdt.agents().len()).collect::<Vec<_>>();
-    let register = Call::Register { archives: vec![3, 0] };
+    let register = Call::Register { receiver: 1, archives: vec![3, 0] };
     world.fs.set_param(world.now(), "mdt.*MDT0001.hsm_control", "shutdown", &mut Vec::new()).unwrap();
     assert_eq!(world.call(register.clone()), Err(Errno::NXIO));
     assert_eq!(agents(&world), [0, 0, 0]);
@@ -200,12 +200,19 @@ fn registration_is_all_or_nothing() {
     world.event(FsEvent::StartMdt(2));
     assert_eq!(agents(&world), [1, 1, 1]);
     assert!(world.fs.mdts()[2].agents()[0].archives.is_empty(), "0 among the ids means all");
-    assert_eq!(world.call(register.clone()), Err(Errno::EXIST));
+    // Who registers a second time through a mount hears of success, and the first one's archives stay.
+    let again = Call::Register { receiver: 2, archives: vec![7] };
+    assert_eq!(world.call(again), Ok(Answer::Done));
     assert_eq!(agents(&world), [1, 1, 1]);
+    assert!(world.fs.mdts()[0].agents()[0].archives.is_empty());
+    // Until an MDT restarts: then the last one's count.
+    world.event(FsEvent::StopMdt(0));
+    world.event(FsEvent::StartMdt(0));
+    assert_eq!(world.fs.mdts()[0].agents()[0].archives, [7]);
     assert_eq!(world.call_as(CLIENT, &Cred::user(1, 1), register.clone()), Err(Errno::PERM));
-    assert_eq!(world.call(Call::Unregister), Ok(Answer::Done));
+    assert_eq!(world.call(Call::Unregister { receiver: 1 }), Ok(Answer::Done));
     assert_eq!(agents(&world), [0, 0, 0]);
-    assert_eq!(world.call(Call::Unregister), Ok(Answer::Done));
+    assert_eq!(world.call(Call::Unregister { receiver: 1 }), Ok(Answer::Done));
     (0..3).for_each(|mdt| world.event(FsEvent::StopMdt(mdt)));
     assert_eq!(world.call(register), Err(Errno::NOTCONN));
 }
@@ -364,7 +371,7 @@ fn agents_are_printed_as_a_real_lustre_does() {
     let mut world = World::new(FsConfig::default(), 0);
     world.register(&[1, 2]);
     assert_eq!(world.fs.get_param("mdt.*.hsm.agents").unwrap(), std::fs::read_to_string(path).unwrap());
-    world.ok(Call::Unregister);
+    world.ok(Call::Unregister { receiver: 1 });
     world.register(&[]);
     let any = world.fs.get_param("mdt.*MDT0001.hsm.agents").unwrap();
     assert!(any.ends_with(" archive_id=ANY requests=[current:0 ok:0 errors:0]\n"), "{any}");
@@ -403,7 +410,13 @@ fn the_same_events_give_the_same_effects() {
         let mut fs = FileSystem::new(FsConfig::default(), Time { mono: 0, wall: EPOCH });
         let now = |second: u64| Time { mono: 0, wall: EPOCH }.after(second * 1_000_000_000);
         fs.handle(now(0), FsEvent::Mount { client: CLIENT, uuid: "x".to_owned() }, &mut effects);
-        fs.call(now(0), CLIENT, &Cred::root(), Call::Register { archives: vec![] }, &mut effects);
+        fs.call(
+            now(0),
+            CLIENT,
+            &Cred::root(),
+            Call::Register { receiver: 1, archives: vec![] },
+            &mut effects,
+        );
         for second in 0..30 {
             let file = lustre_sim::mdt::NewFile::default();
             let create = Call::Create { mdt: u32::try_from(second % 2).unwrap(), file };

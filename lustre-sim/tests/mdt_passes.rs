@@ -20,7 +20,7 @@ fn archive_to(archive_id: u32, fid: Fid, data: &[u8]) -> Call {
 /// A second client with a copytool for these archives.
 fn with_other(world: &mut World, archives: &[u32]) {
     world.event(FsEvent::Mount { client: OTHER, uuid: "other".to_owned() });
-    world.call_as(OTHER, &Cred::root(), Call::Register { archives: archives.to_vec() }).unwrap();
+    world.call_as(OTHER, &Cred::root(), Call::Register { receiver: 2, archives: archives.to_vec() }).unwrap();
 }
 
 fn lists_of(world: &mut World, client: ClientId) -> Vec<List> {
@@ -185,7 +185,7 @@ fn requests_are_checked_again_when_they_are_sent() {
     let mut world = World::single();
     world.register(&[]);
     let released = world.released();
-    world.ok(Call::Unregister);
+    world.ok(Call::Unregister { receiver: 1 });
     let (gone, copied) = (world.create(), world.create());
     world.request(Action::Archive, &[gone, copied], b"").unwrap();
     world.request(Action::Archive, &[copied], b"").unwrap();

@@ -121,10 +121,10 @@ impl Run {
                 }
             }
             Step::Register(other, archives) => {
-                world.begin(who(*other), &root, Call::Register { archives: archives.clone() });
+                world.begin(who(*other), &root, Call::Register { receiver: 2, archives: archives.clone() });
             }
             Step::Unregister(other) => {
-                world.begin(who(*other), &root, Call::Unregister);
+                world.begin(who(*other), &root, Call::Unregister { receiver: 2 });
             }
             Step::Deliver(how, arrived) => {
                 if !world.on_the_way.is_empty() {
@@ -245,9 +245,9 @@ impl Run {
         }
         self.world.set("hsm_control", "enabled");
         for client in [CLIENT, OTHER] {
-            self.world.begin(client, &Cred::root(), Call::Unregister);
+            self.world.begin(client, &Cred::root(), Call::Unregister { receiver: 0 });
         }
-        self.world.begin(CLIENT, &Cred::root(), Call::Register { archives: vec![] });
+        self.world.begin(CLIENT, &Cred::root(), Call::Register { receiver: 1, archives: vec![] });
         self.items.clear();
         for _ in 0..60 {
             self.world.wait(1_000);
@@ -284,8 +284,8 @@ impl Run {
         self.world.set("hsm_control", "shutdown");
         assert!(self.readers.iter().all(|(id, _)| self.world.replies.contains_key(id)));
         self.world.set("hsm_control", "enabled");
-        self.world.begin(CLIENT, &Cred::root(), Call::Unregister);
-        self.world.begin(CLIENT, &Cred::root(), Call::Register { archives: vec![] });
+        self.world.begin(CLIENT, &Cred::root(), Call::Unregister { receiver: 1 });
+        self.world.begin(CLIENT, &Cred::root(), Call::Register { receiver: 1, archives: vec![] });
         self.time_out();
         self.check();
         for mdt in self.world.fs.mdts() {

@@ -154,7 +154,7 @@ fn every_step_prints_what_a_real_lustre_printed() {
     let volatile = session.start_restore(1, 3);
     session.end_restore(1, volatile);
     assert_eq!(session.world.replies[&read], Ok(Answer::Done));
-    session.world.ok(Call::Unregister);
+    session.world.ok(Call::Unregister { receiver: 1 });
     session.world.to(602_000);
     session.compare_all_params("hsm_params_idle_no_copytool");
 
@@ -180,7 +180,7 @@ fn every_step_prints_what_a_real_lustre_printed() {
     for number in 5..8 {
         session.world.ok(Call::Release { fid: oid(number) });
     }
-    session.world.ok(Call::Unregister);
+    session.world.ok(Call::Unregister { receiver: 1 });
     session.others(3);
     session.others(4);
     session.world.create_on(1);
@@ -319,7 +319,7 @@ fn every_step_prints_what_a_real_lustre_printed() {
     session.start(0xf);
     session.copied(oid(0xf), 0xf, 1_048_576);
     session.copied(a1, 0xc, 13_631_488);
-    session.world.ok(Call::Unregister);
+    session.world.ok(Call::Unregister { receiver: 1 });
     session.compare_all_params("hsm_params_end");
 
     // 10: another copytool, stopped as well; everything is sent at once, and the cancel shows.

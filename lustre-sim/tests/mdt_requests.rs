@@ -196,12 +196,12 @@ fn a_stopped_coordinator_refuses_and_a_disabled_one_does_not() {
     let fid = world.create();
     world.set("hsm_control", "disabled");
     assert_eq!(world.request(Action::Archive, &[fid], b""), Ok(()));
-    assert_eq!(world.call(Call::Register { archives: vec![] }), Ok(Answer::Done));
+    assert_eq!(world.call(Call::Register { receiver: 1, archives: vec![] }), Ok(Answer::Done));
     world.to(5_000);
     assert_eq!((world.lists(), world.statuses()), (0, vec![RecordStatus::Waiting]));
     world.set("hsm_control", "shutdown");
     assert_eq!(world.request(Action::Archive, &[fid], b""), Err(Errno::AGAIN));
-    assert_eq!(world.call(Call::Register { archives: vec![] }), Err(Errno::NXIO));
+    assert_eq!(world.call(Call::Register { receiver: 1, archives: vec![] }), Err(Errno::NXIO));
     assert_eq!(world.keepalive(fid, 1), Err(Errno::AGAIN));
     world.set("hsm_control", "enabled");
     // The agent has to register again: a stop forgets it.

@@ -242,19 +242,60 @@ fn the_registration_belongs_to_the_mounts_descriptor_not_to_the_process() {
     sim.wait(Until::NoAgents);
 }
 
-#[test]
-fn a_second_copytool_on_the_same_mount_is_refused_and_on_another_is_not() {
-    let sim = Sim::start(&["--mount", "{dir}/second"]);
-    let _first = sim.copytool(&[]);
-    let second = sim.dir.path().join("second");
+/// Starts one more copytool on the first mount, to which it makes no new agent.
+fn one_more(sim: &Sim, options: &[&str]) -> server::Process {
+    let registered = sim.client.calls().unwrap().iter().filter(|call| call.name == "CT_START").count();
     let mut command = sim.command(server::programs().join("lustre-sim-copytool"));
-    command.arg("--hsm-root").arg(sim.archive_dir()).arg(sim.client.root());
-    let output = command.output().unwrap();
-    assert_eq!(output.status.code(), Some(libc::EEXIST), "{}", String::from_utf8_lossy(&output.stderr));
-    let _other = sim.copytool_on(&second, 2, &[]);
-    let agents = sim.client.get_param("mdt.testfs0-MDT0001.hsm.agents").unwrap();
-    assert_eq!(agents.matches("uuid=").count(), 2, "{agents}");
-    round_trip(&sim, "f");
+    command.args(options).arg("--hsm-root").arg(sim.archive_dir()).arg(sim.client.root());
+    let process = server::Process(command.spawn().unwrap());
+    sim.wait(Until::Calls { name: "CT_START".into(), at_least: registered + 1 });
+    process
+}
+
+fn agents(sim: &Sim, mdt: u32) -> String {
+    sim.client.get_param(&format!("mdt.testfs0-MDT{mdt:04}.hsm.agents")).unwrap()
+}
+
+/// lmv/lmv_obd.c `lmv_hsm_ct_register` and `lmv_hsm_ct_unregister`, mdc/mdc_request.c `mdc_iocontrol`.
+#[test]
+fn a_second_copytool_of_a_mount_gets_every_list_and_leaves_for_both() {
+    let sim = Sim::start(&["--released", "--mount", "{dir}/second"]);
+    let first = sim.copytool(&["--archive", "1"]);
+    let second = one_more(&sim, &[]);
+    assert!(agents(&sim, 0).contains("archive_id=1 "), "{}", agents(&sim, 0));
+    let file = sim.file("f", b"data");
+    sim.archive(&file);
+    let begun = |copytool: &server::Process| sim.calls(copytool.0.id()).contains(&"COPY_START".to_owned());
+    sim.wait(Until::Calls { name: "COPY_START".into(), at_least: 2 });
+    assert!(begun(&first) && begun(&second));
+    second.signal(libc::SIGTERM);
+    sim.wait(Until::Calls { name: "CT_STOP".into(), at_least: 1 });
+    assert_eq!(agents(&sim, 1).matches("uuid=").count(), 0, "the MDTs have forgotten both");
+    let _other = sim.copytool_on(&sim.dir.path().join("second"), 1, &[]);
+    sim.archive(&sim.file("g", b"more"));
+}
+
+/// Up to 2.17.0 nothing happens when a copytool dies: the next list finds its pipe broken.
+#[test]
+fn a_copytool_that_died_stays_registered_until_a_list_comes() {
+    let sim = Sim::start(&["--released"]);
+    drop(sim.copytool(&["--archive", "1"]));
+    sim.client.command(&Command::Sync, &[]).unwrap();
+    assert_eq!(agents(&sim, 0).matches("uuid=").count(), 1);
+    let _next = one_more(&sim, &["--archive", "2"]);
+    assert!(agents(&sim, 0).contains("archive_id=1 "), "{}", agents(&sim, 0));
+}
+
+/// llite/file.c `ll_hsm_agent_deregister` (LU-18238).
+#[test]
+fn closing_a_root_that_registered_ends_all_registrations_of_the_mount() {
+    let sim = Sim::start(&[]);
+    let mut first = sim.copytool(&[]);
+    let mut second = one_more(&sim, &[]);
+    first.kill();
+    sim.wait(Until::NoAgents);
+    assert_eq!(agents(&sim, 0).matches("uuid=").count(), 0);
+    assert!(second.0.wait().is_ok(), "it is told that the file system goes away, and ends");
 }
 
 #[test]

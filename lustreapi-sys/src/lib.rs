@@ -12,4 +12,12 @@ pub mod ioctl;
 pub mod kuc;
 pub mod request;
 
+/// The types as the system's Lustre headers have them (`LUSTRE_INCLUDE`, else `/usr/include`), made by bindgen. [`abi`] has
+/// the same, written by hand and checked.
+#[cfg(feature = "bindgen")]
+#[allow(missing_docs, non_camel_case_types, non_upper_case_globals, non_snake_case, clippy::all)]
+pub mod system {
+    include!(concat!(env!("OUT_DIR"), "/system.rs"));
+}
+
 pub use fid::{Fid, ParseFidError};

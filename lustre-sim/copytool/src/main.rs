@@ -9,11 +9,12 @@ mod work;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use clap::Parser;
 use lustreapi_sys::hal::ActionList;
+use parking_lot::Mutex;
 
 use llapi::Copytool;
 use options::Options;
@@ -183,5 +184,5 @@ impl Workers {
 }
 
 fn next(receiver: &Mutex<Receiver<Item>>) -> Option<Item> {
-    receiver.lock().unwrap_or_else(PoisonError::into_inner).recv().ok()
+    receiver.lock().recv().ok()
 }

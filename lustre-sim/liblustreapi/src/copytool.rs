@@ -107,7 +107,7 @@ unsafe fn close_pipe(kuc: *mut lustre_kernelcomm) {
 
 /// Registers a copytool on the mount point `mnt` for `archive_count` archive ids (0 or an id of 0: all).
 ///
-/// Returns 0 or `-EINVAL` (no list, a negative id), `-EEXIST` (this mount has an agent), or what opening the mount and the
+/// Returns 0, also if this mount has a copytool already, or `-EINVAL` (no list, a negative id), or what opening the mount and the
 /// coordinators said.
 ///
 /// # Safety

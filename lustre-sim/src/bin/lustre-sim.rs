@@ -13,8 +13,13 @@ use lustre_sim::control::{Command, Faults, Until};
 use lustre_sim::library;
 use lustre_sim::mdt::{Action, Behaviour, CurrentAction, Extent, HsmState, lfs_hsm_action, lfs_hsm_state};
 use lustre_sim::server::{Options, Server};
+use lustre_sim::tools::{self, Session, Tool};
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi;
+use tracing_subscriber::Layer;
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
 
 type Failure = Box<dyn std::error::Error>;
 
@@ -77,6 +82,9 @@ enum Verb {
         /// Behave like Lustre 2.12 to 2.16.
         #[arg(long)]
         old: bool,
+        /// Behave like Lustre 2.17.0: as the next version does, but for copytools that die.
+        #[arg(long, conflicts_with = "old")]
+        released: bool,
         /// What the wall clock shows at the start, in seconds since 1970. The first cookie is one more.
         #[arg(long)]
         wall: Option<i64>,
@@ -90,6 +98,11 @@ enum Verb {
     /// Make a directory with liblustreapi.so.1, for LD_LIBRARY_PATH, and print it.
     LibDir {
         /// Which, `.lustre/lib` of the file system if not given.
+        dir: Option<PathBuf>,
+    },
+    /// Make a directory with `lfs` and `lctl`, for PATH, and print it.
+    BinDir {
+        /// Which, `.lustre/bin` of the file system if not given.
         dir: Option<PathBuf>,
     },
     /// Ask for archiving.
@@ -282,13 +295,19 @@ enum WaitFor {
 }
 
 fn main() -> ExitCode {
+    let mut words = std::env::args_os();
+    let program = words.next().unwrap_or_default();
+    if let Some(tool) = Tool::called(&program) {
+        let root = tools::root_here(&program);
+        let mut io = Session { out: &mut std::io::stdout(), err: &mut std::io::stderr(), root };
+        // An output that nobody reads is no reason to say anything.
+        return tool.run(&words.collect::<Vec<_>>(), &mut io).map_or(ExitCode::FAILURE, ExitCode::from);
+    }
     let arguments = Arguments::parse();
-    tracing_subscriber::fmt()
-        .with_env_filter(
-            tracing_subscriber::EnvFilter::try_from_env("LUSTRE_SIM_LOG").unwrap_or_else(|_| "warn".into()),
-        )
-        .with_writer(std::io::stderr)
-        .init();
+    let wanted = std::env::var("LUSTRE_SIM_LOG").ok().and_then(|wanted| wanted.parse::<Targets>().ok());
+    let wanted = wanted.unwrap_or_else(|| Targets::new().with_default(tracing::Level::WARN));
+    let logs = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+    tracing_subscriber::registry().with(logs.with_filter(wanted)).init();
     match run(arguments) {
         Ok(code) => code,
         Err(error) => {
@@ -303,7 +322,7 @@ fn run(arguments: Arguments) -> Result<ExitCode, Failure> {
     let here = || Client::of(&arguments.at);
     let mut out = std::io::stdout().lock();
     match arguments.command {
-        Verb::Serve { root, fsname, mdts, mount, param, old, wall, time_scale, ready_file } => {
+        Verb::Serve { root, fsname, mdts, mount, param, old, released, wall, time_scale, ready_file } => {
             let mut options = Options::new(root);
             options.fsname = fsname;
             options.mdts = mdts;
@@ -312,6 +331,9 @@ fn run(arguments: Arguments) -> Result<ExitCode, Failure> {
             options.rate = time_scale;
             if old {
                 options.behaviour = Behaviour::V2_16;
+            }
+            if released {
+                options.behaviour = Behaviour::V2_17;
             }
             for setting in &param {
                 options.params.push(split_setting(setting)?);
@@ -324,6 +346,14 @@ fn run(arguments: Arguments) -> Result<ExitCode, Failure> {
                 None => here()?.root().join(".lustre/lib"),
             };
             library::make_dir(&dir)?;
+            writeln!(out, "{}", dir.display())?;
+        }
+        Verb::BinDir { dir } => {
+            let dir = match dir {
+                Some(dir) => dir,
+                None => here()?.root().join(".lustre/bin"),
+            };
+            tools::make_dir(&dir)?;
             writeln!(out, "{}", dir.display())?;
         }
         Verb::Archive(r) => return request(abi::HUA_ARCHIVE, &r, &arguments.at),
@@ -445,11 +475,14 @@ fn run(arguments: Arguments) -> Result<ExitCode, Failure> {
 }
 
 fn serve(options: Options, ready_file: Option<&Path>) -> Result<(), Failure> {
-    // A thread waits for signals: no handler runs, so anything may be done when one comes.
-    let signals = lustre_sim::server::block_stop_signals()?;
+    // A thread waits for signals: anything may be done when one comes.
+    let signals = lustre_sim::server::catch_stop_signals()?;
     let server = Server::start(options)?;
     if let Err(error) = library::make_dir(&server.root().join(".lustre/lib")) {
         tracing::info!(%error, "no library directory");
+    }
+    if let Err(error) = tools::make_dir(&server.root().join(".lustre/bin")) {
+        tracing::info!(%error, "no directory with lfs and lctl");
     }
     if let Some(path) = ready_file {
         std::fs::write(path, "")?;

@@ -62,15 +62,21 @@ pub struct Behaviour {
     pub list_flags_of_last: bool,
     /// An ARCHIVE that fails marks a file DIRTY that is archived and clean (since 2.17).
     pub failed_archive_dirties: bool,
+    /// Closing a mount root through which a copytool registered ends all registrations of that mount (llite/file.c,
+    /// `ll_hsm_agent_deregister`; LU-18238, after 2.17.0). Before, the MDTs learn of a dead copytool from a broken pipe.
+    pub close_deregisters: bool,
 }
 
 impl Behaviour {
-    /// Lustre 2.17 and later.
+    /// What is to become 2.18: the 2.17.57 that the model was held against.
+    pub const NEXT: Behaviour = Behaviour { close_deregisters: true, ..Behaviour::V2_17 };
+    /// Lustre 2.17.
     pub const V2_17: Behaviour = Behaviour {
         cancel_marks_waiting: false,
         blocking_flag: true,
         list_flags_of_last: true,
         failed_archive_dirties: true,
+        close_deregisters: false,
     };
     /// Lustre 2.12 to 2.16, as far as it differs here.
     pub const V2_16: Behaviour = Behaviour {
@@ -78,11 +84,12 @@ impl Behaviour {
         blocking_flag: false,
         list_flags_of_last: false,
         failed_archive_dirties: false,
+        close_deregisters: false,
     };
 }
 
 impl Default for Behaviour {
     fn default() -> Self {
-        Behaviour::V2_17
+        Behaviour::NEXT
     }
 }

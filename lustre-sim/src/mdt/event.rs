@@ -272,13 +272,20 @@ pub enum Call {
     /// `HSM_COPY_END`: compares data versions and reports the end. Only in a file system.
     CopyEnd(CopyEnd),
     /// Registers the client as an agent for these archives, all when empty or when any id is 0. A file system registers
-    /// on all MDTs that are up, all or nothing; ENOTCONN when none is.
+    /// on all MDTs that are up, all or nothing; ENOTCONN when none is. To an MDT an agent is a mount: it refuses a second
+    /// one with EEXIST and keeps the first one's archives, which a file system takes for success (`mdc_iocontrol`).
     Register {
+        /// Who receives the lists (`lk_uid`): a process by convention.
+        receiver: u32,
         /// Archive ids.
         archives: Vec<u32>,
     },
-    /// Takes the registration back, on all MDTs in a file system. Never fails there.
-    Unregister,
+    /// Takes the mount's registration back, on all MDTs in a file system, whoever made it. Never fails there.
+    Unregister {
+        /// Who receives no more lists. Others of the mount still would, but the MDTs send none. 0 is for all of them, and
+        /// each gets [`Effect::Shutdown`] (`libcfs_kkuc_group_rem`).
+        receiver: u32,
+    },
     /// Reads `hsm/NAME` or `hsm_control`, with the newlines that the file has. Answered by [`Answer::Text`].
     ParamGet {
         /// On which MDT.
@@ -326,7 +333,8 @@ pub enum Effect {
         /// The answer.
         result: Result<Answer, Errno>,
     },
-    /// Put this into the client's pipe, whole, then tell with [`Event::Delivered`]. The MDT waits for it.
+    /// Put this into the pipe of each of the client's receivers, whole, then tell with [`Event::Delivered`]. The MDT waits
+    /// for it.
     Deliver {
         /// To tell.
         delivery: DeliveryId,
@@ -335,7 +343,8 @@ pub enum Effect {
         /// A KUC frame: header and action list.
         frame: Arc<[u8]>,
     },
-    /// Put this into the client's pipe and close it: the client is unmounted. Needs no answer. Only from a file system.
+    /// Put this into the pipes of all of the client's receivers and close them: the client is unmounted, or has ended all
+    /// registrations. Needs no answer. Only from a file system.
     Shutdown {
         /// The agent.
         client: ClientId,

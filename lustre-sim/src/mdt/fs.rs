@@ -1,16 +1,18 @@
 //! Several MDTs as one client sees them.
 
+mod param;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HP_FLAG_COMPLETED, HP_FLAG_RETRY, KUC_MSG_SHUTDOWN, KUC_TRANSPORT_GENERIC};
 use lustreapi_sys::kuc;
+pub use param::matches as param_matches;
 
-use super::param::{DEBUGFS, SYSFS};
 use super::{
-    Action, Answer, Call, CallId, ClientId, CopyEnd, CopyStart, Cred, DeliveryId, Effect, Errno, Event, File,
-    FsConfig, LedgerEntry, Mdt, MdtConfig, Outcome, Progress, Time, UserRequest, lctl_get_param,
+    Action, Answer, Behaviour, Call, CallId, ClientId, CopyEnd, CopyStart, Cred, DeliveryId, Effect, Errno,
+    Event, File, FsConfig, LedgerEntry, Mdt, MdtConfig, Outcome, Progress, Time, UserRequest,
 };
 
 /// What goes into a [`FileSystem`].
@@ -55,6 +57,13 @@ pub enum FsEvent {
         /// How it went.
         outcome: Outcome,
     },
+    /// A receiver of lists has closed its pipe.
+    ReceiverGone {
+        /// On which client.
+        client: ClientId,
+        /// Which.
+        receiver: u32,
+    },
     /// An MDT goes down.
     StopMdt(u32),
     /// An MDT comes up again. Clients' registrations are renewed by their kernels: the pipe stays, user space sees nothing.
@@ -89,7 +98,7 @@ enum Finish {
     /// The first error counts.
     Request,
     /// An error of one undoes the others.
-    Register(Vec<u32>),
+    Register(Receiver),
     /// Errors do not matter.
     Unregister,
     /// An error of the client's own counts first; success returns the data version.
@@ -100,13 +109,20 @@ enum Finish {
     Nobody,
 }
 
+/// One that gets a mount's lists (`struct kkuc_reg`).
+#[derive(Debug, Clone)]
+struct Receiver {
+    id: u32,
+    archives: Vec<u32>,
+}
+
 /// A file system of one or more MDTs.
 #[derive(Debug, Clone)]
 pub struct FileSystem {
     mdts: Vec<Mdt>,
     clients: BTreeMap<ClientId, String>,
-    /// Copytools as their clients' kernels know them, to register them again.
-    copytools: BTreeMap<ClientId, Vec<u32>>,
+    /// Copytools as their clients' kernels know them, to register them again; the last one first.
+    receivers: BTreeMap<ClientId, Vec<Receiver>>,
     /// By the id of the call that an MDT has to answer.
     chains: BTreeMap<u64, Chain>,
     calls: u64,
@@ -123,8 +139,19 @@ pub(super) fn first_sequence(mdt: u32) -> u64 {
     FIRST_SEQUENCE + u64::from(mdt) * SEQUENCES_PER_MDT
 }
 
+/// FID of the root directory, which is on MDT 0.
+pub const ROOT_FID: Fid = Fid::new(0x2_0000_0007, 1, 0);
+
+/// Sequence from which the directories of an MDT get their FIDs. The model knows nothing else about them.
+pub fn directory_sequence(mdt: u32) -> u64 {
+    first_sequence(mdt) + 1
+}
+
 /// Index of the MDT that a FID's sequence belongs to, whether or not that exists; `None` for FIDs that are not files.
 pub fn mdt_index_of(fid: Fid) -> Option<u32> {
+    if fid.seq == ROOT_FID.seq {
+        return Some(0);
+    }
     let offset = fid.seq.checked_sub(FIRST_SEQUENCE)?;
     u32::try_from(offset / SEQUENCES_PER_MDT).ok()
 }
@@ -139,7 +166,7 @@ impl FileSystem {
         FileSystem {
             mdts: (0..config.mdts.max(1)).map(mdt).collect(),
             clients: BTreeMap::new(),
-            copytools: BTreeMap::new(),
+            receivers: BTreeMap::new(),
             chains: BTreeMap::new(),
             calls: OWN_CALLS,
             last_call: CallId(OWN_CALLS),
@@ -164,6 +191,7 @@ impl FileSystem {
                     self.feed(&mut run, index, Event::Delivered { delivery, outcome });
                 }
             }
+            FsEvent::ReceiverGone { client, receiver } => self.forget_receiver(client, receiver),
             FsEvent::StopMdt(mdt) => {
                 if let Some(index) = self.index(mdt) {
                     self.feed(&mut run, index, Event::Stop);
@@ -172,7 +200,7 @@ impl FileSystem {
             FsEvent::StartMdt(mdt) => {
                 if let Some(index) = self.index(mdt).filter(|index| !self.mdts[*index].is_up()) {
                     self.feed(&mut run, index, Event::Start);
-                    for client in self.copytools.keys().copied().collect::<Vec<_>>() {
+                    for client in self.receivers.keys().copied().collect::<Vec<_>>() {
                         self.register_again(&mut run, index, client);
                     }
                 }
@@ -214,11 +242,7 @@ impl FileSystem {
 
     fn unmount(&mut self, run: &mut Run<'_>, client: ClientId) {
         self.clients.remove(&client);
-        let registered = self.copytools.remove(&client);
-        if let Some(frame) = registered.and_then(|_| kuc::frame(KUC_TRANSPORT_GENERIC, KUC_MSG_SHUTDOWN, &[]))
-        {
-            run.effects.push(Effect::Shutdown { client, frame: Arc::from(frame) });
-        }
+        self.shut_down(run, client);
         for index in 0..self.mdts.len() {
             self.feed(run, index, Event::Disconnect { client });
         }
@@ -236,12 +260,35 @@ impl FileSystem {
         }
     }
 
-    /// What a client's kernel does when a connection comes back (`mdc_kuc_reregister`).
+    /// What a client's kernel does when a connection comes back (`mdc_kuc_reregister`): each receiver is registered, and the
+    /// archives of the first one count.
     fn register_again(&mut self, run: &mut Run<'_>, index: usize, client: ClientId) {
-        let Some(archives) = self.copytools.get(&client).cloned() else { return };
-        let steps = [(index, Call::Register { archives })].into();
+        let receivers = self.receivers.get(&client).into_iter().flatten();
+        let steps = receivers
+            .map(|Receiver { id, archives }| {
+                (index, Call::Register { receiver: *id, archives: archives.clone() })
+            })
+            .collect();
         let id = CallId(OWN_CALLS);
         self.start(run, Chain::new(id, client, Cred::root(), steps, Finish::Nobody));
+    }
+
+    /// Ends all receivers of a client.
+    fn shut_down(&mut self, run: &mut Run<'_>, client: ClientId) {
+        let registered = self.receivers.remove(&client);
+        if let Some(frame) = registered.and_then(|_| kuc::frame(KUC_TRANSPORT_GENERIC, KUC_MSG_SHUTDOWN, &[]))
+        {
+            run.effects.push(Effect::Shutdown { client, frame: Arc::from(frame) });
+        }
+    }
+
+    fn forget_receiver(&mut self, client: ClientId, receiver: u32) {
+        if let Some(receivers) = self.receivers.get_mut(&client) {
+            receivers.retain(|known| known.id != receiver);
+            if receivers.is_empty() {
+                self.receivers.remove(&client);
+            }
+        }
     }
 
     fn incoming(&mut self, run: &mut Run<'_>, id: CallId, client: ClientId, cred: Cred, call: Call) {
@@ -256,12 +303,15 @@ impl FileSystem {
             Call::Register { .. } if up.is_empty() || !self.clients.contains_key(&client) => {
                 Err(Errno::NOTCONN)
             }
-            Call::Register { ref archives } => {
-                let finish = Finish::Register(archives.clone());
+            Call::Register { receiver, ref archives } => {
+                let finish = Finish::Register(Receiver { id: receiver, archives: archives.clone() });
                 return self.start(run, chain(all(call), finish));
             }
-            Call::Unregister => {
-                self.copytools.remove(&client);
+            Call::Unregister { receiver } => {
+                match receiver {
+                    0 => self.shut_down(run, client),
+                    receiver => self.forget_receiver(client, receiver),
+                }
                 return self.start(run, chain(all(call), Finish::Unregister));
             }
             Call::CopyStart(copy) => {
@@ -382,7 +432,10 @@ impl FileSystem {
     }
 
     fn answered(&mut self, run: &mut Run<'_>, mut chain: Chain, result: Result<Answer, Errno>) {
-        if let Err(errno) = result {
+        let is_agent = matches!(chain.finish, Finish::Register(_)) && result == Err(Errno::EXIST);
+        if let Err(errno) = result
+            && !is_agent
+        {
             chain.error.get_or_insert(errno);
             if matches!(chain.finish, Finish::Register(_)) {
                 chain.steps.clear();
@@ -398,12 +451,13 @@ impl FileSystem {
             (Finish::Unregister, _) => Ok(Answer::Done),
             (Finish::Register(_), Some(errno)) => {
                 // All or nothing: the last that was asked has refused, the others have not.
-                let steps = asked.iter().rev().skip(1).map(|index| (*index, Call::Unregister)).collect();
+                let steps = asked.iter().rev().skip(1);
+                let steps = steps.map(|index| (*index, Call::Unregister { receiver: 0 })).collect();
                 self.start(run, Chain::new(CallId(OWN_CALLS), client, cred, steps, Finish::Nobody));
                 Err(errno)
             }
-            (Finish::Register(archives), None) => {
-                self.copytools.insert(client, archives);
+            (Finish::Register(receiver), None) => {
+                self.receivers.entry(client).or_default().insert(0, receiver);
                 Ok(Answer::Done)
             }
             (Finish::CopyStart(Some(own), _) | Finish::CopyEnd(Some(own)), _) => Err(own),
@@ -447,6 +501,11 @@ impl FileSystem {
         self.mdts.iter().filter_map(Mdt::next_deadline).min()
     }
 
+    /// Which Lustre it behaves like.
+    pub fn behaviour(&self) -> Behaviour {
+        self.mdts.first().map_or_else(Behaviour::default, |mdt| mdt.config().behaviour)
+    }
+
     /// The MDTs.
     pub fn mdts(&self) -> &[Mdt] {
         &self.mdts
@@ -466,66 +525,6 @@ impl FileSystem {
     pub fn ledger(&self) -> impl Iterator<Item = &LedgerEntry> {
         self.mdts.iter().flat_map(|mdt| &mdt.ledger().entries)
     }
-
-    /// The parameters of all MDTs in the order of `lctl get_param`: MDT, name below the MDT, name for
-    /// [`Mdt::param`].
-    fn param_names(&self) -> Vec<(usize, String, &'static str)> {
-        let below = |index: usize, names: &[&'static str]| {
-            let mdt = self.mdts[index].name();
-            names.iter().map(|name| (index, format!("mdt.{mdt}.hsm.{name}"), *name)).collect::<Vec<_>>()
-        };
-        let indexes = || 0..self.mdts.len();
-        let mut all: Vec<_> = indexes().flat_map(|index| below(index, &SYSFS)).collect();
-        all.extend(indexes().flat_map(|index| below(index, &DEBUGFS)));
-        all.extend(
-            indexes()
-                .map(|index| (index, format!("mdt.{}.hsm_control", self.mdts[index].name()), "hsm_control")),
-        );
-        all
-    }
-
-    /// Makes the present parameters of all MDTs those that they start with, as `lctl set_param -P` does.
-    pub fn keep_params(&mut self) {
-        self.mdts.iter_mut().for_each(Mdt::keep_params);
-    }
-
-    /// What `lctl get_param PATTERN` prints, in its order. `*` stands for anything but a dot. ENOENT if nothing matches.
-    pub fn get_param(&self, pattern: &str) -> Result<String, Errno> {
-        let mut text = String::new();
-        for (index, path, name) in
-            self.param_names().into_iter().filter(|(_, path, _)| matches(pattern, path))
-        {
-            if let Some(value) = self.mdts[index].param(name) {
-                text.push_str(&lctl_get_param(&path, &value));
-            }
-        }
-        if text.is_empty() { Err(Errno::NOENT) } else { Ok(text) }
-    }
-
-    /// What `lctl set_param PATTERN=VALUE` does. ENOENT if nothing matches; the first error of several. A `purge` or
-    /// `shutdown` that has to wait for a list under way is carried out later.
-    pub fn set_param(
-        &mut self,
-        now: Time,
-        pattern: &str,
-        value: &str,
-        effects: &mut Vec<Effect>,
-    ) -> Result<(), Errno> {
-        let matching = self.param_names().into_iter().filter(|(_, path, _)| matches(pattern, path));
-        let mut result = Err(Errno::NOENT);
-        for (index, _, name) in matching.collect::<Vec<_>>() {
-            let mdt = self.mdts[index].config().index;
-            let call = Call::ParamSet { mdt, name: name.to_owned(), value: value.to_owned() };
-            let answer = self.call(now, ClientId(0), &Cred::root(), call, effects);
-            let answer = answer.unwrap_or(Ok(Answer::Done)).map(|_| ());
-            if result == Err(Errno::NOENT) {
-                result = answer;
-            } else {
-                result = result.and(answer);
-            }
-        }
-        result
-    }
 }
 
 impl Chain {
@@ -540,49 +539,9 @@ struct Run<'a> {
     effects: &'a mut Vec<Effect>,
 }
 
-/// Whether a name matches a pattern, component by component.
-fn matches(pattern: &str, name: &str) -> bool {
-    let (mut patterns, mut names) = (pattern.split('.'), name.split('.'));
-    loop {
-        match (patterns.next(), names.next()) {
-            (None, None) => return true,
-            (Some(pattern), Some(name)) if matches_component(pattern, name) => {}
-            _ => return false,
-        }
-    }
-}
-
-fn matches_component(pattern: &str, name: &str) -> bool {
-    match pattern.split_once('*') {
-        None => pattern == name,
-        Some((before, after)) => name.strip_prefix(before).is_some_and(|rest| {
-            (0..=rest.len())
-                .filter(|at| rest.is_char_boundary(*at))
-                .any(|at| matches_component(after, &rest[at..]))
-        }),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn patterns_match_component_by_component() {
-        let cases = [
-            ("mdt.*.hsm.*", "mdt.testfs0-MDT0000.hsm.actions", true),
-            ("mdt.*.hsm_control", "mdt.testfs0-MDT0000.hsm_control", true),
-            ("mdt.*", "mdt.testfs0-MDT0000.hsm.actions", false),
-            ("mdt.*MDT0000*.hsm.a*s", "mdt.testfs0-MDT0000.hsm.agents", true),
-            ("mdt.*MDT0001.hsm.agents", "mdt.testfs0-MDT0000.hsm.agents", false),
-            ("mdt.*.hsm.active", "mdt.testfs0-MDT0000.hsm.active_requests", false),
-            ("*.*.*.*", "mdt.testfs0-MDT0000.hsm.agents", true),
-            ("", "mdt", false),
-        ];
-        for (pattern, name, want) in cases {
-            assert_eq!(matches(pattern, name), want, "{pattern} {name}");
-        }
-    }
 
     #[test]
     fn sequences_tell_the_mdt() {
@@ -593,7 +552,7 @@ mod tests {
             (0x2_4000_0400, Some(1)),
             (0x2_4000_0402, Some(1)),
             (0x2_8000_0402, Some(2)),
-            (0x2_0000_0007, None),
+            (0x2_0000_0007, Some(0)),
             (0, None),
         ];
         for (seq, want) in cases {

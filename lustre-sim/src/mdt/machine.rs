@@ -154,8 +154,8 @@ impl Mdt {
             Call::Request(request) => done(self.request(now, &cred, request)),
             Call::Progress(progress) => done(self.progress(now, client, &cred, progress, effects)),
             Call::CopyStart(_) | Call::CopyEnd(_) => Some(Err(Errno::NOSYS)),
-            Call::Register { archives } => done(self.register(client, &cred, archives)),
-            Call::Unregister => done(self.unregister(client, &cred)),
+            Call::Register { archives, .. } => done(self.register(client, &cred, archives)),
+            Call::Unregister { .. } => done(self.unregister(client, &cred)),
             Call::ParamGet { name, .. } => Some(self.param(&name).map(Answer::Text).ok_or(Errno::NOENT)),
             Call::ParamSet { name, value, .. } => {
                 let set = self.param_set(now, (id, client), &name, &value, effects)?;

@@ -55,11 +55,11 @@ pub use event::{
     Event, Extent, HsmState, NewFile, Outcome, Progress, StateSet, UserRequest,
 };
 pub use file::File;
-pub use fs::{FileSystem, FsEvent, mdt_index_of};
+pub use fs::{FileSystem, FsEvent, ROOT_FID, directory_sequence, mdt_index_of, param_matches};
 pub use ledger::{End, Ledger, LedgerEntry, Stray};
 pub use log::{LogIndex, Record, RecordStatus};
 pub use machine::Mdt;
-pub use param::{Params, Policy};
+pub use param::{ParamFile, Params, Policy};
 pub use print::{lctl_get_param, lfs_hsm_action, lfs_hsm_state};
 pub use running::Running;
 pub use time::Time;

@@ -1,5 +1,7 @@
 //! Parameters: `lctl get_param mdt.*.hsm.*`.
 
+use serde::{Deserialize, Serialize};
+
 use super::{Action, CallId, ClientId, Effect, Errno, Mdt, Time, print};
 
 /// Parameters of one MDT's coordinator, with Lustre's names and defaults.
@@ -25,6 +27,22 @@ pub struct Params {
     pub group_request_mask: u64,
     /// What others may request.
     pub other_request_mask: u64,
+}
+
+/// The file that a parameter is on a Lustre.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ParamFile {
+    /// `/sys/fs/lustre/mdt/testfs0-MDT0000/hsm/max_requests`.
+    pub path: String,
+    /// Whether it can be set.
+    pub writable: bool,
+}
+
+impl ParamFile {
+    /// The parameter's name: `mdt.testfs0-MDT0000.hsm.max_requests`.
+    pub fn name(&self) -> String {
+        self.path.split_once("/lustre/").map_or(self.path.as_str(), |(_, name)| name).replace('/', ".")
+    }
 }
 
 /// The mask that allows restores only.
@@ -185,6 +203,37 @@ fn truth(value: &str) -> Result<bool, Errno> {
     }
 }
 
+impl Params {
+    fn change(&mut self, name: &str, value: &str) -> Result<(), Errno> {
+        match name {
+            "active_request_timeout" => self.active_request_timeout = positive(value)?,
+            "default_archive_id" => self.default_archive_id = positive(value)?,
+            "grace_delay" => self.grace_delay = positive(value)?,
+            "loop_period" => self.loop_period = positive(value)?,
+            "max_requests" => match number(value)? {
+                0 => return Err(Errno::INVAL),
+                max => self.max_requests = max,
+            },
+            "remove_archive_on_last_unlink" => self.remove_archive_on_last_unlink = truth(value)?,
+            "policy" => self.policy.change(value)?,
+            "user_request_mask" => self.user_request_mask = mask_of(value)?,
+            "group_request_mask" => self.group_request_mask = mask_of(value)?,
+            "other_request_mask" => self.other_request_mask = mask_of(value)?,
+            _ if SYSFS.contains(&name) || DEBUGFS.contains(&name) => return Err(Errno::ACCES),
+            _ => return Err(Errno::NOENT),
+        }
+        Ok(())
+    }
+}
+
+/// Whether `hsm/NAME` or `hsm_control` can be written.
+pub(super) fn writable(name: &str) -> bool {
+    !matches!(
+        name,
+        "actions" | "active_requests" | "agents" | "archive_count" | "remove_count" | "restore_count"
+    )
+}
+
 impl Mdt {
     /// `hsm/NAME` or `hsm_control` as the file reads, newlines included. `None` for names that do not exist.
     pub fn param(&self, name: &str) -> Option<String> {
@@ -230,28 +279,11 @@ impl Mdt {
         if name == "hsm_control" {
             return self.control(now, caller, value, effects);
         }
-        Some(self.param_change(name, value))
+        Some(self.params.change(name, value))
     }
 
-    fn param_change(&mut self, name: &str, value: &str) -> Result<(), Errno> {
-        let params = &mut self.params;
-        match name {
-            "active_request_timeout" => params.active_request_timeout = positive(value)?,
-            "default_archive_id" => params.default_archive_id = positive(value)?,
-            "grace_delay" => params.grace_delay = positive(value)?,
-            "loop_period" => params.loop_period = positive(value)?,
-            "max_requests" => match number(value)? {
-                0 => return Err(Errno::INVAL),
-                max => params.max_requests = max,
-            },
-            "remove_archive_on_last_unlink" => params.remove_archive_on_last_unlink = truth(value)?,
-            "policy" => params.policy.change(value)?,
-            "user_request_mask" => params.user_request_mask = mask_of(value)?,
-            "group_request_mask" => params.group_request_mask = mask_of(value)?,
-            "other_request_mask" => params.other_request_mask = mask_of(value)?,
-            _ if SYSFS.contains(&name) || DEBUGFS.contains(&name) => return Err(Errno::ACCES),
-            _ => return Err(Errno::NOENT),
-        }
-        Ok(())
+    /// Makes a parameter one that the MDT starts with, as `lctl set_param -P` does. (The coordinator always starts enabled.)
+    pub(super) fn keep_param(&mut self, name: &str, value: &str) -> Result<(), Errno> {
+        if name == "hsm_control" { Ok(()) } else { self.config.params.change(name, value) }
     }
 }

@@ -7,9 +7,13 @@ use lustreapi_sys::Fid;
 
 use super::ledger::Ending;
 use super::{
-    Action, CdtState, Cred, CurrentAction, Errno, Extent, File, LogIndex, Mdt, Record, RecordStatus, Time,
-    UserRequest, mdt_index_of,
+    Action, CdtState, Cred, CurrentAction, Errno, Extent, File, LogIndex, Mdt, ROOT_FID, Record,
+    RecordStatus, Time, UserRequest, directory_sequence, mdt_index_of,
 };
+
+fn is_directory(fid: Fid) -> bool {
+    fid == ROOT_FID || mdt_index_of(fid).is_some_and(|mdt| fid.seq == directory_sequence(mdt))
+}
 
 /// One file of a request on its way into the log.
 struct Wanted {
@@ -82,6 +86,8 @@ impl Mdt {
             match self.files.get(&item.fid) {
                 // The copy of a file that is gone may still be removed, by administrators.
                 None if cred.admin && matches!(action, Action::Remove | Action::Cancel) => {}
+                // There is never anything to be done for a directory (`hsm_action_is_needed`).
+                None if is_directory(item.fid) => continue,
                 None => return Err(Errno::NOENT),
                 Some(file) => {
                     self.permission(cred, file, action)?;

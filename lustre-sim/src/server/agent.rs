@@ -2,18 +2,46 @@
 
 use std::collections::VecDeque;
 use std::os::fd::{AsFd, OwnedFd};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 
-use crate::mdt::{DeliveryId, Outcome};
+use crate::mdt::{self, DeliveryId, Outcome};
+
+/// A list that goes to every receiver of a mount (`libcfs_kkuc_group_put`).
+pub struct Broadcast {
+    /// What the MDT waits for.
+    pub delivery: DeliveryId,
+    outcome: Outcome,
+    /// Receivers that have not got it yet.
+    left: AtomicUsize,
+    written: AtomicBool,
+}
+
+impl Broadcast {
+    /// For so many receivers. `outcome` is what the MDT hears if one of them gets it.
+    pub fn new(delivery: DeliveryId, outcome: Outcome, receivers: usize) -> Arc<Self> {
+        let (left, written) = (AtomicUsize::new(receivers), AtomicBool::new(false));
+        Arc::new(Self { delivery, outcome, left, written })
+    }
+
+    /// One of the receivers has got it, or is gone. Returns what the MDT is to hear after the last of them: one is enough.
+    pub fn settle(&self, written: bool) -> Option<Outcome> {
+        self.written.fetch_or(written, Ordering::AcqRel);
+        let last = self.left.fetch_sub(1, Ordering::AcqRel) == 1;
+        let written = self.written.load(Ordering::Acquire);
+        last.then_some(if written { self.outcome } else { Outcome::Failed(mdt::Errno::PIPE) })
+    }
+}
 
 /// A frame on its way.
 pub struct Frame {
-    /// What the MDT waits for; none for a copy that it does not know of.
-    pub delivery: Option<(DeliveryId, Outcome)>,
+    /// What it is a part of; none for a copy that the MDT does not know of.
+    pub broadcast: Option<Arc<Broadcast>>,
     /// KUC header and list.
     pub bytes: Arc<[u8]>,
     /// How long to wait first.
@@ -35,8 +63,8 @@ pub struct AgentPipe {
     changed: Condvar,
 }
 
-/// What the pipe's thread reports.
-pub type Report = Box<dyn Fn(Option<DeliveryId>, Outcome) + Send>;
+/// What the pipe's thread reports: whether a frame was written. After one that was not, the pipe is closed.
+pub type Report = Box<dyn Fn(Option<Arc<Broadcast>>, bool) + Send>;
 
 impl AgentPipe {
     /// Starts the thread that writes into `pipe`. `report` is called from it after each frame.
@@ -50,7 +78,7 @@ impl AgentPipe {
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 
     /// Adds a frame.
@@ -76,7 +104,7 @@ impl AgentPipe {
             let (bytes, delay) = {
                 let mut queue = self.lock();
                 while queue.frames.is_empty() && !queue.closed {
-                    queue = self.changed.wait(queue).unwrap_or_else(PoisonError::into_inner);
+                    self.changed.wait(&mut queue);
                 }
                 match queue.frames.front() {
                     Some(frame) if !queue.closed => (Arc::clone(&frame.bytes), frame.delay),
@@ -84,25 +112,19 @@ impl AgentPipe {
                 }
             };
             if !delay.is_zero() {
-                let queue = self.lock();
-                drop(self.changed.wait_timeout_while(queue, delay, |queue| !queue.closed));
+                self.changed.wait_while_for(&mut self.lock(), |queue| !queue.closed, delay);
             }
             let written = self.write(pipe, &bytes);
             let Some(frame) = self.lock().frames.pop_front() else { break };
             match written {
                 Ok(()) => {
-                    if let Some((delivery, outcome)) = frame.delivery {
-                        report(Some(delivery), outcome);
-                    }
+                    report(frame.broadcast, true);
                     if frame.last {
                         break;
                     }
                 }
                 Err(()) => {
-                    report(
-                        frame.delivery.map(|(delivery, _)| delivery),
-                        Outcome::Failed(crate::mdt::Errno::PIPE),
-                    );
+                    report(frame.broadcast, false);
                     break;
                 }
             }
@@ -114,8 +136,8 @@ impl AgentPipe {
             queue.frames.drain(..).collect()
         };
         // Reported without the lock: the reports take the server's.
-        for (delivery, _) in left.into_iter().filter_map(|frame| frame.delivery) {
-            report(Some(delivery), Outcome::Failed(crate::mdt::Errno::PIPE));
+        for frame in left {
+            report(frame.broadcast, false);
         }
     }
 

@@ -92,6 +92,7 @@ impl<'a> Server<'a> {
             _ => (None, None),
         };
         let fds = std::mem::take(&mut request.fds);
+        self.shared.lock().serving += 1;
         let result = self.dispatch(&request, fds);
         let code = match &result {
             Ok((code, _)) => *code,
@@ -186,6 +187,11 @@ impl<'a> Server<'a> {
                 let mut out = format!("{name}-clilmv-ffff8880{:08x}", 0x1000 + client.0).into_bytes();
                 out.resize(128, 0);
                 Ok((0, out))
+            }
+            protocol::ioctl::GETOBDCOUNT => {
+                // Any number but 0 asks for MDTs; there are no OSTs.
+                let mdts = if body.u32(0)? == 0 { 0 } else { self.shared.lock().fs.mdts().len() as u32 };
+                Ok((0, mdts.to_ne_bytes().to_vec()))
             }
             protocol::ioctl::DATA_VERSION => {
                 let fid = self.file(fd)?;
@@ -293,10 +299,11 @@ impl<'a> Server<'a> {
         pipe: Option<OwnedFd>,
     ) -> Reply {
         let flags = body.u32(20)?;
+        let receiver = body.u32(8)?;
         if flags & LK_FLG_STOP != 0 {
             // The pipe goes first, so that a list that waits in it cannot hold up the answer.
-            self.shared.lock().detach(client, Some(root));
-            return self.done(client, Call::Unregister);
+            self.shared.lock().detach(client, Some(root), receiver);
+            return self.done(client, Call::Unregister { receiver });
         }
         const DATANR: u32 = lustreapi_sys::abi::LK_FLG_DATANR;
         let mut archives = Vec::new();
@@ -314,11 +321,13 @@ impl<'a> Server<'a> {
             archives.extend((0..32).filter(|bit| mask & (1 << bit) != 0).map(|bit| bit + 1));
         }
         let pipe = pipe.ok_or(Errno(libc::EBADF as u16))?;
-        // A copytool that has just died is not registered any more, however soon the next one comes.
+        // What was closed a moment ago was closed before.
         self.shared.lock().sync();
-        let before = self.shared.lock().attach(client, root, pipe).map_err(errno)?;
-        let result = self.call(client, Call::Register { archives });
-        self.shared.lock().attached(client, root, before, result.is_ok());
+        let number = self.shared.lock().attach(client, root, receiver, pipe).map_err(errno)?;
+        let result = self.call(client, Call::Register { receiver, archives });
+        if result.is_err() {
+            self.shared.lock().refused(client, root, number);
+        }
         result.map(|_| (0, Vec::new()))
     }
 
@@ -540,6 +549,7 @@ fn name(op: u64, body: &[u8]) -> String {
         protocol::ioctl::PATH2FID => "PATH2FID",
         protocol::ioctl::GETMDNAME => "GETMDNAME",
         protocol::ioctl::GET_MDTIDX => "GET_MDTIDX",
+        protocol::ioctl::GETOBDCOUNT => "GETOBDCOUNT",
         protocol::ioctl::DATA_VERSION => "DATA_VERSION",
         protocol::ioctl::DATA_VERSION_SET => "DATA_VERSION_SET",
         protocol::OP_VOLATILE => "CREATE_VOLATILE",

@@ -47,14 +47,28 @@ pub fn execute(
             let strays: Vec<_> = state.fs.mdts().iter().flat_map(|mdt| &mdt.ledger().strays).collect();
             Ok(json!({ "entries": entries, "strays": strays }))
         }
-        Command::Calls => Ok(to_value(&shared.lock().calls)?),
+        Command::Calls => {
+            let mut state = shared.lock();
+            // What a call does can be seen a moment before the call is noted. One that waits for its answer did nothing yet.
+            while state.serving > state.blocked() {
+                shared.wait(&mut state, Duration::from_millis(50));
+            }
+            Ok(to_value(&state.calls)?)
+        }
         Command::GetParam { pattern } => {
             let mut state = shared.lock();
             state.feed(FsEvent::Tick);
             let text = state.fs.get_param(&pattern);
             text.map(Value::String).map_err(|e| wrong(e, format!("param_path '{pattern}': {e}")))
         }
-        Command::SetParam { pattern, value } => {
+        Command::SetParam { pattern, value, permanent: true } => {
+            let mut state = shared.lock();
+            let _ = state.set_param(&pattern, &value);
+            state.fs.keep_param(&pattern, &value);
+            Ok(Value::Null)
+        }
+        Command::ParamFiles => Ok(to_value(&shared.lock().fs.param_files())?),
+        Command::SetParam { pattern, value, permanent: false } => {
             let result = shared.lock().set_param(&pattern, &value);
             result.map(|()| Value::Null).map_err(|e| wrong(e, format!("setting {pattern}={value}: {e}")))
         }
@@ -143,12 +157,15 @@ fn mdt_event(shared: &Shared, index: u32, event: FsEvent) -> Reply {
 
 fn status(state: &State) -> Status {
     let clients = state.clients.iter().map(|(id, client)| {
-        let (queued_lists, pipe_full) = client.pipe.as_ref().map_or((0, false), |pipe| pipe.backlog());
+        let (queued_lists, pipe_full) = client
+            .pipes()
+            .map(|pipe| pipe.backlog())
+            .fold((0, false), |(lists, full), (more, also)| (lists + more, full || also));
         ClientStatus {
             client: id.0,
             uuid: client.uuid.clone(),
             mount: client.mount.as_ref().map(|m| m.display().to_string()),
-            registered: client.pipe.is_some(),
+            registered: client.is_registered(),
             queued_lists,
             pipe_full,
         }
@@ -185,7 +202,7 @@ fn wait(shared: &Shared, until: &Until, timeout: Duration) -> Reply {
         if left.is_zero() {
             return Err(wrong(Errno(libc::ETIMEDOUT as u16), "timed out"));
         }
-        state = shared.wait(state, left.min(Duration::from_millis(50)));
+        shared.wait(&mut state, left.min(Duration::from_millis(50)));
     }
 }
 
@@ -208,11 +225,11 @@ fn holds(state: &State, until: &Until, fids: &[Fid]) -> bool {
             started.count() >= *at_least
         }
         Until::Agents { at_least } => {
-            let attached = state.clients.values().filter(|client| client.pipe.is_some()).count();
+            let attached = state.clients.values().filter(|client| client.is_registered()).count();
             attached >= *at_least
                 && state.fs.mdts().first().is_some_and(|mdt| mdt.agents().len() >= *at_least)
         }
-        Until::NoAgents => state.clients.values().all(|client| client.pipe.is_none()),
+        Until::NoAgents => state.clients.values().all(|client| !client.is_registered()),
         Until::Calls { name, at_least } => {
             state.calls.iter().filter(|call| call.name == *name).count() >= *at_least
         }

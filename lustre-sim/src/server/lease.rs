@@ -37,14 +37,16 @@ pub fn mark(fd: BorrowedFd<'_>, number: u32) -> std::io::Result<()> {
     }
 }
 
-/// Takes the mark away again.
-pub fn unmark(fd: BorrowedFd<'_>, number: u32) {
-    let lock = byte(libc::F_UNLCK, number);
+/// Takes all marks of an open file description away again.
+pub fn unmark(fd: BorrowedFd<'_>) {
+    let mut lock = byte(libc::F_UNLCK, 0);
+    // To the end of the file.
+    lock.l_len = 0;
     // SAFETY: F_OFD_SETLK takes a flock.
     unsafe { libc::fcntl(fd.as_raw_fd(), libc::F_OFD_SETLK, &raw const lock) };
 }
 
-/// Whether a description with this mark is still open. `fd` is another description of the same directory.
+/// Whether another description than that of `fd`, of the same directory, is open and has this mark.
 pub fn is_marked(fd: BorrowedFd<'_>, number: u32) -> bool {
     let mut lock = byte(libc::F_WRLCK, number);
     // SAFETY: F_OFD_GETLK fills a flock.

@@ -164,8 +164,8 @@ impl Server {
     /// Waits until a command ends the server.
     pub fn wait(&self) {
         while !self.stopping.load(Ordering::Acquire) {
-            let guard = self.shared.lock();
-            drop(self.shared.wait(guard, Duration::from_millis(200)));
+            let mut guard = self.shared.lock();
+            self.shared.wait(&mut guard, Duration::from_millis(200));
         }
     }
 
@@ -186,13 +186,13 @@ impl Drop for Server {
         }
         let clients: Vec<_> = self.shared.lock().clients.keys().copied().collect();
         for client in clients {
-            self.shared.lock().detach(client, None);
+            self.shared.lock().detach(client, None, 0);
         }
         let _ = std::fs::remove_file(self.root.join(protocol::SOCKET));
     }
 }
 
-pub use signals::{StopSignals, block_stop_signals};
+pub use signals::{StopSignals, catch_stop_signals};
 
 /// A lease that is broken (see [`lease`]) sends SIGIO, which would end the process.
 fn ignore_lease_breaks() {

@@ -1,32 +1,44 @@
-//! Signals that end the server.
+//! Signals that end a program.
 
 use std::io;
+use std::os::fd::{IntoRawFd, OwnedFd};
+use std::sync::atomic::{AtomicI32, Ordering};
 
-/// SIGINT, SIGTERM and SIGHUP, blocked in all threads that are started afterwards.
+use rustix::pipe::{PipeFlags, pipe_with};
+
+/// Where the handler tells of a signal.
+static TOLD: AtomicI32 = AtomicI32::new(-1);
+
+/// SIGINT, SIGTERM and SIGHUP, which no longer end this program by themselves. Programs that it starts get them as usual.
 #[derive(Debug)]
-pub struct StopSignals(libc::sigset_t);
+pub struct StopSignals(OwnedFd);
 
-/// Blocks the signals that end a program in this thread and in those it starts.
-pub fn block_stop_signals() -> io::Result<StopSignals> {
-    // SAFETY: a signal set is plain data, filled by sigemptyset; the calls only read and write it.
+/// Catches the signals that end a program.
+pub fn catch_stop_signals() -> io::Result<StopSignals> {
+    let (told, tell) = pipe_with(PipeFlags::CLOEXEC)?;
+    TOLD.store(tell.into_raw_fd(), Ordering::Release);
+    let handler: extern "C" fn(libc::c_int) = tell_of_signal;
+    for signal in [libc::SIGINT, libc::SIGTERM, libc::SIGHUP] {
+        // SAFETY: the handler does only what is allowed in one.
+        if unsafe { libc::signal(signal, handler as libc::sighandler_t) } == libc::SIG_ERR {
+            return Err(io::Error::last_os_error());
+        }
+    }
+    Ok(StopSignals(told))
+}
+
+extern "C" fn tell_of_signal(_: libc::c_int) {
+    // SAFETY: errno belongs to this thread, the byte outlives the call, and the descriptor is never closed.
     unsafe {
-        let mut set: libc::sigset_t = std::mem::zeroed();
-        libc::sigemptyset(&mut set);
-        for signal in [libc::SIGINT, libc::SIGTERM, libc::SIGHUP] {
-            libc::sigaddset(&mut set, signal);
-        }
-        match libc::pthread_sigmask(libc::SIG_BLOCK, &set, std::ptr::null_mut()) {
-            0 => Ok(StopSignals(set)),
-            error => Err(io::Error::from_raw_os_error(error)),
-        }
+        let errno = *libc::__errno_location();
+        libc::write(TOLD.load(Ordering::Acquire), b"!".as_ptr().cast(), 1);
+        *libc::__errno_location() = errno;
     }
 }
 
 impl StopSignals {
     /// Waits for one of them.
     pub fn wait(&self) {
-        let mut signal = 0;
-        // SAFETY: waits for the set that was blocked.
-        while unsafe { libc::sigwait(&self.0, &mut signal) } != 0 {}
+        while rustix::io::read(&self.0, &mut [0; 1]) == Err(rustix::io::Errno::INTR) {}
     }
 }

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::PathBuf;
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::mpsc::{self, Sender, channel};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use lustreapi_sys::Fid;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use super::agent::{AgentPipe, Frame};
+use super::agent::{AgentPipe, Broadcast, Frame};
 use super::clock::Clock;
 use super::lease;
 use super::mounts;
@@ -40,16 +41,35 @@ pub struct Client {
     pub uuid: String,
     /// Its mount point, where known.
     pub mount: Option<PathBuf>,
-    /// Its copytool's pipe.
-    pub pipe: Option<Arc<AgentPipe>>,
-    /// Which of its registrations that is.
-    registration: u64,
+    /// Those that registered through it, as its kernel knows them (`kkuc_groups`).
+    receivers: Vec<Receiver>,
+    /// Marks of roots that end all registrations when they are closed.
+    roots: Vec<u32>,
     /// The last list it was sent.
     last: Option<Arc<[u8]>>,
 }
 
-/// A copytool's pipe and the number of its registration.
-pub type Registration = (Arc<AgentPipe>, u64);
+impl Client {
+    /// The pipes that lists are written into.
+    pub fn pipes(&self) -> impl Iterator<Item = &Arc<AgentPipe>> {
+        self.receivers.iter().filter_map(|receiver| receiver.pipe.as_ref())
+    }
+
+    /// Whether a copytool is registered.
+    pub fn is_registered(&self) -> bool {
+        self.pipes().next().is_some()
+    }
+}
+
+/// `struct kkuc_reg`.
+struct Receiver {
+    /// `lk_uid`.
+    id: u32,
+    /// Of this registration.
+    number: u32,
+    /// None once it is broken: the entry stays.
+    pipe: Option<Arc<AgentPipe>>,
+}
 
 /// Everything that the lock protects.
 pub struct State {
@@ -65,10 +85,12 @@ pub struct State {
     pub faults: Faults,
     /// Calls made so far.
     pub calls: VecDeque<CallRecord>,
+    /// How many are being served and are not among them yet.
+    pub serving: usize,
     /// Calls that wait for their reply.
     waiting: BTreeMap<CallId, Sender<Result<Answer, Errno>>>,
     next_call: u64,
-    next_registration: u64,
+    next_registration: u32,
     root_fd: OwnedFd,
     shared: Weak<Shared>,
 }
@@ -84,7 +106,7 @@ pub enum Pending {
     /// It is there.
     Now(Result<Answer, Errno>),
     /// It will be.
-    Later(CallId, Receiver<Result<Answer, Errno>>),
+    Later(CallId, mpsc::Receiver<Result<Answer, Errno>>),
 }
 
 impl Shared {
@@ -99,6 +121,7 @@ impl Shared {
                 clients: BTreeMap::new(),
                 faults: Faults::default(),
                 calls: VecDeque::new(),
+                serving: 0,
                 waiting: BTreeMap::new(),
                 next_call: 0,
                 next_registration: 0,
@@ -111,7 +134,7 @@ impl Shared {
 
     /// The state, for as long as the guard lives. Waiters look again afterwards if [`Shared::notify`] is called.
     pub fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Tells waiters that the state has changed.
@@ -120,8 +143,8 @@ impl Shared {
     }
 
     /// Waits for a change, or the time.
-    pub fn wait<'a>(&self, guard: MutexGuard<'a, State>, timeout: Duration) -> MutexGuard<'a, State> {
-        self.changed.wait_timeout(guard, timeout).unwrap_or_else(PoisonError::into_inner).0
+    pub fn wait(&self, guard: &mut MutexGuard<'_, State>, timeout: Duration) {
+        self.changed.wait_for(guard, timeout);
     }
 }
 
@@ -145,7 +168,14 @@ impl State {
         let uuid = uuid(self.tree.root(), id);
         self.clients.insert(
             id,
-            Client { identity, uuid: uuid.clone(), mount, pipe: None, registration: 0, last: None },
+            Client {
+                identity,
+                uuid: uuid.clone(),
+                mount,
+                receivers: Vec::new(),
+                roots: Vec::new(),
+                last: None,
+            },
         );
         self.feed(FsEvent::Mount { client: id, uuid });
         id
@@ -211,8 +241,10 @@ impl State {
                 }
                 Effect::Deliver { delivery, client, frame } => self.deliver(delivery, client, frame),
                 Effect::Shutdown { client, frame } => {
-                    if let Some(pipe) = self.clients.get_mut(&client).and_then(|c| c.pipe.take()) {
-                        pipe.push(Frame { delivery: None, bytes: frame, delay: Duration::ZERO, last: true });
+                    let receivers = self.clients.get_mut(&client).map(|c| std::mem::take(&mut c.receivers));
+                    for pipe in receivers.into_iter().flatten().filter_map(|receiver| receiver.pipe) {
+                        let bytes = Arc::clone(&frame);
+                        pipe.push(Frame { broadcast: None, bytes, delay: Duration::ZERO, last: true });
                     }
                 }
                 Effect::SwapLayouts { fid, volatile } => {
@@ -235,24 +267,33 @@ impl State {
 
     fn deliver(&mut self, delivery: DeliveryId, client: ClientId, frame: Arc<[u8]>) {
         let delay = Duration::from_millis(self.faults.delay_ms);
-        let Some((pipe, last)) = self.clients.get_mut(&client).map(|c| (c.pipe.clone(), &mut c.last)) else {
+        let Some(receiving) = self.clients.get_mut(&client) else {
             return self.report_later(delivery, Outcome::Failed(Errno::PIPE));
         };
-        let Some(pipe) = pipe else {
-            return self.report_later(delivery, Outcome::Failed(Errno::PIPE));
-        };
+        let pipes: Vec<_> = receiving.pipes().cloned().collect();
+        if pipes.is_empty() {
+            // Where all that is left are broken pipes, nobody gets it and the MDT hears of success: the first MDT to find the
+            // pipe broken forgets the copytool, the others lose what they send (`libcfs_kkuc_group_put`).
+            let lost = !receiving.receivers.is_empty();
+            let outcome = if lost { Outcome::Accepted } else { Outcome::Failed(Errno::AGAIN) };
+            return self.report_later(delivery, outcome);
+        }
         if self.faults.fail_deliveries > 0 {
             self.faults.fail_deliveries -= 1;
             return self.report_later(delivery, Outcome::Failed(Errno::IO));
         }
-        *last = Some(Arc::clone(&frame));
+        receiving.last = Some(Arc::clone(&frame));
         let outcome = if self.faults.deliver_twice > 0 {
             self.faults.deliver_twice -= 1;
             Outcome::AnswerLost
         } else {
             Outcome::Accepted
         };
-        pipe.push(Frame { delivery: Some((delivery, outcome)), bytes: frame, delay, last: false });
+        let broadcast = Broadcast::new(delivery, outcome, pipes.len());
+        for pipe in pipes {
+            let (broadcast, bytes) = (Some(Arc::clone(&broadcast)), Arc::clone(&frame));
+            pipe.push(Frame { broadcast, bytes, delay, last: false });
+        }
     }
 
     /// Reports from another thread: the model is not entered while its effects are carried out.
@@ -269,101 +310,129 @@ impl State {
     pub fn redeliver(&mut self) -> usize {
         let mut count = 0;
         for client in self.clients.values() {
-            if let (Some(pipe), Some(last)) = (&client.pipe, &client.last) {
-                pipe.push(Frame {
-                    delivery: None,
-                    bytes: Arc::clone(last),
-                    delay: Duration::ZERO,
-                    last: false,
-                });
+            let Some(last) = &client.last else { continue };
+            for pipe in client.pipes() {
+                let bytes = Arc::clone(last);
+                pipe.push(Frame { broadcast: None, bytes, delay: Duration::ZERO, last: false });
                 count += 1;
             }
         }
         count
     }
 
-    /// Takes a copytool's pipe. To be done before the model registers it, which may send lists at once; returns the pipe
-    /// that was there, which stays if the model refuses.
+    /// Takes a copytool's pipe, and returns the number of its registration. To be done before the model registers it, which
+    /// may send lists at once.
+    ///
+    /// EEXIST if a copytool has registered through the same open root already, where closing it matters
+    /// (`copy_and_ct_start`).
     pub fn attach(
         &mut self,
         client: ClientId,
         root: BorrowedFd<'_>,
+        id: u32,
         pipe: OwnedFd,
-    ) -> io::Result<Option<Registration>> {
+    ) -> io::Result<u32> {
+        let on_close = self.fs.behaviour().close_deregisters;
+        if on_close && !self.roots_of(client, root).is_empty() {
+            return Err(io::Error::from_raw_os_error(libc::EEXIST));
+        }
         let shared = self.shared.clone();
         self.next_registration += 1;
-        let registration = self.next_registration;
-        let report = Box::new(move |delivery: Option<DeliveryId>, outcome: Outcome| {
-            let (Some(shared), Some(delivery)) = (shared.upgrade(), delivery) else { return };
+        let number = self.next_registration;
+        let report = Box::new(move |broadcast: Option<Arc<Broadcast>>, written: bool| {
+            let Some(shared) = shared.upgrade() else { return };
             let mut state = shared.lock();
+            if !written {
+                state.broken(client, number);
+            }
+            let Some((broadcast, outcome)) =
+                broadcast.and_then(|broadcast| broadcast.settle(written).map(|outcome| (broadcast, outcome)))
+            else {
+                return;
+            };
             // A broken pipe is the end of its own registration, not of one that came after.
-            let current = state
-                .clients
-                .get(&client)
-                .is_some_and(|c| c.pipe.is_some() && c.registration == registration);
+            let current = state.clients.get(&client).is_some_and(Client::is_registered);
             let outcome = match outcome {
-                Outcome::Failed(Errno::PIPE) if !current => Outcome::Failed(Errno::NOTCONN),
+                Outcome::Failed(Errno::PIPE) if current => Outcome::Failed(Errno::NOTCONN),
                 outcome => outcome,
             };
-            state.feed(FsEvent::Delivered { delivery, outcome });
+            state.feed(FsEvent::Delivered { delivery: broadcast.delivery, outcome });
         });
         let pipe = AgentPipe::start(pipe, report)?;
-        lease::mark(root, client.0)?;
-        let Some(slot) = self.clients.get_mut(&client) else { return Ok(None) };
-        let before = slot.pipe.replace(pipe).map(|pipe| (pipe, slot.registration));
-        slot.registration = registration;
-        Ok(before)
+        if on_close {
+            lease::mark(root, number)?;
+        }
+        if let Some(client) = self.clients.get_mut(&client) {
+            client.receivers.push(Receiver { id, number, pipe: Some(pipe) });
+            client.roots.extend(on_close.then_some(number));
+        }
+        Ok(number)
     }
 
-    /// Settles a registration that the model accepted or refused.
-    pub fn attached(
-        &mut self,
-        client: ClientId,
-        root: BorrowedFd<'_>,
-        before: Option<Registration>,
-        accepted: bool,
-    ) {
-        let Some(slot) = self.clients.get_mut(&client) else { return };
-        if accepted {
-            if let Some((pipe, _)) = before {
-                pipe.close();
-            }
-        } else {
-            let (pipe, registration) = before.map_or((None, 0), |(pipe, number)| (Some(pipe), number));
-            if let Some(refused) = std::mem::replace(&mut slot.pipe, pipe) {
-                refused.close();
-            }
-            slot.registration = registration;
-        }
-        if !accepted || slot.pipe.is_none() {
-            // Whoever was refused keeps nothing alive, however long it has the root open.
-            lease::unmark(root, client.0);
-        }
+    /// The model has refused a registration.
+    pub fn refused(&mut self, client: ClientId, root: BorrowedFd<'_>, number: u32) {
+        self.unmark(client, root);
+        let Some(client) = self.clients.get_mut(&client) else { return };
+        let (refused, others) =
+            std::mem::take(&mut client.receivers).into_iter().partition(|r| r.number == number);
+        client.receivers = others;
+        close_all(refused);
     }
 
-    /// Ends a registration.
-    pub fn detach(&mut self, client: ClientId, root: Option<BorrowedFd<'_>>) {
+    /// A receiver is gone. Its entry stays.
+    fn broken(&mut self, client: ClientId, number: u32) {
+        let Some(mount) = self.clients.get_mut(&client) else { return };
+        let Some(receiver) = mount.receivers.iter_mut().find(|receiver| receiver.number == number) else {
+            return;
+        };
+        receiver.pipe = None;
+        let receiver = receiver.id;
+        self.feed(FsEvent::ReceiverGone { client, receiver });
+    }
+
+    /// Ends what one receiver registered, or all if it is 0.
+    pub fn detach(&mut self, client: ClientId, root: Option<BorrowedFd<'_>>, id: u32) {
         if let Some(root) = root {
-            lease::unmark(root, client.0);
+            self.unmark(client, root);
         }
-        if let Some(pipe) = self.clients.get_mut(&client).and_then(|c| c.pipe.take()) {
-            pipe.close();
-        }
+        let Some(client) = self.clients.get_mut(&client) else { return };
+        let (ended, others) =
+            std::mem::take(&mut client.receivers).into_iter().partition(|r| id == 0 || r.id == id);
+        client.receivers = others;
+        close_all(ended);
     }
 
-    /// Looks at everything that can change without anybody telling: registrations whose process has died, files that were
+    /// The marks that this very root has.
+    fn roots_of(&self, client: ClientId, root: BorrowedFd<'_>) -> Vec<u32> {
+        let marks = self.clients.get(&client).map(|client| client.roots.clone()).unwrap_or_default();
+        let own =
+            |mark: &u32| lease::is_marked(self.root_fd.as_fd(), *mark) && !lease::is_marked(root, *mark);
+        marks.into_iter().filter(own).collect()
+    }
+
+    /// Closing this root ends nothing any more.
+    fn unmark(&mut self, client: ClientId, root: BorrowedFd<'_>) {
+        let own = self.roots_of(client, root);
+        if let Some(client) = self.clients.get_mut(&client) {
+            client.roots.retain(|mark| !own.contains(mark));
+        }
+        lease::unmark(root);
+    }
+
+    /// Looks at everything that can change without anybody telling: mount roots that were closed, files that were
     /// written or unlinked, volatile files that nobody has open.
     pub fn sync(&mut self) {
-        let gone: Vec<ClientId> = self
-            .clients
-            .iter()
-            .filter(|(id, client)| client.pipe.is_some() && !lease::is_marked(self.root_fd.as_fd(), id.0))
-            .map(|(id, _)| *id)
-            .collect();
-        for client in gone {
-            tracing::info!(client = client.0, "the copytool's mount was closed");
-            self.detach(client, None);
-            self.own_call(client, Call::Unregister);
+        let mut closed = Vec::new();
+        for (id, client) in &mut self.clients {
+            let before = client.roots.len();
+            client.roots.retain(|mark| lease::is_marked(self.root_fd.as_fd(), *mark));
+            if client.roots.len() < before {
+                closed.push(*id);
+            }
+        }
+        for client in closed {
+            tracing::info!(client = client.0, "a mount root through which a copytool registered was closed");
+            self.own_call(client, Call::Unregister { receiver: 0 });
         }
         for (fid, volatile) in self.tree.fids() {
             self.refresh(fid);
@@ -403,7 +472,10 @@ impl State {
     pub fn fid_of(&mut self, fd: BorrowedFd<'_>, wanted: Option<Fid>) -> Result<Fid, Errno> {
         let metadata = metadata_of(fd).map_err(errno)?;
         if metadata.is_dir() {
-            return Ok(self.tree.directory_fid(&metadata));
+            // A directory is where what is in it will be.
+            let inside = self.tree.relative_path(fd).unwrap_or_default().join("file");
+            let mdt = self.tree.mdt_of_path(&inside);
+            return Ok(self.tree.directory_fid(&metadata, mdt));
         }
         if !metadata.is_file() {
             return Err(Errno(libc::ENOTTY as u16));
@@ -447,8 +519,9 @@ impl State {
         }
     }
 
-    /// Notes a call.
+    /// Notes a call that was served.
     pub fn record(&mut self, record: CallRecord) {
+        self.serving -= 1;
         if self.calls.len() == MAX_CALLS {
             self.calls.pop_front();
         }
@@ -457,6 +530,10 @@ impl State {
             shared.notify();
         }
     }
+}
+
+fn close_all(receivers: Vec<Receiver>) {
+    receivers.into_iter().filter_map(|receiver| receiver.pipe).for_each(|pipe| pipe.close());
 }
 
 /// An I/O error's number.

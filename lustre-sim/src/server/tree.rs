@@ -11,12 +11,9 @@ use std::path::{Path, PathBuf};
 use lustreapi_sys::Fid;
 use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags, Timespec, Timestamps};
 
+use crate::mdt::{ROOT_FID, directory_sequence};
 use crate::protocol;
 
-/// FID of the root directory.
-pub const ROOT_FID: Fid = Fid::new(0x2_0000_0007, 1, 0);
-/// Sequence from which directories get their FIDs. The model does not know them.
-const DIRECTORY_SEQUENCE: u64 = 0x2_0000_0401;
 /// Directories below the root that are looked into for the path of a FID.
 const MAX_DEPTH: usize = 64;
 
@@ -125,12 +122,12 @@ impl Tree {
     }
 
     /// The FID of a directory, given at the first question.
-    pub fn directory_fid(&mut self, metadata: &fs::Metadata) -> Fid {
+    pub fn directory_fid(&mut self, metadata: &fs::Metadata, mdt: u32) -> Fid {
         let key = (metadata.dev(), metadata.ino());
         if fs::metadata(&self.root).is_ok_and(|root| (root.dev(), root.ino()) == key) {
             return ROOT_FID;
         }
-        let next = Fid::new(DIRECTORY_SEQUENCE, self.directories.len() as u32 + 1, 0);
+        let next = Fid::new(directory_sequence(mdt), self.directories.len() as u32 + 1, 0);
         *self.directories.entry(key).or_insert(next)
     }
 

@@ -209,7 +209,7 @@ impl World {
     }
 
     pub fn register(&mut self, archives: &[u32]) {
-        self.ok(Call::Register { archives: archives.to_vec() });
+        self.ok(Call::Register { receiver: 1, archives: archives.to_vec() });
     }
 
     pub fn request(&mut self, action: Action, files: &[Fid], data: &[u8]) -> Result<(), Errno> {

@@ -1,0 +1,39 @@
+//! With the feature `bindgen`: the types of the system's Lustre headers, for `lustreapi_sys::system`.
+
+fn main() {
+    println!("cargo::rerun-if-changed=build.rs");
+    #[cfg(feature = "bindgen")]
+    generate();
+}
+
+#[cfg(feature = "bindgen")]
+fn generate() {
+    println!("cargo::rerun-if-env-changed=LUSTRE_INCLUDE");
+    let include = std::env::var("LUSTRE_INCLUDE").unwrap_or_else(|_| "/usr/include".to_owned());
+    let mut source = "#include <stdbool.h>\n".to_owned();
+    for header in ["linux/lustre/lustre_user.h", "linux/lustre/lustre_kernelcomm.h"] {
+        let path = format!("{include}/{header}");
+        if !std::path::Path::new(&path).exists() {
+            println!(
+                "cargo::error={path} is missing: install Lustre's headers, or set LUSTRE_INCLUDE to a Lustre tree's include/uapi"
+            );
+            return;
+        }
+        println!("cargo::rerun-if-changed={path}");
+        source += &format!("#include <{header}>\n");
+    }
+    let out = std::path::PathBuf::from(std::env::var_os("OUT_DIR").unwrap_or_default()).join("system.rs");
+    let made = bindgen::builder()
+        .header_contents("lustre.h", &source)
+        .clang_arg(format!("-I{include}"))
+        .allowlist_type("lu_fid|hsm_.*|kuc_hdr|lustre_kernelcomm")
+        .derive_debug(false)
+        .layout_tests(false)
+        .wrap_unsafe_ops(true)
+        .generate()
+        .map_err(|error| error.to_string())
+        .and_then(|bindings| bindings.write_to_file(out).map_err(|error| error.to_string()));
+    if let Err(error) = made {
+        println!("cargo::error=the headers in {include} cannot be read: {}", error.replace('\n', " "));
+    }
+}
