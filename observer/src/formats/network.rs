@@ -1,0 +1,79 @@
+//! What `lnetctl` prints: YAML of one kind, read line by line.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+/// One of this host's interfaces, as `lnetctl net show -v 4` tells it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub struct Interface {
+    /// Its NID.
+    pub nid: String,
+    /// `up` or `down`.
+    pub status: String,
+    /// Messages sent.
+    pub send_count: u64,
+    /// Messages received.
+    pub recv_count: u64,
+    /// Messages dropped.
+    pub drop_count: u64,
+    /// 1000 when all is well.
+    pub health: Option<u64>,
+}
+
+/// The interfaces of `lnetctl net show -v 4`.
+pub fn interfaces(text: &str) -> Vec<Interface> {
+    let mut found: Vec<Interface> = Vec::new();
+    for line in text.lines() {
+        let Some((name, value)) = line.trim_start_matches([' ', '-']).split_once(':') else { continue };
+        let value = value.trim();
+        if name == "nid" {
+            found.push(Interface { nid: value.to_owned(), ..Interface::default() });
+            continue;
+        }
+        let Some(interface) = found.last_mut() else { continue };
+        let number = || value.parse().unwrap_or(0);
+        match name {
+            "status" => value.clone_into(&mut interface.status),
+            "send_count" => interface.send_count = number(),
+            "recv_count" => interface.recv_count = number(),
+            "drop_count" => interface.drop_count = number(),
+            "health value" => interface.health = value.parse().ok(),
+            _ => {}
+        }
+    }
+    found
+}
+
+/// The numbers of `lnetctl stats show` or `lnetctl global show`, by name.
+pub fn numbers(text: &str) -> BTreeMap<&str, u64> {
+    text.lines().filter_map(number).collect()
+}
+
+fn number(line: &str) -> Option<(&str, u64)> {
+    let (name, value) = line.split_once(':')?;
+    Some((name.trim(), value.trim().parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn interfaces_of_a_host() {
+        let text = "net:\n-     net type: lo\n      local NI(s):\n      -     nid: 0@lo\n            status: up\n\
+            \x20           statistics:\n                  send_count: 78394\n                  recv_count: 5\n\
+            \x20           health stats:\n                  health value: 1000\n\
+            -     net type: tcp\n      local NI(s):\n      -     nid: 192.168.77.1@tcp\n            status: down\n";
+        let found = interfaces(text);
+        assert_eq!(found.len(), 2);
+        assert_eq!((&*found[0].nid, found[0].send_count, found[0].health), ("0@lo", 78394, Some(1000)));
+        assert_eq!((&*found[1].nid, &*found[1].status, found[1].health), ("192.168.77.1@tcp", "down", None));
+    }
+
+    #[test]
+    fn numbers_of_a_host() {
+        let found = numbers("statistics:\n    send_length: 89241632\n    drop_length: 0\n");
+        assert_eq!(found.into_iter().collect::<Vec<_>>(), [("drop_length", 0), ("send_length", 89241632)]);
+    }
+}

@@ -1,0 +1,92 @@
+//! `stats`, `md_stats`: operations with how often and how long (`lprocfs_stats_seq_show`, lustre/obdclass/lprocfs_status.c).
+//!
+//! ```text
+//! snapshot_time   1797637668.474490425 secs.nsecs
+//! start_time      1797637605.604451355 secs.nsecs
+//! elapsed_time    62.870039070 secs.nsecs
+//! open            219 samples [usecs] 225 46280 685260 7715629950
+//! ioctl           4 samples [reqs]
+//! ```
+
+/// One operation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Operation<'a> {
+    /// Its name.
+    pub name: &'a str,
+    /// How often.
+    pub samples: u64,
+    /// In what its values are: `usecs`, `bytes`, `reqs`.
+    pub unit: &'a str,
+    /// What the samples were, where that is kept.
+    pub values: Option<Values>,
+}
+
+/// The values of samples, in their unit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Values {
+    /// The least.
+    pub min: u64,
+    /// The most.
+    pub max: u64,
+    /// All together.
+    pub sum: u64,
+}
+
+/// The operations of a file.
+pub fn operations(text: &str) -> impl Iterator<Item = Operation<'_>> {
+    text.lines().filter_map(operation)
+}
+
+fn operation(line: &str) -> Option<Operation<'_>> {
+    let mut words = line.split_ascii_whitespace();
+    let name = words.next()?;
+    let samples = words.next()?.parse().ok()?;
+    words.next().filter(|word| *word == "samples")?;
+    let unit = words.next()?.strip_prefix('[')?.strip_suffix(']')?;
+    let mut number = || words.next()?.parse().ok();
+    let values = (|| Some(Values { min: number()?, max: number()?, sum: number()? }))();
+    Some(Operation { name, samples, unit, values })
+}
+
+/// Since when is counted, in seconds since 1970. Older versions do not say.
+pub fn start_time(text: &str) -> Option<u64> {
+    let line = text.lines().take(5).find_map(|line| line.trim_start().strip_prefix("start_time"))?;
+    let time = line.trim_start_matches(':').split_ascii_whitespace().next()?;
+    time.split('.').next()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines() {
+        let values = |min, max, sum| Some(Values { min, max, sum });
+        for (line, expected) in [
+            (
+                "open                219 samples [usecs] 225 46280 685260 7715629950",
+                Some(("open", 219, "usecs", values(225, 46280, 685260))),
+            ),
+            ("ioctl   4 samples [reqs]", Some(("ioctl", 4, "reqs", None))),
+            ("old   4 samples [usec] 1 2 3", Some(("old", 4, "usec", values(1, 2, 3)))),
+            ("snapshot_time    1797637668.474490425 secs.nsecs", None),
+            ("open 219", None),
+            ("", None),
+        ] {
+            let expected =
+                expected.map(|(name, samples, unit, values)| Operation { name, samples, unit, values });
+            assert_eq!(operation(line), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn times() {
+        let new = "snapshot_time             1797637663.67 secs.nsecs\nstart_time                1797637612.2 secs.nsecs\n";
+        assert_eq!(start_time(new), Some(1_797_637_612));
+        assert_eq!(start_time("\nsnapshot_time:  1.5\nstart_time:  7.5 secs.nsecs\n"), Some(7));
+        assert_eq!(
+            start_time("snapshot_time             1701093031.365709921 secs.nsecs\nopen 1 samples [reqs]\n"),
+            None
+        );
+    }
+}

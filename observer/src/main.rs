@@ -1,0 +1,53 @@
+//! `coordinatool-observer`: see the library.
+
+use std::process::ExitCode;
+
+use clap::Parser;
+use coordinatool_observer::options::{Command, Options};
+use coordinatool_observer::reader::{self, Readings};
+use coordinatool_observer::server;
+use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
+
+fn main() -> ExitCode {
+    let options = Options::parse();
+    let result = match &options.command {
+        Some(Command::Read { source }) => reader::print(*source, &options.root, options.run_dir.as_deref()),
+        None => run(&options),
+    };
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("coordinatool-observer: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Listens until told to stop.
+fn run(options: &Options) -> Result<(), String> {
+    tracing_subscriber::fmt().with_writer(std::io::stderr).with_target(false).without_time().init();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|error| error.to_string())?.block_on(async {
+        let mut stop = signal(SignalKind::terminate()).map_err(|error| error.to_string())?;
+        let readings = Readings::default();
+        let mut first = None;
+        for address in &options.listen {
+            let failed = |error| format!("cannot listen on {address}: {error} (--listen)");
+            let listener = TcpListener::bind(address).await.map_err(failed)?;
+            let address = listener.local_addr().map_err(failed)?;
+            tracing::info!("listening on http://{address}/metrics");
+            first.get_or_insert(address);
+            tokio::spawn(server::serve(listener, readings.clone()));
+        }
+        readings.keep(options);
+        if let (Some(path), Some(address)) = (&options.address_file, first) {
+            std::fs::write(path, address.to_string())
+                .map_err(|error| format!("{}: {error}", path.display()))?;
+        }
+        // Without a service manager nobody wants to know.
+        let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
+        stop.recv().await;
+        Ok(())
+    })
+}

@@ -1,0 +1,113 @@
+//! Figures in Prometheus' text format.
+//!
+//! <https://prometheus.io/docs/instrumenting/exposition_formats/#text-based-format>
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+/// What a figure does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// Only grows, until its target is mounted anew.
+    Counter,
+    /// Goes up and down.
+    Gauge,
+}
+
+/// A metric: one name, of which there may be many series.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Family {
+    /// Its name.
+    pub name: &'static str,
+    /// What it does.
+    pub kind: Kind,
+    /// What it means.
+    pub help: &'static str,
+}
+
+impl Family {
+    /// One that only grows.
+    pub const fn counter(name: &'static str, help: &'static str) -> Self {
+        Self { name, kind: Kind::Counter, help }
+    }
+
+    /// One that goes up and down.
+    pub const fn gauge(name: &'static str, help: &'static str) -> Self {
+        Self { name, kind: Kind::Gauge, help }
+    }
+}
+
+/// Figures as they are collected.
+#[derive(Debug, Default)]
+pub struct Metrics {
+    /// By name, each with the lines of its series: those of one metric must stand together.
+    families: BTreeMap<&'static str, (&'static Family, String)>,
+}
+
+impl Metrics {
+    /// Adds a series. Labels are written in the order given.
+    pub fn add(&mut self, family: &'static Family, labels: &[(&str, &str)], value: u64) {
+        let (_, lines) = self.families.entry(family.name).or_insert_with(|| (family, String::new()));
+        lines.push_str(family.name);
+        if !labels.is_empty() {
+            lines.push('{');
+            for (index, (name, text)) in labels.iter().enumerate() {
+                if index > 0 {
+                    lines.push(',');
+                }
+                lines.push_str(name);
+                lines.push_str("=\"");
+                escape(text, lines);
+                lines.push('"');
+            }
+            lines.push('}');
+        }
+        // Writing into a text cannot fail.
+        let _ = writeln!(lines, " {value}");
+    }
+
+    /// All of them, by name.
+    pub fn text(self) -> String {
+        let mut text = String::new();
+        for (name, (family, lines)) in self.families {
+            let kind = match family.kind {
+                Kind::Counter => "counter",
+                Kind::Gauge => "gauge",
+            };
+            let _ = write!(text, "# HELP {name} {}\n# TYPE {name} {kind}\n{lines}", family.help);
+        }
+        text
+    }
+}
+
+/// A label's text: a job's or a client's name may hold anything.
+fn escape(text: &str, into: &mut String) {
+    for c in text.chars() {
+        match c {
+            '\\' => into.push_str("\\\\"),
+            '"' => into.push_str("\\\""),
+            '\n' => into.push_str("\\n"),
+            c => into.push(c),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    static JOBS: Family = Family::counter("jobs_total", "Jobs");
+    static ALIVE: Family = Family::gauge("alive", "Whether it lives");
+
+    #[test]
+    fn series_of_one_metric_stand_together() {
+        let mut metrics = Metrics::default();
+        metrics.add(&JOBS, &[("job", "a\"b\\c\nd"), ("host", "é")], 1);
+        metrics.add(&ALIVE, &[], 0);
+        metrics.add(&JOBS, &[("job", "")], u64::MAX);
+        let expected = "# HELP alive Whether it lives\n# TYPE alive gauge\nalive 0\n\
+            # HELP jobs_total Jobs\n# TYPE jobs_total counter\n\
+            jobs_total{job=\"a\\\"b\\\\c\\nd\",host=\"é\"} 1\njobs_total{job=\"\"} 18446744073709551615\n";
+        assert_eq!(metrics.text(), expected);
+    }
+}

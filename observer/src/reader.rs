@@ -1,0 +1,160 @@
+//! Processes that read, one for each source at a time, and what they read last.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::Path;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use clap::ValueEnum;
+use parking_lot::Mutex;
+use rustix::fs::{FlockOperation, flock};
+use rustix::process::{Signal, set_parent_process_death_signal};
+use tokio::io::AsyncReadExt;
+use tokio::process::{Child, Command};
+
+use crate::options::Options;
+use crate::sources::Source;
+
+/// No reading is longer, in bytes.
+const MAX_READING: u64 = 256 << 20;
+/// Figures are not given any longer once they are older than so many periods: a gap is better than a lie.
+const PERIODS: u32 = 3;
+
+/// What was read of a source.
+#[derive(Debug, Clone)]
+pub struct Found {
+    /// JSON, as the process wrote it.
+    pub facts: Arc<str>,
+    /// Metrics.
+    pub metrics: Arc<str>,
+    /// When the process began to read.
+    pub since: Instant,
+    /// How long it took.
+    pub took: Duration,
+}
+
+/// How a source is.
+#[derive(Debug, Clone, Default)]
+pub struct State {
+    /// What was read last.
+    pub found: Option<Found>,
+    /// Since when a process reads.
+    pub reading: Option<Instant>,
+    /// Why the last process found nothing.
+    pub problem: Option<String>,
+}
+
+impl State {
+    /// What was read, unless it is too old to be told as what is.
+    pub fn fresh(&self, source: Source, now: Instant) -> Option<&Found> {
+        let oldest = source.period() * PERIODS;
+        self.found.as_ref().filter(|found| now.duration_since(found.since) <= oldest)
+    }
+}
+
+/// All sources, shared by who reads and who answers.
+#[derive(Debug, Clone, Default)]
+pub struct Readings(Arc<Mutex<BTreeMap<Source, State>>>);
+
+impl Readings {
+    /// How all of them are now.
+    pub fn all(&self) -> BTreeMap<Source, State> {
+        self.0.lock().clone()
+    }
+
+    fn change(&self, source: Source, change: impl FnOnce(&mut State)) {
+        change(self.0.lock().entry(source).or_default());
+    }
+
+    /// Reads all sources for as long as this process runs.
+    pub fn keep(&self, options: &Options) {
+        for source in Source::value_variants() {
+            tokio::spawn(keep(self.clone(), *source, options.clone()));
+        }
+    }
+}
+
+async fn keep(readings: Readings, source: Source, options: Options) {
+    loop {
+        let since = Instant::now();
+        readings.change(source, |state| state.reading = Some(since));
+        // A process that hangs in the kernel does not die before it is answered. Until then there is no other one.
+        let result = read(source, &options, since).await;
+        readings.change(source, |state| {
+            state.reading = None;
+            state.problem = result.as_ref().err().cloned();
+            if let Ok(found) = result {
+                state.found = Some(found);
+            }
+        });
+        tokio::time::sleep(source.period()).await;
+    }
+}
+
+async fn read(source: Source, options: &Options, since: Instant) -> Result<Found, String> {
+    let mut child = start(source, options).map_err(|error| format!("cannot start a process: {error}"))?;
+    let deadline = Duration::from_secs(options.deadline);
+    let mut output = Vec::new();
+    let mut said = String::new();
+    if let (Some(stdout), Some(stderr)) = (child.stdout.take(), child.stderr.take()) {
+        let (mut stdout, mut stderr) = (stdout.take(MAX_READING), stderr.take(4096));
+        let both = async { tokio::join!(stdout.read_to_end(&mut output), stderr.read_to_string(&mut said)) };
+        if tokio::time::timeout(deadline, both).await.is_err() {
+            tracing::warn!(source = source.name(), "no answer for {} s", options.deadline);
+            // Its end is waited for below.
+            let _ = child.start_kill();
+        }
+    }
+    let status = child.wait().await.map_err(|error| error.to_string())?;
+    if !status.success() {
+        let took = since.elapsed();
+        return Err(match said.trim() {
+            "" if took >= deadline => format!("no answer within {} s", options.deadline),
+            "" => status.to_string(),
+            said => said.to_owned(),
+        });
+    }
+    let output = String::from_utf8(output).map_err(|error| error.to_string())?;
+    let (facts, metrics) = output.split_once('\n').ok_or("the process that read said nothing")?;
+    Ok(Found { facts: facts.into(), metrics: metrics.into(), since, took: since.elapsed() })
+}
+
+fn start(source: Source, options: &Options) -> io::Result<Child> {
+    let mut command = Command::new("/proc/self/exe");
+    command.arg("--root").arg(&options.root);
+    if let Some(directory) = &options.run_dir {
+        command.arg("--run-dir").arg(directory);
+    }
+    command.args(["read", source.name()]);
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()
+}
+
+/// What the process does that reads: prints JSON in one line, then metrics.
+///
+/// # Errors
+/// Another one still reads the same, or nobody listens.
+pub fn print(source: Source, root: &Path, run_dir: Option<&Path>) -> Result<(), String> {
+    // Not for long after whoever asked.
+    let _ = set_parent_process_death_signal(Some(Signal::KILL));
+    let _lock = run_dir.map(|directory| lock(source, directory)).transpose()?;
+    let reading = source.read(root);
+    let mut out = io::stdout().lock();
+    let written = writeln!(out, "{}", reading.facts)
+        .and_then(|()| out.write_all(reading.metrics.text().as_bytes()))
+        .and_then(|()| out.flush());
+    written.map_err(|error| error.to_string())
+}
+
+/// Held until this process ends, however long that takes: so an observer that was started anew starts no second one.
+fn lock(source: Source, directory: &Path) -> Result<File, String> {
+    let path = directory.join(format!("{}.lock", source.name()));
+    let failed = |error: io::Error| format!("{}: {error}", path.display());
+    fs::create_dir_all(directory).map_err(failed)?;
+    let file = File::create(&path).map_err(failed)?;
+    flock(&file, FlockOperation::NonBlockingLockExclusive)
+        .map_err(|_| "a process of an earlier observer still waits for an answer".to_owned())?;
+    Ok(file)
+}

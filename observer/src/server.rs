@@ -1,0 +1,142 @@
+//! HTTP: what was read last, at once.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use http_body_util::Full;
+use hyper::body::{Bytes, Incoming};
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Method, Request, Response, StatusCode};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use serde::Serialize;
+use serde_json::value::RawValue;
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+
+use crate::metrics::{Family, Metrics};
+use crate::reader::Readings;
+
+/// Clients at once. Others wait.
+const MAX_CLIENTS: usize = 64;
+/// Time for the head of a request, and between requests.
+const HEAD: Duration = Duration::from_secs(30);
+
+static AGE: Family =
+    Family::gauge("coordinatool_observer_age_seconds", "How old the figures of a source are, in seconds");
+static READING: Family = Family::gauge(
+    "coordinatool_observer_reading_seconds",
+    "For how long a process has been waiting for a source, in seconds",
+);
+
+/// Answers for as long as the process runs.
+pub async fn serve(listener: TcpListener, readings: Readings) {
+    let room = Arc::new(Semaphore::new(MAX_CLIENTS));
+    loop {
+        let Ok(slot) = Arc::clone(&room).acquire_owned().await else { return };
+        let stream = match listener.accept().await {
+            Ok((stream, _)) => stream,
+            Err(error) => {
+                tracing::warn!("cannot accept a client: {error}");
+                // Out of descriptors, for instance: it will not be better at once.
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                continue;
+            }
+        };
+        let readings = readings.clone();
+        tokio::spawn(async move {
+            let answer = service_fn(|request: Request<Incoming>| {
+                let response = answer(&request, &readings);
+                async { Ok::<_, Infallible>(response) }
+            });
+            let mut server = http1::Builder::new();
+            server.timer(TokioTimer::new()).header_read_timeout(HEAD);
+            if let Err(error) = server.serve_connection(TokioIo::new(stream), answer).await {
+                tracing::debug!("a client: {error}");
+            }
+            drop(slot);
+        });
+    }
+}
+
+fn answer<B>(request: &Request<B>, readings: &Readings) -> Response<Full<Bytes>> {
+    if request.method() != Method::GET && request.method() != Method::HEAD {
+        return plain(StatusCode::METHOD_NOT_ALLOWED, "There is nothing to change here: GET only.\n".into());
+    }
+    match request.uri().path() {
+        "/metrics" => response(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", metrics(readings)),
+        "/api/v1/observer" => response(StatusCode::OK, "application/json", facts(readings)),
+        "/" => plain(StatusCode::OK, "/metrics\n/api/v1/observer\n".into()),
+        _ => plain(StatusCode::NOT_FOUND, "There are /metrics and /api/v1/observer.\n".into()),
+    }
+}
+
+fn plain(code: StatusCode, text: String) -> Response<Full<Bytes>> {
+    response(code, "text/plain; charset=utf-8", text)
+}
+
+fn response(code: StatusCode, kind: &'static str, text: String) -> Response<Full<Bytes>> {
+    let mut response = Response::new(Full::new(Bytes::from(text)));
+    *response.status_mut() = code;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    response
+}
+
+/// What is fresh of all sources, no metric of which is in two of them, and how old it is.
+fn metrics(readings: &Readings) -> String {
+    let now = Instant::now();
+    let mut ours = Metrics::default();
+    let mut text = String::new();
+    for (source, state) in readings.all() {
+        let labels = [("source", source.name())];
+        let since = |then: Instant| now.duration_since(then).as_secs();
+        if let Some(found) = &state.found {
+            ours.add(&AGE, &labels, since(found.since));
+        }
+        ours.add(&READING, &labels, state.reading.map_or(0, since));
+        text.push_str(state.fresh(source, now).map_or("", |found| &*found.metrics));
+    }
+    text + &ours.text()
+}
+
+/// `{"version": ..., "sources": {"targets": {"age_seconds": ..., "facts": ...}}}`; all facts, however old.
+fn facts(readings: &Readings) -> String {
+    let now = Instant::now();
+    let sources = readings.all().into_iter().map(|(source, state)| {
+        let found = state.found;
+        let told = Told {
+            age_seconds: found.as_ref().map(|found| now.duration_since(found.since).as_secs_f64()),
+            took_seconds: found.as_ref().map(|found| found.took.as_secs_f64()),
+            reading_seconds: state.reading.map(|since| now.duration_since(since).as_secs_f64()),
+            problem: state.problem,
+            facts: found.and_then(|found| RawValue::from_string(found.facts.to_string()).ok()),
+        };
+        (source.name(), told)
+    });
+    let sources: BTreeMap<&str, Told> = sources.collect();
+    let all = All { version: env!("CARGO_PKG_VERSION"), sources };
+    serde_json::to_string(&all).unwrap_or_default()
+}
+
+#[derive(Serialize)]
+struct All {
+    version: &'static str,
+    sources: BTreeMap<&'static str, Told>,
+}
+
+/// A source as JSON tells of it.
+#[derive(Serialize)]
+struct Told {
+    /// How old the facts are.
+    age_seconds: Option<f64>,
+    /// How long it took to read them.
+    took_seconds: Option<f64>,
+    /// For how long a process has been reading anew.
+    reading_seconds: Option<f64>,
+    /// Why the last process found nothing.
+    problem: Option<String>,
+    facts: Option<Box<RawValue>>,
+}

@@ -1,0 +1,112 @@
+//! Pacemaker's view of its cluster, as `crm_mon` tells it. Read only.
+
+use roxmltree::{Document, Node};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::{is_installed, output_of};
+use crate::parameters::Parameters;
+
+/// A server of the cluster.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+struct Host {
+    name: String,
+    online: bool,
+    standby: bool,
+    maintenance: bool,
+    /// Not known to be dead: it will be fenced.
+    unclean: bool,
+}
+
+/// A resource.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+struct Resource {
+    id: String,
+    agent: String,
+    role: String,
+    active: bool,
+    managed: bool,
+    failed: bool,
+    hosts: Vec<String>,
+}
+
+/// Reads it. Nothing where there is no Pacemaker.
+pub fn read(parameters: &Parameters) -> Value {
+    if !is_installed("crm_mon") {
+        return json!({});
+    }
+    let found = output_of("crm_mon", &["-1", "--output-as=xml"]).and_then(|text| parse(&text));
+    found.unwrap_or_else(|problem| {
+        parameters.note_problem(problem);
+        json!({})
+    })
+}
+
+fn parse(text: &str) -> Result<Value, String> {
+    let document = Document::parse(text).map_err(|error| format!("crm_mon: {error}"))?;
+    // Both `crm_mon` (up to Pacemaker 2.0) and `pacemaker-result` hold the same.
+    let all = |parent: &str, name: &str| {
+        let inside = document
+            .descendants()
+            .filter(|node| node.has_tag_name(parent))
+            .flat_map(|node| node.descendants());
+        inside.filter(|node| node.has_tag_name(name)).collect::<Vec<_>>()
+    };
+    let hosts: Vec<Host> = all("nodes", "node").into_iter().map(host).collect();
+    let resources: Vec<Resource> = all("resources", "resource").into_iter().map(resource).collect();
+    Ok(json!({ "hosts": hosts, "resources": resources }))
+}
+
+fn text(node: Node<'_, '_>, name: &str) -> String {
+    node.attribute(name).unwrap_or_default().to_owned()
+}
+
+fn flag(node: Node<'_, '_>, name: &str) -> bool {
+    node.attribute(name) == Some("true")
+}
+
+fn host(node: Node<'_, '_>) -> Host {
+    Host {
+        name: text(node, "name"),
+        online: flag(node, "online"),
+        standby: flag(node, "standby"),
+        maintenance: flag(node, "maintenance"),
+        unclean: flag(node, "unclean"),
+    }
+}
+
+fn resource(node: Node<'_, '_>) -> Resource {
+    let hosts = node.children().filter(|child| child.has_tag_name("node"));
+    Resource {
+        id: text(node, "id"),
+        agent: text(node, "resource_agent"),
+        role: text(node, "role"),
+        active: flag(node, "active"),
+        managed: flag(node, "managed"),
+        failed: flag(node, "failed"),
+        hosts: hosts.map(|host| text(host, "name")).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cluster() {
+        let text = r#"<pacemaker-result api-version="2.25" request="crm_mon -1 --output-as=xml">
+            <nodes><node name="oss1" id="1" online="true" standby="false" maintenance="false" unclean="false"/>
+            <node name="oss2" id="2" online="false" unclean="true"/></nodes>
+            <resources><group id="g"><resource id="ost0" resource_agent="ocf:lustre:Lustre" role="Started" active="true"
+            managed="true" failed="false"><node name="oss1" id="1" cached="true"/></resource></group></resources>
+            </pacemaker-result>"#;
+        let found = parse(text).unwrap();
+        assert_eq!(
+            found["hosts"][1],
+            json!({ "name": "oss2", "online": false, "standby": false, "maintenance": false, "unclean": true })
+        );
+        assert_eq!(found["hosts"].as_array().unwrap().len(), 2, "the one of a resource is no other");
+        assert_eq!(found["resources"][0]["hosts"], json!(["oss1"]));
+        assert!(parse("<a").unwrap_err().starts_with("crm_mon: "));
+    }
+}

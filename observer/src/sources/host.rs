@@ -1,0 +1,136 @@
+//! This server: version, health, memory, and the services that answer clients.
+
+use serde_json::{Value, json};
+
+use crate::formats::stats;
+use crate::metrics::{Family, Metrics};
+use crate::parameters::Parameters;
+
+static HEALTHY: Family =
+    Family::gauge("lustre_health_healthy", "Whether Lustre calls this server healthy: 1, or 0");
+static MEMORY: Family = Family::gauge("lustre_mem_used", "Memory that Lustre uses, in bytes");
+static MEMORY_MAX: Family =
+    Family::counter("lustre_mem_used_max", "Most memory that Lustre has used, in bytes");
+static NETWORK_MEMORY: Family = Family::gauge("lustre_lnet_mem_used", "Memory that LNet uses, in bytes");
+
+/// Statistics of a service: where, and the metric of its operations.
+static SERVICES: [(&str, Family); 11] = [
+    ("mds/MDS/mdt/stats", Family::gauge("lustre_mds_mdt_stats", "Requests to the MDS")),
+    (
+        "mds/MDS/mdt_fld/stats",
+        Family::gauge("lustre_mds_mdt_fld_stats", "Requests to the MDS' FID locations"),
+    ),
+    ("mds/MDS/mdt_io/stats", Family::gauge("lustre_mds_mdt_io_stats", "I/O requests to the MDS")),
+    ("mds/MDS/mdt_out/stats", Family::gauge("lustre_mds_mdt_out_stats", "Requests of other MDTs to the MDS")),
+    (
+        "mds/MDS/mdt_readpage/stats",
+        Family::gauge("lustre_mds_mdt_readpage_stats", "Directories read at the MDS"),
+    ),
+    ("mds/MDS/mdt_seqm/stats", Family::gauge("lustre_mds_mdt_seqm_stats", "Requests for metadata sequences")),
+    ("mds/MDS/mdt_seqs/stats", Family::gauge("lustre_mds_mdt_seqs_stats", "Requests for super sequences")),
+    (
+        "mds/MDS/mdt_setattr/stats",
+        Family::gauge("lustre_mds_mdt_setattr_stats", "Changes of attributes at the MDS"),
+    ),
+    ("ost/OSS/ost/stats", Family::gauge("lustre_oss_ost_stats", "Requests to the OSS")),
+    ("ost/OSS/ost_io/stats", Family::gauge("lustre_oss_ost_io_stats", "I/O requests to the OSS")),
+    ("ost/OSS/ost_create/stats", Family::gauge("lustre_oss_ost_create_stats", "Requests to create objects")),
+];
+
+/// Services of locks: where, the metric of their operations, and that of the time they are counted from.
+static LOCK_SERVICES: [(&str, Family, Family); 2] = [
+    (
+        "ldlm/services/ldlm_canceld/stats",
+        Family::counter("lustre_ldlm_canceld_stats", "Requests to cancel locks"),
+        Family::gauge(
+            "lustre_ldlm_canceld_stats_start_time",
+            "Since when they are counted, in seconds since 1970",
+        ),
+    ),
+    (
+        "ldlm/services/ldlm_cbd/stats",
+        Family::counter("lustre_ldlm_cbd_stats", "Callbacks of locks"),
+        Family::gauge(
+            "lustre_ldlm_cbd_stats_start_time",
+            "Since when they are counted, in seconds since 1970",
+        ),
+    ),
+];
+
+/// Reads it.
+pub fn read(parameters: &Parameters, metrics: &mut Metrics) -> Value {
+    for (family, parameter) in
+        [(&MEMORY, "memused"), (&MEMORY_MAX, "memused_max"), (&NETWORK_MEMORY, "lnet_memused")]
+    {
+        if let Some(bytes) = parameters.number(parameter) {
+            metrics.add(family, &[], bytes);
+        }
+    }
+    for (path, family) in &SERVICES {
+        let text = parameters.text(path).unwrap_or_default();
+        for operation in stats::operations(&text) {
+            let labels = [("operation", operation.name), ("units", operation.unit)];
+            metrics.add(family, &labels, operation.samples);
+        }
+    }
+    for (path, family, start) in &LOCK_SERVICES {
+        let text = parameters.text(path).unwrap_or_default();
+        if let Some(time) = stats::start_time(&text) {
+            metrics.add(start, &[], time);
+        }
+        for operation in stats::operations(&text) {
+            metrics.add(family, &[("operation", operation.name)], operation.samples);
+        }
+    }
+    let health = parameters.text("health_check").map(|text| health(&text, metrics));
+    let version = parameters.text("version").map(|text| version(&text).to_owned());
+    json!({ "version": version, "health": health })
+}
+
+/// Older versions say `lustre: 2.12.9` and more lines.
+fn version(text: &str) -> &str {
+    let first = text.lines().next().unwrap_or_default();
+    first.strip_prefix("lustre:").unwrap_or(first).trim()
+}
+
+/// `healthy`, `NOT HEALTHY` after a line for each target that is not, or `LBUG`.
+fn health(text: &str, metrics: &mut Metrics) -> Value {
+    let state = text.lines().last().unwrap_or_default().trim();
+    let device =
+        |line: &'_ str| line.strip_prefix("device ")?.strip_suffix(" reported unhealthy").map(str::to_owned);
+    let unhealthy: Vec<String> = text.lines().filter_map(device).collect();
+    metrics.add(&HEALTHY, &[], u64::from(state == "healthy"));
+    for target in &unhealthy {
+        metrics.add(&HEALTHY, &[("target", target)], 0);
+    }
+    json!({ "state": state, "unhealthy_targets": unhealthy })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn health_of_a_server() {
+        for (text, state, unhealthy, series) in [
+            ("healthy\n", "healthy", vec![], "lustre_health_healthy 1\n"),
+            ("LBUG\n", "LBUG", vec![], "lustre_health_healthy 0\n"),
+            (
+                "device testfs0-OST0001 reported unhealthy\nNOT HEALTHY\n",
+                "NOT HEALTHY",
+                vec!["testfs0-OST0001"],
+                "lustre_health_healthy 0\nlustre_health_healthy{target=\"testfs0-OST0001\"} 0\n",
+            ),
+        ] {
+            let mut metrics = Metrics::default();
+            assert_eq!(health(text, &mut metrics), json!({ "state": state, "unhealthy_targets": unhealthy }));
+            assert!(metrics.text().ends_with(series), "{text}");
+        }
+    }
+
+    #[test]
+    fn versions() {
+        assert_eq!(version("2.17.57\n"), "2.17.57");
+        assert_eq!(version("lustre: 2.12.9\nkernel: patchless\n"), "2.12.9");
+    }
+}

@@ -1,0 +1,125 @@
+//! What is read, each part by a child of its own.
+
+mod clients;
+mod cluster;
+mod host;
+mod jobs;
+mod network;
+mod operations;
+mod storage;
+mod targets;
+mod usage;
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use clap::ValueEnum;
+use serde_json::Value;
+
+use crate::metrics::Metrics;
+use crate::parameters::Parameters;
+
+/// Jobs, and clients, that are kept of each target: a server may have tens of thousands.
+pub const BUSIEST: usize = 100;
+
+/// A part of what is read. One that hangs holds up no other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, ValueEnum)]
+pub enum Source {
+    /// Version, health, memory and services of this server.
+    Host,
+    /// Targets: operations, space, recovery, locks.
+    Targets,
+    /// Who is connected, and the busiest of them.
+    Clients,
+    /// The busiest jobs.
+    Jobs,
+    /// What users, groups and projects have.
+    Usage,
+    /// LNet.
+    Network,
+    /// Block devices, pools and mounts.
+    Storage,
+    /// Pacemaker's view of the cluster, where there is one.
+    Cluster,
+}
+
+/// What one child found.
+#[derive(Debug, Default)]
+pub struct Reading {
+    /// For programs and pages.
+    pub facts: Value,
+    /// For Prometheus.
+    pub metrics: Metrics,
+}
+
+impl Source {
+    /// Its name, for people and addresses.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Host => "host",
+            Self::Targets => "targets",
+            Self::Clients => "clients",
+            Self::Jobs => "jobs",
+            Self::Usage => "usage",
+            Self::Network => "network",
+            Self::Storage => "storage",
+            Self::Cluster => "cluster",
+        }
+    }
+
+    /// How long after one reading the next one begins. What is long to read or changes little is read once a minute.
+    pub fn period(self) -> Duration {
+        Duration::from_secs(match self {
+            Self::Host | Self::Targets | Self::Network => 10,
+            Self::Clients | Self::Jobs | Self::Usage | Self::Storage | Self::Cluster => 60,
+        })
+    }
+
+    /// Reads it, of the machine whose files are below `root`. May never return.
+    pub fn read(self, root: &Path) -> Reading {
+        let parameters = Parameters::below(root);
+        let mut metrics = Metrics::default();
+        let mut facts = match self {
+            Self::Host => host::read(&parameters, &mut metrics),
+            Self::Targets => targets::read(&parameters, root, &mut metrics),
+            Self::Clients => clients::read(&parameters, &mut metrics),
+            Self::Jobs => jobs::read(&parameters, &mut metrics),
+            Self::Usage => usage::read(&parameters, &mut metrics),
+            Self::Network => network::read(&parameters, &mut metrics),
+            Self::Storage => storage::read(&parameters, root),
+            Self::Cluster => cluster::read(&parameters),
+        };
+        let problems = parameters.problems();
+        if let (Value::Object(facts), false) = (&mut facts, problems.is_empty()) {
+            facts.insert("problems".into(), problems.into());
+        }
+        Reading { facts, metrics }
+    }
+}
+
+/// What a target is, by its name: `ost` for `testfs0-OST0000`, as lustrefs-exporter labels it.
+fn component(target: &str) -> Option<&'static str> {
+    let last = target.rsplit('-').next()?;
+    [("OST", "ost"), ("MDT", "mdt"), ("MGS", "mgt")]
+        .into_iter()
+        .find_map(|(prefix, component)| last.starts_with(prefix).then_some(component))
+}
+
+/// What a command prints. The error names it.
+fn output_of(program: &str, arguments: &[&str]) -> Result<String, String> {
+    let command = || format!("{program} {}", arguments.join(" "));
+    let output = Command::new(program).args(arguments).output();
+    let output = output.map_err(|error| format!("{}: {error}", command()))?;
+    if !output.status.success() {
+        let said = String::from_utf8_lossy(&output.stderr);
+        return Err(format!("{}: {}: {}", command(), output.status, said.trim()));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// Whether a program is there. A server without ZFS has no pools, and that is no problem.
+fn is_installed(program: &str) -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&path).any(|directory| directory.join(program).is_file())
+}

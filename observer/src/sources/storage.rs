@@ -1,0 +1,155 @@
+//! Block devices and what they consist of, ZFS pools, Lustre's mounts: the way from a disk to its target.
+
+use std::fs;
+use std::path::Path;
+
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::{is_installed, output_of};
+use crate::parameters::Parameters;
+
+/// The kernel counts sizes in sectors of so many bytes, whatever the disk's are (`queue-sysfs`, `/sys/block/*/size`).
+const SECTOR: u64 = 512;
+
+/// A block device that is no partition.
+#[derive(Debug, Serialize)]
+struct Device {
+    /// The kernel's name: `sda`, `dm-3`.
+    name: String,
+    /// The device mapper's: `/dev/mapper/mpatha`.
+    mapped_as: Option<String>,
+    bytes: u64,
+    model: Option<String>,
+    /// What it is on every server that sees it.
+    wwid: Option<String>,
+    /// Devices that it consists of: the paths of a multipath device, the disks of a volume.
+    consists_of: Vec<String>,
+}
+
+/// A mount of Lustre: a target on this server, or a client.
+#[derive(Debug, Serialize)]
+pub(super) struct Mount {
+    /// The target's device or dataset, or what the client has mounted.
+    pub source: String,
+    /// Where.
+    pub path: String,
+}
+
+#[derive(Debug, Serialize)]
+struct Pool {
+    name: String,
+    bytes: Option<u64>,
+    free_bytes: Option<u64>,
+    health: String,
+}
+
+/// Reads it.
+pub fn read(parameters: &Parameters, root: &Path) -> Value {
+    let block = root.join("sys/block");
+    let devices: Vec<Device> = entries(&block).into_iter().filter_map(|name| device(&block, name)).collect();
+    let mounts = fs::read_to_string(root.join("proc/self/mounts")).unwrap_or_default();
+    let pools = if is_installed("zpool") {
+        output_of("zpool", &["list", "-Hp", "-o", "name,size,free,health"]).unwrap_or_else(|problem| {
+            parameters.note_problem(problem);
+            String::new()
+        })
+    } else {
+        String::new()
+    };
+    json!({ "devices": devices, "mounts": lustre_mounts(&mounts), "pools": zpools(&pools) })
+}
+
+/// Names in a directory, in order.
+fn entries(directory: &Path) -> Vec<String> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let mut names: Vec<String> = entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
+    names.sort();
+    names
+}
+
+fn device(block: &Path, name: String) -> Option<Device> {
+    let directory = block.join(&name);
+    let text = |file: &str| {
+        let text = fs::read_to_string(directory.join(file)).ok()?;
+        Some(text.trim().to_owned()).filter(|text| !text.is_empty())
+    };
+    // Loop devices and the like that hold nothing.
+    let sectors: u64 = text("size")?.parse().ok().filter(|sectors| *sectors > 0)?;
+    Some(Device {
+        mapped_as: text("dm/name").map(|name| format!("/dev/mapper/{name}")),
+        bytes: sectors.saturating_mul(SECTOR),
+        model: text("device/model"),
+        wwid: text("device/wwid").or_else(|| text("wwid")).or_else(|| text("dm/uuid")),
+        consists_of: entries(&directory.join("slaves")),
+        name,
+    })
+}
+
+/// Targets and clients of Lustre. Blanks in a path are written `\040`.
+pub(super) fn lustre_mounts(mounts: &str) -> Vec<Mount> {
+    let mount = |line: &str| {
+        let mut words = line.split(' ');
+        let (source, path, kind) = (words.next()?, words.next()?, words.next()?);
+        let plain = |text: &str| text.replace("\\040", " ");
+        kind.starts_with("lustre").then(|| Mount { source: plain(source), path: plain(path) })
+    };
+    mounts.lines().filter_map(mount).collect()
+}
+
+fn zpools(text: &str) -> Vec<Pool> {
+    let pool = |line: &str| {
+        let mut columns = line.split('\t');
+        Some(Pool {
+            name: columns.next()?.to_owned(),
+            bytes: columns.next()?.parse().ok(),
+            free_bytes: columns.next()?.parse().ok(),
+            health: columns.next()?.to_owned(),
+        })
+    };
+    text.lines().filter_map(pool).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn devices_of_a_server() {
+        let root = tempfile::tempdir().unwrap();
+        let write = |path: &str, text: &str| {
+            let path = root.path().join("sys/block").join(path);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        };
+        write("sda/size", "2048\n");
+        write("sda/device/model", "VIRTUAL DISK    \n");
+        write("sda/device/wwid", "naa.600\n");
+        write("loop0/size", "0\n");
+        write("dm-0/size", "2048\n");
+        write("dm-0/dm/name", "mpatha\n");
+        write("dm-0/slaves/sda", "");
+        fs::create_dir_all(root.path().join("proc/self")).unwrap();
+        fs::write(
+            root.path().join("proc/self/mounts"),
+            "/dev/dm-0 /mnt/a\\040b lustre ro 0 0\n/dev/sdb / ext4 rw 0 0\n",
+        )
+        .unwrap();
+        let found = read(&Parameters::below(root.path()), root.path());
+        assert_eq!(
+            found["devices"],
+            json!([
+                { "name": "dm-0", "mapped_as": "/dev/mapper/mpatha", "bytes": 1 << 20, "model": null, "wwid": null, "consists_of": ["sda"] },
+                { "name": "sda", "mapped_as": null, "bytes": 1 << 20, "model": "VIRTUAL DISK", "wwid": "naa.600", "consists_of": [] },
+            ])
+        );
+        assert_eq!(found["mounts"], json!([{ "source": "/dev/dm-0", "path": "/mnt/a b" }]));
+    }
+
+    #[test]
+    fn pools_of_a_server() {
+        let pools = zpools("ost0\t1000\t400\tONLINE\nost1\t-\t-\tFAULTED\n");
+        assert_eq!((&*pools[0].name, pools[0].bytes, pools[0].free_bytes), ("ost0", Some(1000), Some(400)));
+        assert_eq!((&*pools[1].health, pools[1].bytes), ("FAULTED", None));
+    }
+}

@@ -1,0 +1,227 @@
+//! The targets of this server: how full they are, who is connected, how far their recovery is, and what they do.
+
+use std::fs;
+use std::path::Path;
+
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::storage::{Mount, lustre_mounts};
+use super::{component, operations};
+use crate::formats::recovery::Recovery;
+use crate::metrics::{Family, Metrics};
+use crate::parameters::Parameters;
+
+/// Parameters that are one number, each with its metric.
+type Numbers<const N: usize> = [(&'static str, Family); N];
+
+static EXPORTS: Family =
+    Family::gauge("lustre_exports_total", "Connections to a target, those of other servers among them");
+static GRANTS: Numbers<3> = [
+    ("tot_dirty", Family::gauge("lustre_exports_dirty_total", "Bytes that clients have not written yet")),
+    (
+        "tot_granted",
+        Family::gauge("lustre_exports_granted_total", "Bytes that clients may write without asking"),
+    ),
+    ("tot_pending", Family::gauge("lustre_exports_pending_total", "Granted bytes that are being written")),
+];
+static SPACE: Numbers<5> = [
+    ("kbytesavail", Family::gauge("lustre_available_kilobytes", "KiB that users can still write")),
+    ("kbytesfree", Family::gauge("lustre_free_kilobytes", "Free KiB, reserved ones among them")),
+    ("kbytestotal", Family::gauge("lustre_capacity_kilobytes", "Size in KiB")),
+    ("filesfree", Family::gauge("lustre_inodes_free", "Free inodes")),
+    ("filestotal", Family::gauge("lustre_inodes_maximum", "Inodes")),
+];
+static LOCKS: Numbers<4> = [
+    (
+        "contended_locks",
+        Family::gauge("lustre_lock_contended_total", "Locks from which on a resource is contended"),
+    ),
+    (
+        "contention_seconds",
+        Family::gauge("lustre_lock_contention_seconds_total", "Seconds for which a resource stays contended"),
+    ),
+    ("lock_count", Family::gauge("lustre_lock_count_total", "Locks")),
+    (
+        "lock_timeouts",
+        Family::counter("lustre_lock_timeout_total", "Clients that did not give a lock back in time"),
+    ),
+];
+static PEERS: Numbers<2> = [
+    ("active", Family::gauge("lustre_osp_active", "Whether an MDT uses a target: 1, or 0")),
+    (
+        "max_create_count",
+        Family::gauge("lustre_osp_max_create_count", "Objects that an MDT may create ahead; 0: no new ones"),
+    ),
+];
+
+static CHANGELOG: Family =
+    Family::gauge("lustre_changelog_current_index", "Last record of an MDT's changelog");
+static CHANGELOG_USER: Family =
+    Family::gauge("lustre_changelog_user_index", "Last record that a user of the changelog has cleared");
+static CHANGELOG_IDLE: Family = Family::gauge(
+    "lustre_changelog_user_idle_sec",
+    "Seconds since a user of the changelog has cleared records",
+);
+
+/// A target as JSON tells of it.
+#[derive(Debug, Serialize)]
+struct Target {
+    name: String,
+    /// `ost`, `mdt` or `mgt`.
+    component: &'static str,
+    /// `ldiskfs` or `zfs`.
+    backend: String,
+    /// Its block device, or its dataset.
+    device: Option<String>,
+    mounted_on: Option<String>,
+    size_kilobytes: Option<u64>,
+    available_kilobytes: Option<u64>,
+    inodes: Option<u64>,
+    free_inodes: Option<u64>,
+    exports: Option<u64>,
+    recovery: Option<Recovery>,
+}
+
+/// Reads them.
+pub fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Value {
+    let mounts = lustre_mounts(&fs::read_to_string(root.join("proc/self/mounts")).unwrap_or_default());
+    let mut targets = Vec::new();
+    for directory in parameters.names("") {
+        let Some(backend) = directory.strip_prefix("osd-") else { continue };
+        for name in parameters.names(&directory) {
+            if let Some(component) = component(&name) {
+                targets.push(target(parameters, name, component, backend, &mounts, metrics));
+            }
+        }
+    }
+    for namespace in parameters.names("ldlm/namespaces") {
+        // mdt-testfs0-MDT0000_UUID, filter-testfs0-OST0000_UUID; all others are those of clients.
+        let target = namespace.strip_prefix("mdt-").or_else(|| namespace.strip_prefix("filter-"));
+        let Some(target) = target.and_then(|name| name.strip_suffix("_UUID")) else { continue };
+        let Some(component) = component(target) else { continue };
+        let labels = [("component", component), ("target", target)];
+        numbers(parameters, &format!("ldlm/namespaces/{namespace}"), &LOCKS, &labels, metrics);
+    }
+    for name in parameters.names("osp") {
+        // testfs0-OST0001-osc-MDT0000: an OST as an MDT sees it.
+        let Some(component) = name.rsplit('-').nth(2).and_then(component) else { continue };
+        let labels = [("component", component), ("target", &*name)];
+        numbers(parameters, &format!("osp/{name}"), &PEERS, &labels, metrics);
+    }
+    operations::of_mounts(parameters, metrics);
+    json!({ "targets": targets })
+}
+
+/// Adds the numbers of a directory, and returns them in order.
+fn numbers<const N: usize>(
+    parameters: &Parameters,
+    directory: &str,
+    wanted: &'static Numbers<N>,
+    labels: &[(&str, &str)],
+    metrics: &mut Metrics,
+) -> [Option<u64>; N] {
+    wanted.each_ref().map(|(name, family)| {
+        let number = parameters.number(&format!("{directory}/{name}"))?;
+        metrics.add(family, labels, number);
+        Some(number)
+    })
+}
+
+fn target(
+    parameters: &Parameters,
+    name: String,
+    component: &'static str,
+    backend: &str,
+    mounts: &[Mount],
+    metrics: &mut Metrics,
+) -> Target {
+    let labels = [("component", component), ("target", &*name)];
+    let disk = format!("osd-{backend}/{name}");
+    let [available, _, size, free_inodes, inodes] = numbers(parameters, &disk, &SPACE, &labels, metrics);
+    operations::of_disk(parameters, &disk, &labels, metrics);
+
+    // What clients talk to.
+    let service = match component {
+        "ost" => format!("obdfilter/{name}"),
+        "mdt" => format!("mdt/{name}"),
+        _ => format!("mgs/{name}"),
+    };
+    let exports = parameters.number(&format!("{service}/num_exports"));
+    if let Some(exports) = exports {
+        metrics.add(&EXPORTS, &labels, exports);
+    }
+    match component {
+        "ost" => {
+            numbers(parameters, &service, &GRANTS, &labels, metrics);
+            operations::of_ost(parameters, &service, &name, metrics);
+        }
+        "mdt" => {
+            operations::of_mdt(parameters, &service, &name, metrics);
+            changelog(parameters, &name, metrics);
+        }
+        _ => {}
+    }
+    let recovery = parameters.text(&format!("{service}/recovery_status")).map(|text| Recovery::parse(&text));
+    if let Some(recovery) = &recovery {
+        recovery.measure(component, &name, metrics);
+    }
+
+    let device = parameters.text(&format!("{disk}/mntdev")).map(|text| text.trim().to_owned());
+    let mounted_on = device.as_deref().and_then(|device| mount_point(mounts, device));
+    Target {
+        component,
+        backend: backend.to_owned(),
+        device,
+        mounted_on,
+        size_kilobytes: size,
+        available_kilobytes: available,
+        inodes,
+        free_inodes,
+        exports,
+        recovery,
+        name,
+    }
+}
+
+/// Where a device is mounted as a Lustre target.
+fn mount_point(mounts: &[Mount], device: &str) -> Option<String> {
+    mounts.iter().find(|mount| mount.source == device).map(|mount| mount.path.clone())
+}
+
+/// `changelog_users`: `current_index: 12`, then a line for each user: `cl1   10 (327) mask`.
+fn changelog(parameters: &Parameters, mdt: &str, metrics: &mut Metrics) {
+    // The MDD of testfs0-MDT0000 is called testfs0-MDD0000, and its directory testfs0-MDT0000 or like it.
+    let text = [mdt.to_owned(), mdt.replace("-MDT", "-MDD")]
+        .iter()
+        .find_map(|name| parameters.text(&format!("mdd/{name}/changelog_users")));
+    let text = text.unwrap_or_default();
+    for line in text.lines() {
+        if let Some(index) = line.strip_prefix("current_index:").and_then(|index| index.trim().parse().ok()) {
+            metrics.add(&CHANGELOG, &[("target", mdt)], index);
+            continue;
+        }
+        let mut words = line.split_ascii_whitespace();
+        let (Some(user), Some(Ok(index))) = (words.next(), words.next().map(str::parse)) else { continue };
+        metrics.add(&CHANGELOG_USER, &[("target", mdt), ("user", user)], index);
+        let idle = words.next().and_then(|idle| idle.trim_matches(['(', ')']).parse().ok());
+        if let Some(idle) = idle {
+            metrics.add(&CHANGELOG_IDLE, &[("target", mdt), ("user", user)], idle);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mount_points() {
+        let mounts = "/dev/sda1 / ext4 rw 0 0\n/dev/vdb /mnt/mdt\\0400 lustre ro,svname=a 0 0\n\
+            pool/ost0 /mnt/ost0 lustre_tgt rw 0 0\n";
+        let mounts = &lustre_mounts(mounts);
+        assert_eq!(mount_point(mounts, "/dev/vdb").as_deref(), Some("/mnt/mdt 0"));
+        assert_eq!(mount_point(mounts, "pool/ost0").as_deref(), Some("/mnt/ost0"));
+        assert_eq!(mount_point(mounts, "/dev/sda1"), None);
+    }
+}

@@ -1,0 +1,142 @@
+//! The observer as a process, on a server one of whose files never answers.
+#![allow(clippy::unwrap_used, reason = "a test ends with what is wrong")]
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command};
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
+/// Longer than anything takes on a busy machine.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+struct Observer {
+    process: Child,
+    address: PathBuf,
+    root: tempfile::TempDir,
+}
+
+impl Observer {
+    /// With a health check that answers, and job statistics that do not: nobody ever writes into the pipe.
+    fn start(options: &[&str]) -> Self {
+        let root = tempfile::tempdir().unwrap();
+        let lustre = root.path().join("sys/fs/lustre");
+        fs::create_dir_all(lustre.join("obdfilter/testfs0-OST0000")).unwrap();
+        fs::write(lustre.join("health_check"), "healthy\n").unwrap();
+        let pipe = lustre.join("obdfilter/testfs0-OST0000/job_stats");
+        assert!(Command::new("mkfifo").arg(pipe).status().unwrap().success());
+        let address = root.path().join("address");
+        let process = start(root.path(), &address, options);
+        Self { process, address, root }
+    }
+
+    fn get(&self, path: &str) -> String {
+        let address =
+            wait("an address", || fs::read_to_string(&self.address).ok().filter(|text| !text.is_empty()));
+        let mut stream = TcpStream::connect(address).unwrap();
+        write!(stream, "GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").unwrap();
+        let mut text = String::new();
+        stream.read_to_string(&mut text).unwrap();
+        text.split_once("\r\n\r\n").unwrap().1.to_owned()
+    }
+
+    fn source(&self, name: &str) -> Value {
+        let all: Value = serde_json::from_str(&self.get("/api/v1/observer")).unwrap();
+        all["sources"][name].clone()
+    }
+
+    /// Processes that read jobs.
+    fn readers(&self) -> usize {
+        let ours = self.root.path().to_str().unwrap();
+        let is_reader = |entry: &fs::DirEntry| {
+            let line = fs::read(entry.path().join("cmdline")).unwrap_or_default();
+            let line = String::from_utf8_lossy(&line).into_owned();
+            line.contains(ours) && line.contains("\0read\0jobs")
+        };
+        fs::read_dir("/proc").unwrap().flatten().filter(is_reader).count()
+    }
+}
+
+impl Drop for Observer {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+fn start(root: &Path, address: &Path, options: &[&str]) -> Child {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_coordinatool-observer"));
+    command.args(["--listen", "127.0.0.1:0", "--address-file"]).arg(address);
+    command.arg("--root").arg(root).arg("--run-dir").arg(root.join("run"));
+    command.args(options).spawn().unwrap()
+}
+
+fn wait<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+    let end = Instant::now() + PATIENCE;
+    loop {
+        if let Some(found) = look() {
+            return found;
+        }
+        assert!(Instant::now() < end, "waited in vain for {what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+#[test]
+fn a_file_that_never_answers_costs_its_figures_only() {
+    let observer = Observer::start(&[]);
+    let metrics = wait("figures of what answers", || {
+        Some(observer.get("/metrics")).filter(|text| text.contains("lustre_health_healthy 1\n"))
+    });
+    assert!(!metrics.contains("lustre_job_"), "{metrics}");
+    wait("the process that hangs", || (observer.readers() == 1).then_some(()));
+    let jobs = observer.source("jobs");
+    assert!(jobs["reading_seconds"].is_number() && jobs["facts"].is_null(), "{jobs}");
+    assert!(observer.get("/metrics").contains("coordinatool_observer_reading_seconds{source=\"jobs\"}"));
+}
+
+#[test]
+fn what_hangs_for_too_long_is_killed_and_said() {
+    let observer = Observer::start(&["--deadline", "1"]);
+    let problem = wait("the deadline", || observer.source("jobs")["problem"].as_str().map(str::to_owned));
+    assert_eq!(problem, "no answer within 1 s");
+    assert_eq!(observer.readers(), 0);
+}
+
+#[test]
+fn an_observer_started_anew_starts_no_second_reader() {
+    let observer = Observer::start(&[]);
+    wait("the process that hangs", || (observer.readers() == 1).then_some(()));
+    let lock = observer.root.path().join("run/jobs.lock");
+    wait("its lock", || lock.exists().then_some(()));
+    let root = observer.root.path();
+    let command = |options: &[&str]| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_coordinatool-observer"));
+        command.arg("--root").arg(root).arg("--run-dir").arg(root.join("run")).args(options);
+        command.output().unwrap()
+    };
+    // As the next observer does.
+    let refused =
+        wait("a refusal", || Some(command(&["read", "jobs"])).filter(|output| !output.status.success()));
+    let said = String::from_utf8(refused.stderr).unwrap();
+    assert!(said.contains("a process of an earlier observer still waits for an answer"), "{said}");
+    let read = command(&["read", "host"]);
+    let text = String::from_utf8(read.stdout).unwrap();
+    assert!(text.starts_with(r#"{"health":{"state":"healthy""#), "{text}");
+}
+
+#[test]
+fn the_manual_has_all_options() {
+    let manual = fs::read_to_string("../docs/man/coordinatool-observer.8").unwrap().replace("\\-", "-");
+    let help = Command::new(env!("CARGO_BIN_EXE_coordinatool-observer")).arg("--help").output().unwrap();
+    let help = String::from_utf8(help.stdout).unwrap();
+    let words = help.split(|c: char| c != '-' && !c.is_ascii_alphanumeric());
+    let options: Vec<&str> = words.filter(|word| word.starts_with("--")).collect();
+    assert!(options.len() > 4, "{help}");
+    for option in options.iter().filter(|option| !["--help", "--version"].contains(option)) {
+        assert!(manual.contains(option), "{option}");
+    }
+}
