@@ -22,6 +22,10 @@ cluster:
   power_on_after_fence: false
   fence_monitor_interval: 5m    # do the fence devices work? 0: do not ask
   monitor_interval: 5s
+  monitor: {failures: 2}        # looks in a row that fail before anything is stopped
+  lustre_order: true            # MGS, MDT0000, other MDTs, OSTs
+  shutdown_wait: 0s             # groups of a rebooted server wait so long for it
+  failback_after: 10m           # auto_failback only to a host that stays well
   unfinished_limit: 1m          # an operation that does not end: fence the host
   proof_age: 5s
   blast_radius: 25              # per cent of the hosts lost at once: no fencing
@@ -38,6 +42,8 @@ hosts:
     password_script: /etc/coordinatool/bmc-password
 
 # Several devices, best first: its BMC, then both of its outlets together.
+# fence_kdump may come before them: it gives a server that crashed its timeout
+# to write a dump.
 - hostname: oss1
   address: 10.1.0.11            # where its agent listens; default: the name
   port: 8000
@@ -63,6 +69,7 @@ hosts:
 resources:
 - name: mgs
   kind: lustre/Lustre           # provider/type below resource.d
+  # As the kernel calls it: no link below /dev/disk, not /dev/VG/LV.
   parameters: {target: /dev/mapper/mgs, mountpoint: /mnt/mgs}
   dependents: [mdt0]            # started after this one, stopped before it
 - name: mdt0
@@ -81,10 +88,10 @@ resources:
   operations:
     start: {timeout: 10m}       # a first mount after a crash may take long
     stop: {timeout: 5m}
-    monitor: {timeout: 1m, interval: 20s, depth: 0}
+    monitor: {timeout: 1m, interval: 20s, depth: 0, failures: 3}
   failures:
     retries: 3                  # restarts in place, then another host
-    threshold: 9                # then it stays stopped until it is cleared
+    threshold: 20               # then it stays stopped until it is cleared; the default is never
     window: 1h
 - name: ost1
   kind: lustre/Lustre
@@ -99,3 +106,18 @@ resource_groups:
   home_host: oss1
   failover_hosts: [oss2]
   auto_failback: false          # true: goes home by itself
+  after: [mgs]                  # starts when that group runs, wherever
+
+# Who is told of alerts, groups that run elsewhere than before, and fencing. The
+# default is nobody.
+notify:
+- mail: [root@localhost]        # through sendmail; several things share a mail
+  from: coordinatool@localhost
+  sendmail: /usr/sbin/sendmail
+  about: [alerts, failovers, fencing]
+  severity: warning             # critical: only what is down or in doubt
+  per_hour: 20
+- webhook: http://localhost:9095/ha   # what Alertmanager sends to its webhooks
+  secrets:                      # the header; `webhook` may be in a file as well
+    authorization: /etc/coordinatool/secrets/webhook
+- program: [/usr/local/sbin/page, storage]  # reads the same

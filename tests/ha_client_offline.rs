@@ -4,6 +4,7 @@
 
 mod ha_client_support;
 
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use ha_client_support::{Ran, program, run, script};
@@ -123,6 +124,10 @@ fn fake_ssh(directory: &Path) -> String {
             "echo '/dev/mapper/ost1 on /mnt/ost1 type lustre (ro,svname=lab-OST0001,osd=osd-ldiskfs)'",
         ),
         ("oss2", "blkid", "echo '/dev/sdc: LABEL=\"lab-OST0002\" TYPE=\"ext4\"'"),
+        ("oss1", "id", "echo 0"),
+        ("oss2", "id", "echo 0"),
+        ("oss1", "find", ""),
+        ("oss2", "find", "printf '/dev/disk/by-id/wwn-0x5\\t../../sdc\\n'"),
     ] {
         std::fs::create_dir_all(directory.join(host)).unwrap();
         script(&directory.join(host), tool, &format!("{says}\n"));
@@ -148,6 +153,7 @@ fn servers_are_looked_at() {
         "  - name: a\n    kind: heartbeat/ZFS\n    parameters:\n      pool: a\n    dependents: [lab-OST0000]\n",
         "      target: /dev/mapper/ost1\n      mountpoint: /mnt/ost1\n",
         "  # lab-OST0002 was not mounted on any host that was asked\n",
+        "      target: /dev/disk/by-id/wwn-0x5\n",
         "  - root: lab-OST0001\n    home_host: oss2\n",
     ] {
         assert!(ran.out.contains(part), "{part}: {}", ran.out);
@@ -182,13 +188,73 @@ fn an_ldev_conf_is_enough() {
     let file = directory.path().join("ldev.conf");
     std::fs::write(&file, "mds1 mds2 MGS /dev/mgs\nbad line\noss1 oss2 lab-OST0000 zfs:a/ost0\n").unwrap();
     let ran = ha(&["discover", "--ldev", file.to_str().unwrap()]);
-    assert_eq!(ran.code, Some(0), "{ran:?}");
+    // The bad line may have been a target.
+    assert_eq!(ran.code, Some(1), "{ran:?}");
     assert!(ran.err.contains("ldev.conf:2: not four fields"), "{ran:?}");
     assert!(
         ran.out.contains("  - root: a\n    home_host: oss1\n    failover_hosts: [oss2]\n"),
         "{}",
         ran.out
     );
+}
+
+/// Servers as their ldev.conf, HALO and Pacemaker describe them: each becomes a configuration, and so do all together.
+#[test]
+fn configurations_of_others_are_imported() {
+    let directory = tempdir().unwrap();
+    let write = |name: &str, text: &str| {
+        let path = directory.path().join(name);
+        std::fs::write(&path, text).unwrap();
+        path.to_str().unwrap().to_owned()
+    };
+    let valid = |text: &str| {
+        let ran = ha(&["validate", &write("result.yaml", text)]);
+        assert_eq!(ran.code, Some(0), "{ran:?}\n{text}");
+        ran.out
+    };
+    let ldev = write("ldev.conf", "mds1 mds2 lab-MGS0000 zfs:m/mgs\nmds1 mds2 lab-MDT0000 zfs:m/mdt0\n");
+    let ran = ha(&["import", &ldev]);
+    assert_eq!(ran.code, Some(0), "{ran:?}");
+    assert!(valid(&ran.out).ends_with("m      mds1  mds2      m lab-MDT0000 lab-MGS0000\n"), "{ran:?}");
+    assert_eq!(ha(&["discover", "--ldev", &ldev]).code, Some(0));
+
+    let halo_conf = "hosts:\n- hostname: oss1\n  fence_agent: redfish\n  fence_parameters: {username: u, password: geheim}\n  \
+                     resources:\n    ost: {kind: lustre/Lustre, parameters: {target: p/o, mountpoint: /o}, requires: p}\n    \
+                     p: {kind: heartbeat/ZFS, parameters: {pool: p}, requires: null}\n\
+                     - {hostname: oss2, fence_agent: powerman, resources: {}}\nfailover_pairs: [[oss1, oss2]]\n";
+    let old = write("halo.conf", halo_conf);
+    // It needs no import: it is read as it is.
+    assert_eq!(halo(&["--config", &old, "validate"]).code, Some(0));
+    let secrets = directory.path().join("secrets");
+    let ran = ha(&["import", &old, &ldev, "--secrets", secrets.to_str().unwrap()]);
+    assert_eq!(ran.code, Some(0), "{ran:?}");
+    assert!(
+        valid(&ran.out).contains("p      oss1  oss2      p ost\n") && !ran.out.contains("geheim"),
+        "{ran:?}"
+    );
+    let password = secrets.join("oss1-password");
+    assert_eq!(std::fs::read_to_string(&password).unwrap(), "geheim\n");
+    assert_eq!(std::fs::metadata(&password).unwrap().permissions().mode() & 0o777, 0o600);
+    // Secrets that are there are never written over.
+    assert_eq!(ha(&["import", &old, "--secrets", secrets.to_str().unwrap()]).code, Some(1));
+
+    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/pacemaker");
+    for file in ["site.xml", "site-pcs-0.10.txt", "site-pcs-0.11.10.txt"] {
+        let ran = ha(&["import", data.join(file).to_str().unwrap()]);
+        assert_eq!(ran.code, Some(1), "{ran:?}");
+        assert!(ran.err.contains("left out: clone healthLNET-clone"), "{ran:?}");
+        assert!(valid(&ran.out).contains("pool1  oss1  oss2      pool1 ost0 ost1\n"), "{ran:?}");
+    }
+    for (text, says) in [
+        ("primitive ost ocf:lustre:Lustre\n", "cibadmin -Q"),
+        ("[[hosts]]\nhostname = \"a\"\n", "tomllib"),
+        ("<html/>", "<html>"),
+        ("what is this\n", "a mapping is expected"),
+    ] {
+        let ran = ha(&["import", &write("other", text)]);
+        assert_eq!((ran.code, ran.out.as_str()), (Some(1), ""), "{text}: {ran:?}");
+        assert!(ran.err.contains(says), "{text}: {ran:?}");
+    }
 }
 
 #[test]
@@ -222,35 +288,40 @@ fn certificates_are_issued_and_shown() {
     assert_eq!(ha(&["ca", "show", "--dir", dir]).code, Some(0));
 }
 
+/// What a program finds out about a file is the same as what people read, with the same exit code.
 #[test]
-fn shells_can_complete() {
-    for shell in ["bash", "zsh", "fish"] {
-        for (arguments, word) in
-            [(&["completion", shell][..], "confirm-off"), (&["completion", shell, "--halo"], "failback")]
-        {
-            let ran = ha(arguments);
-            assert_eq!((ran.code, ran.err.as_str()), (Some(0), ""), "{arguments:?}");
-            assert!(ran.out.contains(word), "{arguments:?}");
-        }
-    }
+fn reports_come_as_json() {
+    let json = |ran: &Ran| serde_json::from_str::<serde_json::Value>(&ran.out).unwrap();
     let directory = tempdir().unwrap();
-    let file = directory.path().join("completion");
-    std::fs::write(&file, ha(&["completion", "bash"]).out).unwrap();
-    for (words, wanted) in [
-        ("coordinatool-client h", "history\nha\n"),
-        ("coordinatool-client ha fe", "fence\n"),
-        ("coordinatool-client ha confirm-off --y", "--yes-it-is-off\n"),
-        ("coordinatool-client ha ca is", "issue\n"),
-    ] {
-        let text = format!(
-            "source {}; COMP_WORDS=({words}); COMP_CWORD=$((${{#COMP_WORDS[@]}} - 1))\n\
-             _coordinatool__client coordinatool-client \"${{COMP_WORDS[-1]}}\" x\nprintf '%s\\n' \"${{COMPREPLY[@]}}\"",
-            file.display()
-        );
-        let mut bash = std::process::Command::new("bash");
-        bash.args(["-c", &text]);
-        assert_eq!(run(bash).out, wanted, "{words}");
-    }
+    let file = directory.path().join("ha.yaml");
+    std::fs::write(&file, GOOD).unwrap();
+    let file = file.to_str().unwrap();
+    let ran = ha(&["validate", "--json", file]);
+    assert_eq!((ran.code, ran.err.as_str()), (Some(0), ""), "{ran:?}");
+    let report = json(&ran);
+    assert_eq!(
+        (&report["valid"], &report["host_problems"]),
+        (&true.into(), &serde_json::Value::Null),
+        "{report}"
+    );
+    assert!(
+        !report["hosts"].as_array().unwrap().is_empty() && report["groups"][0]["home"].is_string(),
+        "{report}"
+    );
+    std::fs::write(file, GOOD.replace("fence_agent: powerman}", "fence_agnt: x}")).unwrap();
+    let ran = ha(&["validate", "--json", file]);
+    assert_eq!((ran.code, ran.err.as_str()), (Some(64), ""), "{ran:?}");
+    let report = json(&ran);
+    assert_eq!((&report["valid"], &report["problems"][0]["line"]), (&false.into(), &2.into()), "{report}");
+    let ran = ha(&["validate", "--json", "/no/such/file"]);
+    assert_eq!((ran.code, &json(&ran)["valid"]), (Some(64), &false.into()));
+
+    let authority = directory.path().join("ca");
+    let dir = authority.to_str().unwrap();
+    assert_eq!(ha(&["ca", "init", "--name", "lab", "--dir", dir]).code, Some(0));
+    assert_eq!(ha(&["ca", "issue", "oss1", "--dir", dir]).code, Some(0));
+    let shown = json(&ha(&["ca", "show", "--json", "--dir", dir]));
+    assert_eq!((&shown[1]["name"], &shown[1]["role"]), (&"oss1".into(), &"agent".into()), "{shown}");
 }
 
 /// Words as a shell makes them, as far as documents need it; ends where a command does.

@@ -50,6 +50,23 @@ fn two_dummies_do_not_collide() {
     cluster.wait_phase(&[&two], "stopped");
 }
 
+/// HALO's example of NFS: each host mounts the same export, and may take over the other's mount.
+#[test]
+fn an_export_of_another_machine_is_mounted_on_both_hosts() {
+    let mut shape = Shape::pair();
+    for group in &mut shape.groups {
+        group.children.clear();
+        let parameters = [("device", "10.8.0.5:/home"), ("directory", "/export/home"), ("fstype", "nfs")];
+        group.parameters.extend(parameters.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    }
+    let mut cluster = Cluster::start(shape);
+    cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
+    assert!(cluster.is_active("g0", "h0") && cluster.is_active("g1", "h1"));
+    cluster.power_off("h0");
+    cluster.wait_placed(&[("g0", "h1"), ("g1", "h1")]);
+    assert_eq!(cluster.count("stop", "g1", "h1"), 0, "the other's mount is none of its business");
+}
+
 /// A slow start delays nothing else on that host, and is not taken for a failure.
 #[test]
 fn a_slow_start_delays_nobody() {
@@ -70,6 +87,33 @@ fn a_slow_start_delays_nobody() {
         cluster.command_with("stop", &json!({"target": name})).unwrap();
     }
     cluster.wait_phase(&[&slow, &quick], "stopped");
+}
+
+/// Our own agent for units of systemd, with every state that a unit may have (ActiveState in systemd's D-Bus API).
+#[test]
+fn states_of_units_are_understood() {
+    let directory = tempfile::tempdir().unwrap();
+    let systemctl = directory.path().join("systemctl");
+    let code = |says: &str| {
+        fs::write(&systemctl, format!("#!/bin/sh\n{says}\n")).unwrap();
+        Command::new("chmod").arg("+x").arg(&systemctl).status().unwrap();
+        let path = format!("{}:{}", directory.path().display(), std::env::var("PATH").unwrap());
+        let agent = Path::new(env!("CARGO_MANIFEST_DIR")).join("conf/ocf/systemd");
+        let mut command = Command::new(agent);
+        command.arg("monitor").env("PATH", path).env("OCF_RESKEY_unit", "x");
+        command.output().unwrap().status.code()
+    };
+    let state = |state: &str| code(&format!("echo LoadState=loaded; echo ActiveState={state}"));
+    for (name, wanted) in
+        [("active", 0), ("reloading", 0), ("inactive", 7), ("failed", 7), ("maintenance", 1), ("", 1)]
+    {
+        assert_eq!(state(name), Some(wanted), "{name}");
+    }
+    assert_eq!(code("echo LoadState=not-found; echo ActiveState=inactive"), Some(5));
+    // Without an answer it may well run.
+    assert_eq!(code("echo 'Failed to connect to bus' >&2; exit 1"), Some(1));
+    let stopping = "[ -e $0.2 ] && state=inactive || state=deactivating; : > $0.2; echo LoadState=loaded; echo ActiveState=$state";
+    assert_eq!(code(stopping), Some(7), "only once it has stopped");
 }
 
 fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
@@ -135,6 +179,79 @@ fn a_file_system_fails_over() {
     cluster.command_with("stop", &json!({"target": name})).unwrap();
     cluster.wait_phase(&[&name], "stopped");
     drop(cluster);
+}
+
+/// Whatever its agent says: a device that is mounted on a host is in use there.
+#[test]
+fn a_mounted_device_is_not_stopped() {
+    if !rustix::process::geteuid().is_root() {
+        return harness::skip("a_mounted_device_is_not_stopped", "needs root, to mount");
+    }
+    let scratch = harness::TestDirectory::new("in-use");
+    let disk = match Disk::make(&scratch.join("image")) {
+        Ok(disk) => disk,
+        Err(why) => {
+            return harness::skip("a_mounted_device_is_not_stopped", &format!("no loop device: {why}"));
+        }
+    };
+    let point = scratch.subdirectory("mounted");
+    run("mount", &[&disk.0, point.to_str().unwrap()]).unwrap();
+    let mut group = GroupShape::new("g0", "h0", &[]);
+    group.children.clear();
+    group.parameters.insert("device".to_owned(), disk.0.clone());
+    let cluster = Cluster::start(Shape::hosts(1).group(group));
+    let status = cluster.wait("it is seen", |status| status.seen("g0", "h0") == "error");
+    let comment = status.resource("g0").on["h0"].comment.clone().unwrap_or_default();
+    let unmounted = run("umount", &[point.to_str().unwrap()]);
+    assert!(comment.contains("not running (7), but") && comment.contains(" is mounted on "), "{comment}");
+    assert_eq!(cluster.count("start", "g0", "h0"), 0);
+    unmounted.unwrap();
+    cluster.wait_phase(&["g0"], "running");
+}
+
+/// `heartbeat/ZFS` says "not running" of a pool that is imported and faulted. It is exported before it is imported again. The
+/// `zpool` of this test has one pool, and is in its place for the agent alone.
+#[test]
+fn a_faulted_pool_is_exported_first() {
+    assert_installed("ZFS");
+    if !rustix::process::geteuid().is_root() {
+        return harness::skip("a_faulted_pool_is_exported_first", "needs root, to mount");
+    }
+    let scratch = harness::TestDirectory::new("pool");
+    let programs = scratch.subdirectory("sbin");
+    let script = "#!/bin/sh
+cd DIR || exit 1
+case $1 in
+list)
+    [ -e pool ] || exit 1
+    case $* in
+    *name,health*) printf 'tank\\t%s\\n' \"$(cat pool)\" ;;
+    *health*) cat pool ;;
+    *) echo tank ;;
+    esac ;;
+import) echo import >>log; echo ONLINE >pool ;;
+export) echo export >>log; rm -f pool ;;
+esac
+";
+    harness::write_program(&programs.join("zpool"), &script.replace("DIR", scratch.path().to_str().unwrap()));
+    let mut pool = group("ZFS", "pool", "h0", &[]);
+    pool.parameters.insert("pool".to_owned(), "tank".to_owned());
+    pool = pool.resource_key("operations: {monitor: {interval: 200ms}}");
+    let mut shape = Shape::hosts(1).ocf_root(ROOT).group(pool);
+    let bind = format!("mount --bind {} /usr/local/sbin && exec \"$@\"", programs.display());
+    let prefix = ["unshare", "--mount", "--propagation", "private", "sh", "-c", &bind, "sh"];
+    shape.agent_prefix = prefix.map(str::to_owned).to_vec();
+    let cluster = Cluster::start(shape);
+    cluster.wait_phase(&["pool"], "running");
+    fs::write(scratch.join("pool"), "FAULTED\n").unwrap();
+    let log = || fs::read_to_string(scratch.join("log")).unwrap_or_default();
+    cluster.wait_until("it is imported again", |_| log().matches("import").count() == 2);
+    assert_eq!(log(), "import\nexport\nimport\n");
+    let status = cluster.wait_phase(&["pool"], "running");
+    let failure = &status.resource("pool").failures[0];
+    assert!(failure.what.contains("pool tank is imported (FAULTED)"), "{failure:?}");
+    cluster.command_with("stop", &json!({"target": "pool"})).unwrap();
+    cluster.wait_phase(&["pool"], "stopped");
 }
 
 /// An address in a network of its own: started, started again when somebody takes it away, stopped.

@@ -2,6 +2,8 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
 
 use crate::ha::ids::BootId;
 
@@ -23,6 +25,22 @@ pub fn system_uuid() -> Option<String> {
     let real =
         digits().count() == 32 && digits().any(|digit| digit != b'0') && digits().any(|digit| digit != b'f');
     real.then_some(uuid)
+}
+
+/// Whether the service manager is shutting this machine down. It says so as long as `shutdown.target` is queued or active
+/// (`manager_state` in systemd's `src/core/manager.c`), also when it stops this agent for that.
+pub async fn goes_down() -> bool {
+    const PATIENCE: Duration = Duration::from_secs(2);
+    let mut command = tokio::process::Command::new("systemctl");
+    command.arg("is-system-running").stdin(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
+    match tokio::time::timeout(PATIENCE, command.output()).await {
+        Ok(Ok(output)) => output.stdout.trim_ascii() == b"stopping",
+        Ok(Err(error)) => {
+            tracing::debug!("systemctl: {error}");
+            false
+        }
+        Err(_) => false,
+    }
 }
 
 /// The name of this machine, as `hostname` prints it.

@@ -234,4 +234,19 @@ mod tests {
         drop(intents);
         assert_eq!(Intents::open(directory.path(), &boot).unwrap().1, [seal(1), intent(2, "now")]);
     }
+
+    /// A start that is over, and a stop that hung when the agent was killed.
+    #[test]
+    fn intents_of_earlier_versions_are_read() {
+        let directory = tempfile::tempdir().unwrap();
+        let sample = include_bytes!("../../tests/data/formats/agent-intents");
+        fs::write(directory.path().join("intents"), sample).unwrap();
+        let boot = "00004eea-0000-4000-8000-000000000000".into();
+        let (_, live) = Intents::open(directory.path(), &boot).unwrap();
+        let [IntentRecord::Sealed { epoch, cluster, .. }, IntentRecord::Intent(stop)] = &live[..] else {
+            panic!("{live:?}")
+        };
+        assert_eq!((epoch.0, cluster.as_str(), &stop.boot), (1, "lustre", &boot));
+        assert_eq!((stop.order.number, stop.operation.resource.id.as_str()), (102, "g1"));
+    }
 }

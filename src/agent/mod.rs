@@ -11,6 +11,7 @@
 
 mod exec_in;
 mod host;
+mod in_use;
 mod intents;
 mod isolation;
 mod leaders;
@@ -24,6 +25,7 @@ mod watchdog;
 
 use std::io::Write;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::process::ExitCode;
 use std::rc::Rc;
 
@@ -120,8 +122,18 @@ fn endpoint(options: &Options, host: &str, listening: &[SocketAddr]) -> Result<O
     Ok(Some(endpoint))
 }
 
+/// What the manager calls this host, if nobody says it: as `hostname` has it, or that without its domain where the certificate is
+/// for that.
+fn own_name(certificates: &Path, name: String) -> String {
+    let is_there = |name: &str| certificates.join(format!("{name}.crt")).exists();
+    match name.split_once('.') {
+        Some((short, _)) if !is_there(&name) && is_there(short) => short.to_owned(),
+        _ => name,
+    }
+}
+
 fn run(options: &Options) -> Result<(), Failure> {
-    let host = options.host.clone().unwrap_or_else(host::hostname);
+    let host = options.host.clone().unwrap_or_else(|| own_name(&options.tls_dir, host::hostname()));
     let boot = host::boot(&options.boot_id)?;
     options::check(options)?;
     let addresses = options::addresses(options).map_err(for_now)?;
@@ -239,5 +251,22 @@ async fn look_at_certificates(endpoint: Endpoint) {
         let looked_at = endpoint.clone();
         let _ = tokio::task::spawn_blocking(move || looked_at.refresh()).await;
         endpoint.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::own_name;
+
+    #[test]
+    fn a_host_is_called_as_its_certificate() {
+        let directory = tempfile::tempdir().unwrap();
+        let name = || own_name(directory.path(), "oss1.site.example".to_owned());
+        assert_eq!(name(), "oss1.site.example");
+        std::fs::write(directory.path().join("oss1.crt"), "").unwrap();
+        assert_eq!(name(), "oss1");
+        std::fs::write(directory.path().join("oss1.site.example.crt"), "").unwrap();
+        assert_eq!(name(), "oss1.site.example");
+        assert_eq!(own_name(directory.path(), "oss2".to_owned()), "oss2");
     }
 }

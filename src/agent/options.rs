@@ -11,7 +11,7 @@ use clap::{ArgAction, Parser};
     name = "coordinatool-agent",
     args_override_self = true,
     about = "Starts, stops and monitors resources of this server for coordinatool",
-    version
+    version = crate::VERSION
 )]
 pub struct Options {
     /// Listen on the first address of this machine inside this network, for instance 192.168.1.0/24

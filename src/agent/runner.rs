@@ -14,6 +14,7 @@ use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
 
 use super::exec_in;
+use super::in_use;
 use super::isolation::Isolation;
 use super::leaders::Leaders;
 use super::script::{self, Advice, Script};
@@ -82,7 +83,10 @@ impl Runner {
             // From here to its beginning nothing else happens.
             _ if unwanted => (Outcome::Signaled(KILL), "killed before it began".to_owned(), None),
             Ok((script, timeout, advised)) => {
-                let (outcome, reason) = self.execute(order, &operation, &script, timeout).await;
+                let called = as_the_kernel_calls_it(&operation).await;
+                let called = called.as_ref().unwrap_or(&operation);
+                let (outcome, reason) = self.execute(order, called, &script, timeout).await;
+                let (outcome, reason) = contradict(&operation, outcome, reason).await;
                 (outcome, reason, advised)
             }
             Err(why) => (Outcome::NotRun(why.clone()), why, None),
@@ -101,6 +105,10 @@ impl Runner {
         }
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let (took_ms, advised_interval_ms) = (millis(start.elapsed()), advised.map(millis));
+        let changes = matches!(operation.action, Action::Start | Action::Stop);
+        if changes && !outcome.succeeded() {
+            tracing::warn!("{:?} of {} failed: {outcome}: {reason}", operation.action, operation.resource.id);
+        }
         tracing::info!(%order, resource = %operation.resource.id, action = ?operation.action, %outcome, took_ms, reason);
         Event::Exited { order, outcome, reason, took_ms, left_behind, advised_interval_ms }
     }
@@ -198,6 +206,33 @@ impl Runner {
         if tokio::time::timeout(LAST_PATIENCE, child.wait()).await.is_err() {
             tracing::warn!(%order, "does not die of SIGKILL: it hangs in the kernel");
         }
+    }
+}
+
+/// `lustre/Lustre` compares names of devices as text, with what the kernel shows (`lustre_is_mounted` in
+/// `lustre/conf/resource/Lustre`): under another name a mounted target would be neither found nor unmounted.
+async fn as_the_kernel_calls_it(operation: &Operation) -> Option<Operation> {
+    if operation.resource.kind != "lustre/Lustre" || operation.action == Action::Start {
+        return None;
+    }
+    let mount = in_use::mounted(&operation.resource).await?;
+    let mut called = operation.clone();
+    called.resource.parameters.insert("target".to_owned(), mount.source);
+    Some(called)
+}
+
+/// "Not running" (7) and "not installed" (5) are believed only if this machine does not see the resource's storage in use.
+async fn contradict(operation: &Operation, outcome: Outcome, reason: String) -> (Outcome, String) {
+    let looks = matches!(operation.action, Action::Probe | Action::Monitor { .. });
+    if !looks || !matches!(outcome, Outcome::Exited(5 | 7)) {
+        return (outcome, reason);
+    }
+    match in_use::in_use(&operation.resource).await {
+        Some(how) => {
+            let reason = format!("{} says {outcome}, but {how}", operation.resource.kind);
+            (Outcome::Exited(1), reason)
+        }
+        None => (outcome, reason),
     }
 }
 

@@ -14,6 +14,7 @@ use crate::ha::agent::{Agent, Effect, Effects, Event, IntentRecord};
 use crate::ha::ids::{LinkId, OrderId};
 use crate::ha::protocol::{FromAgent, ToAgent, frame};
 use crate::system::clock::Clock;
+use crate::system::logging::NOTICE;
 use crate::time::{Mono, Now};
 
 /// What happens to connections.
@@ -54,6 +55,8 @@ pub struct Shell {
     leftovers: UnboundedSender<(OrderId, Wanted)>,
     intents: std::sync::mpsc::Sender<IntentRecord>,
     watchdog: Option<Watchdog>,
+    /// Nobody needs this agent any more.
+    over: bool,
 }
 
 /// Where a shell sends what it has others do.
@@ -76,7 +79,8 @@ impl Shell {
         let Outputs { runner, events, leftovers, intents, watchdog } = outputs;
         let (links, lost) = (HashMap::new(), Vec::new());
         let clock = Clock::new();
-        let mut shell = Self { agent, clock, links, lost, runner, events, leftovers, intents, watchdog };
+        let mut shell =
+            Self { agent, clock, links, lost, runner, events, leftovers, intents, watchdog, over: false };
         shell.handle(Event::Recovered { records, alive });
         shell
     }
@@ -89,7 +93,8 @@ impl Shell {
         stop: impl Future<Output = &'static str>,
     ) {
         tokio::pin!(stop);
-        loop {
+        let mut stopped = false;
+        while !self.over {
             let deadline = self.deadline();
             let wait = async {
                 match deadline {
@@ -99,9 +104,14 @@ impl Shell {
             };
             tokio::select! {
                 biased;
-                signal = &mut stop => {
-                    tracing::info!("got {signal}, exiting; what runs goes on");
-                    return;
+                signal = &mut stop, if !stopped => {
+                    if !super::host::goes_down().await {
+                        tracing::info!("got {signal}, exiting; what runs goes on");
+                        return;
+                    }
+                    tracing::info!(target: NOTICE, "this machine is being shut down: the manager stops what runs here");
+                    stopped = true;
+                    self.handle(Event::Leave);
                 }
                 () = wait => self.handle(Event::Tick),
                 Some(event) = events.recv() => self.handle(event),
@@ -184,6 +194,7 @@ impl Shell {
                     tracing::error!("the watchdog cannot be armed: {error}");
                 }
             }
+            Effect::Exit => self.over = true,
             Effect::ReleaseWatchdog => {
                 if let Some(watchdog) = &mut self.watchdog {
                     watchdog.release();

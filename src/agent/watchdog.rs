@@ -29,16 +29,7 @@ impl Watchdog {
     /// When it is not there, or proves nothing.
     pub fn find(device: &Path, class: &Path, is_virtual: bool) -> Result<Self, String> {
         let shown = device.display();
-        let name = device.file_name().unwrap_or_default();
-        let name = if name == "watchdog" { "watchdog0".as_ref() } else { name };
-        let about = class.join(name);
-        let read = |what: &str| {
-            let path = about.join(what);
-            fs::read_to_string(&path)
-                .map(|text| text.trim().to_owned())
-                .map_err(|e| format!("{}: {e}", path.display()))
-        };
-        let identity = read("identity")?;
+        let Facts { identity, timeout } = Facts::of(device, class)?;
         let lower = identity.to_ascii_lowercase();
         if lower.contains("software") || lower.contains("softdog") {
             return Err(format!(
@@ -48,7 +39,6 @@ impl Watchdog {
         if is_virtual {
             return Err(format!("{shown} ({identity}) is in a virtual machine, which may be paused with it"));
         }
-        let timeout = read("timeout")?;
         let seconds: u64 =
             timeout.parse().map_err(|_| format!("{shown}: timeout {timeout:?} is not a number"))?;
         if seconds == 0 {
@@ -118,6 +108,48 @@ impl Watchdog {
     }
 }
 
+/// What a driver says of a watchdog.
+struct Facts {
+    identity: String,
+    /// In seconds.
+    timeout: String,
+}
+
+impl Facts {
+    fn of(device: &Path, class: &Path) -> Result<Self, String> {
+        let name = device.file_name().unwrap_or_default();
+        let is_first = name == "watchdog" || name == "watchdog0";
+        let about = class.join(if is_first { "watchdog0".as_ref() } else { name });
+        if is_first && !about.exists() {
+            // A driver that registers /dev/watchdog by itself has no entry there (`ipmi_wdog_miscdev` of the kernel's
+            // drivers/char/ipmi/ipmi_watchdog.c), but parameters: /sys/module is beside /sys/class.
+            let module =
+                class.parent().and_then(Path::parent).map(|sys| sys.join("module/ipmi_watchdog/parameters"));
+            if let Some(module) = module.filter(|module| module.exists()) {
+                return Self::of_ipmi(&module);
+            }
+        }
+        Ok(Self { identity: read(&about, "identity")?, timeout: read(&about, "timeout")? })
+    }
+
+    fn of_ipmi(module: &Path) -> Result<Self, String> {
+        let action = read(module, "action")?;
+        if !matches!(action.as_str(), "reset" | "power_cycle" | "power_off") {
+            let shown = module.display();
+            return Err(format!(
+                "the IPMI watchdog does nothing when it is due ({shown}/action is {action:?}, not reset)"
+            ));
+        }
+        Ok(Self { identity: "IPMI".to_owned(), timeout: read(module, "timeout")? })
+    }
+}
+
+fn read(directory: &Path, what: &str) -> Result<String, String> {
+    let path = directory.join(what);
+    let text = fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+    Ok(text.trim().to_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -149,6 +181,22 @@ mod tests {
         let (directory, device) = place("Software Watchdog");
         assert!(Watchdog::find(&device, directory.path(), false).unwrap_err().contains("software"));
         assert!(Watchdog::find(Path::new("/dev/watchdog9"), directory.path(), false).is_err());
+    }
+
+    #[test]
+    fn ipmi_watchdogs_have_parameters_instead_of_an_entry() {
+        let directory = tempfile::tempdir().unwrap();
+        let class = directory.path().join("class/watchdog");
+        let module = directory.path().join("module/ipmi_watchdog/parameters");
+        let find = |device: &str| Watchdog::find(Path::new(device), &class, false);
+        assert!(find("/dev/watchdog").unwrap_err().contains("watchdog0/identity"));
+        fs::create_dir_all(&module).unwrap();
+        fs::write(module.join("timeout"), "10\n").unwrap();
+        fs::write(module.join("action"), "reset\n").unwrap();
+        assert_eq!(find("/dev/watchdog").unwrap().timeout(), Duration::from_secs(10));
+        assert!(find("/dev/watchdog1").is_err(), "that is another one");
+        fs::write(module.join("action"), "none\n").unwrap();
+        assert!(find("/dev/watchdog").unwrap_err().contains("does nothing"));
     }
 
     #[test]

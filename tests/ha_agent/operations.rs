@@ -74,7 +74,10 @@ fn every_exit_code_arrives_with_its_reason() {
         let say = format!("echo first >&2; echo ocf-exit-reason:because $1 >&2; echo last >&2; exit {code}");
         let finished = manager.does("r", MONITOR, &say);
         assert_eq!(finished.outcome, Outcome::Exited(code));
-        assert_eq!((finished.reason.as_str(), finished.unfinished), ("because monitor", false));
+        assert_eq!(
+            (finished.reason.as_str(), finished.unfinished),
+            ("because monitor | first | last", false)
+        );
         assert_eq!(finished.advised_interval_ms, Some(7000), "as its meta-data say");
     }
     let killed = manager.does("r", Action::Probe, "kill -SEGV $$");
@@ -162,7 +165,12 @@ fn output_without_end_is_bounded() {
     let say = "head -c 100000000 /dev/zero | tr '\\0' x >&2; head -c 100000000 /dev/zero; echo >&2; \
                echo ocf-exit-reason:at the end >&2; exit 1";
     let finished = manager.does("a", Action::Start, say);
-    assert_eq!((finished.outcome, finished.reason.as_str()), (Outcome::Exited(1), "at the end"));
+    assert_eq!(finished.outcome, Outcome::Exited(1));
+    assert!(
+        finished.reason.starts_with("at the end | xxx") && finished.reason.len() == 500,
+        "{}",
+        finished.reason
+    );
 }
 
 #[test]

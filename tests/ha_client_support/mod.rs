@@ -210,18 +210,37 @@ pub fn script(directory: &Path, name: &str, text: &str) -> PathBuf {
     path
 }
 
-/// Runs a program whose standard input is a terminal, at which `line` is typed.
-pub fn run_at_terminal(mut command: Command, line: &str) -> Ran {
+/// A new terminal: the end that stands for the screen and the keyboard, and what a program is given.
+fn terminal() -> (std::fs::File, std::fs::File) {
     use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
     let ours = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
     grantpt(&ours).unwrap();
     unlockpt(&ours).unwrap();
     let name = ptsname(&ours, Vec::new()).unwrap();
     let theirs = std::fs::OpenOptions::new().read(true).write(true).open(name.to_str().unwrap()).unwrap();
-    let mut ours = std::fs::File::from(ours);
+    (ours.into(), theirs)
+}
+
+/// Runs a program whose standard input is a terminal, at which `line` is typed.
+pub fn run_at_terminal(mut command: Command, line: &str) -> Ran {
+    let (mut ours, theirs) = terminal();
     ours.write_all(format!("{line}\n").as_bytes()).unwrap();
-    run({
-        command.stdin(theirs);
-        command
-    })
+    command.stdin(theirs);
+    run(command)
+}
+
+/// What a program shows on a terminal of so many columns, standard error included.
+pub fn shown_at_terminal(mut command: Command, columns: u16) -> String {
+    let (mut ours, theirs) = terminal();
+    let size = rustix::termios::Winsize { ws_row: 50, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 };
+    rustix::termios::tcsetwinsize(&theirs, size).unwrap();
+    command.stdout(theirs.try_clone().unwrap()).stderr(theirs);
+    let mut child = command.spawn().unwrap();
+    // It holds the terminal as long as it is there.
+    drop(command);
+    let mut shown = Vec::new();
+    // EIO once nobody holds it any more.
+    let _ = ours.read_to_end(&mut shown);
+    child.wait().unwrap();
+    String::from_utf8(shown).unwrap().replace("\r\n", "\n")
 }

@@ -147,6 +147,54 @@ fn a_fence_agent_lies() {
     });
 }
 
+/// A wrong name or plug, or a device that calls everything off: that is seen as long as the host lives, and then not believed
+/// when it dies.
+#[test]
+fn a_device_calls_a_living_host_off() {
+    let mut cluster = running(Shape::pair().set("fence_monitor_interval", "1s"));
+    std::fs::write(cluster.directory().join("says/h1"), "off\n").unwrap();
+    cluster.wait("that is said", |status| status.has_alert("h1", "calls it off although it lives"));
+    cluster.kill_agent("h1");
+    cluster.wait("it is not believed", |status| {
+        status.has_alert("g1", "the fence devices of h1 are not believed")
+    });
+    assert_nothing_moved(&cluster);
+    assert_eq!(cluster.fenced(), NOBODY);
+}
+
+/// The other level is as good as before.
+#[test]
+fn one_of_two_devices_calls_a_living_host_off() {
+    let mut cluster = Cluster::new(Shape::pair().set("fence_monitor_interval", "1s"));
+    cluster.install_fence_agent("fence_liar");
+    let liar = "#!/bin/sh\ncat >/dev/null\necho Status: OFF\nexit 2\n";
+    harness::write_program(&cluster.directory().join("agents/fence_liar"), liar);
+    let directory = cluster.directory().display().to_string();
+    let agents = [("fence_liar", "5s"), ("fence_test", "5s")];
+    cluster.reshape(|shape| *shape = levels(shape.clone(), &directory, &agents));
+    cluster.start_agents();
+    cluster.start_manager();
+    cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
+    cluster
+        .wait("that is said", |status| status.has_alert("h1", "fence_liar calls it off although it lives"));
+    cluster.kill_agent("h1");
+    cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
+    assert_eq!(cluster.fenced(), ["h1 off"]);
+}
+
+/// 2 is "off" only if the fence agent says so.
+#[test]
+fn a_fence_agent_ends_as_if_it_were_off() {
+    let mut cluster = at_home();
+    cluster.behave("fence.status.h1", &["code 2", "say cannot open the key file"]);
+    cluster.behave("fence.off.h1", &["code 2", "say cannot open the key file"]);
+    cluster.kill_agent("h1");
+    cluster.wait("it is not believed", |status| {
+        status.group("g1").waits_for.iter().any(|what| what.contains("cannot open the key file"))
+    });
+    assert_nothing_moved(&cluster);
+}
+
 /// The plugs are mixed up: the host that shall take over falls silent. Nothing is started before that is understood.
 #[test]
 fn the_wrong_plug() {
@@ -194,4 +242,20 @@ fn an_operator_fences_what_is_being_fenced() {
     assert!(waits(&cluster, "g1").contains("h1 is being powered off"));
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
     assert_eq!(cluster.fenced(), ["h1 off"]);
+}
+
+/// Both of its power cords are out. Only somebody who looks can tell, and that is said from the first failure on.
+#[test]
+fn a_server_and_its_bmc_lose_power() {
+    let mut cluster = at_home();
+    for action in ["status", "off"] {
+        cluster.behave(&format!("fence.{action}.h1"), &["code 1", "say Connection timed out"]);
+    }
+    cluster.power_off("h1");
+    let helps = "once you have seen that it is off: coordinatool-client ha confirm-off h1";
+    cluster.wait("it says what helps", |status| status.has_alert("g1", helps));
+    cluster.settle();
+    assert_eq!(cluster.count("start", "g1", "h0"), 0);
+    cluster.command("hosts/h1/confirm_off").unwrap();
+    cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
 }

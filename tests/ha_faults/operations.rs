@@ -3,7 +3,7 @@
 use harness::ha::{Cluster, GroupShape, Shape};
 use serde_json::json;
 
-use crate::{NOBODY, alone, at_home, running};
+use crate::{NOBODY, acts, alone, at_home, running};
 
 /// Operations that are killed after a second.
 const SHORT: &str = "operations: {start: {timeout: 1s}, stop: {timeout: 1s}, monitor: {timeout: 1s}}";
@@ -272,4 +272,89 @@ fn an_agent_is_killed_while_it_starts_a_resource() {
     cluster.settle();
     assert_eq!((cluster.count("start", "g0", "h0"), cluster.count("start", "g0", "h1")), (1, 0));
     assert_eq!(cluster.fenced(), NOBODY);
+}
+
+/// `heartbeat/ZFS` says "not running" of a pool that is imported and faulted: it is stopped before it starts anywhere.
+#[test]
+fn what_is_active_is_denied() {
+    let cluster = at_home();
+    for action in ["monitor", "probe"] {
+        cluster.behave(&format!("g1.{action}.h1"), &["code 7"]);
+    }
+    let status = cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
+    assert_eq!(status.resource("g1").failures[0].what, "not running (7)");
+    assert_eq!(cluster.count("start", "g1", "h1"), cluster.count("stop", "g1", "h1"));
+    assert_eq!(cluster.fenced(), NOBODY);
+}
+
+/// The agent remembers what it has started, so a manager that knows nothing does not believe it either.
+#[test]
+fn what_is_active_is_denied_to_a_new_manager() {
+    let mut cluster = at_home();
+    cluster.command_with("groups/g0/move", &json!({"to": "h1"})).unwrap();
+    cluster.wait_placed(&[("g0", "h1"), ("g1", "h1")]);
+    cluster.kill_manager();
+    for member in ["g0", "g0c"] {
+        for action in ["monitor", "probe"] {
+            cluster.behave(&format!("{member}.{action}.h1"), &["code 7"]);
+        }
+    }
+    cluster.start_manager();
+    cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
+    assert_eq!(cluster.count("stop", "g0", "h1"), cluster.count("start", "g0", "h1"));
+}
+
+/// As targets without their MGS do: they are tried again and again, it is said why, and they start when they can.
+#[test]
+fn a_start_fails_everywhere_until_something_else_is_there() {
+    let mut cluster = Cluster::new(Shape::hosts(2).group(alone("g1", "h1", &["h0"])));
+    cluster.behave("g1.start", &["code 1", "reason Is the MGS running?"]);
+    cluster.start_agents();
+    cluster.start_manager();
+    let status = cluster.wait_phase(&["g1"], "failed");
+    assert!(status.has_alert("g1", "Is the MGS running?"), "{:?}", status.alerts);
+    let tried = cluster.count("start", "g1", "h0") + cluster.count("start", "g1", "h1");
+    cluster.wait_until("it is tried again", |cluster| {
+        cluster.count("start", "g1", "h0") + cluster.count("start", "g1", "h1") > tried
+    });
+    cluster.behave("g1.start", &[]);
+    cluster.wait("it runs", |status| status.group("g1").phase == "running");
+    assert_eq!(cluster.fenced(), NOBODY);
+}
+
+/// A healthy pool, and one look at it that fails.
+#[test]
+fn one_failed_monitor_stops_nothing() {
+    let cluster = running(Shape::pair().set("monitor", "{failures: 2}"));
+    let before = acts(&cluster);
+    for code in ["code 1", "code 7"] {
+        cluster.behave("g0.monitor", &[code, "once"]);
+        cluster.wait_until("it was looked at", |cluster| {
+            !cluster.directory().join("control/g0.monitor").exists()
+        });
+        cluster.wait_event("doubted", "g0");
+        cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
+    }
+    cluster.settle();
+    assert_eq!((acts(&cluster), cluster.fenced()), (before, vec![]));
+    cluster.behave("g0c.monitor", &["code 1"]);
+    cluster.wait_until("two are too many", |cluster| cluster.count("stop", "g0c", "h0") > 0);
+    cluster.behave("g0c.monitor", &[]);
+}
+
+/// A group that needs another one starts after it, and moves without it.
+#[test]
+fn a_group_starts_after_another_one() {
+    let mut second = alone("g1", "h1", &["h0"]);
+    second.keys.push("after: [g0]".to_owned());
+    let mut cluster = Cluster::new(Shape::hosts(2).group(alone("g0", "h0", &["h1"])).group(second));
+    cluster.behave("g0.start", &["delay 2", "once"]);
+    cluster.start_agents();
+    cluster.start_manager();
+    cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
+    let history = cluster.history();
+    let at = |resource: &str, code: &str| {
+        history.iter().position(|one| one.what == "start" && one.resource == resource && one.code == code)
+    };
+    assert!(at("g0", "0") < at("g1", "begin"), "{history:?}");
 }

@@ -223,3 +223,34 @@ fn somebody_interferes_with_a_move() {
     cluster.wait_placed(&[("g0", "h1")]);
     assert_eq!(cluster.fenced(), NOBODY);
 }
+
+/// An administrator types `reboot`: what runs there is stopped in order and started elsewhere, and nobody is fenced.
+#[test]
+fn a_server_is_rebooted() {
+    let mut cluster = at_home();
+    cluster.shut_down("h1");
+    assert!(!cluster.active().iter().any(|(_, host)| host == "h1"), "{:?}", cluster.active());
+    cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
+    assert_eq!(cluster.count("stop", "g1c", "h1"), 1);
+    cluster.wait_host("h1", "off");
+    // The next start needs no other proof either.
+    cluster.stop_by_hand("g1c");
+    cluster.wait_until("it is restarted", |cluster| cluster.count("start", "g1c", "h0") == 2);
+    cluster.start_agent("h1");
+    cluster.wait_connected();
+    cluster.settle();
+    assert_eq!(cluster.fenced(), NOBODY);
+    assert!(cluster.status().runs_on("g1", "h0"));
+}
+
+/// It is said at once what comes of it when the agent of a healthy server is stopped.
+#[test]
+fn an_agent_is_stopped() {
+    let mut cluster = running(Shape::pair().set("agent_grace", "30s"));
+    cluster.stop_agent("h1");
+    let follows = "unless it is back after 30 s, the host is powered off, and g1 started elsewhere";
+    cluster.wait("it is said what follows", |status| status.has_alert("h1", follows));
+    cluster.start_agent("h1");
+    cluster.wait_connected();
+    assert_eq!(cluster.fenced(), NOBODY);
+}

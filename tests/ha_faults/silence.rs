@@ -168,3 +168,17 @@ fn a_ring_of_hosts() {
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1"), ("g2", "h0")]);
     assert_eq!(cluster.fenced(), ["h1 off"]);
 }
+
+/// Nobody has ever seen it alive: its fence device is asked, and says that it is off.
+#[test]
+fn a_host_is_off_when_the_manager_starts_for_the_first_time() {
+    let mut cluster = Cluster::new(Shape::pair());
+    cluster.start_agents();
+    cluster.power_off("h1");
+    cluster.start_manager();
+    cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
+    assert_eq!(cluster.fenced(), NOBODY);
+    cluster.start_agent("h1");
+    cluster.wait_connected();
+    assert!(cluster.status().runs_on("g1", "h0"));
+}

@@ -54,6 +54,20 @@ fn fence_dummy() {
     }
 }
 
+/// These have no `status`: they can go before a device that has one.
+#[test]
+fn who_cannot_tell_says_so() {
+    let blind = ["fence_kdump", "fence_heuristics_ping", "fence_rcd_serial"];
+    if !have("distribution::who_cannot_tell_says_so", &blind) {
+        return;
+    }
+    let path = agents(&TestDirectory::new("blind"));
+    for agent in blind {
+        let answer = ask(&path, &device(agent, &[]), DeviceAction::Status);
+        assert_eq!(answer, DeviceAnswer::Unsupported, "{agent}");
+    }
+}
+
 #[test]
 fn meta_data_of_all_installed_agents() {
     if !have(

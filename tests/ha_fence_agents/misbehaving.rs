@@ -36,7 +36,7 @@ fn exit_codes_mean_what_the_api_says() {
     use DeviceAction::{Monitor, Off, On, Status};
     for (action, code, answer) in [
         (Status, "0", DeviceAnswer::On),
-        (Status, "2", DeviceAnswer::Off),
+        (Status, "2", failed("exit code 2: status of h1 says no")),
         (Status, "1", failed("exit code 1: status of h1 says no")),
         (Status, "3", failed("exit code 3: status of h1 says no")),
         (Off, "0", DeviceAnswer::Done),
@@ -52,6 +52,20 @@ fn exit_codes_mean_what_the_api_says() {
             "{action:?} {code}"
         );
     }
+    // 2 is also what wrong arguments or an unreadable script end with.
+    for (script, answer) in [
+        ("echo 'Status: OFF'; exit 2", DeviceAnswer::Off),
+        ("echo 'Chassis Power is off' >&2; exit 2", DeviceAnswer::Off),
+        ("exit 2", DeviceAnswer::OffWithoutWord),
+        (
+            "echo 'usage: fence_word [-o on|off|status]' >&2; exit 2",
+            failed("exit code 2: usage: fence_word [-o on|off|status]"),
+        ),
+        ("echo 'Status: OFF'; exit 1", failed("exit code 1: Status: OFF")),
+    ] {
+        write_agent(&directory, "fence_word", script);
+        assert_eq!(ask(&path, &device("fence_word", &[]), Status), answer, "{script}");
+    }
     write_agent(&directory, "fence_killed", "kill -9 $$");
     assert_eq!(ask(&path, &device("fence_killed", &[]), Status), failed("killed by signal 9"));
     match ask(&path, &device("fence_none", &[]), Status) {
@@ -66,7 +80,7 @@ fn a_liar_is_not_believed() {
     write_agent(
         &directory,
         "fence_liar",
-        "echo $action >>calls\n[ $action = status ] && exit $status\nexit 0",
+        "echo $action >>calls\n[ $action = status ] || exit 0\n[ $status = 2 ] && echo 'Status: OFF'\nexit $status",
     );
     let liar = |status| device("fence_liar", &[("status", status)]);
     let path = agents(&directory);
@@ -152,7 +166,7 @@ fn output_of_any_length_is_read() {
     write_agent(
         &directory,
         "fence_loud",
-        "head -c $bytes /dev/zero >&2 & head -c $bytes /dev/zero\nwait\necho the end >&2\nexit $code",
+        "head -c $bytes /dev/zero >&2 & head -c $bytes /dev/zero\nwait\necho it is off >&2\nexit $code",
     );
     let path = agents(&directory);
     let loud = |bytes, code| device("fence_loud", &[("bytes", bytes), ("code", code)]);

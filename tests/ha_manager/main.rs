@@ -4,6 +4,7 @@
 mod api;
 mod beside_hsm;
 mod clients;
+mod notify;
 mod process;
 mod reload;
 mod state;

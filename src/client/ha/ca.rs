@@ -1,13 +1,15 @@
 //! `ca`: certificates for agents and managers, and for the HSM daemon, its movers and its clients.
 
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand, ValueEnum};
+use serde::Serialize;
 
 use super::text::{hosts, moment};
 use super::{Outcome, complain, say};
+use crate::client::table::{Table, columns};
 use crate::tls::authority::Request;
 use crate::tls::{Authority, Identity, Paths, Role};
 
@@ -30,6 +32,9 @@ pub enum CaCommand {
         /// Which directory
         #[arg(long, value_name = "DIR", default_value = "/etc/coordinatool/ca")]
         dir: PathBuf,
+        /// All of it as JSON
+        #[arg(long)]
+        json: bool,
     },
 }
 
@@ -94,7 +99,7 @@ pub fn run(command: &CaCommand) -> Outcome {
             }
         },
         CaCommand::Issue(options) => issue(options),
-        CaCommand::Show { dir } => show(dir),
+        CaCommand::Show { dir, json } => show(dir, *json),
     }
 }
 
@@ -147,14 +152,46 @@ fn issue(options: &Issue) -> Outcome {
     outcome
 }
 
-fn show(dir: &std::path::Path) -> Outcome {
-    let failed = |error: std::io::Error| {
-        complain(&format!("{}: {error}", dir.display()));
-        Outcome::Failed
+/// A certificate as `ca show` shows it.
+#[derive(Debug, Default, Serialize)]
+struct Shown {
+    name: String,
+    role: Option<String>,
+    /// When it ends, in nanoseconds since the epoch.
+    until: Option<i64>,
+    also: Vec<String>,
+    notes: Vec<String>,
+}
+
+fn look(dir: &Path, name: &str) -> Result<Shown, String> {
+    let name = name.to_owned();
+    let paths = Paths::in_directory(dir, &name);
+    if name == "ca" && !paths.key.exists() {
+        let notes = vec!["no key here".to_owned()];
+        return Ok(Shown { name, role: Some("authority".to_owned()), notes, ..Shown::default() });
+    }
+    let identity = Identity::load(&paths).map_err(|error| error.to_string())?;
+    let peer = identity.peer();
+    let role = match (&peer.role, name.as_str()) {
+        (_, "ca") => "authority".to_owned(),
+        (Some(role), _) => role.to_string(),
+        (None, _) => "none of ours".to_owned(),
     };
+    let until = identity.expires().and_then(|until| until.duration_since(SystemTime::UNIX_EPOCH).ok());
+    let until = until.and_then(|until| i64::try_from(until.as_nanos()).ok());
+    let mut also: Vec<String> = peer.dns_names.iter().filter(|other| **other != name).cloned().collect();
+    also.extend(peer.addresses.iter().map(ToString::to_string));
+    let notes = identity.warnings(SystemTime::now());
+    Ok(Shown { name, role: Some(role), until, also, notes })
+}
+
+fn show(dir: &Path, json: bool) -> Outcome {
     let entries = match std::fs::read_dir(dir).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
         Ok(entries) => entries,
-        Err(error) => return failed(error),
+        Err(error) => {
+            complain(&format!("{}: {error}", dir.display()));
+            return Outcome::Failed;
+        }
     };
     let mut names: Vec<String> = entries
         .iter()
@@ -165,46 +202,25 @@ fn show(dir: &std::path::Path) -> Outcome {
         complain(&format!("{}: no certificates", dir.display()));
         return Outcome::Failed;
     }
-    let now = SystemTime::now();
-    let mut table = super::text::Table::new(&["NAME", "ROLE", "UNTIL", "ALSO", "NOTES"]);
     let mut outcome = Outcome::Done;
+    let mut found = Vec::new();
     for name in names {
-        let paths = Paths::in_directory(dir, &name);
-        if name == "ca" && !paths.key.exists() {
-            table.row(vec![
-                name,
-                "authority".to_owned(),
-                String::new(),
-                String::new(),
-                "no key here".to_owned(),
-            ]);
-            continue;
-        }
-        match Identity::load(&paths) {
-            Ok(identity) => {
-                let peer = identity.peer();
-                let role = match (&peer.role, name.as_str()) {
-                    (_, "ca") => "authority".to_owned(),
-                    (Some(role), _) => role.to_string(),
-                    (None, _) => "none of ours".to_owned(),
-                };
-                let until =
-                    identity.expires().and_then(|until| until.duration_since(SystemTime::UNIX_EPOCH).ok());
-                let until = until.and_then(|until| i64::try_from(until.as_nanos()).ok());
-                let mut also: Vec<String> =
-                    peer.dns_names.iter().filter(|other| **other != name).cloned().collect();
-                also.extend(peer.addresses.iter().map(ToString::to_string));
-                let notes = identity.warnings(now).join("; ");
-                table.row(vec![name, role, until.map(moment).unwrap_or_default(), also.join(" "), notes]);
-            }
-            Err(error) => {
-                outcome = Outcome::Failed;
-                table.row(vec![name, String::new(), String::new(), String::new(), error.to_string()]);
-            }
-        }
+        found.push(look(dir, &name).unwrap_or_else(|error| {
+            outcome = Outcome::Failed;
+            Shown { name, notes: vec![error], ..Shown::default() }
+        }));
+    }
+    if json {
+        say(&format!("{:#}", serde_json::json!(found)));
+        return outcome;
+    }
+    let mut table = Table::new(&["NAME", "ROLE", "UNTIL", "ALSO", "NOTES"]);
+    for Shown { name, role, until, also, notes } in found {
+        let until = until.map(moment).unwrap_or_default();
+        table.row(vec![name, role.unwrap_or_default(), until, also.join(" "), notes.join("; ")]);
     }
     let mut out = String::new();
-    table.print(&mut out);
+    table.print(columns(), &mut out);
     say(out.trim_end());
     outcome
 }

@@ -1,15 +1,17 @@
 //! `coordinatool-client ha`, and `halo` with HALO's own syntax and output.
 //!
 //! [`options`] (and [`halo`]) say what there is to ask for, [`api`] speaks with the manager, [`act`] hands commands in and waits for
-//! them ([`asking`] first where much is at stake), [`status`] and [`events`] show. [`ca`], [`validate`] and [`discover`] need no manager.
+//! them ([`asking`] first where much is at stake), [`status`] and [`events`] show. [`ca`], [`validate`], [`discover`] and [`import`] need no manager.
 
 pub mod act;
 pub mod api;
 pub mod asking;
 pub mod ca;
 pub mod discover;
+pub mod draft;
 pub mod events;
 pub mod halo;
+pub mod import;
 pub mod options;
 pub mod overview;
 pub mod status;
@@ -28,6 +30,7 @@ use clap::{CommandFactory, FromArgMatches};
 use self::act::{Order, carry_out};
 use self::api::{Api, segment};
 use self::options::{Command, EventsCommand, Options, SOCKET};
+use crate::client::complete;
 use crate::ha::ids::CommandId;
 
 /// How the program ends.
@@ -99,7 +102,12 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
 
 /// The program `halo`.
 pub fn halo_main(args: impl Iterator<Item = OsString>) -> ExitCode {
-    halo::main(args)
+    let mut args = args.peekable();
+    let name = args.next();
+    if args.peek().is_some_and(|word| word == complete::ASK) {
+        return complete::answer(complete::halo(), args.skip(1));
+    }
+    halo::main(name.into_iter().chain(args))
 }
 
 /// Help and version end well, everything else with 2.
@@ -124,8 +132,13 @@ fn socket(given: Option<PathBuf>, variables: &[&str]) -> PathBuf {
     given.or_else(|| variables.iter().find_map(from)).unwrap_or_else(|| PathBuf::from(SOCKET))
 }
 
+/// Where the manager listens: as told, else as the environment says, else where it does by default.
+pub fn manager_socket(given: Option<PathBuf>) -> PathBuf {
+    socket(given, &["COORDINATOOL_HA_SOCKET", "HALO_SOCKET"])
+}
+
 async fn run(options: Options) -> Outcome {
-    let api = Api::new(&socket(options.socket, &["COORDINATOOL_HA_SOCKET", "HALO_SOCKET"]));
+    let api = Api::new(&manager_socket(options.socket));
     let host =
         |host: &str, verb: &str| Order::new(format!("/api/v1/ha/hosts/{}/{verb}", segment(host)), host);
     let group =
@@ -145,6 +158,7 @@ async fn run(options: Options) -> Outcome {
         Command::Wait { number, json } => return act::wait_for(&api, CommandId(number), json).await,
         Command::Validate(options) => return validate::run(&options).await,
         Command::Discover(options) => return discover::run(&options, false).await,
+        Command::Import(options) => return import::run(&options),
         Command::Completion { shell, halo } => return completion(shell, halo),
         Command::Ca(command) => return ca::run(&command),
         Command::Reload(options) => return asking::reload(&api, options).await,
@@ -234,13 +248,7 @@ async fn run(options: Options) -> Outcome {
 
 /// Prints a script for a shell.
 fn completion(shell: clap_complete::Shell, halo: bool) -> Outcome {
-    if !halo {
-        print(&super::hsm::completion(shell));
-        return Outcome::Done;
-    }
-    let mut script = Vec::new();
-    clap_complete::generate(shell, &mut halo::options::Options::command(), "halo", &mut script);
-    print(&String::from_utf8_lossy(&script));
+    print(&complete::script(shell, if halo { "halo" } else { "coordinatool-client" }));
     Outcome::Done
 }
 

@@ -7,16 +7,20 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use super::ca::CaCommand;
 use super::discover::DiscoverOptions;
+use super::import::ImportOptions;
 
 /// Where the manager listens unless something else is said.
 pub const SOCKET: &str = "/run/coordinatool/ha.sock";
 
+/// What the options are called in the help that several commands have.
+pub const COMMON: &str = "Common options";
+
 /// Show and steer the high availability of Lustre servers.
 #[derive(Debug, Parser)]
-#[command(name = "coordinatool-client ha", version, max_term_width = 110, disable_help_subcommand = true)]
+#[command(name = "coordinatool-client ha", version = crate::VERSION, max_term_width = 110, disable_help_subcommand = true)]
 pub struct Options {
     /// The manager's socket [default: $COORDINATOOL_HA_SOCKET, $HALO_SOCKET, /run/coordinatool/ha.sock]
-    #[arg(long, global = true, value_name = "PATH")]
+    #[arg(long, global = true, value_name = "PATH", help_heading = COMMON)]
     pub socket: Option<PathBuf>,
     /// What to do.
     #[command(subcommand)]
@@ -139,6 +143,8 @@ pub enum Command {
     Validate(ValidateOptions),
     /// Look at servers over ssh and write a configuration for what they run
     Discover(DiscoverOptions),
+    /// Make a configuration of ldev.conf, HALO's or Pacemaker's
+    Import(ImportOptions),
     /// Certificates for agents and managers
     #[command(subcommand)]
     Ca(CaCommand),
@@ -156,16 +162,16 @@ pub enum Command {
 #[derive(Debug, Clone, Default, Args)]
 pub struct Acting {
     /// Why: kept in the history
-    #[arg(long, value_name = "TEXT")]
+    #[arg(long, value_name = "TEXT", help_heading = COMMON)]
     pub reason: Option<String>,
     /// Only say what would happen
-    #[arg(long)]
+    #[arg(long, help_heading = COMMON)]
     pub dry_run: bool,
     /// Do not wait for the end
-    #[arg(long)]
+    #[arg(long, help_heading = COMMON)]
     pub no_wait: bool,
     /// One JSON object a line
-    #[arg(long)]
+    #[arg(long, help_heading = COMMON)]
     pub json: bool,
 }
 
@@ -206,6 +212,7 @@ pub struct Hosts {
 #[derive(Debug, Args)]
 pub struct Target {
     /// A group or resource
+    #[arg(value_name = "RESOURCE")]
     pub target: String,
     /// How it is done.
     #[command(flatten)]
@@ -216,6 +223,7 @@ pub struct Target {
 #[derive(Debug, Args)]
 pub struct Anything {
     /// A resource, group or host [default: all]
+    #[arg(value_name = "OBJECT")]
     pub target: Option<String>,
     /// How it is done.
     #[command(flatten)]
@@ -275,7 +283,7 @@ pub struct EventsOptions {
     #[arg(long)]
     pub json: bool,
     /// Only of this host, group or resource
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "OBJECT")]
     pub object: Option<String>,
     /// Only of the last 1h, 30m, 2d
     #[arg(long, value_name = "TIME", value_parser = super::text::duration)]
@@ -300,6 +308,9 @@ pub struct ValidateOptions {
     /// Look on this host, too, whether resource and fence agents are there and nothing mounts what is managed
     #[arg(long)]
     pub host_checks: bool,
+    /// What was found as JSON
+    #[arg(long)]
+    pub json: bool,
     /// Where resource agents are
     #[arg(long, value_name = "DIR", default_value = "/usr/lib/ocf", env = "OCF_ROOT")]
     pub ocf_root: PathBuf,

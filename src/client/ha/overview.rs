@@ -4,20 +4,21 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use super::options::StatusOptions;
-use super::text::{Table, ago, fold, lasting, moment, one_line};
+use super::text::{ago, fold, lasting, moment, one_line};
+use crate::client::table::{Table, folded};
 use crate::ha::command::Progress;
 use crate::ha::status::{
     CommandStatus, GroupStatus, HostState, HostStatus, Phase, ResourceStatus, SeenState, Severity, Status,
 };
 
-/// The whole text; `now` in nanoseconds since the epoch. With `abnormal`, nothing if all is well.
-pub fn render(status: &Status, now: i64, options: &StatusOptions) -> String {
+/// The whole text for a terminal of so many columns; `now` in nanoseconds since the epoch. With `abnormal`, nothing if all is well.
+pub fn render(status: &Status, now: i64, options: &StatusOptions, columns: usize) -> String {
     let mut out = String::new();
     cluster(status, options, &mut out);
-    alerts(status, now, &mut out);
-    groups(status, now, options, &mut out);
-    hosts(status, now, options, &mut out);
-    commands(status, now, options, &mut out);
+    alerts(status, now, columns, &mut out);
+    groups(status, now, options, columns, &mut out);
+    hosts(status, now, options, columns, &mut out);
+    commands(status, now, options, columns, &mut out);
     out
 }
 
@@ -44,7 +45,7 @@ fn cluster(status: &Status, options: &StatusOptions, out: &mut String) {
     }
 }
 
-fn alerts(status: &Status, now: i64, out: &mut String) {
+fn alerts(status: &Status, now: i64, columns: usize, out: &mut String) {
     if status.alerts.is_empty() {
         return;
     }
@@ -57,7 +58,8 @@ fn alerts(status: &Status, now: i64, out: &mut String) {
         let text = one_line(&alert.text);
         let since = lasting(now, alert.since);
         let since = if since.is_empty() { since } else { format!(" ({})", since.trim_start()) };
-        let _ = writeln!(out, "{severity:<8}  {}: {text}{since}", alert.object);
+        let line = format!("{severity:<8}  {}: {text}{since}", alert.object);
+        let _ = writeln!(out, "{}", folded(&line, 10, columns));
         if let Some(command) = &alert.command {
             let _ = writeln!(out, "          -> {}", one_line(command));
         }
@@ -126,7 +128,7 @@ fn is_normal(group: &GroupStatus) -> bool {
         })
 }
 
-fn groups(status: &Status, now: i64, options: &StatusOptions, out: &mut String) {
+fn groups(status: &Status, now: i64, options: &StatusOptions, columns: usize, out: &mut String) {
     let mut table = Table::new(&["GROUP", "KIND", "STATE", "HOST", "NOTES"]);
     for group in &status.groups {
         if options.abnormal && is_normal(group) {
@@ -182,7 +184,7 @@ fn groups(status: &Status, now: i64, options: &StatusOptions, out: &mut String) 
     }
     if !table.is_empty() {
         part(out);
-        table.print(out);
+        table.print(columns, out);
     }
 }
 
@@ -236,7 +238,7 @@ fn host_state(state: HostState) -> &'static str {
     }
 }
 
-fn hosts(status: &Status, now: i64, options: &StatusOptions, out: &mut String) {
+fn hosts(status: &Status, now: i64, options: &StatusOptions, columns: usize, out: &mut String) {
     // Hosts that look the same share a line, in the order of the first of them.
     let mut lines: Vec<(Vec<&str>, Vec<String>)> = Vec::new();
     let mut known: BTreeMap<Vec<String>, usize> = BTreeMap::new();
@@ -269,7 +271,7 @@ fn hosts(status: &Status, now: i64, options: &StatusOptions, out: &mut String) {
     }
     if !table.is_empty() {
         part(out);
-        table.print(out);
+        table.print(columns, out);
     }
 }
 
@@ -319,7 +321,7 @@ fn host_cells(host: &HostStatus, now: i64, options: &StatusOptions) -> Vec<Strin
     cells
 }
 
-fn commands(status: &Status, now: i64, options: &StatusOptions, out: &mut String) {
+fn commands(status: &Status, now: i64, options: &StatusOptions, columns: usize, out: &mut String) {
     let goes_on = |command: &&CommandStatus| matches!(command.progress, Progress::Running { .. });
     if options.abnormal {
         return;
@@ -341,7 +343,7 @@ fn commands(status: &Status, now: i64, options: &StatusOptions, out: &mut String
     }
     if !table.is_empty() {
         part(out);
-        table.print(out);
+        table.print(columns, out);
     }
 }
 

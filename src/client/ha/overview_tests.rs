@@ -81,7 +81,7 @@ fn status() -> Status {
 }
 
 fn shown(status: &Status, options: &StatusOptions) -> String {
-    render(status, NOW, options)
+    render(status, NOW, options, usize::MAX)
 }
 
 #[test]

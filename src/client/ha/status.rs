@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::api::Api;
 use super::options::StatusOptions;
 use super::{Outcome, complain, overview, print, text};
+use crate::client::table::{columns, screen};
 use crate::ha::status::Status;
 
 /// How often a watched status is shown anew.
@@ -29,12 +30,7 @@ pub async fn run(api: &Api, options: &StatusOptions) -> Outcome {
             };
         }
         let text = shown.unwrap_or_else(|error| format!("{error}\n"));
-        let moment = text::moment(text::now());
-        match (options.json, terminal) {
-            (true, _) => print(&text),
-            (false, true) => print(&format!("\x1b[H\x1b[J{moment}\n{text}")),
-            (false, false) => print(&format!("{moment}\n{text}\n")),
-        }
+        print(&if options.json { text } else { screen(&text, terminal) });
         tokio::time::sleep(WATCH).await;
     }
 }
@@ -48,5 +44,5 @@ async fn show(api: &Api, options: &StatusOptions) -> Result<String, String> {
         return text.map(|text| text + "\n").map_err(|error| error.to_string());
     }
     let status: Status = api.get(path).await.map_err(|error| error.to_string())?;
-    Ok(overview::render(&status, text::now(), options))
+    Ok(overview::render(&status, text::now(), options, columns()))
 }

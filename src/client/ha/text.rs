@@ -1,14 +1,13 @@
-//! Times, names and tables for people.
+//! Times and names for people.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use nodeset::NodeSet;
 
-/// More hosts than this are a mistake.
-const MAX_HOSTS: usize = 100_000;
+pub use crate::client::table::Table;
+use crate::config::nodeset::NodeSet;
 
 /// Reads `90`, `30s`, `1h30m`, `2d`: seconds without a unit.
 ///
@@ -48,47 +47,19 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 pub fn hosts(sets: &[String]) -> Result<Vec<String>, String> {
     let mut hosts: Vec<String> = Vec::new();
     let mut known = BTreeSet::new();
+    let wrong = |text: &str, why: &str| format!("nodeset syntax error: unable to parse '{text}': {why}");
     for text in sets {
-        let wrong = |why: &dyn std::fmt::Display| format!("nodeset syntax error: {why}");
-        // The crate unfolds ranges while it reads them.
-        if widest_range(text) > MAX_HOSTS as u64 {
-            return Err(wrong(&format!("'{text}' names more than {MAX_HOSTS} hosts")));
-        }
-        let set: NodeSet = text.parse().map_err(|error: nodeset::NodeSetParseError| match error {
-            nodeset::NodeSetParseError::Generic(_) => wrong(&error),
-            other => wrong(&format!("unable to parse '{text}': {other}")),
-        })?;
+        let set: NodeSet = text.parse().map_err(|why: String| wrong(text, &why))?;
         if set.is_empty() {
-            return Err(wrong(&format!("unable to parse '{text}': it names no host")));
+            return Err(wrong(text, "it names no host"));
         }
-        if set.len() > MAX_HOSTS {
-            return Err(wrong(&format!("'{text}' names more than {MAX_HOSTS} hosts")));
-        }
-        for host in set.iter() {
+        for host in set.names() {
             if known.insert(host.clone()) {
                 hosts.push(host);
             }
         }
     }
     Ok(hosts)
-}
-
-/// How many numbers the widest range (`1-4`) in a text has.
-fn widest_range(text: &str) -> u64 {
-    let bytes = text.as_bytes();
-    let number = |digits: &[u8]| {
-        std::str::from_utf8(digits).ok().and_then(|digits| digits.parse::<u64>().ok()).unwrap_or(u64::MAX)
-    };
-    let mut widest = 0;
-    for dash in memchr::memchr_iter(b'-', bytes) {
-        let before = bytes[..dash].iter().rev().take_while(|byte| byte.is_ascii_digit()).count();
-        let behind = bytes[dash + 1..].iter().take_while(|byte| byte.is_ascii_digit()).count();
-        if before > 0 && behind > 0 {
-            let (from, to) = (&bytes[dash - before..dash], &bytes[dash + 1..dash + 1 + behind]);
-            widest = widest.max(number(to).saturating_sub(number(from)));
-        }
-    }
-    widest
 }
 
 /// Names folded into a nodeset. Names that no nodeset can hold are listed as they are.
@@ -104,7 +75,7 @@ pub fn fold(names: &[&str]) -> String {
 /// A moment in local time, to the second. Nanoseconds since the epoch.
 pub fn moment(wall: i64) -> String {
     match Timestamp::from_nanosecond(wall.into()) {
-        Ok(at) => at.to_zoned(TimeZone::system()).strftime("%Y-%m-%d %H:%M:%S").to_string(),
+        Ok(at) => at.to_zoned_datetime(TimeZone::system()).strftime("%Y-%m-%d %H:%M:%S").to_string(),
         Err(_) => wall.to_string(),
     }
 }
@@ -139,6 +110,20 @@ pub fn now() -> i64 {
     i64::try_from(Timestamp::now().as_nanosecond()).unwrap_or(i64::MAX)
 }
 
+/// A number of bytes, as `ls -h` has it.
+pub fn size(bytes: u64) -> String {
+    let mut value = bytes as f64;
+    let mut units = ["B", "KiB", "MiB", "GiB", "TiB"].into_iter();
+    let mut unit = units.next().unwrap_or_default();
+    for next in units.chain(["PiB"]) {
+        if value < 1024.0 {
+            break;
+        }
+        (value, unit) = (value / 1024.0, next);
+    }
+    if unit == "B" || value >= 10.0 { format!("{value:.0} {unit}") } else { format!("{value:.1} {unit}") }
+}
+
 /// A text of an agent on one line, without anything that a terminal obeys.
 pub fn one_line(text: &str) -> String {
     let mut line = String::with_capacity(text.len());
@@ -149,76 +134,6 @@ pub fn one_line(text: &str) -> String {
         line.extend(part.chars().map(|c| if c.is_control() { ' ' } else { c }));
     }
     line
-}
-
-/// Rows of cells, printed with a width for each column.
-#[derive(Debug)]
-pub struct Table {
-    header: Vec<String>,
-    rows: Vec<Row>,
-}
-
-#[derive(Debug)]
-enum Row {
-    Cells(Vec<String>),
-    Line(String),
-}
-
-impl Table {
-    /// With these words over the columns.
-    pub fn new(header: &[&str]) -> Self {
-        Self { header: header.iter().map(ToString::to_string).collect(), rows: Vec::new() }
-    }
-
-    /// Appends a row.
-    pub fn row(&mut self, cells: Vec<String>) {
-        self.rows.push(Row::Cells(cells));
-    }
-
-    /// Appends a line that is no row: no column is as wide as it.
-    pub fn line(&mut self, line: String) {
-        self.rows.push(Row::Line(line));
-    }
-
-    /// Whether there is nothing under the header.
-    pub fn is_empty(&self) -> bool {
-        self.rows.is_empty()
-    }
-
-    /// The rows, two blanks between the columns. Columns without anything under the header are left out.
-    pub fn print(&self, out: &mut String) {
-        // The width of each column, `None` if it is empty.
-        let mut widths: Vec<Option<usize>> = vec![None; self.header.len()];
-        for row in &self.rows {
-            let Row::Cells(cells) = row else { continue };
-            for (width, cell) in widths.iter_mut().zip(cells).filter(|(_, cell)| !cell.is_empty()) {
-                *width = Some(width.unwrap_or(0).max(cell.chars().count()));
-            }
-        }
-        for (width, cell) in widths.iter_mut().zip(&self.header) {
-            *width = width.map(|width| width.max(cell.chars().count()));
-        }
-        let put = |cells: &[String], out: &mut String| {
-            let mut line = String::new();
-            for (cell, width) in cells.iter().zip(&widths) {
-                if let Some(width) = *width {
-                    line.push_str(&format!("{cell:<width$}  "));
-                }
-            }
-            out.push_str(line.trim_end());
-            out.push('\n');
-        };
-        put(&self.header, out);
-        for row in &self.rows {
-            match row {
-                Row::Cells(cells) => put(cells, out),
-                Row::Line(line) => {
-                    out.push_str(line);
-                    out.push('\n');
-                }
-            }
-        }
-    }
 }
 
 #[cfg(test)]
@@ -241,6 +156,15 @@ mod tests {
         }
         for text in ["", "h", "1y", "-1s", "1.5h", "5 5", "1h30", "18446744073709551615d"] {
             assert!(duration(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn sizes_are_short() {
+        let cases =
+            [(0, "0 B"), (1023, "1023 B"), (1536, "1.5 KiB"), (20 << 30, "20 GiB"), (u64::MAX, "16384 PiB")];
+        for (bytes, want) in cases {
+            assert_eq!(size(bytes), want);
         }
     }
 
@@ -276,17 +200,6 @@ mod tests {
     #[test]
     fn texts_cannot_steer_the_terminal() {
         assert_eq!(one_line("a\n\n  b\x1b[2J\r\nc\td\n"), "a; b [2J; c d");
-    }
-
-    #[test]
-    fn empty_columns_are_left_out() {
-        let mut table = Table::new(&["A", "B", "C"]);
-        table.row(vec!["long".into(), String::new(), "x".into()]);
-        table.line("a line that is longer than all".into());
-        table.row(vec!["s".into()]);
-        let mut out = String::new();
-        table.print(&mut out);
-        assert_eq!(out, "A     C\nlong  x\na line that is longer than all\ns\n");
     }
 
     proptest::proptest! {

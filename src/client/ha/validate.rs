@@ -1,93 +1,192 @@
 //! `validate`: all that is wrong with a configuration file, or a summary of it.
 
+use std::collections::BTreeMap;
 use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
+use serde_json::{Value, json};
 use tokio::process::Command;
 
 use super::options::ValidateOptions;
-use super::text::Table;
 use super::{Outcome, complain, print, say};
+use crate::client::table::{Table, columns};
 use crate::ha::config::{
-    Config, HostFiles, Installed, Loaded, Problem, check_host, check_installed, check_mode, load,
+    Config, FenceLevel, Group, Host, HostFiles, Installed, Loaded, Problem, check_host, check_installed,
+    check_mode, check_unique, load,
 };
-use crate::ha::ids::HostId;
+use crate::ha::ids::{HostId, ResourceId};
+use crate::ha::ocf::metadata::Metadata;
 use crate::system::fence_path::AgentPath;
 
 /// Larger files are not read.
-const MAX_FILE: u64 = 64 << 20;
+pub(super) const MAX_FILE: u64 = 64 << 20;
 /// How long a command of the system may take.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Where a configuration is looked for.
 const FILES: [&str; 2] = ["/etc/coordinatool/ha.yaml", "/etc/halo/halo.conf"];
 
+/// What was found out about a file.
+#[derive(Debug, Default)]
+struct Report {
+    loaded: Option<Loaded>,
+    warnings: Vec<Problem>,
+    problems: Vec<Problem>,
+    /// What is wrong on this host, if that was looked at.
+    here: Option<Vec<Problem>>,
+}
+
 /// Checks what the options say.
 pub async fn run(options: &ValidateOptions) -> Outcome {
-    let path = options
-        .file
-        .clone()
-        .or_else(|| std::env::var_os("HALO_CONFIG").filter(|path| !path.is_empty()).map(PathBuf::from))
-        .or_else(|| FILES.iter().map(PathBuf::from).find(|path| path.exists()));
-    let Some(path) = path else {
-        complain(&format!("there is no configuration: neither {} nor {}", FILES[0], FILES[1]));
+    let Some(path) = options.file.clone().or_else(usual_file) else {
+        let text = format!("there is no configuration: neither {} nor {}", FILES[0], FILES[1]);
+        if options.json {
+            let report = Report { problems: vec![Problem::of_file("", text)], ..Report::default() };
+            say(&report.json(Path::new("")).to_string());
+        } else {
+            complain(&text);
+        }
         return Outcome::BadConfiguration;
     };
-    let Some(loaded) = read(&path) else { return Outcome::BadConfiguration };
-    if !options.host_checks {
-        return Outcome::Done;
+    let mut report = check(&path);
+    if !options.json {
+        report.print(&path);
     }
-    let problems = here(&loaded, &options.ocf_root).await;
-    if problems.is_empty() {
-        say("nothing is missing on this host, and nothing starts by itself what is managed");
-        return Outcome::Done;
-    }
-    for problem in problems {
-        complain(&problem.to_string());
-    }
-    Outcome::Failed
-}
-
-/// Checks a file.
-pub fn file(path: &Path) -> Outcome {
-    if read(path).is_some() { Outcome::Done } else { Outcome::BadConfiguration }
-}
-
-/// Reads and checks a file, and says all there is to say about it.
-fn read(path: &Path) -> Option<Loaded> {
-    let name = path.display().to_string();
-    let text = match content(path).and_then(|bytes| {
-        String::from_utf8(bytes)
-            .map_err(|error| format!("not UTF-8 at byte {}", error.utf8_error().valid_up_to()))
-    }) {
-        Ok(text) => text,
-        Err(error) => {
-            complain(&format!("{name}: {error}"));
-            return None;
-        }
-    };
-    match load(&text, &name) {
-        Ok(loaded) => {
-            let mode = std::fs::metadata(path).map(|data| data.permissions().mode()).unwrap_or(0);
-            for warning in loaded.warnings.iter().chain(&check_mode(&loaded, mode)) {
-                complain(&format!("warning: {warning}"));
-            }
-            print(&summary(&loaded.config));
-            Some(loaded)
-        }
-        Err(problems) => {
+    if let Some(loaded) = report.loaded.as_ref().filter(|_| options.host_checks) {
+        let problems = here(loaded, &options.ocf_root).await;
+        if !options.json {
             for problem in &problems {
                 complain(&problem.to_string());
             }
-            let count = problems.len();
-            complain(&format!("{name}: {count} {}", if count == 1 { "problem" } else { "problems" }));
-            None
+            if problems.is_empty() {
+                say("nothing is missing on this host, and nothing starts by itself what is managed");
+            }
         }
+        report.here = Some(problems);
+    }
+    if options.json {
+        say(&format!("{:#}", report.json(&path)));
+    }
+    match (&report.loaded, &report.here) {
+        (None, _) => Outcome::BadConfiguration,
+        (Some(_), Some(problems)) if !problems.is_empty() => Outcome::Failed,
+        _ => Outcome::Done,
     }
 }
 
-fn content(path: &Path) -> Result<Vec<u8>, String> {
+/// The file that is used where none is named.
+fn usual_file() -> Option<PathBuf> {
+    let told = std::env::var_os("HALO_CONFIG").filter(|path| !path.is_empty()).map(PathBuf::from);
+    told.or_else(|| FILES.iter().map(PathBuf::from).find(|path| path.exists()))
+}
+
+/// What that file says, if it can be used.
+pub fn usual() -> Option<Config> {
+    let path = usual_file()?;
+    let text = String::from_utf8(content(&path).ok()?).ok()?;
+    load(&text, &path.display().to_string()).ok().map(|loaded| loaded.config)
+}
+
+/// Checks a file, and says all there is to say about it.
+pub fn file(path: &Path) -> Outcome {
+    let report = check(path);
+    report.print(path);
+    if report.loaded.is_some() { Outcome::Done } else { Outcome::BadConfiguration }
+}
+
+fn check(path: &Path) -> Report {
+    let name = path.display().to_string();
+    let text = content(path).and_then(|bytes| {
+        String::from_utf8(bytes)
+            .map_err(|error| format!("not UTF-8 at byte {}", error.utf8_error().valid_up_to()))
+    });
+    let loaded =
+        text.map_err(|error| vec![Problem::of_file(&name, error)]).and_then(|text| load(&text, &name));
+    match loaded {
+        Ok(loaded) => {
+            let mode = std::fs::metadata(path).map(|data| data.permissions().mode()).unwrap_or(0);
+            let mut warnings = loaded.warnings.clone();
+            warnings.extend(check_mode(&loaded, mode));
+            Report { loaded: Some(loaded), warnings, ..Report::default() }
+        }
+        Err(problems) => Report { problems, ..Report::default() },
+    }
+}
+
+impl Report {
+    fn print(&self, path: &Path) {
+        for warning in &self.warnings {
+            complain(&format!("warning: {warning}"));
+        }
+        for problem in &self.problems {
+            complain(&problem.to_string());
+        }
+        match &self.loaded {
+            Some(loaded) => print(&summary(&loaded.config)),
+            None => {
+                let count = self.problems.len();
+                let what = if count == 1 { "problem" } else { "problems" };
+                complain(&format!("{}: {count} {what}", path.display()));
+            }
+        }
+    }
+
+    /// For programs; the manual page says what is in it.
+    fn json(&self, path: &Path) -> Value {
+        let problem = |problem: &Problem| {
+            json!({
+                "file": problem.file,
+                "line": (problem.line > 0).then_some(problem.line),
+                "column": problem.column,
+                "key": problem.key,
+                "message": problem.message,
+                "hint": problem.hint,
+            })
+        };
+        let all = |problems: &[Problem]| problems.iter().map(problem).collect::<Vec<_>>();
+        let config = self.loaded.as_ref().map(|loaded| &loaded.config);
+        json!({
+            "file": path,
+            "valid": self.loaded.is_some(),
+            "problems": all(&self.problems),
+            "warnings": all(&self.warnings),
+            "host_problems": self.here.as_deref().map(all),
+            "cluster": config.map(|config| config.settings.cluster.as_str()),
+            "hosts": config.map(hosts),
+            "groups": config.map(groups),
+        })
+    }
+}
+
+/// Hosts in the order of the file, with their agents and the devices of each level of fencing.
+fn hosts(config: &Config) -> Vec<Value> {
+    let mut hosts: Vec<_> = config.hosts.values().collect();
+    hosts.sort_by_key(|host| host.position);
+    let devices =
+        |level: &FenceLevel| level.devices.iter().map(|device| device.name.clone()).collect::<Vec<_>>();
+    let one = |host: &Arc<Host>| {
+        let fencing: Vec<_> = host.fencing.iter().map(devices).collect();
+        json!({"host": host.id.as_str(), "address": host.address, "port": host.port, "fencing": fencing})
+    };
+    hosts.into_iter().map(one).collect()
+}
+
+/// Groups in the order of the file, with their hosts and resources.
+fn groups(config: &Config) -> Vec<Value> {
+    let mut groups: Vec<_> = config.groups.values().collect();
+    groups.sort_by_key(|group| group.position);
+    let one = |group: &Arc<Group>| {
+        let failover: Vec<&str> = group.failover.iter().map(HostId::as_str).collect();
+        let resources: Vec<&str> = group.members.iter().map(ResourceId::as_str).collect();
+        json!({"group": group.id.as_str(), "home": group.home.as_str(), "failover": failover, "resources": resources})
+    };
+    groups.into_iter().map(one).collect()
+}
+
+/// A file of a size that can be read.
+pub(super) fn content(path: &Path) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     let file = std::fs::File::open(path).map_err(|error| error.to_string())?;
     file.take(MAX_FILE + 1).read_to_end(&mut bytes).map_err(|error| error.to_string())?;
@@ -122,7 +221,7 @@ fn summary(config: &Config) -> String {
         };
         table.row(vec![host.id.to_string(), address, fencing]);
     }
-    table.print(&mut out);
+    table.print(columns(), &mut out);
     let mut groups: Vec<_> = config.groups.values().collect();
     groups.sort_by_key(|group| group.position);
     let mut table = Table::new(&["GROUP", "HOME", "FAILOVER", "RESOURCES"]);
@@ -136,7 +235,7 @@ fn summary(config: &Config) -> String {
         ]);
     }
     out.push('\n');
-    table.print(&mut out);
+    table.print(columns(), &mut out);
     out
 }
 
@@ -162,6 +261,13 @@ impl Installed for Here<'_> {
         AgentPath::from_environment().find(name).map(drop)
     }
 
+    fn mounted_as(&self, device: &str) -> Option<String> {
+        let node = std::fs::canonicalize(device).ok()?;
+        let name = node.file_name()?.to_str().filter(|name| name.starts_with("dm-"))?;
+        let name = std::fs::read_to_string(format!("/sys/class/block/{name}/dm/name")).ok()?;
+        Some(format!("/dev/mapper/{}", name.trim()))
+    }
+
     fn secret(&self, path: &str) -> Result<(), String> {
         let data = std::fs::metadata(path).map_err(|error| error.to_string())?;
         let mode = data.permissions().mode();
@@ -175,6 +281,17 @@ impl Installed for Here<'_> {
 /// Looks at this host.
 async fn here(loaded: &Loaded, ocf_root: &Path) -> Vec<Problem> {
     let mut problems = check_installed(loaded, &Here { ocf_root });
+    let mut unique = BTreeMap::new();
+    for kind in loaded.config.resources.values().map(|resource| &resource.spec.kind) {
+        if !unique.contains_key(kind) {
+            let script = ocf_root.join("resource.d").join(kind);
+            let mut command = Command::new(&script);
+            command.arg("meta-data").env("OCF_ROOT", ocf_root).stderr(std::process::Stdio::null());
+            let metadata = Metadata::parse(&output_of(command, kind).await);
+            unique.insert(kind.clone(), metadata.map(|data| data.unique().to_vec()).unwrap_or_default());
+        }
+    }
+    problems.extend(check_unique(loaded, &unique));
     let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let short = name.split('.').next().unwrap_or(&name);
     let of_this = |host: &&HostId| {
@@ -213,7 +330,12 @@ async fn is_enabled(unit: &str) -> bool {
 /// What a command prints; nothing if it cannot be run, or takes too long.
 async fn output(program: &str, arguments: &[&str]) -> String {
     let mut command = Command::new(program);
-    command.args(arguments).stdin(std::process::Stdio::null()).kill_on_drop(true);
+    command.args(arguments);
+    output_of(command, program).await
+}
+
+async fn output_of(mut command: Command, program: &str) -> String {
+    command.stdin(std::process::Stdio::null()).kill_on_drop(true);
     match tokio::time::timeout(PATIENCE, command.output()).await {
         Ok(Ok(output)) => String::from_utf8_lossy(&output.stdout).into_owned(),
         Ok(Err(_)) => String::new(),

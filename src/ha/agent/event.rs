@@ -79,6 +79,8 @@ pub enum Event {
         /// Why the last one failed, if it did. It is as if it had not been asked for.
         error: Option<String>,
     },
+    /// The machine is being shut down.
+    Leave,
     /// Time has passed.
     Tick,
 }
@@ -124,6 +126,8 @@ pub enum Effect {
     FeedWatchdogUntil(crate::time::Mono),
     /// Close the watchdog in an orderly way: no lease is wanted any more.
     ReleaseWatchdog,
+    /// End: the machine goes down, and nobody needs this agent for that any more.
+    Exit,
 }
 
 /// Effects in order.

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use super::departure::Departure;
 use super::event::{Effect, Effects, Event, Identity, IntentRecord};
 use super::operations::{Operation, StartedBy};
 use super::sessions::Session;
-use crate::ha::ids::{Epoch, LinkId, ManagerId, ManagerRun, OrderId, ResourceId};
+use crate::ha::ids::{self, Epoch, LinkId, ManagerId, ManagerRun, OrderId, ResourceId};
 use crate::time::{Mono, Now};
 
 /// Decides which orders are obeyed, and remembers what is unfinished.
@@ -21,12 +22,16 @@ pub struct Agent {
     pub(super) operations: BTreeMap<OrderId, Operation>,
     /// Starts whose processes may still be there, since the resource is what they left.
     pub(super) started: BTreeMap<ResourceId, Vec<StartedBy>>,
+    /// The last start of everything that was started in this boot, or may have been, and was not stopped since.
+    pub(super) unstopped: BTreeMap<ids::Identity, OrderId>,
     /// Results of starts and stops that no manager has confirmed to have. One for each resource at most.
     pub(super) results: BTreeMap<ResourceId, crate::ha::protocol::Finished>,
     /// What waits for the disk, in the order in which it was given to it.
     pub(super) storing: VecDeque<Storing>,
     pub(super) stored: u64,
     pub(super) heartbeats: Heartbeats,
+    /// The machine goes down.
+    pub(super) departure: Option<Departure>,
     pub(super) recovered: bool,
     pub(super) out: Effects,
 }
@@ -88,10 +93,12 @@ impl Agent {
             sessions: BTreeMap::new(),
             operations: BTreeMap::new(),
             started: BTreeMap::new(),
+            unstopped: BTreeMap::new(),
             results: BTreeMap::new(),
             storing: VecDeque::new(),
             stored: 0,
             heartbeats: Heartbeats::default(),
+            departure: None,
             recovered: false,
             out: Effects::new(),
         }
@@ -113,15 +120,18 @@ impl Agent {
             }
             Event::Emptied { order } => self.emptied(order),
             Event::Stored { count, error } => self.stored(now, count, error.as_deref()),
+            Event::Leave => self.leave(),
             Event::Tick => {}
         }
+        self.depart(now);
         self.beat(now);
         effects.append(&mut self.out);
     }
 
     /// When [`Event::Tick`] must come at the latest.
     pub fn next_deadline(&self) -> Mono {
-        self.sessions.values().filter_map(Session::next_heartbeat).min().unwrap_or(Mono::MAX)
+        let beats = self.sessions.values().filter_map(Session::next_heartbeat);
+        beats.chain(self.departs_at()).min().unwrap_or(Mono::MAX)
     }
 
     /// The epoch that it was sealed with last, for tests and simulators.

@@ -4,6 +4,7 @@
 //! arrives: the epoch with the seal, the connection with the one that sealed last, and for a start the age of the heartbeat
 //! that the order quotes. So an order that waited in the socket of a dead or paused manager does nothing.
 
+mod departure;
 pub mod event;
 mod machine;
 mod operations;

@@ -2,6 +2,7 @@
 
 use super::event::{Effect, Intent, IntentRecord};
 use super::machine::{Agent, Storing};
+use crate::ha::config::Resource;
 use crate::ha::ids::{LinkId, OrderId, ResourceId};
 use crate::ha::ocf::{Monitored, Outcome};
 use crate::ha::protocol::{self, Action, Finished, FromAgent, Order, Refusal, Unfinished};
@@ -83,6 +84,8 @@ impl Agent {
             }
             let resource = intent.operation.resource.id.clone();
             let lives = alive.contains(order);
+            let outcome = over.get(order).map_or(Some(&Outcome::Lost), Option::as_ref);
+            self.note_change(*order, &intent.operation, outcome);
             match over.get(order) {
                 Some(_) if !lives => {}
                 Some(Some(Outcome::Exited(0) | Outcome::Lost))
@@ -180,6 +183,9 @@ impl Agent {
             return Err(Refusal::NotSealed);
         }
         if order.boot != self.identity.boot || order.agent != self.identity.run {
+            return Err(Refusal::OtherRun);
+        }
+        if order.operation.action == Action::Start && self.departure.is_some() {
             return Err(Refusal::OtherRun);
         }
         if order.operation.action == Action::Start {
@@ -284,6 +290,10 @@ impl Agent {
         if started && left_behind {
             self.started.entry(resource.clone()).or_default().push(StartedBy(id));
         }
+        if let Some(before) = self.note_change(id, &what, Some(&outcome)) {
+            self.forget_start(before);
+        }
+        let unstopped = !changes(action) && self.unstopped.contains_key(&Resource::identify(&what.resource));
         let finished = Finished {
             order: id,
             resource: resource.clone(),
@@ -293,12 +303,40 @@ impl Agent {
             reason,
             took_ms,
             advised_interval_ms,
+            unstopped,
         };
         if changes(action) {
             self.results.insert(resource, finished.clone());
         }
         if let Some(link) = self.obeyed {
             self.send(link, FromAgent::Finished(finished));
+        }
+    }
+
+    /// Keeps in mind what was started and not stopped. Gives the start that need not be remembered for that any more.
+    fn note_change(
+        &mut self,
+        id: OrderId,
+        operation: &protocol::Operation,
+        outcome: Option<&Outcome>,
+    ) -> Option<OrderId> {
+        let identity = || Resource::identify(&operation.resource);
+        match (operation.action, outcome?) {
+            // By the standard it was not even tried (OCF RA API 1.1, exit codes).
+            (Action::Start, Outcome::Exited(2..=6) | Outcome::NotRun(_)) => None,
+            (Action::Start, _) => self.unstopped.insert(identity(), id).filter(|before| *before != id),
+            (Action::Stop, Outcome::Exited(0)) => self.unstopped.remove(&identity()),
+            _ => None,
+        }
+    }
+
+    /// A start is not remembered any more as the last one of what was not stopped.
+    fn forget_start(&mut self, order: OrderId) {
+        let needed = self.started.values().flatten().any(|started| started.0 == order)
+            || self.results.values().any(|result| result.order == order)
+            || self.operations.contains_key(&order);
+        if !needed {
+            self.store(IntentRecord::Forgotten { order }, Storing::Other);
         }
     }
 
@@ -337,6 +375,7 @@ impl Agent {
                     reason: "the agent was restarted while it ran".to_owned(),
                     took_ms: 0,
                     advised_interval_ms: None,
+                    unstopped: false,
                 };
                 self.results.insert(resource.clone(), finished.clone());
                 if let Some(link) = self.obeyed {
@@ -387,6 +426,11 @@ impl Agent {
         }
     }
 
+    /// Whether a start or stop is not over.
+    pub(super) fn is_changing_anything(&self) -> bool {
+        self.operations.values().any(|operation| changes(operation.what.action))
+    }
+
     /// Everything that is not over, for a manager that seals.
     pub(super) fn unfinished(&self) -> Vec<Unfinished> {
         self.operations
@@ -423,7 +467,8 @@ impl Agent {
             let had = self.results.values().any(|result| result.order == *order);
             self.results.retain(|_, result| result.order != *order);
             // A start that succeeded stays recorded: its processes are the resource.
-            let started = self.started.values().flatten().any(|started| started.0 == *order);
+            let started = self.started.values().flatten().any(|started| started.0 == *order)
+                || self.unstopped.values().any(|unstopped| unstopped == order);
             if had && !started && !self.operations.contains_key(order) {
                 self.store(IntentRecord::Forgotten { order: *order }, Storing::Other);
             }

@@ -25,6 +25,17 @@ impl Session {
         self.next_heartbeat
     }
 
+    /// What its manager speaks.
+    pub(super) fn version(&self) -> u32 {
+        self.hello.as_ref().map_or(0, |hello| hello.version)
+    }
+
+    /// Another manager's version.
+    #[cfg(test)]
+    pub(super) fn speaks(&mut self, version: u32) {
+        self.hello.iter_mut().for_each(|hello| hello.version = version);
+    }
+
     pub(super) fn fresh(&self) -> Duration {
         self.hello.as_ref().map_or(Duration::ZERO, |hello| Duration::from_millis(hello.fresh_ms))
     }
@@ -71,6 +82,7 @@ impl Agent {
             ToAgent::Order(order) => self.ordered(now, link, order),
             ToAgent::Abandon { order } if self.obeyed == Some(link) => self.abandon(order),
             ToAgent::Forget { orders } if self.obeyed == Some(link) => self.forget(&orders),
+            ToAgent::Leave => self.released(link),
             ToAgent::Abandon { .. } | ToAgent::Forget { .. } => {}
         }
     }
@@ -197,6 +209,7 @@ impl Agent {
         let unfinished = self.unfinished();
         self.send(link, FromAgent::Sealed { epoch, unfinished });
         self.send_results(link);
+        self.announce_departure(link);
         if lease.is_none() {
             self.out.push(Effect::ReleaseWatchdog);
         }

@@ -503,3 +503,73 @@ fn the_watchdog_is_fed_from_when_the_acknowledged_heartbeat_was_sent() {
     play.event(Event::Received { link: LinkId(1), message: ToAgent::Acknowledge { number } });
     assert!(play.take().is_empty());
 }
+
+#[test]
+fn what_was_started_is_remembered_until_it_is_stopped() {
+    let asked = |play: &mut Play, epoch| {
+        let probe = play.order(1, epoch, 9, "r", Action::Probe);
+        play.exit(probe, Outcome::Exited(7), false);
+        play.finished().unwrap().unstopped
+    };
+    // How the start ends, and a stop after it; whether "not running" is a failure then.
+    for (start, stop, unstopped) in [
+        (Outcome::Exited(0), None, true),
+        (Outcome::Exited(1), None, true),
+        (Outcome::TimedOut, None, true),
+        (Outcome::Exited(5), None, false),
+        (Outcome::Exited(0), Some(Outcome::Exited(1)), true),
+        (Outcome::Exited(0), Some(Outcome::Exited(0)), false),
+    ] {
+        let mut play = Play::new();
+        play.sealed(1, 1);
+        let mut orders = vec![play.order(1, 1, 1, "r", Action::Start)];
+        play.exit(orders[0], start.clone(), false);
+        if let Some(stop) = &stop {
+            orders.push(play.order(1, 1, 2, "r", Action::Stop));
+            play.exit(orders[1], stop.clone(), false);
+        }
+        assert_eq!(asked(&mut play, 1), unstopped, "{start} {stop:?}");
+        // The same when the manager has its results and the agent is restarted.
+        play.event(Event::Received { link: LinkId(1), message: ToAgent::Forget { orders } });
+        let mut play = Play::after(play.disk, Vec::new(), 2);
+        play.sealed(1, 2);
+        assert_eq!(asked(&mut play, 2), unstopped, "{start} {stop:?}, restarted");
+    }
+}
+
+#[test]
+fn a_machine_goes_down_when_its_manager_has_stopped_what_is_there() {
+    let exits = |play: &Play| play.effects.iter().any(|effect| matches!(effect, Effect::Exit));
+    let mut play = Play::new();
+    play.sealed(1, 1);
+    let started = play.order(1, 1, 1, "r", Action::Start);
+    play.event(Event::Leave);
+    assert!(play.sent(|message| *message == FromAgent::Leaving) && !exits(&play));
+    play.exit(started, Outcome::Exited(0), false);
+    play.take();
+    // Nothing is begun any more, but what is there is stopped.
+    play.order(1, 1, 2, "r", Action::Start);
+    assert_eq!(play.refused(), Some(Refusal::OtherRun));
+    let stop = play.order(1, 1, 3, "r", Action::Stop);
+    play.exit(stop, Outcome::Exited(0), false);
+    play.wait(Duration::from_secs(100));
+    assert!(!exits(&play), "however long that takes");
+    play.event(Event::Received { link: LinkId(1), message: ToAgent::Leave });
+    assert!(play.sent(|message| *message == FromAgent::Left) && !exits(&play));
+    play.event(Event::Disconnected { link: LinkId(1) });
+    assert!(exits(&play));
+
+    // Without a manager it does not wait for long, and not at all for one that would not understand.
+    let mut play = Play::new();
+    play.sealed(1, 1);
+    play.event(Event::Disconnected { link: LinkId(1) });
+    play.event(Event::Leave);
+    assert!(!exits(&play) && play.agent.next_deadline() <= play.now.mono + Duration::from_secs(5));
+    play.wait(Duration::from_secs(5));
+    assert!(exits(&play));
+    let mut play = Play::new();
+    play.sealed(1, 1);
+    play.agent.sessions.values_mut().for_each(|session| session.speaks(1));
+    play.event(Event::Leave);
+    assert!(exits(&play) && !play.sent(|message| *message == FromAgent::Leaving));
+}

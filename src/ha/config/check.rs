@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::model::{Config, Resource};
+use super::fencing;
+use super::model::{Config, FenceLevel, Resource};
 use super::read::{Reader, below, show};
 use super::yaml::Place;
 use crate::ha::ids::{HostId, Identity, ResourceId};
+use crate::ha::storage;
 
 /// Where resources and hosts are written.
 pub(super) struct Places {
@@ -45,6 +47,20 @@ fn unfenced(reader: &mut Reader, config: &Config, places: &Places) {
     }
     for (id, group) in movable {
         let Some(host) = config.hosts.get(id) else { continue };
+        let place = places.hosts.get(id).copied().unwrap_or_default();
+        let key = format!("hosts[{}].fencing", host.position);
+        let devices = || host.fencing.iter().flat_map(|level| &level.devices);
+        for (agent, why) in fencing::WEAK {
+            if devices().any(|device| device.agent == *agent) {
+                reader.warn(place, &key, format!("{agent} {why}"), None);
+            }
+        }
+        let blind = |level: &FenceLevel| level.devices.iter().all(|device| fencing::is_blind(&device.agent));
+        if !host.fencing.is_empty() && host.fencing.iter().all(blind) && host.self_protection.is_none() {
+            let message = format!("none of the fence devices of host {id} can say that it is off");
+            let hint = "add a level with a device that switches its power, as fence_ipmilan".to_owned();
+            reader.warn(place, &key, message, hint);
+        }
         if host.fencing.is_empty() && host.self_protection.is_none() {
             let message = format!(
                 "host {id} cannot be fenced: if it fails while it runs group {group}, nothing takes over before \
@@ -85,17 +101,23 @@ fn leases(reader: &mut Reader, config: &Config, places: &Places) {
 /// Two resources that are one.
 fn twins(reader: &mut Reader, config: &Config, places: &Places) {
     let mut by_identity: BTreeMap<&Identity, &ResourceId> = BTreeMap::new();
-    let mut by_device: BTreeMap<&str, &ResourceId> = BTreeMap::new();
+    let mut by_device: BTreeMap<&str, &Resource> = BTreeMap::new();
     // In the order of the file, so that the second one is told.
     let mut order: Vec<(&(Place, String), &ResourceId)> =
         places.resources.iter().map(|(id, place)| (place, id)).collect();
     order.sort();
     for ((place, path), id) in order {
         let Some(resource) = config.resources.get(id) else { continue };
-        let device = parameter(resource, DEVICES);
-        let same = by_identity.get(&resource.identity).or_else(|| by_device.get(device?)).copied();
+        // What another machine serves may be mounted by many.
+        let own = Some(&resource.spec).filter(|spec| !storage::is_remote(spec));
+        let device = own.and_then(|spec| storage::device(spec).or_else(|| parameter(resource, DEVICES)));
+        let user = device.and_then(|device| by_device.get(device).copied());
+        let mounts = |resource: &Resource| DEVICES.iter().any(|(kind, _)| *kind == resource.spec.kind);
+        let mounted = user.filter(|other| mounts(other) && mounts(resource)).map(|other| &other.spec.id);
+        let same = by_identity.get(&resource.identity).copied().or(mounted);
         if let Some(other) = same {
             let line = places.resources.get(other).map_or(0, |(place, _)| place.line);
+            let device = device.or_else(|| storage::pool(&resource.spec));
             let what =
                 device.map_or("kind and the same parameters".to_owned(), |device| format!("device {device}"));
             let message = format!("resource {id} is the same {what} as {other} in line {line}");
@@ -103,9 +125,15 @@ fn twins(reader: &mut Reader, config: &Config, places: &Places) {
             reader.error_with_hint(*place, &below(path, "parameters"), message, hint);
             continue;
         }
+        // A lock or a check of the device, perhaps: then it belongs into the group.
+        if let (Some(other), Some(device)) = (user.filter(|other| other.group != resource.group), device) {
+            let other = &other.spec.id;
+            let message = format!("{id} uses {device} like {other}, and they may be on different hosts");
+            reader.warn(*place, &below(path, "parameters"), message, None);
+        }
         by_identity.insert(&resource.identity, id);
         if let Some(device) = device {
-            by_device.insert(device, id);
+            by_device.entry(device).or_insert(resource);
         }
     }
 }

@@ -24,6 +24,9 @@ pub fn difference(old: &Config, new: &Config) -> Vec<String> {
         format!(" ({}, group {})", resource.spec.kind, resource.group)
     });
     parts(&mut lines, "group", &old.groups, &new.groups, group, |group| format!(" ({})", places(group)));
+    if old.notify != new.notify {
+        lines.push("~ notify: other receivers, or other wishes of theirs".to_owned());
+    }
     lines
 }
 
@@ -75,6 +78,10 @@ fn settings(old: &Settings, new: &Settings) -> Vec<String> {
         monitor_interval,
         unfinished_limit,
         proof_age,
+        monitor_failures,
+        shutdown_wait,
+        lustre_order,
+        failback_after,
         blast_radius_percent,
     } = old;
     let mut all = Vec::new();
@@ -102,6 +109,10 @@ fn settings(old: &Settings, new: &Settings) -> Vec<String> {
     change(&mut all, "monitor_interval", show(*monitor_interval), show(new.monitor_interval));
     change(&mut all, "unfinished_limit", show(*unfinished_limit), show(new.unfinished_limit));
     change(&mut all, "proof_age", show(*proof_age), show(new.proof_age));
+    change(&mut all, "monitor failures", monitor_failures, new.monitor_failures);
+    change(&mut all, "shutdown_wait", show(*shutdown_wait), show(new.shutdown_wait));
+    change(&mut all, "lustre_order", lustre_order, new.lustre_order);
+    change(&mut all, "failback_after", show(*failback_after), show(new.failback_after));
     change(&mut all, "blast_radius", blast_radius_percent, new.blast_radius_percent);
     all
 }
@@ -186,13 +197,21 @@ fn resource(old: &Resource, new: &Resource) -> Vec<String> {
     change(&mut all, "group", &old.group, &new.group);
     let parent = |resource: &Resource| resource.parent.as_ref().map(ToString::to_string).unwrap_or_default();
     change(&mut all, "depends on", parent(old), parent(new));
+    change(&mut all, "after", list(&old.after), list(&new.after));
     change(&mut all, "start timeout", time(old.start_timeout), time(new.start_timeout));
     change(&mut all, "stop timeout", time(old.stop_timeout), time(new.stop_timeout));
     change(&mut all, "monitor timeout", time(old.monitor_timeout), time(new.monitor_timeout));
     change(&mut all, "monitor interval", time(old.monitor_interval), time(new.monitor_interval));
     change(&mut all, "monitor depth", old.monitor_depth, new.monitor_depth);
+    let failures = |resource: &Resource| {
+        resource.monitor_failures.map_or("(default)".to_owned(), |failures| failures.to_string())
+    };
+    change(&mut all, "monitor failures", failures(old), failures(new));
     change(&mut all, "retries", old.failures.retries, new.failures.retries);
-    change(&mut all, "threshold", old.failures.threshold, new.failures.threshold);
+    let threshold = |resource: &Resource| {
+        resource.failures.threshold.map_or("never".to_owned(), |threshold| threshold.to_string())
+    };
+    change(&mut all, "threshold", threshold(old), threshold(new));
     change(&mut all, "window", show(old.failures.window), show(new.failures.window));
     all
 }

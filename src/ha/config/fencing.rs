@@ -115,6 +115,30 @@ const AGENTS: &[&str] = &[
     "fence_zvmip",
 ];
 
+/// Agents that have no `status` and can prove nothing (their meta-data, fence-agents 4.12): `fence_kdump` waits for the message
+/// of a crash kernel, `fence_heuristics_ping` looks whether others answer, `fence_rcd_serial` can only reset.
+const BLIND: [&str; 3] = ["fence_kdump", "fence_heuristics_ping", "fence_rcd_serial"];
+
+/// Agents that do something else than to switch a server's power (`automatic` on their action `on`), and what comes of it.
+pub(super) const WEAK: &[(&str, &str)] = &[
+    ("fence_ifmib", CUTS_PORT),
+    ("fence_brocade", CUTS_PORT),
+    ("fence_cisco_mds", CUTS_PORT),
+    ("fence_sanbox2", CUTS_PORT),
+    ("fence_scsi", TAKES_RESERVATION),
+    ("fence_mpath", TAKES_RESERVATION),
+    ("fence_rcd_serial", "can only reset a server, which does not prove that it is off"),
+];
+const CUTS_PORT: &str = "cuts a port instead of the power: enough only if the server has no other way to the storage; it \
+                         must be rebooted before it is used again";
+const TAKES_RESERVATION: &str = "takes a reservation of disks away and must be called on the server itself to let it in \
+                                 again, which is not supported: nothing will be started there";
+
+/// Whether a fence agent cannot say that a server is off.
+pub(super) fn is_blind(agent: &str) -> bool {
+    BLIND.contains(&agent)
+}
+
 /// The levels of a host, and how it is called if its fence agent says that (HALO's `fence_test`).
 pub(super) fn of_host(
     reader: &mut Reader,
@@ -251,7 +275,7 @@ fn take(
 }
 
 /// Whether the value of a parameter of this name is a secret.
-pub(super) fn is_secret(name: &str) -> bool {
+pub fn is_secret(name: &str) -> bool {
     SECRETS.contains(&name.to_ascii_lowercase().replace('-', "_").as_str())
 }
 

@@ -6,13 +6,16 @@ use std::sync::Arc;
 use super::host::Hosts;
 use super::keys;
 use super::model::{Group, Resource};
+use super::order::{After, Order, order};
 use super::read::{Reader, below};
-use super::resource::Raw;
+use super::resource::{Raw, names};
 use super::yaml::{Node, Place};
 use crate::ha::ids::{GroupId, HostId, ResourceId};
 
 type Groups = BTreeMap<GroupId, Arc<Group>>;
 type Resources = BTreeMap<ResourceId, Arc<Resource>>;
+/// Names, and where each is written.
+type Names = Vec<(Place, String)>;
 
 /// Which resource each one depends on, and which depend on it.
 struct Forest {
@@ -32,6 +35,8 @@ pub(super) fn read(
     let mut groups = Groups::new();
     let mut owner: Vec<Option<GroupId>> = vec![None; raw.len()];
     let mut lines: BTreeMap<GroupId, usize> = BTreeMap::new();
+    let mut after = after_of_resources(reader, &raw, index);
+    let mut groups_after: Vec<(usize, String, Names)> = Vec::new();
     let items = reader.list(node, "resource_groups").unwrap_or_default();
     if items.is_empty() {
         reader.warn(node.place, "resource_groups", "there are no groups, so nothing is looked after", None);
@@ -71,6 +76,7 @@ pub(super) fn read(
             owner[*member] = Some(id.clone());
         }
         let members = members.into_iter().map(|member| raw[member].spec.id.clone()).collect();
+        groups_after.push((root, below(&path, "after"), group.after));
         let (Some(home), root) = (group.home, group.root) else { continue };
         let (failover, auto_failback) = (group.failover, group.auto_failback);
         groups.insert(
@@ -79,7 +85,20 @@ pub(super) fn read(
         );
     }
     unused(reader, &raw, &forest, &owner);
-    let resources = resources(raw, &forest, owner);
+    for (root, path, names) in groups_after {
+        for (number, (place, name)) in names.into_iter().enumerate() {
+            let path = format!("{path}[{number}]");
+            let other = index.get(name.as_str()).copied().filter(|_| groups.contains_key(name.as_str()));
+            let Some(other) = other else {
+                let hint = reader.suggest(&name, groups.keys().map(GroupId::as_str));
+                reader.error_with_hint(place, &path, format!("there is no group {name:?}"), hint);
+                continue;
+            };
+            after[root].push(After { place, path, resources: forest.below(other) });
+        }
+    }
+    let order = order(reader, &raw, &forest.parent, after);
+    let resources = resources(raw, &forest, owner, order);
     (groups, resources)
 }
 
@@ -89,6 +108,31 @@ struct RawGroup {
     home: Option<HostId>,
     failover: Vec<HostId>,
     auto_failback: bool,
+    after: Names,
+}
+
+/// What `after` of each resource means.
+fn after_of_resources(
+    reader: &mut Reader,
+    raw: &[Raw],
+    index: &BTreeMap<ResourceId, usize>,
+) -> Vec<Vec<After>> {
+    let mut all = Vec::new();
+    for resource in raw {
+        let mut after = Vec::new();
+        for (number, (place, name)) in resource.after.iter().enumerate() {
+            let path = format!("{}.after[{number}]", resource.path);
+            match index.get(name.as_str()) {
+                Some(other) => after.push(After { place: *place, path, resources: vec![*other] }),
+                None => {
+                    let hint = reader.suggest(name, index.keys().map(ResourceId::as_str));
+                    reader.error_with_hint(*place, &path, format!("there is no resource {name:?}"), hint);
+                }
+            }
+        }
+        all.push(after);
+    }
+    all
 }
 
 fn group(reader: &mut Reader, node: &Node, path: &str, hosts: &Hosts) -> Option<RawGroup> {
@@ -131,6 +175,7 @@ fn group(reader: &mut Reader, node: &Node, path: &str, hosts: &Hosts) -> Option<
         home,
         failover,
         auto_failback: auto_failback.unwrap_or(false),
+        after: names(reader, &fields, path, "after"),
     })
 }
 
@@ -242,22 +287,27 @@ fn unused(reader: &mut Reader, raw: &[Raw], forest: &Forest, owner: &[Option<Gro
     }
 }
 
-fn resources(raw: Vec<Raw>, forest: &Forest, owner: Vec<Option<GroupId>>) -> Resources {
+fn resources(raw: Vec<Raw>, forest: &Forest, owner: Vec<Option<GroupId>>, order: Order) -> Resources {
     let names: Vec<ResourceId> = raw.iter().map(|raw| raw.spec.id.clone()).collect();
     let mut resources = Resources::new();
-    for (number, (raw, owner)) in raw.into_iter().zip(owner).enumerate() {
+    let order = order.after.into_iter().zip(order.targets);
+    for (number, ((raw, owner), (after, targets_before))) in raw.into_iter().zip(owner).zip(order).enumerate()
+    {
         let Some(group) = owner else { continue };
         let resource = Resource {
-            identity: Resource::identity_of(&raw.spec.kind, &raw.spec.parameters),
+            identity: Resource::identify(&raw.spec),
             spec: raw.spec,
             group,
             parent: forest.parent[number].map(|parent| names[parent].clone()),
             children: forest.children[number].iter().map(|child| names[*child].clone()).collect(),
+            after,
+            targets_before,
             start_timeout: raw.start_timeout,
             stop_timeout: raw.stop_timeout,
             monitor_timeout: raw.monitor_timeout,
             monitor_interval: raw.monitor_interval,
             monitor_depth: raw.monitor_depth,
+            monitor_failures: raw.monitor_failures,
             failures: raw.failures,
         };
         resources.insert(resource.spec.id.clone(), Arc::new(resource));

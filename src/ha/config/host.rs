@@ -12,8 +12,8 @@ use super::read::{Fields, Reader, below};
 use super::yaml::{Node, Place};
 use crate::ha::ids::HostId;
 
-/// HALO's.
-pub(super) const DEFAULT_PORT: u16 = 8000;
+/// Where agents listen unless something else is said; HALO's.
+pub const DEFAULT_PORT: u16 = 8000;
 
 /// The hosts that were read, and how groups may call them.
 #[derive(Default)]

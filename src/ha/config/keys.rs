@@ -16,6 +16,7 @@ pub struct Section {
 pub const SECTIONS: &[&Section] = &[
     &TOP,
     &CLUSTER,
+    &MONITORS,
     &FENCE_ATTEMPTS,
     &HOST,
     &FENCE_DEVICE,
@@ -25,6 +26,7 @@ pub const SECTIONS: &[&Section] = &[
     &MONITOR,
     &FAILURES,
     &GROUP,
+    &NOTIFY,
 ];
 
 /// The file.
@@ -35,6 +37,7 @@ pub const TOP: Section = Section {
         ("resources", "HALO. List of resources."),
         ("resource_groups", "HALO. List of groups."),
         ("cluster", "What holds for the cluster."),
+        ("notify", "Who is told of alerts, failovers and fencing."),
     ],
 };
 
@@ -68,6 +71,19 @@ pub const CLUSTER: Section = Section {
             "monitor_interval",
             "How often resources are monitored where neither they nor their agents say. Default: 5s.",
         ),
+        ("monitor", "What holds for the monitors of all resources."),
+        (
+            "shutdown_wait",
+            "Groups of a server that is shut down or rebooted wait so long for it before they start elsewhere. Default: 0.",
+        ),
+        (
+            "lustre_order",
+            "Start Lustre's targets in its order: MGS, MDT0000, other MDTs, OSTs. Default: true.",
+        ),
+        (
+            "failback_after",
+            "With `auto_failback`, a group returns home when that has been well for so long. Default: 10m.",
+        ),
         (
             "unfinished_limit",
             "An operation that is unfinished for so long after its timeout has its host fenced. Default: 1m.",
@@ -81,6 +97,15 @@ pub const CLUSTER: Section = Section {
             "More hosts than this share, per cent, lost at once: nothing is fenced. Default: 25.",
         ),
     ],
+};
+
+/// Monitors of all resources.
+pub const MONITORS: Section = Section {
+    path: "cluster.monitor",
+    keys: &[(
+        "failures",
+        "So many looks in a row must find something wrong with what runs before it is stopped. Default: 2.",
+    )],
 };
 
 /// `cluster.fence_attempts`, where it is not `once`.
@@ -134,9 +159,10 @@ pub const RESOURCE: Section = Section {
     path: "resources[]",
     keys: &[
         ("name", "HALO. Unique."),
-        ("kind", "HALO. The OCF resource agent: `provider/type`."),
+        ("kind", "HALO. The OCF resource agent: `provider/type`. Here also `systemd:UNIT`."),
         ("parameters", "HALO. Its parameters."),
         ("dependents", "HALO. Names of resources that are started after this one and stopped before it."),
+        ("after", "Names of resources that must run, on whatever host, before this one is started."),
         ("operations", "Times of its operations."),
         ("failures", "How its failures are met."),
     ],
@@ -164,6 +190,10 @@ pub const MONITOR: Section = Section {
             "How often it runs. Default: what the agent's meta-data advise, else `monitor_interval`.",
         ),
         ("depth", "`OCF_CHECK_LEVEL`, 0 to 255. Default: 0."),
+        (
+            "failures",
+            "So many looks in a row must find something wrong before it is stopped. Default: that of the cluster.",
+        ),
     ],
 };
 
@@ -174,7 +204,7 @@ pub const FAILURES: Section = Section {
         ("retries", "Restarts in place before it is moved, within `window`. Default: 3."),
         (
             "threshold",
-            "Failures on all hosts within `window` after which it stays stopped until it is cleared. Default: 9.",
+            "Failures on all hosts within `window` after which it stays stopped until it is cleared. Default: never.",
         ),
         ("window", "How long a failure counts. Default: 1h."),
     ],
@@ -187,7 +217,27 @@ pub const GROUP: Section = Section {
         ("root", "HALO. Its root resource, which names the group."),
         ("home_host", "HALO. Where it belongs."),
         ("failover_hosts", "HALO (there at most one). Where else it may run, best first."),
+        ("after", "Names of groups that must run, on whatever host, before this one is started."),
         ("auto_failback", "Return home by itself once home is well again. Default: false."),
+    ],
+};
+
+/// Somebody who is told.
+pub const NOTIFY: Section = Section {
+    path: "notify[]",
+    keys: &[
+        ("mail", "An address or a list of them."),
+        ("from", "Who the mail is from. Default: what sendmail makes of it."),
+        ("sendmail", "The program that takes the mail. Default: /usr/sbin/sendmail."),
+        ("webhook", "A URL, which gets what Alertmanager sends to its webhook receivers."),
+        ("secrets", "`webhook` (the URL) or `authorization` (a header), in files that only root may read."),
+        ("program", "A program, or a list with its arguments; it reads the same as a webhook."),
+        ("about", "A list of `alerts`, `failovers`, `fencing`. Default: all of them."),
+        ("severity", "Only alerts that are at least so urgent: `critical` or `warning`. Default: warning."),
+        (
+            "per_hour",
+            "How many messages there may be in an hour; then several things share one. Default: 20.",
+        ),
     ],
 };
 

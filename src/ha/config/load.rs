@@ -6,7 +6,7 @@ use super::model::Config;
 use super::problem::Problem;
 use super::read::Reader;
 use super::yaml::{self, Place};
-use super::{check, groups, host, keys, resource, settings};
+use super::{check, groups, halo_pairs, host, keys, notify, resource, settings};
 use crate::ha::ids::{HostId, ResourceId};
 
 /// A configuration, and what there is to say about it.
@@ -26,7 +26,16 @@ pub struct Loaded {
     pub secrets: Vec<(usize, String)>,
 }
 
-/// Reads a configuration: HALO's YAML (or JSON) with optional keys, see [`keys`]. Files with secrets are not read, and
+const TOML: &str = "this is TOML, which HALO read until January 2026";
+/// What it prints is JSON, and so YAML.
+const FROM_TOML: &str = "python3 -c 'import json, sys, tomllib; print(json.dumps(tomllib.load(sys.stdin.buffer), indent=1))' \
+                         < OLD > NEW writes it as this program reads it";
+
+fn is_toml(text: &str) -> bool {
+    text.lines().any(|line| line.trim_end() == "[[hosts]]")
+}
+
+/// Reads a configuration: HALO's YAML (or JSON) with optional keys, see [`keys`], also in its form until July 2026. Files with secrets are not read, and
 /// nothing is looked up; `file` is only for the messages.
 ///
 /// # Errors
@@ -34,17 +43,21 @@ pub struct Loaded {
 pub fn load(text: &str, file: &str) -> Result<Loaded, Vec<Problem>> {
     let mut reader = Reader::new(file);
     let root = match yaml::parse(text) {
+        Ok(root) if root.is_map() => root,
+        _ if is_toml(text) => return Err(vec![Problem::of_file(file, TOML).hint(FROM_TOML)]),
         Ok(root) => root,
         Err(faults) => {
             faults.into_iter().for_each(|fault| reader.fault(fault));
             return Err(reader.errors);
         }
     };
+    let root = halo_pairs::current(&mut reader, root);
     let mut config = Config::default();
     let mut host_lines = BTreeMap::new();
     let mut resource_lines = BTreeMap::new();
     if let Some(fields) = reader.fields(&root, "", &keys::TOP) {
         config.settings = settings::read(&mut reader, fields.get("cluster"));
+        config.notify = notify::read(&mut reader, fields.get("notify"));
         let mut part = |key: &'static str| {
             let node = fields.get(key);
             if node.is_none() {

@@ -251,6 +251,71 @@ fn all_errors_at_once_in_the_order_of_the_file() {
     }
 }
 
+/// The hosts a and b, and a group of one resource each: of these kinds and with these parameters.
+fn two(first: (&str, &str), second: (&str, &str)) -> Result<Loaded, Vec<Problem>> {
+    let text = format!(
+        "hosts: [{{hostname: a, fence_agent: powerman}}, {{hostname: b, fence_agent: powerman}}]\n\
+         resources:\n- {{name: r0, kind: {}, parameters: {{{}}}}}\n- {{name: r1, kind: {}, parameters: {{{}}}}}\n\
+         resource_groups:\n- {{root: r0, home_host: a, failover_hosts: [b]}}\n\
+         - {{root: r1, home_host: b, failover_hosts: [a]}}\n",
+        first.0, first.1, second.0, second.1
+    );
+    load(&text, "f")
+}
+
+#[test]
+fn one_device_is_one_resource_whatever_else_is_said_of_it() {
+    for (kind, one, other) in [
+        ("llnl/lustre", "dataset: tank/ost0, mountpoint: /a", "dataset: tank/ost0, mountpoint: /b"),
+        ("llnl/zpool", "pool: tank", "pool: tank, import_options: -f"),
+        ("site/mount", "device: /dev/sdb, target: /a", "device: /dev/sdb, target: /b"),
+    ] {
+        let problems = two((kind, one), (kind, other)).expect_err(one);
+        assert!(problems.len() == 1 && problems[0].message.contains("is the same device"), "{problems:#?}");
+    }
+    for (kind, one, other) in [
+        // What a server exports may be mounted on both.
+        (
+            "heartbeat/Filesystem",
+            "device: 's:/home', directory: /h, fstype: nfs",
+            "device: 's:/home', directory: /h, fstype: nfs",
+        ),
+        ("heartbeat/sfex", "device: /dev/sdb, index: 1", "device: /dev/sdb, index: 2"),
+        ("site/address", "device: eth0, ip: 10.0.0.1", "device: eth0, ip: 10.0.0.2"),
+        ("ceph/rbd", "pool: rbd, name: one", "pool: rbd, name: two"),
+    ] {
+        two((kind, one), (kind, other)).unwrap_or_else(|problems| panic!("{kind}: {problems:#?}"));
+    }
+    let loaded =
+        two(("site/lock", "device: /dev/sdb"), ("lustre/Lustre", "target: /dev/sdb, mountpoint: /a"));
+    let warnings = loaded.expect("a lock may use it as well").warnings;
+    assert!(
+        warnings.iter().any(|warning| warning.message.contains("uses /dev/sdb like r0")),
+        "{warnings:#?}"
+    );
+}
+
+#[test]
+fn fence_agents_that_prove_nothing_are_told() {
+    for (fencing, says) in [
+        ("[{agent: fence_kdump}]", "none of the fence devices of host a can say that it is off"),
+        ("[{agent: fence_kdump}, {agent: fence_ipmilan}]", ""),
+        ("[[{agent: fence_heuristics_ping}, {agent: fence_ipmilan}]]", ""),
+        ("[{agent: fence_brocade}]", "cuts a port instead of the power"),
+        ("[{agent: fence_scsi}]", "nothing will be started there"),
+        ("[{agent: fence_rcd_serial}]", "can only reset"),
+    ] {
+        let text = format!(
+            "hosts: [{{hostname: a, fencing: {fencing}}}, {{hostname: b, fence_agent: powerman}}]\n\
+             resources: [{{name: r, kind: heartbeat/Dummy}}]\n\
+             resource_groups: [{{root: r, home_host: a, failover_hosts: [b]}}]\n"
+        );
+        let warnings = good(&text).warnings;
+        let told = warnings.iter().any(|warning| warning.message.contains(says));
+        assert!(if says.is_empty() { warnings.is_empty() } else { told }, "{fencing}: {warnings:#?}");
+    }
+}
+
 #[test]
 fn settings_that_contradict_each_other() {
     let table: &[(&str, &str, &str)] = &[
@@ -365,11 +430,89 @@ fn the_sample_has_every_key_and_the_defaults_that_it_names() {
         ..Settings::default()
     };
     assert_eq!(config.settings, sample);
-    assert_eq!(config.resources["ost0"].failures, FailurePolicy::default());
+    let failures = FailurePolicy { threshold: Some(20), ..FailurePolicy::default() };
+    assert_eq!(config.resources["ost0"].failures, failures);
     let device = &config.hosts["oss1"].fencing[0].devices[0];
     let default = &config.hosts["oss2"].fencing[0].devices[0];
     assert_eq!(
         (device.timeout, device.delay, device.attempts),
         (default.timeout, default.delay, default.attempts)
     );
+}
+
+#[test]
+fn a_unit_of_systemd_is_a_resource() {
+    let with = |kind: &str| {
+        format!(
+            "hosts: [{{hostname: a}}]\nresources:\n- {{name: r, kind: {kind}}}\nresource_groups: [{{root: r, home_host: a}}]\n"
+        )
+    };
+    let spec = good(&with("'systemd:nfs-ganesha@1.service'")).config.resources["r"].spec.clone();
+    assert_eq!(
+        (spec.kind.as_str(), spec.parameters["unit"].as_str()),
+        ("coordinatool/systemd", "nfs-ganesha@1.service")
+    );
+    for wrong in [
+        "'systemd:'",
+        "'systemd:-H'",
+        "'systemd:a b'",
+        "'systemd:../x'",
+        "'systemd:a', parameters: {unit: b}",
+    ] {
+        assert!(load(&with(wrong), "f").is_err(), "{wrong}");
+    }
+}
+
+const ORDERED: &str = "\
+hosts: [{hostname: a}, {hostname: b}]
+resources:
+- {name: mgs, kind: lustre/Lustre, parameters: {target: /dev/mapper/mgs, mountpoint: /mnt/mgs}}
+- {name: fs1-mdt0, kind: lustre/Lustre, parameters: {target: /dev/mapper/m0, mountpoint: /mnt/m0}}
+- {name: fs1-mdt1, kind: lustre/Lustre, parameters: {target: /dev/mapper/m1, mountpoint: /mnt/m1}}
+- {name: fs1-ost0, kind: lustre/Lustre, parameters: {target: /dev/mapper/o0, mountpoint: /mnt/o0}}
+- {name: fs2-ost0, kind: lustre/Lustre, parameters: {target: /dev/mapper/o1, mountpoint: /mnt/o1}}
+- {name: ip, kind: heartbeat/IPaddr2, parameters: {ip: 10.0.0.1}}
+resource_groups:
+- {root: mgs, home_host: a}
+- {root: fs1-mdt0, home_host: a}
+- {root: fs1-mdt1, home_host: a}
+- {root: fs1-ost0, home_host: b}
+- {root: fs2-ost0, home_host: b}
+- {root: ip, home_host: b, after: [fs1-ost0]}
+";
+
+#[test]
+fn targets_are_started_in_the_order_of_lustre() {
+    let config = load(ORDERED, "f").unwrap_or_else(|problems| panic!("{problems:?}")).config;
+    let before = |name: &str| {
+        let resource = &config.resources[name];
+        let names = resource.after.iter().chain(resource.targets_before.iter());
+        names.map(ToString::to_string).collect::<Vec<_>>().join(" ")
+    };
+    for (name, expected) in [
+        ("mgs", ""),
+        ("fs1-mdt0", "mgs"),
+        ("fs1-mdt1", "fs1-mdt0 mgs"),
+        ("fs1-ost0", "fs1-mdt0 fs1-mdt1 mgs"),
+        ("fs2-ost0", "mgs"),
+        ("ip", "fs1-ost0"),
+    ] {
+        assert_eq!(before(name), expected, "{name}");
+    }
+    // Who turns it round has no circle.
+    let text = ORDERED.replace("{root: mgs, home_host: a}", "{root: mgs, home_host: a, after: [fs1-ost0]}");
+    let config = load(&text, "f").unwrap_or_else(|problems| panic!("{problems:?}")).config;
+    assert!(config.resources["fs1-ost0"].targets_before.iter().all(|before| before.as_str() != "mgs"));
+}
+
+#[test]
+fn who_waits_for_itself_is_refused() {
+    let circle =
+        ORDERED.replace("{root: fs1-ost0, home_host: b}", "{root: fs1-ost0, home_host: b, after: [ip]}");
+    let problems = load(&circle, "f").unwrap_err();
+    let text = format!("{problems:?}");
+    assert!(text.contains("these wait for each other: fs1-ost0 after ip after fs1-ost0"), "{text}");
+    let unknown = ORDERED.replace("after: [fs1-ost0]", "after: [fs1-ost]");
+    let text = format!("{:?}", load(&unknown, "f").unwrap_err());
+    assert!(text.contains("there is no group") && text.contains("fs1-ost0"), "{text}");
 }

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use crate::ha::ids::{GroupId, HostId, Identity, ResourceId};
 use crate::ha::protocol::ResourceSpec;
+use crate::ha::status::Severity;
+use crate::ha::storage;
 
 /// A whole configuration. Only [`super`]'s checks make one, so what is named here exists here.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -18,6 +20,64 @@ pub struct Config {
     pub resources: BTreeMap<ResourceId, Arc<Resource>>,
     /// All groups.
     pub groups: BTreeMap<GroupId, Arc<Group>>,
+    /// Who is told what happens.
+    pub notify: Vec<Arc<Notify>>,
+}
+
+/// Somebody who is told what happens.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Notify {
+    /// How.
+    pub way: NotifyWay,
+    /// Of what.
+    pub about: Vec<Topic>,
+    /// Of alerts that are at least so urgent.
+    pub severity: Severity,
+    /// How many messages there may be in an hour.
+    pub per_hour: u32,
+}
+
+/// How somebody is told.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum NotifyWay {
+    /// By mail.
+    Mail {
+        /// Addresses.
+        to: Vec<String>,
+        /// Its sender.
+        from: Option<String>,
+        /// The program that takes it.
+        sendmail: String,
+    },
+    /// By a request to a web server.
+    Webhook {
+        /// Where.
+        url: Parameter,
+        /// The value of the header `Authorization`.
+        authorization: Option<Parameter>,
+    },
+    /// By a program.
+    Program {
+        /// Its path and arguments.
+        words: Vec<String>,
+    },
+}
+
+/// What somebody may be told of.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Topic {
+    /// What needs an operator, and that it does so no longer.
+    Alerts,
+    /// Groups that run on another host than before.
+    Failovers,
+    /// Hosts that were powered off, or should have been.
+    Fencing,
+}
+
+impl Topic {
+    /// All of them, as they are written.
+    pub const ALL: [(&'static str, Topic); 3] =
+        [("alerts", Topic::Alerts), ("failovers", Topic::Failovers), ("fencing", Topic::Fencing)];
 }
 
 /// Settings of the cluster, with their defaults in [`Settings::default`].
@@ -45,6 +105,14 @@ pub struct Settings {
     pub fence_monitor_interval: Duration,
     /// Interval of monitors where neither the resource nor its agent's meta-data say one. HALO's cycle is 5 s.
     pub monitor_interval: Duration,
+    /// After so many looks in a row that found something wrong a resource that runs has failed.
+    pub monitor_failures: u32,
+    /// Groups of a server that is shut down wait so long for it before they are started elsewhere.
+    pub shutdown_wait: Duration,
+    /// Start Lustre's targets in Lustre's order.
+    pub lustre_order: bool,
+    /// With `auto_failback`, a group returns to a host that has been well for so long.
+    pub failback_after: Duration,
     /// How long an operation that is past its timeout may stay unfinished before its host is fenced.
     pub unfinished_limit: Duration,
     /// How old a stopped-proof or off-proof may be at a start, by the manager's clock.
@@ -68,6 +136,10 @@ impl Default for Settings {
             power_on_after_fence: false,
             fence_monitor_interval: Duration::from_secs(300),
             monitor_interval: Duration::from_secs(5),
+            monitor_failures: 2,
+            shutdown_wait: Duration::ZERO,
+            lustre_order: true,
+            failback_after: Duration::from_secs(600),
             unfinished_limit: Duration::from_secs(60),
             proof_age: Duration::from_secs(5),
             blast_radius_percent: 25,
@@ -164,6 +236,10 @@ pub struct Resource {
     pub parent: Option<ResourceId>,
     /// Its dependents, in the order of the file.
     pub children: Vec<ResourceId>,
+    /// It is started after these, wherever they run.
+    pub after: Vec<ResourceId>,
+    /// Targets that Lustre wants to be started before this one.
+    pub targets_before: Arc<[ResourceId]>,
     /// Timeout of each operation. `None`: what the meta-data advises.
     pub start_timeout: Option<Duration>,
     /// See [`Resource::start_timeout`].
@@ -174,36 +250,40 @@ pub struct Resource {
     pub monitor_interval: Option<Duration>,
     /// `OCF_CHECK_LEVEL` of the monitor.
     pub monitor_depth: u8,
+    /// `None`: [`Settings::monitor_failures`].
+    pub monitor_failures: Option<u32>,
     /// How failures are met.
     pub failures: FailurePolicy,
 }
 
 impl Resource {
-    /// What a resource is, whatever its name: its kind and the parameters that name its device. Known kinds
-    /// (`lustre/Lustre` target, `heartbeat/ZFS` pool, `heartbeat/Filesystem` device, `heartbeat/LVM-activate` vgname and
-    /// lvname, `heartbeat/IPaddr2` ip) have their own; for any other kind all parameters count.
+    /// What a resource is, whatever its name: its kind and the parameters that name its device ([`storage`]). Some kinds
+    /// have their own (`heartbeat/LVM-activate` vgname and lvname, `heartbeat/IPaddr2` ip). Where no parameter names it, all
+    /// of them count.
     pub fn identity_of(kind: &str, parameters: &BTreeMap<String, String>) -> Identity {
-        let own: &[&str] = match kind {
-            "lustre/Lustre" => &["target"],
-            "heartbeat/ZFS" => &["pool"],
-            "heartbeat/Filesystem" => &["device"],
-            "heartbeat/LVM-activate" => &["vgname", "lvname"],
-            "heartbeat/IPaddr2" => &["ip"],
-            _ => &[],
+        let own = match kind {
+            "lustre/Lustre" => vec!["target"],
+            "heartbeat/ZFS" => vec!["pool"],
+            "heartbeat/Filesystem" => vec!["device"],
+            "heartbeat/LVM-activate" => vec!["vgname", "lvname"],
+            "heartbeat/IPaddr2" => vec!["ip"],
+            _ => storage::naming(kind, parameters),
         };
+        let named = own.iter().any(|own| parameters.contains_key(*own));
         let mut text = kind.to_owned();
-        for (name, value) in parameters {
-            if own.is_empty()
-                || !own.iter().any(|own| parameters.contains_key(*own))
-                || own.contains(&name.as_str())
-            {
-                text.push(' ');
-                text.push_str(name);
-                text.push('=');
-                text.push_str(value);
-            }
+        for (name, value) in parameters.iter().filter(|(name, _)| !named || own.contains(&name.as_str())) {
+            text.push(' ');
+            text.push_str(name);
+            text.push('=');
+            text.push_str(value);
         }
         text.into()
+    }
+
+    /// The same, but a file system of another machine is as many resources as it has names: several hosts may mount it.
+    pub fn identify(spec: &ResourceSpec) -> Identity {
+        let identity = Self::identity_of(&spec.kind, &spec.parameters);
+        if storage::is_remote(spec) { format!("{identity} for {}", spec.id).into() } else { identity }
     }
 }
 
@@ -212,15 +292,16 @@ impl Resource {
 pub struct FailurePolicy {
     /// Restarts in place before it is moved, within `window`.
     pub retries: u32,
-    /// Failures on all hosts within `window` after which it stays stopped until an operator clears it.
-    pub threshold: u32,
+    /// Failures on all hosts within `window` after which it stays stopped until an operator clears it. `None`: it is tried for
+    /// ever.
+    pub threshold: Option<u32>,
     /// How long a failure counts.
     pub window: Duration,
 }
 
 impl Default for FailurePolicy {
     fn default() -> Self {
-        Self { retries: 3, threshold: 9, window: Duration::from_secs(3600) }
+        Self { retries: 3, threshold: None, window: Duration::from_secs(3600) }
     }
 }
 

@@ -7,6 +7,7 @@ use super::load::Loaded;
 use super::model::{Config, Parameter, Resource};
 use super::problem::Problem;
 use crate::ha::ids::HostId;
+use crate::ha::storage;
 
 /// What is installed on the machine that is asked. An error says what is wrong; what cannot be known here is fine.
 pub trait Installed {
@@ -24,6 +25,11 @@ pub trait Installed {
     /// Why it cannot be run.
     fn fence_agent(&self, _name: &str) -> Result<(), String> {
         Ok(())
+    }
+
+    /// How the kernel calls a block device when it is mounted.
+    fn mounted_as(&self, _device: &str) -> Option<String> {
+        None
     }
 
     /// A file with a secret.
@@ -66,9 +72,44 @@ pub fn check_installed(loaded: &Loaded, installed: &dyn Installed) -> Vec<Proble
     }
     for (id, resource) in &loaded.config.resources {
         let kind = &resource.spec.kind;
-        tell(loaded.resource_lines.get(id), kind, format!("resource {id}"), installed.resource_agent(kind));
+        let line = loaded.resource_lines.get(id);
+        tell(line, kind, format!("resource {id}"), installed.resource_agent(kind));
+        // `lustre_is_mounted` in lustre/conf/resource/Lustre compares names as text.
+        let target = parameter(resource, "target").filter(|_| kind == "lustre/Lustre");
+        let name = target.and_then(|target| installed.mounted_as(target));
+        if let (Some(target), Some(name)) = (target, name.filter(|name| Some(name.as_str()) != target)) {
+            let message = format!(
+                "{kind} takes {target} for \"not mounted\" when it is mounted, since the kernel calls it {name}: \
+                 write that"
+            );
+            tell(line, target, format!("resource {id}"), Err(message));
+        }
     }
     problems.sort_by_key(|problem| problem.line);
+    problems
+}
+
+/// Resources that are one by the meta-data of their agent. `unique` has the parameters of each kind that it calls unique.
+pub fn check_unique(loaded: &Loaded, unique: &BTreeMap<String, Vec<String>>) -> Vec<Problem> {
+    let mut seen: BTreeMap<(&str, Vec<&str>), &str> = BTreeMap::new();
+    let mut problems = Vec::new();
+    for (id, resource) in &loaded.config.resources {
+        let Some(names) = unique.get(&resource.spec.kind) else { continue };
+        let given = |name: &String| resource.spec.parameters.get(name).map(String::as_str);
+        let values: Vec<&str> = names.iter().filter_map(given).collect();
+        if values.is_empty() || storage::is_remote(&resource.spec) {
+            continue;
+        }
+        let other = *seen.entry((&resource.spec.kind, values)).or_insert(id.as_str());
+        if other != id.as_str() {
+            let names = names.join(", ");
+            let message =
+                format!("resource {id} is the same as {other} for its agent, which calls {names} unique");
+            let line = loaded.resource_lines.get(id).copied().unwrap_or(0);
+            let key = format!("resource {id}");
+            problems.push(Problem { line, key, ..Problem::of_file(&loaded.file, message) });
+        }
+    }
     problems
 }
 
@@ -277,19 +318,42 @@ mgs@tcp:/lustre /lustre lustre defaults 0 0
             fn fence_agent(&self, name: &str) -> Result<(), String> {
                 Err(format!("{name} is not installed"))
             }
+            fn mounted_as(&self, device: &str) -> Option<String> {
+                Some(device.replace("/dev/vg/", "/dev/mapper/vg-"))
+            }
             fn secret(&self, _: &str) -> Result<(), String> {
                 Err("no such file".to_owned())
             }
         }
-        let loaded = load(CONFIG, "f").expect("config");
+        let loaded = load(&CONFIG.replace("/dev/mapper/ost1", "/dev/vg/ost1"), "f").expect("config");
         let told: Vec<String> = check_installed(&loaded, &Nothing).iter().map(ToString::to_string).collect();
         let expected = [
             "f:1: hosts[0]: fence_ipmilan is not installed",
             "f:1: hosts[0]: /etc/bmc: no such file",
             "f:3: resource pool: heartbeat/ZFS is not installed",
             "f:4: resource ost: lustre/Lustre is not installed",
+            "f:5: resource other: lustre/Lustre takes /dev/vg/ost1 for \"not mounted\" when it is mounted, since the \
+             kernel calls it /dev/mapper/vg-ost1: write that",
         ];
         assert_eq!(told, expected);
+    }
+
+    #[test]
+    fn what_an_agent_calls_unique_is_there_once() {
+        let two = "hosts: [{hostname: a}]\nresources:\n- {name: r0, kind: x/y, parameters: {volume: v, options: a}}\n\
+                   - {name: r1, kind: x/y, parameters: {volume: v, options: b}}\n\
+                   resource_groups: [{root: r0, home_host: a}, {root: r1, home_host: a}]\n";
+        let loaded = load(two, "f").expect("config");
+        let unique = |names: &[&str]| {
+            let names = names.iter().map(|name| (*name).to_owned()).collect();
+            check_unique(&loaded, &BTreeMap::from([("x/y".to_owned(), names)]))
+        };
+        assert_eq!(unique(&["volume"])[0].line, 4);
+        assert!(
+            unique(&["volume", "options"]).is_empty()
+                && unique(&["other"]).is_empty()
+                && unique(&[]).is_empty()
+        );
     }
 
     #[test]

@@ -7,6 +7,7 @@ use super::keys::{self, Section};
 use super::model::FailurePolicy;
 use super::problem::shown;
 use super::read::{Fields, Reader, below};
+use super::settings::monitor_failures;
 use super::yaml::{Node, Place};
 use crate::ha::ids::ResourceId;
 use crate::ha::protocol::ResourceSpec;
@@ -23,17 +24,23 @@ const REQUIRED: &[(&str, &[&str])] = &[
     ("heartbeat/IPaddr2", &["ip"]),
 ];
 
+/// Our own resource agent for units of systemd (`conf/ocf/systemd`), and what is short for it.
+const SYSTEMD: &str = "coordinatool/systemd";
+const UNIT: &str = "systemd:";
+
 /// A resource as it is written, before it has a place in a tree.
 pub(super) struct Raw {
     pub place: Place,
     pub path: String,
     pub spec: ResourceSpec,
     pub dependents: Vec<(Place, String)>,
+    pub after: Vec<(Place, String)>,
     pub start_timeout: Option<Duration>,
     pub stop_timeout: Option<Duration>,
     pub monitor_timeout: Option<Duration>,
     pub monitor_interval: Option<Duration>,
     pub monitor_depth: u8,
+    pub monitor_failures: Option<u32>,
     pub failures: FailurePolicy,
 }
 
@@ -64,16 +71,15 @@ fn resource(reader: &mut Reader, node: &Node, path: String) -> Option<Raw> {
     let fields = reader.fields(node, &path, &keys::RESOURCE)?;
     let name = reader.name(&fields, &path, "name");
     let kind = kind(reader, &fields, &path);
-    let parameters = parameters(reader, &fields, &path, kind.as_deref().unwrap_or_default());
-    let mut dependents = Vec::new();
-    if let Some(node) = fields.get("dependents") {
-        let at = below(&path, "dependents");
-        for (number, node) in reader.list(node, &at).unwrap_or_default().iter().enumerate() {
-            if let Some(text) = reader.text(node, &format!("{at}[{number}]")) {
-                dependents.push((node.place, text.to_owned()));
-            }
-        }
+    let mut parameters = parameters(reader, &fields, &path, kind.as_deref().unwrap_or_default());
+    if let Some(unit) = kind.as_deref().and_then(|kind| kind.strip_prefix(UNIT))
+        && parameters.insert("unit".to_owned(), unit.to_owned()).is_some()
+    {
+        reader.error(fields.place, &below(&path, "parameters"), "`kind` says the unit already");
     }
+    let kind = kind.map(|kind| if kind.starts_with(UNIT) { SYSTEMD.to_owned() } else { kind });
+    let dependents = names(reader, &fields, &path, "dependents");
+    let after = names(reader, &fields, &path, "after");
     let mut raw = Raw {
         place: node.place,
         spec: ResourceSpec {
@@ -83,11 +89,13 @@ fn resource(reader: &mut Reader, node: &Node, path: String) -> Option<Raw> {
         },
         path,
         dependents,
+        after,
         start_timeout: None,
         stop_timeout: None,
         monitor_timeout: None,
         monitor_interval: None,
         monitor_depth: 0,
+        monitor_failures: None,
         failures: FailurePolicy::default(),
     };
     if let Some(node) = fields.get("operations") {
@@ -100,6 +108,20 @@ fn resource(reader: &mut Reader, node: &Node, path: String) -> Option<Raw> {
     name.is_some().then_some(raw)
 }
 
+/// A list of names, and where each of them is.
+pub(super) fn names(reader: &mut Reader, fields: &Fields<'_>, path: &str, key: &str) -> Vec<(Place, String)> {
+    let mut names = Vec::new();
+    if let Some(node) = fields.get(key) {
+        let at = below(path, key);
+        for (number, node) in reader.list(node, &at).unwrap_or_default().iter().enumerate() {
+            if let Some(text) = reader.text(node, &format!("{at}[{number}]")) {
+                names.push((node.place, text.to_owned()));
+            }
+        }
+    }
+    names
+}
+
 fn kind(reader: &mut Reader, fields: &Fields<'_>, path: &str) -> Option<String> {
     let kind = reader.name(fields, path, "kind")?;
     let place = fields.get("kind").map_or(fields.place, |node| node.place);
@@ -109,7 +131,13 @@ fn kind(reader: &mut Reader, fields: &Fields<'_>, path: &str) -> Option<String> 
             && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
     };
     let message = format!("{:?} is not a resource agent", shown(kind));
+    let unit = |text: &str| {
+        !text.starts_with('-') && text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'/')
+    };
     match kind.split_once('/') {
+        _ if kind.strip_prefix(UNIT).is_some_and(|name| !name.is_empty() && unit(name)) => {
+            return Some(kind.to_owned());
+        }
         Some((provider, name)) if fine(provider) && fine(name) => return Some(kind.to_owned()),
         Some(_) if kind.contains("..") || kind.starts_with('/') => {
             let hint = "a kind never leaves resource.d of the OCF root".to_owned();
@@ -170,14 +198,17 @@ fn operations(reader: &mut Reader, node: &Node, raw: &mut Raw) {
         };
         let times = (time("timeout"), time("interval"));
         let depth = fields.get("depth").and_then(|node| reader.whole(node, &below(&at, "depth"), 0..=255));
-        Some((times.0, times.1, depth))
+        let failures =
+            fields.get("failures").and_then(|node| monitor_failures(reader, node, &below(&at, "failures")));
+        Some((times.0, times.1, depth, failures))
     };
     raw.start_timeout = operation(reader, "start", &keys::OPERATION).and_then(|(timeout, ..)| timeout);
     raw.stop_timeout = operation(reader, "stop", &keys::OPERATION).and_then(|(timeout, ..)| timeout);
-    if let Some((timeout, interval, depth)) = operation(reader, "monitor", &keys::MONITOR) {
+    if let Some((timeout, interval, depth, failures)) = operation(reader, "monitor", &keys::MONITOR) {
         raw.monitor_timeout = timeout;
         raw.monitor_interval = interval;
         raw.monitor_depth = depth.and_then(|depth| u8::try_from(depth).ok()).unwrap_or(0);
+        raw.monitor_failures = failures;
     }
 }
 
@@ -188,17 +219,16 @@ fn failures(reader: &mut Reader, node: &Node, path: &str) -> FailurePolicy {
         policy.retries = reader.whole(node, &below(path, "retries"), 0..=1000).unwrap_or(policy.retries);
     }
     if let Some(node) = fields.get("threshold") {
-        policy.threshold =
-            reader.whole(node, &below(path, "threshold"), 1..=10_000).unwrap_or(policy.threshold);
+        policy.threshold = reader.whole(node, &below(path, "threshold"), 1..=10_000);
     }
     if let Some(node) = fields.get("window") {
         let window = reader.duration(node, &below(path, "window"), Duration::from_secs(1));
         policy.window = window.unwrap_or(policy.window);
     }
-    if policy.threshold <= policy.retries {
+    if let Some(threshold) = policy.threshold.filter(|threshold| *threshold <= policy.retries) {
         let message = format!(
-            "it would stay stopped after {} failures, before the {} restarts in place are used up",
-            policy.threshold, policy.retries
+            "it would stay stopped after {threshold} failures, before the {} restarts in place are used up",
+            policy.retries
         );
         let node = fields.get("threshold").or_else(|| fields.get("retries"));
         let hint = "threshold must be more than retries".to_owned();

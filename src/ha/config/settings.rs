@@ -31,6 +31,7 @@ pub(super) fn read(reader: &mut Reader, node: Option<&Node>) -> Settings {
         }
     };
     flag(reader, "startup_fencing", &mut settings.startup_fencing);
+    flag(reader, "lustre_order", &mut settings.lustre_order);
     flag(reader, "power_on_after_fence", &mut settings.power_on_after_fence);
 
     let time = |reader: &mut Reader, key: &str, value: &mut Duration, least: Duration| {
@@ -44,6 +45,8 @@ pub(super) fn read(reader: &mut Reader, node: Option<&Node>) -> Settings {
     time(reader, "agent_grace", &mut settings.agent_grace, Duration::ZERO);
     time(reader, "fence_monitor_interval", &mut settings.fence_monitor_interval, Duration::ZERO);
     time(reader, "monitor_interval", &mut settings.monitor_interval, SHORTEST);
+    time(reader, "shutdown_wait", &mut settings.shutdown_wait, Duration::ZERO);
+    time(reader, "failback_after", &mut settings.failback_after, Duration::ZERO);
     time(reader, "unfinished_limit", &mut settings.unfinished_limit, SHORTEST);
     time(reader, "proof_age", &mut settings.proof_age, SHORTEST);
 
@@ -52,6 +55,13 @@ pub(super) fn read(reader: &mut Reader, node: Option<&Node>) -> Settings {
     {
         settings.fence_attempts = attempts;
     }
+    if let Some(node) = fields.get("monitor")
+        && let Some(fields) = reader.fields(node, "cluster.monitor", &keys::MONITORS)
+        && let Some(node) = fields.get("failures")
+    {
+        settings.monitor_failures =
+            monitor_failures(reader, node, "cluster.monitor.failures").unwrap_or(settings.monitor_failures);
+    }
     if let Some(node) = fields.get("blast_radius") {
         settings.blast_radius_percent =
             percent(reader, node, "cluster.blast_radius").unwrap_or(settings.blast_radius_percent);
@@ -59,6 +69,11 @@ pub(super) fn read(reader: &mut Reader, node: Option<&Node>) -> Settings {
     let place = |key: &str| fields.get(key).map(|node| node.place);
     contradictions(reader, &settings, &place);
     settings
+}
+
+/// How many looks in a row must find something wrong.
+pub(super) fn monitor_failures(reader: &mut Reader, node: &Node, path: &str) -> Option<u32> {
+    reader.whole(node, path, 1..=100)
 }
 
 fn fence_attempts(reader: &mut Reader, node: &Node) -> Option<FenceAttempts> {

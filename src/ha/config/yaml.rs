@@ -5,8 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use yaml_rust2::parser::{Event, Parser, Tag};
-use yaml_rust2::scanner::{Marker, TScalarStyle};
+use saphyr_parser::{Event, Marker, Parser, ScalarStyle, Tag};
 
 use super::problem::shown;
 
@@ -71,10 +70,25 @@ pub struct Key {
 }
 
 impl Node {
+    /// A value that is made of others, after reading.
+    pub fn new(place: Place, value: Value) -> Self {
+        let size = 1 + match &value {
+            Value::Scalar { .. } => 0,
+            Value::List(items) => items.iter().map(|node| node.size).sum(),
+            Value::Map(items) => items.iter().map(|(_, node)| node.size).sum(),
+        };
+        Self { place, value, size }
+    }
+
     /// Whether it is null.
     pub fn is_null(&self) -> bool {
         matches!(&self.value, Value::Scalar { text, quoted: false }
             if matches!(text.as_str(), "" | "~" | "null" | "Null" | "NULL"))
+    }
+
+    /// Whether it is a mapping.
+    pub fn is_map(&self) -> bool {
+        matches!(self.value, Value::Map(_))
     }
 
     /// In words, for an error.
@@ -115,9 +129,10 @@ pub fn parse(text: &str) -> Result<Node, Vec<Fault>> {
     let mut parser = Parser::new_from_str(text);
     let mut documents = 0;
     loop {
-        let (event, mark) = match parser.next_token() {
-            Ok(next) => next,
-            Err(error) => {
+        let (event, mark) = match parser.next_event() {
+            None => break,
+            Some(Ok((event, span))) => (event, span.start),
+            Some(Err(error)) => {
                 let mut place = Place::from(*error.marker());
                 let mut hint = None;
                 if let Some(tab) = tab_near(text, place) {
@@ -131,7 +146,7 @@ pub fn parse(text: &str) -> Result<Node, Vec<Fault>> {
         };
         match event {
             Event::StreamEnd => break,
-            Event::DocumentStart => {
+            Event::DocumentStart(_) => {
                 documents += 1;
                 if documents > 1 {
                     let message = "a second document begins here; a configuration is one".to_owned();
@@ -217,19 +232,22 @@ impl Builder {
         self.stop = true;
     }
 
-    fn take(&mut self, event: Event, place: Place) {
+    fn take(&mut self, event: Event<'_>, place: Place) {
         match event {
             Event::Scalar(text, style, anchor, tag) => {
-                let quoted = style != TScalarStyle::Plain || is_string(tag.as_ref());
-                self.refuse_tag(tag.as_ref(), place);
-                self.add(Node { place, value: Value::Scalar { text, quoted }, size: 1 }, anchor);
+                let quoted = style != ScalarStyle::Plain || is_string(tag.as_deref());
+                self.refuse_tag(tag.as_deref(), place);
+                self.add(
+                    Node { place, value: Value::Scalar { text: text.into_owned(), quoted }, size: 1 },
+                    anchor,
+                );
             }
             Event::SequenceStart(anchor, tag) => {
-                self.refuse_tag(tag.as_ref(), place);
+                self.refuse_tag(tag.as_deref(), place);
                 self.open(Frame::List { place, anchor, items: Vec::new(), size: 1 }, place);
             }
             Event::MappingStart(anchor, tag) => {
-                self.refuse_tag(tag.as_ref(), place);
+                self.refuse_tag(tag.as_deref(), place);
                 let (items, keys) = (Vec::new(), BTreeSet::new());
                 self.open(Frame::Map { place, anchor, items, keys, next: None, size: 1 }, place);
             }

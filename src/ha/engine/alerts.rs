@@ -3,6 +3,7 @@
 use super::event::LostState;
 use super::hosts::MustFence;
 use super::machine::Engine;
+use crate::ha::ids::{GroupId, HostId};
 use crate::ha::protocol::Isolation;
 use crate::ha::status::{Alert, HostState, Phase, Severity};
 
@@ -35,12 +36,22 @@ impl Engine {
         }
         for (id, host) in &self.hosts {
             let since = host.since.0;
+            // Its devices are asked again after a reset; who is silent needs somebody who looks.
+            let believe = if host.is_up() { "reset" } else { "confirm-off" };
+            let believe = format!("coordinatool-client ha {believe} {id}");
             if let Some(why) = &host.distrust {
-                let command = format!("coordinatool-client ha reset {id}");
+                let command = believe.clone();
                 add(Severity::Critical, id.as_str(), why.clone(), Some(command), since);
             }
+            for why in self.state.distrusted_devices.get(id).into_iter().flat_map(|devices| devices.values())
+            {
+                if host.distrust.as_ref() != Some(why) {
+                    add(Severity::Critical, id.as_str(), why.clone(), Some(believe.clone()), since);
+                }
+            }
             if let Some(MustFence { why, .. }) = &host.must_fence {
-                let command = format!("coordinatool-client ha fence {id}");
+                let force = if self.would_fence(id) { "" } else { " --force" };
+                let command = format!("coordinatool-client ha fence {id}{force}");
                 add(
                     Severity::Critical,
                     id.as_str(),
@@ -58,18 +69,29 @@ impl Engine {
                     add(Severity::Critical, id.as_str(), host.detail.clone(), command, since);
                 }
                 HostState::Lost => {
-                    add(Severity::Critical, id.as_str(), format!("it is lost: {}", host.detail), None, since)
+                    let text = format!("it is lost: {}", host.detail);
+                    add(Severity::Critical, id.as_str(), text, self.advice_on_lost(id), since)
                 }
-                HostState::AgentDown => add(Severity::Warning, id.as_str(), host.detail.clone(), None, since),
+                HostState::AgentDown => {
+                    let text = format!("{}; {}", host.detail, self.what_follows(id));
+                    let command = Some("systemctl start coordinatool-agent".to_owned());
+                    add(Severity::Warning, id.as_str(), text, command, since);
+                }
                 _ => {}
             }
             // While it is tried again its groups say so.
             if self.is_fenced(id) && !self.power.get(id).is_some_and(|change| change.is_fence()) {
-                let command = format!("coordinatool-client ha reset {id}");
+                let silent = !host.is_up() && self.last_fencing_failed(id).is_some();
+                let command = if silent { "confirm-off" } else { "reset" };
+                let command = format!("coordinatool-client ha {command} {id}");
                 let attempts = self.state.fences.get(id).into_iter().flatten();
                 let done = attempts.into_iter().any(|attempt| matches!(attempt.result, Some((true, _))));
                 let what = if done { "it was fenced" } else { "fencing it was tried, without success yet" };
-                let text = format!("{what}; by default that is not done by itself again before a reset");
+                let text = if silent {
+                    "fencing it failed, and is not tried by itself again".to_owned()
+                } else {
+                    format!("{what}; by default that is not done by itself again before a reset")
+                };
                 add(Severity::Warning, id.as_str(), text, Some(command), since);
             }
             if let Some((why, _)) = &host.unfencing_failed {
@@ -97,7 +119,8 @@ impl Engine {
             }
             if let Some(check) = self.checks.get(id) {
                 for wrong in check.wrong.values() {
-                    add(Severity::Warning, id.as_str(), wrong.clone(), None, since);
+                    let command = Some(format!("coordinatool-client ha power status {id}"));
+                    add(Severity::Warning, id.as_str(), wrong.clone(), command, since);
                 }
             }
         }
@@ -109,8 +132,8 @@ impl Engine {
                 _ => Severity::Warning,
             };
             let text = group.waits_for.join("; ");
-            let command =
-                (group.phase == Phase::Failed).then(|| format!("coordinatool-client ha clear {id}"));
+            let clear = (group.phase == Phase::Failed).then(|| format!("coordinatool-client ha clear {id}"));
+            let command = clear.or_else(|| group.waits_for.iter().find_map(|text| command_in(text)));
             add(severity, id.as_str(), text, command, group.since);
         }
         for (id, host, why, since) in self.given_up_moves() {
@@ -123,4 +146,57 @@ impl Engine {
         alerts.sort();
         alerts
     }
+
+    /// What gets the groups of a lost host on, unless that is under way.
+    fn advice_on_lost(&self, id: &HostId) -> Option<String> {
+        if self.power.contains_key(id) {
+            return None;
+        }
+        let host = self.hosts.get(id)?;
+        let hopeless =
+            !host.can_be_fenced() || host.distrust.is_some() || self.last_fencing_failed(id).is_some();
+        let command = if hopeless {
+            "confirm-off"
+        } else if self.is_fenced(id) {
+            "reset"
+        } else if self.would_fence(id) {
+            "fence"
+        } else {
+            // Its groups have nowhere to go: they say what helps.
+            return None;
+        };
+        Some(format!("coordinatool-client ha {command} {id}"))
+    }
+
+    /// What comes of it when the agent of a host stays away.
+    fn what_follows(&self, id: &HostId) -> String {
+        let grace = self.config.settings.agent_grace.as_secs_f64();
+        let there = self.groups_on(id);
+        let names: Vec<&str> = there.iter().map(GroupId::as_str).collect();
+        let names = names.join(", ");
+        if !self.acts() {
+            return "this manager only observes, so nothing follows".to_owned();
+        }
+        if there.is_empty() {
+            return format!("after {grace} s it counts as lost; no group is there");
+        }
+        if let Some(group) = self.unmanaged_group_on(id) {
+            return format!(
+                "after {grace} s it counts as lost; it is not powered off, since {group} is not managed"
+            );
+        }
+        if !self.hosts.get(id).is_some_and(|host| host.can_be_fenced()) {
+            return format!(
+                "after {grace} s it counts as lost; nothing takes over {names}, since it has no fence device"
+            );
+        }
+        format!("unless it is back after {grace} s, the host is powered off, and {names} started elsewhere")
+    }
+}
+
+/// The first command that a text advises.
+fn command_in(text: &str) -> Option<String> {
+    let from = text.find("coordinatool-client ha ")?;
+    let command = text.get(from..)?.split([';', ',', ')']).next()?;
+    Some(command.trim().to_owned())
 }

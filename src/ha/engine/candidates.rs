@@ -5,9 +5,11 @@ use std::collections::BTreeSet;
 use super::hosts::HostEntry;
 use super::knowledge::{Known, Subject, SubjectId};
 use super::machine::Engine;
+use crate::ha::config::Resource;
 use crate::ha::ids::{HostId, Identity, ResourceId};
-use crate::ha::protocol::ResourceSpec;
+use crate::ha::protocol::{Action, ResourceSpec};
 use crate::ha::state::Record;
+use crate::ha::state::record::CandidateHost;
 use crate::time::Now;
 
 impl Engine {
@@ -67,6 +69,24 @@ impl Engine {
             self.schedule_first_look(now, subject, &host);
         }
         self.touch_all();
+    }
+
+    /// An earlier version may have stored candidates under another identity: it knew the devices of fewer kinds.
+    pub(super) fn identify_candidates(&mut self) {
+        let stored = self.state.candidates.iter().flat_map(|(identity, hosts)| {
+            hosts.iter().map(move |(host, at)| (identity.clone(), host.clone(), at.clone()))
+        });
+        let stored: Vec<_> = stored.collect();
+        for (old, host, CandidateHost { spec, address, port }) in stored {
+            let identity = Resource::identify(&spec);
+            if identity == old {
+                continue;
+            }
+            self.record(Record::NoCandidate { identity: old, host: host.clone() });
+            if !self.state.candidates.get(&identity).is_some_and(|hosts| hosts.contains_key(&host)) {
+                self.record(Record::Candidate { identity, spec, host, address, port });
+            }
+        }
     }
 
     fn take_hosts(&mut self, now: Now) {
@@ -150,7 +170,8 @@ impl Engine {
     }
 
     /// A definition that is in force no more was proven stopped on a host: it is no candidate any longer.
-    pub(super) fn settle_former(&mut self, subject: SubjectId, host: &HostId) {
+    pub(super) fn settle_former(&mut self, now: Now, subject: SubjectId, host: &HostId) {
+        self.stop_what_died(now, subject, host);
         let Some(entry) = self.subjects.get_mut(&subject) else { return };
         let former =
             entry.on.get(host).is_some_and(|known| known.former && known.is_stopped() && known.is_quiet());
@@ -182,6 +203,16 @@ impl Engine {
         self.drop_unneeded_hosts();
         self.index_groups();
         self.touch_all();
+    }
+
+    /// What the configuration does not know any more was left running, and has died: nobody else would stop it to be sure.
+    fn stop_what_died(&mut self, now: Now, subject: SubjectId, host: &HostId) {
+        let dead = |known: &Known| known.is_quiet() && known.does_not_run() && known.unstopped;
+        let known = self.subjects.get(&subject).and_then(|entry| entry.on.get(host));
+        let tries = known.filter(|known| dead(known)).map_or(2, |known| known.failed_stops);
+        if tries < 2 && self.acts() && self.same_resource(subject).all(|(_, other)| !other.current) {
+            self.order(now, subject, host, Action::Stop);
+        }
     }
 
     /// A host that is in no configuration is dialled only while something may be active on it.

@@ -8,13 +8,16 @@ use super::monitors::{next_in_cycle, spread};
 use super::timers::Timer;
 use crate::ha::fencing::{DeviceAction, DeviceAnswer, same_machine};
 use crate::ha::ids::HostId;
-use crate::time::Now;
+use crate::ha::state::Record;
+use crate::time::{Mono, Now};
 
 /// What the checks of a host's devices found.
 #[derive(Debug, Default)]
 pub(super) struct DeviceCheck {
     /// What is wrong with each device (level and number in it), in words.
     pub(super) wrong: BTreeMap<(usize, usize), String>,
+    /// Devices that call the host off, which is connected: since when.
+    pub(super) off: BTreeMap<(usize, usize), Mono>,
 }
 
 impl Engine {
@@ -32,7 +35,8 @@ impl Engine {
         }
     }
 
-    /// Asks every device of a host whether it works.
+    /// Asks every device of a host whether it works: while the host lives, by what it says of it. A wrong name or plug, a
+    /// device that calls everything off (`fence_virtd` does so with names that it does not know) is seen only then.
     pub(super) fn check_devices(&mut self, now: Now, host: &HostId) {
         let interval = self.config.settings.fence_monitor_interval;
         let next = next_in_cycle(now.mono, interval, spread(host.as_str(), interval));
@@ -40,7 +44,42 @@ impl Engine {
         if self.power.contains_key(host) {
             return;
         }
-        self.call_each(host, DeviceAction::Monitor, Caller::Check);
+        let lives = self.hosts.get(host).is_some_and(|host| host.is_up());
+        let action = if lives { DeviceAction::Status } else { DeviceAction::Monitor };
+        self.call_each(host, action, Caller::Check);
+    }
+
+    /// A host was heard: levels whose devices had all called it off prove nothing.
+    pub(super) fn contradict_devices(&mut self, now: Now, host: &HostId) {
+        let Some(check) = self.checks.get_mut(host).filter(|check| !check.off.is_empty()) else { return };
+        // What arrives right then may have been under way.
+        let tolerance = self.config.settings.heartbeat_interval;
+        if check.off.values().any(|told| now.mono <= *told + tolerance) {
+            return;
+        }
+        let off = std::mem::take(&mut check.off);
+        let Some(config) = self.hosts.get(host).and_then(|host| host.config.clone()) else { return };
+        for (level, devices) in config.fencing.iter().enumerate() {
+            let all = (0..devices.devices.len()).all(|device| off.contains_key(&(level, device)));
+            let known = self.state.distrusted_devices.get(host);
+            let Some(device) = devices
+                .devices
+                .first()
+                .filter(|device| all && !known.is_some_and(|devices| devices.contains_key(&device.name)))
+            else {
+                continue;
+            };
+            let why = format!(
+                "{} calls it off although it lives: is it the right plug, or name? It is not used",
+                device.name
+            );
+            let (device, comment) = (Some(device.name.clone()), Some(why.clone()));
+            self.record(Record::Distrusted { host: host.clone(), device, why: why.clone() });
+            self.note(now, "fence_device", host.as_str(), None, "manager", comment);
+            if self.levels(host).is_empty() {
+                self.distrust(now, host, why);
+            }
+        }
     }
 
     /// Asks every device of a host that joined which machine is behind it.
@@ -81,6 +120,16 @@ impl Engine {
         answer: &DeviceAnswer,
     ) {
         let name = self.device_name(host, level, device);
+        let lives = self.hosts.get(host).is_some_and(|host| host.is_up());
+        if let Some(entry) = self.hosts.get_mut(host).filter(|_| lives && *answer == DeviceAnswer::On) {
+            entry.power = Some(("on".to_owned(), now.wall));
+        }
+        let check = self.checks.entry(host.clone()).or_default();
+        if lives && matches!(answer, DeviceAnswer::Off | DeviceAnswer::OffWithoutWord) {
+            check.off.insert((level, device), now.mono);
+        } else {
+            check.off.remove(&(level, device));
+        }
         let wrong = match answer {
             DeviceAnswer::Failed(why) => Some(format!("{name} does not work: {why}")),
             DeviceAnswer::TimedOut => Some(format!("{name} does not answer")),

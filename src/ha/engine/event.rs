@@ -147,6 +147,25 @@ pub enum Effect {
     },
 }
 
+/// How long the disk may take until nothing is done any more of what was decided before: things may have changed since.
+pub const LATE: Duration = Duration::from_secs(5);
+
+impl Effect {
+    /// What happens in place of an effect whose records became durable only so long after it was decided: a fence device is
+    /// not called, and an agent that was to get an order is called anew. `None` if it is carried out all the same.
+    pub fn too_late(&self, waited: Duration) -> Option<Event> {
+        match self {
+            Self::CallDevice { call, timeout, .. } if waited > LATE.min(*timeout / 2) => {
+                Some(Event::Fenced { call: *call, answer: DeviceAnswer::TimedOut })
+            }
+            Self::Send { link, message: ToAgent::Order(_) } if waited > LATE => {
+                Some(Event::Disconnected { link: *link, error: ConnectError::TimedOut })
+            }
+            _ => None,
+        }
+    }
+}
+
 /// Records and effects of one or more calls.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Effects {

@@ -1,9 +1,10 @@
-//! Failures of resources: restart in place, then another host, then stop with a visible reason.
+//! Failures of resources: restart in place, then another host, then again wherever it failed least, after growing pauses.
 
 use std::time::Duration;
 
 use super::knowledge::SubjectId;
 use super::machine::Engine;
+use super::timers::Timer;
 use crate::ha::config::Group;
 use crate::ha::ids::{HostId, ResourceId};
 use crate::ha::ocf::{Outcome, Recovery};
@@ -48,11 +49,7 @@ impl Engine {
             Failure { at: now.wall.0, host: host.clone(), action: action.to_owned(), what, recovery };
         self.record(Record::Failed { resource: name.clone(), failure });
         let count = self.counting(now, &name).filter(|failure| failure.host == *host).count();
-        let pause = match count {
-            0..=2 => Duration::ZERO,
-            more => Duration::from_secs(1 << (more - 3).min(5)),
-        };
-        self.retries.insert((name, host.clone()), now.mono + pause);
+        self.retries.insert((name, host.clone()), now.mono + pause_after(count));
     }
 
     pub(super) fn stop_failed(
@@ -70,8 +67,8 @@ impl Engine {
     }
 
     /// Whether a resource stays stopped, since it failed too often.
-    pub(super) fn is_given_up(&self, now: Now, group: &Group, resource: &ResourceId) -> bool {
-        self.given_up_until(now, group, resource).is_some()
+    pub(super) fn is_given_up(&self, now: Now, resource: &ResourceId) -> bool {
+        self.given_up_until(now, resource).is_some()
     }
 
     /// Failures of a resource that still count.
@@ -110,22 +107,32 @@ impl Engine {
         (soft > policy.retries).then_some("failed too often")
     }
 
+    /// How many failures of a resource on a host still count.
+    pub(super) fn failures_on(&self, now: Now, resource: &ResourceId, host: &HostId) -> usize {
+        self.counting(now, resource).filter(|failure| failure.host == *host).count()
+    }
+
+    /// Whether a resource has failed too often on every host of its group. It is tried all the same.
+    pub(super) fn has_failed_everywhere(&self, now: Now, group: &Group, resource: &ResourceId) -> bool {
+        self.state.failures.contains_key(resource)
+            && group.hosts().all(|host| self.is_exhausted(now, resource, host).is_some())
+    }
+
     /// A resource stays stopped until an operator clears it, or until this time, when its oldest failure does not count any
-    /// more.
-    pub(super) fn given_up_until(&self, now: Now, group: &Group, resource: &ResourceId) -> Option<Mono> {
+    /// more: since its configuration is wrong, or sets a `threshold`.
+    pub(super) fn given_up_until(&self, now: Now, resource: &ResourceId) -> Option<Mono> {
         let policy = self.config.resources.get(resource)?.failures;
         let (mut total, mut oldest) = (0, None::<i64>);
         for failure in self.counting(now, resource).filter(|failure| failure.action != "stop") {
+            if failure.recovery == Recovery::Fatal {
+                return Some(Mono::MAX);
+            }
             total += 1;
             if failure.recovery == Recovery::Soft {
                 oldest = Some(oldest.map_or(failure.at, |oldest| oldest.min(failure.at)));
             }
         }
-        if total == 0 {
-            return None;
-        }
-        let everywhere = || group.hosts().all(|host| self.is_exhausted(now, resource, host).is_some());
-        if total < policy.threshold && !everywhere() {
+        if policy.threshold.is_none_or(|threshold| total < threshold) {
             return None;
         }
         Some(oldest.map_or(Mono::MAX, |oldest| {
@@ -134,9 +141,45 @@ impl Engine {
         }))
     }
 
-    /// When a resource that failed on a host may be tried there again.
-    pub(super) fn retry_at(&self, resource: &ResourceId, host: &HostId) -> Option<Mono> {
-        self.retries.get(&(resource.clone(), host.clone())).copied()
+    /// A resource that failed on a host is tried there again after a pause: true while that lasts. Says so, and what failed.
+    pub(super) fn pauses(
+        &mut self,
+        now: Now,
+        group: &Group,
+        resource: &ResourceId,
+        host: &HostId,
+        waits: &mut Vec<String>,
+    ) -> bool {
+        let at = self.retries.get(&(resource.clone(), host.clone())).copied().filter(|at| *at > now.mono);
+        let everywhere = self.has_failed_everywhere(now, group, resource);
+        if at.is_none() && !everywhere {
+            return false;
+        }
+        let last = self.state.failures.get(resource).and_then(|failures| failures.last());
+        let why = last
+            .map_or_else(String::new, |last| format!(" ({} on {}: {})", last.action, last.host, last.what));
+        let place = if everywhere { " on every host" } else { "" };
+        let next = at.map_or_else(
+            || "is being tried again".to_owned(),
+            |at| format!("is tried again in {:.0} s", at.since(now.mono).as_secs_f64().ceil()),
+        );
+        waits.push(format!(
+            "{resource} failed{place}{why} and {next}; after mending it, at once: coordinatool-client ha clear {resource}"
+        ));
+        if let Some(at) = at {
+            self.timers.by(Timer::Group(group.id.clone()), at);
+        }
+        at.is_some()
+    }
+
+    /// Whether what failed of a group is tried again without an operator.
+    pub(super) fn is_tried_again(&self, now: Now, group: &Group) -> bool {
+        !group.members.iter().any(|member| self.is_given_up(now, member))
+    }
+
+    /// It runs: what failed before does not delay the next start.
+    pub(super) fn forget_pauses(&mut self, resource: &ResourceId) {
+        self.retries.retain(|(name, _), _| name != resource);
     }
 
     /// Failures of a resource do not count any more.
@@ -144,7 +187,11 @@ impl Engine {
         if self.state.failures.contains_key(resource) {
             self.record(Record::Cleared { resource: resource.clone() });
         }
-        self.retries.retain(|(name, _), _| name != resource);
+        self.forget_pauses(resource);
+        // It begins at home, unless something of its group runs elsewhere.
+        if let Some(group) = self.config.resources.get(resource).map(|resource| resource.group.clone()) {
+            self.forget_place(&group);
+        }
         let Some(subject) = self.current.get(resource).copied() else { return };
         let Some(entry) = self.subjects.get_mut(&subject) else { return };
         entry.on.values_mut().for_each(|known| known.failed_stops = 0);
@@ -154,9 +201,19 @@ impl Engine {
         }
     }
 
-    /// A resource that stops running in a managed group has failed.
-    pub(super) fn should_run(&self, subject: SubjectId, _host: &HostId) -> bool {
-        entry_is_managed(self, subject)
+    /// A resource that stops running in a managed group has failed, unless its host is being shut down: the service manager
+    /// unmounts what it finds.
+    pub(super) fn should_run(&self, subject: SubjectId, host: &HostId) -> bool {
+        let leaves = self.hosts.get(host).is_some_and(|host| host.departure.is_some());
+        !leaves && entry_is_managed(self, subject)
+    }
+}
+
+/// How long a resource is left alone after so many failures on one host.
+fn pause_after(failures: usize) -> Duration {
+    match failures {
+        0..=2 => Duration::ZERO,
+        more => Duration::from_secs(1 << (more - 3).min(8)),
     }
 }
 

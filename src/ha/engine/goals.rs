@@ -157,9 +157,7 @@ impl Engine {
             Goal::Down { group, resource } => {
                 let Some((_, subject)) = self.subject_of(resource) else { return gone(resource.as_str()) };
                 let hosts: Vec<HostId> = subject.on.keys().cloned().collect();
-                let running = subject.on.values().any(|known| {
-                    !known.is_stopped() && (known.is_here() || known.last_active || known.is_failed())
-                });
+                let running = subject.on.values().any(|known| !known.is_stopped() && known.may_be_active());
                 let children = hosts.iter().all(|host| {
                     self.children_are_down(resource, host)
                         || !self.hosts.get(host).is_some_and(|host| host.is_up())
@@ -191,7 +189,7 @@ impl Engine {
             .members
             .iter()
             .filter_map(|member| self.known(member, host))
-            .any(|known| known.is_here() || (!known.is_stopped() && (known.last_active || known.is_failed())))
+            .any(|known| known.is_here() || (!known.is_stopped() && known.may_be_active()))
     }
 
     /// An operator's wish for a group is fulfilled, or cannot be.

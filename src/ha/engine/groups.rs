@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::knowledge::Known;
 use super::machine::Engine;
 use crate::ha::config::Group;
 use crate::ha::ids::{GroupId, HostId, ResourceId};
 use crate::ha::status::Phase;
-use crate::time::Now;
+use crate::ha::storage;
+use crate::time::{Mono, Now};
 
 /// Where members of a group are for sure.
 #[derive(Debug, Clone, Copy)]
@@ -25,13 +27,21 @@ pub(super) struct GroupEntry {
     pub(super) waits_for: Vec<String>,
     /// Where it ran last and is to go on: the first choice after a failure of all of it.
     pub(super) place: Option<HostId>,
+    /// Since when it does not run as a whole.
+    pub(super) down_since: Mono,
     /// Since when it is in this phase, and waits or does not.
     pub(super) since: i64,
 }
 
 impl GroupEntry {
     pub(super) fn new(now: Now) -> Self {
-        Self { phase: Phase::Unknown, waits_for: Vec::new(), place: None, since: now.wall.0 }
+        Self {
+            phase: Phase::Unknown,
+            waits_for: Vec::new(),
+            place: None,
+            down_since: now.mono,
+            since: now.wall.0,
+        }
     }
 }
 
@@ -50,6 +60,12 @@ impl Engine {
             entry.since = now.wall.0;
         }
         entry.waits_for = waits;
+        if was != phase {
+            if was == Phase::Running {
+                entry.down_since = now.mono;
+            }
+            self.touched.append(&mut self.held_back);
+        }
         // Not only the command that waits for it: after a restart of the manager nobody does.
         if matches!(phase, Phase::Running | Phase::Partial)
             && let Some(host) = self.location(&group)
@@ -59,6 +75,7 @@ impl Engine {
         if was != phase {
             let event = match phase {
                 Phase::Frozen => "frozen",
+                Phase::Failed if self.is_tried_again(now, &group) => "failed_everywhere",
                 Phase::Failed => "gave_up",
                 Phase::Running if was != Phase::Partial => "running",
                 _ => return,
@@ -87,9 +104,17 @@ impl Engine {
             return Phase::Frozen;
         }
         let location = if let Place::On(host) = found { Some(host.clone()) } else { None };
-        let place = self.groups.get_mut(&group.id).map(|entry| &mut entry.place);
-        if let (Some(place), Some(location)) = (place, &location) {
-            *place = Some(location.clone());
+        // Where it only failed to start it has no place.
+        let runs = |host: &HostId| {
+            group
+                .members
+                .iter()
+                .any(|member| self.known(member, host).is_some_and(|known| known.is_running()))
+        };
+        if let Some(location) = location.clone().filter(runs)
+            && let Some(entry) = self.groups.get_mut(&group.id)
+        {
+            entry.place = Some(location);
         }
         if !self.acts() || !self.is_managed(&group.id) {
             self.forget_place(&group.id);
@@ -127,6 +152,9 @@ impl Engine {
 
     /// Whether a group is on one host.
     fn place(&self, group: &Group) -> Place<'_> {
+        if self.is_shared(group) {
+            return self.place_of_shared(group);
+        }
         let mut place = Place::Nowhere;
         for member in &group.members {
             let Some((subject, _)) = self.subject_of(member) else { continue };
@@ -143,6 +171,27 @@ impl Engine {
         place
     }
 
+    /// Whether a group is nothing but file systems of other machines, which others may have mounted as well.
+    pub(super) fn is_shared(&self, group: &Group) -> bool {
+        let mut members = group.members.iter().filter_map(|member| self.config.resources.get(member));
+        members.all(|resource| storage::is_remote(&resource.spec))
+    }
+
+    /// That it is mounted somewhere else means nothing, as long as its own host may have it.
+    fn place_of_shared(&self, group: &Group) -> Place<'_> {
+        let own = self.groups.get(&group.id).and_then(|entry| entry.place.as_ref());
+        let home_is_up = self.hosts.get(&group.home).is_some_and(|host| host.is_up());
+        let others = group.failover.iter().filter(|_| !home_is_up);
+        let is_here = |host: &&HostId| {
+            let known = |member: &ResourceId| self.known(member, host).is_some_and(|known| known.is_here());
+            group.members.iter().any(known)
+        };
+        let found = own.into_iter().chain([&group.home]).chain(others).find(is_here);
+        found
+            .and_then(|host| self.hosts.get_key_value(host))
+            .map_or(Place::Nowhere, |(host, _)| Place::On(host))
+    }
+
     /// Where a group is, if that is one host.
     pub(super) fn location(&self, group: &Group) -> Option<HostId> {
         match self.place(group) {
@@ -151,16 +200,12 @@ impl Engine {
         }
     }
 
-    /// It runs nowhere, but one host reports an error for it: there it must be stopped and started again.
+    /// It runs nowhere, but one host reports an error for it, or it has died there: there it must be stopped and started
+    /// again.
     fn location_in_error(&self, group: &Group) -> Option<HostId> {
+        let subjects = group.members.iter().filter_map(|member| self.subject_of(member));
         let mut failed =
-            group.members.iter().filter_map(|member| self.subject_of(member)).flat_map(|(_, subject)| {
-                subject
-                    .on
-                    .iter()
-                    .filter(|(_, known)| known.is_failed() && known.last_active)
-                    .map(|(host, _)| host)
-            });
+            subjects.flat_map(|(_, subject)| subject.on.keys().filter(|host| subject.is_broken_on(host)));
         let first = failed.next()?;
         failed.all(|other| other == first).then(|| first.clone())
     }
@@ -187,7 +232,7 @@ impl Engine {
     }
 
     /// For all that is known, it is not active there.
-    fn is_down(&self, host: &HostId, known: &super::knowledge::Known) -> bool {
-        known.is_stopped() || self.hosts.get(host).is_some_and(|host| host.off.is_some())
+    fn is_down(&self, host: &HostId, known: &Known) -> bool {
+        known.does_not_run() || self.hosts.get(host).is_some_and(|host| host.off.is_some())
     }
 }

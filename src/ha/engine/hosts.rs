@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::departures::Departure;
 use super::knowledge::SubjectId;
 use super::machine::Engine;
 use super::timers::Timer;
@@ -39,6 +40,12 @@ pub(super) struct HostEntry {
     pub(super) seen: bool,
     /// Since when its kernel answers, but not its agent.
     pub(super) refused_since: Option<Mono>,
+    /// It is being shut down, or was.
+    pub(super) departure: Option<Departure>,
+    /// Nothing answers at its address, not even its kernel.
+    pub(super) unanswered: bool,
+    /// Since when it has been connected without a longer break.
+    pub(super) well_since: Option<Mono>,
     /// Why its agent cannot be used although it answers.
     pub(super) refused: Option<String>,
     /// Since when it has been lost.
@@ -138,6 +145,9 @@ impl HostEntry {
             lease: None,
             seen: false,
             refused_since: None,
+            departure: None,
+            unanswered: false,
+            well_since: None,
             refused: None,
             lost_at: None,
             off: None,
@@ -162,6 +172,11 @@ impl HostEntry {
     /// Sealed by us, on a live connection.
     pub(super) fn is_up(&self) -> bool {
         matches!(self.link, Some((_, Stage::Up)))
+    }
+
+    /// It was shut down in order, and not heard since.
+    pub(super) fn has_left(&self) -> bool {
+        !self.is_up() && self.departure.is_some_and(|departure| departure.has_left())
     }
 
     pub(super) fn link(&self) -> Option<LinkId> {
@@ -213,6 +228,8 @@ impl Engine {
                 (HostState::Fencing, "being powered off".to_owned())
             } else if suspect {
                 (HostState::Suspect, "heartbeats are missing".to_owned())
+            } else if host.departure.is_some() {
+                (HostState::Connected, "it is being shut down: what runs there is stopped first".to_owned())
             } else {
                 (HostState::Connected, "heartbeats arrive".to_owned())
             };
@@ -220,6 +237,8 @@ impl Engine {
         } else if let Some(off) = &host.off {
             let how = off.how.to_owned();
             self.set_host_state(now, id, HostState::Off, how);
+        } else if host.has_left() {
+            self.set_host_state(now, id, HostState::Off, "it was shut down".to_owned());
         } else if fencing {
             self.set_host_state(now, id, HostState::Fencing, "being powered off".to_owned());
         } else if let Some(reason) = &host.refused {
@@ -290,6 +309,11 @@ impl Engine {
             return;
         }
         let was = std::mem::replace(&mut host.state, state);
+        host.well_since = match state {
+            HostState::Connected => host.well_since.or(Some(now.mono)),
+            HostState::Suspect => host.well_since,
+            _ => None,
+        };
         host.since = now.wall;
         host.detail = detail.clone();
         let event = match state {
@@ -313,6 +337,7 @@ impl Engine {
         if host.silence.is_some_and(|silence| now.mono > silence.tolerate_until) {
             self.silence_broken(now, id);
         }
+        self.contradict_devices(now, id);
         self.witness(now, id);
     }
 }

@@ -44,8 +44,17 @@ pub(super) struct Known {
     pub(super) unfinished: BTreeMap<OrderId, Mono>,
     /// An order whose result did not come in time: if it turns out to be unfinished, no more time is granted.
     pub(super) overdue: Option<OrderId>,
+    /// It was seen stopped when its host was shut down, and nothing is started there before that is heard again.
+    pub(super) left_stopped: bool,
     /// It was active there when something was last known. Kept when the host is lost.
     pub(super) last_active: bool,
+    /// It was started or seen running there, and no stop of it has succeeded since: that its agent says "not running" is no
+    /// proof. `lustre/Lustre` and `heartbeat/ZFS` say so of what is active (a device under another name, a faulted pool).
+    pub(super) unstopped: bool,
+    /// How many looks since it ran said that it does not. One alone may be a mistake.
+    pub(super) denials: u32,
+    /// How many looks in a row found something wrong with it while it counts as running.
+    pub(super) doubts: u32,
     /// Its agent refuses to stop it: why, since when, and when it is asked again.
     pub(super) stop_refused: Option<RefusedStop>,
     /// A stop said that it succeeded, and it was not looked at since.
@@ -98,7 +107,11 @@ impl Known {
             pending: None,
             unfinished: BTreeMap::new(),
             overdue: None,
+            left_stopped: false,
             last_active: false,
+            unstopped: false,
+            denials: 0,
+            doubts: 0,
             stop_refused: None,
             stop_claimed: false,
             failed_stops: 0,
@@ -118,6 +131,10 @@ impl Known {
         self.unfinished.clear();
         self.failed_stops = 0;
         self.stop_claimed = false;
+        // What was started there its agent remembers.
+        self.unstopped = false;
+        self.denials = 0;
+        self.doubts = 0;
         self.stop_refused = None;
     }
 
@@ -125,8 +142,24 @@ impl Known {
         matches!(self.state, KnownState::Running { .. })
     }
 
+    /// It is stopped, and need not be stopped once more to be sure.
     pub(super) fn is_stopped(&self) -> bool {
+        self.does_not_run() && !self.unstopped
+    }
+
+    /// Its agent says that it does not run.
+    pub(super) fn does_not_run(&self) -> bool {
         matches!(self.state, KnownState::Stopped | KnownState::NotInstalled)
+    }
+
+    /// Something speaks for it being active here.
+    pub(super) fn may_be_active(&self) -> bool {
+        self.is_here() || self.last_active || self.is_failed() || self.unstopped
+    }
+
+    /// It has died, as its agent says again and again, and must be stopped to be sure.
+    pub(super) fn has_died(&self) -> bool {
+        self.does_not_run() && self.unstopped && self.denials > 1
     }
 
     pub(super) fn is_failed(&self) -> bool {
@@ -150,6 +183,16 @@ impl Known {
 }
 
 impl Subject {
+    /// It was active on a host and has failed: it must be stopped before it is started anywhere.
+    pub(super) fn is_broken_on(&self, host: &HostId) -> bool {
+        // It may have been moved by hand.
+        let is_looked_for =
+            || self.on.values().any(|known| known.state == KnownState::Unknown && known.pending.is_some());
+        self.on.get(host).is_some_and(|known| {
+            (known.is_failed() && known.last_active) || (known.has_died() && !is_looked_for())
+        })
+    }
+
     /// The hosts where it is for sure.
     pub(super) fn here(&self) -> BTreeSet<&HostId> {
         self.on.iter().filter(|(_, known)| known.is_here()).map(|(host, _)| host).collect()

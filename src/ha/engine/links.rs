@@ -55,6 +55,7 @@ impl Engine {
     pub(super) fn connected(&mut self, now: Now, link: LinkId) {
         let Some(id) = self.links.get(&link).cloned() else { return };
         self.kernel_answered(now, &id);
+        self.heard_of_departed(now, &id, true);
         let hello = self.hello(&id);
         if let Some(host) = self.hosts.get_mut(&id) {
             host.link = Some((link, Stage::Greeting));
@@ -116,6 +117,12 @@ impl Engine {
             self.kernel_answered(now, id);
         }
         let Some(host) = self.hosts.get_mut(id) else { return };
+        host.unanswered = matches!(error, ConnectError::TimedOut | ConnectError::Unreachable(_));
+        let unanswered = host.unanswered;
+        if unanswered || matches!(error, ConnectError::Refused(_) | ConnectError::Untrusted(_)) {
+            self.heard_of_departed(now, id, !unanswered);
+        }
+        let Some(host) = self.hosts.get_mut(id) else { return };
         match error {
             ConnectError::Refused(_) => {
                 host.refused = None;
@@ -155,6 +162,9 @@ impl Engine {
         let Some(host) = self.hosts.get_mut(id) else { return };
         let Some((link, _)) = host.link.take() else { return };
         host.heartbeat = 0;
+        if let Some(check) = self.checks.get_mut(id) {
+            check.off.clear();
+        }
         self.links.remove(&link);
         if close {
             self.effect(Effect::Close { link });
@@ -201,6 +211,8 @@ impl Engine {
                     self.judge_host(now, &id);
                 }
             }
+            (Stage::Up, FromAgent::Leaving) => self.host_leaves(now, &id),
+            (Stage::Up, FromAgent::Left) => self.host_left(now, &id),
             (Stage::Up, FromAgent::Finished(finished)) => {
                 self.sign_of_life(now, &id);
                 self.finished(now, &id, link, finished);
@@ -239,6 +251,7 @@ impl Engine {
             return;
         }
         self.back_from_the_dead(now, id, &welcome);
+        self.host_returns(id);
         let lease = self.lease(id);
         let Some(host) = self.hosts.get_mut(id) else { return };
         let same_boot = host.agent.as_ref().is_some_and(|agent| agent.boot == welcome.boot);
@@ -281,6 +294,8 @@ impl Engine {
         }
         let Some(host) = self.hosts.get_mut(id) else { return };
         host.link = Some((link, Stage::Up));
+        // What its devices said before it came back.
+        host.power = host.power.take().filter(|(said, _)| said != "off");
         host.redials = 0;
         host.seen = true;
         host.lost_at = None;

@@ -58,6 +58,8 @@ pub struct Engine {
     /// Fenced hosts that are powered on again when nothing needs them to be off.
     pub(super) to_power_on: BTreeSet<HostId>,
     pub(super) checks: BTreeMap<HostId, DeviceCheck>,
+    /// Hosts that their devices have called on in this run, so that they can tell the difference.
+    pub(super) called_on: BTreeSet<HostId>,
     pub(super) goals: BTreeMap<CommandId, Goal>,
     /// Moves that an earlier run of the manager began.
     pub(super) wishes: Wishes,
@@ -68,7 +70,13 @@ pub struct Engine {
     /// When each maintenance ends: as stored (wall clock), and by the clock that nobody sets.
     pub(super) maintenance_ends: BTreeMap<Covered, (i64, Mono)>,
     pub(super) timers: Timers,
+    /// Groups that something happened to. Only these are looked at: with a thousand hosts a look at all groups after each of
+    /// many losses takes longer than `detection_time`, and healthy hosts would count as lost while their heartbeats wait.
     pub(super) touched: BTreeSet<GroupId>,
+    /// Hosts that are being shut down, or were.
+    pub(super) departing: BTreeSet<HostId>,
+    /// Groups that wait for something else to run first.
+    pub(super) held_back: BTreeSet<GroupId>,
     /// What goes out with this call. Its records are applied to the state already.
     pub(super) out: Effects,
     pub(super) next_link: u64,
@@ -87,6 +95,14 @@ pub(super) enum Caller {
     Check(HostId, usize, usize),
     /// Which machine is behind it: level and device.
     Identify(HostId, usize, usize),
+}
+
+impl Caller {
+    fn host(&self) -> &HostId {
+        match self {
+            Self::Power(host, _) | Self::Check(host, ..) | Self::Identify(host, ..) => host,
+        }
+    }
 }
 
 impl Engine {
@@ -121,6 +137,7 @@ impl Engine {
             unfencing_needs: BTreeMap::new(),
             to_power_on: BTreeSet::new(),
             checks: BTreeMap::new(),
+            called_on: BTreeSet::new(),
             goals: BTreeMap::new(),
             wishes: BTreeMap::new(),
             cut_off_at: None,
@@ -128,6 +145,8 @@ impl Engine {
             maintenance_ends: BTreeMap::new(),
             timers: Timers::default(),
             touched: BTreeSet::new(),
+            departing: BTreeSet::new(),
+            held_back: BTreeSet::new(),
             out: Effects::default(),
             next_link: 1,
             next_order: 1,
@@ -146,6 +165,7 @@ impl Engine {
             Some(format!("epoch {epoch}, {mode}")),
         );
         engine.take_groups(now);
+        engine.identify_candidates();
         engine.take_configuration(now);
         engine.recover_intents(now);
         engine.end_interrupted_commands(now);
@@ -213,15 +233,21 @@ impl Engine {
     }
 
     fn device_answered(&mut self, now: Now, call: CallId, answer: DeviceAnswer) {
-        match self.calls.remove(&call) {
-            Some(Caller::Power(host, number)) => self.power_answered(now, &host, number, answer),
-            Some(Caller::Check(host, level, device)) => {
-                self.device_checked(now, &host, level, device, &answer)
+        let Some(caller) = self.calls.remove(&call) else { return };
+        let answer = match answer {
+            DeviceAnswer::On => {
+                self.called_on.insert(caller.host().clone());
+                DeviceAnswer::On
             }
-            Some(Caller::Identify(host, level, device)) => {
+            DeviceAnswer::OffWithoutWord if self.called_on.contains(caller.host()) => DeviceAnswer::Off,
+            other => other,
+        };
+        match caller {
+            Caller::Power(host, number) => self.power_answered(now, &host, number, answer),
+            Caller::Check(host, level, device) => self.device_checked(now, &host, level, device, &answer),
+            Caller::Identify(host, level, device) => {
                 self.machine_identified(now, &host, level, device, &answer)
             }
-            None => {}
         }
     }
 
@@ -237,6 +263,7 @@ impl Engine {
                 self.reconcile(now, &group);
             }
         }
+        self.release_hosts(now);
         self.power_on_fenced(now);
         self.follow_goals(now);
         self.follow_wishes(now);

@@ -9,8 +9,10 @@ mod candidates;
 mod check;
 mod commands;
 mod consequences;
+mod departures;
 mod devices;
 pub mod event;
+mod failover;
 mod failures;
 mod fences;
 mod goals;
@@ -24,6 +26,7 @@ mod monitors;
 mod orders;
 mod pauses;
 mod placement;
+mod predecessors;
 mod proofs;
 mod reigns;
 mod reload;
@@ -35,5 +38,5 @@ mod wishes;
 #[cfg(test)]
 mod tests;
 
-pub use event::{ConnectError, Effect, Effects, Event, LostState, Start};
+pub use event::{ConnectError, Effect, Effects, Event, LATE, LostState, Start};
 pub use machine::Engine;

@@ -86,6 +86,21 @@ impl Engine {
         self.schedule_look(now, subject, host);
     }
 
+    /// Other definitions of the same name had to wait for this one: whose time has come is next.
+    pub(super) fn look_at_namesakes(&mut self, now: Now, subject: SubjectId, host: &HostId) {
+        let Some(name) = self.subjects.get(&subject).map(|subject| &subject.spec.id) else { return };
+        let named = self.by_name.get(name).into_iter().flatten().copied();
+        let due = |other: &SubjectId| {
+            let known = self.subjects.get(other).and_then(|entry| entry.on.get(host));
+            *other != subject
+                && known.is_some_and(|known| now.mono.since(known.told) >= self.interval(*other, host))
+        };
+        let due: Vec<SubjectId> = named.filter(due).collect();
+        for other in due {
+            self.monitor_due(now, other, host);
+        }
+    }
+
     /// The interval at which it is looked at there.
     fn interval(&self, subject: SubjectId, host: &HostId) -> Duration {
         let settings = &self.config.settings;

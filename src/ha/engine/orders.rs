@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::event::Effect;
 use super::knowledge::{KnownState, RefusedStop, SubjectId};
 use super::machine::Engine;
+use super::timers::Timer;
 use crate::ha::config::Resource;
 use crate::ha::ids::{HostId, LinkId, OrderId};
 use crate::ha::ocf::{Outcome, Recovery};
@@ -38,6 +39,9 @@ impl Engine {
             let missing = self.missing_for_start(subject, host, now.mono);
             assert!(missing.is_empty(), "a start without proofs: {missing:?}");
         }
+        if self.is_busy(subject, host) {
+            return false;
+        }
         let Some(entry) = self.hosts.get(host) else { return false };
         let (Some(link), true, Some(agent)) = (entry.link(), entry.is_up(), &entry.agent) else {
             return false;
@@ -48,9 +52,6 @@ impl Engine {
         let Some(entry) = self.subjects.get_mut(&subject) else { return false };
         let resource = entry.spec.clone();
         let Some(known) = entry.on.get_mut(host) else { return false };
-        if known.pending.is_some() {
-            return false;
-        }
         known.pending = Some((id, action));
         if changes {
             known.since = now.wall;
@@ -66,6 +67,14 @@ impl Engine {
             Order { id, boot, agent, heartbeat, operation: Operation { resource, action, timeout_ms } };
         self.effect(Effect::Send { link, message: ToAgent::Order(order) });
         true
+    }
+
+    /// An agent does one thing at a time with what has one name, however it is defined: it would refuse a second one.
+    fn is_busy(&self, subject: SubjectId, host: &HostId) -> bool {
+        let name = self.subjects.get(&subject).map(|subject| &subject.spec.id);
+        let named = name.and_then(|name| self.by_name.get(name)).into_iter().flatten();
+        let mut known = named.filter_map(|id| self.subjects.get(id)?.on.get(host));
+        known.any(|known| known.pending.is_some())
     }
 
     fn timeout_of(&self, subject: SubjectId, action: Action) -> Option<u64> {
@@ -116,6 +125,8 @@ impl Engine {
                 if ok {
                     let text = format!("took {:.1} s", finished.took_ms as f64 / 1000.0);
                     self.note(now, "start", name.as_str(), Some(host), "manager", Some(text));
+                    self.forget_pauses(&name);
+                    self.touched.append(&mut self.held_back);
                     self.set_known(
                         now,
                         given.subject,
@@ -139,6 +150,7 @@ impl Engine {
                     let subject = self.subjects.get_mut(&given.subject);
                     if let Some(known) = subject.and_then(|subject| subject.on.get_mut(host)) {
                         known.stop_claimed = true;
+                        known.unstopped = false;
                     }
                 }
                 // No exit code of a stop proves anything.
@@ -177,19 +189,63 @@ impl Engine {
             .and_then(|subject| subject.on.get(host))
             .is_some_and(|known| known.is_running());
         let known = self.subjects.get_mut(&given.subject).and_then(|subject| subject.on.get_mut(host));
-        let claimed = known.is_some_and(|known| std::mem::take(&mut known.stop_claimed));
+        let claimed = known.is_some_and(|known| {
+            known.unstopped |= finished.unstopped;
+            std::mem::take(&mut known.stop_claimed)
+        });
         if claimed && matches!(state, KnownState::Running { .. } | KnownState::Failed(_)) {
             let reason = format!("it said that it succeeded, but: {}", finished.outcome);
             self.stop_failed(now, given.subject, host, &Outcome::Exited(1), &reason);
         }
-        if was_running && !matches!(state, KnownState::Running { .. }) && self.should_run(given.subject, host)
-        {
+        let wrong = was_running && !matches!(state, KnownState::Running { .. });
+        if wrong && self.should_run(given.subject, host) {
+            if self.looks_again(now, given, host, state, finished) {
+                return;
+            }
             self.failed(now, given.subject, host, "monitor", &finished.outcome, &finished.reason);
         }
         self.set_known(now, given.subject, host, state, given.at, comment.as_deref());
         self.schedule_look(now, given.subject, host);
         self.relieve(now, given.subject, host);
-        self.settle_former(given.subject, host);
+        self.settle_former(now, given.subject, host);
+        self.look_at_namesakes(now, given.subject, host);
+    }
+
+    /// One look that finds something wrong with what runs may be mistaken: it is looked at again before anything is stopped.
+    fn looks_again(
+        &mut self,
+        now: Now,
+        given: &Given,
+        host: &HostId,
+        state: KnownState,
+        finished: &Finished,
+    ) -> bool {
+        let Some(subject) = self.subjects.get_mut(&given.subject) else { return false };
+        let resource = self.config.resources.get(&subject.spec.id);
+        let needed = resource.and_then(|resource| resource.monitor_failures);
+        let needed = needed.unwrap_or(self.config.settings.monitor_failures);
+        let Some(known) = subject.on.get_mut(host) else { return false };
+        known.doubts += 1;
+        if known.doubts >= needed {
+            known.doubts = 0;
+            return false;
+        }
+        if matches!(state, KnownState::Stopped | KnownState::NotInstalled) {
+            known.denials += 1;
+        }
+        let (outcome, reason) = (&finished.outcome, &finished.reason);
+        let reason = if reason.is_empty() { String::new() } else { format!(": {reason}") };
+        let text = format!("its monitor says {outcome}{reason}; it is looked at again");
+        if known.state != (KnownState::Running { degraded: true }) {
+            known.since = now.wall;
+        }
+        known.state = KnownState::Running { degraded: true };
+        known.comment = Some(text.as_str().into());
+        let name = subject.spec.id.clone();
+        self.note(now, "doubted", name.as_str(), Some(host), "manager", Some(text));
+        let again = now.mono + self.config.settings.heartbeat_interval;
+        self.timers.set(Timer::Monitor(given.subject, host.clone()), again);
+        true
     }
 
     /// What a look at it told.
@@ -215,10 +271,18 @@ impl Engine {
         known.asked = asked;
         known.told = now.mono;
         match state {
-            KnownState::Running { .. } => known.last_active = true,
+            KnownState::Running { .. } => {
+                known.last_active = true;
+                known.unstopped = true;
+                known.denials = 0;
+                known.doubts = 0;
+            }
             KnownState::Stopped | KnownState::NotInstalled => {
+                known.denials += 1;
                 known.last_active = false;
-                known.failed_stops = 0;
+                if !known.unstopped {
+                    known.failed_stops = 0;
+                }
             }
             KnownState::Failed(_) | KnownState::Unknown => {}
         }
@@ -267,7 +331,7 @@ impl Engine {
 
     /// An agent tells of an operation that is not over, whoever ordered it. It may go by another name here.
     pub(super) fn note_unfinished(&mut self, now: Now, host: &HostId, left: &Unfinished) {
-        let identity = Resource::identity_of(&left.resource.kind, &left.resource.parameters);
+        let identity = Resource::identify(&left.resource);
         let same: Vec<SubjectId> = self
             .subjects
             .iter()
@@ -352,8 +416,7 @@ impl Engine {
         // Whatever it was, look again a little later.
         self.schedule_look(now, given.subject, host);
         if let Some(group) = self.group_of(given.subject) {
-            self.timers
-                .by(super::timers::Timer::Group(group), now.mono + self.config.settings.heartbeat_interval);
+            self.timers.by(Timer::Group(group), now.mono + self.config.settings.heartbeat_interval);
         }
     }
 }

@@ -30,6 +30,7 @@ impl Engine {
             given.at += late;
         }
         self.power.values_mut().for_each(|run| run.paused(now.mono));
+        self.checks.values_mut().flat_map(|check| check.off.values_mut()).for_each(|told| *told = now.mono);
         if let Some(at) = &mut self.cut_off_at {
             *at += late;
         }

@@ -1,10 +1,60 @@
 //! Which host a group goes to.
 
+use std::fmt;
+
 use super::machine::Engine;
 use crate::ha::config::Group;
 use crate::ha::ids::{GroupId, HostId, ResourceId};
 use crate::ha::status::HostState;
-use crate::time::Now;
+use crate::time::{Mono, Now};
+
+/// Why a group cannot be started on a host.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Obstacle {
+    Deactivated(HostId),
+    Maintenance(HostId),
+    /// It could be switched on.
+    Off(HostId, String),
+    /// A member failed there.
+    Failed {
+        member: ResourceId,
+        why: &'static str,
+        host: HostId,
+    },
+    /// Its fence devices are about to let it in.
+    BeingLetIn(String),
+    /// What has an alert of its own, or passes.
+    Other(String),
+}
+
+impl Obstacle {
+    /// The command that takes it away.
+    pub(super) fn command(&self) -> Option<String> {
+        let command = match self {
+            Self::Deactivated(host) => format!("activate {host}"),
+            Self::Maintenance(host) => format!("maintenance {host} --end"),
+            Self::Off(host, _) => format!("power on {host}"),
+            Self::Failed { member, .. } => format!("clear {member}"),
+            Self::BeingLetIn(_) | Self::Other(_) => return None,
+        };
+        Some(format!("coordinatool-client ha {command}"))
+    }
+}
+
+fn in_words(obstacles: &[Obstacle]) -> Vec<String> {
+    obstacles.iter().map(ToString::to_string).collect()
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Deactivated(host) => write!(f, "{host} is deactivated"),
+            Self::Maintenance(host) => write!(f, "{host} is in maintenance"),
+            Self::Failed { member, why, host } => write!(f, "{member} {why} on {host}"),
+            Self::Off(_, text) | Self::BeingLetIn(text) | Self::Other(text) => f.write_str(text),
+        }
+    }
+}
 
 impl Engine {
     /// Whether a group may be acted upon. Unmanaged beats everything; maintenance is unmanaged for a time.
@@ -26,37 +76,48 @@ impl Engine {
         !self.whereabouts(group).keys().any(in_maintenance)
     }
 
-    /// Whether a group can be started on a host, or why not.
-    pub(super) fn can_run_on(&self, now: Now, group: &Group, id: &HostId) -> Result<(), String> {
-        let Some(host) = self.hosts.get(id) else { return Err(format!("{id} is unknown")) };
-        let flags = self.state.hosts.get(id);
-        if flags.is_some_and(|flags| flags.deactivated) {
-            return Err(format!("{id} is deactivated"));
-        }
-        if flags.is_some_and(|flags| flags.maintenance_until.is_some()) {
-            return Err(format!("{id} is in maintenance"));
-        }
-        if let Some(why) = &host.must_fence {
-            return Err(format!("{id} must be fenced ({})", why.why));
-        }
-        if !host.is_up() || host.state != HostState::Connected {
-            return Err(format!("{id} is not connected ({})", host.detail));
-        }
-        if let Some(why) = self.is_being_let_in(id).or_else(|| self.is_not_let_in(id)) {
-            return Err(why);
-        }
+    /// Whether a group can be started on a host where nothing of it failed too often, or why not.
+    pub(super) fn can_run_on(&self, now: Now, group: &Group, id: &HostId) -> Result<(), Obstacle> {
+        self.can_take_groups(id)?;
         for member in group.members.iter().filter(|member| self.is_wanted(now, group, member)) {
             if let Some(why) = self.is_exhausted(now, member, id) {
-                return Err(format!("{member} {why} on {id}"));
+                return Err(Obstacle::Failed { member: member.clone(), why, host: id.clone() });
             }
         }
         Ok(())
     }
 
-    /// Whether a member is to run at all: what an operator stopped, or what was given up, does not decide where the rest
-    /// goes.
+    /// Whether groups can be started on a host, whatever failed there.
+    pub(super) fn can_take_groups(&self, id: &HostId) -> Result<(), Obstacle> {
+        let Some(host) = self.hosts.get(id) else { return Err(Obstacle::Other(format!("{id} is unknown"))) };
+        let flags = self.state.hosts.get(id);
+        if flags.is_some_and(|flags| flags.deactivated) {
+            return Err(Obstacle::Deactivated(id.clone()));
+        }
+        if flags.is_some_and(|flags| flags.maintenance_until.is_some()) {
+            return Err(Obstacle::Maintenance(id.clone()));
+        }
+        if host.departure.is_some() {
+            return Err(Obstacle::Other(format!("{id} was shut down")));
+        }
+        if let Some(why) = &host.must_fence {
+            return Err(Obstacle::Other(format!("{id} must be fenced ({})", why.why)));
+        }
+        if !host.is_up() || host.state != HostState::Connected {
+            let text = format!("{id} is not connected ({})", host.detail);
+            let off = host.state == HostState::Off && host.can_be_fenced();
+            return Err(if off { Obstacle::Off(id.clone(), text) } else { Obstacle::Other(text) });
+        }
+        if let Some(why) = self.is_being_let_in(id) {
+            return Err(Obstacle::BeingLetIn(why));
+        }
+        self.is_not_let_in(id).map_or(Ok(()), |why| Err(Obstacle::Other(why)))
+    }
+
+    /// Whether a member is to run at all: what an operator stopped, or what runs nowhere, does not decide where the rest goes.
     fn is_wanted(&self, now: Now, group: &Group, member: &ResourceId) -> bool {
-        !self.is_to_be_down(member) && (*member == group.root || !self.is_given_up(now, group, member))
+        let hopeless = || self.is_given_up(now, member) || self.has_failed_everywhere(now, group, member);
+        !self.is_to_be_down(member) && (*member == group.root || !hopeless())
     }
 
     /// Where an operator wants a group, if it may still run there.
@@ -65,32 +126,53 @@ impl Engine {
         group.hosts().any(|host| host == wanted).then_some(wanted)
     }
 
-    /// The best host for a group, or why none will do.
+    /// Hosts of a group in the order in which they are tried.
+    fn preferred<'a>(&'a self, group: &'a Group) -> impl Iterator<Item = &'a HostId> {
+        let place = self.groups.get(&group.id).and_then(|entry| entry.place.as_ref());
+        let place = place.filter(|place| group.hosts().any(|host| host == *place));
+        self.wanted_on(group).into_iter().chain(place).chain(group.hosts())
+    }
+
+    /// The best host for a group on which nothing of it failed too often, or why none will do.
     pub(super) fn choose(
         &self,
         now: Now,
         group: &Group,
         not: Option<&HostId>,
     ) -> Result<HostId, Vec<String>> {
-        let wanted = self.wanted_on(group);
-        let place = self.groups.get(&group.id).and_then(|entry| entry.place.as_ref());
-        let place = place.filter(|place| group.hosts().any(|host| host == *place));
-        let mut reasons = Vec::new();
-        for host in wanted.into_iter().chain(place).chain(group.hosts()) {
-            if Some(host) == not {
-                continue;
-            }
+        self.best_host(now, group, not).map_err(|obstacles| in_words(&obstacles))
+    }
+
+    fn best_host(&self, now: Now, group: &Group, not: Option<&HostId>) -> Result<HostId, Vec<Obstacle>> {
+        let mut obstacles = Vec::new();
+        for host in self.preferred(group).filter(|host| Some(*host) != not) {
             match self.can_run_on(now, group, host) {
                 Ok(()) => return Ok(host.clone()),
                 // A moment later it can, and a group should not go elsewhere for that.
-                Err(reason) if self.is_being_let_in(host).is_some_and(|why| reason == why) => {
-                    return Err(vec![reason]);
-                }
-                Err(reason) if reasons.contains(&reason) => {}
-                Err(reason) => reasons.push(reason),
+                Err(soon @ Obstacle::BeingLetIn(_)) => return Err(vec![soon]),
+                Err(obstacle) if obstacles.contains(&obstacle) => {}
+                Err(obstacle) => obstacles.push(obstacle),
             }
         }
-        Err(reasons)
+        Err(obstacles)
+    }
+
+    /// The best host for a group that runs nowhere: one where it failed is the last resort, and better than none.
+    pub(super) fn choose_any(&self, now: Now, group: &Group) -> Result<HostId, Vec<String>> {
+        self.best_host(now, group, None).or_else(|obstacles| {
+            let failures = |host: &&HostId| -> usize {
+                group.members.iter().map(|member| self.failures_on(now, member, host)).sum()
+            };
+            let soon = matches!(*obstacles, [Obstacle::BeingLetIn(_)]);
+            let left = self.preferred(group).filter(|host| !soon && self.can_take_groups(host).is_ok());
+            left.min_by_key(failures).cloned().ok_or_else(|| in_words(&obstacles))
+        })
+    }
+
+    /// When a group with `auto_failback` may return to its home, if that stays well.
+    pub(super) fn returns_at(&self, group: &Group) -> Option<Mono> {
+        let since = self.hosts.get(&group.home)?.well_since?;
+        Some(since + self.config.settings.failback_after)
     }
 
     /// Whether a group shall leave the host it is on: where to, or why it must but cannot.
@@ -111,6 +193,8 @@ impl Engine {
         let exhausted = group
             .members
             .iter()
+            // What runs well is not moved for what was.
+            .filter(|member| !self.known(member, location).is_some_and(|known| known.is_running()))
             .filter(|member| self.is_wanted(now, group, member))
             .find_map(|member| self.is_exhausted(now, member, location).map(|why| (member, why)));
         let stranger = !group.hosts().any(|host| host == location);
@@ -122,7 +206,8 @@ impl Engine {
             format!("{location} is not one of its hosts any more")
         } else {
             let home = group.auto_failback && group.home != *location && wanted.is_none();
-            return (home && self.can_run_on(now, group, &group.home).is_ok())
+            let well = self.returns_at(group).is_some_and(|at| now.mono >= at);
+            return (home && well && self.can_run_on(now, group, &group.home).is_ok())
                 .then(|| Ok(group.home.clone()));
         };
         Some(

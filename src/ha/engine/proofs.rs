@@ -8,6 +8,7 @@ use super::hosts::HostEntry;
 use super::knowledge::{Known, Subject, SubjectId};
 use super::machine::Engine;
 use crate::ha::ids::HostId;
+use crate::ha::storage;
 use crate::time::Mono;
 
 /// What is missing for a start.
@@ -19,6 +20,8 @@ pub(super) enum Missing {
     PowerStatus(HostId),
     /// The host is out of reach and not known to be off.
     Host(HostId),
+    /// Its agent says that it does not run there, but it was started there and not stopped since.
+    Stop(HostId),
     /// Something is under way there.
     Busy(HostId, SubjectId),
     /// It is active there, or may be: its agent reports an error.
@@ -30,8 +33,9 @@ impl Engine {
     pub(super) fn missing_for_start(&self, subject: SubjectId, target: &HostId, now: Mono) -> Vec<Missing> {
         let mut missing = Vec::new();
         let Some(wanted) = self.subjects.get(&subject) else { return missing };
+        let shared = storage::is_remote(&wanted.spec);
         for (id, other) in self.same_resource(subject) {
-            for (host, known) in &other.on {
+            for (host, known) in other.on.iter().filter(|(host, _)| !shared || *host == target) {
                 let since = wanted.wanted_since.unwrap_or(now);
                 missing.extend(self.missing_proof(*id, host, known, host == target, since, now));
             }
@@ -67,6 +71,9 @@ impl Engine {
             if entry.is_up() {
                 return self.missing_stopped_proof(subject, host, known, since, now);
             }
+            if !is_target && entry.has_left() && known.left_stopped {
+                return None;
+            }
             if !is_target && let Some(missing) = self.missing_off_proof(host, entry, since, now) {
                 return missing;
             }
@@ -74,8 +81,8 @@ impl Engine {
         Some(Missing::Host(host.clone()))
     }
 
-    /// Stopped-proof: the host is sealed by us on a live connection, nothing is unfinished there, and a look that was
-    /// ordered after the need arose says stopped.
+    /// Stopped-proof: the host is sealed by us on a live connection, nothing is unfinished there, a look that was ordered
+    /// after the need arose says stopped, and if it was started there, a stop has succeeded since.
     fn missing_stopped_proof(
         &self,
         subject: SubjectId,
@@ -90,6 +97,9 @@ impl Engine {
         let fresh = known.asked >= since && now.since(known.told) <= self.config.settings.proof_age;
         if fresh && known.is_stopped() {
             return None;
+        }
+        if fresh && known.has_died() {
+            return Some(Missing::Stop(host.clone()));
         }
         if fresh && (known.is_running() || known.is_failed()) {
             return Some(Missing::Active(host.clone(), subject));

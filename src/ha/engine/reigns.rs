@@ -52,6 +52,10 @@ impl Engine {
                 format!("its agent speaks version {agent} of the protocol, this manager {VERSION}")
             }
             Rejected::Cluster { cluster } => format!("its agent belongs to the cluster {cluster:?}"),
+            Rejected::Host { host } if is_same_name(host, id) => format!(
+                "its agent calls it {host}: give it `--host {id}` (COORDINATOOL_AGENT_OPTS in \
+                 /etc/sysconfig/coordinatool-agent), or call it {host} in the configuration"
+            ),
             Rejected::Host { host } => format!("the agent at this address is that of host {host}"),
             Rejected::Manager { .. } => {
                 "its agent obeys another manager: stop that one before this one takes over".to_owned()
@@ -66,4 +70,12 @@ impl Engine {
         };
         self.refuse_host(now, id, why);
     }
+}
+
+/// Whether one is the other's name in full: `oss1` and `oss1.site.example`.
+fn is_same_name(one: &HostId, other: &HostId) -> bool {
+    let begins = |long: &HostId, short: &HostId| {
+        long.as_str().strip_prefix(short.as_str()).is_some_and(|rest| rest.starts_with('.'))
+    };
+    begins(one, other) || begins(other, one)
 }

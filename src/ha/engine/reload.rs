@@ -48,6 +48,7 @@ impl Engine {
         host.ask_power_at = None;
         let up = host.is_up();
         self.checks.remove(id);
+        self.called_on.remove(id);
         // Answers that are still to come are those of the old devices.
         self.calls.retain(
             |_, caller| !matches!(caller, Caller::Check(host, ..) | Caller::Identify(host, ..) if host == id),

@@ -24,6 +24,9 @@ impl Engine {
             .map(|group| (group.position, self.group_status(now, group)))
             .collect();
         groups.sort_by_key(|(position, _)| *position);
+        let mut alerts = self.alerts();
+        alerts.extend(self.without_failover(now));
+        alerts.sort();
         Status {
             cluster: self.config.settings.cluster.clone(),
             managed: self.manage,
@@ -32,7 +35,7 @@ impl Engine {
             maintenance_until: self.state.maintenance_until,
             hosts: hosts.into_iter().map(|(_, host)| host).collect(),
             groups: groups.into_iter().map(|(_, group)| group).collect(),
-            alerts: self.alerts(),
+            alerts,
             commands: self
                 .state
                 .commands

@@ -38,6 +38,13 @@ impl Engine {
             self.forget_place(&group.id);
             return self.stop_all(now, group, location, waits);
         }
+        if self.hosts.get(location).is_some_and(|host| host.departure.is_some()) {
+            waits.push(format!("{location} is being shut down"));
+            return self.stop_all(now, group, location, waits);
+        }
+        if let Some(at) = self.returns_at(group).filter(|_| group.auto_failback && group.home != *location) {
+            self.timers.by(Timer::Group(group.id.clone()), at.max(now.mono + WORTH_TELLING));
+        }
         match self.wants_to_leave(now, group, location) {
             Some(Ok(destination)) => {
                 self.forget_place(&group.id);
@@ -56,9 +63,13 @@ impl Engine {
         for member in &group.members {
             let Some((_, entry)) = self.subject_of(member) else { continue };
             let Some(known) = entry.on.get(host) else { continue };
-            let (running, broken) = (known.is_running(), known.is_failed() && known.last_active);
+            let (running, broken) = (known.is_running(), entry.is_broken_on(host));
             if known.is_changing() {
                 complete = false;
+                if self.has_failed_everywhere(now, group, member) {
+                    failed = true;
+                    self.pauses(now, group, member, host, waits);
+                }
                 continue;
             }
             if self.is_to_be_down(member) {
@@ -72,7 +83,7 @@ impl Engine {
                 continue;
             }
             complete = false;
-            if let Some(until) = self.given_up_until(now, group, member) {
+            if let Some(until) = self.given_up_until(now, member) {
                 failed = true;
                 self.timers.by(Timer::Group(group.id.clone()), until);
                 if broken {
@@ -83,12 +94,8 @@ impl Engine {
                 ));
                 continue;
             }
-            if let Some(at) = self.retry_at(member, host).filter(|at| *at > now.mono) {
-                waits.push(format!(
-                    "{member} is tried again in {:.0} s",
-                    at.since(now.mono).as_secs_f64().ceil()
-                ));
-                self.timers.by(Timer::Group(group.id.clone()), at);
+            failed |= self.has_failed_everywhere(now, group, member);
+            if self.pauses(now, group, member, host, waits) {
                 continue;
             }
             if broken {
@@ -103,7 +110,7 @@ impl Engine {
                 self.known(parent, host)
                     .is_some_and(|known| matches!(known.pending, Some((_, Action::Start))))
             });
-            if ready {
+            if ready && !self.awaits_predecessor(now, group, member, waits) {
                 doubt |= self.start(now, group, member, host, waits) == Proofs::InDoubt;
             } else if coming {
                 // What is seen meanwhile need not be looked for later.
@@ -219,7 +226,9 @@ impl Engine {
             self.look(now, subject, host);
             return false;
         }
-        if known.failed_stops >= 2 {
+        // While a machine goes down, its service manager may be unmounting the same.
+        let leaves = self.hosts.get(host).is_some_and(|host| host.departure.is_some());
+        if known.failed_stops >= if leaves { 20 } else { 2 } {
             let why = format!("{member} could not be stopped");
             self.must_fence(now, host, subject, &why);
             waits.push(self.consider_fence(now, host, group));
@@ -279,7 +288,7 @@ impl Engine {
         if stopped || self.is_to_be_down(&group.root) {
             return self.phase_of_unmanaged(group, None);
         }
-        if let Some(until) = self.given_up_until(now, group, &group.root) {
+        if let Some(until) = self.given_up_until(now, &group.root) {
             self.timers.by(Timer::Group(group.id.clone()), until);
             let root = &group.root;
             waits.push(format!(
@@ -287,7 +296,10 @@ impl Engine {
             ));
             return Phase::Failed;
         }
-        let destination = match self.choose(now, group, None) {
+        if self.awaits_return(now, group, waits) {
+            return Phase::Planned;
+        }
+        let destination = match self.choose_any(now, group) {
             Ok(destination) => destination,
             Err(reasons)
                 if group.hosts().any(|host| reasons.first() == self.is_being_let_in(host).as_ref()) =>
@@ -297,7 +309,10 @@ impl Engine {
                 return if unknown == Phase::Unknown { Phase::Unknown } else { Phase::Planned };
             }
             Err(reasons) => {
-                waits.push(format!("no host can run it: {}", reasons.join(", ")));
+                let mut obstacles = group.hosts().filter_map(|host| self.can_run_on(now, group, host).err());
+                let command = obstacles.find_map(|obstacle| obstacle.command());
+                let command = command.map_or_else(String::new, |command| format!("; {command}"));
+                waits.push(format!("no host can run it: {}{command}", reasons.join(", ")));
                 // Looking is never wrong: it may turn out to run somewhere.
                 return self.phase_of_unmanaged(group, None);
             }
@@ -314,13 +329,17 @@ impl Engine {
             let unknown = self.phase_of_unmanaged(group, None);
             return if unknown == Phase::Unknown { Phase::Unknown } else { Phase::Planned };
         }
-        if let Some(at) = self.retry_at(&group.root, &destination).filter(|at| *at > now.mono) {
-            self.timers.by(Timer::Group(group.id.clone()), at);
+        let root = group.root.clone();
+        let failed = self.has_failed_everywhere(now, group, &root);
+        if self.pauses(now, group, &root, &destination, waits) {
+            return if failed { Phase::Failed } else { Phase::Planned };
+        }
+        if self.awaits_predecessor(now, group, &root, waits) {
             return Phase::Planned;
         }
-        let root = group.root.clone();
         match self.start(now, group, &root, &destination, waits) {
             Proofs::InDoubt => Phase::Frozen,
+            _ if failed => Phase::Failed,
             _ => Phase::Starting,
         }
     }
@@ -334,9 +353,13 @@ impl Engine {
         waits: &mut Vec<String>,
     ) -> Proofs {
         let proofs = self.gather_proofs(now, group, member, host, waits);
+        let shared = self.is_shared(group);
         if proofs == Proofs::Complete
             && let Some((subject, _)) = self.subject_of(member)
         {
+            if let Some(entry) = self.groups.get_mut(&group.id).filter(|_| shared) {
+                entry.place = Some(host.clone());
+            }
             self.order(now, subject, host, Action::Start);
         }
         proofs
@@ -356,6 +379,7 @@ impl Engine {
             entry.wanted_since.get_or_insert(now.mono);
         }
         let missing = self.missing_for_start(subject, target, now.mono);
+        let looks = missing.iter().any(|missing| matches!(missing, Missing::Probe(..) | Missing::Busy(..)));
         let mut proofs = if missing.is_empty() { Proofs::Complete } else { Proofs::Missing };
         for missing in &missing {
             match missing {
@@ -363,6 +387,11 @@ impl Engine {
                 Missing::PowerStatus(host) => self.read_power(now, host),
                 Missing::Host(host) => waits.push(self.consider_fence(now, host, group)),
                 Missing::Busy(host, subject) => self.watch_unfinished(now, group, *subject, host, waits),
+                // Harmless where it is stopped, and needed where it is not. It may have been moved by hand.
+                Missing::Stop(_) if looks => {}
+                Missing::Stop(host) => {
+                    self.stop_tree(now, group, member, host, waits);
+                }
                 Missing::Active(host, subject) => {
                     let Some(entry) = self.subjects.get(subject) else { continue };
                     let Some(known) = entry.on.get(host) else { continue };

@@ -38,11 +38,14 @@ pub enum DeviceAnswer {
     Done,
     /// `status`: on (0).
     On,
-    /// `status`: off (2).
+    /// `status`: off (2, and it says so).
     Off,
+    /// `status` ended with 2 and said nothing. That is "off" only of a device that has called the host "on" before: every
+    /// fence agent of the fence-agents project says `Status: OFF` as well, and 2 is also what a failure may end with.
+    OffWithoutWord,
     /// `identify`: the machine's UUID, in lower case. To be compared by [`same_machine`], since byte orders differ.
     Uuid(String),
-    /// `identify`: the device cannot tell. `unfence`: it has nothing to undo.
+    /// `status`, `identify`: the device cannot tell. `unfence`: it has nothing to undo.
     Unsupported,
     /// It failed, or its answer proves nothing: in words, without secrets.
     Failed(String),

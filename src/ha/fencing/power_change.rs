@@ -18,6 +18,10 @@ use crate::time::Mono;
 /// 4. Not all off: from 1 again after a pause, as long as a device that is not off has `attempts` left, and at most as often
 ///    as the largest `attempts` of the level. Then the next level. What was switched stays as it is.
 ///
+/// A device that has no `status` proves nothing ([`DeviceAnswer::Unsupported`]). With others in a level it is called before
+/// they are, and if it fails, the level has failed (`fence_heuristics_ping`). Alone it is called once, then the next level
+/// follows: at once, or if `fence_kdump` says that the host writes its dump, when its `timeout` is over.
+///
 /// [`Goal::On`]: the same with `on`, for the devices of the first level that answer. [`Goal::Status`]: the first level whose
 /// devices all answer decides; where they disagree the host is on.
 ///
@@ -43,6 +47,8 @@ pub struct PowerChange {
     called: Option<(usize, DeviceAction)>,
     delayed: bool,
     acted: bool,
+    /// Until then a host that writes its dump is left alone.
+    spared_until: Mono,
     /// What happened at the levels that failed.
     report: Vec<String>,
     verdict: Option<Verdict>,
@@ -58,6 +64,17 @@ struct Device {
     switched: Option<String>,
     /// What it said last to `status`.
     status: Option<String>,
+    /// It has no `status`.
+    blind: bool,
+    /// It said that it did what it was called for last.
+    agreed: bool,
+}
+
+impl Device {
+    /// It can only say whether others may be called, and has said no.
+    fn refuses(&self) -> bool {
+        self.blind && self.tries > 0 && !self.agreed
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,6 +97,8 @@ enum Phase {
     VerifyAgain { at: Mono, round: Round },
     /// Nothing before this time, then [`Phase::Look`].
     LookAgain { at: Mono },
+    /// Nothing before this time, then the next level.
+    Spare { until: Mono },
 }
 
 /// How long to go on verifying.
@@ -93,6 +112,8 @@ struct Round {
 
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(4);
+/// It ends well as soon as a host's crash kernel tells that it writes a dump (fence_kdump(8)).
+const KDUMP: &str = "fence_kdump";
 /// Words of a device in a report are cut here.
 const WORDS: usize = 300;
 
@@ -121,6 +142,7 @@ impl PowerChange {
             called: None,
             delayed: false,
             acted: false,
+            spared_until: Mono(0),
             report: Vec::new(),
             verdict: None,
         }
@@ -197,7 +219,7 @@ impl PowerChange {
                         let called = &mut self.devices[device];
                         // Whatever it said before is void from now on.
                         called.power = None;
-                        called.status = None;
+                        called.status.take_if(|_| !called.blind);
                         called.tries += 1;
                         self.acted = true;
                     }
@@ -226,10 +248,12 @@ impl PowerChange {
                 DeviceAnswer::Off => Some(Power::Off),
                 _ => None,
             };
+            device.blind |= answer == DeviceAnswer::Unsupported;
             device.status = Some(words(&answer));
             return;
         }
         device.switched = Some(words(&answer));
+        device.agreed = answer == DeviceAnswer::Done;
         if answer != DeviceAnswer::Done
             && let Phase::Switch { failed, .. } = &mut self.phase
         {
@@ -242,6 +266,9 @@ impl PowerChange {
         match self.phase.clone() {
             Phase::Look { next } if next < self.devices.len() => {
                 self.phase = Phase::Look { next: next + 1 };
+                if self.devices[next].blind {
+                    return None;
+                }
                 Some(self.call(next, DeviceAction::Status))
             }
             Phase::Look { .. } => self.looked(now),
@@ -252,9 +279,14 @@ impl PowerChange {
                 self.phase = Phase::Switch { next: 0, failed: false };
                 None
             }
+            Phase::Switch { .. } if self.devices.iter().any(|device| device.refuses()) => self.next_level(),
             Phase::Switch { next, failed } => {
                 let Some(index) = (next..self.devices.len()).find(|&index| self.needs_switching(index))
                 else {
+                    if self.devices.iter().all(|device| device.blind) {
+                        self.phase = Phase::Spare { until: self.spared_until };
+                        return None;
+                    }
                     let until = if failed { now } else { now + Self::VERIFY };
                     self.phase = Phase::Verify { next: 0, round: Round { until, pause: FIRST_PAUSE } };
                     return None;
@@ -271,6 +303,8 @@ impl PowerChange {
                 self.phase = Phase::Verify { next: 0, round };
                 None
             }
+            Phase::Spare { until } if now < until => Some(Step::Wait(until)),
+            Phase::Spare { .. } => self.next_level(),
             Phase::LookAgain { at } => {
                 if now < at {
                     return Some(Step::Wait(at));
@@ -297,6 +331,8 @@ impl PowerChange {
                 }
                 let delay = longest_delay(to_switch.map(|index| self.device(index)));
                 self.attempt += 1;
+                let dumps = self.levels[self.level].devices.iter().filter(|device| device.agent == KDUMP);
+                self.spared_until = now + dumps.map(|device| device.timeout).max().unwrap_or_default();
                 if self.goal == Goal::Off && !self.delayed {
                     self.delayed = true;
                     self.phase = Phase::Delay { until: now + delay };
@@ -311,6 +347,10 @@ impl PowerChange {
     /// `status` after `off` or `on`: the device before `next` was asked last.
     fn verify(&mut self, now: Mono, next: usize, round: Round) -> Option<Step> {
         let as_wanted = next == 0 || self.is_as_wanted(next - 1);
+        if self.devices.get(next).is_some_and(|device| device.blind) {
+            self.phase = Phase::Verify { next: next + 1, round };
+            return None;
+        }
         if as_wanted && next < self.devices.len() {
             self.phase = Phase::Verify { next: next + 1, round };
             return Some(self.call(next, DeviceAction::Status));
@@ -359,7 +399,8 @@ impl PowerChange {
     }
 
     fn all(&self, power: Power) -> bool {
-        !self.devices.is_empty() && self.devices.iter().all(|device| device.power == Some(power))
+        let mut seeing = self.devices.iter().filter(|device| !device.blind).peekable();
+        seeing.peek().is_some() && seeing.all(|device| device.power == Some(power))
     }
 
     /// Whether a device of the level was switched.
@@ -370,6 +411,7 @@ impl PowerChange {
     fn is_as_wanted(&self, index: usize) -> bool {
         let power = self.devices[index].power;
         match self.goal {
+            Goal::Off if self.devices[index].blind => self.devices[index].agreed,
             Goal::Off => power == Some(Power::Off),
             // A device that does not answer and was not switched is none of ours.
             Goal::On => power == Some(Power::On) || power.is_none() && self.devices[index].tries == 0,
@@ -450,9 +492,11 @@ fn words(answer: &DeviceAnswer) -> String {
         DeviceAnswer::Done => "done".to_owned(),
         DeviceAnswer::On => "on".to_owned(),
         DeviceAnswer::Off => "off".to_owned(),
+        DeviceAnswer::OffWithoutWord => "exit code 2, and not a word".to_owned(),
+        DeviceAnswer::Unsupported => "cannot tell".to_owned(),
         DeviceAnswer::Failed(text) if text.is_empty() => "failed".to_owned(),
         DeviceAnswer::Failed(text) => format!("failed ({})", text.chars().take(WORDS).collect::<String>()),
         DeviceAnswer::TimedOut => "no answer in time".to_owned(),
-        DeviceAnswer::Uuid(_) | DeviceAnswer::Unsupported => "an answer to another question".to_owned(),
+        DeviceAnswer::Uuid(_) => "an answer to another question".to_owned(),
     }
 }

@@ -89,15 +89,22 @@ pub fn variables(
     variables
 }
 
-/// What a resource agent wanted to say: the text of its last `ocf-exit-reason:` line, else its last line; bounded.
+/// What a resource agent wanted to say: the text of its last `ocf-exit-reason:` line, and the last lines before its end, where
+/// the programs that it calls say more; bounded.
 pub fn exit_reason(standard_error: &str) -> String {
     const MAX_REASON: usize = 500;
-    let lines = || standard_error.lines().rev().map(str::trim).filter(|line| !line.is_empty());
-    let reason = lines()
-        .find_map(|line| line.strip_prefix("ocf-exit-reason:"))
-        .or_else(|| lines().next())
-        .unwrap_or("");
-    reason.chars().filter(|c| !c.is_control()).take(MAX_REASON).collect()
+    const LINES: usize = 5;
+    const PREFIX: &str = "ocf-exit-reason:";
+    let lines: Vec<&str> = standard_error.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
+    let reason = lines.iter().rev().find_map(|line| line.strip_prefix(PREFIX));
+    let mut said: Vec<&str> = reason.into_iter().collect();
+    for line in lines.get(lines.len().saturating_sub(LINES)..).unwrap_or_default() {
+        let line = line.strip_prefix(PREFIX).unwrap_or(line);
+        if !said.contains(&line) {
+            said.push(line);
+        }
+    }
+    said.join(" | ").chars().filter(|c| !c.is_control()).take(MAX_REASON).collect()
 }
 
 #[cfg(test)]
@@ -139,8 +146,13 @@ mod tests {
     fn reasons() {
         for (text, reason) in [
             ("", ""),
-            ("a\nb\n\n", "b"),
-            ("ocf-exit-reason:first\nocf-exit-reason:no pool\nnoise\n", "no pool"),
+            ("a\nb\n\n", "a | b"),
+            ("ocf-exit-reason:first\nocf-exit-reason:no pool\nnoise\n", "no pool | first | noise"),
+            ("1\n2\n3\n4\n4\n5\n6\n", "3 | 4 | 5 | 6"),
+            (
+                "mount.lustre: mount /dev/sdb at /mnt/ost0 failed: Not a directory\nmount failed\nError: 20\n",
+                "mount.lustre: mount /dev/sdb at /mnt/ost0 failed: Not a directory | mount failed | Error: 20",
+            ),
             ("\u{1b}[31mred\n", "[31mred"),
         ] {
             assert_eq!(exit_reason(text), reason, "{text:?}");

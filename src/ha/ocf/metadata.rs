@@ -10,6 +10,7 @@ pub const MAX_METADATA: usize = 1 << 20;
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Metadata {
     actions: BTreeMap<String, (Option<Duration>, Option<Duration>)>,
+    unique: Vec<String>,
 }
 
 impl Metadata {
@@ -36,7 +37,18 @@ impl Metadata {
             // Of several monitors (roles, depths) the first is the plain one.
             metadata.actions.entry(name.to_owned()).or_insert((duration("timeout"), duration("interval")));
         }
+        let unique = |node: &roxmltree::Node<'_, '_>| {
+            node.has_tag_name("parameter")
+                && (node.attribute("unique") == Some("1") || node.has_attribute("unique-group"))
+        };
+        let names = root.descendants().filter(unique).filter_map(|node| node.attribute("name"));
+        metadata.unique = names.map(str::to_owned).collect();
         Ok(metadata)
+    }
+
+    /// Parameters whose values together no two resources may have.
+    pub fn unique(&self) -> &[String] {
+        &self.unique
     }
 
     /// How long an action may take.
@@ -73,7 +85,8 @@ mod tests {
     fn times_of_actions() {
         let text = r#"<?xml version="1.0"?>
             <!DOCTYPE resource-agent SYSTEM "ra-api-1.dtd">
-            <resource-agent name="x"><actions>
+            <resource-agent name="x"><parameters><parameter name="a" unique="1"/><parameter name="b" unique="0"/>
+              <parameter name="c" unique-group="d"/></parameters><actions>
               <action name="start" timeout="300s"/><action name="stop" timeout="20"/>
               <action name="monitor" timeout="500ms" interval="10s" depth="0"/>
               <action name="monitor" timeout="9" interval="99" depth="10"/>
@@ -85,6 +98,7 @@ mod tests {
         assert_eq!(metadata.timeout("monitor"), Some(Duration::from_millis(500)));
         assert_eq!(metadata.interval(), Some(Duration::from_secs(10)));
         assert_eq!(metadata.timeout("meta-data"), None);
+        assert_eq!(metadata.unique(), ["a", "c"]);
     }
 
     #[test]

@@ -11,6 +11,9 @@
 //!    Order      ───────────────────────────▶       intent stored and synced, then executed
 //!               ◀───────────────────────────    Refused, or Finished, and Emptied when the last process is gone
 //!    Forget     ───────────────────────────▶       the result arrived: the intent may go
+//!               ◀───────────────────────────    Leaving: the machine goes down
+//!    Leave      ───────────────────────────▶       all is stopped here
+//!               ◀───────────────────────────    Left: nothing is started any more
 //! ```
 
 pub mod frame;
@@ -21,7 +24,9 @@ use super::ids::{AgentRun, BootId, Epoch, HostId, ManagerId, ManagerRun, OrderId
 use super::ocf::Outcome;
 
 /// The protocol's version. Either side speaks the lower of both, down to [`OLDEST_VERSION`].
-pub const VERSION: u32 = 1;
+pub const VERSION: u32 = 2;
+/// From this version on an agent tells that its machine goes down ([`FromAgent::Leaving`]).
+pub const SAYS_GOODBYE: u32 = 2;
 /// The oldest version that is still understood.
 pub const OLDEST_VERSION: u32 = 1;
 
@@ -45,6 +50,8 @@ pub enum ToAgent {
         /// Which.
         order: OrderId,
     },
+    /// Nothing of the manager's runs there any more, and nothing will be started: the machine may go down.
+    Leave,
     /// These results are stored at the manager.
     Forget {
         /// Of these orders.
@@ -166,6 +173,10 @@ pub enum FromAgent {
         /// Why.
         reason: Refusal,
     },
+    /// The machine is being shut down: what runs here shall be stopped.
+    Leaving,
+    /// The answer to [`ToAgent::Leave`]: nothing is started here any more before the next run of the agent.
+    Left,
     /// An operation's own process ended.
     Finished(Finished),
     /// The last process of an operation that had left some behind is gone.
@@ -241,12 +252,16 @@ pub struct Finished {
     /// Whether processes of it are still there: then it is unfinished until `Emptied`. A successful start leaves the
     /// resource's own processes behind, which do not count.
     pub unfinished: bool,
-    /// What follows the last `ocf-exit-reason:` on standard error, else its last line; bounded.
+    /// What follows the last `ocf-exit-reason:` on standard error, and its last lines; bounded.
     pub reason: String,
     /// How long it took, in milliseconds.
     pub took_ms: u64,
     /// For a monitor: the interval that the meta-data advises, in milliseconds.
     pub advised_interval_ms: Option<u64>,
+    /// For a monitor or probe: an order has started it in this boot, or may have, and no stop of it has succeeded since. That
+    /// it does not run is then a failure, and no proof.
+    #[serde(default)]
+    pub unstopped: bool,
 }
 
 /// Why an order is not executed.

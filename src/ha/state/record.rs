@@ -147,6 +147,9 @@ pub enum Record {
     Distrusted {
         /// Which.
         host: HostId,
+        /// Only this one of them, by its name: `None` for all.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        device: Option<String>,
         /// Why.
         why: String,
     },
@@ -257,6 +260,9 @@ pub struct State {
     pub fences: BTreeMap<HostId, Vec<FenceAttempt>>,
     /// Hosts whose fence devices are not believed, and why.
     pub distrusted: BTreeMap<HostId, String>,
+    /// Single devices of hosts that are not believed, and why.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub distrusted_devices: BTreeMap<HostId, BTreeMap<String, String>>,
     /// The highest number of a fence attempt.
     pub last_fence: FenceId,
     /// Failures that were not cleared, oldest first.
@@ -355,6 +361,7 @@ impl State {
             // An attempt whose end is unknown must be waited out whatever the operator says.
             Record::Reset { host } => {
                 self.distrusted.remove(host);
+                self.distrusted_devices.remove(host);
                 if let Some(attempts) = self.fences.get_mut(host) {
                     attempts.retain(|attempt| attempt.result.is_none());
                     attempts.iter_mut().for_each(|attempt| attempt.automatic = false);
@@ -407,8 +414,12 @@ impl State {
                     }
                 }
             }
-            Record::Distrusted { host, why } => {
+            Record::Distrusted { host, device: None, why } => {
                 self.distrusted.insert(host.clone(), why.clone());
+            }
+            Record::Distrusted { host, device: Some(device), why } => {
+                let devices = self.distrusted_devices.entry(host.clone()).or_default();
+                devices.insert(device.clone(), why.clone());
             }
             Record::Command { id, what, by, reason, at, progress } => {
                 self.last_command = self.last_command.max(*id);

@@ -1,8 +1,8 @@
 //! Calls of fence agents (fence-agents API): parameters on standard input, never anywhere else; a time limit; bounded output.
 
 mod identify;
-mod input;
-mod process;
+pub(super) mod input;
+pub(super) mod process;
 mod stand_in;
 
 use std::collections::BTreeMap;
@@ -32,8 +32,9 @@ pub use stand_in::stand_in_for_ipmitool;
 /// also when the future is dropped. Should this process be killed, the fence agent follows at most
 /// [`AFTERLIFE`](crate::ha::fencing::PowerChange::AFTERLIFE) after `timeout`.
 ///
-/// Exit codes (fence-agents API): `status` 0 is on, 2 is off, anything else a failure; of other actions 0 is done. A failure
-/// is told with the last line that the agent wrote, without secrets.
+/// Exit codes (fence-agents API): `status` 0 is on, 2 is off, anything else a failure; of other actions 0 is done. As 2 is also
+/// what wrong arguments (`EC_BAD_ARGS` in `fencing.py`), a missing file or an unreadable script give, the agent must say "off"
+/// as well. A failure is told with the last line that the agent wrote, without secrets.
 pub async fn call(
     path: &AgentPath,
     device: &FenceDevice,
@@ -77,8 +78,17 @@ async fn call_without_limit(
     match action {
         DeviceAction::Status => match agent.run("status").await {
             Ok(Run { ended: Ended::Exited(0), .. }) => DeviceAnswer::On,
-            Ok(Run { ended: Ended::Exited(2), .. }) => DeviceAnswer::Off,
-            run => agent.failed(run),
+            Ok(Run { ended: Ended::Exited(2), output, errors }) if says_off(&output) || says_off(&errors) => {
+                DeviceAnswer::Off
+            }
+            Ok(Run { ended: Ended::Exited(2), output, errors }) if is_mute(&output) && is_mute(&errors) => {
+                DeviceAnswer::OffWithoutWord
+            }
+            // `fence_kdump`, `fence_heuristics_ping` and `fence_rcd_serial` have no such action.
+            run => match agent.metadata().await {
+                Some(metadata) if !metadata.supports("status") => DeviceAnswer::Unsupported,
+                _ => agent.failed(run),
+            },
         },
         DeviceAction::Off => agent.act("off").await,
         DeviceAction::On => agent.act("on").await,
@@ -127,20 +137,24 @@ impl Agent<'_> {
         }
     }
 
-    /// An agent that does not tell its meta-data asks for nothing.
-    async fn unfence(&self) -> DeviceAnswer {
+    /// What it says about itself, if it does.
+    async fn metadata(&self) -> Option<Metadata> {
         let input = b"action=metadata\n".to_vec();
         let asked = self.process(input, METADATA_KEPT, false, &[]);
-        let text = match tokio::time::timeout(METADATA_TIME.min(self.timeout / 2), asked).await {
-            Ok(Ok(Run { ended: Ended::Exited(0), output, .. })) => output.text(),
-            _ => return DeviceAnswer::Unsupported,
-        };
-        match Metadata::parse(&text).map(|metadata| metadata.unfencing()) {
-            Ok(Unfencing::Needed) => self.act("on").await,
-            Ok(Unfencing::NeededOnTarget) => DeviceAnswer::Failed(
+        match tokio::time::timeout(METADATA_TIME.min(self.timeout / 2), asked).await {
+            Ok(Ok(Run { ended: Ended::Exited(0), output, .. })) => Metadata::parse(&output.text()).ok(),
+            _ => None,
+        }
+    }
+
+    /// An agent that does not tell its meta-data asks for nothing.
+    async fn unfence(&self) -> DeviceAnswer {
+        match self.metadata().await.map(|metadata| metadata.unfencing()) {
+            Some(Unfencing::Needed) => self.act("on").await,
+            Some(Unfencing::NeededOnTarget) => DeviceAnswer::Failed(
                 "it must be called on the host itself to let it in, which is not supported".to_owned(),
             ),
-            Ok(Unfencing::NotNeeded) | Err(_) => DeviceAnswer::Unsupported,
+            Some(Unfencing::NotNeeded) | None => DeviceAnswer::Unsupported,
         }
     }
 
@@ -150,6 +164,18 @@ impl Agent<'_> {
             Err(reason) => reason,
         })
     }
+}
+
+/// Whether the last line of an output ends in the word "off": `Status: OFF`, `h1 is off`. Usage texts name it in between.
+fn says_off(output: &process::Tail) -> bool {
+    let text = output.text();
+    let line = text.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default();
+    let word = line.rsplit(|letter: char| !letter.is_ascii_alphanumeric()).find(|word| !word.is_empty());
+    word.is_some_and(|word| word.eq_ignore_ascii_case("off"))
+}
+
+fn is_mute(output: &process::Tail) -> bool {
+    output.text().trim().is_empty()
 }
 
 /// What a failed run says, without secrets.

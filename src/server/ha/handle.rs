@@ -1,5 +1,6 @@
 //! How others talk to the running manager: the API, signals.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use tokio::sync::{mpsc, oneshot, watch};
@@ -33,12 +34,14 @@ pub struct EventFilter {
 pub struct Snapshot {
     /// Everything.
     pub status: Status,
+    /// How often each kind of event was recorded since the manager began.
+    pub happened: BTreeMap<String, u64>,
     written: OnceLock<Vec<u8>>,
 }
 
 impl Snapshot {
-    pub(super) fn new(status: Status) -> Self {
-        Self { status, written: OnceLock::new() }
+    pub(super) fn new(status: Status, happened: BTreeMap<String, u64>) -> Self {
+        Self { status, happened, written: OnceLock::new() }
     }
 
     /// What `write` makes of it, which must be the same for all.

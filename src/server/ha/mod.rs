@@ -6,6 +6,8 @@
 //!                 │                        effects ◀─────────┘
 //!                 ├──── links ◀── Connect, Send, Close
 //!                 └──── fence_agent ◀── CallDevice
+//!
+//! api, notify ──ask──▶ handle::Manager
 //! ```
 
 pub mod child;
@@ -14,6 +16,7 @@ pub mod handle;
 mod journal;
 mod links;
 mod names;
+mod notify;
 pub mod options;
 pub mod process;
 pub mod reload;

@@ -4,9 +4,10 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 /// Names that are looked up at once.
@@ -68,8 +69,8 @@ async fn look_up(
     looking.await.map_err(io::Error::other)?
 }
 
-fn known() -> std::sync::MutexGuard<'static, HashMap<String, Vec<IpAddr>>> {
-    KNOWN.lock().unwrap_or_else(PoisonError::into_inner)
+fn known() -> parking_lot::MutexGuard<'static, HashMap<String, Vec<IpAddr>>> {
+    KNOWN.lock()
 }
 
 #[cfg(test)]

@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 
 use clap::{ArgAction, Args, Parser};
 
+use crate::server::config::values;
+
 /// Where the configuration is, unless told.
 pub const CONFIG: &str = "/etc/coordinatool/ha.yaml";
 /// Where HALO has its own.
@@ -21,7 +23,7 @@ pub const HALO_STATE: &str = "/etc/halo/halo.state";
     name = "coordinatool ha-manager",
     args_override_self = true,
     about = "Keeps resources running on exactly one server each, through the agents on the servers",
-    version
+    version = crate::VERSION
 )]
 pub struct Options {
     /// What is the same however the role is started.
@@ -59,12 +61,19 @@ pub struct HaOptions {
     /// The one name in the certificates of all agents, where a site has them so (HALO)
     #[arg(long, value_name = "NAME", env = "HALO_SERVER_DOMAIN_NAME")]
     pub server_name: Option<String>,
+    /// Give metrics for Prometheus over TCP too: PORT of the loopback address, or ADDRESS:PORT
+    #[arg(long, value_name = "PORT", value_parser = metrics_listen)]
+    pub metrics_listen: Option<String>,
     /// Only for tests: no certificates, and only agents on loopback addresses
     #[arg(long)]
     pub insecure_loopback: bool,
     /// Accepted for HALO's sake: certificates are always needed
     #[arg(long, hide = true)]
     pub mtls: bool,
+}
+
+fn metrics_listen(value: &str) -> Result<String, String> {
+    values::metrics_listen(value)?.ok_or_else(|| "leave it out for none".to_owned())
 }
 
 impl HaOptions {

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use super::handle::Manager;
 use super::journal::Journal;
 use super::options::{HaOptions, Options};
-use super::{reload, shell};
+use super::{notify, reload, shell};
 use crate::api;
 use crate::config::Verbosity;
 use crate::ha::config;
@@ -85,6 +85,7 @@ pub fn run(options: &HaOptions) -> Result<(), Failure> {
     let loaded = reload::load(&file).map_err(Failure::User)?;
     loaded.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let endpoint = endpoint(options)?;
+    let metrics = options.metrics_listen.as_deref().map(metrics).transpose()?;
     listener::raise_file_limit();
     let opened = Journal::open(&options.state_dir, || import(&options.statefile));
     // A disk that is full or a manager that is about to end: the next time it may be better.
@@ -124,7 +125,12 @@ pub fn run(options: &HaOptions) -> Result<(), Failure> {
         let agents = AgentPath::from_environment();
         let (run, manager) = shell::start(shell::Parts { start, endpoint, agents, journal, reports });
         let context = api::Context::new(manager.clone(), file.clone());
-        tokio::task::spawn_local(api::serve(listener, context));
+        tokio::task::spawn_local(api::serve(listener, context.clone()));
+        if let Some(metrics) = metrics {
+            let metrics = tokio::net::TcpListener::from_std(metrics).map_err(failed)?;
+            tokio::task::spawn_local(api::serve_metrics(metrics, context));
+        }
+        tokio::task::spawn_local(notify::run(manager.clone()));
         let mut stop = signal(SignalKind::terminate()).map_err(failed)?;
         let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
         let hangup = signal(SignalKind::hangup()).map_err(failed)?;
@@ -158,6 +164,15 @@ fn endpoint(options: &HaOptions) -> Result<Option<Endpoint>, String> {
     })?;
     endpoint.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
     Ok(Some(endpoint))
+}
+
+/// Binds where metrics are given over TCP.
+fn metrics(address: &str) -> Result<std::net::TcpListener, String> {
+    let bound = std::net::TcpListener::bind(address).and_then(|socket| {
+        socket.set_nonblocking(true)?;
+        Ok(socket)
+    });
+    bound.map_err(|error| format!("{address}: {error} (--metrics-listen)"))
 }
 
 /// What HALO knew, at the first start only. A host that was taken out of use there must not be used because nobody could

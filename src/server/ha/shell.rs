@@ -13,8 +13,8 @@ use super::handle::{Ask, EventFilter, Manager, Order, Snapshot};
 use super::journal::Report;
 use super::links::{Call, Link};
 use crate::ha::command::{Accepted, Denied, DeniedKind, Request};
-use crate::ha::engine::{ConnectError, Effect, Effects, Engine, Event, Start};
-use crate::ha::fencing::{DeviceAction, DeviceAnswer};
+use crate::ha::engine::{ConnectError, Effect, Effects, Engine, Event, LATE, Start};
+use crate::ha::fencing::DeviceAction;
 use crate::ha::ids::{LinkId, ReplyToken};
 use crate::ha::protocol::{ToAgent, frame};
 use crate::ha::state::{Event as Happened, Record};
@@ -30,10 +30,6 @@ const CHECKS_AT_ONCE: usize = 8;
 const ASKS: usize = 256;
 /// Longest reason that is kept, in letters.
 const WORDS: usize = 1000;
-/// How long the disk may take until nothing is done any more of what was decided before: things may have changed since. A
-/// fence device is not called then, and an agent that was to get an order is called anew.
-const LATE: Duration = Duration::from_secs(5);
-
 /// Decisions that may wait for the disk. With more it is better to begin anew, with nothing but what is on the disk.
 const MOST_WAITING: usize = 200_000;
 
@@ -62,6 +58,8 @@ pub struct Shell {
     last_token: u64,
     /// Events that were recorded since this began.
     recorded: u64,
+    /// The same by kind.
+    happened: BTreeMap<String, u64>,
     changes: watch::Sender<u64>,
 }
 
@@ -114,6 +112,7 @@ impl Shell {
             replies: BTreeMap::new(),
             last_token: 0,
             recorded: 0,
+            happened: BTreeMap::new(),
             changes: watch::channel(0).0,
         };
         (shell, effects, parts.reports)
@@ -166,6 +165,7 @@ impl Shell {
         for record in &records {
             if let Record::Event(event) = record {
                 self.recorded += 1;
+                *self.happened.entry(event.event.clone()).or_default() += 1;
                 log(event);
             }
         }
@@ -217,17 +217,24 @@ impl Shell {
 
     /// Carries out what was decided so long ago.
     fn carry_out(&mut self, effect: Effect, waited: Duration) {
-        match effect {
-            Effect::CallDevice { call, host, device, timeout, .. } if waited > LATE.min(timeout / 2) => {
-                tracing::warn!(%host, device = device.name, "not called: the state was stored too late");
-                self.later(Event::Fenced { call, answer: DeviceAnswer::TimedOut });
-            }
-            Effect::Send { link, message: ToAgent::Order(_) } if waited > LATE => {
-                tracing::warn!(%link, "an order is not given: the state was stored too late");
-                if self.links.remove(&link).is_some() {
-                    self.later(Event::Disconnected { link, error: ConnectError::TimedOut });
+        if let Some(instead) = effect.too_late(waited) {
+            let undone = match &effect {
+                Effect::CallDevice { host, device, .. } => {
+                    format!("{} is not called for {host}", device.name)
                 }
+                _ => "an order is not given".to_owned(),
+            };
+            tracing::warn!("{undone}: the state was stored too late");
+            let is_open = match &instead {
+                Event::Disconnected { link, .. } => self.links.remove(link).is_some(),
+                _ => true,
+            };
+            if is_open {
+                self.later(instead);
             }
+            return;
+        }
+        match effect {
             Effect::Connect { link, host, address, port, timeout } => {
                 let call = Call { link, host, address, port, timeout };
                 self.links.insert(link, Link::open(call, self.endpoint.clone(), self.events.clone()));
@@ -306,7 +313,8 @@ impl Shell {
     }
 
     fn answer(&mut self, ask: Ask, now: &mut Option<Arc<Snapshot>>) {
-        let mut snapshot = || Arc::clone(now.get_or_insert_with(|| Arc::new(Snapshot::new(self.status()))));
+        let make = || Arc::new(Snapshot::new(self.status(), self.happened.clone()));
+        let mut snapshot = || Arc::clone(now.get_or_insert_with(make));
         match ask {
             Ask::Status(reply) => {
                 let _ = reply.send(snapshot());
@@ -401,7 +409,7 @@ mod tests {
     use super::*;
     use crate::ha::config::{self, FenceDevice};
     use crate::ha::engine::LostState;
-    use crate::ha::fencing::DeviceAction;
+    use crate::ha::fencing::{DeviceAction, DeviceAnswer};
     use crate::ha::ids::{CallId, Epoch, ManagerId, ManagerRun, OrderId};
     use crate::ha::protocol::{self, Action, ResourceSpec};
     use crate::ha::state::State;

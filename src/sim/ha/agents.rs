@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::clock::{MILLI, SECOND};
 use super::machines::Kernel;
 use super::network::Side;
-use super::world::{HostTask, World};
+use super::world::{HostTask, Task, World};
 use crate::ha::agent::{Agent, Effect, Event, Identity, IntentRecord};
 use crate::ha::ids::{Epoch, LinkId, ManagerId, ManagerRun};
 use crate::ha::protocol::frame::{self, Decoder};
@@ -101,6 +101,15 @@ impl World {
         if self.hosts[host].file.crash(&mut self.rng.disks) {
             self.report.agent_unsynced += 1;
         }
+    }
+
+    /// The machine goes down, and its agent ends before that. What is still active goes on for a while.
+    fn agent_leaves(&mut self, host: usize) {
+        let boot = self.hosts[host].boot;
+        self.kill_agent(host);
+        self.hosts[host].touched = self.now;
+        let time = self.rng.hosts.between(1, 20) * SECOND;
+        self.after(time, Task::GoDown { host, boot });
     }
 
     /// SIGSTOP.
@@ -262,6 +271,7 @@ impl World {
                 }
                 self.feed_watchdog(host);
             }
+            Effect::Exit => self.agent_leaves(host),
             Effect::ReleaseWatchdog => {
                 if let Some(agent) = &mut self.hosts[host].agent {
                     agent.lease = Mono(0);

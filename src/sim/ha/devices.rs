@@ -175,7 +175,8 @@ impl World {
         let device = &machine.devices[entry.device.min(machine.devices.len() - 1)];
         let answer = entry.answer.unwrap_or_else(|| match entry.action {
             DeviceAction::Status => {
-                let lies = self.hosts[entry.host].devices[entry.device].mood == Mood::Lies;
+                let lies = self.hosts[entry.host].devices[entry.device].mood == Mood::Lies
+                    || self.calls_everything_off(entry.host, entry.device);
                 // A BMC sees whether the machine runs, an outlet its own switch.
                 let on = if entry.device == 0 { machine.is_on() } else { device.on };
                 if on && !lies { DeviceAnswer::On } else { DeviceAnswer::Off }
@@ -187,6 +188,8 @@ impl World {
         if entry.action == DeviceAction::Status
             && answer == DeviceAnswer::Off
             && self.hosts[entry.host].is_on()
+            && !(self.calls_everything_off(entry.host, entry.device)
+                && self.judge_false_off(manager, entry.host))
         {
             // From now on nothing can be known of it: by a lie, or by a plug that belongs to another machine.
             self.judge.deceived.insert(entry.host);
@@ -195,6 +198,11 @@ impl World {
         let event = Event::Fenced { call, answer };
         let what = ManagerTask::Input(ManagerInput::Event(event));
         self.on_manager(manager, 0, what);
+    }
+
+    /// Whether a device is asked by a name that it does not know. It is mended in the end.
+    fn calls_everything_off(&self, host: usize, device: usize) -> bool {
+        !self.calm && device == 0 && self.scenario.wiring[host].unknown_name
     }
 
     /// A device does something in its own time.

@@ -74,7 +74,8 @@ impl File {
         if kept > 0 && rng.one_in(4) {
             let wrong = self.durable + kept - 1 - rng.below(kept.min(8) as u64) as usize;
             for byte in &mut self.bytes[wrong..] {
-                *byte ^= 0x55;
+                // Never an end of line: that would be damage in the middle.
+                *byte ^= 0x80;
             }
         }
         self.durable = self.bytes.len();

@@ -6,6 +6,7 @@ use super::disk::File;
 use super::machines::{Cause, Kernel};
 use super::managers::{MANAGERS, Manager};
 use super::world::{HostTask, Task, World};
+use crate::ha::agent::Event;
 use crate::ha::ids::{Epoch, ManagerId};
 use crate::ha::state::{State, log};
 
@@ -28,7 +29,8 @@ impl World {
         }
         let Some(host) = self.rng.faults.pick(&victims).copied() else { return };
         self.hosts[host].touched = self.now;
-        match self.rng.faults.below(16) {
+        match self.rng.faults.below(18) {
+            16 | 17 => self.shut_down(host),
             0 | 1 => self.reset_host(host, "its kernel crashed"),
             2 => self.power_cut(host),
             3 | 4 => {
@@ -76,6 +78,18 @@ impl World {
         if !self.rng.faults.one_in(4) {
             self.after(after, Task::Device { host, step: DeviceStep::Switch { device, on: true } });
         }
+    }
+
+    /// An administrator types `reboot`. The agent has some time; then the machine goes down, whatever runs.
+    fn shut_down(&mut self, host: usize) {
+        if self.hosts[host].kernel != Kernel::Up || self.hosts[host].agent.is_none() {
+            return;
+        }
+        self.tell(format_args!("h{host} is being shut down"));
+        self.report.shutdowns += 1;
+        let (time, boot) = (self.rng.faults.between(10, 90) * SECOND, self.hosts[host].boot);
+        self.tell_agent(host, Event::Leave);
+        self.after(time, Task::GoDown { host, boot });
     }
 
     fn agent_crash(&mut self, host: usize) {

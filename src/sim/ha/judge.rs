@@ -67,6 +67,8 @@ pub(super) struct ManagerFacts {
     open: BTreeMap<FenceId, Attempt>,
     /// Those of earlier processes of it that are to be waited out.
     earlier: Vec<Attempt>,
+    /// How often the device of each host called it off while its heartbeats arrived.
+    false_offs: BTreeMap<usize, u32>,
     /// Decisions that were acknowledged.
     pub(super) decided: Decisions,
 }
@@ -299,9 +301,27 @@ impl World {
         }
     }
 
+    /// The device of a host that is on calls it off. True if the manager must know better: it has been told so several times
+    /// while the host was alive.
+    pub(super) fn judge_false_off(&mut self, manager: usize, host: usize) -> bool {
+        const ENOUGH: u32 = 2;
+        let beat = u64::try_from(self.scenario.config.settings.heartbeat_interval.as_nanos()).unwrap_or(0);
+        let now = self.now;
+        let facts = &mut self.judge.managers[manager];
+        let beats = facts
+            .beating
+            .get(&host)
+            .is_some_and(|(since, last)| now - last < 2 * beat && last - since > 10 * beat);
+        let known = facts.false_offs.entry(host).or_default();
+        *known += u32::from(beats);
+        self.report.false_offs += u64::from(beats);
+        beats || *known >= ENOUGH
+    }
+
     /// A manager's process was stopped for some time: it could not hear anything.
     pub(super) fn judge_pause(&mut self, manager: usize, time: u64) {
         let facts = &mut self.judge.managers[manager];
+        facts.false_offs.clear();
         for at in facts.heard.values_mut() {
             *at = (*at + time).min(self.now);
         }
@@ -312,6 +332,7 @@ impl World {
         let facts = &mut self.judge.managers[manager];
         facts.heard.clear();
         facts.beating.clear();
+        facts.false_offs.clear();
         // What was interrupted may be done again, after its time. What was not synced was never begun.
         for (_, attempt) in std::mem::take(&mut facts.open) {
             if attempt.automatic
@@ -414,7 +435,10 @@ impl World {
                 self.judge.managers[manager].open.remove(id);
             }
             Record::Reset { host } => {
-                self.judge.managers[manager].automatic.remove(host);
+                let number = self.number_of(host);
+                let facts = &mut self.judge.managers[manager];
+                facts.automatic.remove(host);
+                facts.false_offs.remove(&number);
             }
             _ => {}
         }

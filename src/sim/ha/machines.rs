@@ -1,6 +1,6 @@
 //! Hosts: power, kernels, and what is truly active on them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::agents::AgentProcess;
 use super::clock::{Clock, MILLI, SECOND};
@@ -49,6 +49,8 @@ pub(super) struct Machine {
     pub(super) boot: u64,
     /// What is active, and since when.
     pub(super) active: BTreeMap<Thing, (Cause, u64)>,
+    /// What is active although a stop of it said that it succeeded.
+    pub(super) claimed: BTreeSet<Thing>,
     pub(super) cgroups: BTreeMap<OrderId, Cgroup>,
     pub(super) keeps_processes: bool,
     pub(super) agent: Option<AgentProcess>,
@@ -87,6 +89,7 @@ impl Machine {
                 kernel: Kernel::Up,
                 boot: 1,
                 active: BTreeMap::new(),
+                claimed: BTreeSet::new(),
                 cgroups: BTreeMap::new(),
                 keeps_processes: wiring.keeps_processes,
                 agent: None,
@@ -190,6 +193,7 @@ impl World {
         }
         let machine = &mut self.hosts[host];
         machine.active.clear();
+        machine.claimed.clear();
         machine.cgroups.clear();
         machine.frozen.clear();
         machine.fires_at = None;
@@ -266,6 +270,7 @@ impl World {
 
     /// Something is not active any more.
     pub(super) fn deactivate(&mut self, host: usize, thing: &str) {
+        self.hosts[host].claimed.remove(thing);
         if self.hosts[host].active.remove(thing).is_some() {
             self.tell(format_args!("h{host}: {thing} is not active any more"));
         }

@@ -60,8 +60,8 @@ pub(super) struct Process {
     links: BTreeMap<LinkId, u64>,
     /// Connections that are being made.
     dialling: BTreeSet<LinkId>,
-    /// Effects that wait for the journal: up to which length.
-    waiting: VecDeque<(usize, Vec<Effect>)>,
+    /// Effects that wait for the journal: up to which length, and since when.
+    waiting: VecDeque<(usize, u64, Vec<Effect>)>,
     syncing: bool,
 }
 
@@ -289,7 +289,7 @@ impl World {
         }
         let Some(process) = &mut self.managers[number].process else { return };
         if must_wait {
-            process.waiting.push_back((length, late));
+            process.waiting.push_back((length, now, late));
             self.begin_sync(number);
         }
         let manager = &mut self.managers[number];
@@ -320,16 +320,32 @@ impl World {
         let Some(process) = &mut self.managers[number].process else { return };
         process.syncing = false;
         let mut ready = Vec::new();
-        while process.waiting.front().is_some_and(|(needs, _)| *needs <= length) {
-            ready.extend(process.waiting.pop_front().into_iter().flat_map(|(_, effects)| effects));
+        while process.waiting.front().is_some_and(|(needs, ..)| *needs <= length) {
+            ready.extend(process.waiting.pop_front());
         }
         let more = !process.waiting.is_empty();
-        for effect in ready {
-            self.manager_effect(number, effect);
+        for (_, since, effects) in ready {
+            let waited = Duration::from_nanos(self.now - since);
+            for effect in effects {
+                match effect.too_late(waited) {
+                    Some(instead) => self.do_instead(number, instead),
+                    None => self.manager_effect(number, effect),
+                }
+            }
         }
         if more {
             self.begin_sync(number);
         }
+    }
+
+    /// It was decided too long ago.
+    fn do_instead(&mut self, number: usize, event: Event) {
+        if let Event::Disconnected { link, .. } = &event {
+            let process = self.managers[number].process.as_mut();
+            let Some(key) = process.and_then(|process| process.links.remove(link)) else { return };
+            self.close_link(key, Side::Manager);
+        }
+        self.on_manager(number, 0, ManagerTask::Input(ManagerInput::Event(event)));
     }
 
     fn manager_effect(&mut self, number: usize, effect: Effect) {

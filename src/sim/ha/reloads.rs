@@ -84,7 +84,7 @@ fn some_member(config: &Config, group: &Group, rng: &mut Rng) -> Option<Resource
 }
 
 fn put(config: &mut Config, mut resource: Resource) {
-    resource.identity = Resource::identity_of(&resource.spec.kind, &resource.spec.parameters);
+    resource.identity = Resource::identify(&resource.spec);
     config.resources.insert(resource.spec.id.clone(), Arc::new(resource));
 }
 

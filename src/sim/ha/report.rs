@@ -3,7 +3,7 @@
 use std::fmt;
 
 /// What script faults are called, in the order of [`Report::script_faults`].
-const SCRIPTS: [&str; 14] = [
+const SCRIPTS: [&str; 15] = [
     "starts that are slow",
     "starts that fail",
     "starts that lie",
@@ -18,6 +18,7 @@ const SCRIPTS: [&str; 14] = [
     "monitors that are slow",
     "monitors that err",
     "monitors stuck in the kernel",
+    "monitors that deny what is active",
 ];
 
 macro_rules! counts {
@@ -28,7 +29,7 @@ macro_rules! counts {
             /// Hash of everything that happened, in order.
             pub fingerprint: u64,
             /// How often scripts misbehaved, by kind.
-            pub script_faults: [u64; 14],
+            pub script_faults: [u64; 15],
             $($(#[$doc])* pub $name: u64,)*
         }
 
@@ -68,12 +69,16 @@ counts! {
     automatic_fences: "automatic fences", true;
     /// Calls that change power.
     power_calls: "calls of fence devices that change power", true;
+    /// Devices that called a living host off.
+    false_offs: "fence devices that called a living host off", true;
     /// Hosts that lost power while they ran.
     powered_off: "hosts powered off", true;
     /// Calls of devices that misbehave.
     moody_calls: "calls of fence devices that misbehave", true;
     /// Hosts that crashed while a script ran.
     kernel_with_script: "host crashes with running scripts", true;
+    /// Hosts that were shut down in order.
+    shutdowns: "hosts shut down in order", true;
     /// Hosts that hung while something was active.
     hangs: "host hangs with active resources", true;
     /// Agents that died while a script ran.

@@ -65,6 +65,8 @@ pub struct Wiring {
     pub tells_uuid: bool,
     /// Its plug is that of another host.
     pub wrong_plug: Option<usize>,
+    /// Its BMC has another name than the configuration says, and what answers calls everything off.
+    pub unknown_name: bool,
     /// Its hardware watchdog's timeout, in nanoseconds.
     pub watchdog: Option<u64>,
     /// Its clock's drift, in millionths.
@@ -101,6 +103,11 @@ impl Scenario {
         }
         for number in 0..rng.between(1, 5) as usize {
             add_group(&mut config, number, hosts, &mut rng);
+        }
+        let mut names = Rng::stream(seed, "names");
+        // With two managers, what one was deceived about the other need not know.
+        if faults.devices && !faults.rival && names.one_in(4) {
+            wiring.iter_mut().for_each(|wiring| wiring.unknown_name = names.one_in(3));
         }
         let manage = !rng.one_in(12);
         Self {
@@ -157,6 +164,8 @@ fn settings(rng: &mut Rng) -> Settings {
         power_on_after_fence: rng.one_in(3),
         fence_monitor_interval: Duration::from_secs(*rng.pick(&[0, 30, 120]).unwrap_or(&0)),
         monitor_interval: Duration::from_secs(rng.between(3, 20)),
+        monitor_failures: rng.between(1, 3) as u32,
+        failback_after: Duration::from_secs(*rng.pick(&[0, 10, 600]).unwrap_or(&0)),
         unfinished_limit: Duration::from_secs(rng.between(5, 40)),
         proof_age: Duration::from_secs(rng.between(2, 6)),
         ..Settings::default()
@@ -171,6 +180,7 @@ impl Wiring {
             outlets,
             tells_uuid: !rng.one_in(4),
             wrong_plug: rng.one_in(25).then_some(wrong as usize),
+            unknown_name: false,
             watchdog: rng.one_in(6).then(|| rng.between(2, 6) * SECOND),
             ppm: rng.between(0, 800) as i64 - 400,
             keeps_processes: rng.one_in(3),
@@ -229,19 +239,22 @@ pub fn resource(
     ]);
     let spec = ResourceSpec { id: name.into(), kind: "lustre/Lustre".to_owned(), parameters };
     Resource {
-        identity: Resource::identity_of(&spec.kind, &spec.parameters),
+        identity: Resource::identify(&spec),
         spec,
         group: group.clone(),
         parent: parent.cloned(),
         children: Vec::new(),
+        after: Vec::new(),
+        targets_before: [].into(),
         start_timeout: seconds(rng, 4, 20),
         stop_timeout: seconds(rng, 4, 20),
         monitor_timeout: seconds(rng, 2, 10),
         monitor_interval: if rng.one_in(2) { None } else { seconds(rng, 2, 20) },
         monitor_depth: 0,
+        monitor_failures: None,
         failures: FailurePolicy {
             retries: rng.below(4) as u32,
-            threshold: 3 + rng.below(7) as u32,
+            threshold: Some(3 + rng.below(12) as u32).filter(|threshold| *threshold < 10),
             window: Duration::from_secs(600),
         },
     }

@@ -255,7 +255,10 @@ impl World {
         if !self.misbehaves(host) || self.rng.scripts.one_in(2) {
             return plan;
         }
-        let kind = self.rng.scripts.below(3);
+        let kind = self.rng.scripts.below(4);
+        if kind == 3 && !self.can_be_denied(host, thing) {
+            return plan;
+        }
         self.report.script_faults[11 + kind as usize] += 1;
         self.tell(format_args!("h{host}: a look at {thing} misbehaves: {kind}"));
         let rng = &mut self.rng.scripts;
@@ -263,6 +266,8 @@ impl World {
             0 => plan.steps = vec![(rng.between(1, 20) * SECOND, ScriptStep::Exit(None))],
             // An error, whatever is true.
             1 => plan.steps = vec![(time, ScriptStep::Exit(Some(*rng.pick(&[1, 9, 2, 190]).unwrap_or(&1))))],
+            // As `heartbeat/ZFS` of a faulted pool.
+            3 => plan.steps = vec![(time, ScriptStep::Exit(Some(7)))],
             _ => {
                 plan.stuck = true;
                 plan.steps =
@@ -276,6 +281,14 @@ impl World {
             plan.steps = vec![(time, ScriptStep::Exit(Some(1)))];
         }
         plan
+    }
+
+    /// Whether a monitor may say that something does not run although it does: nobody could know better if its stop had lied
+    /// before, or if nobody but an administrator has started it.
+    fn can_be_denied(&self, host: usize, thing: &str) -> bool {
+        let machine = &self.hosts[host];
+        let ordered = matches!(machine.active.get(thing), Some((Cause::Order(_), _)));
+        ordered && !machine.claimed.contains(thing)
     }
 
     /// A moment in the life of a script.
@@ -388,6 +401,12 @@ impl World {
         let machine = &mut self.hosts[host];
         let Some(cgroup) = machine.cgroups.get_mut(&order) else { return };
         cgroup.main = false;
+        if cgroup.action == Action::Stop
+            && outcome == Outcome::Exited(0)
+            && machine.active.contains_key(&cgroup.thing)
+        {
+            machine.claimed.insert(cgroup.thing.clone());
+        }
         // Processes of the resource are only there if it is, or still may be.
         if cgroup.action == Action::Start && !cgroup.acts && !cgroup.stuck {
             cgroup.others &= machine.active.contains_key(&cgroup.thing);

@@ -29,6 +29,8 @@ pub(super) enum Task {
     OnHost { host: usize, boot: u64, what: HostTask },
     /// The power of a host is on: it boots.
     Boot { host: usize, boot: u64 },
+    /// A host that was shut down has come to the end of it, and boots again.
+    GoDown { host: usize, boot: u64 },
     /// A hung or paused host goes on.
     Unhang { host: usize, boot: u64 },
     /// Something happens to a manager's process.
@@ -250,6 +252,12 @@ impl World {
             Task::Boot { host, boot } => {
                 self.boot(host, boot);
                 4
+            }
+            Task::GoDown { host, boot } => {
+                if self.is_present(host, boot) {
+                    self.reset_host(host, "it was shut down");
+                }
+                15
             }
             Task::Unhang { host, boot } => {
                 self.unhang(host, boot);

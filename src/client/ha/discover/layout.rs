@@ -2,33 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::parse::{Found, LdevLine};
-
-/// A group for the configuration.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Group {
-    /// The root's name.
-    pub root: String,
-    /// Where it belongs.
-    pub home: String,
-    /// Where else it may run, as far as that is known.
-    pub failover: Vec<String>,
-    /// The root first.
-    pub resources: Vec<Resource>,
-    /// For the reader of the file.
-    pub notes: Vec<String>,
-}
-
-/// A resource for the configuration.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Resource {
-    /// Its name.
-    pub name: String,
-    /// `provider/type`.
-    pub kind: &'static str,
-    /// Its parameters, in order.
-    pub parameters: Vec<(&'static str, String)>,
-}
+use super::disks::is_same_everywhere;
+use super::parse::{Found, LdevLine, Mount, is_mgs};
+use crate::client::ha::draft::{Group, Resource};
 
 /// A target, from all that was seen of it.
 #[derive(Debug, Default)]
@@ -41,6 +17,8 @@ struct Target {
     mounted: BTreeMap<String, String>,
     /// Where its device is seen.
     seen: BTreeSet<String>,
+    /// How it is called there.
+    called: BTreeMap<String, String>,
     local: Option<String>,
     foreign: Option<String>,
 }
@@ -48,6 +26,23 @@ struct Target {
 impl Target {
     fn pool(&self) -> Option<&str> {
         self.zfs.then(|| self.device.split('/').next().unwrap_or(&self.device))
+    }
+
+    /// What is wrong with the name of its device, which must mean the same disk on every host.
+    fn name_trouble(&self, name: &str) -> Option<String> {
+        let device = &self.device;
+        if self.zfs {
+            return None;
+        }
+        if !is_same_everywhere(device) {
+            return Some(format!(
+                "DANGER: {device} may be another disk on another host: name {name} by a link in /dev/disk/by-id that all have"
+            ));
+        }
+        let (host, other) = self.called.iter().find(|(_, other)| *other != device)?;
+        Some(format!(
+            "{name} is {other} on {host}: give it one name on all hosts (`alias` in multipath.conf)"
+        ))
     }
 }
 
@@ -82,6 +77,7 @@ pub fn groups(found: &[(String, Found)], ldev: &[LdevLine], mountpoints: &str) -
         groups.push(group(key.0, &members, found, mountpoints));
     }
     rename_twins(&mut groups);
+    groups.iter_mut().for_each(Group::depend_on_root);
     let used: BTreeSet<&str> = targets.iter().filter_map(Target::pool).collect();
     for (host, found) in found {
         for pool in found.pools.iter().filter(|pool| !used.contains(pool.as_str())) {
@@ -107,60 +103,90 @@ fn pool_host(targets: &[Target], pool: &str, target: &Target) -> usize {
     targets.iter().enumerate().collect::<Vec<_>>().iter().find(same).map_or(0, |(index, _)| *index)
 }
 
-fn targets(found: &[(String, Found)], ldev: &[LdevLine]) -> Vec<Target> {
-    // A block device may have another name on each host, so its label says what is the same. Datasets are told apart by
-    // their names as well: there are pools with an MGS for each file system.
-    let mut targets: BTreeMap<(String, String), Target> = BTreeMap::new();
-    let mut note = |label: &str, device: &str, zfs: bool, host: Option<&str>| -> (String, String) {
-        let apart = if zfs { device.to_owned() } else { String::new() };
-        let key = (label.to_owned(), apart);
-        let target = targets.entry(key.clone()).or_default();
+/// A label, and what tells targets of this label apart.
+type Key = (String, String);
+
+/// Targets as they are put together.
+#[derive(Default)]
+struct Targets(BTreeMap<Key, Target>);
+
+impl Targets {
+    /// Notes that a target is there. A block device may have another name on each host, so its label says what is the same.
+    /// Datasets are told apart by their names as well, and each file system may have an MGS, all with the same label: `apart`
+    /// tells those.
+    fn note(&mut self, label: &str, device: &str, zfs: bool, apart: &str, host: Option<&str>) -> Key {
+        let apart = if zfs { device } else { apart };
+        let key = (label.to_owned(), apart.to_owned());
+        let target = self.0.entry(key.clone()).or_default();
         if target.device.is_empty() {
             target.label = label.to_owned();
             target.device = device.to_owned();
             target.zfs = zfs;
         }
-        target.seen.extend(host.map(str::to_owned));
+        if let Some(host) = host {
+            target.seen.insert(host.to_owned());
+            target.called.entry(host.to_owned()).or_insert_with(|| device.to_owned());
+        }
         key
-    };
+    }
+
+    /// The target that a line of an `ldev.conf` means, which may give an MGS a label of its own.
+    fn of_line(&self, line: &LdevLine) -> Option<Key> {
+        let mgs = || self.0.iter().filter(|(key, _)| is_mgs(&key.0) && is_mgs(&line.label));
+        let host = |host: &String| *host == line.local || Some(host) == line.foreign.as_ref();
+        let there = |target: &Target| !target.zfs && !line.zfs && target.seen.iter().any(host);
+        let same = mgs().find(|(_, target)| target.device == line.device);
+        same.or_else(|| mgs().find(|(_, target)| there(target))).map(|(key, _)| key.clone())
+    }
+}
+
+fn targets(found: &[(String, Found)], ldev: &[LdevLine]) -> Vec<Target> {
+    let mut targets = Targets::default();
     let mut mounts = Vec::new();
-    let mut places = Vec::new();
     for (host, found) in found {
+        let uuid = |device: &str, label: &str| -> String {
+            let disk = found.devices.iter().find(|disk| disk.device == device && is_mgs(label));
+            disk.and_then(|disk| disk.uuid.clone()).unwrap_or_default()
+        };
         for mount in &found.mounts {
             let zfs = !mount.device.starts_with('/');
-            let key = note(&mount.label, &mount.device, zfs, Some(host));
+            let apart = uuid(&mount.device, &mount.label);
+            let key = targets.note(&mount.label, &mount.device, zfs, &apart, Some(host));
             mounts.push((key, host.clone(), mount.mountpoint.clone(), mount.device.clone()));
         }
         for (dataset, label) in &found.datasets {
-            note(label, dataset, true, Some(host));
+            targets.note(label, dataset, true, "", Some(host));
         }
-        for (device, label) in &found.devices {
+        for disk in &found.devices {
             // The path that it is mounted by is as good, and better if blkid shows one path of many.
-            if !found.mounts.iter().any(|mount| mount.label == *label) {
-                note(label, device, false, Some(host));
+            let mounted = |mount: &Mount| {
+                mount.label == disk.label && (!is_mgs(&disk.label) || mount.device == disk.device)
+            };
+            if !found.mounts.iter().any(mounted) {
+                let apart = uuid(&disk.device, &disk.label);
+                targets.note(&disk.label, &disk.device, false, &apart, Some(host));
             }
         }
     }
-    for line in found.iter().flat_map(|(_, found)| &found.ldev).chain(ldev) {
-        let key = note(&line.label, &line.device, line.zfs, None);
-        places.push((key, line));
-    }
     for (key, host, mountpoint, device) in mounts {
-        if let Some(target) = targets.get_mut(&key) {
+        if let Some(target) = targets.0.get_mut(&key) {
             target.device = device;
             target.mountpoint = Some(mountpoint.clone());
             target.mounted.insert(host, mountpoint);
         }
     }
-    for (key, line) in places {
-        if let Some(target) = targets.get_mut(&key) {
+    for line in found.iter().flat_map(|(_, found)| &found.ldev).chain(ldev) {
+        let apart = if is_mgs(&line.label) { line.device.as_str() } else { "" };
+        let key = targets.of_line(line);
+        let key = key.unwrap_or_else(|| targets.note(&line.label, &line.device, line.zfs, apart, None));
+        if let Some(target) = targets.0.get_mut(&key) {
             target.local.get_or_insert_with(|| line.local.clone());
             if target.foreign.is_none() {
                 target.foreign = line.foreign.clone();
             }
         }
     }
-    targets.into_values().collect()
+    targets.0.into_values().collect()
 }
 
 /// Labels as names of resources; those that several targets have are told apart by their devices.
@@ -217,27 +243,21 @@ fn group(
             notes.push(format!("ldev.conf says that {name} belongs to {other}"));
         }
     }
+    notes.extend(members.iter().filter_map(|(target, name)| target.name_trouble(name)));
     let mut resources = Vec::new();
     if let Some(pool) = pool {
-        resources.push(Resource {
-            name: pool.to_owned(),
-            kind: "heartbeat/ZFS",
-            parameters: vec![("pool", pool.to_owned())],
-        });
+        resources.push(Resource::new(pool, "heartbeat/ZFS", &[("pool", pool)]));
     }
     for (target, name) in members {
         let mountpoint = target.mountpoint.clone().unwrap_or_else(|| {
             notes.push(format!("the mount point of {name} is not known: {mountpoints}/{name} is a guess"));
             format!("{mountpoints}/{name}")
         });
-        resources.push(Resource {
-            name: (*name).to_owned(),
-            kind: "lustre/Lustre",
-            parameters: vec![("target", target.device.clone()), ("mountpoint", mountpoint)],
-        });
+        let parameters = [("target", target.device.as_str()), ("mountpoint", mountpoint.as_str())];
+        resources.push(Resource::new(name, "lustre/Lustre", &parameters));
     }
     let root = resources.first().map(|root| root.name.clone()).unwrap_or_default();
-    Group { root, home, failover, resources, notes }
+    Group { root, home, failover, resources, notes, ..Group::default() }
 }
 
 /// Pools of one name get their home's name as well: names are unique in a configuration.

@@ -16,8 +16,7 @@ fn short(group: &Group) -> String {
 }
 
 fn all(found: &[(String, Found)], ldev: &str) -> (Vec<String>, Vec<Group>, Vec<String>) {
-    let (lines, _) = ldev_conf(ldev, "F");
-    let (groups, warnings) = groups(found, &lines, "/mnt/lustre");
+    let (groups, warnings) = groups(found, &ldev_conf(ldev, "F").lines, "/mnt/lustre");
     (groups.iter().map(short).collect(), groups, warnings)
 }
 
@@ -29,10 +28,11 @@ fn targets_are_under_their_pools() {
     );
     let (short, groups, warnings) = all(&[found("oss1", &oss1)], "");
     assert_eq!(short, ["a oss1 []: a l-OST0000 l-OST0001"]);
-    assert_eq!(groups[0].resources[0].parameters, [("pool", "a".to_owned())]);
+    assert_eq!(groups[0].resources[0].parameters, [("pool".to_owned(), "a".to_owned())]);
     assert_eq!(
         groups[0].resources[1].parameters,
-        [("target", "a/ost0".to_owned()), ("mountpoint", "/mnt/l-OST0000".to_owned())]
+        [("target", "a/ost0"), ("mountpoint", "/mnt/l-OST0000")]
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
     );
     assert_eq!(groups[0].notes, [""; 0]);
     assert_eq!(warnings, ["pool rpool on oss1 holds no Lustre target; it is left out"]);
@@ -50,7 +50,7 @@ fn ldiskfs_targets_are_groups_of_their_own_and_shared_disks_tell_partners() {
     );
     let (short, groups, _) = all(&[found("oss1", &oss1), found("oss2", &oss2)], "");
     assert_eq!(short, ["l-OST0000 oss1 [oss2]: l-OST0000", "l-OST0001 oss2 [oss1]: l-OST0001"]);
-    assert_eq!(groups[1].resources[0].parameters[0], ("target", "/dev/mapper/ost1".to_owned()));
+    assert_eq!(groups[1].resources[0].parameters[0].1, "/dev/mapper/ost1");
 }
 
 #[test]
@@ -82,4 +82,38 @@ fn names_stay_unique() {
     assert_eq!(short, ["tank-oss1 oss1 []: tank-oss1 l-OST0000", "tank-oss2 oss2 []: tank-oss2 l-OST0001"]);
     let (short, _, _) = all(&[], "a - MGS zfs:p/mgs\nb - MGS zfs:q/mgs\n");
     assert_eq!(short, ["p a []: p MGS-p-mgs", "q b []: q MGS-q-mgs"]);
+}
+
+#[test]
+fn disks_are_named_so_that_all_hosts_find_them() {
+    let host = |disk: &str, wwn: &str| {
+        format!(
+            "=====blkid\n/dev/{disk}: LABEL=\"l-OST0000\" UUID=\"u\" TYPE=\"ext4\"\n\
+             =====links\n/dev/disk/by-id/wwn-{wwn}\t../../{disk}\n"
+        )
+    };
+    let (short, groups, _) =
+        all(&[found("oss1", &host("sdb", "0x1")), found("oss2", &host("sdx", "0x1"))], "");
+    assert_eq!(short, ["l-OST0000 oss1 [oss2]: l-OST0000"]);
+    assert_eq!(groups[0].resources[0].parameters[0].1, "/dev/disk/by-id/wwn-0x1");
+    assert!(groups[0].notes.iter().all(|note| !note.contains("one name")), "{groups:?}");
+
+    let (_, groups, _) = all(&[found("oss1", &host("sdb", "0x1")), found("oss2", &host("sdx", "0x2"))], "");
+    assert!(groups[0].notes.iter().any(|note| note.contains("give it one name on all hosts")), "{groups:?}");
+    let (_, groups, _) = all(&[found("oss1", &mounted("/dev/vdb", "l-OST0000"))], "");
+    assert!(groups[0].notes[0].starts_with("DANGER: /dev/vdb may be another disk"), "{groups:?}");
+}
+
+#[test]
+fn every_file_system_has_its_mgs() {
+    let mgs =
+        |uuid: &str| format!("=====blkid\n/dev/mapper/{uuid}: LABEL=\"MGS\" UUID=\"{uuid}\" TYPE=\"ext4\"\n");
+    let hosts = [found("a1", &mgs("a")), found("a2", &mgs("a")), found("b1", &mgs("b"))];
+    let (short, _, _) = all(&hosts, "a1 a2 one-MGS0000 /dev/mapper/a\n");
+    assert_eq!(
+        short,
+        ["MGS-dev-mapper-a a1 [a2]: MGS-dev-mapper-a", "MGS-dev-mapper-b b1 []: MGS-dev-mapper-b"]
+    );
+    let (short, _, _) = all(&[], "f1 f2 one-MGS0000 zfs:p/mgs\nf1 f2 one-MDT0000 zfs:p/mdt0\n");
+    assert_eq!(short, ["p f1 [f2]: p one-MDT0000 one-MGS0000"]);
 }

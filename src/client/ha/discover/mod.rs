@@ -1,8 +1,8 @@
 //! `discover`: looks at servers over ssh and writes a configuration for what they run.
 
+mod disks;
 pub mod layout;
 pub mod parse;
-pub mod yaml;
 
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -15,11 +15,15 @@ use tokio::process::Command;
 use tokio::sync::Semaphore;
 
 use self::parse::Found;
+use super::draft::{self, Draft, Host};
 use super::text::{hosts, one_line};
 use super::{Outcome, complain, print};
 
 /// How many hosts are asked at a time.
 const AT_ONCE: usize = 16;
+/// What the file begins with.
+const HEADING: &str =
+    "Written by `discover`. Read it all, give every host a fence device, then check it with `validate`.";
 /// No answer is longer.
 const MAX_ANSWER: u64 = 16 << 20;
 
@@ -43,7 +47,8 @@ pub struct DiscoverOptions {
     pub timeout: u64,
 }
 
-/// Asks the hosts and prints the configuration. Fails if a host cannot be asked, but prints what the others say.
+/// Asks the hosts and prints the configuration. Fails if a host cannot be asked, or a target may be missing, but prints what is
+/// known.
 pub async fn run(options: &DiscoverOptions, verbose: bool) -> Outcome {
     let names = match hosts(&options.hosts) {
         Ok(names) => names,
@@ -58,10 +63,11 @@ pub async fn run(options: &DiscoverOptions, verbose: bool) -> Outcome {
         let shown = file.display().to_string();
         match std::fs::read_to_string(file) {
             Ok(text) => {
-                let (found, warnings) = parse::ldev_conf(&text, &shown);
-                lines = found;
-                for warning in warnings {
-                    complain(&warning);
+                let ldev = parse::ldev_conf(&text, &shown);
+                lines = ldev.lines;
+                ldev.warnings.iter().for_each(|warning| complain(warning));
+                if ldev.incomplete {
+                    outcome = Outcome::Failed;
                 }
             }
             Err(error) => {
@@ -96,6 +102,9 @@ pub async fn run(options: &DiscoverOptions, verbose: bool) -> Outcome {
                         seen.pools.len()
                     ));
                 }
+                if seen.incomplete {
+                    outcome = Outcome::Failed;
+                }
                 found.push((host.clone(), seen));
             }
             Err(error) => {
@@ -111,8 +120,9 @@ pub async fn run(options: &DiscoverOptions, verbose: bool) -> Outcome {
     if groups.is_empty() {
         complain("no Lustre target was found");
     }
-    let asked: Vec<String> = found.into_iter().map(|(host, _)| host).collect();
-    print(&yaml::render(&asked, &groups));
+    let hosts = found.iter().map(|(host, _)| Host::named(host)).collect();
+    let notes = vec![HEADING.to_owned()];
+    print(&draft::render(&Draft { notes, hosts, groups, ..Draft::default() }));
     outcome
 }
 

@@ -1,5 +1,7 @@
 //! What the commands print that `discover` runs on a server, and `ldev.conf`.
 
+use super::disks::Links;
+
 /// All that was found on one host.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Found {
@@ -9,12 +11,27 @@ pub struct Found {
     pub pools: Vec<String>,
     /// Datasets with a target's label, mounted or not: dataset and label.
     pub datasets: Vec<(String, String)>,
-    /// Block devices with a target's label, mounted or not: device and label.
-    pub devices: Vec<(String, String)>,
+    /// Block devices with a target's label, mounted or not.
+    pub devices: Vec<Disk>,
     /// Its `ldev.conf`.
     pub ldev: Vec<LdevLine>,
+    /// How its disks are called.
+    pub links: Links,
     /// What was odd, for people.
     pub warnings: Vec<String>,
+    /// A target may be there that was not seen, or could not be understood.
+    pub incomplete: bool,
+}
+
+/// A block device with a target on it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Disk {
+    /// `/dev/sda`.
+    pub device: String,
+    /// `lustre-OST0000`, `MGS`.
+    pub label: String,
+    /// That of the file system, if it is known.
+    pub uuid: Option<String>,
 }
 
 /// A mounted target.
@@ -43,13 +60,26 @@ pub struct LdevLine {
     pub zfs: bool,
 }
 
+/// What an `ldev.conf` says.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Ldev {
+    /// Its targets.
+    pub lines: Vec<LdevLine>,
+    /// What was odd, for people.
+    pub warnings: Vec<String>,
+    /// A line could not be understood, and may be a target.
+    pub incomplete: bool,
+}
+
 /// Run by `sh` on each server. Parts are told apart by lines that no command prints.
 pub const SCRIPT: &str = r#"PATH=$PATH:/sbin:/usr/sbin:/usr/local/sbin
 export PATH LC_ALL=C
+echo "=====user"; id -u
 echo "=====mount"; mount -t lustre
-echo "=====zpool"; if command -v zpool >/dev/null 2>&1; then zpool list -H -o name; fi
-echo "=====zfs"; if command -v zfs >/dev/null 2>&1; then zfs get -H -o name,value -s local -t filesystem lustre:svname; fi
-echo "=====blkid"; if command -v blkid >/dev/null 2>&1; then blkid -o full -s LABEL -s TYPE; fi
+echo "=====zpool"; if command -v zpool >/dev/null 2>&1; then zpool list -H -o name || echo "=====failed zpool"; fi
+echo "=====zfs"; if command -v zfs >/dev/null 2>&1; then zfs get -H -o name,value -s local -t filesystem lustre:svname || echo "=====failed zfs"; fi
+echo "=====blkid"; if command -v blkid >/dev/null 2>&1; then blkid -o full -s LABEL -s TYPE -s UUID; fi
+echo "=====links"; find /dev/disk/by-id /dev/disk/by-uuid /dev/mapper -type l -printf '%p\t%l\n' 2>/dev/null
 echo "=====ldev"; if [ -r /etc/ldev.conf ]; then cat /etc/ldev.conf; fi
 echo "=====end"
 "#;
@@ -65,13 +95,22 @@ pub fn output(text: &str) -> Result<Found, String> {
     for line in text.lines() {
         if let Some(name) = line.strip_prefix("=====") {
             part = name;
+            if let Some(program) = name.strip_prefix("failed ") {
+                found.warnings.push(format!("{program} failed, so that targets may be missing"));
+                found.incomplete = true;
+            }
             continue;
         }
         match part {
+            "user" if line.trim() != "0" => {
+                found.warnings.push("only root sees the disks of targets that are not mounted".to_owned());
+                found.incomplete = true;
+            }
             "mount" => found.mounts.extend(mount(line)),
             "zpool" => found.pools.extend(pool(line)),
             "zfs" => found.datasets.extend(dataset(line)),
             "blkid" => found.devices.extend(device(line)),
+            "links" => found.links.add(line),
             "ldev" => {
                 ldev.push_str(line);
                 ldev.push('\n');
@@ -83,9 +122,15 @@ pub fn output(text: &str) -> Result<Found, String> {
     if part != "end" {
         return Err("its answer is not complete".to_owned());
     }
-    let (lines, warnings) = ldev_conf(&ldev, "ldev.conf");
-    found.ldev = lines;
-    found.warnings = warnings;
+    let ldev = ldev_conf(&ldev, "ldev.conf");
+    found.ldev = ldev.lines;
+    found.warnings.extend(ldev.warnings);
+    found.incomplete |= ldev.incomplete;
+    let names = found.mounts.iter_mut().map(|mount| &mut mount.device);
+    let names = names.chain(found.devices.iter_mut().map(|disk| &mut disk.device));
+    for name in names.chain(found.ldev.iter_mut().map(|line| &mut line.device)) {
+        *name = found.links.same_everywhere(name);
+    }
     Ok(found)
 }
 
@@ -114,27 +159,35 @@ fn dataset(line: &str) -> Option<(String, String)> {
     is_label(label).then(|| (name.to_owned(), normal(label)))
 }
 
-/// A line of `blkid -o full`: `/dev/sda: LABEL="lustre-OST0000" TYPE="ext4"`.
-fn device(line: &str) -> Option<(String, String)> {
+/// A line of `blkid -o full`: `/dev/sda: LABEL="lustre-OST0000" UUID="..." TYPE="ext4"`.
+fn device(line: &str) -> Option<Disk> {
     let (device, tags) = line.split_once(": ")?;
-    let label = tags.split_once("LABEL=\"")?.1.split_once('"')?.0;
-    is_label(label).then(|| (device.to_owned(), normal(label)))
+    let tags = format!(" {tags}");
+    let tag = |name: &str| Some(tags.split_once(&format!(" {name}=\""))?.1.split_once('"')?.0);
+    let label = tag("LABEL").filter(|label| is_label(label))?;
+    let uuid = tag("UUID").map(str::to_owned);
+    Some(Disk { device: device.to_owned(), label: normal(label), uuid })
 }
 
 /// `MGS`, or a file system's name and a target's: `lustre-OST0000`, with `:` before its first mount and `=` after a
-/// writeconf.
+/// writeconf. In an `ldev.conf` sites also call an MGS `lustre-MGS0000`.
 fn is_label(label: &str) -> bool {
     if label == "MGS" {
         return true;
     }
     let Some(at) = label.rfind(['-', ':', '=']) else { return false };
     let (fsname, target) = (&label[..at], &label[at + 1..]);
-    let number = target.strip_prefix("OST").or_else(|| target.strip_prefix("MDT"));
+    let number = ["OST", "MDT", "MGS"].iter().find_map(|kind| target.strip_prefix(kind));
     !fsname.is_empty()
         && fsname.len() <= 8
         && fsname.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-')
         && number
             .is_some_and(|number| number.len() == 4 && number.bytes().all(|byte| byte.is_ascii_hexdigit()))
+}
+
+/// Whether it is the label of a management target.
+pub fn is_mgs(label: &str) -> bool {
+    label == "MGS" || label.contains("-MGS")
 }
 
 /// A label as it is once the target has been mounted.
@@ -147,9 +200,8 @@ fn normal(label: &str) -> String {
 
 /// Reads an `ldev.conf`: `local foreign|- label [md|zfs:]device [journal|- [raidtab]]`, `#` begins a comment. Lines that
 /// cannot be read are told.
-pub fn ldev_conf(text: &str, file: &str) -> (Vec<LdevLine>, Vec<String>) {
-    let mut lines = Vec::new();
-    let mut warnings = Vec::new();
+pub fn ldev_conf(text: &str, file: &str) -> Ldev {
+    let Ldev { mut lines, mut warnings, mut incomplete } = Ldev::default();
     for (number, line) in text.lines().enumerate() {
         let line = line.split('#').next().unwrap_or("").trim();
         if line.is_empty() {
@@ -159,10 +211,12 @@ pub fn ldev_conf(text: &str, file: &str) -> (Vec<LdevLine>, Vec<String>) {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let &[local, foreign, label, device, ..] = fields.as_slice() else {
             wrong("not four fields");
+            incomplete = true;
             continue;
         };
         if !is_label(label) {
             wrong("no label of a Lustre target");
+            incomplete = true;
             continue;
         }
         let (zfs, device) = match device.split_once(':') {
@@ -184,12 +238,13 @@ pub fn ldev_conf(text: &str, file: &str) -> (Vec<LdevLine>, Vec<String>) {
             zfs,
         });
     }
-    (lines, warnings)
+    Ldev { lines, warnings, incomplete }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::ha::draft::{Draft, Host, render};
 
     #[test]
     fn mounted_targets_are_found() {
@@ -230,6 +285,7 @@ mod tests {
             ("/dev/sda: LABEL=\"lustre:OST00fa\" TYPE=\"ext4\"", Some(("/dev/sda", "lustre-OST00fa"))),
             ("/dev/sda: TYPE=\"ext4\" LABEL=\"lu-st=MDT0001\"", Some(("/dev/sda", "lu-st-MDT0001"))),
             ("/dev/md0: LABEL=\"MGS\" TYPE=\"ext4\"", Some(("/dev/md0", "MGS"))),
+            ("/dev/sda: LABEL=\"lab-MGS0000\" TYPE=\"ext4\"", Some(("/dev/sda", "lab-MGS0000"))),
             ("/dev/sda: LABEL=\"root\" TYPE=\"ext4\"", None),
             ("/dev/sda: LABEL=\"lustre-OST000\" TYPE=\"ext4\"", None),
             ("/dev/sda: LABEL=\"lustre-XXX0000\" TYPE=\"ext4\"", None),
@@ -237,8 +293,8 @@ mod tests {
             ("/dev/sda: TYPE=\"swap\"", None),
             ("LABEL=\"MGS\"", None),
         ] {
-            let wanted = wanted.map(|(device, label)| (device.to_owned(), label.to_owned()));
-            assert_eq!(device(line), wanted, "{line}");
+            let wanted = wanted.map(|(device, label): (&str, &str)| (device.to_owned(), label.to_owned()));
+            assert_eq!(device(line).map(|disk| (disk.device, disk.label)), wanted, "{line}");
         }
         assert_eq!(dataset("tank/ost0\tlustre:OST0000"), Some(("tank/ost0".into(), "lustre-OST0000".into())));
         assert_eq!(dataset("tank/ost0\t-"), None);
@@ -248,7 +304,8 @@ mod tests {
     fn ldev_conf_is_read() {
         let text = "# pairs\noss1 oss2 lustre-OST0000 zfs:pool1/ost0\noss2  - lustre-OST0001 /dev/mapper/ost1 # c\n\
                     mds1 mds2 MGS md:/dev/md0\nmds1 mds2 lustre-MDT0000 /dev/sdb /dev/sdj\nshort line\na b c d\n";
-        let (lines, warnings) = ldev_conf(text, "F");
+        let Ldev { lines, warnings, incomplete } = ldev_conf(text, "F");
+        assert!(incomplete);
         let shown: Vec<_> = lines
             .iter()
             .map(|line| {
@@ -284,9 +341,13 @@ mod tests {
     #[test]
     fn a_whole_answer() {
         let text = "Welcome!\n=====mount\np/o on /m type lustre (ro,svname=l-OST0000,osd=osd-zfs)\n=====zpool\np\nrpool\n\
-                    =====zfs\np/o\tl-OST0000\n=====blkid\n/dev/sda: LABEL=\"MGS\" TYPE=\"ext4\"\n=====ldev\n\
-                    a b l-OST0000 zfs:p/o\nx\n=====end\n";
+                    =====zfs\np/o\tl-OST0000\n=====blkid\n/dev/sda: LABEL=\"MGS\" UUID=\"1\" TYPE=\"ext4\"\n=====links\n\
+                    /dev/disk/by-id/wwn-1\t../../sda\n=====ldev\na b l-OST0000 zfs:p/o\nx\n=====end\n";
         let found = output(text).unwrap();
+        assert!(found.incomplete && !output("=====user\n0\n=====end\n").unwrap().incomplete);
+        assert!(output("=====user\n1000\n=====end\n").unwrap().incomplete);
+        assert!(output("=====zfs\n=====failed zfs\n=====end\n").unwrap().incomplete);
+        assert_eq!(found.devices[0].device, "/dev/disk/by-id/wwn-1");
         assert_eq!((found.mounts.len(), found.pools.len(), found.datasets.len()), (1, 2, 1));
         assert_eq!((found.devices.len(), found.ldev.len(), found.warnings.len()), (1, 1, 1));
         assert!(output("=====mount\n").is_err());
@@ -300,7 +361,8 @@ mod tests {
             "(=====(mount|zpool|zfs|blkid|ldev|end)|.{0,30}|a on b type lustre \\(svname=.{0,9}\\)|/d: LABEL=\"[a-z:=-]{0,9}OST0000\".*|a b c-MDT0000 .{0,9})", 0..20)) {
             if let Ok(found) = output(&(lines.join("\n") + "\n=====end")) {
                 let (groups, _) = super::super::layout::groups(&[("h".to_owned(), found)], &[], "/m");
-                let text = super::super::yaml::render(&["h".to_owned()], &groups);
+                let draft = Draft { hosts: vec![Host::named("h")], groups: groups.clone(), ..Draft::default() };
+                let text = render(&draft);
                 if !groups.is_empty() {
                     let loaded = crate::ha::config::load(&text, "f");
                     let problems = loaded.err().unwrap_or_default();

@@ -5,23 +5,23 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 
 use crate::client::ha::discover::DiscoverOptions;
-use crate::client::ha::options::PowerAction;
+use crate::client::ha::options::{COMMON, PowerAction};
 
 /// HALO's command line, answered by coordinatool
 #[derive(Debug, Parser)]
-#[command(name = "halo", bin_name = "halo", version, max_term_width = 110)]
+#[command(name = "halo", bin_name = "halo", version = crate::VERSION, max_term_width = 110)]
 pub struct Options {
     /// The configuration file (validate)
-    #[arg(long, global = true, value_name = "FILE")]
+    #[arg(long, global = true, value_name = "FILE", help_heading = COMMON)]
     pub config: Option<PathBuf>,
     /// Accepted, and not used: only the manager reads its state
     #[arg(long, global = true, value_name = "FILE", hide = true)]
     pub statefile: Option<PathBuf>,
     /// The manager's socket [default: $HALO_SOCKET, $COORDINATOOL_HA_SOCKET, /run/coordinatool/ha.sock]
-    #[arg(long, global = true, value_name = "PATH")]
+    #[arg(long, global = true, value_name = "PATH", help_heading = COMMON)]
     pub socket: Option<PathBuf>,
     /// Say more
-    #[arg(short, long, global = true)]
+    #[arg(short, long, global = true, help_heading = COMMON)]
     pub verbose: bool,
     /// Accepted, and not used: the manager speaks with the agents
     #[arg(long, global = true, hide = true)]

@@ -186,7 +186,7 @@ impl Engine {
     }
 
     /// Groups that are on a host, by all that is known.
-    fn groups_on(&self, host: &HostId) -> Vec<GroupId> {
+    pub(in crate::ha::engine) fn groups_on(&self, host: &HostId) -> Vec<GroupId> {
         let here = |group: &Group| {
             group.members.iter().any(|member| {
                 self.known(member, host)
@@ -259,6 +259,7 @@ impl Engine {
                     .hosts
                     .get(&host)
                     .is_some_and(|host| host.distrust.is_some() || host.must_fence.is_some());
+                let distrusted = distrusted || self.state.distrusted_devices.contains_key(&host);
                 if !self.is_fenced(&host) && !self.state.fences.contains_key(&host) && !distrusted {
                     return conflict(format!("Could not reset '{host}': Host has not been fenced."));
                 }

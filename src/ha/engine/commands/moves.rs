@@ -65,7 +65,7 @@ impl Engine {
                     Some(at) => at != *host && !self.is_active(&at),
                     None => true,
                 }
-                && self.choose(now, group, None).is_ok_and(|destination| destination == *host)
+                && self.choose_any(now, group).is_ok_and(|destination| destination == *host)
         })
     }
 
@@ -108,7 +108,7 @@ impl Engine {
                 return refuse(&why);
             }
             if let Err(why) = self.can_run_on(now, group, &host) {
-                return refuse(&why);
+                return refuse(&why.to_string());
             }
             consequences.push(format!("{} moves from {} to {host}", group.id, self.located(group)));
             let flags = GroupFlags { wanted_on: Some(host.clone()), ..self.group_flags(&group.id) };

@@ -52,6 +52,11 @@ impl Engine {
         })
     }
 
+    /// Whether `fence` works without force.
+    pub(in crate::ha::engine) fn would_fence(&self, host: &HostId) -> bool {
+        self.plan_fence(host, false).is_ok()
+    }
+
     pub(super) fn plan_power(&self, host: &HostId, action: PowerCommand) -> Result<Plan, Denied> {
         self.host(host)?;
         // A look of our own is overtaken.

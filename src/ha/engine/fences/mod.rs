@@ -106,9 +106,15 @@ impl PowerRun {
 }
 
 impl Engine {
-    fn levels(&self, host: &HostId) -> Vec<FenceLevel> {
-        let config = self.hosts.get(host).and_then(|host| host.config.as_ref());
-        config.map(|config| config.fencing.clone()).unwrap_or_default()
+    /// How a host is powered off: the levels of its configuration whose devices are all believed.
+    pub(in crate::ha::engine) fn levels(&self, host: &HostId) -> Vec<FenceLevel> {
+        let Some(config) = self.hosts.get(host).and_then(|host| host.config.as_ref()) else {
+            return Vec::new();
+        };
+        let Some(distrusted) = self.state.distrusted_devices.get(host) else { return config.fencing.clone() };
+        let believed =
+            |level: &&FenceLevel| !level.devices.iter().any(|device| distrusted.contains_key(&device.name));
+        config.fencing.iter().filter(believed).cloned().collect()
     }
 
     /// Begins to change a host's power, after its intent is recorded. Only a look, or a pause between attempts, may
@@ -462,7 +468,7 @@ impl Engine {
             return;
         }
         entry.distrust = Some(why.clone());
-        self.record(Record::Distrusted { host: host.clone(), why: why.clone() });
+        self.record(Record::Distrusted { host: host.clone(), device: None, why: why.clone() });
         self.note(now, "fence_failed", host.as_str(), None, "manager", Some(why));
         self.touch_groups_of(host);
     }

@@ -1,6 +1,7 @@
 //! When a host may be fenced without an operator, and why not.
 
 use super::*;
+use crate::ha::engine::placement::Obstacle;
 
 impl Engine {
     /// A group needs to know that a host is off. Fences it if that is allowed; says what is waited for.
@@ -40,7 +41,10 @@ impl Engine {
                     format!("{id} was powered off; the other hosts are listened to")
                 }
                 PowerKind::Fence { .. } if run.pause_until.is_some() => {
-                    format!("fencing {id} failed and is tried again: {}", run.failed)
+                    format!(
+                        "fencing {id} failed and is tried again: {}; once you have seen that it is off: coordinatool-client ha confirm-off {id}",
+                        run.failed
+                    )
                 }
                 PowerKind::Fence { .. } => format!("{id} is being powered off"),
                 PowerKind::WaitOut => format!(
@@ -72,7 +76,7 @@ impl Engine {
             }
             Err(Hold::Operator(text)) => {
                 // What is off already needs neither a fencing nor an operator.
-                if self.may_be_asked(id) {
+                if self.may_be_asked(now, id) {
                     self.ask_power_regularly(now, id, group);
                 }
                 text
@@ -80,15 +84,19 @@ impl Engine {
         }
     }
 
-    /// Whether its devices may be asked whether a host is off: it is out of reach, and it was a part of this cluster.
-    fn may_be_asked(&self, id: &HostId) -> bool {
+    /// Whether its devices may be asked whether a host is off: it is out of reach. One that this manager has never seen
+    /// alive, so that nothing is known of its devices either, must have had time to answer, and its kernel must be silent.
+    fn may_be_asked(&self, now: Now, id: &HostId) -> bool {
         let known = self.state.seen.contains(id) || self.state.fences.contains_key(id);
-        known
-            && self.hosts.get(id).is_some_and(|host| {
-                host.distrust.is_none() && matches!(host.state, HostState::Lost | HostState::Unseen)
-            })
+        let waited = now.mono.since(self.begun) >= self.config.settings.detection_time;
+        self.hosts.get(id).is_some_and(|host| {
+            host.distrust.is_none()
+                && (matches!(host.state, HostState::Lost | HostState::Unseen) || host.has_left())
+                && (known || (waited && host.unanswered))
+        })
     }
 
+    /// Asks a host's devices again and again while a group needs to know whether it is off.
     fn ask_power_regularly(&mut self, now: Now, id: &HostId, group: &Group) {
         let every = self.config.settings.detection_time;
         let Some(host) = self.hosts.get(id) else { return };
@@ -118,7 +126,18 @@ impl Engine {
             (Some(cause), _) => cause.why.clone(),
             (None, HostState::Lost | HostState::Fencing) => host.detail.clone(),
             (None, HostState::Unseen) => {
-                return operator(format!("{id} may run it ({}); if it is dead: {by_hand}", host.detail));
+                let advice = match self.last_fencing_failed(id) {
+                    Some(why) => format!("its fence devices could not switch it off ({why}); {confirm}"),
+                    None => format!("if it is dead: {by_hand}"),
+                };
+                return operator(format!("{id} may run it ({}); {advice}", host.detail));
+            }
+            (None, HostState::Off) => {
+                let group = &group.id;
+                return operator(format!(
+                    "{id}: {}, but {group} may have been active there; {confirm}",
+                    host.detail
+                ));
             }
             (None, HostState::Refused) => return operator(format!("{id} cannot be used: {}", host.detail)),
             (None, _) => return operator(format!("{id}: {}", host.detail)),
@@ -128,6 +147,10 @@ impl Engine {
             if now.mono < settled && host.must_fence.is_none() {
                 return Err(Hold::Until(settled, format!("{id} is lost")));
             }
+        }
+        let leaves = self.shuts_down_until(id).filter(|until| now.mono < *until);
+        if let Some(until) = leaves {
+            return Err(Hold::Until(until, format!("{id} is being shut down")));
         }
         if !host.can_be_fenced() {
             return operator(format!("{id} is lost ({why}) and has no fence device; {confirm}"));
@@ -140,13 +163,36 @@ impl Engine {
                 "{id} is lost ({why}), but is not fenced because {unmanaged} is unmanaged and was there; {by_hand}"
             ));
         }
-        let active = group.hosts().any(|other| other != id && self.can_run_on(now, group, other).is_ok());
+        // A host that lives is not switched off to try what failed elsewhere.
+        let lives = host.must_fence.is_some();
+        let active = group.hosts().filter(|other| *other != id).any(|other| {
+            if lives {
+                self.can_run_on(now, group, other).is_ok()
+            } else {
+                self.can_take_groups(other).is_ok()
+            }
+        });
         if !active {
-            return operator(format!("{id} is lost ({why}), and no other host can run it"));
+            let others = group.hosts().filter(|other| *other != id);
+            let obstacles: Vec<Obstacle> =
+                others.filter_map(|other| self.can_run_on(now, group, other).err()).collect();
+            let why_not: Vec<String> = obstacles.iter().map(ToString::to_string).collect();
+            let command = obstacles.iter().find_map(Obstacle::command);
+            let command = command.map_or_else(String::new, |command| format!("; {command}"));
+            let why_not = why_not.join(", ");
+            return operator(format!(
+                "{id} is lost ({why}), and no other host can run it ({why_not}){command}"
+            ));
         }
         if !host.resumed
             && let Some(text) = self.fence_limit(now, id)
         {
+            // Another attempt would end like the last one.
+            if let Some(failed) = self.last_fencing_failed(id) {
+                return operator(format!(
+                    "{id} is lost ({why}), and its fence devices could not switch it off ({failed}); {confirm}; or, when they work again: coordinatool-client ha reset {id}"
+                ));
+            }
             return operator(format!("{id} is lost ({why}), but {text}"));
         }
         if self.power.values().filter(|run| run.is_fence()).count() >= AT_ONCE {
@@ -170,7 +216,7 @@ impl Engine {
     }
 
     /// A group that was on a host and may not be touched.
-    pub(super) fn unmanaged_group_on(&self, host: &HostId) -> Option<&GroupId> {
+    pub(in crate::ha::engine) fn unmanaged_group_on(&self, host: &HostId) -> Option<&GroupId> {
         let was_there = |id: &&GroupId| {
             self.config.groups.get(*id).is_some_and(|group| {
                 group
@@ -202,6 +248,14 @@ impl Engine {
         }
     }
 
+    /// Why the last attempt to switch a host off came to nothing, if so.
+    pub(in crate::ha::engine) fn last_fencing_failed(&self, host: &HostId) -> Option<&str> {
+        let attempts = self.state.fences.get(host)?;
+        let last =
+            attempts.iter().rev().find(|attempt| attempt.action == "off" && attempt.result.is_some())?;
+        last.result.as_ref().filter(|(success, _)| !success).map(|(_, why)| why.as_str())
+    }
+
     /// HALO's "fenced" flag: it was fenced, by whomever, or that was tried, and was not reset since.
     pub(in crate::ha::engine) fn is_fenced(&self, host: &HostId) -> bool {
         self.state.fences.get(host).is_some_and(|all| {
@@ -214,7 +268,7 @@ impl Engine {
     /// Whether so many hosts are gone that rather this manager is cut off.
     pub(in crate::ha::engine) fn outside_blast_radius(&self, now: Now) -> Option<String> {
         let all: Vec<_> = self.hosts.values().filter(|host| host.config.is_some()).collect();
-        let visible = all.iter().filter(|host| host.is_up() || host.off.is_some()).count();
+        let visible = all.iter().filter(|host| host.is_up() || host.off.is_some() || host.has_left()).count();
         if visible * 2 < all.len() {
             return Some(format!(
                 "only {visible} of {} hosts are visible: this manager may be the one that is cut off",

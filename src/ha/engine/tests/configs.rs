@@ -53,16 +53,19 @@ pub(super) fn add_group(config: &mut Config, number: usize, home: &str, failover
             parameters: BTreeMap::from([("name".to_owned(), id.to_string())]),
         };
         let resource = Resource {
-            identity: Resource::identity_of(&spec.kind, &spec.parameters),
+            identity: Resource::identify(&spec),
             spec,
             group: group.clone(),
             parent,
             children,
+            after: Vec::new(),
+            targets_before: [].into(),
             start_timeout: None,
             stop_timeout: None,
             monitor_timeout: None,
             monitor_interval: None,
             monitor_depth: 0,
+            monitor_failures: None,
             failures: Default::default(),
         };
         config.resources.insert(id.clone(), Arc::new(resource));

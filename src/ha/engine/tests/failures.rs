@@ -62,6 +62,54 @@ fn every_code_of_a_monitor_of_what_runs() {
     }
 }
 
+/// One look that fails is none.
+#[test]
+fn what_runs_is_looked_at_again_before_it_is_stopped() {
+    for code in [1, 7] {
+        let mut play = Play::new(pair());
+        play.runs_on("h0", "h1");
+        play.log.clear();
+        for _ in 0..5 {
+            play.host("h0").codes.insert(("monitor", "pool0".into()), code);
+            play.until("it is noticed", |play| play.group("pool0").resources[0].on["h0"].comment.is_some());
+            play.host("h0").codes.clear();
+            play.run(Duration::from_secs(20));
+        }
+        assert!(play.log.is_empty() && play.is_on("pool0", "h0"), "{code}: {:?}", play.log);
+        assert!(play.group("pool0").resources[0].failures.is_empty());
+    }
+    let mut config = pair();
+    config.settings.monitor_failures = 1;
+    let mut play = Play::new(config);
+    play.runs_on("h0", "h1");
+    play.host("h0").codes.insert(("monitor", "pool0".into()), 1);
+    play.until("it is noticed", |play| !play.group("pool0").resources[0].failures.is_empty());
+    play.host("h0").codes.clear();
+    play.until("it is stopped", |play| play.log.contains(&"stop pool0 h0".to_owned()));
+}
+
+/// A host that comes and goes does not draw its groups back each time.
+#[test]
+fn a_group_returns_to_a_host_that_stays_well() {
+    let mut config = pair();
+    let group = config.groups.get_mut("pool1").unwrap();
+    std::sync::Arc::make_mut(group).auto_failback = true;
+    let mut play = Play::new(config);
+    play.runs_on("h0", "h1");
+    play.crash("h1");
+    play.runs_on("h0", "h0");
+    play.boot("h1");
+    play.run(Duration::from_secs(500));
+    play.runs_on("h0", "h0");
+    play.boot("h1");
+    play.host("h1").silent = true;
+    play.run(Duration::from_secs(30));
+    play.boot("h1");
+    play.run(Duration::from_secs(590));
+    assert!(play.is_on("pool1", "h0"));
+    play.runs_on("h0", "h1");
+}
+
 #[test]
 fn every_code_of_a_stop_leads_to_fencing() {
     for code in [1, 2, 3, 4, 5, 6, 7, 8, 9, 137, 190] {
@@ -100,7 +148,7 @@ fn a_stop_that_claims_success_is_not_believed() {
 fn what_fails_everywhere_stays_stopped_until_cleared_or_the_window_passes() {
     let window = Duration::from_secs(600);
     for clear in [true, false] {
-        let mut play = Play::new(with_policy(FailurePolicy { retries: 1, threshold: 9, window }));
+        let mut play = Play::new(with_policy(FailurePolicy { retries: 1, threshold: Some(4), window }));
         for host in ["h0", "h1"] {
             play.host(host).codes.insert(("start", "ost0".into()), 1);
         }
@@ -127,10 +175,77 @@ fn what_fails_everywhere_stays_stopped_until_cleared_or_the_window_passes() {
     }
 }
 
+/// As targets without their MGS: they start when it is there, however long that takes.
+#[test]
+fn what_fails_everywhere_is_tried_for_ever_after_growing_pauses() {
+    let mut play = Play::new(pair());
+    for host in ["h0", "h1"] {
+        play.host(host).codes.insert(("start", "pool0".into()), 1);
+    }
+    play.until("it failed everywhere", |play| play.group("pool0").phase == Phase::Failed);
+    let alert = play.status().alerts.into_iter().find(|alert| alert.object == "pool0").unwrap();
+    assert!(alert.text.contains("failed on every host (start on h"), "{alert:?}");
+    assert_eq!(alert.command.as_deref(), Some("coordinatool-client ha clear pool0"));
+    let tries = |play: &Play| count(play, "start pool0 h0") + count(play, "start pool0 h1");
+    play.run(Duration::from_secs(300));
+    let first = tries(&play);
+    assert!((16..40).contains(&first), "{first}");
+    play.run(Duration::from_secs(3600));
+    let later = tries(&play) - first;
+    assert!((20..80).contains(&later), "{later}");
+    play.host("h0").codes.clear();
+    play.run(Duration::from_secs(2 * 260));
+    assert!(play.is_on("pool0", "h0"), "{:?}", play.group("pool0"));
+    // Nothing moves for what was.
+    let log = play.log.clone();
+    play.run(Duration::from_secs(3700));
+    assert_eq!(play.log, log);
+}
+
+/// What failed on a host long ago does not make the crash of the other one an outage.
+#[test]
+fn a_host_that_failed_is_the_last_resort() {
+    let mut play = Play::new(pair());
+    play.host("h0").codes.insert(("start", "ost1".into()), 1);
+    play.runs_on("h0", "h1");
+    play.ask(Command::Move { group: "pool1".into(), to: Some("h0".into()) }).unwrap();
+    play.until("it failed there", |play| count(play, "start ost1 h0") == 4);
+    play.runs_on("h0", "h1");
+    let alert = play.status().alerts.into_iter().find(|alert| alert.text.contains("nowhere to fail over to"));
+    let alert = alert.unwrap();
+    assert_eq!(
+        (alert.object.as_str(), alert.command.as_deref()),
+        ("h1", Some("coordinatool-client ha clear ost1"))
+    );
+    play.host("h0").codes.clear();
+    play.crash("h1");
+    play.runs_on("h0", "h0");
+}
+
+#[test]
+fn after_a_clear_a_group_begins_at_home() {
+    let mut play = Play::new(pair());
+    play.runs_on("h0", "h1");
+    play.ask(Command::Move { group: "pool0".into(), to: Some("h1".into()) }).unwrap();
+    play.runs_on("h1", "h1");
+    for host in ["h0", "h1"] {
+        play.host(host).codes.insert(("start", "pool0".into()), 1);
+    }
+    play.host("h1").active.remove("pool0");
+    play.host("h1").active.remove("ost0");
+    play.until("it failed everywhere", |play| play.group("pool0").phase == Phase::Failed);
+    play.run(Duration::from_secs(200));
+    for host in ["h0", "h1"] {
+        play.host(host).codes.clear();
+    }
+    play.ask(Command::Clear { target: Some("pool0".to_owned()) }).unwrap();
+    play.runs_on("h0", "h1");
+}
+
 #[test]
 fn the_threshold_counts_failures_on_all_hosts() {
     let window = Duration::from_secs(3600);
-    let mut play = Play::new(with_policy(FailurePolicy { retries: 50, threshold: 3, window }));
+    let mut play = Play::new(with_policy(FailurePolicy { retries: 50, threshold: Some(3), window }));
     play.runs_on("h0", "h1");
     for _ in 0..3 {
         assert!(play.is_on("pool0", "h0"));
@@ -144,7 +259,7 @@ fn the_threshold_counts_failures_on_all_hosts() {
 #[test]
 fn a_flapping_resource_is_restarted_ever_more_slowly() {
     let window = Duration::from_secs(3600);
-    let mut play = Play::new(with_policy(FailurePolicy { retries: 50, threshold: 100, window }));
+    let mut play = Play::new(with_policy(FailurePolicy { retries: 50, threshold: Some(100), window }));
     play.runs_on("h0", "h1");
     let begin = play.now.mono;
     for _ in 0..12 {
@@ -160,7 +275,7 @@ fn a_flapping_resource_is_restarted_ever_more_slowly() {
 #[test]
 fn old_failures_make_room_for_new_ones() {
     let window = Duration::from_secs(30);
-    let mut play = Play::new(with_policy(FailurePolicy { retries: 3, threshold: 4, window }));
+    let mut play = Play::new(with_policy(FailurePolicy { retries: 3, threshold: Some(4), window }));
     play.runs_on("h0", "h1");
     for _ in 0..120 {
         play.host("h0").active.remove("ost0");
@@ -178,7 +293,7 @@ fn old_failures_make_room_for_new_ones() {
 #[test]
 fn a_failed_group_still_moves_when_its_host_dies() {
     let window = Duration::from_secs(3600);
-    let mut play = Play::new(with_policy(FailurePolicy { retries: 1, threshold: 2, window }));
+    let mut play = Play::new(with_policy(FailurePolicy { retries: 1, threshold: Some(2), window }));
     play.runs_on("h0", "h1");
     play.host("h1").codes.insert(("start", "ost1".into()), 1);
     play.host("h1").active.remove("ost1");
@@ -280,8 +395,37 @@ fn what_crashes_altogether_is_restarted_where_it_was() {
     play.log.clear();
     play.host("h0").active.remove("pool1");
     play.host("h0").active.remove("ost1");
-    play.until("all of it is noticed", |play| play.log.len() == 2);
+    play.until("all of it is noticed", |play| play.log.len() == 4);
     play.runs_on("h0", "h0");
-    play.log.sort();
-    assert_eq!(play.log, ["start ost1 h0", "start pool1 h0"]);
+    assert_eq!(play.log, ["stop ost1 h0", "stop pool1 h0", "start pool1 h0", "start ost1 h0"]);
+}
+
+/// `heartbeat/ZFS` says so of a pool that is imported and faulted: whatever it says, it is stopped before it starts anywhere.
+#[test]
+fn what_does_not_run_by_its_agents_word_is_stopped_first() {
+    let mut play = Play::new(pair());
+    play.runs_on("h0", "h1");
+    play.log.clear();
+    play.host("h1").codes.insert(("monitor", "pool1".into()), 7);
+    play.runs_on("h0", "h0");
+    let at = |line: &str| play.log.iter().rposition(|logged| logged == line);
+    assert!(at("stop pool1 h1") > at("start pool1 h1"), "{:?}", play.log);
+    assert!(at("start pool1 h0") > at("stop pool1 h1"), "{:?}", play.log);
+    // It cannot be stopped: only without power is it not active there.
+    let mut play = Play::new(pair());
+    play.runs_on("h0", "h1");
+    play.host("h1").codes.insert(("monitor", "pool1".into()), 7);
+    play.host("h1").codes.insert(("stop", "pool1".into()), 1);
+    play.runs_on("h0", "h0");
+    assert!(play.calls.contains(&"off h1".to_owned()), "{:?}", play.log);
+}
+
+/// A manager that was restarted knows from the agent what was started.
+#[test]
+fn what_an_agent_has_started_is_stopped_although_it_does_not_run() {
+    let mut play = Play::new(pair());
+    play.host("h1").started.insert("ost0".into());
+    play.until("pool0 runs", |play| play.group("pool0").phase == Phase::Running);
+    let at = |what: &str| play.log.iter().position(|logged| logged.starts_with(what));
+    assert!(at("stop ost0 h1").is_some() && at("stop ost0 h1") < at("start ost0"), "{:?}", play.log);
 }

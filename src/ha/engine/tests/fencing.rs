@@ -85,7 +85,7 @@ fn powering_on_ends_every_proof_that_it_is_off() {
     play.host("h0").active.remove("ost1");
     play.log.clear();
     play.run(Duration::from_secs(120));
-    assert!(play.log.is_empty(), "{:?}", play.log);
+    assert!(!play.log.iter().any(|line| line.starts_with("start")), "{:?}", play.log);
     assert_eq!(count(&play, "off h1"), 0, "it was off at the first look: {:?}", play.calls);
     // Neither an operator's fencing nor a confirmation comes in between.
     for command in
@@ -329,7 +329,7 @@ fn a_device_that_cannot_be_asked_leaves_what_it_said_but_it_is_no_proof() {
     play.host("h0").active.clear();
     play.log.clear();
     play.run(Duration::from_secs(60));
-    assert!(play.log.is_empty(), "{:?}", play.log);
+    assert!(!play.log.iter().any(|line| line.starts_with("start")), "{:?}", play.log);
     assert!(count(&play, "status h1") < 30, "not asked without a pause");
     play.device_says.clear();
     play.runs_on("h0", "h0");

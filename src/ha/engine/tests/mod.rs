@@ -1,5 +1,6 @@
 //! The engine against agents and fence devices that are played by hand.
 
+mod advice;
 mod configs;
 mod device_changes;
 mod failures;
@@ -7,10 +8,12 @@ mod faults;
 mod fencing;
 mod links;
 mod operators;
+mod order;
 mod play;
 mod played;
 mod proofs;
 mod reloads;
+mod shutdowns;
 mod unfencing;
 
 use std::time::Duration;
@@ -35,9 +38,10 @@ fn groups_start_at_home_parents_first() {
 #[test]
 fn an_absent_host_keeps_what_may_run_there_stopped() {
     let mut play = Play::new(pair());
-    play.crash("h1");
+    play.host("h1").silent = true;
     play.run(Duration::from_secs(60));
-    assert!(play.log.is_empty() && play.calls.is_empty(), "{:?} {:?}", play.log, play.calls);
+    assert!(play.log.is_empty(), "{:?}", play.log);
+    assert!(play.calls.iter().all(|call| call == "status h1"), "{:?}", play.calls);
     assert_eq!(play.group("pool1").phase, Phase::Unknown);
     assert!(
         play.group("pool0").waits_for.iter().any(|why| why.contains("ha fence h1")),
@@ -46,6 +50,21 @@ fn an_absent_host_keeps_what_may_run_there_stopped() {
     );
     play.boot("h1");
     play.runs_on("h0", "h1");
+}
+
+/// Its fence device says so, and nothing answers there.
+#[test]
+fn what_would_run_on_a_host_that_is_off_from_the_beginning_starts_elsewhere() {
+    let mut play = Play::new(pair());
+    play.crash("h1");
+    play.runs_on("h0", "h0");
+    assert!(play.calls.iter().all(|call| call == "status h1"), "{:?}", play.calls);
+    // A kernel that answers is not off, whatever its device says.
+    let mut play = Play::new(pair());
+    play.host("h1").refuses = true;
+    play.liars.insert("h1".into());
+    play.run(Duration::from_secs(60));
+    assert!(play.log.is_empty() && play.calls.is_empty(), "{:?} {:?}", play.log, play.calls);
 }
 
 #[test]

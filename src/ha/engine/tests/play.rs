@@ -326,7 +326,9 @@ impl Play {
                 answers.into_iter().map(|message| Event::Received { link, message }).collect()
             }
             Effect::CallDevice { call, host: id, action, .. } => {
+                let regular = action == DeviceAction::Status && !self.engine.power.contains_key(&id);
                 let quiet = action == DeviceAction::Monitor
+                    || regular
                     || action == DeviceAction::Unfence && !self.unfencing.contains_key(&id);
                 if !quiet {
                     self.calls.push(format!("{action:?} {id}").to_lowercase());

@@ -32,6 +32,8 @@ pub(super) struct Played {
     pub(super) lease_ms: Option<u64>,
     /// Outcomes in place of the usual ones, by action and resource.
     pub(super) codes: BTreeMap<(&'static str, ResourceId), i32>,
+    /// What its agent knows to have started, and not stopped since.
+    pub(super) started: BTreeSet<ResourceId>,
     /// Its agent cannot store intents.
     pub(super) full: bool,
     /// What a monitor says of these until they are stopped.
@@ -62,6 +64,7 @@ impl Played {
             watchdog_ms: None,
             lease_ms: None,
             codes: BTreeMap::new(),
+            started: BTreeSet::new(),
             full: false,
             sick: BTreeMap::new(),
             hung: BTreeSet::new(),
@@ -102,6 +105,10 @@ impl Played {
                 }
                 (self.obeys, self.sealed_by, self.sealed) = (Some(manager), Some(run), seal.epoch);
                 vec![FromAgent::Sealed { epoch: seal.epoch, unfinished: self.unfinished.clone() }]
+            }
+            ToAgent::Leave => {
+                self.refuses = true;
+                vec![FromAgent::Left]
             }
             ToAgent::Order(order) => self.execute(id, order, log).into_iter().collect(),
             _ => Vec::new(),
@@ -148,7 +155,14 @@ impl Played {
             _ if self.active.contains(&resource) => 0,
             _ => 7,
         });
-        Some(finished(number, resource, operation.action, code))
+        if action == "stop" && code == 0 {
+            self.started.remove(&resource);
+        }
+        let unstopped = self.started.contains(&resource);
+        let FromAgent::Finished(finished) = finished(number, resource, operation.action, code) else {
+            return None;
+        };
+        Some(FromAgent::Finished(Finished { unstopped, ..finished }))
     }
 }
 
@@ -162,5 +176,6 @@ pub(super) fn finished(order: OrderId, resource: ResourceId, action: Action, cod
         reason: String::new(),
         took_ms: 1,
         advised_interval_ms: None,
+        unstopped: false,
     })
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::play::{Play, add_group, add_host, pair};
 use crate::ha::command::{Command, Progress};
 use crate::ha::config::{Config, Group, Resource};
+use crate::ha::engine::LostState;
 use crate::ha::status::Phase;
 
 fn reload(play: &mut Play, config: Config) {
@@ -17,7 +18,7 @@ fn with_device(device: &str) -> Config {
     let ost1 = config.resources["ost1"].clone();
     let mut spec = ost1.spec.clone();
     spec.parameters.insert("name".to_owned(), device.to_owned());
-    let identity = Resource::identity_of(&spec.kind, &spec.parameters);
+    let identity = Resource::identify(&spec);
     config.resources.insert("ost1".into(), Resource { spec, identity, ..(*ost1).clone() }.into());
     config
 }
@@ -36,6 +37,53 @@ fn renamed() -> Config {
     let members = vec!["pool1".into(), "data1".into()];
     config.groups.insert("pool1".into(), Group { members, ..(*group).clone() }.into());
     config
+}
+
+/// The same with the child of pool1 as a dataset of LLNL's agent, mounted there.
+fn with_dataset(mut config: Config, id: &str, directory: &str) -> Config {
+    let resource = config.resources[id].clone();
+    let mut spec = resource.spec.clone();
+    spec.kind = "llnl/lustre".to_owned();
+    spec.parameters = [("dataset", "tank/ost1"), ("mountpoint", directory)]
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .into();
+    let identity = Resource::identify(&spec);
+    config.resources.insert(id.into(), Resource { spec, identity, ..(*resource).clone() }.into());
+    config
+}
+
+/// It moves: both names must be stopped before it starts again.
+fn moves_after_its_old_name_has_stopped(play: &mut Play) {
+    play.ask(Command::Move { group: "pool1".into(), to: Some("h0".into()) }).unwrap();
+    play.until("it runs on h0", |play| play.is_on("pool1", "h0"));
+    let at = |what: &str| play.log.iter().position(|line| line == what);
+    let (old, new) = (at("stop ost1 h1"), at("start data1 h0"));
+    assert!(old.is_some() && old < new, "the old name was still active: {:?}", play.log);
+}
+
+/// One device is one resource, whatever its agent, its name and its other parameters.
+#[test]
+fn a_device_under_another_name_and_directory_starts_nothing_twice() {
+    let mut play = Play::new(with_dataset(pair(), "ost1", "/a"));
+    play.runs_on("h0", "h1");
+    play.host("h1").active.insert("data1".into());
+    reload(&mut play, with_dataset(renamed(), "data1", "/b"));
+    play.until("it is found under its new name", |play| play.is_on("pool1", "h1"));
+    moves_after_its_old_name_has_stopped(&mut play);
+}
+
+/// An earlier version stored all parameters of a kind that it did not know as the identity.
+#[test]
+fn what_an_earlier_version_stored_is_known_by_its_device() {
+    let config = with_dataset(pair(), "ost1", "/a");
+    let mut state = Play::new(config.clone()).engine.state().clone();
+    let identity = config.resources["ost1"].identity.clone();
+    let old = crate::ha::ids::Identity::from("llnl/lustre dataset=tank/ost1 mountpoint=/a");
+    let hosts = state.candidates.remove(&identity).unwrap();
+    state.candidates.insert(old.clone(), hosts.clone());
+    let play = Play::with(config, true, state, LostState::No);
+    let candidates = &play.engine.state().candidates;
+    assert!(!candidates.contains_key(&old) && candidates[&identity] == hosts, "{candidates:?}");
 }
 
 #[test]
@@ -71,12 +119,7 @@ fn a_rename_starts_nothing_twice() {
     reload(&mut play, renamed());
     play.until("it is found under its new name", |play| play.is_on("pool1", "h1"));
     assert_eq!(play.log.len(), 4, "{:?}", play.log);
-    // It moves: both names must be stopped before it starts again.
-    play.ask(Command::Move { group: "pool1".into(), to: Some("h0".into()) }).unwrap();
-    play.until("it runs on h0", |play| play.is_on("pool1", "h0"));
-    let at = |what: &str| play.log.iter().position(|line| line == what);
-    let (old, new) = (at("stop ost1 h1"), at("start data1 h0"));
-    assert!(old.is_some() && old < new, "the old name was still active: {:?}", play.log);
+    moves_after_its_old_name_has_stopped(&mut play);
 }
 
 #[test]

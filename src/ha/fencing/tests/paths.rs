@@ -39,6 +39,7 @@ fn play(levels: &[FenceLevel], goal: Goal, script: &str) {
             "on" => DeviceAnswer::On,
             "off" => DeviceAnswer::Off,
             "done" => DeviceAnswer::Done,
+            "blind" => DeviceAnswer::Unsupported,
             "nothing" => DeviceAnswer::TimedOut,
             _ => failed(says.strip_prefix("failed ").unwrap()),
         });
@@ -67,6 +68,38 @@ fn off_is_believed_when_status_says_so() {
         Goal::Off,
         "status a: nothing\n status b: failed x\n off a: done\n off b: done\n status a: off\n status b: off\n = off acted",
     );
+}
+
+/// As `fence_heuristics_ping` beside a BMC, and `fence_kdump` before one.
+#[test]
+fn who_cannot_tell_goes_first_and_proves_nothing() {
+    let beside = levels(&[&[1, 1], &[1]]);
+    play(
+        &beside,
+        Goal::Off,
+        "status a: blind\n status b: on\n off a: done\n off b: done\n status b: off\n = off acted",
+    );
+    play(
+        &beside,
+        Goal::Off,
+        "status a: blind\n status b: on\n off a: failed no\n status c: on\n off c: done\n status c: off\n = off acted",
+    );
+    play(&beside, Goal::Off, "status a: blind\n status b: off\n = off");
+    let alone = levels(&[&[2], &[1]]);
+    let next = "status b: on\n off b: done\n status b: off\n = off acted";
+    play(&alone, Goal::Off, &format!("status a: blind\n off a: done\n {next}"));
+    play(&alone, Goal::Off, &format!("status a: blind\n off a: nothing\n {next}"));
+    play(
+        &levels(&[&[1]]),
+        Goal::Off,
+        "status a: blind\n off a: done\n = failed a: off: done, status: cannot tell",
+    );
+    play(&levels(&[&[1]]), Goal::Status, "status a: blind\n = failed a: status: cannot tell");
+    // A host that writes its dump has as much time for it as the device may take.
+    let kdump = FenceDevice { agent: "fence_kdump".to_owned(), ..device("a") };
+    let before = [level([kdump]), level([device("b")])];
+    play(&before, Goal::Off, &format!("status a: blind\n off a: done\n wait 10\n {next}"));
+    play(&before, Goal::Off, &format!("status a: blind\n off a: failed no message\n {next}"));
 }
 
 #[test]

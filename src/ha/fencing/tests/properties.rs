@@ -81,8 +81,10 @@ proptest! {
         match verdict {
             Verdict::Off { acted: told } => {
                 prop_assert_eq!(told, acted);
+                // Who cannot tell is not asked again, and counts for nothing.
                 let off = |level: &Vec<Option<DeviceAnswer>>| {
-                    !level.is_empty() && level.iter().all(|said| *said == Some(DeviceAnswer::Off))
+                    level.contains(&Some(DeviceAnswer::Off))
+                        && level.iter().all(|said| matches!(said, None | Some(DeviceAnswer::Off | DeviceAnswer::Unsupported)))
                 };
                 prop_assert!(goal != Goal::On && said.iter().any(off));
             }

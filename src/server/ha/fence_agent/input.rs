@@ -103,7 +103,7 @@ impl Values {
 }
 
 /// The first line of a file that nobody but its owner, root or ourselves, may read.
-fn read_secret(path: &Path) -> Result<String, String> {
+pub fn read_secret(path: &Path) -> Result<String, String> {
     // A pipe must not be waited for.
     let nonblocking = i32::try_from(rustix::fs::OFlags::NONBLOCK.bits()).unwrap_or_default();
     let file = OpenOptions::new().read(true).custom_flags(nonblocking).open(path);

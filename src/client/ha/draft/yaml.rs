@@ -1,0 +1,254 @@
+//! A draft as the file that it becomes.
+
+use std::collections::BTreeSet;
+use std::fmt::Write;
+
+use super::{Device, Draft, Host, Resource};
+
+/// A text as YAML: plain where that cannot be misread, else with quotes.
+fn scalar(text: &str) -> String {
+    let plain = text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '/')
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._-".contains(&byte))
+        && !["null", "true", "false", "yes", "no", "on", "off", "y", "n"]
+            .contains(&text.to_ascii_lowercase().as_str());
+    if plain { text.to_owned() } else { serde_json::Value::from(text).to_string() }
+}
+
+/// A number, time or boolean that is ours, else a text.
+fn setting(text: &str) -> String {
+    if text.bytes().all(|byte| byte.is_ascii_alphanumeric()) { text.to_owned() } else { scalar(text) }
+}
+
+/// `{key: value, ...}` of values that are YAML already.
+fn mapping<'a>(pairs: impl Iterator<Item = (&'a str, String)>) -> String {
+    let pairs: Vec<String> = pairs.map(|(key, value)| format!("{}: {value}", scalar(key))).collect();
+    format!("{{{}}}", pairs.join(", "))
+}
+
+fn texts(pairs: &[(String, String)]) -> String {
+    mapping(pairs.iter().map(|(key, value)| (key.as_str(), scalar(value))))
+}
+
+fn settings(pairs: &[(&'static str, String)]) -> String {
+    mapping(pairs.iter().map(|(key, value)| (*key, setting(value))))
+}
+
+fn list(names: &[String]) -> String {
+    format!("[{}]", names.iter().map(|name| scalar(name)).collect::<Vec<_>>().join(", "))
+}
+
+/// What is written, line by line.
+#[derive(Default)]
+struct File(String);
+
+impl File {
+    fn line(&mut self, text: &str) {
+        // Writing to a String does not fail.
+        let _ = writeln!(self.0, "{text}");
+    }
+
+    fn comment(&mut self, indent: &str, text: &str) {
+        self.line(&format!("{indent}# {}", text.replace(|c: char| c.is_control(), " ")));
+    }
+
+    fn settings(&mut self, indent: &str, settings: &[(&'static str, String)]) {
+        for (key, value) in settings {
+            self.line(&format!("{indent}{key}: {}", setting(value)));
+        }
+    }
+
+    fn host(&mut self, host: &Host) {
+        self.line(&format!("  - hostname: {}", scalar(&host.name)));
+        self.settings("    ", &host.settings);
+        if host.fencing.is_empty() {
+            let bmc = format!("{}-bmc", host.name);
+            self.line("    # How to power it off: without this nothing is ever started elsewhere for it.");
+            self.line("    # fencing:");
+            self.line("    #   - agent: fence_ipmilan");
+            self.line(&format!("    #     parameters: {{ip: {}, username: USER, lanplus: 1}}", scalar(&bmc)));
+            self.line("    #     secrets: {password: /etc/coordinatool/secrets/bmc}");
+            return;
+        }
+        self.line("    fencing:");
+        for level in &host.fencing {
+            for (index, device) in level.iter().enumerate() {
+                let begin = match (level.len(), index) {
+                    (1, _) => "      - ",
+                    (_, 0) => "      - - ",
+                    _ => "        - ",
+                };
+                self.device(begin, device);
+            }
+        }
+    }
+
+    fn device(&mut self, begin: &str, device: &Device) {
+        let indent = " ".repeat(begin.len());
+        self.line(&format!("{begin}agent: {}", scalar(&device.agent)));
+        for (key, pairs) in [("parameters", &device.parameters), ("secrets", &device.secrets)] {
+            if !pairs.is_empty() {
+                self.line(&format!("{indent}{key}: {}", texts(pairs)));
+            }
+        }
+        self.settings(&indent, &device.settings);
+    }
+
+    fn resource(&mut self, resource: &Resource) {
+        self.line(&format!("  - name: {}", scalar(&resource.name)));
+        self.line(&format!("    kind: {}", scalar(&resource.kind)));
+        if resource.parameters.is_empty() {
+            self.line("    parameters: {}");
+        } else {
+            self.line("    parameters:");
+        }
+        for (name, value) in &resource.parameters {
+            self.line(&format!("      {}: {}", scalar(name), scalar(value)));
+        }
+        self.line(&format!("    dependents: {}", list(&resource.dependents)));
+        if !resource.operations.is_empty() {
+            self.line("    operations:");
+        }
+        for (operation, times) in &resource.operations {
+            self.line(&format!("      {operation}: {}", settings(times)));
+        }
+        if !resource.failures.is_empty() {
+            self.line(&format!("    failures: {}", settings(&resource.failures)));
+        }
+    }
+}
+
+/// The file. Hosts that only groups name are the last ones.
+pub fn render(draft: &Draft) -> String {
+    let mut known: BTreeSet<&str> = draft.hosts.iter().map(|host| host.name.as_str()).collect();
+    let named = draft.groups.iter().flat_map(|group| std::iter::once(&group.home).chain(&group.failover));
+    let others: Vec<Host> = named.filter(|name| known.insert(name)).map(|name| Host::named(name)).collect();
+    let mut file = File::default();
+    for note in &draft.notes {
+        file.comment("", note);
+    }
+    if !draft.cluster.is_empty() {
+        file.line("cluster:");
+        file.settings("  ", &draft.cluster);
+    }
+    let head = |file: &mut File, key: &str, empty: bool| {
+        file.line(&format!("{key}:"));
+        if empty {
+            file.line("  []");
+        }
+    };
+    head(&mut file, "hosts", draft.hosts.is_empty() && others.is_empty());
+    draft.hosts.iter().chain(&others).for_each(|host| file.host(host));
+    head(&mut file, "resources", draft.groups.is_empty());
+    draft.groups.iter().flat_map(|group| &group.resources).for_each(|resource| file.resource(resource));
+    head(&mut file, "resource_groups", draft.groups.is_empty());
+    for group in &draft.groups {
+        for note in &group.notes {
+            file.comment("  ", note);
+        }
+        file.line(&format!("  - root: {}", scalar(&group.root)));
+        file.line(&format!("    home_host: {}", scalar(&group.home)));
+        let unknown =
+            if group.failover.is_empty() { "  # fill in which other hosts reach its disks" } else { "" };
+        file.line(&format!("    failover_hosts: {}{unknown}", list(&group.failover)));
+        file.settings("    ", &group.settings);
+    }
+    file.0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::ha::discover::{layout, parse};
+    use crate::client::ha::draft::Group;
+
+    #[test]
+    fn texts_are_quoted_where_they_must_be() {
+        for (text, yaml) in [
+            ("oss1", "oss1"),
+            ("/dev/mapper/ost-0", "/dev/mapper/ost-0"),
+            ("on", "\"on\""),
+            ("10", "\"10\""),
+            ("a: b", "\"a: b\""),
+            ("", "\"\""),
+            ("a\"b\n", "\"a\\\"b\\n\""),
+            ("tank/o #1", "\"tank/o #1\""),
+        ] {
+            assert_eq!(scalar(text), yaml);
+        }
+    }
+
+    #[test]
+    fn the_file_is_halos_with_hints() {
+        let resource = |name: &str| Resource::new(name, "heartbeat/ZFS", &[("pool", name)]);
+        let mut group = Group {
+            root: "a".into(),
+            home: "oss1".into(),
+            failover: vec!["oss2".into()],
+            resources: vec![resource("a"), resource("b")],
+            notes: vec!["b is on oss2 now".into()],
+            ..Group::default()
+        };
+        group.depend_on_root();
+        let draft = Draft { hosts: vec![Host::named("oss1")], groups: vec![group], ..Draft::default() };
+        let text = render(&draft);
+        let lines: Vec<&str> = text.lines().filter(|line| !line.trim_start().starts_with("# ")).collect();
+        let wanted = "hosts:\n  - hostname: oss1\n  - hostname: oss2\nresources:\n  - name: a\n    kind: heartbeat/ZFS\n    \
+                      parameters:\n      pool: a\n    dependents: [b]\n  - name: b\n    kind: heartbeat/ZFS\n    \
+                      parameters:\n      pool: b\n    dependents: []\nresource_groups:\n  - root: a\n    home_host: oss1\n    \
+                      failover_hosts: [oss2]";
+        assert_eq!(lines.join("\n"), wanted);
+        assert!(text.contains("  # b is on oss2 now\n  - root: a\n"));
+    }
+
+    #[test]
+    fn everything_that_a_draft_holds_can_be_read() {
+        let device = |agent: &str| Device {
+            agent: agent.into(),
+            parameters: vec![("ip".into(), "a, b".into())],
+            secrets: vec![("password".into(), "/etc/x".into())],
+            settings: vec![("timeout", "90s".into()), ("attempts", "3".into())],
+        };
+        let levels = vec![vec![device("fence_ipmilan")], vec![device("fence_apc"), device("fence_cdu")]];
+        let settings = vec![("address", "10.0.0.1".to_owned()), ("port", "8001".to_owned())];
+        let resource = Resource {
+            operations: vec![("monitor", vec![("interval", "20s".into()), ("depth", "10".into())])],
+            failures: vec![("retries", "2".into())],
+            ..Resource::new("r", "x/y", &[])
+        };
+        let text = render(&Draft {
+            notes: vec!["read\nme".into()],
+            cluster: vec![("name", "a b".into())],
+            hosts: vec![Host { name: "h".into(), settings, fencing: levels }],
+            groups: vec![Group {
+                root: "r".into(),
+                home: "h".into(),
+                settings: vec![("auto_failback", "true".into())],
+                resources: vec![resource],
+                ..Group::default()
+            }],
+        });
+        let loaded =
+            crate::ha::config::load(&text, "F").unwrap_or_else(|problems| panic!("{problems:?}\n{text}"));
+        let config = loaded.config;
+        let host = &config.hosts["h"];
+        let sizes: Vec<usize> = host.fencing.iter().map(|level| level.devices.len()).collect();
+        assert_eq!((config.settings.cluster.as_str(), host.port, sizes), ("a b", 8001, vec![1, 2]));
+        assert_eq!((host.fencing[0].devices[0].attempts, config.resources["r"].failures.retries), (3, 2));
+        assert!(config.groups["r"].auto_failback && config.resources["r"].monitor_depth == 10);
+    }
+
+    #[test]
+    fn the_file_is_a_good_configuration() {
+        let text = "oss1 oss2 l-OST0000 zfs:a/o\nmds1 - MGS /dev/m\n1 - l-MDT0000 /dev/mapper/on\n";
+        let (groups, _) = layout::groups(&[], &parse::ldev_conf(text, "F").lines, "/mnt");
+        let text = render(&Draft { groups, ..Draft::default() });
+        let config = crate::ha::config::load(&text, "F").map(|loaded| loaded.config);
+        let config = config.unwrap_or_else(|problems| panic!("{problems:?}\n{text}"));
+        assert_eq!((config.hosts.len(), config.groups.len(), config.resources.len()), (4, 3, 4));
+        // What is commented out for the reader to fill in is right as well.
+        let filled = text.replace("    # fencing:", "    fencing:").replace("    #   ", "      ");
+        let config = crate::ha::config::load(&filled, "F").map(|loaded| loaded.config);
+        let config = config.unwrap_or_else(|problems| panic!("{problems:?}\n{filled}"));
+        assert!(config.hosts.values().all(|host| host.fencing.len() == 1));
+    }
+}

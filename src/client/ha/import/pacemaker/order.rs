@@ -1,0 +1,122 @@
+//! From orders and colocations, which may be any graph, to the trees that groups are here.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Colocation, Order};
+
+/// Each resource of an ordered list of sets after the one before; members of a `loose` set only after the whole set before it.
+pub(super) fn of_sets(sets: &[Vec<String>], loose: bool, mandatory: bool) -> Vec<Order> {
+    let mut orders = Vec::new();
+    let mut add = |first: &String, then: &String| {
+        orders.push(Order { first: first.clone(), then: then.clone(), mandatory });
+    };
+    for set in sets.iter().filter(|_| !loose) {
+        set.windows(2).for_each(|pair| add(&pair[0], &pair[1]));
+    }
+    for pair in sets.windows(2) {
+        match loose {
+            true => pair[0].iter().for_each(|first| pair[1].iter().for_each(|then| add(first, then))),
+            false => {
+                pair[0].last().zip(pair[1].first()).into_iter().for_each(|(first, then)| add(first, then))
+            }
+        }
+    }
+    orders
+}
+
+/// All resources of colocated sets are together.
+pub(super) fn colocated_sets(sets: &[Vec<String>], score: i64) -> Vec<Colocation> {
+    let all: Vec<&String> = sets.iter().flatten().collect();
+    let together = |pair: &[&String]| Colocation { resource: pair[1].clone(), with: pair[0].clone(), score };
+    all.windows(2).map(together).collect()
+}
+
+/// Resources that run on one host, as a tree: each with what is started after it, the root first. `orders` are pairs of places in
+/// `members`. Where they are no tree, everything is started one after the other, which keeps all of them; `true` says so.
+pub(super) fn tree(
+    members: usize,
+    orders: &BTreeSet<(usize, usize)>,
+) -> (Vec<usize>, BTreeMap<usize, Vec<usize>>, bool) {
+    let mut before: Vec<BTreeSet<usize>> = vec![BTreeSet::new(); members];
+    let mut next: Vec<Vec<usize>> = vec![Vec::new(); members];
+    for (first, then) in orders {
+        before[*then].insert(*first);
+        next[*first].push(*then);
+    }
+    let mut waits: Vec<usize> = before.iter().map(BTreeSet::len).collect();
+    let mut ready: BTreeSet<usize> = (0..members).filter(|one| waits[*one] == 0).collect();
+    let mut open: BTreeSet<usize> = (0..members).collect();
+    let mut sorted: Vec<usize> = Vec::new();
+    // What is in a circle comes in the order of the file.
+    while let Some(one) = ready.pop_first().or_else(|| open.first().copied()) {
+        if !open.remove(&one) {
+            continue;
+        }
+        sorted.push(one);
+        for then in &next[one] {
+            waits[*then] = waits[*then].saturating_sub(1);
+            if waits[*then] == 0 {
+                ready.insert(*then);
+            }
+        }
+    }
+    let mut after: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
+    if let Some(parents) = parents(&sorted, &before) {
+        for (child, parent) in parents {
+            after.entry(parent).or_default().push(child);
+        }
+        return (sorted, after, false);
+    }
+    sorted.windows(2).for_each(|pair| after.entry(pair[0]).or_default().push(pair[1]));
+    (sorted, after, true)
+}
+
+/// The one after which each resource is started, if that keeps all orders: the others are before that one.
+fn parents(sorted: &[usize], before: &[BTreeSet<usize>]) -> Option<Vec<(usize, usize)>> {
+    let (root, others) = sorted.split_first()?;
+    let place: BTreeMap<usize, usize> = sorted.iter().enumerate().map(|(place, one)| (*one, place)).collect();
+    let mut above: BTreeMap<usize, usize> = BTreeMap::new();
+    let mut parents = Vec::new();
+    for one in others {
+        let parent = *before[*one].iter().max_by_key(|first| place.get(first))?;
+        let mut left = before[*one].clone();
+        let mut at = Some(parent);
+        while let Some(next) = at.filter(|_| !left.is_empty()) {
+            left.remove(&next);
+            at = above.get(&next).copied();
+        }
+        if !left.is_empty() || place.get(&parent) > place.get(one) {
+            return None;
+        }
+        above.insert(*one, parent);
+        parents.push((*one, parent));
+    }
+    before[*root].is_empty().then_some(parents)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn orders_become_trees_where_they_can() {
+        // members, orders, who starts after whom, whether that is more than was asked for
+        type Row = (usize, &'static [(usize, usize)], &'static [(usize, &'static [usize])], bool);
+        let table: &[Row] = &[
+            (1, &[], &[], false),
+            (3, &[(0, 1), (0, 2)], &[(0, &[1, 2])], false),
+            (3, &[(2, 0), (2, 1)], &[(2, &[0, 1])], false),
+            (3, &[(0, 1), (1, 2), (0, 2)], &[(0, &[1]), (1, &[2])], false),
+            // Two roots, a diamond, a circle.
+            (2, &[], &[(0, &[1])], true),
+            (4, &[(0, 1), (0, 2), (1, 3), (2, 3)], &[(0, &[1]), (1, &[2]), (2, &[3])], true),
+            (2, &[(0, 1), (1, 0)], &[(0, &[1])], true),
+        ];
+        for (members, orders, wanted, more) in table {
+            let (sorted, after, chain) = tree(*members, &orders.iter().copied().collect());
+            let wanted: BTreeMap<usize, Vec<usize>> =
+                wanted.iter().map(|(one, then)| (*one, then.to_vec())).collect();
+            assert_eq!((after, chain, sorted.len()), (wanted, *more, *members), "{orders:?}");
+        }
+    }
+}

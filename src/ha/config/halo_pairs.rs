@@ -1,0 +1,222 @@
+//! HALO's configuration as it was until July 2026 (its commit 580ea86): resources below their hosts, each with at most one that
+//! it `requires`, and `failover_pairs`. It is made into today's form, with the places where everything was written.
+
+use std::collections::BTreeMap;
+
+use super::problem::shown;
+use super::read::Reader;
+use super::yaml::{Key, Node, Place, Value};
+
+type Entry = (Key, Node);
+
+/// The same configuration in today's form; any other is left as it is.
+pub(super) fn current(reader: &mut Reader, root: Node) -> Node {
+    let Value::Map(entries) = &root.value else { return root };
+    let has = |name: &str| entries.iter().any(|(key, _)| key.text == name);
+    let hosts = entries.iter().find(|(key, _)| key.text == "hosts").map(|(_, node)| node);
+    let below_hosts = list(hosts).iter().any(|host| field(host, "resources").is_some());
+    if has("resources") || has("resource_groups") || !(below_hosts || has("failover_pairs")) {
+        return root;
+    }
+    let pairs = pairs(reader, entries.iter().find(|(key, _)| key.text == "failover_pairs"));
+    let mut all = Written::default();
+    let mut kept: Vec<Entry> = Vec::new();
+    for (key, node) in entries {
+        match (key.text.as_str(), &node.value) {
+            ("failover_pairs", _) => {}
+            ("hosts", Value::List(hosts)) => {
+                let hosts =
+                    hosts.iter().enumerate().map(|(index, host)| all.host(reader, index, host, &pairs));
+                kept.push((key.clone(), Node::new(node.place, Value::List(hosts.collect()))));
+            }
+            _ => kept.push((key.clone(), node.clone())),
+        }
+    }
+    for (name, items) in [("resources", all.resources), ("resource_groups", all.groups)] {
+        kept.push(entry(root.place, name, Value::List(items)));
+    }
+    Node::new(root.place, Value::Map(kept))
+}
+
+/// Hosts as they are spelled, with their partners.
+type Pairs = BTreeMap<String, Vec<Node>>;
+
+fn pairs(reader: &mut Reader, entry: Option<&Entry>) -> Pairs {
+    let mut pairs = Pairs::new();
+    for (index, node) in list(entry.map(|(_, node)| node)).iter().enumerate() {
+        match list(Some(node)) {
+            [one, other] => {
+                for (host, partner) in [(one, other), (other, one)] {
+                    let host = scalar(host).unwrap_or_default().to_owned();
+                    pairs.entry(host).or_default().push(partner.clone());
+                }
+            }
+            _ => {
+                let message = format!("two hosts are expected, not {}", node.describe());
+                reader.error(node.place, &format!("failover_pairs[{index}]"), message);
+            }
+        }
+    }
+    pairs
+}
+
+/// What was found below hosts.
+#[derive(Default)]
+struct Written {
+    resources: Vec<Node>,
+    groups: Vec<Node>,
+}
+
+impl Written {
+    /// Takes the resources of a host, and gives the host without them.
+    fn host(&mut self, reader: &mut Reader, index: usize, host: &Node, pairs: &Pairs) -> Node {
+        let Value::Map(entries) = &host.value else { return host.clone() };
+        let resources: &[Entry] = match field(host, "resources").map(|node| &node.value) {
+            Some(Value::Map(resources)) => resources,
+            _ => &[],
+        };
+        let mut dependents: BTreeMap<&str, Vec<Node>> =
+            resources.iter().map(|(key, _)| (key.text.as_str(), Vec::new())).collect();
+        let home = Home::of(host, pairs);
+        for (key, resource) in resources {
+            let Some(required) = field(resource, "requires").filter(|node| !node.is_null()) else {
+                self.groups.push(home.group(key));
+                continue;
+            };
+            match scalar(required).and_then(|name| dependents.get_mut(name)) {
+                Some(dependents) => dependents.push(Node::new(key.place, text(&key.text))),
+                None => {
+                    let path = format!("hosts[{index}].resources.{}.requires", shown(&key.text));
+                    let message = format!("this host has no resource {}", required.describe());
+                    reader.error(required.place, &path, message);
+                }
+            }
+        }
+        for (key, resource) in resources {
+            let mut entries = vec![entry(key.place, "name", text(&key.text))];
+            if let Value::Map(given) = &resource.value {
+                entries.extend(given.iter().filter(|(key, _)| key.text != "requires").cloned());
+            }
+            let dependents = dependents.remove(key.text.as_str()).unwrap_or_default();
+            entries.push(entry(key.place, "dependents", Value::List(dependents)));
+            self.resources.push(Node::new(key.place, Value::Map(entries)));
+        }
+        let kept = entries.iter().filter(|(key, _)| key.text != "resources").cloned().collect();
+        Node::new(host.place, Value::Map(kept))
+    }
+}
+
+/// Where the groups of a host run.
+struct Home {
+    name: Option<Node>,
+    partners: Vec<Node>,
+}
+
+impl Home {
+    fn of(host: &Node, pairs: &Pairs) -> Self {
+        let name = field(host, "hostname").cloned();
+        let partners = name.as_ref().and_then(scalar).and_then(|name| pairs.get(name));
+        Self { partners: partners.cloned().unwrap_or_default(), name }
+    }
+
+    fn group(&self, root: &Key) -> Node {
+        let mut entries = vec![entry(root.place, "root", text(&root.text))];
+        if let Some(name) = &self.name {
+            entries.push((Key { place: name.place, text: "home_host".to_owned() }, name.clone()));
+            entries.push(entry(name.place, "failover_hosts", Value::List(self.partners.clone())));
+        }
+        Node::new(root.place, Value::Map(entries))
+    }
+}
+
+fn list(node: Option<&Node>) -> &[Node] {
+    match node.map(|node| &node.value) {
+        Some(Value::List(items)) => items,
+        _ => &[],
+    }
+}
+
+fn field<'a>(node: &'a Node, name: &str) -> Option<&'a Node> {
+    let Value::Map(entries) = &node.value else { return None };
+    entries.iter().find(|(key, _)| key.text == name).map(|(_, node)| node)
+}
+
+fn scalar(node: &Node) -> Option<&str> {
+    match &node.value {
+        Value::Scalar { text, .. } => Some(text),
+        Value::List(_) | Value::Map(_) => None,
+    }
+}
+
+fn text(text: &str) -> Value {
+    Value::Scalar { text: text.to_owned(), quoted: true }
+}
+
+fn entry(place: Place, name: &str, value: Value) -> Entry {
+    (Key { place, text: name.to_owned() }, Node::new(place, value))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::ha::config::load;
+
+    const OLD: &str = "\
+hosts:
+- hostname: oss1:8000
+  fence_agent: powerman
+  fence_parameters: null
+  resources:
+    ost_a: {kind: lustre/Lustre, parameters: {target: a/ost, mountpoint: /mnt/a, type: ost}, requires: pool_a}
+    pool_a: {kind: heartbeat/ZFS, parameters: {pool: a}, requires: null}
+- hostname: oss2
+  fence_agent: powerman
+  resources:
+    pool_b: {kind: heartbeat/ZFS, parameters: {pool: b}}
+failover_pairs: [[oss1:8000, oss2]]
+";
+    const NEW: &str = "\
+hosts: [{hostname: oss1:8000, fence_agent: powerman}, {hostname: oss2, fence_agent: powerman}]
+resources:
+- {name: ost_a, kind: lustre/Lustre, parameters: {target: a/ost, mountpoint: /mnt/a, type: ost}, dependents: []}
+- {name: pool_a, kind: heartbeat/ZFS, parameters: {pool: a}, dependents: [ost_a]}
+- {name: pool_b, kind: heartbeat/ZFS, parameters: {pool: b}, dependents: []}
+resource_groups:
+- {root: pool_a, home_host: oss1:8000, failover_hosts: [oss2]}
+- {root: pool_b, home_host: oss2, failover_hosts: [oss1:8000]}
+";
+
+    #[test]
+    fn it_means_the_same_as_todays_form() {
+        let old = load(OLD, "f").expect("old");
+        assert_eq!((old.warnings.len(), old.resource_lines["ost_a"]), (0, 6));
+        assert_eq!(old.config, load(NEW, "f").expect("new").config);
+        // Without pairs nothing fails over, as in HALO.
+        let alone =
+            load(&OLD.replace("failover_pairs: [[oss1:8000, oss2]]", ""), "f").expect("no pairs").config;
+        assert!(alone.groups.values().all(|group| group.failover.is_empty()) && alone.groups.len() == 2);
+    }
+
+    #[test]
+    fn what_is_wrong_is_told_where_it_was_written() {
+        for (old, new, line, says) in [
+            ("requires: pool_a", "requires: pool_b", 6, "no resource \"pool_b\""),
+            ("[[oss1:8000, oss2]]", "[[oss1:8000, oss3]]", 12, "no host \"oss3\""),
+            ("[[oss1:8000, oss2]]", "[[oss1:8000]]", 12, "two hosts are expected"),
+            ("kind: heartbeat/ZFS, parameters: {pool: b}", "knd: x", 11, "unknown key"),
+            ("pool_b:", "pool_a:", 11, "there already, in line 7"),
+        ] {
+            let problems = load(&OLD.replace(old, new), "f").expect_err(new);
+            assert!(
+                problems.iter().any(|problem| problem.line == line && problem.to_string().contains(says)),
+                "{new}: {problems:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn toml_is_called_by_its_name() {
+        let text = "failover_pairs = [\n  [\"a:1\", \"b:2\"]\n]\n\n[[hosts]]\nhostname = \"a:1\"\n";
+        let problems = load(text, "f").expect_err("TOML");
+        assert!(problems.len() == 1 && problems[0].to_string().contains("tomllib"), "{problems:?}");
+    }
+}

@@ -1,0 +1,194 @@
+//! What is started after what: what `after` says, and the order of Lustre's targets.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use super::read::Reader;
+use super::resource::Raw;
+use super::yaml::Place;
+use crate::ha::ids::ResourceId;
+use crate::ha::protocol::ResourceSpec;
+use crate::ha::storage;
+
+/// An entry of an `after`: where it is, and which resources it means.
+pub(super) struct After {
+    pub place: Place,
+    pub path: String,
+    pub resources: Vec<usize>,
+}
+
+/// What each resource is started after.
+pub(super) struct Order {
+    /// By `after`, its own or that of its group.
+    pub after: Vec<Vec<ResourceId>>,
+    /// Lustre's targets that it needs.
+    pub targets: Vec<Arc<[ResourceId]>>,
+}
+
+/// Tells of what waits for itself. `parent` is what each resource depends on, `after` what was written for it.
+pub(super) fn order(
+    reader: &mut Reader,
+    raw: &[Raw],
+    parent: &[Option<usize>],
+    mut after: Vec<Vec<After>>,
+) -> Order {
+    let sequence = match sequence(parent, &after) {
+        Ok(sequence) => sequence,
+        Err(circle) => {
+            let names: Vec<&str> = circle.iter().map(|at| raw[*at].spec.id.as_str()).collect();
+            let written = circle.iter().find_map(|at| after[*at].first());
+            let (place, path) =
+                written.map_or((Place::default(), ""), |written| (written.place, &*written.path));
+            let message = format!("these wait for each other: {}", names.join(" after "));
+            reader.error(place, path, message);
+            after.iter_mut().for_each(Vec::clear);
+            Vec::new()
+        }
+    };
+    let names = |all: &Vec<After>| {
+        let all: BTreeSet<usize> = all.iter().flat_map(|after| after.resources.iter().copied()).collect();
+        all.into_iter().map(|at| raw[at].spec.id.clone()).collect()
+    };
+    Order { targets: targets(raw, parent, &after, &sequence), after: after.iter().map(names).collect() }
+}
+
+/// Every resource after all that it waits for, or a circle.
+fn sequence(parent: &[Option<usize>], after: &[Vec<After>]) -> Result<Vec<usize>, Vec<usize>> {
+    let before = |at: usize| {
+        parent[at].into_iter().chain(after[at].iter().flat_map(|after| &after.resources).copied())
+    };
+    let mut open: Vec<usize> = (0..parent.len()).map(|at| before(at).count()).collect();
+    let mut followers: Vec<Vec<usize>> = vec![Vec::new(); parent.len()];
+    for at in 0..parent.len() {
+        before(at).for_each(|before| followers[before].push(at));
+    }
+    let mut ready: VecDeque<usize> = (0..parent.len()).filter(|at| open[*at] == 0).collect();
+    let mut sequence = Vec::new();
+    while let Some(next) = ready.pop_front() {
+        sequence.push(next);
+        for follower in &followers[next] {
+            open[*follower] -= 1;
+            if open[*follower] == 0 {
+                ready.push_back(*follower);
+            }
+        }
+    }
+    let Some(mut at) = open.iter().position(|open| *open > 0) else { return Ok(sequence) };
+    // Whatever is left waits for something that is left: going back leads into a circle.
+    let mut way = Vec::new();
+    while !way.contains(&at) {
+        way.push(at);
+        at = before(at).find(|before| open[*before] > 0).unwrap_or(at);
+    }
+    let begin = way.iter().position(|step| *step == at).unwrap_or(0);
+    way.push(at);
+    Err(way.split_off(begin))
+}
+
+/// What a target is for, in the order in which Lustre wants them: without its MGS a new target does not start, and clients
+/// and OSTs look for the MDTs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Role {
+    Mgs = 1,
+    Mdt0000,
+    Mdt,
+    Ost,
+}
+
+/// Lustre's targets that each one is started after. What was written may turn the order round: whoever waits for another one
+/// counts as what that is, at least.
+fn targets(
+    raw: &[Raw],
+    parent: &[Option<usize>],
+    after: &[Vec<After>],
+    sequence: &[usize],
+) -> Vec<Arc<[ResourceId]>> {
+    let mut found: Vec<Arc<[ResourceId]>> = vec![Arc::from([]); raw.len()];
+    let mut rank = vec![0; raw.len()];
+    // By the name of the file system, then by rank.
+    let mut ranked: BTreeMap<String, BTreeMap<usize, Vec<usize>>> = BTreeMap::new();
+    let mut roles = vec![None; raw.len()];
+    for at in sequence {
+        let before =
+            parent[*at].into_iter().chain(after[*at].iter().flat_map(|after| &after.resources).copied());
+        rank[*at] = before.map(|before| rank[before]).max().unwrap_or(0);
+        if let Some((name, role)) = role(&raw[*at].spec) {
+            rank[*at] = rank[*at].max(role as usize);
+            ranked.entry(name).or_default().entry(rank[*at]).or_default().push(*at);
+            roles[*at] = Some(role);
+        }
+    }
+    // One MGS may serve many file systems.
+    let servers: Vec<usize> = (0..raw.len()).filter(|at| roles[*at] == Some(Role::Mgs)).collect();
+    for ranks in ranked.values() {
+        let own = ranks.values().flatten().any(|at| roles[*at] == Some(Role::Mgs));
+        for (present, members) in ranks {
+            let lower = ranks.range(..present).flat_map(|(_, members)| members);
+            let others = servers.iter().filter(|at| !own && rank[**at] < *present);
+            let before: Arc<[ResourceId]> = lower.chain(others).map(|at| raw[*at].spec.id.clone()).collect();
+            for member in members {
+                found[*member] = Arc::clone(&before);
+            }
+        }
+    }
+    found
+}
+
+/// The role of a Lustre target, and its file system, by the names that people give: of the resource, the device, or the
+/// directory. `scratch-MDT0000`, `ost3`, `/dev/mapper/mgs`.
+fn role(spec: &ResourceSpec) -> Option<(String, Role)> {
+    let kind = spec.kind.to_ascii_lowercase();
+    let mounted = spec.parameters.get("fstype").is_some_and(|kind| kind.trim() == "lustre");
+    if (!kind.ends_with("/lustre") && !mounted) || storage::is_remote(spec) {
+        return None;
+    }
+    let last = |name: &str| spec.parameters.get(name)?.trim_end_matches('/').rsplit('/').next();
+    let names = [Some(spec.id.as_str()), storage::device(spec).and_then(|device| device.rsplit('/').next())];
+    let names = names.into_iter().chain(["mountpoint", "directory"].map(last));
+    names.flatten().find_map(role_by)
+}
+
+fn role_by(name: &str) -> Option<(String, Role)> {
+    let name = name.to_ascii_lowercase();
+    for (word, role) in [("mgs", Role::Mgs), ("mgt", Role::Mgs), ("mdt", Role::Mdt), ("ost", Role::Ost)] {
+        for (at, _) in name.match_indices(word) {
+            let (before, rest) = (&name[..at], &name[at + word.len()..]);
+            let index: &str = rest.split(|c: char| !c.is_ascii_hexdigit()).next().unwrap_or_default();
+            let word_ends = role == Role::Mgs || !rest.starts_with(|c: char| c.is_ascii_alphabetic());
+            if before.ends_with(|c: char| c.is_ascii_alphabetic()) || !word_ends {
+                continue;
+            }
+            let first = role == Role::Mdt && index.bytes().all(|digit| digit == b'0');
+            let system = before.trim_end_matches(|c: char| !c.is_ascii_alphanumeric()).to_owned();
+            return Some((system, if first { Role::Mdt0000 } else { role }));
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn roles_by_name() {
+        let role = |name: &str| role_by(name).map(|(system, role)| (system, role as usize));
+        for (name, system, rank) in [
+            ("mgs", "", 1),
+            ("MGT", "", 1),
+            ("mgs_mdt0", "", 1),
+            ("mdt", "", 2),
+            ("mdt0", "", 2),
+            ("scratch-MDT0000", "scratch", 2),
+            ("scratch-MDT000a", "scratch", 3),
+            ("mdt1", "", 3),
+            ("home_ost12", "home", 4),
+            ("OST0000", "", 4),
+        ] {
+            assert_eq!(role(name), Some((system.to_owned(), rank)), "{name}");
+        }
+        for name in ["host0", "ghost", "ostrich", "pool1", "vol"] {
+            assert_eq!(role(name), None, "{name}");
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! Groups that run, but have nowhere to fail over to: to be mended before it matters.
+
+use std::collections::BTreeMap;
+
+use super::machine::Engine;
+use super::placement::Obstacle;
+use crate::ha::ids::{GroupId, HostId};
+use crate::ha::status::{Alert, Phase, Severity};
+use crate::time::Now;
+
+/// So many groups are named in one alert.
+const NAMED: usize = 8;
+
+impl Engine {
+    /// One alert for all groups of a host that have the same reason.
+    pub(super) fn without_failover(&self, now: Now) -> Vec<Alert> {
+        let mut found: BTreeMap<(HostId, Vec<Obstacle>), Vec<&GroupId>> = BTreeMap::new();
+        for group in self.config.groups.values().filter(|group| !group.failover.is_empty()) {
+            let runs = self.groups.get(&group.id).is_some_and(|entry| entry.phase == Phase::Running);
+            if !runs || !self.acts() || !self.is_managed(&group.id) {
+                continue;
+            }
+            let Some(location) = self.location(group) else { continue };
+            let others = group.hosts().filter(|host| **host != location);
+            let obstacles: Result<Vec<Obstacle>, ()> =
+                others.map(|host| self.can_run_on(now, group, host).err().ok_or(())).collect();
+            if let Ok(obstacles) = obstacles {
+                found.entry((location, obstacles)).or_default().push(&group.id);
+            }
+        }
+        let alert = |((host, obstacles), groups): ((HostId, Vec<Obstacle>), Vec<&GroupId>)| {
+            let mut names: Vec<String> = groups.iter().take(NAMED).map(ToString::to_string).collect();
+            if groups.len() > NAMED {
+                names.push(format!("{} others", groups.len() - NAMED));
+            }
+            let why: Vec<String> = obstacles.iter().map(ToString::to_string).collect();
+            Alert {
+                severity: Severity::Warning,
+                object: host.to_string(),
+                text: format!("nowhere to fail over to for {}: {}", names.join(", "), why.join(", ")),
+                command: obstacles.iter().find_map(Obstacle::command),
+                since: self.hosts.get(&host).map_or(self.begun_at, |host| host.since.0),
+            }
+        };
+        found.into_iter().map(alert).collect()
+    }
+}

@@ -1,0 +1,62 @@
+//! What is started after what, across groups and hosts. A predecessor that runs anywhere holds up nobody, and one that does
+//! not come is waited for no longer than [`PATIENCE`]: a Lustre target can mostly start without its MGS, since it keeps a copy
+//! of its configuration (`server_start_targets` in `obd_mount_server.c`: only a new or changed one must register).
+
+use std::time::Duration;
+
+use super::machine::Engine;
+use super::timers::Timer;
+use crate::ha::config::Group;
+use crate::ha::ids::ResourceId;
+use crate::ha::status::Phase;
+use crate::time::{Mono, Now};
+
+/// For so long after a predecessor went down others wait for it.
+const PATIENCE: Duration = Duration::from_secs(300);
+
+impl Engine {
+    /// Whether a resource that could be started waits for others. Says for which.
+    pub(super) fn awaits_predecessor(
+        &mut self,
+        now: Now,
+        group: &Group,
+        member: &ResourceId,
+        waits: &mut Vec<String>,
+    ) -> bool {
+        let Some(resource) = self.config.resources.get(member).cloned() else { return false };
+        let targets = resource.targets_before.iter().filter(|_| self.config.settings.lustre_order);
+        let awaited = resource.after.iter().chain(targets).find_map(|before| {
+            let until = self.comes_until(now, before).filter(|until| now.mono < *until)?;
+            Some((before, until))
+        });
+        let Some((before, until)) = awaited else { return false };
+        let seconds = until.since(now.mono).as_secs_f64().ceil();
+        waits.push(format!("{member} starts after {before}, which does not run yet, or in {seconds:.0} s"));
+        self.timers.by(Timer::Group(group.id.clone()), until);
+        self.held_back.insert(group.id.clone());
+        true
+    }
+
+    /// Until when a resource that does not run is waited for. `None`: it runs, or nobody will start it.
+    fn comes_until(&self, now: Now, resource: &ResourceId) -> Option<Mono> {
+        let (_, subject) = self.subject_of(resource)?;
+        if subject.on.values().any(|known| known.is_running()) {
+            return None;
+        }
+        let group = self.config.groups.get(&self.config.resources.get(resource)?.group)?;
+        let stopped = self.state.groups.get(&group.id).is_some_and(|flags| flags.stopped);
+        if stopped || !self.is_managed(&group.id) || self.is_to_be_down(resource) {
+            return None;
+        }
+        let entry = self.groups.get(&group.id).filter(|entry| entry.phase != Phase::Frozen)?;
+        let mut at = Some(resource);
+        while let Some(name) = at {
+            // What failed everywhere is tried again, but nobody knows when it will start.
+            if self.has_failed_everywhere(now, group, name) {
+                return None;
+            }
+            at = self.config.resources.get(name)?.parent.as_ref();
+        }
+        Some(entry.down_since + PATIENCE)
+    }
+}

@@ -1,0 +1,60 @@
+//! What is started after what.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::play::{Play, pair};
+use crate::ha::config::Config;
+use crate::ha::status::Phase;
+
+/// The second group is started after the first one's target.
+fn ordered() -> Config {
+    let mut config = pair();
+    let pool = config.resources.get_mut("pool1").unwrap();
+    Arc::make_mut(pool).after = vec!["ost0".into()];
+    config
+}
+
+fn at(play: &Play, line: &str) -> Option<usize> {
+    play.log.iter().position(|logged| logged == line)
+}
+
+#[test]
+fn a_group_waits_for_its_predecessor_on_another_host() {
+    let mut play = Play::new(ordered());
+    play.host("h0").hung.insert(("start", "ost0".into()));
+    play.until("the first is being started", |play| at(play, "start ost0 h0").is_some());
+    play.run(Duration::from_secs(20));
+    assert_eq!((at(&play, "start pool1 h1"), play.group("pool1").phase), (None, Phase::Planned));
+    let waits = play.group("pool1").waits_for.join("; ");
+    assert!(waits.contains("pool1 starts after ost0"), "{waits}");
+    play.end("h0", 0);
+    play.runs_on("h0", "h1");
+}
+
+#[test]
+fn a_predecessor_that_runs_elsewhere_holds_up_no_failover() {
+    let mut play = Play::new(ordered());
+    play.runs_on("h0", "h1");
+    play.crash("h1");
+    let before = play.now.mono;
+    play.runs_on("h0", "h0");
+    assert!(play.now.mono.since(before) < Duration::from_secs(15));
+}
+
+#[test]
+fn a_predecessor_that_cannot_start_is_not_waited_for() {
+    // It fails everywhere.
+    let mut play = Play::new(ordered());
+    for host in ["h0", "h1"] {
+        play.host(host).codes.insert(("start", "ost0".into()), 1);
+    }
+    play.until("the second runs", |play| play.is_on("pool1", "h1"));
+    assert_eq!(play.group("pool0").phase, Phase::Failed);
+    // It hangs.
+    let mut play = Play::new(ordered());
+    play.host("h0").hung.insert(("start", "ost0".into()));
+    play.run(Duration::from_secs(290));
+    assert_eq!(at(&play, "start pool1 h1"), None);
+    play.until("the second runs", |play| play.is_on("pool1", "h1"));
+}

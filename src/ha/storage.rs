@@ -1,0 +1,155 @@
+//! Which storage the parameters of a resource name. That is what a resource is, whatever its name and its other parameters:
+//! it must never be in use on two servers.
+
+use std::collections::BTreeMap;
+
+use super::protocol::ResourceSpec;
+
+/// Parameters that name a device in any agent: `lustre/Lustre` and `site/...` (`target`), LLNL's `lustre` (`dataset`),
+/// `heartbeat/Filesystem` (`device`).
+const DEVICES: [&str; 3] = ["target", "dataset", "device"];
+/// What names a part of a `pool`, as `name` in `ceph/rbd`: then the pool alone is not what is used.
+const PARTS: [&str; 3] = ["name", "image", "volume"];
+/// Agents of resource-agents 4.12 that use a device together with others, or call something else so.
+const SHARING: [&str; 3] = ["heartbeat/sfex", "heartbeat/ICP", "heartbeat/symlink"];
+/// File systems of other machines, which any number of hosts may mount (`CLUSTERSAFE` in `heartbeat/Filesystem` 4.12).
+const REMOTE: [&str; 9] = ["nfs", "nfs4", "efs", "smbfs", "cifs", "glusterfs", "ceph", "cvfs", "lustre"];
+
+/// The device that a resource uses: a block device (`/dev/mapper/ost0`, `UUID=...`) or a ZFS dataset (`tank/ost0`).
+pub fn device(spec: &ResourceSpec) -> Option<&str> {
+    device_parameter(&spec.kind, &spec.parameters).map(|(_, value)| value)
+}
+
+/// The ZFS pool that a resource imports.
+pub fn pool(spec: &ResourceSpec) -> Option<&str> {
+    pool_parameter(&spec.parameters)
+}
+
+/// Whether a resource is a file system of another machine, which may be mounted on many hosts.
+pub fn is_remote(spec: &ResourceSpec) -> bool {
+    let parameters = &spec.parameters;
+    let kind = parameters.get("fstype").is_some_and(|kind| REMOTE.contains(&kind.trim()));
+    // A Lustre target has a device, a client has `NID:/FSNAME`.
+    let named = DEVICES.iter().filter_map(|name| parameters.get(*name)).any(|value| names_server(value));
+    let local = device(spec).is_some_and(|device| device.starts_with("/dev/"));
+    spec.kind != "lustre/Lustre" && !local && (kind || named)
+}
+
+/// Names of the parameters that say which storage a resource uses. Empty: they do not say it.
+pub(super) fn naming(kind: &str, parameters: &BTreeMap<String, String>) -> Vec<&'static str> {
+    let device = device_parameter(kind, parameters).map(|(name, _)| name);
+    device.into_iter().chain(pool_parameter(parameters).map(|_| "pool")).collect()
+}
+
+fn device_parameter<'a>(
+    kind: &str,
+    parameters: &'a BTreeMap<String, String>,
+) -> Option<(&'static str, &'a str)> {
+    if SHARING.contains(&kind) {
+        return None;
+    }
+    DEVICES.iter().find_map(|name| {
+        let value = parameters.get(*name)?.trim().trim_end_matches('/');
+        let fits = if *name == "dataset" { !value.is_empty() } else { is_device(value) };
+        fits.then_some((*name, value))
+    })
+}
+
+fn pool_parameter(parameters: &BTreeMap<String, String>) -> Option<&str> {
+    let whole = !PARTS.iter().any(|part| parameters.contains_key(*part));
+    parameters.get("pool").map(|pool| pool.trim()).filter(|pool| whole && !pool.is_empty())
+}
+
+/// `/dev/sda`, `UUID=...`, `-L ost0`, `tank/ost0`; not `eth0`, `/srv/www`, `iqn...` or `server:/home`.
+fn is_device(value: &str) -> bool {
+    let tagged = ["UUID=", "LABEL=", "PARTUUID=", "PARTLABEL=", "-U", "-L"];
+    let dataset = || {
+        let letter = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.:/ ".contains(&byte);
+        value.contains('/')
+            && value.starts_with(|first: char| first.is_ascii_alphabetic())
+            && value.bytes().all(letter)
+    };
+    value.starts_with("/dev/")
+        || tagged.iter().any(|tag| value.starts_with(tag))
+        || (!names_server(value) && dataset())
+}
+
+/// `server:/home`, `10.1.0.1@tcp:/lustre`, `//server/share`, `http://...`.
+fn names_server(value: &str) -> bool {
+    value.starts_with("//") || value.contains(":/")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn spec(kind: &str, parameters: &str) -> ResourceSpec {
+        let pairs = parameters.split(", ").filter_map(|pair| pair.split_once(": "));
+        ResourceSpec {
+            id: "r".into(),
+            kind: kind.to_owned(),
+            parameters: pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+        }
+    }
+
+    #[test]
+    fn what_parameters_name() {
+        // kind, parameters, device, pool, remote
+        for (kind, parameters, its_device, its_pool, remote) in [
+            (
+                "lustre/Lustre",
+                "target: /dev/mapper/ost0, mountpoint: /mnt/ost0",
+                Some("/dev/mapper/ost0"),
+                None,
+                false,
+            ),
+            ("lustre/Lustre", "target: tank/ost0, mountpoint: /mnt/ost0", Some("tank/ost0"), None, false),
+            ("llnl/lustre", "dataset: tank/ost0, mountpoint: /mnt/ost0", Some("tank/ost0"), None, false),
+            ("llnl/zpool", "pool: tank, import_options: -f", None, Some("tank"), false),
+            ("site/mount", "device: /dev/sdb1, target: /mnt/a", Some("/dev/sdb1"), None, false),
+            ("site/mount", "device: UUID=12-34, directory: /a", Some("UUID=12-34"), None, false),
+            ("site/address", "device: eth0, ip: 10.0.0.1", None, None, false),
+            ("heartbeat/iscsi", "target: iqn.2026-01.example:a, portal: 10.0.0.1", None, None, false),
+            ("heartbeat/symlink", "target: /srv/a, link: /b", None, None, false),
+            ("heartbeat/sfex", "device: /dev/sdb1, index: 2", None, None, false),
+            ("ceph/rbd", "pool: rbd, name: one", None, None, false),
+            (
+                "heartbeat/Filesystem",
+                "device: 10.8.0.5:/home, directory: /home, fstype: nfs",
+                None,
+                None,
+                true,
+            ),
+            ("heartbeat/Filesystem", "device: //server/share, directory: /s, fstype: cifs", None, None, true),
+            ("heartbeat/Filesystem", "device: volume, directory: /s, fstype: glusterfs", None, None, true),
+            (
+                "heartbeat/Filesystem",
+                "device: 10.1.0.1@tcp:/lustre, directory: /l, fstype: lustre",
+                None,
+                None,
+                true,
+            ),
+            (
+                "heartbeat/Filesystem",
+                "device: /dev/sdb, directory: /l, fstype: lustre",
+                Some("/dev/sdb"),
+                None,
+                false,
+            ),
+            (
+                "heartbeat/Filesystem",
+                "device: /dev/sdb, directory: /l, fstype: xfs",
+                Some("/dev/sdb"),
+                None,
+                false,
+            ),
+        ] {
+            let spec = spec(kind, parameters);
+            assert_eq!(
+                (device(&spec), pool(&spec), is_remote(&spec)),
+                (its_device, its_pool, remote),
+                "{kind} {parameters}"
+            );
+        }
+    }
+}
