@@ -9,6 +9,8 @@ mod asking;
 mod baselines;
 #[path = "hsm/bench.rs"]
 mod bench;
+#[path = "hsm/document.rs"]
+mod document;
 #[path = "hsm/drain.rs"]
 mod drain;
 #[path = "hsm/events.rs"]
@@ -43,7 +45,6 @@ use std::time::Instant;
 use clap::Parser;
 
 use bench::Bench;
-use table::Line;
 
 #[derive(Debug, Parser)]
 #[command(about = "Measures the HSM coordinator")]
@@ -63,7 +64,7 @@ struct Options {
     /// Only with this store (repeatable)
     #[arg(long = "store")]
     stores: Vec<server::Store>,
-    /// Put the table into this document, between the lines that say so
+    /// Put the rows that matter most into this document, between the lines that say so
     #[arg(long, value_name = "FILE")]
     document: Option<std::path::PathBuf>,
     /// Rows to measure (default: all)
@@ -131,7 +132,8 @@ fn main() -> ExitCode {
         // Nothing else runs yet. (Temporary files are made there.)
         tempfile::env::override_temp_dir(directory).expect("nothing was made yet");
     }
-    println!("{}\n", machine::describe());
+    let machine = machine::describe();
+    println!("{machine}\n");
     server::keep_to_load_cores();
     raise_file_limit();
     let begun = Instant::now();
@@ -152,15 +154,10 @@ fn main() -> ExitCode {
         println!("{}", table::HEAD);
         bench.lines().iter().for_each(|line| println!("{}", line.markdown()));
     }
-    if let Some(document) = &options.document {
-        let table: Vec<String> = bench.lines().iter().map(Line::markdown).collect();
-        let head =
-            format!("{} runs at {}; load afterwards {}.", bench.runs, machine::date(), machine::load());
-        if let Err(error) =
-            table::put_into(document, &format!("{head}\n\n{}\n{}\n", table::HEAD, table.join("\n")))
-        {
-            wrong.push(error);
-        }
+    if let Some(document) = &options.document
+        && let Err(error) = document::put_into(document, &machine, bench.lines())
+    {
+        wrong.push(error);
     }
     println!("\ntook {:.0} s, load {}", begun.elapsed().as_secs_f64(), machine::load());
     wrong.iter().for_each(|wrong| eprintln!("WRONG: {wrong}"));

@@ -3,12 +3,24 @@
 //! The parts that decide ([`hsm`], [`shim`], [`wire`]'s codec and [`store`]'s recovery) are state machines without I/O,
 //! clocks or threads; the parts that touch the world ([`mod@server`], [`lustre`], [`client`]) carry out what they say. `docs/development.md`
 //! draws the picture.
+//!
+//! # As a library
+//!
+//! What is offered are the programs, the HTTP API (`docs/api.md`) and the protocol of movers. This crate is there for
+//! them and for their tests: names that can be imported stay importable, but what they do may change with every
+//! version. For the formats of Lustre's HSM interface there is the crate `lustreapi-sys`, which stands alone.
+//!
+//! Without default features there is what the `LD_PRELOAD` library shares with the daemon: [`wire`], [`shim`] and the
+//! types of [`hsm`].
 
 pub mod config;
 pub mod hsm;
 pub mod shim;
 pub mod time;
 pub mod wire;
+
+/// The version, and where it is known the commit: `0.1.0 (1234567890ab)`. What programs read has the version alone.
+pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), env!("COORDINATOOL_COMMIT_SHOWN"));
 
 #[cfg(feature = "ha")]
 pub mod ha;

@@ -15,7 +15,8 @@ use socket2::{Domain, Socket, Type};
 
 fn failed(got: &Run, reason: &str) {
     assert_eq!((got.code, got.stdout.as_str()), (Some(1), ""), "{got:?}");
-    assert!(got.stderr.starts_with("coordinatool-client: ") && got.stderr.contains(reason), "{}", got.stderr);
+    let said = got.stderr.lines().find_map(|line| line.strip_prefix("coordinatool-client: "));
+    assert!(said.is_some_and(|said| said.contains(reason)), "{}", got.stderr);
 }
 
 /// A socket with a port of its own on which it does not listen yet.
@@ -34,6 +35,10 @@ fn a_server_that_is_not_there_is_named() {
         &got,
         &format!("gave up after 0 s: cannot connect to `127.0.0.1` port `{port}` (127.0.0.1:{port}: "),
     );
+    assert!(
+        got.stderr.contains("systemctl status 'coordinatool*'") && got.stderr.contains("-H HOST"),
+        "{got:?}"
+    );
     let got = run(port, &["-H", "no.such.host.invalid", "--timeout", "0"], b"");
     failed(&got, "cannot find `no.such.host.invalid` port");
     let got = run(port, &["-p", "no-such-service"], b"");
@@ -50,7 +55,7 @@ fn a_server_that_starts_later_is_waited_for() {
     let mut stderr = std::io::BufReader::new(child.stderr.take().unwrap());
     let mut line = String::new();
     std::io::BufRead::read_line(&mut stderr, &mut line).unwrap();
-    assert!(line.contains("cannot connect to") && line.contains("; trying again"), "{line}");
+    assert!(line.contains("cannot connect to") && line.contains("--timeout SECONDS"), "{line}");
     socket.listen(1).unwrap();
     let listener = TcpListener::from(socket);
     let server = thread::spawn(move || {
@@ -61,6 +66,15 @@ fn a_server_that_starts_later_is_waited_for() {
     let got = finish(child);
     assert_eq!((got.code, got.stdout.as_str()), (Some(0), "ok\n"));
     server.join().unwrap();
+}
+
+/// Once for each reason, not once for each of its attempts.
+#[test]
+fn what_is_waited_for_is_said_once() {
+    let (_socket, port) = silent_socket();
+    let got = run(port, &["--timeout", "3"], b"");
+    failed(&got, "gave up after 3 s");
+    assert_eq!(got.stderr.matches("trying again for up to 3 s").count(), 1, "{}", got.stderr);
 }
 
 /// The name may have several addresses; the server listens on one of them only.

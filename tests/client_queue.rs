@@ -14,7 +14,7 @@ const LINE: &str = "fid=[0x200005223:0x1cce:0x0] dfid=[0x200005223:0x1cce:0x0] c
     action=ARCHIVE archive#=1 flags=0x0 extent=0x0-0xffffffffffffffff gid=0x0 data=[] canceled=0 uuid=u done=0";
 const LOGGED: &str = "lrh=[type=10680000 len=144 idx=1/7] fid=[0x200000402:0xc:0x0] \
     dfid=[0x200000402:0xc:0x0] compound/cookie=0x0/0x6b00d4c3 action=ARCHIVE archive#=1 flags=0x0 \
-    extent=0x0-0xffffffffffffffff gid=0x0 datalen=7 status=WAITING data=[7461673D66]";
+    extent=0x0-0xffffffffffffffff gid=0x0 datalen=7 status=STARTED data=[7461673D66]";
 
 fn queued(count: usize) -> String {
     format!("{{\n  \"command\": \"queue\",\n  \"enqueued\": {count}\n}}Got queue reply:\n\n")
@@ -95,7 +95,7 @@ fn bad_lines_are_numbered_and_the_good_ones_queued() {
     let (got, items) = queue(input.as_bytes());
     assert_eq!((got.code, got.stdout), (Some(1), queued(3)));
     let want = "ERROR line 2: expected words of `key=value`, found `garbage`\n\
-                ERROR line 5: `action=A`: expected ARCHIVE, RESTORE, REMOVE or CANCEL\n\
+                ERROR line 5: `done=` is missing: the line was cut off, or wrapped by an editor or a mail program\n\
                 ERROR line 6: longer than 16384 bytes\n \
                 WARN 3 bad lines not queued\n";
     assert_eq!(got.stderr, want);
@@ -148,8 +148,9 @@ fn what_a_real_lustre_printed_is_queued() {
         ),
         (
             include_str!("data/lustre/queued_no_copytool_after_cancel_a3.actions.txt"),
-            8,
-            " WARN 1 cancel record not queued\n WARN 6 ended requests not queued\n",
+            0,
+            " WARN 1 cancel record not queued\n WARN 6 ended requests not queued\n \
+             WARN 8 waiting requests not queued: the MDT will hand over what waits\n",
         ),
         (
             include_str!("data/lustre/canceled.actions.txt"),
@@ -159,8 +160,61 @@ fn what_a_real_lustre_printed_is_queued() {
     ];
     for (input, count, notes) in cases {
         let (got, items) = queue(input.as_bytes());
-        assert_eq!(got, Run { code: Some(0), stdout: queued(count), stderr: notes.into() });
+        let stdout = if count > 0 { queued(count) } else { String::new() };
+        assert_eq!(got, Run { code: Some(0), stdout, stderr: notes.into() });
         assert_eq!(items.len(), count);
+    }
+}
+
+/// Lists as people save them: of several hosts, with paths, from a mail, in the encodings of other systems.
+#[test]
+fn what_other_programs_put_into_a_list_does_not_matter() {
+    let parameter = |mdt: u32| format!("mdt.testfs0-MDT{mdt:04}.hsm.active_requests=");
+    let path = |mdt: u32| format!("/sys/kernel/debug/lustre/mdt/testfs0-MDT{mdt:04}/hsm/active_requests");
+    let cases = [
+        ("clush", format!("mds1: {}{LINE}\nmds2: {}\nmds2: {LINE}\n", parameter(0), parameter(1))),
+        ("grep", format!("{}:{LINE}\n{}:{LINE}\n", path(0), path(1))),
+        ("grep -n", format!("{}:1:{LINE}\n{}:1:{LINE}\n", path(0), path(1))),
+        ("lctl get_param -p", format!("{}={LINE}\n{}=\n{LINE}\n", path(0), path(1))),
+        ("tail", format!("==> {} <==\n{LINE}\n\n==> {} <==\n{LINE}\n", path(0), path(1))),
+        ("a mail", format!("> {}\n> {LINE}\n> {LINE}\n", parameter(0))),
+        ("hsm.*", format!("mdt.testfs0-MDT0000.hsm.max_requests=3\n{}\n{LINE}\n{LINE}\n", parameter(0))),
+        ("an editor", format!("\u{feff}{LINE}\r\n{LINE}\r\n")),
+    ];
+    let wide = format!("\u{feff}{LINE}\r\n{LINE}\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let cases = cases.into_iter().map(|(name, text)| (name, text.into_bytes()));
+    for (name, input) in cases.chain([("PowerShell", wide)]) {
+        let (got, items) = queue(&input);
+        assert_eq!(got, Run { code: Some(0), stdout: queued(2), stderr: String::new() }, "{name}");
+        assert_eq!(items.len(), 2, "{name}");
+    }
+}
+
+/// Pieces of records could make up a request that nobody has asked for.
+#[test]
+fn wrapped_lines_are_refused_with_the_cause() {
+    let wrapped = LINE.replace(" compound", "\ncompound").replace(" extent", "\nextent");
+    let (got, items) = queue(wrapped.as_bytes());
+    assert_eq!((got.code, items.len()), (Some(1), 0));
+    assert_eq!(got.stderr.matches("wrapped by an editor or a mail program").count(), 3, "{}", got.stderr);
+}
+
+/// One server of metadata may serve several file systems, whose files have the same FIDs.
+#[test]
+fn requests_of_other_file_systems_are_left_out() {
+    let of = |fsname: &str| format!("mdt.{fsname}-MDT0000.hsm.active_requests=\n{LINE}\n{LINE}\n");
+    let input = format!("{}{}{}{}", of("home"), of("scratch"), of("home"), of("old"));
+    for options in [&["-Q"][..], &["-Q", "--fsname", "scratch"]] {
+        let server = Server::start(|message, _| match message["command"].as_str() {
+            Some("queue") if message["fsname"] == "scratch" => {
+                reply(&json!({"command": "queue", "enqueued": items(message).len()}))
+            }
+            Some("queue") => reply(&json!({"command": "queue", "status": 22, "error": "Bad fsname"})),
+            _ => reply(&json!({"command": "ehlo"})),
+        });
+        let got = run(server.port, options, input.as_bytes());
+        let stderr = " WARN 6 requests not queued: of other file systems\n";
+        assert_eq!(got, Run { code: Some(0), stdout: queued(2), stderr: stderr.into() }, "{options:?}");
     }
 }
 

@@ -270,13 +270,17 @@ fn our_own_keys_are_read() {
     let file = "store none\nstate_dir /srv/state\nlease_ms 500\nageing_remove_ms 1\nageing_archive_ms 2\n\
         settle_ms 3\nmax_message_size 1M\nmax_message_depth 16\nmax_client_buffer 2M\nmax_input_buffers 3M\nmax_connections 7\n\
         handshake_timeout_ms 0\nretry_limit 3\nretry_backoff_ms 4\ndead_letters 5\nquarantine_errors 6\n\
-        quarantine_window_ms 7000\nquarantine_ms 8\nhistory_size 9\nlimit_mover m0 max=1\n\
-        limit_hint project=a bytes=1T\nlimit_user 1000 rate=5/min\ncount_bytes on\n";
+        quarantine_window_ms 7000\nquarantine_ms 8\narchive_pause_ms 10\nhistory_size 9\nlimit_mover m0 max=1\n\
+        limit_hint project=a bytes=1T\nlimit_user 1000 rate=5/min\ncount_bytes on\n\
+        record_dir /var/log/hsm\nrecord_max_size 1T\nrecord_max_days 30\n";
     let s = settings(&["/mnt"], &[], file);
+    let record = s.record.expect("there is a record");
+    assert_eq!((record.directory, record.size), (PathBuf::from("/var/log/hsm"), 1 << 40));
+    assert_eq!(record.age.as_secs(), 30 * 86_400);
     let q = s.hsm.quarantine;
     assert_eq!((s.hsm.retry_limit, s.hsm.retry_backoff.as_millis(), s.hsm.dead_letters), (3, 4, 5));
     assert_eq!((q.errors, q.window.as_millis(), q.time.as_millis(), s.hsm.history_size), (6, 7000, 8, 9));
-    assert!(s.hsm.count_bytes);
+    assert!(s.hsm.count_bytes && s.hsm.archive_pause == Duration::from_millis(10));
     let limits = &s.hsm.limits;
     assert_eq!((limits.movers.len(), limits.hints.len(), limits.users.len()), (1, 1, 1));
     assert_eq!((s.store, s.state_dir), (StoreKind::None, Some(PathBuf::from("/srv/state"))));

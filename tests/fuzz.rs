@@ -188,6 +188,8 @@ targets! {
     tls_files
     coordinator
     shim_replies
+    lustre_statistics
+    observer_answer
 }
 
 #[test]

@@ -12,7 +12,10 @@ fn requests_of_a_real_lustre_are_queued_and_done() {
     let captured = Captured::rebuild(&bed, &MoverSettings::new(&bed, "agent_1", 1));
     let daemon = Daemon::start(&bed, &Settings::three_at_a_time());
 
+    // What waits at an MDT comes by itself; here they have all been handed out.
     let output = bed.client(&["-Q"], ACTIONS);
+    assert!(output.status.success() && output.stdout.is_empty(), "{output:?}");
+    let output = bed.client(&["-Q"], &ACTIONS.replace("status=WAITING", "status=STARTED"));
     assert!(output.status.success(), "{output:?}");
     daemon.wait_known(8);
     // Three of them again, with data cut to five bytes: they are known.

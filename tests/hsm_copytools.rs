@@ -352,6 +352,7 @@ fn remove_of_an_unlinked_file() {
     });
     daemon.wait_stored();
     daemon.crash_and_restart();
+    daemon.lock(0);
     bed.wait("the copy is removed", || mover.copies() == 1);
     bed.wait("all removes have ended", || {
         bed.lustre().ledger().iter().filter(|entry| entry.action == "REMOVE").all(|entry| entry.has_ended())

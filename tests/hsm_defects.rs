@@ -101,7 +101,7 @@ fn one_peer_does_not_stop_the_others() {
 #[test]
 fn peers_that_close_do_not_kill_the_server() {
     let bed = Testbed::start("pipe");
-    let mut daemon = Daemon::start(&bed, &Settings::new());
+    let mut daemon = without_lustre(&bed, &Settings::new());
     let items: Vec<Value> =
         (1..=2000).map(|number| item(number, "some data that makes the status longer")).collect();
     daemon.connect().ask(&json!({"command": "queue", "fsname": "testfs0", "hsm_action_items": items}));
@@ -284,7 +284,7 @@ fn limits_hold_across_reconnects() {
 #[test]
 fn done_counts_from_the_owner_only() {
     let bed = Testbed::start("owner");
-    let mut daemon = Daemon::start(&bed, &Settings::new());
+    let mut daemon = without_lustre(&bed, &Settings::new());
     let items: Vec<Value> = (1..=4).map(|number| item(number, "")).collect();
     daemon.connect().ask(&json!({"command": "queue", "fsname": "testfs0", "hsm_action_items": items}));
     let mut owner = daemon.connect();
@@ -317,7 +317,7 @@ fn done_counts_from_the_owner_only() {
 #[test]
 fn everything_wakes_waiting_movers() {
     let bed = Testbed::start("wake");
-    let daemon = Daemon::start(&bed, &Settings::new().line("client_grace_ms 600000"));
+    let daemon = without_lustre(&bed, &Settings::new().line("client_grace_ms 600000"));
     let mut waiting = daemon.connect();
     waiting.ehlo("waiting");
     waiting.ask_for_work(-1);
@@ -350,7 +350,7 @@ fn everything_wakes_waiting_movers() {
 #[test]
 fn slots_go_on_to_waiting_tags() {
     let bed = Testbed::start("slots");
-    let daemon = Daemon::start(&bed, &Settings::new().line("batch_archives_slices_sec 1 30"));
+    let daemon = without_lustre(&bed, &Settings::new().line("batch_archives_slices_sec 1 30"));
     let items: Vec<Value> = (1..=40).map(|number| item(number, &format!("tag={}", number % 4))).collect();
     daemon.connect().ask(&json!({"command": "queue", "fsname": "testfs0", "hsm_action_items": items}));
     let mut mover = daemon.connect();
@@ -388,7 +388,7 @@ fn other_archives_do_not_block_a_mover() {
 #[test]
 fn requests_are_told_apart_by_cookie_and_file() {
     let bed = Testbed::start("keys");
-    let daemon = Daemon::start(&bed, &Settings::new());
+    let daemon = without_lustre(&bed, &Settings::new());
     let mut again = item(1, "");
     again["hai_dfid"] = json!({"f_seq": 0x2_0000_0405_u64, "f_oid": 9, "f_ver": 0});
     let mut other = item(2, "");
@@ -404,7 +404,7 @@ fn requests_are_told_apart_by_cookie_and_file() {
 #[test]
 fn one_running_request_per_file() {
     let bed = Testbed::start("per-file");
-    let daemon = Daemon::start(&bed, &Settings::new());
+    let daemon = without_lustre(&bed, &Settings::new());
     let mut second = item(1, "second");
     second["hai_cookie"] = json!(0x6c00_0000_u64);
     daemon.connect().ask(
@@ -464,7 +464,7 @@ fn queue(daemon: &Daemon<'_>, items: &[Value]) {
 #[test]
 fn slots_are_for_movers() {
     let bed = Testbed::start("status-slot");
-    let daemon = Daemon::start(&bed, &Settings::new().line("batch_archives_slices_sec 600"));
+    let daemon = without_lustre(&bed, &Settings::new().line("batch_archives_slices_sec 600"));
     let mut onlooker = daemon.connect();
     onlooker.ask(&json!({"command": "status", "verbose": 0}));
     queue(&daemon, &[item(1, "tag=a"), item(2, "tag=b")]);
@@ -483,7 +483,7 @@ fn slots_are_for_movers() {
 #[test]
 fn a_large_item_does_not_block_small_ones() {
     let bed = Testbed::start("large");
-    let daemon = Daemon::start(&bed, &Settings::new());
+    let daemon = without_lustre(&bed, &Settings::new());
     queue(&daemon, &[item(1, &"x".repeat(4000)), item(2, "small")]);
     let mut mover = daemon.connect();
     mover.ehlo("m");
@@ -562,7 +562,7 @@ fn cancels_of_queued_requests_are_counted_and_reported() {
 #[test]
 fn answers_and_logs_say_what_happened() {
     let bed = Testbed::start("says");
-    let daemon = Daemon::start(&bed, &Settings::new());
+    let daemon = without_lustre(&bed, &Settings::new());
     queue(&daemon, &[item(1, "")]);
     let again = daemon
         .connect()

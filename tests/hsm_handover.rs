@@ -11,7 +11,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use command_fds::{CommandFdExt, FdMapping};
-use harness::{FileSet, MoverSettings, Process, Request, Settings, TEST_VARIABLE, Testbed};
+use harness::{FileSet, MoverSettings, Process, Request, Settings, TEST_VARIABLE, Testbed, TestbedSettings};
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 
 /// Keeps descriptors and starts daemons.
@@ -164,6 +164,25 @@ fn what_nobody_takes_over_ends() {
     manager.stop(daemon);
 }
 
+/// A kernel that writes into a pipe that nobody reads stops all copytools of the host, once the pipe is full.
+#[test]
+fn a_start_that_fails_leaves_nobody_registered() {
+    let bed = TestbedSettings::new("handover-mistake").released().start();
+    for mistake in ["client_grace_ms soon", "fsname other", "store redis\nredis_host 127.0.0.1\nredis_port 1"]
+    {
+        let mut manager = Manager::new(&bed, &Settings::new());
+        let daemon = manager.start();
+        manager.stop(daemon);
+        assert_eq!((bed.lustre().agents(), manager.stored().len()), (bed.mdts(), 3));
+        bed.configure(&Settings::new().line(mistake));
+        let mut daemon = manager.spawn();
+        bed.wait("it ends", || !daemon.is_running());
+        manager.read_messages();
+        assert_eq!((bed.lustre().agents(), manager.stored().len()), (0, 0), "{mistake}: {}", daemon.log());
+        std::fs::remove_file(bed.directory().join("notify")).unwrap();
+    }
+}
+
 /// A frame may be half read when a daemon dies: the next one registers anew.
 #[test]
 fn nothing_is_left_by_a_crash() {
@@ -181,8 +200,17 @@ fn nothing_is_left_by_a_crash() {
 /// The last run's registration is for all archives; and then one of a newer version.
 #[test]
 fn what_does_not_fit_is_given_up_and_made_anew() {
-    let bed = Testbed::start("handover-other");
-    let mut manager = Manager::new(&bed, &Settings::new());
+    does_not_fit(&Testbed::start("handover-other"));
+}
+
+/// There an MDT keeps what it knows of a mount until somebody ends it.
+#[test]
+fn what_does_not_fit_is_given_up_on_a_released_lustre() {
+    does_not_fit(&TestbedSettings::new("handover-other-released").released().start());
+}
+
+fn does_not_fit(bed: &Testbed) {
+    let mut manager = Manager::new(bed, &Settings::new());
     let daemon = manager.start();
     manager.stop(daemon);
     bed.configure(&Settings::new().line("archive_id 2"));

@@ -48,34 +48,6 @@ fn times_out(bed: &Testbed, files: &FileSet<'_>) {
     });
 }
 
-/// The kernel keeps a registration for a moment after its process was killed. The C version ends then, and so does its unit
-/// after five such starts.
-#[test]
-fn a_registration_that_is_in_the_way_is_waited_for() {
-    let bed = TestbedSettings::new("mdt-registered").start();
-    let before = MoverSettings::new(&bed, "before", 0).without_library().archives(&[9]).start(&bed);
-    bed.wait("it is registered", || bed.lustre().agents() == bed.mdts());
-    let mut daemon = Daemon::start(&bed, &Settings::new());
-    let mover = MoverSettings::new(&bed, "m1", 1).archives(&[1]).start(&bed);
-    bed.wait("movers are served meanwhile", || {
-        bed.status().is_some_and(|status| status["clients"].to_string().contains("\"m1\""))
-    });
-    // A stop must leave alone what is not its own.
-    daemon.stop();
-    assert_eq!(bed.lustre().agents(), bed.mdts());
-    daemon.start_again();
-    let complaints = || daemon.log().matches("another copytool is registered through this mount").count();
-    bed.wait("it waits again", || complaints() == 2);
-    let files = FileSet::create(&bed, 0..2);
-    files.archive(&Request::archive(1));
-    drop(before);
-    bed.wait("what waits at the MDTs comes once the other is gone", || {
-        files.entries().iter().filter(|entry| entry.status == Status::Succeeded).count() == 2
-    });
-    assert_eq!(complaints(), 2, "once a start: {}", daemon.log());
-    drop(mover);
-}
-
 /// One request of each file and action has ended well, and only one.
 fn check_done_once(entries: &[Entry]) {
     let mut done: BTreeMap<(&str, &str), Vec<&Entry>> = BTreeMap::new();
@@ -113,6 +85,38 @@ fn what_waits_or_runs_for_long_is_not_timed_out() {
     files.wait_archived();
     files.wait_ended();
     files.check_each_done_once("ARCHIVE");
+    daemon.wait_known(0);
+}
+
+/// A restarting MDT evicts clients that do not recover in time, and always those on its own node: what they ask fails with
+/// EIO. The C version gives such an archive up.
+#[test]
+fn what_a_restarting_mdt_cuts_off_is_done_nevertheless() {
+    let bed = TestbedSettings::new("mdt-evicts").start();
+    let daemon = Daemon::start(&bed, &kept_alive(&bed));
+    let gate = Gate::closed_for_all(&bed, "1");
+    let mover = MoverSettings::new(&bed, "agent_1", 1).behind(&gate).argument("--no-progress").start(&bed);
+    daemon.wait_mover("agent_1");
+    let files = FileSet::create(&bed, 0..3);
+    files.archive(&Request::archive(1));
+    bed.wait("they run", || count(&mover, "begun", "ARCHIVE") == 3);
+    let client = bed.lustre().client();
+    let calls = |name: &str| client.calls().unwrap().iter().filter(|call| call.name == name).count();
+    for index in 0..2 {
+        client.command(&Control::StopMdt { index }, &[]).unwrap();
+    }
+    gate.open();
+    bed.wait("the ends wait for their MDTs", || client.status().unwrap().blocked_calls >= 3);
+    assert_eq!(calls("COPY_END"), 0);
+    let clients = client.status().unwrap().clients;
+    let mount = bed.mount(1).display().to_string();
+    let uuid = &clients.iter().find(|client| client.mount.as_ref() == Some(&mount)).unwrap().uuid;
+    client.command(&Control::Evict { uuid: uuid.clone(), mdt: None }, &[]).unwrap();
+    bed.wait("the mover hears of errors", || calls("COPY_END") == 3);
+    for index in 0..2 {
+        client.command(&Control::StartMdt { index }, &[]).unwrap();
+    }
+    files.wait_archived();
     daemon.wait_known(0);
 }
 

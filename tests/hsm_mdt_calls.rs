@@ -132,6 +132,13 @@ fn invented(cookie: u64, fid: Fid) -> ActionItem {
     ActionItem::new(Action::Archive, fid, cookie, 0)
 }
 
+/// MDTs have heard that their lists arrived: only then does the time count, and a restart forget them.
+fn wait_started(bed: &Testbed) {
+    bed.wait("all are started at their MDTs", || {
+        bed.lustre().ledger().iter().all(|entry| entry.status == Status::Started)
+    });
+}
+
 fn fid_of(files: &FileSet<'_>) -> Fid {
     files.fids()[0].parse().unwrap()
 }
@@ -169,14 +176,16 @@ fn a_keepalive_begins_the_timeout_anew() {
     if !preloaded("a_keepalive_begins_the_timeout_anew") {
         return;
     }
-    let bed = harness::TestbedSettings::new("calls-timeout").parameter("active_request_timeout=100").start();
+    let bed =
+        harness::TestbedSettings::new("calls-timeout").parameter("active_request_timeout=10000").start();
     let mut side = Side::start(&bed);
     let files = FileSet::create(&bed, 0..2);
     files.archive(&Request::default());
     let (kept, left) = (side.item(), side.item());
-    bed.lustre().client().command(&Control::Advance { seconds: 60 }, &[]).unwrap();
+    wait_started(&bed);
+    bed.lustre().client().command(&Control::Advance { seconds: 6000 }, &[]).unwrap();
     assert_eq!(side.keep_alive(kept.key()), 0);
-    bed.lustre().client().command(&Control::Advance { seconds: 60 }, &[]).unwrap();
+    bed.lustre().client().command(&Control::Advance { seconds: 6000 }, &[]).unwrap();
     let status = |item: &ActionItem| {
         let fid = item.fid.file_name();
         bed.lustre().ledger().into_iter().find(|entry| entry.fid == fid).unwrap().status
@@ -221,6 +230,7 @@ fn a_request_that_the_mdt_forgot_is_asked_for_again_with_all_its_data() {
     let data = "x".repeat(1000);
     files.archive(&Request { archive_id: Some(5), data: data.clone().into_bytes() });
     let old = side.item();
+    wait_started(&bed);
     bed.lustre().restart_mdt(0);
     assert_eq!(side.keep_alive(old.key()), libc::ENOENT);
     assert_eq!(side.request(&old), 0);
@@ -250,6 +260,7 @@ fn an_mdt_that_is_away_holds_up_no_other() {
     let on_second: Vec<Fid> = (0..12).filter(|n| n % 2 == 1).map(|n| fid_of(&files.part(n..n + 1))).collect();
     let (away, here): (Vec<_>, Vec<_>) = items.iter().partition(|item| on_second.contains(&item.fid));
     assert_eq!((away.len(), here.len()), (6, 6));
+    wait_started(&bed);
     // Both sequences are known; one that is new would have to be asked for.
     assert_eq!((side.keep_alive(away[0].key()), side.keep_alive(here[0].key())), (0, 0));
     bed.lustre().client().command(&Control::StopMdt { index: 1 }, &[]).unwrap();
@@ -286,6 +297,7 @@ fn calls_outlive_the_mount() {
     let files = FileSet::create(&bed, 0..1);
     files.archive(&Request::default());
     let item = side.item();
+    wait_started(&bed);
     let uuid =
         bed.lustre().client().status().unwrap().clients.into_iter().find(|c| c.registered).unwrap().uuid;
     bed.lustre().client().command(&Control::Unmount { uuid }, &[]).unwrap();

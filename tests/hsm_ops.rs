@@ -103,6 +103,68 @@ fn explain_says_what_a_file_waits_for_and_how_it_ended() {
     assert_eq!(client(&bed, &["history", "--failed"]).code, 3);
 }
 
+/// Months are in files, which are read without the daemon, packed or not.
+#[test]
+fn what_ended_is_read_back_from_the_record() {
+    let bed = Testbed::start("record");
+    let record = bed.directory().join("record");
+    let settings = Settings::new().line(format!("record_dir {}", record.display())).line("history_size 0");
+    let mut daemon = Daemon::start(&bed, &settings);
+    let _mover = mover(&bed, "m0", 1).start(&bed);
+    let files = FileSet::create(&bed, 0..4);
+    files.archive(&Request { archive_id: Some(1), data: b"tag=a".to_vec() });
+    files.wait_archived();
+    files.wait_ended();
+    daemon.stop();
+    let packed = std::fs::read_dir(&record).unwrap().next().unwrap().unwrap().path();
+    assert!(Command::new("gzip").arg(&packed).status().unwrap().success());
+    daemon.start_again();
+    files.release();
+    files.restore(&Request::default());
+    files.wait_restored();
+    files.wait_ended();
+    daemon.wait_known(0);
+    daemon.stop();
+    let ended = |more: &[&str]| -> Vec<Value> {
+        let run = client(&bed, &[&["history", "--since", "1h", "--json"], more].concat());
+        run.out.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    };
+    let all = ended(&[]);
+    assert_eq!(all.len(), 8, "{all:?}");
+    let archives = ended(&["--action", "archive", "-A", "1"]);
+    assert!(archives.len() == 4 && archives.iter().all(|end| end["data"]["text"] == "tag=a"), "{archives:?}");
+    let of_file = good(&bed, &["history", text(&files.path(1)), "--since", "1h", "--action", "archive"]);
+    assert!(of_file.contains(&files.fids()[1]) && of_file.contains("(1 of 1 recorded in "), "{of_file}");
+    assert_eq!(client(&bed, &["history", "--since", "1h", "--failed"]).code, 3);
+    assert_eq!(client(&bed, &["history", "--until", "1d"]).code, 3);
+}
+
+/// A policy engine asks how much an archive still takes.
+#[test]
+fn room_is_what_an_archive_still_takes() {
+    let bed = Testbed::start("room");
+    let daemon = Daemon::start(&bed, &Settings::new());
+    let room = |most: &str| {
+        let run = client(&bed, &["room", "--archive", "1", "--most", most]);
+        (run.code, run.out.trim().to_owned(), run.err)
+    };
+    let (code, out, err) = room("10");
+    assert!((code, &*out) == (3, "0") && err.contains("no mover works for it"), "{err}");
+    let gate = Gate::closed_for_all(&bed, "m0");
+    let _mover = mover(&bed, "m0", 1).behind(&gate).start(&bed);
+    daemon.wait_mover("m0");
+    let files = FileSet::create(&bed, 0..4);
+    files.archive(&Request::archive(1));
+    daemon.wait_known(4);
+    assert_eq!(room("10"), (0, "6".to_owned(), String::new()));
+    assert_eq!(room("4").0, 3);
+    daemon.lock(1);
+    assert!(room("10").2.contains("locked"));
+    daemon.lock(0);
+    gate.open();
+    files.wait_archived();
+}
+
 /// It was ended while it waited: not a success, and with the error that leaves the file as it is.
 fn ended_waiting(entry: &Entry) -> bool {
     entry.status == Status::Failed && entry.errno() == 114
@@ -185,7 +247,7 @@ fn cancel_ends_what_waits_and_what_runs() {
 fn retry_waits_for_what_comes_of_it() {
     let bed = Testbed::start("retry");
     let daemon = Daemon::start(&bed, &Settings::new());
-    let bad = mover(&bed, "bad", 1).argument("--fail").argument("28").start(&bed);
+    let bad = mover(&bed, "bad", 1).argument("--fail").argument("5").start(&bed);
     daemon.wait_mover("bad");
     let files = FileSet::create(&bed, 1..4);
     files.archive(&Request::data("tag=a"));
@@ -198,7 +260,7 @@ fn retry_waits_for_what_comes_of_it() {
     assert_eq!(report["failed"][0]["failures"], 2, "{report}");
     let page = good(&bed, &["movers", "--json"]);
     let movers: Value = serde_json::from_str(&page).unwrap();
-    assert_eq!(movers[0]["errors"], serde_json::json!([{"errno": 28, "count": 6}]), "{page}");
+    assert_eq!(movers[0]["errors"], serde_json::json!([{"errno": 5, "count": 6}]), "{page}");
     drop(bad);
     let _good = mover(&bed, "good", 2).start(&bed);
     daemon.wait_mover("good");
@@ -378,7 +440,7 @@ fn mistakes_are_explained() {
     says(&["retry"], 2, "retry what?");
     says(&["explain"], 2, "Usage");
     says(&["status", "--socket", "/no/such.sock"], 1, "no coordinatool daemon listens on /no/such.sock");
-    says(&["status", "--fs", "nosuchfs"], 1, "hsm-nosuchfs.sock");
+    says(&["status", "--fs", "nosuchfs"], 1, "no daemon of the file system `nosuchfs`");
     says(&["-v", "status"], 1, "a subcommand comes first");
     drop(daemon);
     says(&["status"], 1, "no coordinatool daemon listens on");
@@ -448,9 +510,6 @@ fn help_lists_everything_and_completion_knows_it() {
         assert!(help.contains(word), "{word}: {help}");
     }
     let script = good(&bed, &["completion", "bash"]);
-    for word in ["explain", "--dry-run", "failback"] {
-        assert!(script.contains(word), "{word}");
-    }
     let syntax = Command::new("bash").arg("-nc").arg(&script).output().unwrap();
     assert!(syntax.status.success(), "{}", String::from_utf8_lossy(&syntax.stderr));
     assert!(

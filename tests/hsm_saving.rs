@@ -218,21 +218,17 @@ fn a_restore_does_not_wait_for_an_archive_of_its_file() {
     fs::remove_file(&path).unwrap();
     fs::write(&path, "").unwrap();
     let fid = files.fids().remove(0);
-    // Somebody queues an ARCHIVE that no MDT knows, and a mover works on it and does not end it.
+    // A mover still works on an ARCHIVE of before, and does not end it.
     let (seq, rest) = fid.trim_start_matches("0x").split_once(":0x").unwrap();
     let oid = u64::from_str_radix(rest.split_once(':').unwrap().0, 16).unwrap();
     let fid_value =
         harness::json!({"f_seq": u64::from_str_radix(seq, 16).unwrap(), "f_oid": oid, "f_ver": 0});
     let mut busy = daemon.connect();
-    busy.ehlo("busy");
-    let queued = busy.ask(&harness::json!({"command": "queue", "fsname": "testfs0", "hsm_action_items": [{
+    busy.ask(&harness::json!({"command": "ehlo", "fsname": "testfs0", "id": "busy", "hai_list": [{
         "hai_action": 20, "hai_fid": fid_value, "hai_dfid": fid_value, "hai_extent_offset": 0,
         "hai_extent_length": -1, "hai_cookie": 7, "hai_gid": 0, "hal_archive_id": 1, "hal_flags": 0, "hai_data": "",
     }]}));
-    assert_eq!(queued["enqueued"], Value::from(1), "{queued}");
-    busy.ask_for_work(1);
-    let work = busy.receive();
-    assert_eq!(work["hsm_action_list"]["list"][0]["hai_cookie"], Value::from(7), "{work}");
+    daemon.wait_known(1);
     // Meanwhile its data are on tape only.
     let imported = bed.lustre().run(&["import", "--archive", "1", "--size", "6", path.to_str().unwrap()]);
     assert!(imported.status.success(), "{imported:?}");

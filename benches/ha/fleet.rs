@@ -284,9 +284,13 @@ impl<'a> Conversation<'a> {
                     reason: String::new(),
                     took_ms: 1,
                     advised_interval_ms: None,
+                    unstopped: false,
                 }))
             }
-            ToAgent::Acknowledge { .. } | ToAgent::Forget { .. } | ToAgent::Abandon { .. } => None,
+            ToAgent::Acknowledge { .. }
+            | ToAgent::Forget { .. }
+            | ToAgent::Abandon { .. }
+            | ToAgent::Leave => None,
         }
     }
 

@@ -50,7 +50,7 @@ pub fn status(bench: &mut Bench) -> Result<(), String> {
     bench.add(Line::new("a mover's round trip without a status, 99.9 %", "ms", alone));
     bench.add(Line::new("a mover's round trip during verbose status, 99.9 %", "ms", beside));
     let line = Line::new("a mover's round trip during verbose status, longest", "ms", longest);
-    bench.add(line.aim(Aim::AtMost(3.0)).raised_from(10.0).c("2100 ms"));
+    bench.add(line.aim(Aim::AtMost(3.0)).c("2100 ms"));
     Ok(())
 }
 
@@ -139,11 +139,8 @@ pub fn list(bench: &mut Bench) -> Result<(), String> {
         }
     }
     let growth = median(&memory) / median(&small);
-    bench.add(
-        Line::new(format!("coordinatool-client -Q, {lines} lines"), "/s", rates)
-            .aim(Aim::AtLeast(1e6))
-            .raised_from(500e3),
-    );
+    let line = Line::new(format!("coordinatool-client -Q, {lines} lines"), "/s", rates);
+    bench.add(line.aim(Aim::AtLeast(1e6)));
     bench.add(Line::new("coordinatool-client -Q: its memory", "MiB", memory));
     let line =
         Line::new("coordinatool-client -Q: its memory, of that for a 100th of the lines", "", vec![growth]);

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Barrier;
 use std::time::{Duration, Instant};
 
+use harness::resp::Answer;
 use harness::{Process, TestDirectory};
 use rustix::event::epoll;
 
@@ -258,17 +259,17 @@ pub fn redis(redis: &Redis, requests: u32, operations: Operations) -> Duration {
 
 /// Reads all requests of redis by HSCAN, as a restart has to. Returns how long that takes.
 pub fn hscan(redis: &Redis) -> Duration {
-    let client = redis::Client::open(format!("redis://{}/", redis.address())).expect("an address");
-    let mut connection = client.get_connection().expect("redis listens");
+    let stream = TcpStream::connect(redis.address()).expect("redis listens");
     let begun = Instant::now();
-    let mut cursor = 0_u64;
+    let mut cursor = "0".to_owned();
     loop {
-        let mut command = redis::cmd("HSCAN");
-        command.arg(harness::REQUESTS).arg(cursor).arg("COUNT").arg(1000);
-        let (next, found): (u64, Vec<Vec<u8>>) = command.query(&mut connection).expect("redis answers");
+        let command = ["HSCAN", harness::REQUESTS, &cursor, "COUNT", "1000"].map(str::as_bytes);
+        let answer = harness::resp::ask(&stream, &command).expect("redis answers");
+        let Answer::List(answer) = answer else { panic!("{answer:?}") };
+        let [Answer::Text(next), found] = &answer[..] else { panic!("{answer:?}") };
         std::hint::black_box(found);
-        cursor = next;
-        if cursor == 0 {
+        cursor.clone_from(next);
+        if cursor == "0" {
             return begun.elapsed();
         }
     }

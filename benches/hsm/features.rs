@@ -56,7 +56,7 @@ pub fn batching(bench: &mut Bench) -> Result<(), String> {
     let name = format!("batching, 4 slots x {tags} tags, {movers} movers, {requests} requests");
     bench.add(Line::new(format!("{name}: CPU for each"), "us", cpu));
     bench.add(Line::new("the same without batching: CPU for each", "us", plain));
-    bench.add(Line::new("batching, CPU of that without", "", more).aim(Aim::AtMost(1.1)).raised_from(1.2));
+    bench.add(Line::new("batching, CPU of that without", "", more).aim(Aim::AtMost(1.1)));
     bench.add(Line::new(format!("{name}: time"), "s", wall).c("never"));
     let what = format!("batching, time of {rounds} x 1 s idle + 1.2 x the work");
     bench.add(Line::new(what, "", of_wall).aim(Aim::AtMost(1.0)));
@@ -87,7 +87,7 @@ pub fn mappings(bench: &mut Bench) -> Result<(), String> {
         bench.add(Line::new(format!("{name}: CPU for each"), "us", cpu));
         bench.add(Line::new("the same without: CPU for each", "us", plain));
         let line = Line::new(format!("{name}, CPU of that without"), "", more).c(shown);
-        bench.add(if lines == 64 { line.aim(Aim::AtMost(1.05)).raised_from(1.1) } else { line });
+        bench.add(if lines == 64 { line.aim(Aim::AtMost(1.05)) } else { line });
         bench.add(Line::new(format!("{name}: queueing"), "/s", rates));
     }
     Ok(())

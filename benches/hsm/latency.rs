@@ -60,11 +60,7 @@ pub fn measure(bench: &mut Bench) -> Result<(), String> {
         let against = "of 1.5 echoes and what the store waits for, p50";
         bench.add(Line::new(format!("the same, {store}, {against}"), "", of_p50).aim(Aim::AtMost(1.0)));
         let against = "of 5 echoes and what the store waits for, p99";
-        bench.add(
-            Line::new(format!("the same, {store}, {against}"), "", of_p99)
-                .aim(Aim::AtMost(0.7))
-                .raised_from(1.0),
-        );
+        bench.add(Line::new(format!("the same, {store}, {against}"), "", of_p99).aim(Aim::AtMost(0.7)));
     }
     Ok(())
 }

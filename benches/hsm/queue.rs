@@ -43,8 +43,8 @@ fn measure_with(bench: &mut Bench, store: Store) -> Result<(), String> {
     let name = store.name();
     let line = Line::new(format!("queue, {name}"), "/s", rates);
     bench.add(match store {
-        Store::None => line.aim(Aim::AtLeast(1.1e6)).raised_from(1e6).c("101k/s"),
-        Store::Embedded => line.aim(Aim::AtLeast(850e3)).raised_from(600e3),
+        Store::None => line.aim(Aim::AtLeast(1.1e6)).c("101k/s"),
+        Store::Embedded => line.aim(Aim::AtLeast(850e3)),
         Store::Redis => line.c("71k/s"),
     });
     if store == Store::Redis {

@@ -49,7 +49,7 @@ pub fn measure(bench: &mut Bench) -> Result<(), String> {
         }
         let name = store.name();
         let line = Line::new(format!("restart until all are known, {name}"), "s", all).c("28-36 s");
-        bench.add(if store == Store::Embedded { line.aim(Aim::AtMost(1.0)).raised_from(2.0) } else { line });
+        bench.add(if store == Store::Embedded { line.aim(Aim::AtMost(1.0)) } else { line });
         if store == Store::Redis {
             bench.add(Line::new("restart, bare HSCAN", "s", scans));
             bench.add(Line::new("restart, redis, of bare HSCAN", "", shares).aim(Aim::AtMost(1.2)));

@@ -1,7 +1,6 @@
 //! What was measured, beside the aim and what the C coordinatool takes.
 
 use std::fmt;
-use std::path::Path;
 
 /// When a value is good.
 #[derive(Debug, Clone, Copy)]
@@ -21,14 +20,13 @@ pub struct Line {
     unit: &'static str,
     runs: Vec<f64>,
     aim: Aim,
-    first_aim: Option<f64>,
     c: &'static str,
 }
 
 impl Line {
     /// What several runs gave.
     pub fn new(what: impl Into<String>, unit: &'static str, runs: Vec<f64>) -> Self {
-        Self { what: what.into(), unit, runs, aim: Aim::None, first_aim: None, c: "" }
+        Self { what: what.into(), unit, runs, aim: Aim::None, c: "" }
     }
 
     /// What it should be.
@@ -38,18 +36,16 @@ impl Line {
         self
     }
 
-    /// What the aim was before it was reached with room to spare.
-    #[must_use]
-    pub fn raised_from(mut self, first: f64) -> Self {
-        self.first_aim = Some(first);
-        self
-    }
-
     /// What the C coordinatool was measured with.
     #[must_use]
     pub fn c(mut self, c: &'static str) -> Self {
         self.c = c;
         self
+    }
+
+    /// Its name.
+    pub fn what(&self) -> &str {
+        &self.what
     }
 
     /// The middle one of all runs.
@@ -66,14 +62,10 @@ impl Line {
     }
 
     fn aim_text(&self) -> String {
-        let aim = match self.aim {
+        match self.aim {
             Aim::AtLeast(least) => format!(">= {}", number(least)),
             Aim::AtMost(most) => format!("<= {}", number(most)),
             Aim::None => "-".to_owned(),
-        };
-        match self.first_aim {
-            Some(first) => format!("{aim} (at first {})", number(first)),
-            None => aim,
         }
     }
 
@@ -107,20 +99,6 @@ impl Line {
 /// The head of a table in Markdown.
 pub const HEAD: &str =
     "| what | C coordinatool | aim | median (least to most) | reached |\n|---|---|---|---|---|";
-
-/// Puts text between two lines of a document.
-///
-/// # Errors
-/// When they are not there, or the document cannot be read or written.
-pub fn put_into(document: &Path, text: &str) -> Result<(), String> {
-    const BEGIN: &str = "<!-- table of cargo bench --bench hsm -->\n";
-    const END: &str = "<!-- end of the table -->\n";
-    let failed = |error: std::io::Error| format!("{}: {error}", document.display());
-    let old = std::fs::read_to_string(document).map_err(failed)?;
-    let parts = old.split_once(BEGIN).and_then(|(before, rest)| Some((before, rest.split_once(END)?.1)));
-    let (before, after) = parts.ok_or_else(|| format!("{}: no place for the table", document.display()))?;
-    std::fs::write(document, format!("{before}{BEGIN}{text}{END}{after}")).map_err(failed)
-}
 
 /// The middle one.
 pub fn median(runs: &[f64]) -> f64 {

@@ -71,7 +71,7 @@ pub fn listing(data: &[u8]) {
     steps.extend(last);
     let (end, parts) = steps.split_last().unwrap();
     assert!(matches!(end, Reconcile::End | Reconcile::Abort(_)));
-    assert!(parts.iter().all(|step| matches!(step, Reconcile::Part(_))));
+    assert!(parts.iter().all(|step| matches!(step, Reconcile::Part(_) | Reconcile::Elsewhere(_))));
 }
 
 /// Settings of MDTs, as `lctl get_param` prints them.

@@ -11,6 +11,7 @@ pub mod frames;
 pub mod ha;
 pub mod lustre;
 pub mod mover;
+pub mod observer;
 pub mod operators;
 pub mod settings;
 pub mod store;
@@ -56,4 +57,6 @@ pub const TARGETS: &[Target] = &[
     ("tls_files", settings::tls),
     ("coordinator", coordinator::anything),
     ("shim_replies", mover::replies),
+    ("lustre_statistics", observer::statistics),
+    ("observer_answer", observer::answer),
 ];

@@ -47,20 +47,22 @@ pub fn words(data: &[u8]) {
     use coordinatool::ops::{DeadLetter, FileReport, Mover, Request};
 
     const NOW: i64 = 1_800_000_000_000_000_000;
+    // As wide as a terminal may be.
+    let columns = data.len() % 256;
     let mut shown = Vec::new();
     if let Ok(requests) = serde_json::from_slice::<Vec<Request>>(data) {
-        shown.push(words::requests(&requests));
+        shown.push(words::requests(&requests, columns));
         shown.extend(requests.iter().map(words::request_line));
     }
     if let Ok(report) = serde_json::from_slice::<FileReport>(data) {
         shown.push(words::report(&report, "/mnt/a"));
-        shown.push(words::history(&report.history));
+        shown.push(words::history(&report.history, columns));
     }
     if let Ok(movers) = serde_json::from_slice::<Vec<Mover>>(data) {
-        shown.push(words::movers(&movers, NOW));
+        shown.push(words::movers(&movers, NOW, columns));
     }
     if let Ok(letters) = serde_json::from_slice::<Vec<DeadLetter>>(data) {
-        shown.push(words::letters(&letters, NOW));
+        shown.push(words::letters(&letters, NOW, columns));
     }
     for text in shown {
         assert!(!text.contains(|c: char| c.is_control() && c != '\n'), "{text:?}");

@@ -4,8 +4,8 @@ use std::io;
 use std::time::Duration;
 
 use coordinatool::config::{
-    CONF_ENV, DEFAULT_HOST, DEFAULT_PATH, DEFAULT_PORT, KEYS, LineKind, Owner, Problem, Verbosity, keys,
-    lines, parse_int, parse_limit, parse_port, parse_size, unknown_key,
+    CONF_ENV, DEFAULT_HOST, DEFAULT_PATH, DEFAULT_PORT, KEYS, LineKind, Owner, Problem, Verbosity, decode,
+    keys, lines, parse_int, parse_limit, parse_port, parse_size, unknown_key,
 };
 use coordinatool::security::{Asking, ClientSettings, Credentials, server_name};
 use coordinatool::shim::{Level, ShimConfig};
@@ -100,7 +100,7 @@ impl Config {
     }
 
     fn read(&mut self, path: &str, text: &[u8]) -> Result<(), Problem> {
-        for line in lines(text) {
+        for line in lines(&decode(text)) {
             let warn = |message: String| {
                 log::line(Level::Warn, &Problem::at_line(path, line.number, message).to_string());
             };

@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use coordinatool::config::DEFAULT_PATH;
 use coordinatool::hsm::{ActionItem, Mono, RequestKey};
 use coordinatool::security::{FileError, Keys, server_name};
 use coordinatool::shim::{Effect, End, Event, Level, Shim};
@@ -31,6 +32,8 @@ struct Socket {
     channel: Option<Channel>,
     /// Whether the epoll watches for room to send.
     watching_room: bool,
+    /// See [`Address::unnamed`].
+    unnamed: Option<u16>,
 }
 
 /// Something that may block, done by recv without the lock.
@@ -233,7 +236,9 @@ impl Engine {
                 None => return false,
                 Some(Ok(())) => {
                     socket.connecting = false;
-                    match Channel::new(socket.secure.take()) {
+                    let trusted = socket.unnamed.map_or(Ok(()), net::check_listener);
+                    let secure = socket.secure.take();
+                    match trusted.and_then(|()| Channel::new(secure)) {
                         Ok(channel) => {
                             let stands = channel.stands();
                             socket.channel = Some(channel);
@@ -368,7 +373,22 @@ impl Engine {
         let mut found = Vec::new();
         let mut transient = false;
         for server in &self.servers {
-            match net::resolve(server) {
+            let resolved = net::resolve(server).or_else(|error| match error.instead {
+                // Addresses that somebody has named are better than this host.
+                Some(host) if self.addresses.iter().all(|(address, _)| address.unnamed.is_some()) => {
+                    if self.addresses.is_empty() {
+                        let text = format!(
+                            "nobody knows the name `{}`, the default of `host`: looking for the daemon on this host ({host}). If \
+                             it is another one, set `host` to its name in {DEFAULT_PATH}",
+                            server.host
+                        );
+                        log::line(Level::Warn, &text);
+                    }
+                    net::resolve_here(server, host)
+                }
+                _ => Err(error),
+            });
+            match resolved {
                 Ok(addresses) => {
                     let told = self.security.as_ref().and_then(|security| security.server_name.as_ref());
                     let name = told.unwrap_or(&server.host);
@@ -406,6 +426,7 @@ impl Engine {
             Err(reason) => return self.feed(Event::Disconnected { conn, reason: &reason }),
         };
         let Some((address, _)) = self.addresses.get(server) else { return };
+        let unnamed = address.unnamed;
         let attempt = net::connect(address).and_then(|fd| {
             // Writable means connected or failed.
             let epoll = handle.fds().epoll.get();
@@ -416,8 +437,8 @@ impl Engine {
         match attempt {
             Ok(fd) => {
                 handle.fds().socket.set(fd);
-                self.socket =
-                    Some(Socket { conn, fd, connecting: true, secure, channel: None, watching_room: true });
+                let (connecting, channel, watching_room) = (true, None, true);
+                self.socket = Some(Socket { conn, fd, connecting, secure, channel, watching_room, unnamed });
             }
             Err(error) => self.feed(Event::Disconnected { conn, reason: &error.to_string() }),
         }

@@ -159,7 +159,8 @@ impl Handle {
         }
     }
 
-    /// Whether a file system, told by its root, has a copytool already: the kernel refuses a second one with EEXIST.
+    /// Whether this process has a copytool for a file system already, told by its root: both would get requests, as from
+    /// Lustre, and work at them twice.
     fn is_registered(root: (u64, u64)) -> bool {
         let mut next = LAST.load(Ordering::Acquire);
         // SAFETY: only handles, which are never freed, are in the list.

@@ -442,12 +442,24 @@ pub unsafe extern "C" fn llapi_hsm_action_end(
             attempts::insert(hcp as usize, &attempt);
             return rc;
         }
-        let status = if errval == 0 { rc.saturating_neg() } else { errval.saturating_abs() };
+        let status = status_of(attempt.action, errval, rc);
         let unheard = errval == 0 && status != 0 && attempt.action != abi::HSMA_CANCEL;
         handle.tell(&Record { unheard, ..record(&attempt, Kind::Ended, status) });
         handle.pump(false);
         rc
     })
+}
+
+/// What the daemon hears of an end: the copytool's error, or the MDT's if there is none. ENOENT if the MDT has not even taken
+/// the copytool's error: it has forgotten the request, and the error may be a consequence of its restart. (Restores are asked
+/// about in any case.)
+fn status_of(action: u32, errval: c_int, rc: c_int) -> c_int {
+    let refused = rc != 0 && [abi::HSMA_ARCHIVE, abi::HSMA_REMOVE].contains(&action);
+    match errval.saturating_abs() {
+        0 => rc.saturating_neg(),
+        error if refused && error != libc::ECANCELED => libc::ENOENT,
+        error => error,
+    }
 }
 
 /// Whether the MDT must not hear of this end.

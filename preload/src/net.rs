@@ -5,6 +5,8 @@ use std::fmt;
 use std::io;
 use std::ptr;
 
+use coordinatool::config::{self, host::listener};
+
 /// A server as configured.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Server {
@@ -37,6 +39,8 @@ pub fn servers(hosts: &str, port: &str) -> Vec<Server> {
 pub struct Address {
     storage: libc::sockaddr_storage,
     len: libc::socklen_t,
+    /// The port of an address that nobody has named: see [`check_listener`].
+    pub unnamed: Option<u16>,
 }
 
 impl fmt::Debug for Address {
@@ -53,6 +57,8 @@ pub struct ResolveError {
     reason: String,
     /// Whether it makes sense to try again.
     pub transient: bool,
+    /// What the name stands for all the same.
+    pub instead: Option<&'static str>,
 }
 
 impl fmt::Display for ResolveError {
@@ -69,6 +75,7 @@ pub fn resolve(server: &Server) -> Result<Vec<Address>, ResolveError> {
         port: server.port.clone(),
         reason,
         transient,
+        instead: None,
     };
     let (Ok(host), Ok(port)) = (CString::new(server.host.as_str()), CString::new(server.port.as_str()))
     else {
@@ -87,7 +94,8 @@ pub fn resolve(server: &Server) -> Result<Vec<Address>, ResolveError> {
         let text =
             if code == libc::EAI_SYSTEM { system.to_string() } else { text.to_string_lossy().into_owned() };
         let transient = !matches!(code, libc::EAI_NONAME | libc::EAI_SERVICE | libc::EAI_FAIL);
-        return Err(error(text, transient));
+        let instead = config::instead_of(&server.host, code);
+        return Err(ResolveError { instead, ..error(text, transient) });
     }
     let mut addresses = Vec::new();
     let mut next = found;
@@ -101,13 +109,43 @@ pub fn resolve(server: &Server) -> Result<Vec<Address>, ResolveError> {
             unsafe {
                 ptr::copy_nonoverlapping(info.ai_addr.cast::<u8>(), ptr::from_mut(&mut storage).cast(), len)
             };
-            addresses.push(Address { storage, len: info.ai_addrlen });
+            addresses.push(Address { storage, len: info.ai_addrlen, unnamed: None });
         }
         next = info.ai_next;
     }
     // SAFETY: found is the list that getaddrinfo made, freed once.
     unsafe { libc::freeaddrinfo(found) };
     Ok(addresses)
+}
+
+/// The daemon of this host, in place of a server whose name nobody knows.
+pub fn resolve_here(server: &Server, host: &str) -> Result<Vec<Address>, ResolveError> {
+    let mut addresses = resolve(&Server { host: host.to_owned(), port: server.port.clone() })?;
+    for address in &mut addresses {
+        // SAFETY: the host is an IPv4 address, whose sockaddr_in has room and alignment in a sockaddr_storage.
+        let inet = unsafe { &*ptr::from_ref(&address.storage).cast::<libc::sockaddr_in>() };
+        address.unnamed = Some(u16::from_be(inet.sin_port));
+    }
+    Ok(addresses)
+}
+
+/// Whether root or our own user listens on a port of this host. Where nobody has named the daemon's host, any user could take
+/// its place while it is away, and would have a copytool do as he likes.
+///
+/// # Errors
+/// Says who listens, and what lets him.
+pub fn check_listener(port: u16) -> Result<(), String> {
+    let tcp = std::fs::read_to_string("/proc/net/tcp").map_err(|error| format!("/proc/net/tcp: {error}"))?;
+    // SAFETY: geteuid has no preconditions and cannot fail.
+    let own = unsafe { libc::geteuid() };
+    match listener(&tcp, port) {
+        Some(user) if user == 0 || user == own => Ok(()),
+        Some(user) => Err(format!(
+            "user {user} listens on port {port} of this host: if that is the daemon, say so with `host {}`",
+            config::THIS_HOST
+        )),
+        None => Err(format!("nobody listens on port {port} any more")),
+    }
 }
 
 fn check(result: libc::c_int) -> io::Result<libc::c_int> {
@@ -211,6 +249,17 @@ mod tests {
             let got: Vec<_> = got.iter().map(|s| (s.host.as_str(), s.port.as_str())).collect();
             assert_eq!(got, want, "{text}");
         }
+    }
+
+    #[test]
+    fn only_root_and_our_own_user_may_be_the_daemon_that_nobody_has_named() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let server = Server { host: "coordinatool".into(), port: port.to_string() };
+        let address = resolve_here(&server, config::THIS_HOST).unwrap()[0];
+        assert_eq!((address.unnamed, check_listener(port)), (Some(port), Ok(())));
+        drop(listener);
+        assert!(check_listener(port).unwrap_err().contains("nobody listens"));
     }
 
     #[test]

@@ -37,7 +37,7 @@ fn unregister_wakes_whoever_waits_in_recv() {
     }
 }
 
-/// The kernel gives a client mount one copytool (EEXIST), and another one once the first has unregistered.
+/// A process has one copytool for a file system, and another one once the first has unregistered.
 #[test]
 fn a_file_system_has_one_copytool() {
     let server = Server::start();

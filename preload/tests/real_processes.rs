@@ -62,16 +62,17 @@ fn an_archive_from_recv_to_done_keeps_all_bits_of_its_cookie() {
     puppet.finish();
 }
 
-/// The status of a done: the copytool's error, else what the MDT made of the end.
+/// The status of a done: the copytool's error, else what the MDT made of the end. ENOENT if the MDT has not even heard of the
+/// copytool's error.
 #[test]
 fn a_refused_end_is_reported_with_its_errno() {
     let server = Server::start();
     let (mut puppet, mut peer) = server.puppet(&[]);
     puppet.order("recv");
     peer.expect("recv");
-    peer.work(1, &[item(ARCHIVE, 1, 1, ""), item(ARCHIVE, 2, 2, ""), item(ARCHIVE, 3, 3, "")]);
+    peer.work(1, &[1, 2, 3, 4].map(|number: u32| item(ARCHIVE, number.into(), number, "")));
     puppet.line("list");
-    for (item, errval, real, want) in [(0, 0, -16, 16), (1, 5, 0, 5), (2, -1, 0, 1)] {
+    for (item, errval, real, want) in [(0, 0, -16, 16), (1, 5, 0, 5), (2, -1, 0, 1), (3, 5, -2, 2)] {
         assert_eq!(puppet.call(&format!("set PUPPET_END {real}")), 0);
         assert_eq!(puppet.call(&format!("begin {item}")), 0);
         assert_eq!(puppet.call(&format!("end {item} {errval}")), real);

@@ -91,7 +91,7 @@ fn timestamp(nanos: i64) -> String {
 
 fn timestamp_in(nanos: i64, zone: jiff::tz::TimeZone) -> String {
     let Ok(at) = jiff::Timestamp::from_nanosecond(i128::from(nanos)) else { return String::new() };
-    at.to_zoned(zone).strftime("%Y-%m-%d %H:%M:%S.%9N").to_string()
+    at.to_zoned_datetime(zone).strftime("%Y-%m-%d %H:%M:%S.%9N").to_string()
 }
 
 /// The body of `PATCH /resources/{root}`.

@@ -12,7 +12,9 @@ mod events;
 mod ha;
 mod halo;
 pub mod hsm;
+mod metrics;
 mod openapi;
+mod page;
 mod serve;
 mod stall;
 mod stream;
@@ -21,7 +23,7 @@ use std::path::PathBuf;
 
 use axum::Router;
 use axum::routing::{get, patch, post};
-use tokio::net::UnixListener;
+use tokio::net::{TcpListener, UnixListener};
 
 use crate::server::ha::handle::Manager;
 
@@ -59,6 +61,7 @@ pub fn router(context: Context) -> Router {
         .route("/resources/{root}", patch(halo::resource))
         .route("/hosts/{id}", post(halo::host))
         .route("/clear_events", post(halo::clear_events))
+        .route("/metrics", get(metrics::metrics))
         .fallback(envelope::no_such_path)
         .with_state(context)
 }
@@ -67,4 +70,10 @@ pub fn router(context: Context) -> Router {
 pub async fn serve(socket: UnixListener, context: Context) {
     // Its socket is its owner's alone.
     serve::serve(socket, serve::with_whole_bodies(router(context)), caller::Groups::default()).await;
+}
+
+/// Answers over TCP, where there is nothing but metrics, and nobody is asked who he is.
+pub async fn serve_metrics(socket: TcpListener, context: Context) {
+    let all = Router::new().route("/metrics", get(metrics::metrics)).fallback(envelope::no_such_path);
+    serve::serve_tcp(socket, serve::with_whole_bodies(all).with_state(context)).await;
 }

@@ -77,6 +77,7 @@ const OPERATIONS: &[Operation] = &[
         ],
     ),
     act("/clear_events", "HALO's events clear", &[]),
+    read("/metrics", "Metrics for Prometheus, as text", &[]),
 ];
 
 /// `GET /api/v1/openapi.json`

@@ -5,6 +5,7 @@
 
 use std::ffi::OsString;
 
+use crate::config::keys::nearest_of;
 use crate::config::{parse_int, parse_port};
 use crate::hsm::event::Lock;
 
@@ -108,7 +109,7 @@ pub enum UsageError {
     #[error("`--fsname` can only come after `-Q`")]
     FsnameWithoutQueue,
     /// A word that is no subcommand.
-    #[error("extra argument `{0}`: there is no such subcommand (see `coordinatool-client help`)")]
+    #[error("extra argument `{0}`: there is no such subcommand{hint}", hint = meant(.0))]
     UnknownSubcommand(String),
     /// A subcommand behind options that are not its own.
     #[error(
@@ -121,6 +122,16 @@ pub enum UsageError {
     /// An argument that is not UTF-8.
     #[error("argument {0:?} is not UTF-8")]
     NotText(OsString),
+}
+
+/// The subcommand that is nearest to a word.
+fn meant(word: &str) -> String {
+    let known = super::hsm::subcommands();
+    let known = known.iter().map(|(name, _)| name.as_str()).chain(["ha", "ca", "psk", "help"]);
+    match nearest_of(word, known) {
+        Some(near) => format!("; did you mean `{near}`?"),
+        None => " (see `coordinatool-client help`)".to_owned(),
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -179,6 +190,19 @@ const OPTIONS: &[Known] = &[
     Known { opt: Opt::Config, short: Some('c'), long: "config", value: true, in_c: false },
     Known { opt: Opt::Timeout, short: None, long: "timeout", value: true, in_c: false },
 ];
+
+/// Long names of all options with their short ones, and what their values are called if they take any.
+pub fn long_options() -> impl Iterator<Item = (&'static str, Option<char>, Option<&'static str>)> {
+    OPTIONS.iter().map(|known| {
+        let value = match known.opt {
+            Opt::Config => "FILE",
+            Opt::ClientId => "MOVER",
+            Opt::Fsname => "FSNAME",
+            _ => "VALUE",
+        };
+        (known.long, known.short, known.value.then_some(value))
+    })
+}
 
 fn find_long(name: &str) -> Result<&'static Known, UsageError> {
     if let Some(exact) = OPTIONS.iter().find(|known| known.long == name) {

@@ -13,6 +13,7 @@ use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 
 use super::stream::{Stream, distrust};
+use crate::config::instead_of;
 use crate::hsm::event::Ehlo;
 use crate::wire::client::{ServerMessage, parse_reply, write_ehlo};
 use crate::wire::decoder::{DecodeError, Decoder, Limits};
@@ -165,13 +166,14 @@ enum Attempt {
 
 impl Target {
     /// Connects to the first address that accepts and greets it. Tries again until the timeout, or for ever as C does:
-    /// while a server starts, while another client still holds our id.
+    /// while a server starts, while another client still holds our id. What it waits for is logged when that changes.
     ///
     /// # Errors
     /// Fails at once where trying again is no use.
     pub fn connect(&self, ehlo: &Ehlo) -> Result<Connection, ConnectionError> {
         let begin = Instant::now();
         let mut pause = FIRST_RETRY;
+        let mut told = String::new();
         loop {
             let reason = match self.attempt(ehlo) {
                 Ok(connection) => return Ok(connection),
@@ -185,7 +187,17 @@ impl Target {
                     _ => return Err(ConnectionError::GaveUp { seconds: timeout.as_secs(), reason }),
                 },
             };
-            tracing::warn!("{reason}; trying again");
+            if reason != told {
+                match self.timeout {
+                    None => tracing::warn!(
+                        "{reason}; trying again until it answers, --timeout SECONDS puts an end to that"
+                    ),
+                    Some(timeout) => {
+                        tracing::warn!("{reason}; trying again for up to {} s", timeout.as_secs())
+                    }
+                }
+                told = reason;
+            }
             thread::sleep(wait);
             pause = RETRY.min(pause * 2);
         }
@@ -211,6 +223,8 @@ impl Target {
                 Err(error) => failures.push(format!("{address}: {error}")),
             }
         }
+        // Name servers change the order from one answer to the next.
+        failures.sort();
         Err(Attempt::Later(format!(
             "cannot connect to `{}` port `{}` ({})",
             self.host,
@@ -239,7 +253,11 @@ impl Target {
             port: self.port.clone(),
             reason,
         };
-        let found = dns_lookup::getaddrinfo(Some(&self.host), Some(&self.port), Some(hints));
+        let look_up = |host| dns_lookup::getaddrinfo(Some(host), Some(&self.port), Some(hints));
+        let found = look_up(&self.host).or_else(|error| match instead_of(&self.host, error.error_num()) {
+            Some(host) => look_up(host),
+            None => Err(error),
+        });
         let found = found.map_err(|error| {
             let again = matches!(error.kind(), dns_lookup::LookupErrorKind::Again);
             let error = unknown(io::Error::from(error).to_string());

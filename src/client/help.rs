@@ -1,5 +1,8 @@
 //! What `--help` prints.
 
+/// Where explanations begin in [`OPTIONS`].
+const COLUMN: usize = 23;
+
 const OPTIONS: &str = "\
 Usage: coordinatool-client [OPTIONS]
        coordinatool-client SUBCOMMAND ...
@@ -34,8 +37,22 @@ Options:
   -v, --verbose        log more; twice also shows every request in the status
   -q, --quiet          log less
 
+Examples:
+  coordinatool-client --timeout 10
+                       the status, for cron and scripts: never waits for ever
+  lctl get_param mdt.*.hsm.active_requests | coordinatool-client -Q --timeout 60
+                       hand in what an MDT still knows
+
 Subcommands (`coordinatool-client SUBCOMMAND --help` says more):
 ";
+
+/// What an option does, in a few words; nothing for one that is not there.
+pub fn about(long: &str) -> &'static str {
+    let of =
+        |line: &&str| line.trim_start().split([' ', ',']).any(|word| word.strip_prefix("--") == Some(long));
+    let line = OPTIONS.lines().filter(|line| line.starts_with("  ")).find(of);
+    line.and_then(|line| line.get(COLUMN..)).unwrap_or_default()
+}
 
 /// The whole text.
 pub fn text() -> String {
@@ -51,4 +68,17 @@ pub fn text() -> String {
         text.push_str(&format!("  {name:<14} {what}\n"));
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_option_is_explained() {
+        assert_eq!(about("lock"), "give no more work to movers");
+        for (long, ..) in super::super::args::long_options() {
+            assert!(!about(long).is_empty(), "--{long}");
+        }
+    }
 }

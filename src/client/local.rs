@@ -4,12 +4,14 @@
 //! so does this one, unless that is this very host (or no name at all) and exactly one daemon of ours runs here that lets us
 //! in. Its socket is then the same daemon by a shorter way, where root is always an administrator.
 
+use std::io;
 use std::net::{IpAddr, UdpSocket};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use dns_lookup::LookupErrorKind;
 
+use super::daemons::{ENABLED, Only, only};
 use crate::security::{PREFIX, SOCKETS};
 
 /// What is configured about it.
@@ -24,38 +26,65 @@ pub enum LocalSocket {
     At(PathBuf),
 }
 
+/// Whose name the default host is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Whose {
+    Ours,
+    Nobodys,
+    Anothers,
+}
+
 /// The socket to use, if one is, where neither host nor port is set.
-pub fn find(configured: &LocalSocket, default_host: &str) -> Option<PathBuf> {
-    let socket = match configured {
-        LocalSocket::Off => return None,
-        LocalSocket::At(path) => path.clone(),
-        LocalSocket::Unset => the_only(Path::new(SOCKETS))?,
-    };
-    // One that does not let us in, or that nobody listens at, is not for us.
-    UnixStream::connect(&socket).ok()?;
-    is_here(default_host).then_some(socket)
+///
+/// # Errors
+/// When several daemons run here and no name says which is meant.
+pub fn find(configured: &LocalSocket, default_host: &str) -> Result<Option<PathBuf>, String> {
+    choose(configured, whose(default_host), || only(Path::new(SOCKETS), PREFIX, Path::new(ENABLED)))
 }
 
-/// The only socket of a daemon in a directory.
-fn the_only(directory: &Path) -> Option<PathBuf> {
-    let is_ours = |path: &PathBuf| {
-        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        name.starts_with(PREFIX) && name.ends_with(".sock")
-    };
-    let entries = std::fs::read_dir(directory).ok()?.filter_map(Result::ok);
-    let mut sockets = entries.map(|entry| entry.path()).filter(is_ours);
-    let first = sockets.next()?;
-    sockets.next().is_none().then_some(first)
+fn choose(
+    configured: &LocalSocket,
+    host: Whose,
+    only: impl FnOnce() -> Only,
+) -> Result<Option<PathBuf>, String> {
+    if host == Whose::Anothers {
+        return Ok(None);
+    }
+    match configured {
+        LocalSocket::Off => Ok(None),
+        // It is waited for. Who may not use it still has the port.
+        LocalSocket::At(path) => Ok(Some(path.clone()).filter(|path| lets_us_in(path))),
+        LocalSocket::Unset => match only() {
+            Only::One(path) => Ok(Some(path).filter(|path| lets_us_in(path))),
+            // The default port is one daemon's, whichever else there are.
+            Only::Several(_) if host == Whose::Ours => Ok(None),
+            Only::Several(which) => {
+                Err(format!("{which}. -H {SOCKETS}/{PREFIX}FSNAME.sock says which is meant"))
+            }
+            Only::Nobody => Ok(None),
+        },
+    }
 }
 
-/// Whether a name is this host's, or nobody's.
-fn is_here(host: &str) -> bool {
+/// Whether a socket is not closed to this user.
+fn lets_us_in(path: &Path) -> bool {
+    !UnixStream::connect(path).is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
+}
+
+/// Whose name this is.
+fn whose(host: &str) -> Whose {
     let hints =
         dns_lookup::AddrInfoHints { socktype: dns_lookup::SockType::Stream.into(), ..Default::default() };
     match dns_lookup::getaddrinfo(Some(host), None, Some(hints)) {
-        Ok(found) => found.filter_map(Result::ok).any(|info| is_own(&info.sockaddr.ip())),
+        Ok(found) => match found.filter_map(Result::ok).any(|info| is_own(&info.sockaddr.ip())) {
+            true => Whose::Ours,
+            false => Whose::Anothers,
+        },
         // A name server that is away says nothing about the name.
-        Err(error) => matches!(error.kind(), LookupErrorKind::NoName | LookupErrorKind::NoData),
+        Err(error) if matches!(error.kind(), LookupErrorKind::NoName | LookupErrorKind::NoData) => {
+            Whose::Nobodys
+        }
+        Err(_) => Whose::Anothers,
     }
 }
 
@@ -71,22 +100,36 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_one_socket_that_answers_is_used() {
+    fn a_name_is_ours_anothers_or_nobodys() {
+        assert_eq!(whose("127.0.0.1"), Whose::Ours);
+        assert_eq!(whose("192.0.2.1"), Whose::Anothers);
+    }
+
+    #[test]
+    fn a_socket_is_used_only_where_it_is_the_daemon_that_is_meant() {
         let directory = tempfile::tempdir().unwrap();
-        let at = |name: &str| directory.path().join(name);
-        assert_eq!(the_only(directory.path()), None);
-        assert_eq!(the_only(&at("none")), None);
-        let _api = UnixListener::bind(at("hsm-a.sock")).unwrap();
-        assert_eq!(the_only(directory.path()), None, "the API speaks another language");
-        let listener = UnixListener::bind(at("mover-a.sock")).unwrap();
-        assert_eq!(the_only(directory.path()), Some(at("mover-a.sock")));
-        let told = LocalSocket::At(at("mover-a.sock"));
-        assert_eq!(find(&told, "127.0.0.1"), Some(at("mover-a.sock")));
-        assert_eq!(find(&told, "192.0.2.1"), None, "another host's daemon is meant");
-        assert_eq!(find(&LocalSocket::Off, "127.0.0.1"), None);
-        let _other = UnixListener::bind(at("mover-b.sock")).unwrap();
-        assert_eq!(the_only(directory.path()), None, "which of them?");
-        drop(listener);
-        assert_eq!(find(&told, "127.0.0.1"), None, "nobody listens");
+        let path = directory.path().join("mover-a.sock");
+        let _listener = UnixListener::bind(&path).unwrap();
+        let there = || Ok(Some(path.clone()));
+        let several = || Only::Several("two: a, b".to_owned());
+        let told = LocalSocket::At(path.clone());
+        for host in [Whose::Ours, Whose::Nobodys] {
+            assert_eq!(choose(&told, host, || Only::Nobody), there());
+            assert_eq!(choose(&LocalSocket::Unset, host, || Only::One(path.clone())), there());
+            assert_eq!(choose(&LocalSocket::Unset, host, || Only::Nobody), Ok(None));
+            assert_eq!(choose(&LocalSocket::Off, host, || Only::One(path.clone())), Ok(None));
+        }
+        assert_eq!(choose(&told, Whose::Anothers, several), Ok(None), "another host's daemon is meant");
+        assert_eq!(choose(&LocalSocket::Unset, Whose::Ours, several), Ok(None), "that on the default port");
+        let error = choose(&LocalSocket::Unset, Whose::Nobodys, several).unwrap_err();
+        assert!(error.starts_with("two: a, b. -H /run/coordinatool/mover-"), "{error}");
+        // Told, and absent: it is waited for, and no other is asked.
+        let absent = LocalSocket::At(directory.path().join("mover-b.sock"));
+        assert!(
+            choose(&absent, Whose::Ours, || Only::One(path.clone()))
+                .unwrap()
+                .unwrap()
+                .ends_with("mover-b.sock")
+        );
     }
 }

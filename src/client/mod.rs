@@ -4,7 +4,10 @@
 //! requests, [`mover`] takes some; [`output`] keeps C's order of bytes.
 
 pub mod args;
+pub mod complete;
 pub mod connection;
+pub mod daemons;
+pub mod files;
 pub mod ha;
 pub mod help;
 pub mod hsm;
@@ -15,6 +18,7 @@ pub mod psk;
 pub mod queue;
 pub mod settings;
 pub mod stream;
+pub mod table;
 
 use std::ffi::OsString;
 use std::io::{self, BufReader, IsTerminal, Read, Write};
@@ -58,6 +62,9 @@ pub fn program(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     if name.is_some_and(|name| name == "halo") {
         return ha::halo_main(args.into_iter());
     }
+    if args.get(1).is_some_and(|word| word == complete::ASK) {
+        return complete::answer(complete::client(), args.into_iter().skip(2));
+    }
     if args.get(1).is_some_and(|word| word == "ha") {
         return ha::main(args.into_iter().skip(1));
     }
@@ -80,7 +87,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Ok(Command::Run(options)) => options,
         Ok(Command::Help) => return print(&help::text()),
         Ok(Command::Version) => {
-            return print(&format!("Coordinatool client version {}\n", env!("CARGO_PKG_VERSION")));
+            return print(&format!("Coordinatool client version {}\n", crate::VERSION));
         }
         Err(error) => {
             complain(&format!("{error}\nTry `coordinatool-client --help`."));
@@ -158,7 +165,8 @@ fn run(options: &Options, settings: &Settings, output: &mut Output<impl Write>) 
         features: Features::default(),
     };
     let text = |error: &dyn std::error::Error| error.to_string();
-    let connect = || target.connect(&ehlo).map_err(|error| text(&error));
+    let connect =
+        || target.connect(&ehlo).map_err(|error| error.to_string() + &advice(&error, &target, settings));
     match options.mode {
         Mode::Status => {
             status(&mut connect()?, settings, options.iterations, output).map_err(|error| text(&*error))
@@ -172,8 +180,33 @@ fn run(options: &Options, settings: &Settings, output: &mut Output<impl Write>) 
             let ended = mover::run(&mut connection, settings, done, options.iterations, output);
             ended.map(|()| true).map_err(|error| text(&error))
         }
-        Mode::Queue => queue(&mut Queuer::new(&target, &ehlo, options.fsname.as_deref()), output),
+        Mode::Queue => {
+            let advice = |error: &ConnectionError| advice(error, &target, settings);
+            queue(&mut Queuer::new(&target, &ehlo, options.fsname.as_deref()), &advice, output)
+        }
     }
+}
+
+/// What to look at when a server cannot be reached; nothing where the error says it.
+fn advice(error: &ConnectionError, target: &Target, settings: &Settings) -> String {
+    if !matches!(error, ConnectionError::GaveUp { .. } | ConnectionError::Unknown { .. }) {
+        return String::new();
+    }
+    let choice = if settings.server_set {
+        "For another server say -H HOST and -p PORT, or `host` and `port` in the configuration file"
+    } else {
+        "Neither host nor port is configured, so this is the default: say -H HOST, or `host HOST` in \
+         /etc/coordinatool.conf"
+    };
+    let check = match (error, &target.way) {
+        (ConnectionError::Unknown { .. }, _) => "",
+        (_, Way::Local(_)) => "Check that the daemon runs: systemctl status 'coordinatool*'. ",
+        _ => {
+            "Check that the daemon runs there (systemctl status 'coordinatool*') and listens on this port, and that no \
+              firewall is in between. "
+        }
+    };
+    format!("\n{check}{choice}.")
 }
 
 /// Where to connect to, and how.
@@ -184,7 +217,7 @@ fn target(settings: &Settings, timeout: Option<Duration>) -> Result<Target, Stri
         return Ok(Target { way, ..plain });
     }
     if !settings.server_set
-        && let Some(socket) = local::find(&settings.local_socket, &settings.host)
+        && let Some(socket) = local::find(&settings.local_socket, &settings.host)?
     {
         return Ok(Target { host: socket.display().to_string(), way: Way::Local(socket), ..plain });
     }
@@ -256,7 +289,11 @@ fn set_lock(
     Ok(true)
 }
 
-fn queue(queuer: &mut Queuer, output: &mut Output<impl Write>) -> Result<bool, String> {
+fn queue(
+    queuer: &mut Queuer,
+    advice: &dyn Fn(&ConnectionError) -> String,
+    output: &mut Output<impl Write>,
+) -> Result<bool, String> {
     let mut input = BufReader::with_capacity(64 << 10, io::stdin().lock());
     let result = queuer.run(&mut input);
     let summary = &queuer.summary;
@@ -275,6 +312,7 @@ fn queue(queuer: &mut Queuer, output: &mut Output<impl Write>) -> Result<bool, S
                     summary.answered, summary.enqueued, summary.skipped
                 ));
             }
+            text.push_str(&advice(&error));
             return Err(text);
         }
         Err(error @ QueueError::Answer(_)) => return Err(error.to_string()),

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::security::{FileError, Psk, psk};
 
@@ -32,6 +32,11 @@ enum PskCommand {
         /// Which file
         file: PathBuf,
     },
+}
+
+/// What it can be asked, for the completion of shells.
+pub fn command() -> clap::Command {
+    Options::command()
 }
 
 /// Runs it; the first argument is its name.

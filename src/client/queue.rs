@@ -1,13 +1,13 @@
 //! `-Q`: requests from standard input, in messages of bounded size, whose answers are summed up to one.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
 use super::connection::{Connection, ConnectionError, Target};
 use crate::hsm::event::Ehlo;
 use crate::hsm::{Action, ActionItem};
-use crate::lustre::active_requests::{Data, Line, LogStatus, Record, State, parse_line};
+use crate::lustre::active_requests::{Data, Line, Lines, LogStatus, Record, State};
 use crate::wire::client::{Failure, QueueWriter, ServerMessage, parse_reply};
 use crate::wire::text::ObjectWriter;
 
@@ -21,6 +21,8 @@ const WINDOW: usize = 4;
 const LINE: usize = 16 << 10;
 /// Bad lines that are shown one by one.
 const SHOWN: u64 = 100;
+/// What servers say of requests for a file system that is not theirs, C's as well.
+const BAD_FSNAME: &str = "Bad fsname";
 /// Between two updates of the progress line.
 const PROGRESS: Duration = Duration::from_millis(200);
 
@@ -49,6 +51,10 @@ pub struct Summary {
     pub cancels: u64,
     /// Records of requests that have ended.
     pub ended: u64,
+    /// Requests that their MDT has not given to anybody yet.
+    pub waiting: u64,
+    /// Requests of other file systems than the server's.
+    pub elsewhere: u64,
 }
 
 /// Why not all of the input was handed in.
@@ -101,8 +107,12 @@ impl Summary {
                 self.ended += 1;
                 return None;
             }
-            State::Active { canceled: false, .. }
-            | State::Logged(LogStatus::Waiting | LogStatus::Started) => {}
+            // It comes by itself, with all of its data.
+            State::Logged(LogStatus::Waiting) => {
+                self.waiting += 1;
+                return None;
+            }
+            State::Active { canceled: false, .. } | State::Logged(LogStatus::Started) => {}
         }
         if data != Data::Whole {
             item.extra = TRUNCATED.into();
@@ -113,16 +123,18 @@ impl Summary {
     /// What was left out, for people.
     pub fn notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
-        let mut note = |count: u64, what: &str| {
+        let mut note = |count: u64, what: &str, why: &str| {
             if count > 0 {
                 let plural = if count == 1 { "" } else { "s" };
-                notes.push(format!("{count} {what}{plural} not queued"));
+                notes.push(format!("{count} {what}{plural} not queued{why}"));
             }
         };
-        note(self.canceled, "cancelled request");
-        note(self.cancels, "cancel record");
-        note(self.ended, "ended request");
-        note(self.bad_lines, "bad line");
+        note(self.canceled, "cancelled request", "");
+        note(self.cancels, "cancel record", "");
+        note(self.ended, "ended request", "");
+        note(self.waiting, "waiting request", ": the MDT will hand over what waits");
+        note(self.elsewhere, "request", ": of other file systems");
+        note(self.bad_lines, "bad line", "");
         notes
     }
 }
@@ -171,6 +183,20 @@ fn read_line(input: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<Input> 
     })
 }
 
+/// A message whose answer is due.
+#[derive(Debug)]
+struct Due {
+    items: u64,
+    /// The file system that the list names for them.
+    listed: Option<Box<str>>,
+}
+
+/// A message that is being written, for one file system.
+struct Message {
+    writer: QueueWriter,
+    listed: Option<Box<str>>,
+}
+
 /// Hands requests in.
 #[derive(Debug)]
 pub struct Queuer<'a> {
@@ -178,8 +204,10 @@ pub struct Queuer<'a> {
     ehlo: &'a Ehlo,
     fsname: Option<&'a str>,
     connection: Option<Connection>,
-    /// Items of the messages whose answers are due.
-    due: VecDeque<u64>,
+    /// The messages whose answers are due.
+    due: VecDeque<Due>,
+    /// File systems of the list that the server does not serve.
+    others: BTreeSet<Box<str>>,
     /// When the progress line was last written, if there is a terminal to write it to.
     progress: Option<Instant>,
     progress_shown: bool,
@@ -197,6 +225,7 @@ impl<'a> Queuer<'a> {
             fsname,
             connection: None,
             due: VecDeque::new(),
+            others: BTreeSet::new(),
             progress,
             progress_shown: false,
             summary: Summary::default(),
@@ -231,14 +260,15 @@ impl<'a> Queuer<'a> {
 
     fn send_all(&mut self, input: &mut impl BufRead) -> Result<(), QueueError> {
         let mut line = Vec::new();
+        let mut lines = Lines::default();
         let mut number = 0u64;
-        let mut message = Vec::new();
-        let mut writer: Option<QueueWriter> = None;
+        let mut bytes = Vec::new();
+        let mut message: Option<Message> = None;
         let mut input_error = None;
         loop {
             let record = match read_line(input, &mut line) {
                 Ok(Input::End) => break,
-                Ok(Input::Line) => parse_line(&line).map_err(|error| error.to_string()),
+                Ok(Input::Line) => lines.read(&line).map_err(|error| error.to_string()),
                 Ok(Input::TooLong) => Err(format!("longer than {LINE} bytes")),
                 Err(error) => {
                     input_error = Some(QueueError::Input(error));
@@ -246,23 +276,39 @@ impl<'a> Queuer<'a> {
                 }
             };
             number += 1;
-            let item = match record {
-                Ok(Line::Empty) => None,
-                Ok(Line::Record(record)) => self.summary.sort(*record),
+            let (item, listed) = match record {
+                Ok((Line::Empty, _)) => continue,
+                Ok((Line::Record(record), listed)) => (self.summary.sort(*record), listed),
                 Err(error) => {
                     self.bad_line(number, &error);
-                    None
+                    continue;
                 }
             };
             let Some(item) = item else { continue };
-            let items = writer.get_or_insert_with(|| QueueWriter::begin(self.fsname, &mut message));
-            items.item(&item, &mut message);
-            if items.len() >= ITEMS || message.len() >= BYTES {
-                self.flush(writer.take(), &mut message)?;
+            if listed.is_some_and(|name| self.is_elsewhere(name)) {
+                self.summary.elsewhere += 1;
+                continue;
+            }
+            if message.as_ref().is_some_and(|message| message.listed.as_deref() != listed) {
+                self.flush(message.take(), &mut bytes)?;
+            }
+            let Message { writer, .. } = message.get_or_insert_with(|| Message {
+                writer: QueueWriter::begin(self.fsname.or(listed), &mut bytes),
+                listed: listed.map(Into::into),
+            });
+            writer.item(&item, &mut bytes);
+            if writer.len() >= ITEMS || bytes.len() >= BYTES {
+                self.flush(message.take(), &mut bytes)?;
             }
         }
-        self.flush(writer.take(), &mut message)?;
+        self.flush(message.take(), &mut bytes)?;
         input_error.map_or(Ok(()), Err)
+    }
+
+    /// Whether the requests of this file system are not for the server: they would be taken for those of the files that have
+    /// the same FIDs there.
+    fn is_elsewhere(&self, listed: &str) -> bool {
+        self.fsname.map_or_else(|| self.others.contains(listed), |wanted| wanted != listed)
     }
 
     fn bad_line(&mut self, number: u64, error: &str) {
@@ -277,10 +323,10 @@ impl<'a> Queuer<'a> {
     }
 
     /// Sends a message, after waiting for answers if too many are due.
-    fn flush(&mut self, writer: Option<QueueWriter>, message: &mut Vec<u8>) -> Result<(), QueueError> {
-        let Some(writer) = writer else { return Ok(()) };
+    fn flush(&mut self, message: Option<Message>, bytes: &mut Vec<u8>) -> Result<(), QueueError> {
+        let Some(Message { writer, listed }) = message else { return Ok(()) };
         let items = u64::try_from(writer.len()).unwrap_or(u64::MAX);
-        writer.end(message);
+        writer.end(bytes);
         while self.due.len() >= WINDOW {
             self.answer()?;
         }
@@ -288,10 +334,10 @@ impl<'a> Queuer<'a> {
             Some(connection) => connection,
             none => none.insert(self.target.connect(self.ehlo)?),
         };
-        let sent = connection.send(message);
-        message.clear();
+        let sent = connection.send(bytes);
+        bytes.clear();
         self.summary.sent += items;
-        self.due.push_back(items);
+        self.due.push_back(Due { items, listed });
         sent?;
         self.show_progress();
         Ok(())
@@ -299,12 +345,20 @@ impl<'a> Queuer<'a> {
 
     /// Waits for one answer.
     fn answer(&mut self) -> Result<(), QueueError> {
-        let (Some(connection), Some(items)) = (&mut self.connection, self.due.front().copied()) else {
+        let Some(connection) = self.connection.as_mut().filter(|_| !self.due.is_empty()) else {
             return Ok(());
         };
         let reply = connection.receive(Some(connection.patience()))?;
-        self.due.pop_front();
+        let Some(Due { items, listed }) = self.due.pop_front() else { return Ok(()) };
         match parse_reply(&reply) {
+            Ok(ServerMessage::Queue { failure: Some(failure), .. })
+                if self.fsname.is_none() && listed.is_some() && failure.error == BAD_FSNAME =>
+            {
+                self.summary.sent -= items;
+                self.summary.elsewhere += items;
+                self.others.extend(listed);
+                Ok(())
+            }
             Ok(ServerMessage::Queue { enqueued, skipped, failure }) => {
                 self.summary.answered += items;
                 self.summary.enqueued += enqueued;

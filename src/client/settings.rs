@@ -6,8 +6,8 @@ use std::io;
 use super::args::Options;
 use super::local::LocalSocket;
 use crate::config::{
-    CONF_ENV, DEFAULT_HOST, DEFAULT_PATH, DEFAULT_PORT, KEYS, LineKind, Owner, Problem, Verbosity, keys,
-    lines, parse_limit, parse_port, parse_size, unknown_key,
+    CONF_ENV, DEFAULT_HOST, DEFAULT_PATH, DEFAULT_PORT, KEYS, LineKind, Owner, Problem, Verbosity, decode,
+    keys, lines, parse_limit, parse_port, parse_size, unknown_key,
 };
 use crate::security::ClientSettings;
 
@@ -37,6 +37,8 @@ pub struct Settings {
     pub local_socket: LocalSocket,
     /// `api_socket`: where the daemon's API is, if that is said.
     pub api_socket: Option<String>,
+    /// `record_dir`: where the daemon records what has ended, if it does.
+    pub record_dir: Option<String>,
     /// What is logged.
     pub verbosity: Verbosity,
     /// The same as a number, as it is sent with `status`; beyond [`Verbosity::Debug`] when `-v` was given more often.
@@ -56,6 +58,7 @@ impl Default for Settings {
             security: ClientSettings::default(),
             local_socket: LocalSocket::default(),
             api_socket: None,
+            record_dir: None,
             verbosity: Verbosity::default(),
             verbose: Verbosity::default() as i32,
         }
@@ -116,7 +119,7 @@ impl Settings {
     }
 
     fn read_file(&mut self, path: &str, content: &[u8], warnings: &mut Vec<Problem>) -> Result<(), Problem> {
-        for line in lines(content) {
+        for line in lines(&decode(content)) {
             let at = |message: String| Problem::at_line(path, line.number, message);
             match line.kind {
                 LineKind::Pair { key, value } => match keys::find(key) {
@@ -147,6 +150,7 @@ impl Settings {
             "max_archive" => self.max_archive = parse_limit(value)?,
             "max_remove" => self.max_remove = parse_limit(value)?,
             "hal_size" => self.hal_size = parse_size(value)?,
+            "record_dir" => self.record_dir = Some(value.to_owned()),
             "api_socket" => self.api_socket = Some(value.to_owned()).filter(|value| !value.is_empty()),
             // The others are for the library: this client has no id unless `-I` gives it one.
             _ => {

@@ -4,12 +4,15 @@
 //! Pure: callers read the file and the environment themselves. The order of precedence is the C version's: command line,
 //! then environment, then file, then default.
 
+pub mod host;
 pub mod keys;
+pub mod nodeset;
 pub mod reader;
 pub mod value;
 
+pub use host::{THIS_HOST, instead_of};
 pub use keys::{KEYS, Key, Owner};
-pub use reader::{Line, LineKind, lines};
+pub use reader::{Line, LineKind, decode, lines};
 pub use value::{Verbosity, parse_int, parse_limit, parse_port, parse_size, parse_switch};
 
 /// Where the file is when neither `-c` nor `COORDINATOOL_CONF` says otherwise. It may be missing then.

@@ -105,7 +105,7 @@ pub fn parse_port(text: &str) -> Result<String, String> {
     let number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     if text.is_empty() {
         Err("must not be empty".to_owned())
-    } else if number && text.parse::<u16>().is_err() {
+    } else if number && text.parse::<u16>().is_err() || text.contains([' ', '\t', '=', '"', '\'', ',']) {
         Err(format!("`{text}` is not a port: 1 to 65535, or the name of a service"))
     } else {
         Ok(text.to_owned())
@@ -205,9 +205,10 @@ mod tests {
 
     #[test]
     fn a_port_is_never_cut_to_another_one() {
-        for (text, good) in [("5123", true), ("65535", true), ("0", true), ("http", true), ("http2", true)]
-            .into_iter()
-            .chain([("65536", false), ("99999999", false), ("", false)])
+        for (text, good) in
+            [("5123", true), ("65535", true), ("0", true), ("http", true), ("http2", true)].into_iter().chain(
+                [("65536", false), ("99999999", false), ("", false), ("= 5123", false), ("5123,5124", false)],
+            )
         {
             assert_eq!(parse_port(text).is_ok(), good, "{text}");
         }

@@ -109,6 +109,7 @@ impl Coordinator {
             self.tell_mover(&id, MoverChange::Gone);
         }
         self.forget_duty(&id);
+        self.forget_suspect(&id);
         self.movers.remove(mover);
         if host != NIL {
             for set in self.hosts.at(host).sets.clone() {

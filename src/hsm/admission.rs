@@ -7,7 +7,7 @@ use super::event::{ConnId, Queue};
 use super::feed::RequestChange;
 use super::index::NIL;
 use super::priorities::Rank;
-use super::requests::{ENDED_BEFORE, Handle, Kind, RECOVERED, REDELIVERED, STORED, State};
+use super::requests::{ENDED_BEFORE, Handle, Kind, LISTED, RECOVERED, REDELIVERED, STORED, State};
 use super::tapes::PENDING;
 use super::time::Mono;
 
@@ -20,6 +20,9 @@ pub(super) enum Admitted {
     Known(Handle),
 }
 
+/// Member of an item in a store whose request came from a list and was not known to its MDT yet.
+const FROM_LIST: &str = "\"hai_from_list\":true";
+
 /// Whether the client that read a request from `active_requests` saw only the first bytes of its data.
 fn is_truncated(item: &ActionItem) -> bool {
     const MARK: &str = "\"hai_data_truncated\"";
@@ -30,6 +33,13 @@ fn is_truncated(item: &ActionItem) -> bool {
         return false;
     };
     item.extra[at + MARK.len()..].trim_start_matches([':', ' ']).starts_with("true")
+}
+
+/// Takes the mark of [`FROM_LIST`] off an item. Returns whether it was there.
+pub(super) fn take_from_list(item: &mut ActionItem) -> bool {
+    let Some(before) = item.extra.strip_suffix(FROM_LIST) else { return false };
+    item.extra = before.trim_end_matches(',').into();
+    true
 }
 
 impl Coordinator {
@@ -69,14 +79,35 @@ impl Coordinator {
                 continue;
             }
             item.timestamp = 0;
-            match self.admit_older(item, effects) {
-                true => enqueued += 1,
-                false => skipped += 1,
-            }
+            // Without a Lustre, what clients queue is what an MDT would have sent.
+            let new = match self.config.ask_lustre {
+                true => self.admit_listed(item, effects),
+                false => self.admit_older(item, effects),
+            };
+            *(if new { &mut enqueued } else { &mut skipped }) += 1;
         }
         let (status, error) = if bad > 0 { (-22, "Error while parsing hsm action items") } else { (0, "") };
         let reply = Reply::Queue { enqueued, skipped, status, error };
         effects.visible.push(Effect::Reply { conn, reply });
+    }
+
+    /// Takes a request of a list that somebody has saved: it may be old, or cut, or another file system's. So it is not done
+    /// before its MDT has said that it still has it, and tells nothing of a request that is here.
+    fn admit_listed(&mut self, item: ActionItem, effects: &mut Effects) -> bool {
+        let dfid = item.dfid;
+        match self.admit_as(item, RECOVERED | LISTED, effects) {
+            Some(Admitted::New(handle)) => {
+                self.enqueue_admitted(handle, effects);
+                true
+            }
+            Some(Admitted::Known(handle)) => {
+                self.counts.duplicates += 1;
+                self.requests.add_alias(handle, dfid);
+                tracing::info!(key = %self.requests.at(handle).key(), "duplicate: listed, and known here");
+                false
+            }
+            None => false,
+        }
     }
 
     /// Takes a request that the MDT handed over just now. Returns whether it is new.
@@ -91,9 +122,8 @@ impl Coordinator {
 
     fn admit_with(&mut self, item: ActionItem, flags: u16, effects: &mut Effects) -> bool {
         let dfid = item.dfid;
-        match self.admit(item, effects) {
+        match self.admit_as(item, flags, effects) {
             Some(Admitted::New(handle)) => {
-                self.requests.at_mut(handle).set(flags, true);
                 self.enqueue_admitted(handle, effects);
                 true
             }
@@ -139,7 +169,11 @@ impl Coordinator {
     }
 
     /// Takes a request, if it is not known. Its timestamp is kept when it has one.
-    pub(super) fn admit(&mut self, mut item: ActionItem, effects: &mut Effects) -> Option<Admitted> {
+    pub(super) fn admit(&mut self, item: ActionItem, effects: &mut Effects) -> Option<Admitted> {
+        self.admit_as(item, 0, effects)
+    }
+
+    fn admit_as(&mut self, mut item: ActionItem, flags: u16, effects: &mut Effects) -> Option<Admitted> {
         let kind = Kind::of(item.action)?;
         let key = item.key();
         if let Some(handle) = self.requests.find(key) {
@@ -154,17 +188,28 @@ impl Coordinator {
             item.timestamp = self.next_timestamp();
         }
         let handle = self.insert(&item, kind);
+        self.requests.at_mut(handle).set(flags, true);
         if self.store_full {
             self.unpersisted.insert(handle);
             // The shell has said once that it is full, and status counts them.
             tracing::info!(%key, "the store is full: this request would not survive a crash");
         } else {
-            self.requests.at_mut(handle).set(STORED, true);
-            effects.store.push(StoreOp::Put(item));
+            self.store(handle, item, effects);
         }
         self.log_admitted(handle);
         self.tell_request(handle, None, RequestChange::Admitted);
         Some(Admitted::New(handle))
+    }
+
+    /// Gives a request to the store.
+    pub(super) fn store(&mut self, handle: Handle, mut item: ActionItem, effects: &mut Effects) {
+        let request = self.requests.at_mut(handle);
+        request.set(STORED, true);
+        if request.has(LISTED) {
+            let comma = if item.extra.is_empty() { "" } else { "," };
+            item.extra = format!("{}{comma}{FROM_LIST}", item.extra).into();
+        }
+        effects.store.push(StoreOp::Put(item));
     }
 
     /// Adds a request that is not there; it is loose.

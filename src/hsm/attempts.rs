@@ -17,6 +17,7 @@ use super::index::NIL;
 use super::letter::{Letter, Stage};
 use super::lustre_call::LustreCall;
 use super::mover_views::DeadLetter;
+use super::paused::Blame;
 use super::requests::{Handle, Kind};
 use super::time::{Mono, Wall};
 use super::timers::Timer;
@@ -48,8 +49,14 @@ enum Then {
     Again,
     /// The MDT is asked again, within limits.
     Retry,
+    /// The same; its archive may be what failed, so its file is there whatever the error says.
+    Suspect,
+    /// The MDT is asked again, however often it was: its archive has failed.
+    Resume,
     /// An operator decides.
     GiveUp,
+    /// The same, of a restore that found no copy.
+    NoCopy,
 }
 
 /// All that failed.
@@ -58,6 +65,10 @@ pub(super) struct Letters {
     pub(super) all: BTreeMap<Target, Letter>,
     /// By when they failed first.
     order: BTreeMap<u64, Target>,
+    /// Those of them that may be dropped when there are too many: what is lost is not forgotten for what only failed.
+    expendable: BTreeSet<u64>,
+    /// How many that were given up were dropped since an operator forgot all of them.
+    unlisted: u64,
     next: u64,
     due: BTreeSet<(Mono, Target)>,
     /// How many are given up, and how many are being tried again.
@@ -65,6 +76,8 @@ pub(super) struct Letters {
     alive: usize,
     /// What the MDTs are asked for, and the number of each question.
     asking: BTreeMap<RequestKey, (u64, Target)>,
+    /// Restores that found no copy, and whose files are being looked at.
+    pub(super) sought: BTreeMap<RequestKey, (u64, Target)>,
 }
 
 impl Letters {
@@ -82,6 +95,7 @@ impl Letters {
         let letter = self.all.remove(target)?;
         self.count(letter.stage, false);
         self.order.remove(&letter.order);
+        self.expendable.remove(&letter.order);
         if let Stage::Waiting(due) = letter.stage {
             self.due.remove(&(due, *target));
         }
@@ -109,6 +123,9 @@ impl Letters {
         self.next += 1;
         letter.order = self.next;
         self.order.insert(self.next, target);
+        if letter.missing.is_none() {
+            self.expendable.insert(self.next);
+        }
         let stage = letter.stage;
         letter.stage = Stage::Dead;
         self.all.insert(target, letter);
@@ -129,8 +146,20 @@ impl Coordinator {
     }
 
     /// A mover said that a request failed. `again`: it goes back to the queue, since the MDT has sent it once more.
-    pub(super) fn note_failure(&mut self, handle: Handle, errno: i32, again: bool, effects: &mut Effects) {
-        let then = if again { Then::Again } else { Then::Retry };
+    pub(super) fn note_failure(
+        &mut self,
+        handle: Handle,
+        errno: i32,
+        again: bool,
+        blame: Blame,
+        effects: &mut Effects,
+    ) {
+        let then = match blame {
+            _ if again => Then::Again,
+            Blame::No => Then::Retry,
+            Blame::Perhaps => Then::Suspect,
+            Blame::Yes => Then::Resume,
+        };
         self.keep_letter(handle, errno, then, effects);
     }
 
@@ -139,9 +168,25 @@ impl Coordinator {
         self.keep_letter(handle, errno, Then::GiveUp, effects);
     }
 
+    /// A restore has found no copy. Returns whether that is kept.
+    pub(super) fn note_no_copy(&mut self, handle: Handle, effects: &mut Effects) -> bool {
+        self.keep_letter(handle, ENOENT, Then::NoCopy, effects);
+        self.letters.all.contains_key(&self.target(handle))
+    }
+
+    /// The file of a failed restore is released, and its copy is nowhere.
+    pub(super) fn note_missing_copy(&mut self, target: Target, path: String, effects: &mut Effects) {
+        if let Some(letter) = self.letters.all.get_mut(&target) {
+            letter.missing = Some(path);
+            self.letters.expendable.remove(&letter.order);
+            self.store_letter(&target, effects);
+        }
+    }
+
     fn keep_letter(&mut self, handle: Handle, errno: i32, then: Then, effects: &mut Effects) {
         let target = self.target(handle);
-        if errno == ECANCELED || errno == ENOENT || self.config.dead_letters == 0 {
+        let is_gone = errno == ENOENT && ![Then::NoCopy, Then::Suspect, Then::Resume].contains(&then);
+        if errno == ECANCELED || is_gone || self.config.dead_letters == 0 {
             return self.note_settled(target, effects);
         }
         let request = self.requests.at(handle);
@@ -165,11 +210,19 @@ impl Coordinator {
             return;
         };
         letter.failed(item, truncated, attempt);
+        if then == Then::Resume {
+            letter.spared += 1;
+        }
         let tried = letter.failures - letter.spared;
+        let wanted = match then {
+            Then::Retry | Then::Suspect => tried <= limit,
+            Then::Resume => true,
+            Then::Again | Then::GiveUp | Then::NoCopy => false,
+        };
         let stage = if then == Then::Again {
             Stage::Alive
-        } else if then == Then::Retry && tried <= limit && !letter.truncated {
-            let doubled = backoff.saturating_mul(1 << (tried - 1).min(20));
+        } else if wanted && !letter.truncated {
+            let doubled = backoff.saturating_mul(1 << tried.saturating_sub(1).min(20));
             Stage::Waiting(self.now.mono + doubled.min(LONGEST_BACKOFF.max(backoff)))
         } else {
             Stage::Dead
@@ -183,6 +236,20 @@ impl Coordinator {
         }
         self.letters.set_stage(target, stage);
         self.store_letter(&target, effects);
+        self.arm_retries();
+    }
+
+    /// It was their archive that failed: the MDT is asked for them again.
+    pub(super) fn revive_letters(&mut self, targets: &[Target], effects: &mut Effects) {
+        let due = self.now.mono + self.config.retry_backoff;
+        for target in targets {
+            let given_up = |letter: &&mut Letter| letter.stage == Stage::Dead && !letter.truncated;
+            if let Some(letter) = self.letters.all.get_mut(target).filter(given_up) {
+                letter.spared = letter.failures;
+                self.letters.set_stage(*target, Stage::Waiting(due));
+                self.store_letter(target, effects);
+            }
+        }
         self.arm_retries();
     }
 
@@ -208,9 +275,12 @@ impl Coordinator {
 
     fn drop_oldest_letters(&mut self, effects: &mut Effects) {
         while self.letters.all.len() > self.config.dead_letters {
-            let Some((_, &oldest)) = self.letters.order.first_key_value() else {
+            let oldest = self.letters.expendable.first().or_else(|| self.letters.order.keys().next());
+            let Some(&oldest) = oldest.and_then(|number| self.letters.order.get(number)) else {
                 return;
             };
+            let stage = self.letters.all.get(&oldest).map(|letter| letter.stage);
+            self.letters.unlisted += u64::from(stage == Some(Stage::Dead));
             tracing::warn!(fid = %oldest.0, "too many failed requests: the oldest is no longer known");
             self.counts.letters_dropped += 1;
             self.note_settled(oldest, effects);
@@ -288,7 +358,8 @@ impl Coordinator {
         errno: i32,
         effects: &mut Effects,
     ) -> bool {
-        let Some(&(_, target)) = self.letters.asking.get(&key).filter(|(asked, _)| number >= *asked) else {
+        // Others may ask for the same request meanwhile: each answer belongs to one question.
+        let Some(&(_, target)) = self.letters.asking.get(&key).filter(|(asked, _)| number == *asked) else {
             return false;
         };
         self.letters.asking.remove(&key);
@@ -351,11 +422,19 @@ impl Coordinator {
     pub(super) fn forget_letters(&mut self, select: &Select, effects: &mut Effects) -> u64 {
         let targets = self.letters_selected(select);
         let count = targets.len() as u64;
+        if *select == Select::default() {
+            self.letters.unlisted = 0;
+        }
         for target in targets {
             self.note_settled(target, effects);
         }
         self.arm_retries();
         count
+    }
+
+    /// How many failed requests were given up and are not kept, since there were too many. Forgetting all of them ends it.
+    pub(super) fn unlisted_letters(&self) -> u64 {
+        self.letters.unlisted
     }
 
     /// How many failed requests are given up, and how many are kept in all; those that are tried right now left out.

@@ -264,9 +264,10 @@ impl Coordinator {
         }
     }
 
-    fn serves(&self, mover: u32, archive_id: u32) -> bool {
+    /// Whether batches for this archive may have slots of a mover.
+    pub(super) fn batches_for(&self, mover: u32, archive_id: u32) -> bool {
         let ids = &self.movers.at(mover).archive_ids;
-        ids.is_empty() || ids.contains(&archive_id)
+        (ids.is_empty() || ids.contains(&archive_id)) && !self.leaves_batches(mover, archive_id)
     }
 
     fn has_free_slot(&self, mover: u32) -> bool {
@@ -281,7 +282,9 @@ impl Coordinator {
                 let crews = self.crews.for_archive(entry.key.archive_id);
                 let mut free = crews.into_iter().flatten().filter_map(|crew| {
                     let free = crew.free.iter().take(PASSED_OVER);
-                    free.copied().find(|(_, _, mover)| !entry.slots.contains_key(mover))
+                    free.copied().find(|&(_, _, mover)| {
+                        !entry.slots.contains_key(&mover) && !self.leaves_batches(mover, entry.key.archive_id)
+                    })
                 });
                 let first = free.next();
                 let best = match (first, free.next()) {
@@ -295,7 +298,8 @@ impl Coordinator {
                 let fits = mover != NIL
                     && !entry.slots.contains_key(&mover)
                     && self.has_free_slot(mover)
-                    && (self.movers.at(mover).conn.is_none() || self.serves(mover, entry.key.archive_id));
+                    && (self.movers.at(mover).conn.is_none()
+                        || self.batches_for(mover, entry.key.archive_id));
                 fits.then_some(mover)
             }
             Place::Set(set) => {
@@ -305,7 +309,7 @@ impl Coordinator {
                         && self.movers.at(mover).conn.is_some()
                         && !entry.slots.contains_key(&mover)
                         && self.has_free_slot(mover)
-                        && self.serves(mover, entry.key.archive_id)
+                        && self.batches_for(mover, entry.key.archive_id)
                 });
                 movers.min_by_key(|&mover| self.movers.at(mover).free_key())
             }
@@ -357,7 +361,9 @@ impl Coordinator {
 
     /// The next tag that waits for a slot on this mover.
     fn tag_for_mover(&self, mover: u32) -> Option<u32> {
-        let shelves = self.shelves(mover);
+        let mut without = self.kept_from(mover);
+        without.retain(|&archive_id| self.leaves_batches(mover, archive_id));
+        let shelves = self.shelves_but(mover, &without);
         let first = |shelf: &Shelf| {
             let tags = shelf.tags.iter().take(PASSED_OVER);
             tags.copied().find(|&(_, tag)| !self.tags.at(tag).slots.contains_key(&mover))
@@ -450,7 +456,7 @@ impl Coordinator {
             let own = host != NIL && key.place == Place::Host(host);
             let keep = match connected {
                 true if self.is_barred(mover) => own,
-                true => self.serves(mover, key.archive_id),
+                true => self.batches_for(mover, key.archive_id),
                 false => keep_own && own,
             };
             if !keep {

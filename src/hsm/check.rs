@@ -274,8 +274,7 @@ impl Coordinator {
                 if free && self.crews.everyone.connected < 32 {
                     let idle = self.tags.ids().find(|&tag| {
                         let tag = self.tags.at(tag);
-                        let serves =
-                            entry.archive_ids.is_empty() || entry.archive_ids.contains(&tag.key.archive_id);
+                        let serves = self.batches_for(mover, tag.key.archive_id);
                         let fits = match tag.key.place {
                             Place::Any => true,
                             Place::Host(host) => entry.host == host,

@@ -42,7 +42,13 @@ pub(super) struct Source {
 impl Coordinator {
     /// The shelves from which a mover may take requests that need no slot.
     pub(super) fn shelves(&self, mover: u32) -> Vec<&Shelf> {
+        self.shelves_but(mover, &[])
+    }
+
+    /// The same without those of some archives.
+    pub(super) fn shelves_but(&self, mover: u32, without: &[u32]) -> Vec<&Shelf> {
         let entry = self.movers.at(mover);
+        let served = |pool, ids, unknown| served(pool, ids, unknown, without);
         let connected = entry.conn.is_some();
         let mut shelves = Vec::with_capacity(4);
         let unknown = self.crews.all.connected == 0;
@@ -84,9 +90,15 @@ impl Coordinator {
             tapes.extend(shelves.iter().map(|shelf| &shelf.tapes));
         }
         let mut ballot = Ballot::new();
+        let kept = self.kept_from(mover);
         for kind in KINDS {
             if entry.room(kind.at()) == 0 {
                 continue;
+            }
+            if kind == Kind::Archive && !kept.is_empty() {
+                shelves = self.shelves_but(mover, &kept);
+                let tags = tags.iter().map(|&tag| self.tags.at(tag));
+                shelves.extend(tags.filter(|tag| !kept.contains(&tag.key.archive_id)).map(|tag| &tag.shelf));
             }
             for lanes in shelves.iter().map(|shelf| &shelf.lanes).chain(tapes.iter().copied()) {
                 for lane in Lane::all_of(kind) {
@@ -261,11 +273,15 @@ pub(super) fn tape_source(tape: u32, kind: Kind, archive_id: u32, flags: u64) ->
 }
 
 /// The shelves of a pool for a mover of these archive ids.
-fn served<'a>(pool: &'a Pool, ids: &[u32], unknown: bool) -> Vec<&'a Shelf> {
-    if ids.is_empty() {
+fn served<'a>(pool: &'a Pool, ids: &[u32], unknown: bool, without: &[u32]) -> Vec<&'a Shelf> {
+    let open = |id: &&u32| !without.contains(id);
+    if ids.is_empty() && without.is_empty() {
         return vec![&pool.all];
     }
-    let mut shelves: Vec<&Shelf> = ids.iter().filter_map(|id| pool.by_id.get(id)).collect();
+    if ids.is_empty() {
+        return pool.by_id.iter().filter(|(id, _)| open(id)).map(|(_, shelf)| shelf).collect();
+    }
+    let mut shelves: Vec<&Shelf> = ids.iter().filter(open).filter_map(|id| pool.by_id.get(id)).collect();
     if unknown && !ids.contains(&0) {
         shelves.extend(pool.by_id.get(&0));
     }

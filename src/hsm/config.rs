@@ -68,6 +68,9 @@ pub struct HsmConfig {
     pub retry_limit: u32,
     /// How long after the first failure that is; twice as long after each further one (`retry_backoff_ms`).
     pub retry_backoff: Duration,
+    /// For how long a mover gets nothing for an archive to which it could not write, at first (`archive_pause_ms`); zero for
+    /// no such pauses.
+    pub archive_pause: Duration,
     /// When movers that fail get nothing for a while.
     pub quarantine: QuarantineConfig,
     /// `limit_mover`, `limit_hint` and `limit_user`.
@@ -154,6 +157,7 @@ impl Default for HsmConfig {
             dead_letters: 10_000,
             retry_limit: 0,
             retry_backoff: Duration::from_secs(60),
+            archive_pause: Duration::from_secs(60),
             quarantine: QuarantineConfig::default(),
             limits: Limits::default(),
         }

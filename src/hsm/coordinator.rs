@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use lustreapi_sys::Fid;
 use rustc_hash::FxHashMap;
 
-use super::action::RequestKey;
+use super::action::{Action, RequestKey};
 use super::attempts::Letters;
 use super::attributes::Lookups;
 use super::batches::Tags;
@@ -16,7 +16,7 @@ use super::counters::Counters;
 use super::data::DataTable;
 use super::doubts::Doubts;
 use super::duty::Duties;
-use super::effect::{Effect, Effects, Reply};
+use super::effect::{Effect, Effects, Reply, StoreOp};
 use super::event::{ConnId, Event, Lock, Message};
 use super::feed::Feed;
 use super::history::History;
@@ -27,11 +27,13 @@ use super::locations::Locations;
 use super::movers::Movers;
 use super::operator::AskId;
 use super::owed::Endings;
+use super::paused::Pauses;
 use super::priorities::Dues;
 use super::queues::{ClassKey, Classes, Crews, Group, Place, Pool};
 use super::reading::Reading;
 use super::recent::Recent;
 use super::reconcile;
+use super::refused::Refused;
 use super::removed::Removed;
 use super::reporting::Reports;
 use super::requests::{Few, Handle, List, Requests};
@@ -49,6 +51,9 @@ pub(super) const SLICE: usize = 1024;
 
 /// Due timers handled in one call; the rest follows in the next.
 const TIMERS_PER_CALL: usize = 4096;
+
+/// Name of the note that is in a store while nothing is to be handed out.
+const LOCKED: &str = "locked";
 
 /// The coordinator: which request goes to which mover, and when.
 #[derive(Debug)]
@@ -81,6 +86,7 @@ pub struct Coordinator {
     pub(super) hosts: Hosts,
     pub(super) tags: Tags,
     pub(super) movers: Movers,
+    pub(super) refused: Refused,
     pub(super) crews: Crews,
     pub(super) conns: FxHashMap<ConnId, u32>,
 
@@ -107,6 +113,7 @@ pub struct Coordinator {
     pub(super) doubts: Doubts,
     pub(super) strandings: Strandings,
     pub(super) reconciling: Option<Box<reconcile::Run>>,
+    pub(super) waiting_at_mdts: BTreeMap<(u64, Action), u64>,
 
     pub(super) timers: Timers,
     pub(super) reports: Reports,
@@ -117,6 +124,8 @@ pub struct Coordinator {
     pub(super) letters: Letters,
     pub(super) duties: Duties,
     pub(super) limited: Limited,
+    /// Archives to which somebody cannot write.
+    pub(super) pauses: Pauses,
     /// Cancels of operators that are going on.
     pub(super) sweeps: BTreeMap<AskId, Sweep>,
     /// Classes with requests, by where they are shown: (place, kind, class). Those of tags are not here.
@@ -160,6 +169,7 @@ impl Coordinator {
             hosts: Hosts::default(),
             tags: Tags::default(),
             movers: Movers::default(),
+            refused: Refused::default(),
             crews: Crews::default(),
             conns: FxHashMap::default(),
             busy: FxHashMap::default(),
@@ -178,6 +188,7 @@ impl Coordinator {
             doubts: Doubts::default(),
             strandings: Strandings::default(),
             reconciling: None,
+            waiting_at_mdts: BTreeMap::new(),
             timers: Timers::default(),
             reports: Reports::default(),
             status: StatusRuns::default(),
@@ -187,6 +198,7 @@ impl Coordinator {
             letters: Letters::default(),
             duties: Duties::default(),
             limited: Limited::default(),
+            pauses: Pauses::default(),
             sweeps: BTreeMap::new(),
             shown: BTreeSet::new(),
             retiring: BTreeSet::new(),
@@ -236,9 +248,11 @@ impl Coordinator {
         }
         self.work_slice(effects);
         self.review_tapes();
+        self.review_pauses();
         self.dispatch(effects);
-        // What was just given out may leave a tape without work, which lets its mover have another.
-        if self.review_tapes() {
+        // What was just given out may leave a tape without work, which lets its mover have another, or be the one request that
+        // shows whether an archive takes anything.
+        if self.review_tapes() | self.review_pauses() {
             self.dispatch(effects);
         }
         if self.has_lookups() {
@@ -251,6 +265,7 @@ impl Coordinator {
             self.slice_later();
         }
         self.note_quarantines(effects);
+        self.note_pauses(effects);
         self.quit_if_idle(effects);
     }
 
@@ -292,10 +307,15 @@ impl Coordinator {
             return;
         };
         effects.visible.push(Effect::Reply { conn, reply: Reply::Lock });
-        self.set_lock_to(lock);
+        self.set_lock_to(lock, effects);
     }
 
-    pub(super) fn set_lock_to(&mut self, lock: Lock) {
+    /// A lock lasts until somebody ends it, whatever happens to the daemon; one that ends the daemon has then done its work.
+    pub(super) fn set_lock_to(&mut self, lock: Lock, effects: &mut Effects) {
+        let (was, is) = (self.lock == Lock::Locked, lock == Lock::Locked);
+        if was != is {
+            effects.store.push(StoreOp::Note { name: LOCKED.to_owned(), value: is.then(|| "1".to_owned()) });
+        }
         self.lock = lock;
         if lock != Lock::LockedQuit {
             self.terminated = false;
@@ -303,6 +323,17 @@ impl Coordinator {
         if lock == Lock::Unlocked {
             self.wake_everyone();
         }
+    }
+
+    /// A note of an earlier run. Returns whether it was about a lock.
+    pub(super) fn recovered_lock(&mut self, note: &str) -> bool {
+        if note == LOCKED {
+            tracing::warn!(
+                "locked since before the restart: nothing is handed out (`coordinatool-client --unlock`)"
+            );
+            self.lock = Lock::Locked;
+        }
+        note == LOCKED
     }
 
     /// After `lock` 2: stops as soon as nothing runs.
@@ -357,6 +388,7 @@ impl Coordinator {
                 Some(Timer::Retry) => self.retry_due(effects),
                 Some(Timer::Duty) => self.duty_due(),
                 Some(Timer::Limits) => self.limits_due(),
+                Some(Timer::Archives) => self.pauses_due(),
                 Some(Timer::Tape(tape)) => self.tape_due(tape),
                 Some(Timer::Locations) => self.locations_due(effects),
             }
@@ -438,6 +470,7 @@ impl Coordinator {
             stranded: self.stranded_requests(),
             doubtful: self.doubts.len() as u64,
             letters: self.letters.all.len() as u64,
+            letters_unlisted: self.unlisted_letters(),
             ..self.counts
         }
     }

@@ -29,6 +29,8 @@ pub struct Counters {
     pub limited: u64,
     /// Times that a mover was put into quarantine.
     pub quarantines: u64,
+    /// Times that a mover could not write to an archive.
+    pub archive_pauses: u64,
     /// Times that a request was too large for a mover's buffer.
     pub oversized: u64,
     /// Keepalives sent.
@@ -55,6 +57,8 @@ pub struct Counters {
     pub letters: u64,
     /// Failed requests that were given up because there were too many.
     pub letters_dropped: u64,
+    /// Requests that failed for good and are not kept since there were too many, until an operator forgets all of them.
+    pub letters_unlisted: u64,
     /// Requests of each kind that wait, for whatever reason.
     pub pending: [u64; 3],
     /// Requests of each kind that movers have.

@@ -8,6 +8,7 @@ use rustc_hash::FxHashMap;
 
 use super::requests::{Handle, Kind};
 use super::time::Mono;
+use super::window::Window;
 
 /// Requests in doubt at a time; more of them stay where they are until the next keepalive.
 const MOST: usize = 16_384;
@@ -21,6 +22,8 @@ const MOST_LOOKED_INTO: usize = 65_536;
 pub(super) enum Stage {
     /// The MDT did not know it: is there anything left to do for the file?
     First,
+    /// It came from a list, and the MDT did not know it: is it at least in the MDT's log?
+    Logged,
     /// It is asked again before anything is done.
     Confirm,
     /// It did not know it again: is there still anything left to do?
@@ -64,32 +67,59 @@ pub(super) struct Doubts {
     pub(super) due: BTreeSet<(Mono, Handle)>,
     pub(super) asked: u32,
     pub(super) looked_into: LookedInto,
+    pub(super) elsewhere: Elsewhere,
 }
 
-/// Requests that movers ended with ENOENT, by file and kind: the next such end is final, or a copytool that always says so
-/// would be asked for ever.
+/// Requests that movers ended with an error of an MDT: of which file and kind, and whether it was cut off (else: unknown there).
+type Looked = (Fid, Kind, bool);
+
+/// What was looked into lately: the next such end is final, or a copytool that always says so would be asked for ever.
 #[derive(Debug, Default)]
 pub(super) struct LookedInto {
-    ring: VecDeque<(Fid, Kind, Mono)>,
-    last: FxHashMap<(Fid, Kind), Mono>,
+    ring: VecDeque<(Looked, Mono)>,
+    last: FxHashMap<Looked, Mono>,
 }
 
 impl LookedInto {
-    /// Whether this file and kind was looked into not long ago. If not, it is now.
-    pub(super) fn again(&mut self, fid: Fid, kind: Kind, now: Mono) -> bool {
+    /// Whether this was looked into not long ago. If not, it is now.
+    pub(super) fn again(&mut self, what: Looked, now: Mono) -> bool {
         const LONG_AGO: Duration = Duration::from_secs(86_400);
-        if self.last.get(&(fid, kind)).is_some_and(|&at| now.since(at) < LONG_AGO) {
+        if self.last.get(&what).is_some_and(|&at| now.since(at) < LONG_AGO) {
             return true;
         }
-        self.last.insert((fid, kind), now);
-        self.ring.push_back((fid, kind, now));
+        self.last.insert(what, now);
+        self.ring.push_back((what, now));
         if self.ring.len() > MOST_LOOKED_INTO
-            && let Some((fid, kind, at)) = self.ring.pop_front()
-            && self.last.get(&(fid, kind)) == Some(&at)
+            && let Some((what, at)) = self.ring.pop_front()
+            && self.last.get(&what) == Some(&at)
         {
-            self.last.remove(&(fid, kind));
+            self.last.remove(&what);
         }
         false
+    }
+}
+
+/// Requests that were done when a mover of ours came to begin or end them. Lustre gives all copytools of a mount all requests,
+/// and tells nobody of the others (obdclass/kernelcomm.c `libcfs_kkuc_group_put`).
+#[derive(Debug, Default)]
+pub(super) struct Elsewhere {
+    lately: Window,
+    told: Option<Mono>,
+}
+
+impl Elsewhere {
+    /// One more. Returns whether that is to be told: a restart of an MDT makes a few of them as well.
+    pub(super) fn is_suspicious(&mut self, now: Mono) -> bool {
+        const LATELY: Duration = Duration::from_secs(600);
+        const MANY: u32 = 10;
+        const TELL_EVERY: Duration = Duration::from_secs(3600);
+        self.lately.add(LATELY, now, true);
+        let told = self.told.is_some_and(|at| now.since(at) < TELL_EVERY);
+        let tell = !told && self.lately.counts(LATELY, now).1 >= MANY;
+        if tell {
+            self.told = Some(now);
+        }
+        tell
     }
 }
 
@@ -144,5 +174,21 @@ impl Doubts {
         assert_eq!(due, self.due, "what is in doubt and not asked about has its time");
         let asked = self.of.values().filter(|doubt| doubt.asked.is_some()).count();
         assert_eq!(asked as u32, self.asked, "questions under way");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_copytool_shows_by_what_it_does_and_is_told_of_once() {
+        let mut elsewhere = Elsewhere::default();
+        let mut at = |second: u64| elsewhere.is_suspicious(Mono(second * 1_000_000_000));
+        assert!((0..9).all(|second| !at(second)));
+        assert!(!at(700), "those are long ago");
+        let told: Vec<u64> = (701..720).filter(|second| at(*second)).collect();
+        assert_eq!(told, [709]);
+        assert_eq!((4400..4420).filter(|second| at(*second)).count(), 1);
     }
 }

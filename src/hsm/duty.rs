@@ -202,6 +202,12 @@ impl Coordinator {
 
     /// What a mover may be given has changed: it is put where it belongs and gets what it may.
     pub(super) fn review_mover(&mut self, mover: u32) {
+        self.pauses.review = true;
+        self.replace_mover(mover);
+    }
+
+    /// Puts a mover where it belongs, and lets it have what it may.
+    pub(super) fn replace_mover(&mut self, mover: u32) {
         self.refresh_allowance(mover);
         self.refresh_mover(mover);
         if self.movers.at(mover).conn.is_some() && self.movers.at(mover).is_mover {

@@ -4,6 +4,7 @@ use super::Coordinator;
 use super::cancel::ENOSYS;
 use super::effect::{Effect, Effects, Reply};
 use super::event::{ConnId, Done};
+use super::paused::Blame;
 use super::requests::{ENDED_BEFORE, Handle, Kind, REDELIVERED, State};
 use super::top::PACE;
 use super::views::Outcome;
@@ -67,7 +68,7 @@ impl Coordinator {
         self.drop_cancel(handle);
         let now = self.now.mono;
         self.movers.at_mut(mover).pace.add(PACE, now, true);
-        self.judge_mover(mover, handle, 0);
+        self.judge_mover(mover, handle, 0, Blame::No);
         self.note_settled(self.target(handle), effects);
         self.note_removed(handle, effects);
         self.requests.at_mut(handle).set(REDELIVERED, false);
@@ -87,15 +88,32 @@ impl Coordinator {
         self.drop_cancel(handle);
         let now = self.now.mono;
         self.movers.at_mut(mover).pace.add(PACE, now, done.status == 0);
-        if cancelled.is_none() {
-            self.judge_mover(mover, handle, done.status);
+        // First: an MDT that restarted knows nothing of a request whose list came twice before that.
+        let unsure = match cancelled {
+            None => self.unsure_end(handle, done.status, unheard),
+            Some(_) => None,
+        };
+        let blame = match (unsure, cancelled) {
+            (None, None) if !unheard => self.judge_archive(mover, handle, done.status, effects),
+            _ => Blame::No,
+        };
+        // It is not the mover's error that it could not say that it succeeded.
+        if cancelled.is_none() && !(unheard && unsure.is_some()) {
+            self.judge_mover(mover, handle, done.status, blame);
+        }
+        if let Some(stage) = unsure {
+            self.requests.at_mut(handle).set(REDELIVERED, false);
+            self.doubt_ended(handle, mover, stage, effects);
+            return;
         }
         match (done.status, cancelled) {
             (0, _) | (_, Some(_)) => self.note_settled(self.target(handle), effects),
-            (errno, None) => self.note_failure(handle, errno, again, effects),
+            (errno, None) => self.note_failure(handle, errno, again, blame, effects),
         }
-        // First: an MDT that restarted knows nothing of a request whose list came twice before that.
-        if cancelled.is_none() && self.ended_unknown(handle, mover, done.status, unheard, effects) {
+        if kind == Kind::Restore
+            && cancelled.is_none()
+            && self.ended_unheard(handle, mover, done.status, effects)
+        {
             self.requests.at_mut(handle).set(REDELIVERED, false);
             return;
         }
@@ -125,6 +143,9 @@ impl Coordinator {
             .then(|| (self.item(handle, true), self.cancel_error(handle, true)));
         if let Some((item, errno)) = &owed {
             self.owe(item, *errno, effects);
+        }
+        if cancelled.is_none() {
+            self.look_for_copy(handle, done.status, effects);
         }
         self.forget(handle, effects);
         if let Some((item, errno)) = owed {

@@ -173,6 +173,17 @@ impl Coordinator {
         }
     }
 
+    /// No connected mover serves the archive; one that is refused may.
+    fn why_nobody_serves(&self, archive_id: u32, reasons: &mut Vec<Reason>) {
+        reasons.push(Reason::NoMover { archive_id });
+        let refused = self.refused_movers(self.now).into_iter();
+        let serves = |ids: &[u32]| ids.is_empty() || ids.contains(&archive_id);
+        let refused = refused.filter(|refused| serves(&refused.archive_ids));
+        reasons.extend(
+            refused.take(MOST).map(|refused| Reason::Refused { mover: refused.id, peer: refused.peer }),
+        );
+    }
+
     /// Whether a mover may be given work of this archive.
     fn may_serve(&self, mover: u32, archive_id: u32) -> bool {
         let ids = &self.movers.at(mover).archive_ids;
@@ -200,7 +211,7 @@ impl Coordinator {
             by_place.iter().copied().filter(|&mover| self.may_serve(mover, key.archive_id)).collect();
         if serving.is_empty() {
             match key.place {
-                Place::Any => reasons.push(Reason::NoMover { archive_id: key.archive_id }),
+                Place::Any => self.why_nobody_serves(key.archive_id, reasons),
                 _ => {
                     reasons.extend(by_place.into_iter().take(MOST).map(|mover| Reason::NotServed {
                         mover: self.name(mover),
@@ -208,6 +219,16 @@ impl Coordinator {
                     }))
                 }
             }
+            return;
+        }
+        let (kept, serving): (Vec<u32>, Vec<u32>) =
+            serving.into_iter().partition(|&mover| self.is_kept_from(mover, kind, key.archive_id));
+        if !kept.is_empty() {
+            let paused =
+                self.paused_archives().into_iter().find(|paused| paused.archive_id == key.archive_id);
+            reasons.extend(paused.map(Reason::ArchivePaused));
+        }
+        if serving.is_empty() {
             return;
         }
         let serving = match self.why_tape(key, serving, reasons) {

@@ -14,12 +14,12 @@ use std::time::Duration;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_RELEASED};
 
 use super::Coordinator;
-use super::action::RequestKey;
+use super::action::{Action, RequestKey};
 use super::cancel::{ENOENT, ENOSYS, LATER};
 use super::doubts::{ASKED_ALIVE, Doubt, Stage};
 use super::effect::{Effect, Effects};
 use super::lustre_call::{FileState, LustreCall};
-use super::requests::{ENDED_BEFORE, FORGOTTEN, Handle, Kind, State};
+use super::requests::{ENDED_BEFORE, FORGOTTEN, Handle, Kind, LISTED, State};
 use super::time::Mono;
 use super::timers::Timer;
 use super::views::Outcome;
@@ -122,6 +122,7 @@ impl Coordinator {
                 }
                 Stage::Confirm | Stage::Redelivery | Stage::Heard => LustreCall::KeepAlive { key, number },
                 Stage::First | Stage::Wanted | Stage::Look => LustreCall::State { key, number },
+                Stage::Logged => LustreCall::Logged { key, number },
                 Stage::Request => LustreCall::Request { item: Box::new(self.item(handle, true)), number },
             };
             effects.visible.push(Effect::AskLustre(call));
@@ -149,6 +150,7 @@ impl Coordinator {
     /// The MDT knows it: it says so, or has sent it again.
     pub(super) fn known_at_mdt(&mut self, handle: Handle, effects: &mut Effects) {
         let request = self.requests.at_mut(handle);
+        request.set(LISTED, false);
         match request.state {
             State::Running => request.set(FORGOTTEN, false),
             State::Doubtful => match self.doubts.of.get_mut(&handle) {
@@ -286,6 +288,17 @@ impl Coordinator {
                 false
             }
         };
+        if stage == Stage::Look
+            && !wanted
+            && !removed
+            && state.is_ok()
+            && self.doubts.elsewhere.is_suspicious(self.now.mono)
+        {
+            tracing::error!(
+                "requests are done by somebody else when movers come to them: is another copytool registered through this \
+                 mount? Lustre gives every request to both, and forgets both when one leaves"
+            );
+        }
         // Restores are sent again by the MDT, never asked for again.
         let over = kind != Kind::Restore && self.requests.at(handle).has(ENDED_BEFORE);
         match stage {
@@ -295,6 +308,7 @@ impl Coordinator {
                 }
                 self.drop_waiting(handle, effects);
             }
+            Stage::First if self.requests.at(handle).has(LISTED) => self.doubt_now(handle, Stage::Logged),
             Stage::First => self.confirm(handle),
             Stage::Wanted if kind == Kind::Restore => {
                 tracing::info!(%key, "the MDT should send this restore again");
@@ -312,6 +326,34 @@ impl Coordinator {
                 self.counts.forgotten_at_mdt += 1;
                 tracing::info!(%key, "not done, and unknown to the MDT: it is requested again");
                 self.doubt_now(handle, Stage::Request);
+            }
+        }
+    }
+
+    /// What the MDT's log has to do for the file of a request that came from a list. An MDT that has restarted has forgotten it
+    /// and keeps its record; of what is old, or another file system's, there is none.
+    pub(super) fn doubt_logged(
+        &mut self,
+        key: RequestKey,
+        number: u64,
+        logged: Result<Option<Action>, i32>,
+        effects: &mut Effects,
+    ) {
+        let Some(handle) = self.requests.find(key) else { return };
+        if self.doubts.answered(handle, number, &[Stage::Logged]).is_none() {
+            return;
+        }
+        let action = self.requests.at(handle).kind.action();
+        match logged {
+            Ok(Some(logged)) if logged == action => {
+                self.requests.at_mut(handle).set(LISTED, false);
+                self.confirm(handle);
+            }
+            Err(errno) if LATER.contains(&errno) => self.doubt_later(handle),
+            _ => {
+                tracing::warn!(%key, %action, "queued from a list, but its MDT does not know it: dropped");
+                self.counts.late_deliveries += 1;
+                self.drop_waiting(handle, effects);
             }
         }
     }

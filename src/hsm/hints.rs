@@ -37,9 +37,14 @@ pub(super) fn hint_value<'a>(data: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> 
     Some(&value[..memchr::memchr(b',', value).unwrap_or(value.len())])
 }
 
-/// The name of the reporting file: a hint value of 1 to 64 characters of `[A-Za-z0-9_-]`.
-pub(super) fn report_name<'a>(data: &'a [u8], prefix: &str) -> Option<&'a str> {
-    let value = hint_value(without_nuls(data), prefix.as_bytes())?;
+/// The name of the reporting file: a hint value of 1 to 64 characters of `[A-Za-z0-9_-]`. None if it may be the beginning of
+/// a longer one, since the data is known to be cut short (`truncated`).
+pub(super) fn report_name<'a>(data: &'a [u8], prefix: &str, truncated: bool) -> Option<&'a str> {
+    let text = without_nuls(data);
+    let value = hint_value(text, prefix.as_bytes())?;
+    if truncated && value.as_ptr_range().end == text.as_ptr_range().end {
+        return None;
+    }
     if value.is_empty() || value.len() > 64 || !value.iter().all(|&byte| is_word(byte)) {
         return None;
     }
@@ -152,11 +157,11 @@ mod tests {
             (b"cr=a.b", None),
         ];
         for (data, want) in cases {
-            assert_eq!(report_name(data, "cr="), want, "{data:?}");
+            assert_eq!(report_name(data, "cr=", false), want, "{data:?}");
         }
         let long = format!("cr={}", "a".repeat(64));
-        assert_eq!(report_name(long.as_bytes(), "cr=").map(str::len), Some(64));
-        assert_eq!(report_name(format!("{long}a").as_bytes(), "cr="), None);
+        assert_eq!(report_name(long.as_bytes(), "cr=", false).map(str::len), Some(64));
+        assert_eq!(report_name(format!("{long}a").as_bytes(), "cr=", false), None);
     }
 
     fn mapping(tag: &str, hosts: &[&str], choice: HostChoice) -> HostMapping {

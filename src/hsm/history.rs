@@ -46,6 +46,8 @@ impl Default for Fate {
 #[derive(Debug, Default)]
 pub(super) struct History {
     ring: VecDeque<Ended>,
+    /// For the record, if there is one.
+    unrecorded: Option<Vec<Ended>>,
     pub(super) fate: Fate,
     /// By action and archive id.
     pub(super) flows: BTreeMap<(Kind, u32), Flow>,
@@ -143,7 +145,9 @@ impl Coordinator {
         self.count_owner(handle, &fate);
         if self.config.history_size == 0 {
             self.history.ring.clear();
-            return;
+            if self.history.unrecorded.is_none() {
+                return;
+            }
         }
         let data = &self.data.at(data).bytes;
         let sent = Duration::from_millis(u64::from(waited_ms));
@@ -159,7 +163,15 @@ impl Coordinator {
             outcome: fate.outcome,
             status: fate.status,
             failed_before: self.failed_before(key.fid, kind, archive_id),
+            user: self.user_of(handle),
+            size: self.size_of(handle),
         };
+        if let Some(unrecorded) = &mut self.history.unrecorded {
+            unrecorded.push(ended.clone());
+        }
+        if self.config.history_size == 0 {
+            return;
+        }
         while self.history.ring.len() >= self.config.history_size {
             self.history.ring.pop_front();
         }
@@ -204,6 +216,16 @@ impl Coordinator {
         let Some(tally) = owners.get_mut(owner) else { return };
         tally.pace.add(PACE, self.now.mono, fate.status == 0);
         if fate.status == 0 { tally.done += 1 } else { tally.failed += 1 }
+    }
+
+    /// Has each end kept for a record; [`Self::unrecorded`] must be emptied after each event then.
+    pub fn record_ends(&mut self) {
+        self.history.unrecorded.get_or_insert_default();
+    }
+
+    /// What has ended since this was last emptied, where there is a record.
+    pub fn unrecorded(&mut self) -> Option<&mut Vec<Ended>> {
+        self.history.unrecorded.as_mut()
     }
 
     /// Requests that ended, the last first. Costs the length of the history.

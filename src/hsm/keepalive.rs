@@ -264,7 +264,7 @@ impl Coordinator {
     }
 
     /// A user has cancelled it, and the cancel has not come yet: it may be stuck behind `max_requests`.
-    fn cancelled_at_mdt(&mut self, handle: Handle, effects: &mut Effects) {
+    pub(super) fn cancelled_at_mdt(&mut self, handle: Handle, effects: &mut Effects) {
         if self.cancels.contains_key(&handle) {
             return;
         }

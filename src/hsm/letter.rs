@@ -46,6 +46,8 @@ pub(super) struct Letter {
     /// What it answered last.
     pub(super) refused: Option<i32>,
     pub(super) stage: Stage,
+    /// Path of a released file of which the archive has no copy.
+    pub(super) missing: Option<String>,
     /// Its place among all.
     pub(super) order: u64,
 }
@@ -75,6 +77,8 @@ struct Note {
     /// When it is asked for again, for `waiting`.
     due: i64,
     attempts: Vec<(u64, String, i32, i64, i64)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    missing: Option<String>,
 }
 
 impl Letter {
@@ -88,6 +92,7 @@ impl Letter {
             asks: 0,
             refused: None,
             stage: Stage::Dead,
+            missing: None,
             order: 0,
         }
     }
@@ -134,6 +139,7 @@ impl Letter {
             asking: self.stage == Stage::Asking,
             trying: self.stage == Stage::Alive,
             refused: self.refused,
+            missing: self.missing.clone(),
             attempts: self.attempts.iter().cloned().collect(),
         }
     }
@@ -180,6 +186,7 @@ impl Letter {
             stage: stage.to_owned(),
             due,
             attempts: self.attempts.iter().map(attempt).collect(),
+            missing: self.missing.clone(),
         };
         // Plain members of plain types: this cannot fail.
         serde_json::to_string(&note).unwrap_or_default()
@@ -226,6 +233,7 @@ impl Letter {
         });
         let letter = Self {
             truncated: note.truncated,
+            missing: note.missing,
             attempts: attempts.take(MOST_ATTEMPTS).collect(),
             failures: note.failures,
             spared: note.spared.min(note.failures),

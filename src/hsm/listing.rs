@@ -3,9 +3,12 @@
 //! A request keeps its place in the slab from admission to its end, so a walk over the places shows each request at most
 //! once, and every one that is there all the time. Nothing is kept here between two parts.
 
+use std::collections::BTreeMap;
+
 use super::Coordinator;
+use super::action::Action;
 use super::requests::{Handle, State};
-use super::views::{RequestView, Select};
+use super::views::{RequestState, RequestView, Select};
 
 /// Where a walk over all requests stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -20,10 +23,26 @@ pub struct ListPart {
     pub next: Option<ListCursor>,
 }
 
+/// Requests by the sequence of their FIDs, which is on one MDT, and action: how many are in each state.
+pub type BySequence = BTreeMap<(u64, Action), BTreeMap<RequestState, u64>>;
+
 /// Places looked at for one part.
 const LOOK: u32 = 8192;
 
 impl Coordinator {
+    /// Adds the next part of all requests to these counts. Returns where the part after it begins.
+    pub fn count_by_sequence(&self, from: ListCursor, counts: &mut BySequence) -> Option<ListCursor> {
+        let end = self.requests.slab.capacity();
+        let stop = end.min(from.0.saturating_add(LOOK));
+        for request in (from.0..stop).map(|at| self.requests.at(at)) {
+            if request.state != State::Free {
+                let of_sequence = counts.entry((request.fid.seq, request.kind.action())).or_default();
+                *of_sequence.entry(request.state.view()).or_insert(0) += 1;
+            }
+        }
+        (stop < end).then_some(ListCursor(stop))
+    }
+
     /// The next part of all requests that are selected: at most `most` of them.
     pub fn list_requests(&self, from: ListCursor, select: &Select, most: usize) -> ListPart {
         let end = self.requests.slab.capacity();
@@ -83,6 +102,28 @@ mod tests {
         for oid in (1..50).chain(60..=100) {
             assert!(found.contains(&oid), "{oid} was there all the time");
         }
+    }
+
+    #[test]
+    fn requests_are_counted_by_sequence_action_and_state() {
+        let mut session = Session::new(config());
+        session.mover(1, "m0");
+        session.lustre((1..=9000).map(|oid| archive(oid, "")).collect());
+        let elsewhere = lustreapi_sys::Fid::new(0x2_4000_0402, 1, 0);
+        session.lustre(vec![super::super::ActionItem::new(Action::Restore, elsewhere, 7, 1)]);
+        let running = session.work(1, super::super::tests::limits(3, 0, 0)).len() as u64;
+        let (mut counts, mut next) = (BySequence::new(), Some(ListCursor::default()));
+        let mut parts = 0;
+        while let Some(from) = next {
+            next = session.core.count_by_sequence(from, &mut counts);
+            parts += 1;
+        }
+        assert!(parts > 1);
+        let of = |states: &[(RequestState, u64)]| states.iter().copied().collect::<BTreeMap<_, _>>();
+        let archives = of(&[(RequestState::Queued, 9000 - running), (RequestState::Running, running)]);
+        let restores = of(&[(RequestState::Queued, 1)]);
+        let want = [((fid(1).seq, Action::Archive), archives), ((elsewhere.seq, Action::Restore), restores)];
+        assert_eq!(counts, want.into_iter().collect());
     }
 
     #[test]

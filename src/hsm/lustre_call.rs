@@ -5,7 +5,7 @@
 use lustreapi_sys::Fid;
 
 use super::Coordinator;
-use super::action::{ActionItem, RequestKey};
+use super::action::{Action, ActionItem, RequestKey};
 use super::effect::Effects;
 
 /// A call on Lustre. Each blocks while its MDT is away, so the shell has threads for them.
@@ -24,6 +24,21 @@ pub enum LustreCall {
     },
     /// `HSM_STATE_GET`. The answer is [`LustreAnswer::State`].
     State {
+        /// For which request.
+        key: RequestKey,
+        /// Of the question.
+        number: u64,
+    },
+    /// `HSM_ACTION`: whether the MDT's log still has something to do for the file. The MDT looks through its whole log for that
+    /// (Lustre `mdt_hsm_get_action`), so it is asked rarely. The answer is [`LustreAnswer::Logged`].
+    Logged {
+        /// For which request.
+        key: RequestKey,
+        /// Of the question.
+        number: u64,
+    },
+    /// `HSM_STATE_GET` and `FID2PATH`: whether a file is released, and where it is. The answer is [`LustreAnswer::Released`].
+    Released {
         /// For which request.
         key: RequestKey,
         /// Of the question.
@@ -61,6 +76,25 @@ pub enum LustreAnswer {
         /// ENOENT when the file is gone, or another positive errno.
         state: Result<FileState, i32>,
     },
+    /// Of [`LustreCall::Logged`].
+    Logged {
+        /// For which request.
+        key: RequestKey,
+        /// Of the question.
+        number: u64,
+        /// What waits or runs for the file, or a positive errno.
+        logged: Result<Option<Action>, i32>,
+    },
+    /// Of [`LustreCall::Released`].
+    Released {
+        /// For which request.
+        key: RequestKey,
+        /// Of the question.
+        number: u64,
+        /// The path of a released file below the mount, empty if it cannot be found; `None` for any other file. ENOENT when it is
+        /// gone, or another positive errno.
+        released: Result<Option<String>, i32>,
+    },
     /// Of [`LustreCall::Request`].
     Requested {
         /// The old request.
@@ -96,6 +130,14 @@ impl LustreCall {
             Self::State { key, number } => {
                 LustreAnswer::State { key: *key, number: *number, state: Err(errno) }
             }
+            Self::Logged { key, number } => {
+                let logged = if errno == 0 { Ok(None) } else { Err(errno) };
+                LustreAnswer::Logged { key: *key, number: *number, logged }
+            }
+            Self::Released { key, number } => {
+                let released = if errno == 0 { Ok(None) } else { Err(errno) };
+                LustreAnswer::Released { key: *key, number: *number, released }
+            }
             Self::Request { item, number } => {
                 LustreAnswer::Requested { key: item.key(), number: *number, errno }
             }
@@ -105,7 +147,10 @@ impl LustreCall {
     /// The file's own FID: it decides which MDT gets the call.
     pub fn fid(&self) -> Fid {
         match self {
-            Self::KeepAlive { key, .. } | Self::State { key, .. } => key.fid,
+            Self::KeepAlive { key, .. }
+            | Self::State { key, .. }
+            | Self::Logged { key, .. }
+            | Self::Released { key, .. } => key.fid,
             Self::Request { item, .. } => item.fid,
         }
     }
@@ -125,6 +170,14 @@ impl Coordinator {
                 tracing::debug!(%key, number, ?state, "state answered");
                 self.vetting_state(key, number, state, effects);
                 self.doubt_looked(key, number, state, effects);
+            }
+            LustreAnswer::Logged { key, number, logged } => {
+                tracing::debug!(%key, number, ?logged, "log answered");
+                self.vetting_logged(key, number, logged, effects);
+                self.doubt_logged(key, number, logged, effects);
+            }
+            LustreAnswer::Released { key, number, released } => {
+                self.copy_looked_for(key, number, released, effects);
             }
             LustreAnswer::Requested { key, number, errno } => {
                 tracing::debug!(%key, number, errno, "request answered");

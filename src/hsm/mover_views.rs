@@ -84,6 +84,8 @@ pub struct DeadLetter {
     pub trying: bool,
     /// What came of asking the MDT last: a positive errno.
     pub refused: Option<i32>,
+    /// The file is released and the archive has no copy of it: its path, or its FID.
+    pub missing: Option<String>,
     /// The last attempts, as far as they are known, the oldest first.
     pub attempts: Vec<Attempt>,
 }

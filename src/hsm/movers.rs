@@ -246,6 +246,7 @@ impl Coordinator {
             self.wake_everyone();
         }
         if old.connected != new.connected {
+            self.pauses.review = true;
             self.count_in_sets(mover, new.connected);
         }
     }

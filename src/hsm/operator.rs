@@ -43,6 +43,11 @@ pub enum Order {
         /// The mover's id.
         mover: String,
     },
+    /// Archives are made for this archive again, though movers could not write to it.
+    Resume {
+        /// Which.
+        archive_id: u32,
+    },
     /// Ask the MDT again for failed requests. The answer is [`OperatorReply::Letters`].
     Retry {
         /// Which of [`Coordinator::dead_letters`].
@@ -98,7 +103,7 @@ impl Coordinator {
         tracing::info!(who, ?order, "order of an operator");
         let reply = match order {
             Order::Lock(lock) => {
-                self.set_lock_to(lock);
+                self.set_lock_to(lock, effects);
                 OperatorReply::Done
             }
             Order::Cancel { select, preview, examples } => {
@@ -118,6 +123,7 @@ impl Coordinator {
             Order::Drain { mover, on } => answer(self.drain(&mover, on, effects)),
             Order::Limit { mover, most } => answer(self.limit_by_order(&mover, most, effects)),
             Order::Release { mover } => answer(self.release(&mover)),
+            Order::Resume { archive_id } => answer(self.resume(archive_id)),
         };
         effects.visible.push(Effect::Operator { ask, reply });
     }
@@ -126,9 +132,11 @@ impl Coordinator {
     pub(super) fn recovered_notes(&mut self, notes: Vec<(String, String)>) {
         for (name, value) in notes {
             if self.recovered_letter(&name, &value)
+                || self.recovered_lock(&name)
                 || self.recovered_drain(&name)
                 || self.recovered_quarantine(&name, &value)
                 || self.recovered_limit(&name, &value)
+                || self.recovered_pause(&name, &value)
                 || self.recovered_movable(&name)
                 || self.recovered_removed(&name, &value)
                 || self.recovered_owed(&name, &value)

@@ -6,7 +6,7 @@ use super::Coordinator;
 use super::action::ActionItem;
 use super::effect::{Effects, StoreOp};
 use super::index::NIL;
-use super::requests::{ASSIGNED, Handle, KINDS, Kind, RELEASED, STORED, State};
+use super::requests::{ASSIGNED, Handle, KINDS, Kind, RELEASED, State};
 
 /// What a mover's buffer must hold for one item besides its data (C 0.4: `struct hsm_action_item` twice).
 pub(super) const ITEM_BYTES: u64 = 144;
@@ -236,9 +236,8 @@ impl Coordinator {
                 return;
             };
             *left -= 1;
-            effects.store.push(StoreOp::Put(self.item(handle, true)));
-            let request = self.requests.at_mut(handle);
-            request.set(STORED, true);
+            self.store(handle, self.item(handle, true), effects);
+            let request = self.requests.at(handle);
             let (key, owner, state) = (request.key(), request.owner, request.state);
             if state == State::Running && self.movers.at(owner).host != NIL {
                 self.requests.at_mut(handle).set(ASSIGNED, true);

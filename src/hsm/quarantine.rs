@@ -2,7 +2,7 @@
 //!
 //! A mover goes into quarantine when it has had `quarantine_errors` errors within `quarantine_window_ms` and more errors
 //! than successes, and only while others can do everything that it does. Errors that say more about the file than about the
-//! mover do not count.
+//! mover do not count, nor do those of an archive to which it cannot write ([`super::paused`]).
 
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use super::Coordinator;
 use super::cancel::{ECANCELED, ENOENT, ENOSYS};
 use super::feed::MoverChange;
 use super::index::NIL;
+use super::paused::Blame;
 use super::requests::{Handle, Kind};
 use super::time::Mono;
 
@@ -30,13 +31,13 @@ pub(super) enum Quarantine {
 
 impl Coordinator {
     /// A mover has finished a request that nobody cancelled.
-    pub(super) fn judge_mover(&mut self, mover: u32, handle: Handle, errno: i32) {
+    pub(super) fn judge_mover(&mut self, mover: u32, handle: Handle, errno: i32, blame: Blame) {
         self.count_result(mover, handle, errno);
         if errno != 0 && errno != ECANCELED {
             // Whoever's fault it is: a mover whose archive is not mounted fails with ENOENT.
             self.duties.get_mut(&self.movers.at(mover).id).failed += 1;
         }
-        if [ECANCELED, ENOENT, ENOSYS, EBUSY].contains(&errno) {
+        if blame == Blame::Yes || [ECANCELED, ENOENT, ENOSYS, EBUSY].contains(&errno) {
             return;
         }
         let (length, now) = (self.config.quarantine.window, self.now.mono);

@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::action::{Action, RequestKey};
+use super::paused::PausedArchive;
 use super::time::Wall;
 
 /// What keeps a request where it is.
@@ -34,6 +35,13 @@ pub enum Reason {
     NoMover {
         /// Which; 0 for any.
         archive_id: u32,
+    },
+    /// A copytool that serves the archive is refused, since another one has its id.
+    Refused {
+        /// The id.
+        mover: String,
+        /// `host:port` from where it came.
+        peer: String,
     },
     /// It may go to one mover only, by `archive_on_hosts`, and that is not connected.
     HostAbsent {
@@ -112,6 +120,8 @@ pub enum Reason {
         /// Which.
         mover: String,
     },
+    /// Movers cannot write to the archive.
+    ArchivePaused(PausedArchive),
     /// The mover has no room for more of this kind.
     MoverFull {
         /// Which.
@@ -195,6 +205,7 @@ impl Reason {
             Self::MoverAway { .. } => "mover_away",
             Self::Locked { .. } => "locked",
             Self::NoMover { .. } => "no_mover",
+            Self::Refused { .. } => "refused",
             Self::HostAbsent { .. } => "host_absent",
             Self::HostsAbsent { .. } => "hosts_absent",
             Self::NotServed { .. } => "not_served",
@@ -209,6 +220,7 @@ impl Reason {
             Self::Draining { .. } => "draining",
             Self::Quarantined { .. } => "quarantined",
             Self::OnTrial { .. } => "on_trial",
+            Self::ArchivePaused(_) => "archive_paused",
             Self::MoverFull { .. } => "mover_full",
             Self::MoverLimit { .. } => "mover_limit",
             Self::MoverNotAsking { .. } => "mover_not_asking",
@@ -252,6 +264,7 @@ impl Reason {
             Self::MoverAway { until, .. } | Self::Settling { until } | Self::Quarantined { until, .. } => {
                 Some(*until)
             }
+            Self::ArchivePaused(paused) => paused.until,
             Self::Limit { until, .. } | Self::MoverLimit { until, .. } | Self::SlotHeld { until, .. } => {
                 *until
             }
@@ -290,6 +303,20 @@ impl Text<'_> {
     }
 }
 
+impl Text<'_> {
+    fn paused(&self, paused: &PausedArchive, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let PausedArchive { archive_id, errno, since, until, movers, .. } = paused;
+        let error = std::io::Error::from_raw_os_error(*errno).to_string();
+        let error = error.split(" (os error").next().unwrap_or_default();
+        let (movers, time) = (movers.join(", "), self.ago(*since));
+        write!(f, "archive {archive_id} has taken nothing from {movers} for {time}: {error}")?;
+        match until {
+            Some(until) => write!(f, "; one request is tried again in {}", self.left(*until)),
+            None => f.write_str("; the next request is tried"),
+        }
+    }
+}
+
 impl fmt::Display for Text<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.reason {
@@ -308,6 +335,11 @@ impl fmt::Display for Text<'_> {
             Reason::Locked { quitting: true } => {
                 f.write_str("the coordinator is locked and stops once nothing runs")
             }
+            Reason::Refused { mover, peer } => write!(
+                f,
+                "a copytool at {peer} is refused, since another one has its id, {mover}: give each copytool of a host its own \
+                 COORDINATOOL_CLIENT_ID"
+            ),
             Reason::NoMover { archive_id: 0 } => f.write_str("no mover is connected"),
             Reason::NoMover { archive_id } => write!(f, "no connected mover serves archive {archive_id}"),
             Reason::HostAbsent { mover, since } => {
@@ -358,6 +390,7 @@ impl fmt::Display for Text<'_> {
             Reason::OnTrial { mover } => {
                 write!(f, "mover {mover} failed too often and has one request on trial")
             }
+            Reason::ArchivePaused(paused) => self.paused(paused, f),
             Reason::MoverFull { mover, running, most } => {
                 write!(f, "mover {mover} runs {running} of at most {most} of this kind")
             }

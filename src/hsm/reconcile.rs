@@ -31,6 +31,8 @@ pub enum Reconcile {
     Begin(Listing),
     /// Its next records.
     Part(Vec<Listed>),
+    /// So many records were left out, since other file systems' MDTs printed them.
+    Elsewhere(u64),
     /// That was all of it.
     End,
     /// It was cut off: nothing comes of it. The reason is for the log and the answer.
@@ -79,7 +81,11 @@ pub enum ListedStatus {
     Waiting,
     /// Given to an agent.
     Started,
-    /// Ended, however.
+    /// Given to an agent, and cancelled since.
+    Cancelling,
+    /// Ended by a user, a purge or a timeout.
+    Cancelled,
+    /// Ended in another way.
     Ended,
 }
 
@@ -97,6 +103,8 @@ pub struct Reconciled {
     pub waiting: u64,
     /// Of these: another agent's.
     pub elsewhere: u64,
+    /// Of these: another file system's, and left out.
+    pub other_file_systems: u64,
     /// Of these: known here, but with another action or archive id. What is here stays.
     pub different: u64,
     /// Started there, unknown here, and adopted.
@@ -108,7 +116,7 @@ pub struct Reconciled {
     pub alive: u64,
     /// Here, and neither listed nor known to the MDT: waits for the MDT to send it again, or is requested again.
     pub forgotten: u64,
-    /// Here, listed as ended and unknown to the MDT: dropped.
+    /// Here, listed as ended and unknown to the MDT, or listed as cancelled: ended here as well.
     pub dropped: u64,
     /// The MDT could not be asked.
     pub undecided: u64,
@@ -136,6 +144,8 @@ enum Found {
     Unlisted,
     /// Here, and listed as ended.
     Ended,
+    /// Here, and listed as cancelled.
+    Cancelled,
 }
 
 #[derive(Debug)]
@@ -146,6 +156,8 @@ pub(super) struct Run {
     /// Requests with a later timestamp are not expected in the listing.
     began: i64,
     report: Reconciled,
+    /// What was not given to an agent yet, by sequence and action.
+    waiting: BTreeMap<(u64, Action), u64>,
     /// Handles of what was listed, one bit for each.
     seen: Vec<u64>,
     sequences: BTreeSet<u64>,
@@ -193,6 +205,12 @@ impl Coordinator {
                 }
                 self.reconciling = Some(run);
             }
+            Reconcile::Elsewhere(count) => {
+                let Some(mut run) = self.reading(ask) else { return };
+                run.report.listed += count;
+                run.report.other_file_systems += count;
+                self.reconciling = Some(run);
+            }
             Reconcile::End => {
                 let Some(mut run) = self.reading(ask) else { return };
                 run.phase = Phase::Sweeping(0);
@@ -208,6 +226,11 @@ impl Coordinator {
                 refuse(ask, reason, effects);
             }
         }
+    }
+
+    /// Requests that the MDTs had not handed over when they were compared last, by the sequence of their FIDs and action.
+    pub fn waiting_at_mdts(&self) -> &BTreeMap<(u64, Action), u64> {
+        &self.waiting_at_mdts
     }
 
     /// Takes the run that is reading for this order.
@@ -238,6 +261,7 @@ impl Coordinator {
             phase: Phase::Reading,
             began: self.now.wall.0,
             report,
+            waiting: BTreeMap::new(),
             seen: Vec::new(),
             sequences: BTreeSet::new(),
             found: VecDeque::new(),
@@ -268,26 +292,29 @@ impl Coordinator {
                     record.item.archive_id
                 ));
             }
-            if record.status == ListedStatus::Ended {
-                run.found(key, Found::Ended);
+            match record.status {
+                ListedStatus::Waiting | ListedStatus::Started => {}
+                ListedStatus::Cancelling | ListedStatus::Cancelled => run.found(key, Found::Cancelled),
+                ListedStatus::Ended => run.found(key, Found::Ended),
             }
             return;
         }
         match (record.status, &run.listing.adopt) {
-            (ListedStatus::Ended, _) => {}
-            (ListedStatus::Waiting, _) => run.report.waiting += 1,
-            (ListedStatus::Started, _)
+            (ListedStatus::Cancelled | ListedStatus::Ended, _) => {}
+            (ListedStatus::Waiting, _) => {
+                run.report.waiting += 1;
+                *run.waiting.entry((key.fid.seq, record.item.action)).or_insert(0) += 1;
+            }
+            (ListedStatus::Started | ListedStatus::Cancelling, _)
                 if self.tombstones.get(&key).is_some() || self.endings.contains(&key) => {}
-            (ListedStatus::Started, Adopt::Nothing) => {
+            (_, Adopt::Nothing) => {
                 run.report.left += 1;
                 run.example(format_args!("{key}: {} started there, unknown here", record.item.action));
             }
-            (ListedStatus::Started, Adopt::Agent(ours))
-                if !record.agent.is_empty() && record.agent != *ours =>
-            {
+            (_, Adopt::Agent(ours)) if !record.agent.is_empty() && record.agent != *ours => {
                 run.report.elsewhere += 1;
             }
-            (ListedStatus::Started, _) => run.found(key, Found::Missing(Box::new(record))),
+            _ => run.found(key, Found::Missing(Box::new(record))),
         }
     }
 
@@ -314,6 +341,7 @@ impl Coordinator {
                 run.asked.insert(key, (number, found));
             }
             if run.asked.is_empty() {
+                self.waiting_at_mdts = std::mem::take(&mut run.waiting);
                 report(*run, effects);
                 return;
             }
@@ -367,8 +395,19 @@ impl Coordinator {
                     record.item.action
                 ));
             }
+            // A purge that reached no copytool leaves it in the MDT's memory, as if nothing had happened (Lustre
+            // `hsm_cancel_all_actions`).
+            (Some(Found::Cancelled), 0 | ECANCELED) => {
+                if let Some(handle) = handle {
+                    run.report.dropped += 1;
+                    run.example(format_args!("{key}: cancelled there: ends here as well"));
+                    tracing::warn!(%key, "the MDT calls this request cancelled: it ends here as well");
+                    self.cancelled_at_mdt(handle, effects);
+                    go_on = false;
+                }
+            }
             (_, 0 | ECANCELED) => run.report.alive += 1,
-            (Some(Found::Ended), ENOENT) => {
+            (Some(Found::Ended | Found::Cancelled), ENOENT) => {
                 if let Some(handle) =
                     handle.filter(|&handle| self.requests.at(handle).state != State::Running)
                 {

@@ -2,8 +2,9 @@
 
 use super::Coordinator;
 use super::action::ActionItem;
+use super::admission::take_from_list;
 use super::effect::{Effects, StoreOp};
-use super::requests::{ASSIGNED, CLAIMED, Handle, Kind, RECOVERED, STORED, State};
+use super::requests::{ASSIGNED, CLAIMED, Handle, Kind, LISTED, RECOVERED, STORED, State};
 use super::timers::Timer;
 
 /// Name of the note that is in a store while what it held is suspect: a daemon that stops before movers could claim what
@@ -42,10 +43,12 @@ impl Coordinator {
                 item.timestamp = self.next_timestamp();
             }
             self.note_timestamp(item.timestamp);
+            let listed = take_from_list(&mut item);
             let handle = self.insert(&item, kind);
             let request = self.requests.at_mut(handle);
             request.set(STORED, true);
             request.set(RECOVERED, true);
+            request.set(LISTED, listed);
             match mover.filter(|mover| !mover.is_empty()) {
                 Some(mover) => self.recovered_running(handle, &mover),
                 None if suspect => self.let_settle(handle),

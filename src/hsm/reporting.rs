@@ -115,7 +115,8 @@ impl Coordinator {
         let data = self.requests.at(handle).data;
         let mut report = self.data.at(data).report;
         if self.reports.get(report).is_none() {
-            let Some(name) = report_name(&self.data.at(data).bytes, prefix) else {
+            let known = self.data.at(data);
+            let Some(name) = report_name(&known.bytes, prefix, known.truncated) else {
                 return;
             };
             report = self.reports.intern(name);

@@ -103,6 +103,8 @@ pub(super) const REJOINED: u16 = 0x400;
 pub(super) const REPORTED: u16 = 256;
 /// It has ended here before and was delivered again, or an archive whose file's copy was removed since.
 pub(super) const ENDED_BEFORE: u16 = 0x4000;
+/// It was handed in from a list, and its MDT has not said yet that it still has it.
+pub(super) const LISTED: u16 = 0x8000;
 /// It waited already when we started, or may have: what happened to its file before that is not known here.
 pub(super) const RECOVERED: u16 = 0x2000;
 /// It was with another mover before.

@@ -85,6 +85,7 @@ impl Coordinator {
         if kind == Kind::Archive {
             self.late_archives.note(fid, self.now.mono);
         }
+        self.abort_try(handle);
         self.end_use(handle, owner);
         let request = self.requests.at_mut(handle);
         request.set(CLAIMED | REJOINED, false);

@@ -206,9 +206,14 @@ impl Coordinator {
         if !self.serves_archive(mover, archive_id) {
             return;
         }
+        // It may be one request that is let through.
+        let may_go_on = |core: &Self| !core.is_kept_from(mover, kind, archive_id);
         // Each with what this mover may have of it.
         let mut sources = self.sources(mover, kind, pair);
-        while draft.given[kind.at()] < MOST_PER_KIND && self.movers.at(mover).room(kind.at()) > 0 {
+        while draft.given[kind.at()] < MOST_PER_KIND
+            && self.movers.at(mover).room(kind.at()) > 0
+            && may_go_on(self)
+        {
             // As C: nothing more once the smallest buffer would not fit.
             if draft.bytes + SMALLEST_BUFFER > draft.max_bytes && draft.bytes > 0 {
                 draft.full = true;
@@ -333,6 +338,7 @@ impl Coordinator {
         self.pay(class.lane, draft.waiting);
         self.report_sent(handle, mover, effects);
         self.start(handle, mover, effects);
+        self.try_archive(handle, mover);
         let item = self.item(handle, false);
         self.log_sent(handle);
         self.tell_request(handle, None, RequestChange::Sent);
@@ -375,6 +381,9 @@ impl Coordinator {
 
     /// The least loaded mover that waits for work of this class and takes items of that size.
     fn waiting_mover(&self, key: &ClassKey, bytes: u64, passed: &[u32]) -> Option<u32> {
+        if self.is_closed(key.kind, key.archive_id) {
+            return None;
+        }
         let kind = key.kind.at();
         let tape = (key.tape != NIL).then(|| self.tapes.at(key.tape).state);
         let fits = |mover: u32| {
@@ -386,6 +395,7 @@ impl Coordinator {
             };
             has_tape
                 && !passed.contains(&mover)
+                && !self.is_kept_from(mover, key.kind, key.archive_id)
                 && self.movers.at(mover).recv.is_some_and(|recv| recv.max_bytes >= bytes)
         };
         let waits = |mover: &u32| {

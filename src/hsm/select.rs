@@ -25,6 +25,23 @@ impl Select {
     }
 }
 
+impl State {
+    /// As operators see it.
+    pub(super) fn view(self) -> RequestState {
+        match self {
+            Self::Parked => RequestState::Oversized,
+            Self::Held => RequestState::Held,
+            Self::Settling => RequestState::Settling,
+            Self::Limited => RequestState::Limited,
+            Self::Doubtful => RequestState::Doubtful,
+            Self::Vetting => RequestState::Asking,
+            Self::Bound => RequestState::Bound,
+            Self::Running => RequestState::Running,
+            Self::Queued | Self::Loose | Self::Free => RequestState::Queued,
+        }
+    }
+}
+
 impl Coordinator {
     /// The host that alone may have the request.
     pub(super) fn only_host(&self, handle: Handle) -> Option<&str> {
@@ -73,17 +90,7 @@ impl Coordinator {
             data: self.data.at(request.data).bytes[..].into(),
             queued: super::Wall(request.timestamp),
             age: std::time::Duration::from_nanos(age),
-            state: match request.state {
-                State::Parked => RequestState::Oversized,
-                State::Held => RequestState::Held,
-                State::Settling => RequestState::Settling,
-                State::Limited => RequestState::Limited,
-                State::Doubtful => RequestState::Doubtful,
-                State::Vetting => RequestState::Asking,
-                State::Bound => RequestState::Bound,
-                State::Running => RequestState::Running,
-                State::Queued | State::Loose | State::Free => RequestState::Queued,
-            },
+            state: request.state.view(),
             mover: owner.or_else(|| self.only_host(handle).map(str::to_owned)),
         }
     }

@@ -8,7 +8,7 @@ use super::effect::{Effect, Effects, EhloReply, Reply};
 use super::event::{ConnId, Ehlo, Recv};
 use super::feed::{MoverChange, RequestChange};
 use super::index::NIL;
-use super::requests::{CLAIMED, Handle, Kind, REJOINED, State};
+use super::requests::{CLAIMED, Handle, Kind, LISTED, REJOINED, State};
 use super::timers::Timer;
 use super::{Action, ActionItem, Coordinator, RequestKey};
 
@@ -49,6 +49,7 @@ impl Coordinator {
             return;
         };
         if self.hosts.at(host).claim.is_some() {
+            self.note_refused(conn, &ehlo);
             effects.visible.push(reply_error(conn, "ehlo", 17, "id already used by another client"));
             return;
         }
@@ -61,9 +62,10 @@ impl Coordinator {
 
     /// The first peer still lives.
     pub(super) fn probe_ended(&mut self, host: u32, effects: &mut Effects) {
-        let Some((conn, _)) = self.hosts.at_mut(host).claim.take() else {
+        let Some((conn, ehlo)) = self.hosts.at_mut(host).claim.take() else {
             return;
         };
+        self.note_refused(conn, &ehlo);
         if let Some(&mover) = self.conns.get(&conn) {
             self.movers.at_mut(mover).said_ehlo = false;
             effects.visible.push(reply_error(conn, "ehlo", 17, "id already used by another client"));
@@ -115,6 +117,7 @@ impl Coordinator {
         let id = self.movers.at(mover).id.clone();
         self.tell_mover(&id, MoverChange::Connected);
         self.claim(mover, ehlo, conn, effects);
+        self.may_write_again(mover);
         self.refresh_allowance(mover);
         self.refresh_mover(mover);
         self.give_up_slots(mover, true);
@@ -181,7 +184,10 @@ impl Coordinator {
             self.unqueue(handle);
             self.refresh_class(class);
             self.start(handle, mover, effects);
-            self.requests.at_mut(handle).set(CLAIMED, true);
+            let request = self.requests.at_mut(handle);
+            request.set(CLAIMED, true);
+            // It was handed out, whatever list it came from as well.
+            request.set(LISTED, false);
             self.tell_request(handle, None, RequestChange::Claimed);
             return true;
         }

@@ -9,39 +9,33 @@ use super::effect::Effects;
 use super::requests::{CLAIMED, FORGOTTEN, Handle, Kind, RECOVERED, REDELIVERED, REJOINED, UNHEARD};
 use super::views::Outcome;
 
+/// What operations end with that a restarting MDT has cut off: EIO, ENOTCONN, ESHUTDOWN. It evicts clients that do not
+/// recover in time, and always those on its own node that are mounted without `localrecov` (Lustre ptlrpc/client.c
+/// `ptlrpc_import_delay_req`).
+const CUT_OFF: [i32; 3] = [5, 107, 108];
+
 impl Coordinator {
-    /// A mover ended an archive or a remove with ENOENT, or with any error after the MDT had forgotten it, so that the MDT may
-    /// not know of it: returns whether it is looked into, and the request was taken from the mover. `told`: it was the MDT
-    /// that refused the end of a copytool that succeeded.
-    pub(super) fn ended_unknown(
-        &mut self,
-        handle: Handle,
-        mover: u32,
-        status: i32,
-        told: bool,
-        effects: &mut Effects,
-    ) -> bool {
+    /// What is to be asked when a mover has ended an archive or a remove with an error that may be the MDT's own: ENOENT, one
+    /// of an MDT that restarts, or any after the MDT had forgotten the request. `told`: it was the MDT that refused the end of
+    /// a copytool that succeeded.
+    pub(super) fn unsure_end(&mut self, handle: Handle, status: i32, told: bool) -> Option<Stage> {
         let request = self.requests.at(handle);
         let (key, kind, forgotten) = (request.key(), request.kind, request.has(FORGOTTEN));
+        // Our library says what the MDT has not heard of.
+        let says = self.movers.at(request.owner).features.lease;
+        let cut_off = CUT_OFF.contains(&status) && (told || !says);
         // A copytool's own error never reaches an MDT that has forgotten the request.
-        let unheard = status == ENOENT || (forgotten && ![0, ECANCELED].contains(&status));
-        let forgotten = forgotten || told;
-        if self.keepalive_interval().is_none() || self.doubts.is_full() {
-            return false;
+        let unheard = status == ENOENT || cut_off || (forgotten && ![0, ECANCELED].contains(&status));
+        if kind == Kind::Restore || !unheard || self.keepalive_interval().is_none() || self.doubts.is_full() {
+            return None;
         }
-        if kind == Kind::Restore {
-            return self.ended_unheard(handle, mover, status, effects);
+        let again = self.doubts.looked_into.again((key.fid, kind, cut_off), self.now.mono);
+        if again && !forgotten && !told {
+            return None;
         }
-        if !unheard {
-            return false;
-        }
-        let again = self.doubts.looked_into.again(key.fid, kind, self.now.mono);
-        if again && !forgotten {
-            return false;
-        }
-        tracing::info!(%key, forgotten, "ended with an error: was it the MDT that did not know it?");
-        self.doubt_ended(handle, mover, Stage::Look, effects);
-        true
+        tracing::info!(%key, status, forgotten, "ended with an error: has the MDT heard that?");
+        // An MDT that was only away for a moment still has it.
+        Some(if cut_off && !forgotten { Stage::Confirm } else { Stage::Look })
     }
 
     /// A mover has ended a request, and more is to be done about it.
@@ -66,7 +60,16 @@ impl Coordinator {
     ///
     /// A restore that the MDT still has is run again, once. When the MDT goes on waiting after that as well, it is told the error,
     /// so that readers need not wait for its timeout.
-    fn ended_unheard(&mut self, handle: Handle, mover: u32, status: i32, effects: &mut Effects) -> bool {
+    pub(super) fn ended_unheard(
+        &mut self,
+        handle: Handle,
+        mover: u32,
+        status: i32,
+        effects: &mut Effects,
+    ) -> bool {
+        if self.keepalive_interval().is_none() || self.doubts.is_full() {
+            return false;
+        }
         let bound = self.was_refused_as_bound(handle, status);
         let request = self.requests.at_mut(handle);
         let old = request.has(RECOVERED) || request.has(CLAIMED) || request.has(REJOINED);
@@ -112,6 +115,7 @@ impl Coordinator {
         self.unqueue(handle);
         self.refresh_class(class);
         self.note_fate(handle, Outcome::Done, status);
+        self.look_for_copy(handle, status, effects);
         self.forget(handle, effects);
         self.not_alive(target, effects);
         self.arm_doubts();

@@ -25,11 +25,13 @@ pub(super) struct Questions {
     pub(super) alive: bool,
     /// What state is the file in?
     pub(super) state: bool,
+    /// Is it still in the MDT's log?
+    pub(super) logged: bool,
 }
 
 impl Questions {
     pub(super) fn any(self) -> bool {
-        self.alive || self.state
+        self.alive || self.state || self.logged
     }
 }
 
@@ -42,6 +44,10 @@ pub(super) struct Subject {
     pub(super) flags: u64,
     /// It has ended here before and was delivered again.
     pub(super) ended_before: bool,
+    /// It came from a list, and its MDT has not said that it knows it.
+    pub(super) listed: bool,
+    /// The MDT may have been purged while nobody was here to be told of it.
+    pub(super) may_be_purged: bool,
     /// An archive of the same file may have stopped while this one waited.
     pub(super) may_be_archived: bool,
     /// A REMOVE of a copy that is known to be gone.
@@ -58,7 +64,8 @@ impl Subject {
             Kind::Archive => self.may_be_archived || self.must_wait,
             Kind::Restore => self.ended_before,
         };
-        Questions { alive: self.kind == Kind::Remove || self.ended_before, state }
+        let alive = self.kind == Kind::Remove || self.ended_before || self.listed || self.may_be_purged;
+        Questions { alive, state, logged: self.may_be_purged }
     }
 
     /// What follows from the answers; what was not asked is `None`.
@@ -138,6 +145,8 @@ mod tests {
             archive_id: 1,
             flags: 0,
             ended_before: false,
+            listed: false,
+            may_be_purged: false,
             may_be_archived: false,
             removed: false,
             must_wait: false,
@@ -156,6 +165,7 @@ mod tests {
         };
         let after = |kind| Subject { may_be_archived: true, ..subject(kind) };
         let before = |kind| Subject { ended_before: true, ..subject(kind) };
+        let listed = |kind| Subject { listed: true, ..subject(kind) };
         for (subject, expected) in [
             (subject(Kind::Remove), (true, true)),
             (subject(Kind::Archive), (false, false)),
@@ -167,6 +177,8 @@ mod tests {
             (before(Kind::Archive), (true, false)),
             (before(Kind::Restore), (true, true)),
             (before(Kind::Remove), (true, true)),
+            (listed(Kind::Archive), (true, false)),
+            (listed(Kind::Restore), (true, false)),
         ] {
             assert_eq!(asked(subject), expected, "{subject:?}");
         }
@@ -247,6 +259,21 @@ mod tests {
             (other, file(HS_ARCHIVED | HS_RELEASED), Verdict::End(EALREADY)),
         ] {
             assert_eq!(archive.judge(None, state), expected, "{archive:?} {state:?}");
+        }
+    }
+
+    #[test]
+    fn what_a_list_has_is_sent_only_when_the_mdt_has_it_too() {
+        for kind in [Kind::Archive, Kind::Remove, Kind::Restore] {
+            let listed = Subject { listed: true, ..subject(kind) };
+            for (alive, expected) in [
+                (0, Verdict::Send),
+                (ENOENT, Verdict::Forgotten),
+                (ECANCELED, Verdict::End(ECANCELED)),
+                (11, Verdict::Later),
+            ] {
+                assert_eq!(listed.judge(Some(alive), None), expected, "{kind:?} {alive}");
+            }
         }
     }
 

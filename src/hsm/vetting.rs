@@ -11,14 +11,15 @@ use std::time::Duration;
 use lustreapi_sys::Fid;
 
 use super::Coordinator;
-use super::action::RequestKey;
+use super::action::{Action, RequestKey};
+use super::cancel::ECANCELED;
 use super::coordinator::SLICE;
 use super::effect::{Effect, Effects};
 use super::event::Done;
 use super::index::NIL;
 use super::lustre_call::{FileState, LustreCall};
 use super::recent::Recent;
-use super::requests::{ENDED_BEFORE, Handle, Kind, RECOVERED, State};
+use super::requests::{ENDED_BEFORE, Handle, Kind, LISTED, RECOVERED, State};
 use super::time::Mono;
 use super::timers::Timer;
 use super::verdict::{EALREADY, Questions, Subject, Verdict};
@@ -31,6 +32,8 @@ const AHEAD: u32 = 64;
 /// How many requests may wait for answers. Each is small; this keeps an MDT that is away from making us ask it about
 /// everything that is queued.
 const MOST: usize = 4096;
+/// Sequences of FIDs of which one request each is looked up in the MDT's log after a start.
+const MOST_SEQUENCES: usize = 1024;
 /// A question without an answer for this long counts as lost.
 const LOST: Duration = Duration::from_secs(600);
 /// The longest pause before an MDT that could not answer is asked again.
@@ -62,6 +65,7 @@ struct Inquiry {
     number: u64,
     alive: Question<i32>,
     state: Question<Result<FileState, i32>>,
+    logged: Question<Result<Option<Action>, i32>>,
     /// When to ask again; `None` once everything is known.
     again: Option<Mono>,
     tries: u32,
@@ -69,7 +73,7 @@ struct Inquiry {
 
 impl Inquiry {
     fn is_answered(&self) -> bool {
-        self.alive != Question::Asked && self.state != Question::Asked
+        self.alive != Question::Asked && self.state != Question::Asked && self.logged != Question::Asked
     }
 }
 
@@ -81,6 +85,8 @@ pub(super) struct Vetting {
     pub(super) aside: BTreeSet<Handle>,
     /// When to ask again, for each that is not fully answered.
     again: BTreeSet<(Mono, Handle)>,
+    /// Sequences of FIDs of which the MDT's log still had a request since we started: it was not purged.
+    unpurged: BTreeSet<u64>,
     /// How many more requests may be asked about for the mover that is being served.
     allowance: u32,
 }
@@ -182,6 +188,11 @@ impl Coordinator {
             archive_id: class.archive_id,
             flags: class.flags,
             ended_before: request.has(ENDED_BEFORE),
+            listed: request.has(LISTED),
+            may_be_purged: request.has(RECOVERED)
+                && !self.is_removed(handle)
+                && self.vetting.unpurged.len() < MOST_SEQUENCES
+                && !self.vetting.unpurged.contains(&request.fid.seq),
             may_be_archived: request.kind == Kind::Archive
                 && (request.has(RECOVERED) || self.late_archives.may_have(request.fid, request.queued)),
             removed: self.is_removed(handle),
@@ -221,6 +232,7 @@ impl Coordinator {
                 && self.is_fresh(handle, inquiry)
                 && (!questions.alive || inquiry.alive.answer().is_some())
                 && (!questions.state || inquiry.state.answer().is_some())
+                && (!questions.logged || inquiry.logged.answer().is_some())
                 && self.verdict(handle, inquiry) == Verdict::Send
         })
     }
@@ -231,7 +243,11 @@ impl Coordinator {
     }
 
     fn verdict(&self, handle: Handle, inquiry: &Inquiry) -> Verdict {
-        self.subject(handle).judge(inquiry.alive.answer(), inquiry.state.answer())
+        match self.subject(handle).judge(inquiry.alive.answer(), inquiry.state.answer()) {
+            // The MDT goes on taking keepalives of what it has purged (Lustre `hsm_cancel_all_actions`).
+            Verdict::Send if inquiry.logged.answer() == Some(Ok(None)) => Verdict::End(ECANCELED),
+            verdict => verdict,
+        }
     }
 
     /// A loose request waits until it is known that it may be sent.
@@ -262,7 +278,7 @@ impl Coordinator {
     }
 
     fn ask(&mut self, handle: Handle, tries: u32, effects: &mut Effects) {
-        let Questions { alive, state } = self.questions(handle);
+        let Questions { alive, state, logged } = self.questions(handle);
         let (key, number) = (self.requests.at(handle).key(), self.next_sequence());
         if alive {
             effects.visible.push(Effect::AskLustre(LustreCall::KeepAlive { key, number }));
@@ -270,12 +286,16 @@ impl Coordinator {
         if state {
             effects.visible.push(Effect::AskLustre(LustreCall::State { key, number }));
         }
+        if logged {
+            effects.visible.push(Effect::AskLustre(LustreCall::Logged { key, number }));
+        }
         self.vetting.set_again(handle, None);
         let inquiry = Inquiry {
             asked: self.now.mono,
             number,
             alive: Question::new(alive),
             state: Question::new(state),
+            logged: Question::new(logged),
             again: None,
             tries,
         };
@@ -315,6 +335,9 @@ impl Coordinator {
             && number >= inquiry.number
         {
             inquiry.alive = Question::Answered(errno);
+            if errno == 0 {
+                self.requests.at_mut(handle).set(LISTED, false);
+            }
             self.judge(handle, effects);
         }
     }
@@ -333,6 +356,28 @@ impl Coordinator {
             && number >= inquiry.number
         {
             inquiry.state = Question::Answered(state);
+            self.judge(handle, effects);
+        }
+    }
+
+    /// The MDT said whether its log still has something to do for a file. A purge leaves nothing of what was there, so one
+    /// request speaks for all of its sequence.
+    pub(super) fn vetting_logged(
+        &mut self,
+        key: RequestKey,
+        number: u64,
+        logged: Result<Option<Action>, i32>,
+        effects: &mut Effects,
+    ) {
+        if matches!(logged, Ok(Some(_))) {
+            self.vetting.unpurged.insert(key.fid.seq);
+        }
+        let Some(handle) = self.requests.find(key) else { return };
+        if let Some(inquiry) = self.vetting.inquiries.get_mut(&handle)
+            && inquiry.logged == Question::Asked
+            && number >= inquiry.number
+        {
+            inquiry.logged = Question::Answered(logged);
             self.judge(handle, effects);
         }
     }
@@ -400,7 +445,7 @@ impl Coordinator {
         let (key, kind) = (request.key(), request.kind);
         let (cookie, dfid) = (key.cookie, self.requests.dfid(handle));
         match (kind, errno) {
-            (_, super::cancel::ECANCELED) => tracing::info!(%key, "a user has cancelled it"),
+            (_, ECANCELED) => tracing::info!(%key, "it was cancelled, or its MDT purged"),
             (Kind::Remove, _) => {
                 self.counts.refused_removes += 1;
                 tracing::error!(
@@ -416,7 +461,7 @@ impl Coordinator {
             }
         }
         let item = self.item(handle, true);
-        let cancelled = errno == super::cancel::ECANCELED;
+        let cancelled = errno == ECANCELED;
         self.note_fate(handle, if cancelled { Outcome::Cancelled } else { Outcome::Dropped }, errno);
         self.report_done(handle, &Done { cookie, dfid, status: errno }, effects);
         let errno = self.harmless_error(handle, errno);

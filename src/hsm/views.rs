@@ -196,6 +196,10 @@ pub struct Ended {
     pub status: i32,
     /// How many attempts at the same action failed before for this file, as far as is known.
     pub failed_before: u32,
+    /// The file's user, if that was looked up.
+    pub user: Option<u32>,
+    /// Bytes that were to be moved, if they are known.
+    pub size: Option<u64>,
 }
 
 /// Which ended requests to show.

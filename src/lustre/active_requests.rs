@@ -3,14 +3,16 @@
 //! Both are lists of `key=value` words (Lustre mdt_coordinator.c, the same from 2.10 to master). `active_requests` shows
 //! what was handed to a copytool, `actions` everything in the log. Of the data a user passed, both print at most the first
 //! [`PRINTED_DATA`] bytes; only `actions` says how many there were. `lctl get_param` puts `mdt.NAME.hsm.PARAMETER=` in
-//! front: on a line of its own, or before the only record.
+//! front: on a line of its own, or before the only record. Others put more there, see `heading.rs`.
 //!
-//! Pure and without state: a line is read at a time, so that any number of them fits in memory.
+//! A line is read at a time, so that any number of them fits in memory, and only whole records count: what is missing may have
+//! said that the request was cancelled.
 
 use std::fmt;
 
 use lustreapi_sys::Fid;
 
+use super::heading::{self, Headings};
 use crate::hsm::{Action, ActionItem};
 
 /// How many bytes of a request's data Lustre prints at most.
@@ -24,7 +26,7 @@ const QUOTED: usize = 80;
 /// What a line says.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Line {
-    /// Nothing: blank, or the name of a parameter alone.
+    /// Nothing: blank, the name of a parameter alone, or another parameter than a list of requests.
     Empty,
     /// A request.
     Record(Box<Record>),
@@ -105,6 +107,9 @@ pub enum LineError {
     /// A word is missing that every record has.
     #[error("`{0}=` is missing")]
     Missing(&'static str),
+    /// The first or the last word of a record is missing.
+    #[error("`{0}=` is missing: the line was cut off, or wrapped by an editor or a mail program")]
+    Torn(&'static str),
     /// Two records in one line, or something else that is not one record.
     #[error("`{0}=` appears twice")]
     Twice(&'static str),
@@ -209,16 +214,11 @@ impl<'a> Words<'a> {
         hex(value).ok_or_else(|| bad(key, value, "a number such as 0x0"))
     }
 
-    fn decimal<N: std::str::FromStr>(&self, key: &'static str, default: Option<N>) -> Result<N, LineError> {
-        match (self.get(key), default) {
-            (None, Some(default)) => Ok(default),
-            (None, None) => Err(LineError::Missing(key)),
-            (Some(value), _) => {
-                let digits = !value.starts_with('+');
-                let number = value.parse().ok().filter(|_| digits);
-                number.ok_or_else(|| bad(key, value, "a decimal number"))
-            }
-        }
+    fn decimal<N: std::str::FromStr>(&self, key: &'static str) -> Result<N, LineError> {
+        let value = self.need(key)?;
+        let digits = !value.starts_with('+');
+        let number = value.parse().ok().filter(|_| digits);
+        number.ok_or_else(|| bad(key, value, "a decimal number"))
     }
 }
 
@@ -254,23 +254,46 @@ fn hex_bytes(text: &str) -> Option<Box<[u8]>> {
     digits.chunks_exact(2).map(pair).collect()
 }
 
-/// Takes the name of the parameter off the front of what `lctl get_param` printed.
-fn without_header(line: &str) -> &str {
-    let Some(equals) = line.find('=').filter(|_| line.starts_with("mdt.")) else { return line };
-    if line[..equals].contains([' ', '\t']) { line } else { &line[equals + 1..] }
+/// Reads the lines of a list one after the other: whose requests they are may stand above them.
+#[derive(Debug, Default)]
+pub struct Lines {
+    headings: Headings,
 }
 
-/// Reads one line, with or without what ends it.
+impl Lines {
+    /// Reads the next line, with or without what ends it. Returns the file system whose MDT printed it as well, where the list
+    /// names it.
+    ///
+    /// # Errors
+    /// As [`parse_line`].
+    pub fn read(&mut self, line: &[u8]) -> Result<(Line, Option<&str>), LineError> {
+        let line = self.headings.decode(line);
+        let line = heading::Line::split(std::str::from_utf8(&line).map_err(|_| LineError::NotText)?);
+        let (fsname, is_list) = self.headings.note(&line);
+        let record = if is_list { parse_text(line.text)? } else { Line::Empty };
+        Ok((record, fsname))
+    }
+}
+
+/// Reads one line on its own, with or without what ends it.
 ///
 /// # Errors
 /// Says which word is missing or cannot be read. A line with an error holds no request that could be used.
 pub fn parse_line(line: &[u8]) -> Result<Line, LineError> {
-    let line = std::str::from_utf8(line).map_err(|_| LineError::NotText)?;
-    let line = without_header(line.trim()).trim_start();
+    Lines::default().read(line).map(|(line, _)| line)
+}
+
+/// Reads what Lustre printed.
+fn parse_text(line: &str) -> Result<Line, LineError> {
     if line.is_empty() {
         return Ok(Line::Empty);
     }
     let words = Words::split(line)?;
+    // `done=` is the last word in all versions of Lustre, `data=` that of a record of the log.
+    let logged = ["lrh", "datalen", "status"].into_iter().any(|key| words.get(key).is_some());
+    for key in ["fid", if logged { "data" } else { "done" }] {
+        words.get(key).ok_or(LineError::Torn(key))?;
+    }
 
     let action = words.need("action")?;
     let action = ACTIONS
@@ -293,7 +316,7 @@ pub fn parse_line(line: &[u8]) -> Result<Line, LineError> {
 
     let data = match words.get("datalen") {
         Some(_) => {
-            let datalen: u32 = words.decimal("datalen", None)?;
+            let datalen: u32 = words.decimal("datalen")?;
             let length = usize::try_from(datalen).unwrap_or(usize::MAX);
             match printed.len().cmp(&length) {
                 std::cmp::Ordering::Less => Data::CutFrom(datalen),
@@ -307,7 +330,6 @@ pub fn parse_line(line: &[u8]) -> Result<Line, LineError> {
         None => Data::Whole,
     };
 
-    let logged = ["lrh", "datalen", "status"].into_iter().any(|key| words.get(key).is_some());
     let state = if logged {
         let status = words.need("status")?;
         let found = LogStatus::NAMES.iter().find(|(name, _)| *name == status);
@@ -315,9 +337,9 @@ pub fn parse_line(line: &[u8]) -> Result<Line, LineError> {
         State::Logged(found.map(|(_, status)| *status).ok_or_else(|| bad("status", status, expected))?)
     } else {
         State::Active {
-            canceled: words.decimal::<u32>("canceled", Some(0))? != 0,
+            canceled: words.decimal::<u32>("canceled")? != 0,
             uuid: words.get("uuid").unwrap_or_default().into(),
-            done: words.decimal("done", Some(0))?,
+            done: words.decimal("done")?,
         }
     };
 
@@ -329,7 +351,7 @@ pub fn parse_line(line: &[u8]) -> Result<Line, LineError> {
         extent_length,
         cookie,
         gid: words.hex("gid")?,
-        archive_id: words.decimal("archive#", None)?,
+        archive_id: words.decimal("archive#")?,
         flags: words.hex("flags")?,
         data: printed,
         timestamp: 0,
@@ -453,8 +475,16 @@ mod tests {
     fn errors_name_the_word() {
         let cases = [
             ("garbage".to_owned(), "expected words of `key=value`, found `garbage`"),
-            ("a=b".to_owned(), "`action=` is missing"),
-            (ACTIVE.replace("fid=[0x200005223:0x1cce:0x0] d", "d"), "`fid=` is missing"),
+            (
+                "a=b".to_owned(),
+                "`fid=` is missing: the line was cut off, or wrapped by an editor or a mail program",
+            ),
+            (
+                ACTIVE.replace(" done=0", ""),
+                "`done=` is missing: the line was cut off, or wrapped by an editor or a mail program",
+            ),
+            (ACTIVE.replace(" action=ARCHIVE", ""), "`action=` is missing"),
+            (ACTIVE.replace(" canceled=0", ""), "`canceled=` is missing"),
             (ACTIVE.replace(" dfid=[0x200005223:0x1ccf:0x0]", ""), "`dfid=` is missing"),
             (ACTIVE.replace("compound/cookie=0x0/0x617d23ef ", ""), "`compound/cookie=` is missing"),
             (ACTIVE.replace("data=[] ", ""), "`data=` is missing"),
@@ -512,15 +542,15 @@ mod tests {
         assert!(parse_line(line.as_bytes()).unwrap_err().to_string().len() < 200);
     }
 
-    /// However a line is torn, it is an error, or nothing is missing but what is not needed.
+    /// However a line is torn, it is an error, or only what was there before the record is missing. A line that ends before
+    /// `canceled=1` would bring back to life what a user has cancelled.
     #[test]
     fn torn_lines_never_give_another_request() {
         for whole in [ACTIVE, LOGGED] {
             let want = record(whole).item;
             for length in 1..whole.len() {
-                if let Ok(Line::Record(got)) = parse_line(&whole.as_bytes()[..length]) {
-                    assert_eq!(got.item, want, "{}", &whole[..length]);
-                }
+                let got = parse_line(&whole.as_bytes()[..length]);
+                assert!(got.is_err(), "{}: {got:?}", &whole[..length]);
                 // The tail may be without its first letters, as after a partial read.
                 if let Ok(Line::Record(got)) = parse_line(&whole.as_bytes()[length..]) {
                     assert_eq!(got.item, want, "{}", &whole[length..]);

@@ -43,7 +43,7 @@ impl Call {
         match self {
             Self::End(..) => Kind::End,
             Self::Ask(LustreCall::KeepAlive { .. }) => Kind::KeepAlive,
-            Self::Ask(LustreCall::State { .. } | LustreCall::Request { .. }) => Kind::Question,
+            Self::Ask(_) => Kind::Question,
         }
     }
 
@@ -83,6 +83,17 @@ impl Call {
             Self::Ask(LustreCall::State { key, number }) => {
                 let state = state_of(key.fid, mount).map_err(|error| errno_of(Err(error)));
                 FromLustre::Answered(LustreAnswer::State { key: *key, number: *number, state })
+            }
+            Self::Ask(LustreCall::Logged { key, number }) => {
+                let logged = mount
+                    .action_of(key.fid)
+                    .map(|found| found.map(|(action, _)| action))
+                    .map_err(|error| errno_of(Err(error)));
+                FromLustre::Answered(LustreAnswer::Logged { key: *key, number: *number, logged })
+            }
+            Self::Ask(LustreCall::Released { key, number }) => {
+                let released = released(key.fid, mount).map_err(|error| errno_of(Err(error)));
+                FromLustre::Answered(LustreAnswer::Released { key: *key, number: *number, released })
             }
             Self::Ask(LustreCall::Request { item, number }) => {
                 let errno = match request_of(item) {
@@ -138,6 +149,17 @@ fn state_of(fid: Fid, mount: &Mount) -> io::Result<FileState> {
     let file = mount.open_file(fid)?;
     let state = sys::state_get(file.as_fd())?;
     Ok(FileState { states: state.hus_states, archive_id: state.hus_archive_id })
+}
+
+fn released(fid: Fid, mount: &Mount) -> io::Result<Option<String>> {
+    if !state_of(fid, mount)?.is_released() {
+        return Ok(None);
+    }
+    let path = sys::path_of(mount.root(), fid).unwrap_or_else(|error| {
+        tracing::warn!(%fid, "cannot find its path: {error}");
+        String::new()
+    });
+    Ok(Some(path))
 }
 
 /// `None` if it is longer than a Lustre takes.

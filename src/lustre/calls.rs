@@ -1,15 +1,17 @@
 //! Calls on the MDTs: each goes to the threads of its MDT, so that one that is away holds up nobody else.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
 
 use super::call::Call;
 use super::lane::Make;
-use super::link::{CurrentMount, Tell};
+use super::link::{CurrentMount, FromLustre, Tell};
 use super::mount::Mount;
 use super::router::{Find, Router};
 use super::sys;
-use crate::hsm::{ActionItem, LustreCall};
+use crate::hsm::{ActionItem, LustreAnswer, LustreCall};
 
 /// Makes calls on the MDTs. Nothing here blocks.
 pub struct Calls {
@@ -31,7 +33,13 @@ impl Calls {
     pub fn start(mount: CurrentMount, tell: Tell) -> io::Result<Self> {
         let make: Make = {
             let (mount, tell) = (mount.clone(), Arc::clone(&tell));
-            Arc::new(move |call: &Call| tell(call.make(&mount.get())))
+            Arc::new(move |call: &Call| {
+                let answer = call.make(&mount.get());
+                if let FromLustre::Answered(LustreAnswer::KeptAlive { errno: libc::ENOENT, .. }) = answer {
+                    mount.doubt();
+                }
+                tell(answer);
+            })
         };
         let find: Find = {
             let mount = mount.clone();
@@ -57,7 +65,7 @@ impl Calls {
 
     fn route(&self, call: Call) {
         let mount = Arc::downgrade(&self.mount.get());
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         if !known.ptr_eq(&mount) {
             self.router.forget();
             *known = mount;

@@ -38,6 +38,9 @@ impl Feed {
         self.reader = Reader::new("");
         let mut steps = Vec::new();
         self.hand_out(1, &mut steps);
+        if summary.elsewhere > 0 {
+            steps.push(Reconcile::Elsewhere(summary.elsewhere));
+        }
         let first = || {
             let (line, what) =
                 summary.complaints.first().map_or((0, ""), |(line, what)| (*line, what.as_str()));
@@ -77,12 +80,12 @@ fn last(summary: &Summary) -> &str {
 
 fn listed(record: Record) -> Listed {
     let (status, agent) = match record.state {
-        State::Active { uuid, .. } => (ListedStatus::Started, uuid),
+        State::Active { canceled: true, uuid, .. } => (ListedStatus::Cancelling, uuid),
+        State::Active { canceled: false, uuid, .. } => (ListedStatus::Started, uuid),
         State::Logged(LogStatus::Waiting) => (ListedStatus::Waiting, Box::default()),
         State::Logged(LogStatus::Started) => (ListedStatus::Started, Box::default()),
-        State::Logged(LogStatus::Failed | LogStatus::Canceled | LogStatus::Succeed) => {
-            (ListedStatus::Ended, Box::default())
-        }
+        State::Logged(LogStatus::Canceled) => (ListedStatus::Cancelled, Box::default()),
+        State::Logged(LogStatus::Failed | LogStatus::Succeed) => (ListedStatus::Ended, Box::default()),
     };
     Listed { item: record.item, truncated: record.data != Data::Whole, status, agent }
 }
@@ -127,9 +130,10 @@ mod tests {
         let states = ["WAITING", "STARTED", "FAILED", "CANCELED", "SUCCEED"];
         let text: String = states.iter().map(|status| logged(1, status)).collect();
         let found: Vec<_> = feed(&text).0.iter().map(|l| (l.status, l.truncated)).collect();
-        let ended = (ListedStatus::Ended, false);
-        let wanted = [(ListedStatus::Waiting, false), (ListedStatus::Started, false), ended, ended, ended];
-        assert_eq!(found, wanted);
+        use ListedStatus::{Cancelled, Cancelling, Ended, Started, Waiting};
+        assert_eq!(found, [Waiting, Started, Ended, Cancelled, Ended].map(|status| (status, false)));
+        let cancelled = active(1, "").replace("canceled=0", "canceled=1");
+        assert_eq!(feed(&cancelled).0[0].status, Cancelling);
     }
 
     #[test]

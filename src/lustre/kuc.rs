@@ -1,27 +1,38 @@
-//! The reader of the kernel's pipe: a thread that does nothing else.
+//! The registration as copytool, and the thread that reads the kernel's pipe and does nothing else.
 //!
 //! While the pipe is full the kernel waits with a global semaphore held, which stops every MDT; so nothing here may wait
-//! for anything but the pipe itself. When the file system goes away (unmounted, or the embedded Lustre stopped), the
-//! thread registers again as soon as it is back. It also does so when an earlier registration is in the way at start.
+//! for anything but the pipe itself. Calls that may take long, since they ask every MDT, are made by a thread of their own
+//! while this one reads.
+//!
+//! To Lustre a registration belongs to the client mount (`obd_uuid`), not to whoever made it. Hence:
+//! - An MDT that knows a copytool of this mount keeps its archive ids, and says that the new one is registered
+//!   (mdt_hsm_cdt_agent.c `mdt_hsm_agent_register`, mdc_request.c `mdc_iocontrol`): what is there ends first.
+//! - Versions after 2.17.0 end all registrations of the mount when a root is closed through which one was made
+//!   (llite/file.c `ll_hsm_agent_deregister`): what was registered through a root ends before the root is closed.
+//! - An MDT may have forgotten us without a word: `watch.rs` says when to register anew.
 
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use lustreapi_sys::abi::{KUC_MAGIC, KUC_TRANSPORT_GENERIC, KUC_TRANSPORT_HSM};
-use lustreapi_sys::kuc::{Frame, HEADER_LEN, next_frame};
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
-use rustix::io::Errno;
 
 use super::link::{CurrentMount, FromLustre, Tell};
-use super::mount::{Mount, MountError};
+use super::mount::{self, Mount, MountError};
+use super::pipe::{Got, Pipe};
+use super::watch::Watch;
 
-/// Pauses between attempts to register. The first is short: the kernel needs a moment to notice that an earlier daemon died.
+/// Pauses between attempts to register.
 const FIRST_BACKOFF: Duration = Duration::from_millis(50);
 const LAST_BACKOFF: Duration = Duration::from_secs(30);
+/// How long a start waits for the MDTs. Movers are served without them.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// How long a registration that nobody told to end has for that.
+const LAST_WORDS: Duration = Duration::from_secs(2);
 
 const RUN: u8 = 0;
 /// The registration is being ended: the end of the pipe is expected.
@@ -38,19 +49,41 @@ pub struct Copytool {
     control: Arc<Control>,
     /// Ends with the pipe, if it was to be handed over.
     thread: Option<JoinHandle<Option<OwnedFd>>>,
+    _watch: Watch,
 }
 
+/// What the thread that reads is told.
 #[derive(Debug)]
-struct Control {
+pub(super) struct Control {
     state: AtomicU8,
-    /// Whether the registration of this mount is ours. Ending it when it is not would end that of another daemon.
+    /// Whether there is a registration to end.
     registered: AtomicBool,
+    /// Whether to register anew.
+    renew: AtomicBool,
+    /// When a list came last, in milliseconds since `start`.
+    last_list: std::sync::atomic::AtomicU64,
+    start: Instant,
     wake: OwnedFd,
 }
 
 impl Control {
+    fn new() -> io::Result<Self> {
+        Ok(Self {
+            state: AtomicU8::new(RUN),
+            registered: AtomicBool::new(false),
+            renew: AtomicBool::new(false),
+            last_list: 0.into(),
+            start: Instant::now(),
+            wake: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
+        })
+    }
+
     fn enter(&self, state: u8) {
         self.state.store(state, Ordering::Release);
+        self.wake();
+    }
+
+    fn wake(&self) {
         // A full counter wakes as well.
         let _ = rustix::io::write(&self.wake, &1u64.to_ne_bytes());
     }
@@ -58,39 +91,69 @@ impl Control {
     fn state(&self) -> u8 {
         self.state.load(Ordering::Acquire)
     }
-}
 
-/// How reading the pipe ended.
-#[derive(Debug, PartialEq, Eq)]
-enum End {
-    /// As it was told to.
-    Drained,
-    /// Nothing of what was read is left: another process may go on.
-    BetweenFrames,
-    /// The file system is gone.
-    Lost(String),
+    /// Waits for `pipe`, for [`Control::wake`], or for so long.
+    fn wait(&self, pipe: Option<BorrowedFd<'_>>, time: Option<Duration>) {
+        let limit =
+            time.map(|time| Timespec { tv_sec: time.as_secs() as i64, tv_nsec: time.subsec_nanos().into() });
+        let mut fds = vec![PollFd::from_borrowed_fd(self.wake.as_fd(), PollFlags::IN)];
+        fds.extend(pipe.map(|pipe| PollFd::from_borrowed_fd(pipe, PollFlags::IN)));
+        let _ = poll(&mut fds, limit.as_ref());
+        // What is told is looked at in any case; a counter left alone would wake us for ever.
+        let _ = rustix::io::read(&self.wake, &mut [0; 8]);
+    }
+
+    /// Has the registration made anew.
+    pub(super) fn renew(&self) {
+        self.renew.store(true, Ordering::Release);
+        self.wake();
+    }
+
+    /// Whether the registration is as it should be, as far as we know.
+    pub(super) fn is_registered(&self) -> bool {
+        self.registered.load(Ordering::Acquire) && self.state() == RUN
+    }
+
+    /// For how long no list has come.
+    pub(super) fn quiet(&self) -> Duration {
+        let last = Duration::from_millis(self.last_list.load(Ordering::Relaxed));
+        self.start.elapsed().saturating_sub(last)
+    }
+
+    fn note_list(&self) {
+        let now = u64::try_from(self.start.elapsed().as_millis()).unwrap_or(u64::MAX);
+        self.last_list.store(now, Ordering::Relaxed);
+    }
 }
 
 impl Copytool {
-    /// Registers and starts the reader. Where another registration is in the way, most likely that of an earlier daemon
-    /// that was killed just now, the reader goes on trying.
+    /// Registers and starts the reader. Where an MDT does not take part yet, since it is away or its coordinator is stopped,
+    /// the reader goes on trying.
     ///
     /// # Errors
     /// When the file system refuses the registration for another reason.
     pub fn start(mount: CurrentMount, archive_ids: Vec<u32>, tell: Tell) -> Result<Self, MountError> {
-        let pipe = match mount.get().register(&archive_ids) {
-            Ok(pipe) => {
-                tracing::info!("Registered lustre copytool");
-                Ok(pipe)
+        Self::replace(Vec::new(), mount, archive_ids, tell)
+    }
+
+    /// The same in place of what earlier runs have left registered through these roots.
+    pub fn replace(
+        old: Vec<OwnedFd>,
+        mount: CurrentMount,
+        archive_ids: Vec<u32>,
+        tell: Tell,
+    ) -> Result<Self, MountError> {
+        let (said, first) = sync_channel(1);
+        let copytool = Self::read(mount, archive_ids, tell, Begin::Register { old, said })?;
+        match first.recv_timeout(PATIENCE) {
+            Ok(Err(error)) => return Err(error),
+            Ok(Ok(())) => {}
+            Err(RecvTimeoutError::Timeout) => {
+                tracing::warn!("an MDT does not answer: the copytool registers when it does");
             }
-            Err(error) if error.is_registered_twice() => {
-                let why = error.to_string();
-                tracing::warn!("{why}; no requests come from lustre until it is gone; trying again");
-                Err(why)
-            }
-            Err(error) => return Err(error),
-        };
-        Self::read(mount, archive_ids, tell, pipe)
+            Err(RecvTimeoutError::Disconnected) => {}
+        }
+        Ok(copytool)
     }
 
     /// Goes on reading for an earlier run, which left its registration, through the root of `mount`, and the pipe.
@@ -101,25 +164,24 @@ impl Copytool {
         pipe: OwnedFd,
     ) -> Result<Self, MountError> {
         tracing::info!("took over the registration of the lustre copytool");
-        Self::read(mount, archive_ids, tell, Ok(pipe))
+        Self::read(mount, archive_ids, tell, Begin::GoOn(pipe))
     }
 
     fn read(
         mount: CurrentMount,
         archive_ids: Vec<u32>,
         tell: Tell,
-        pipe: Result<OwnedFd, String>,
+        begin: Begin,
     ) -> Result<Self, MountError> {
         let current = mount.get();
         let failed = |source: io::Error| MountError::Register { path: current.path().to_owned(), source };
-        let wake =
-            eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK).map_err(|e| failed(e.into()))?;
-        let registered = AtomicBool::new(pipe.is_ok());
-        let control = Arc::new(Control { state: AtomicU8::new(RUN), registered, wake });
+        let control = Arc::new(Control::new().map_err(failed)?);
+        control.registered.store(matches!(begin, Begin::GoOn(_)), Ordering::Release);
+        let watch = Watch::start(mount.clone(), Arc::clone(&control)).map_err(failed)?;
         let keeper = Keeper { mount: mount.clone(), archive_ids, control: Arc::clone(&control), tell };
-        let thread = std::thread::Builder::new().name("kuc".into()).spawn(move || keeper.run(pipe));
+        let thread = std::thread::Builder::new().name("kuc".into()).spawn(move || keeper.run(begin));
         let thread = thread.map_err(failed)?;
-        Ok(Self { mount, control, thread: Some(thread) })
+        Ok(Self { mount, control, thread: Some(thread), _watch: watch })
     }
 
     /// Unregisters without losing what the kernel has written already: the reader goes on while the kernel is told, then
@@ -168,6 +230,33 @@ impl Copytool {
     }
 }
 
+/// A daemon that cannot go on leaves no registration behind: the MDTs would send to nobody.
+impl Drop for Copytool {
+    fn drop(&mut self) {
+        if self.control.state() != RUN || self.is_finished() {
+            return;
+        }
+        self.stop();
+        let end = Instant::now() + LAST_WORDS;
+        while !self.is_finished() && Instant::now() < end {
+            std::thread::sleep(Duration::from_millis(2));
+        }
+    }
+}
+
+/// How the thread that reads begins.
+enum Begin {
+    /// With a pipe that is registered.
+    GoOn(OwnedFd),
+    /// It registers.
+    Register {
+        /// Roots through which others have.
+        old: Vec<OwnedFd>,
+        /// Is told whether it works, or may work later.
+        said: SyncSender<Result<(), MountError>>,
+    },
+}
+
 struct Keeper {
     mount: CurrentMount,
     archive_ids: Vec<u32>,
@@ -176,24 +265,59 @@ struct Keeper {
 }
 
 impl Keeper {
-    fn run(self, pipe: Result<OwnedFd, String>) -> Option<OwnedFd> {
-        let pipe = self.keep_reading(pipe);
+    fn run(self, begin: Begin) -> Option<OwnedFd> {
+        let pipe = match begin {
+            Begin::GoOn(pipe) => Some(Pipe::new(pipe)),
+            Begin::Register { old, said } => {
+                old.into_iter().for_each(mount::end_registration);
+                self.register_first(&said)
+            }
+        };
+        let pipe = pipe.and_then(|pipe| self.keep_reading(pipe));
         (self.tell)(FromLustre::Stopped);
         pipe
     }
 
-    /// Reads until told to stop; without a pipe, registers first, and does not say again why there is none. Returns the pipe
-    /// if it is to be handed over.
-    fn keep_reading(&self, pipe: Result<OwnedFd, String>) -> Option<OwnedFd> {
-        let mut pipe = match pipe {
-            Ok(pipe) => pipe,
-            Err(said) => self.register_again(said)?,
-        };
+    /// Says what came of the first attempt, and goes on if it may still work.
+    fn register_first(&self, said: &SyncSender<Result<(), MountError>>) -> Option<Pipe> {
+        // Whoever started us may have lost patience.
+        let say = |result| drop(said.try_send(result));
+        match self.register(&self.mount.get()) {
+            Ok(pipe) => {
+                tracing::info!("Registered lustre copytool");
+                say(Ok(()));
+                Some(pipe)
+            }
+            Err(error) if error.may_pass() => {
+                let text = error.to_string();
+                tracing::warn!("{text}; no requests come from lustre until then; trying again");
+                say(Ok(()));
+                self.register_again(text)
+            }
+            Err(error) => {
+                say(Err(error));
+                None
+            }
+        }
+    }
+
+    /// Reads until told to stop. Returns the pipe if it is to be handed over.
+    fn keep_reading(&self, mut pipe: Pipe) -> Option<OwnedFd> {
         loop {
-            match read_frames(&pipe, &self.control, &mut |list| (self.tell)(FromLustre::List(list))) {
-                End::Drained => return None,
-                End::BetweenFrames => return Some(pipe),
-                End::Lost(why) => {
+            let state = self.control.state();
+            if state == HAND_OVER && pipe.is_between_frames() {
+                return Some(pipe.into_fd());
+            }
+            if state == RUN && self.control.renew.swap(false, Ordering::AcqRel) {
+                pipe = self.renew(pipe)?;
+                continue;
+            }
+            match pipe.read(&mut |list| self.list(list)) {
+                Got::Some => {}
+                Got::Nothing if state == DRAIN => return None,
+                Got::Nothing => self.control.wait(Some(pipe.as_fd()), None),
+                Got::End(_) if state != RUN => return None,
+                Got::End(why) => {
                     self.control.registered.store(false, Ordering::Release);
                     let mount = self.mount.get();
                     tracing::error!(
@@ -201,26 +325,55 @@ impl Keeper {
                          again when the file system is back",
                         mount.path().display()
                     );
+                    drop(pipe);
+                    pipe = self.register_again(String::new())?;
                 }
             }
-            pipe = self.register_again(String::new())?;
+        }
+    }
+
+    fn list(&self, list: Vec<u8>) {
+        self.control.note_list();
+        (self.tell)(FromLustre::List(list));
+    }
+
+    /// Ends the registration and makes another one.
+    fn renew(&self, mut pipe: Pipe) -> Option<Pipe> {
+        let mount = self.mount.get();
+        let ended = self.reading(&mut pipe, || mount.unregister()).and_then(|ended| ended);
+        if let Err(error) = ended {
+            tracing::warn!("cannot unregister the lustre copytool: {error}");
+        }
+        while pipe.read(&mut |list| self.list(list)) == Got::Some {}
+        drop(pipe);
+        self.control.registered.store(false, Ordering::Release);
+        match self.register(&mount) {
+            Ok(pipe) => Some(pipe),
+            Err(error) => {
+                let said = error.to_string();
+                tracing::error!("{said}; no requests come from lustre until then; trying again");
+                self.register_again(said)
+            }
         }
     }
 
     /// Tries until it works or it is told to stop. What was said last is not said again.
-    fn register_again(&self, mut said: String) -> Option<OwnedFd> {
+    fn register_again(&self, mut said: String) -> Option<Pipe> {
         let mut backoff = FIRST_BACKOFF;
         loop {
-            self.wait(backoff);
+            self.control.wait(None, Some(backoff));
             if self.control.state() != RUN {
                 return None;
             }
             let old = self.mount.get();
+            // Before it is closed.
+            if let Err(error) = old.unregister() {
+                tracing::debug!("the old registration: {error}");
+            }
             let opened = Mount::open(old.path(), Some(old.fsname()));
-            match opened.and_then(|mount| mount.register(&self.archive_ids).map(|pipe| (mount, pipe))) {
+            match opened.and_then(|mount| self.register(&mount).map(|pipe| (mount, pipe))) {
                 Ok((mount, pipe)) => {
                     self.mount.replace(mount);
-                    self.control.registered.store(true, Ordering::Release);
                     tracing::warn!("Registered lustre copytool again");
                     return Some(pipe);
                 }
@@ -236,167 +389,70 @@ impl Keeper {
         }
     }
 
-    fn wait(&self, time: Duration) {
-        let timeout = Timespec { tv_sec: time.as_secs() as i64, tv_nsec: i64::from(time.subsec_nanos()) };
-        let mut fds = [PollFd::from_borrowed_fd(self.control.wake.as_fd(), PollFlags::IN)];
-        let _ = poll(&mut fds, Some(&timeout));
-    }
-}
-
-/// Reads frames until the pipe ends, or until it is empty when draining, or until a frame ends when handing over.
-fn read_frames(pipe: &OwnedFd, control: &Control, list: &mut dyn FnMut(Vec<u8>)) -> End {
-    let mut frames = Frames::default();
-    let mut chunk = vec![0u8; 1 << 20];
-    loop {
-        let state = control.state();
-        if state == HAND_OVER && frames.bytes.is_empty() {
-            return End::BetweenFrames;
+    /// Registers, and reads already what comes while an MDT takes its time.
+    fn register(&self, mount: &Mount) -> Result<Pipe, MountError> {
+        let failed = |source| MountError::Register { path: mount.path().to_owned(), source };
+        let (read_end, write_end) = Mount::pipe().map_err(failed)?;
+        let mut pipe = Pipe::new(read_end);
+        self.reading(&mut pipe, || mount.register_pipe(write_end, &self.archive_ids))
+            .and_then(|registered| registered)
+            .map_err(failed)?;
+        self.control.note_list();
+        self.control.registered.store(true, Ordering::Release);
+        if [LEAVE, DRAIN].contains(&self.control.state()) {
+            // Too late: nobody else would end it.
+            self.reading(&mut pipe, || mount.unregister()).and_then(|ended| ended).map_err(failed)?;
         }
-        match rustix::io::read(pipe, &mut chunk) {
-            Ok(0) if state != RUN => return End::Drained,
-            Ok(0) => return End::Lost("the pipe of the kernel was closed".to_owned()),
-            Ok(len) => {
-                if frames.push(&chunk[..len], list) && state == RUN {
-                    return End::Lost("the file system is being unmounted".to_owned());
+        Ok(pipe)
+    }
+
+    /// Makes a call that may wait for an MDT, on another thread, and reads meanwhile.
+    fn reading<T: Send>(&self, pipe: &mut Pipe, call: impl FnOnce() -> T + Send) -> io::Result<T> {
+        let done = AtomicBool::new(false);
+        std::thread::scope(|scope| {
+            let call = || {
+                let result = call();
+                done.store(true, Ordering::Release);
+                self.control.wake();
+                result
+            };
+            let thread = std::thread::Builder::new().name("register".into()).spawn_scoped(scope, call)?;
+            let mut ended = false;
+            while !done.load(Ordering::Acquire) && !thread.is_finished() {
+                let got = if ended { Got::Nothing } else { pipe.read(&mut |list| self.list(list)) };
+                match got {
+                    Got::Some => {}
+                    Got::Nothing => self.control.wait((!ended).then(|| pipe.as_fd()), Some(LAST_BACKOFF)),
+                    Got::End(_) => ended = true,
                 }
             }
-            Err(Errno::INTR) => {}
-            Err(Errno::AGAIN) if state == DRAIN => return End::Drained,
-            Err(Errno::AGAIN) => {
-                let mut fds = [
-                    PollFd::new(pipe, PollFlags::IN),
-                    PollFd::from_borrowed_fd(control.wake.as_fd(), PollFlags::IN),
-                ];
-                match poll(&mut fds, None) {
-                    Ok(_) | Err(Errno::INTR) => {}
-                    Err(errno) => return End::Lost(format!("poll: {errno}")),
-                }
-                // The state is read again in any case; a counter left alone would wake us for ever.
-                let _ = rustix::io::read(&control.wake, &mut [0; 8]);
-            }
-            Err(errno) => return End::Lost(format!("cannot read the pipe of the kernel: {errno}")),
-        }
+            thread.join().map_err(|_| io::Error::other("the thread that registers has died"))
+        })
     }
-}
-
-/// Bytes of the pipe that are not a whole frame yet.
-#[derive(Debug, Default)]
-struct Frames {
-    bytes: Vec<u8>,
-}
-
-impl Frames {
-    /// Takes bytes as they come and hands over each list that is complete. Returns whether the kernel says that the file
-    /// system is being unmounted.
-    fn push(&mut self, more: &[u8], list: &mut dyn FnMut(Vec<u8>)) -> bool {
-        self.bytes.extend_from_slice(more);
-        let mut at = 0;
-        let mut shutdown = false;
-        loop {
-            match next_frame(&self.bytes[at..]) {
-                Ok(Some((frame, len))) => {
-                    match frame {
-                        Frame::ActionList(payload) => list(payload.to_vec()),
-                        Frame::Shutdown => shutdown = true,
-                        Frame::Other { transport, msgtype } => {
-                            tracing::debug!("skipping kernel message {msgtype} of transport {transport}");
-                        }
-                    }
-                    at += len;
-                }
-                Ok(None) => break,
-                Err(error) => {
-                    let rest = &self.bytes[at..];
-                    let skip = (1..rest.len()).find(|skip| may_begin(&rest[*skip..])).unwrap_or(rest.len());
-                    tracing::error!("{error}: skipping {skip} bytes of the pipe");
-                    at += skip;
-                }
-            }
-        }
-        self.bytes.drain(..at);
-        shutdown
-    }
-}
-
-/// Whether a frame may begin here, as far as there are bytes to tell.
-fn may_begin(bytes: &[u8]) -> bool {
-    let magic = KUC_MAGIC.to_ne_bytes();
-    let known = bytes.len().min(magic.len());
-    bytes[..known] == magic[..known]
-        && bytes.get(2).is_none_or(|t| [KUC_TRANSPORT_GENERIC, KUC_TRANSPORT_HSM].contains(t))
-        && bytes.get(6..8).is_none_or(|len| usize::from(u16::from_ne_bytes([len[0], len[1]])) >= HEADER_LEN)
 }
 
 #[cfg(test)]
 mod tests {
-    use lustreapi_sys::abi::{HMT_ACTION_LIST, KUC_MSG_SHUTDOWN};
-    use lustreapi_sys::kuc::frame;
     use rustix::pipe::{PipeFlags, pipe_with};
 
     use super::*;
 
-    fn hal(payload: &[u8]) -> Vec<u8> {
-        frame(KUC_TRANSPORT_HSM, HMT_ACTION_LIST, payload).unwrap()
-    }
-
-    fn control() -> Control {
-        let registered = AtomicBool::new(true);
-        Control { state: AtomicU8::new(RUN), registered, wake: eventfd(0, EventfdFlags::NONBLOCK).unwrap() }
-    }
-
-    /// liblustreapi up to 2.17 loses a message that is read in two parts (LU-20183).
+    /// The kernel may have something to say while an MDT keeps a call waiting.
     #[test]
-    fn frames_may_come_in_any_parts() {
-        let bytes = [hal(&[1; 5000]), hal(b""), frame(9, 1, b"?").unwrap(), hal(&[2; 3])].concat();
-        for part in [1, 7, 4096, bytes.len()] {
-            let mut lists = Vec::new();
-            let mut frames = Frames::default();
-            for chunk in bytes.chunks(part) {
-                assert!(!frames.push(chunk, &mut |list| lists.push(list)));
-            }
-            assert_eq!(lists, [vec![1; 5000], vec![], vec![2; 3]], "parts of {part}");
-            assert!(frames.bytes.is_empty());
-        }
-    }
-
-    #[test]
-    fn bytes_that_are_no_frame_cost_only_themselves() {
-        let bytes = [hal(b"one"), b"rubbish\x1crubbish\x1c".to_vec(), hal(b"two")].concat();
-        for part in [1, 3, bytes.len()] {
-            let mut lists = Vec::new();
-            let mut frames = Frames::default();
-            for chunk in bytes.chunks(part) {
-                frames.push(chunk, &mut |list| lists.push(list));
-            }
-            assert_eq!(lists, [b"one".to_vec(), b"two".to_vec()], "parts of {part}");
-        }
-    }
-
-    /// C treats the end of the file system as success and spins on the closed pipe.
-    #[test]
-    fn the_end_of_the_pipe_ends_the_reader() {
+    fn what_comes_during_a_call_is_read() {
+        let dir = tempfile::tempdir().unwrap();
+        let mount = CurrentMount::new(Mount::for_tests(dir.path()));
+        let (told, lists) = sync_channel(1);
+        let tell: Tell = Arc::new(move |message| drop(told.send(message)));
+        let keeper =
+            Keeper { mount, archive_ids: Vec::new(), control: Arc::new(Control::new().unwrap()), tell };
         let (read_end, write_end) = pipe_with(PipeFlags::NONBLOCK).unwrap();
-        rustix::io::write(&write_end, &hal(b"last")).unwrap();
-        drop(write_end);
-        let mut lists = Vec::new();
-        let end = read_frames(&read_end, &control(), &mut |list| lists.push(list));
-        assert_eq!(end, End::Lost("the pipe of the kernel was closed".to_owned()));
-        assert_eq!(lists, [b"last"]);
-
-        let (read_end, write_end) = pipe_with(PipeFlags::NONBLOCK).unwrap();
-        rustix::io::write(&write_end, &frame(KUC_TRANSPORT_GENERIC, KUC_MSG_SHUTDOWN, b"").unwrap()).unwrap();
-        let end = read_frames(&read_end, &control(), &mut |_| ());
-        assert_eq!(end, End::Lost("the file system is being unmounted".to_owned()));
-    }
-
-    #[test]
-    fn draining_reads_what_is_there_and_ends() {
-        let (read_end, write_end) = pipe_with(PipeFlags::NONBLOCK).unwrap();
-        rustix::io::write(&write_end, &[hal(b"a"), hal(b"b")].concat()).unwrap();
-        let control = control();
-        control.enter(DRAIN);
-        let mut lists = Vec::new();
-        assert_eq!(read_frames(&read_end, &control, &mut |list| lists.push(list)), End::Drained);
-        assert_eq!(lists, [b"a", b"b"]);
+        let frame = lustreapi_sys::kuc::frame(2, lustreapi_sys::abi::HMT_ACTION_LIST, b"list").unwrap();
+        let call = move || {
+            rustix::io::write(&write_end, &frame).unwrap();
+            lists.recv_timeout(Duration::from_secs(60)).unwrap()
+        };
+        let heard = keeper.reading(&mut Pipe::new(read_end), call).unwrap();
+        assert_eq!(heard, FromLustre::List(b"list".to_vec()));
     }
 }

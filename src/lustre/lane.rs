@@ -6,8 +6,10 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::call::{Call, Kind};
 
@@ -125,7 +127,7 @@ impl Queues {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, Queues> {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queues.lock()
     }
 
     fn serve_ends(&self, make: &Make) {
@@ -138,11 +140,10 @@ impl Shared {
                     queues = self.lock();
                 }
                 Next::Pause(gap) => {
-                    let waited = self.for_ends.wait_timeout(queues, gap);
-                    queues = waited.unwrap_or_else(PoisonError::into_inner).0;
+                    self.for_ends.wait_for(&mut queues, gap);
                 }
                 Next::Wait => {
-                    queues = self.for_ends.wait(queues).unwrap_or_else(PoisonError::into_inner);
+                    self.for_ends.wait(&mut queues);
                 }
                 Next::Stop => return,
             }
@@ -162,7 +163,7 @@ impl Shared {
                     queues = self.lock();
                 }
                 None => {
-                    queues = self.for_questions.wait(queues).unwrap_or_else(PoisonError::into_inner);
+                    self.for_questions.wait(&mut queues);
                 }
             }
         }
@@ -200,7 +201,12 @@ mod tests {
         match call {
             Call::End(item, _) => item.cookie,
             Call::Ask(LustreCall::Request { item, .. }) => item.cookie,
-            Call::Ask(LustreCall::KeepAlive { key, .. } | LustreCall::State { key, .. }) => key.cookie,
+            Call::Ask(
+                LustreCall::KeepAlive { key, .. }
+                | LustreCall::State { key, .. }
+                | LustreCall::Logged { key, .. }
+                | LustreCall::Released { key, .. },
+            ) => key.cookie,
         }
     }
 
@@ -212,7 +218,7 @@ mod tests {
         let make: Make = Arc::new(move |call| {
             let _ = began.send((call.kind(), cookie(call)));
             // One waits with the lock, the others for it: each is let by one message.
-            let _ = gate.lock().unwrap().recv();
+            let _ = gate.lock().recv();
         });
         (Lane::start(&make).unwrap(), calls, release)
     }

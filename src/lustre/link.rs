@@ -1,6 +1,9 @@
 //! What the threads that talk to Lustre share, and what they tell the daemon's loop.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
 
 use super::mount::Mount;
 use crate::hsm::{LustreAnswer, RequestKey};
@@ -28,20 +31,37 @@ pub type Tell = Arc<dyn Fn(FromLustre) + Send + Sync>;
 
 /// The mount as it is now: it is opened anew when the file system was mounted anew.
 #[derive(Debug, Clone)]
-pub struct CurrentMount(Arc<Mutex<Arc<Mount>>>);
+pub struct CurrentMount(Arc<Current>);
+
+#[derive(Debug)]
+struct Current {
+    mount: Mutex<Arc<Mount>>,
+    doubt: AtomicBool,
+}
 
 impl CurrentMount {
     /// Begins with this one.
     pub fn new(mount: Mount) -> Self {
-        Self(Arc::new(Mutex::new(Arc::new(mount))))
+        let mount = Mutex::new(Arc::new(mount));
+        Self(Arc::new(Current { mount, doubt: AtomicBool::new(false) }))
     }
 
     /// The mount to use now.
     pub fn get(&self) -> Arc<Mount> {
-        Arc::clone(&self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.0.mount.lock())
     }
 
     pub(super) fn replace(&self, mount: Mount) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(mount);
+        *self.0.mount.lock() = Arc::new(mount);
+    }
+
+    /// An MDT has forgotten a request: it may have forgotten our registration as well.
+    pub(super) fn doubt(&self) {
+        self.0.doubt.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether there was a doubt since the last question.
+    pub(super) fn take_doubt(&self) -> bool {
+        self.0.doubt.swap(false, Ordering::Relaxed)
     }
 }

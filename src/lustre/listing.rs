@@ -3,7 +3,7 @@
 //!
 //! Only what is not a whole line yet is kept, so a listing may be of any length.
 
-use super::active_requests::{Line, Record, parse_line};
+use super::active_requests::{Line, Lines, Record};
 use super::tunables::Tunables;
 
 /// Longest line. A record has about 400 bytes, whatever the user passed along.
@@ -15,6 +15,7 @@ const MOST_COMPLAINTS: usize = 5;
 #[derive(Debug)]
 pub struct Reader {
     fsname: String,
+    lines: Lines,
     /// A line that is not whole yet.
     rest: Vec<u8>,
     /// The line is too long: it is skipped up to its end.
@@ -29,6 +30,8 @@ pub struct Summary {
     pub lines: u64,
     /// Requests.
     pub records: u64,
+    /// Requests of other file systems, which are left out: their FIDs and cookies may be those of ours.
+    pub elsewhere: u64,
     /// Lines that could not be read.
     pub bad: u64,
     /// The first of these: number of the line and what is wrong with it.
@@ -41,7 +44,8 @@ impl Reader {
     /// Of the MDTs of this file system.
     pub fn new(fsname: &str) -> Self {
         let summary = Summary::default();
-        Self { fsname: fsname.to_owned(), rest: Vec::new(), skipping: false, summary }
+        let lines = Lines::default();
+        Self { fsname: fsname.to_owned(), lines, rest: Vec::new(), skipping: false, summary }
     }
 
     /// Takes the next bytes and appends the requests of the lines that are whole now.
@@ -82,10 +86,7 @@ impl Reader {
         if !last.is_empty() {
             self.line(&last, records);
         }
-        // All versions of Lustre end a line of `active_requests` with what is done of it.
-        let has = |word: &str| memchr::memmem::find(&last, word.as_bytes()).is_some();
-        let cut = (has(" canceled=") || has(" uuid=")) && !has(" done=");
-        let whole = !self.skipping && self.summary.bad == before && !cut;
+        let whole = !self.skipping && self.summary.bad == before;
         (self.summary, whole)
     }
 
@@ -94,15 +95,14 @@ impl Reader {
         if line.len() > MAX_LINE {
             return self.complain(format!("longer than {MAX_LINE} bytes"));
         }
-        if line.starts_with(b"mdt.")
-            && let Ok(text) = std::str::from_utf8(line)
-            && self.summary.tunables.line(text, &self.fsname)
-        {
-            return;
-        }
-        match parse_line(line) {
-            Ok(Line::Empty) => {}
-            Ok(Line::Record(record)) => {
+        match self.lines.read(line) {
+            Ok((Line::Empty, _)) => {
+                if let Ok(text) = std::str::from_utf8(line) {
+                    self.summary.tunables.line(text, &self.fsname);
+                }
+            }
+            Ok((Line::Record(_), Some(fsname))) if fsname != self.fsname => self.summary.elsewhere += 1,
+            Ok((Line::Record(record), _)) => {
                 self.summary.records += 1;
                 records.push(*record);
             }
@@ -149,6 +149,16 @@ mod tests {
             assert_eq!((summary.bad, whole), (0, true));
             assert_eq!(summary.tunables.shortest_timeout(), Some(Duration::from_secs(60)));
         }
+    }
+
+    #[test]
+    fn requests_of_other_file_systems_are_left_out() {
+        let text = format!(
+            "mdt.lus-MDT0000.hsm.actions=\n{RECORD}\nmdt.old-MDT0000.hsm.actions=\n{RECORD}\n{RECORD}\n\
+             mds1: mdt.lus-MDT0001.hsm.actions={RECORD}\n"
+        );
+        let (records, summary, whole) = read(&text, 4096);
+        assert_eq!((records.len(), summary.elsewhere, summary.bad, whole), (2, 2, 0, true));
     }
 
     #[test]

@@ -10,6 +10,9 @@ mod call;
 pub mod calls;
 #[cfg(any(feature = "daemon", feature = "sim"))]
 pub mod feed;
+#[cfg(feature = "client")]
+pub mod file;
+mod heading;
 #[cfg(feature = "daemon")]
 pub mod kuc;
 #[cfg(feature = "daemon")]
@@ -25,9 +28,13 @@ pub mod mount;
 #[cfg(any(feature = "daemon", feature = "client"))]
 pub mod path;
 #[cfg(feature = "daemon")]
+mod pipe;
+#[cfg(feature = "daemon")]
 mod router;
 #[cfg(any(feature = "daemon", feature = "client"))]
 #[cfg_attr(not(feature = "daemon"), allow(dead_code))]
 pub(crate) mod sys;
 #[cfg(any(feature = "daemon", feature = "sim"))]
 pub mod tunables;
+#[cfg(feature = "daemon")]
+mod watch;

@@ -5,11 +5,13 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use lustreapi_sys::Fid;
+use lustreapi_sys::abi::{HPS_WAITING, HUA_ARCHIVE, HUA_REMOVE, HUA_RESTORE};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, StatxFlags};
 use rustix::io::Errno;
 use rustix::pipe::PipeFlags;
 
 use super::sys;
+use crate::hsm::Action;
 
 /// The pipe is made this large, so that the kernel blocks as late as possible.
 const PIPE_SIZE: usize = 1 << 20;
@@ -68,9 +70,6 @@ pub enum MountError {
 
 fn explain(error: &io::Error) -> &'static str {
     match error.raw_os_error() {
-        Some(libc::EEXIST | libc::EBUSY) => {
-            " (another copytool is registered through this mount: only one can be)"
-        }
         Some(libc::EPERM) => " (CAP_SYS_ADMIN is needed, and the nodemap must allow hsm_ops)",
         Some(libc::ENXIO) => " (the HSM coordinator of an MDT is stopped: set mdt.*.hsm_control to enabled)",
         Some(libc::ENOTCONN) => " (no MDT is connected)",
@@ -79,10 +78,19 @@ fn explain(error: &io::Error) -> &'static str {
 }
 
 impl MountError {
-    /// Whether another copytool is registered through the mount, or was until a moment ago: the kernel ends a registration
-    /// when the last descriptor of its root is closed (`ll_file_release`), which may be after its process is gone.
+    /// Whether a copytool has registered through the same open root already (Lustre llite/dir.c `copy_and_ct_start`; other
+    /// copytools of the mount are no hindrance).
     pub fn is_registered_twice(&self) -> bool {
-        matches!(self, Self::Register { source, .. } if matches!(source.raw_os_error(), Some(libc::EEXIST | libc::EBUSY)))
+        self.is(libc::EEXIST)
+    }
+
+    /// Whether it may work later: an MDT's coordinator is stopped.
+    pub fn may_pass(&self) -> bool {
+        self.is(libc::ENXIO) || self.is_registered_twice()
+    }
+
+    fn is(&self, errno: i32) -> bool {
+        matches!(self, Self::Register { source, .. } if source.raw_os_error() == Some(errno))
     }
 }
 
@@ -109,6 +117,13 @@ impl Mount {
             return Err(MountError::OtherName { path: path.to_owned(), found, told: told.to_owned() });
         }
         Ok(Self { path: path.to_owned(), fsname: found, root })
+    }
+
+    /// Any directory as if it were one.
+    #[cfg(test)]
+    pub(super) fn for_tests(path: &Path) -> Self {
+        let root = std::fs::File::open(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+        Self { path: path.to_owned(), fsname: "lus".into(), root: root.into() }
     }
 
     /// The mount whose root an earlier run had open, if that is still what is mounted at the same place.
@@ -167,6 +182,24 @@ impl Mount {
         })
     }
 
+    /// What its MDT still has to do for a file, and whether a copytool was told; `None` for nothing. The MDT looks through its
+    /// whole log for that (Lustre `mdt_hsm_get_action`).
+    pub fn action_of(&self, fid: Fid) -> io::Result<Option<(Action, bool)>> {
+        let current = sys::current_action(self.open_file(fid)?.as_fd())?;
+        let action = match current.hca_action {
+            HUA_ARCHIVE => Action::Archive,
+            HUA_RESTORE => Action::Restore,
+            HUA_REMOVE => Action::Remove,
+            _ => return Ok(None),
+        };
+        Ok(Some((action, current.hca_state != HPS_WAITING)))
+    }
+
+    /// Index of the MDT that has a file, or would have it: it follows from the sequence of its FID. Waits while no MDT can say so.
+    pub fn mdt_of(&self, fid: Fid) -> io::Result<u32> {
+        sys::mdt_index(self.root(), fid)
+    }
+
     /// Uuid of this client mount, as MDTs show it in `hsm/agents` and `hsm/active_requests`.
     pub fn uuid(&self) -> io::Result<String> {
         let device = sys::metadata_device(self.root())?;
@@ -183,17 +216,31 @@ impl Mount {
         Err(last)
     }
 
-    /// Registers for these archive ids, all if there is none. Returns the read end of the pipe, which does not block.
-    pub fn register(&self, archive_ids: &[u32]) -> Result<OwnedFd, MountError> {
-        let error = |source: io::Error| MountError::Register { path: self.path.clone(), source };
-        let (read_end, write_end) =
-            rustix::pipe::pipe_with(PipeFlags::CLOEXEC).map_err(|errno| error(errno.into()))?;
-        rustix::fs::fcntl_setfl(&read_end, OFlags::NONBLOCK).map_err(|errno| error(errno.into()))?;
+    /// A pipe for the kernel's messages, whose read end does not block: that and the write end.
+    pub(super) fn pipe() -> io::Result<(OwnedFd, OwnedFd)> {
+        let (read_end, write_end) = rustix::pipe::pipe_with(PipeFlags::CLOEXEC)?;
+        rustix::fs::fcntl_setfl(&read_end, OFlags::NONBLOCK)?;
         if let Err(errno) = rustix::pipe::fcntl_setpipe_size(&read_end, PIPE_SIZE) {
             tracing::debug!("the pipe keeps its size: {errno}");
         }
-        sys::register(self.root(), read_end.as_fd(), write_end.as_fd(), archive_ids).map_err(error)?;
+        Ok((read_end, write_end))
+    }
+
+    /// Registers for these archive ids, all if there is none, in place of whoever has registered through this mount. Returns
+    /// the read end of the pipe, which does not block.
+    pub fn register(&self, archive_ids: &[u32]) -> Result<OwnedFd, MountError> {
+        let failed = |source| MountError::Register { path: self.path.clone(), source };
+        let (read_end, write_end) = Self::pipe().map_err(failed)?;
+        self.register_pipe(write_end, archive_ids).map_err(failed)?;
         Ok(read_end)
+    }
+
+    /// The same with a pipe that somebody reads meanwhile: it blocks while an MDT is away.
+    pub(super) fn register_pipe(&self, write_end: OwnedFd, archive_ids: &[u32]) -> io::Result<()> {
+        if let Err(error) = self.unregister() {
+            tracing::debug!("cannot end what was registered before: {error}");
+        }
+        sys::register(self.root(), write_end.as_fd(), archive_ids)
     }
 
     /// Ends the registration. Blocks while an MDT is away; the pipe must be drained meanwhile.
@@ -202,8 +249,16 @@ impl Mount {
     }
 }
 
-/// Name of the file system mounted at `path` according to the kernel's list of mounts.
-fn mounted_name(path: &Path) -> Option<String> {
+/// Ends what was registered through this root, which is closed then (see [`super::kuc`]). Blocks while an MDT is away.
+pub fn end_registration(root: OwnedFd) {
+    // It may be no root of a Lustre any more.
+    if let Err(error) = sys::unregister(root.as_fd()) {
+        tracing::debug!("an old registration: {error}");
+    }
+}
+
+/// Name of the Lustre file system that `path` is in, according to the kernel's list of mounts.
+pub fn mounted_name(path: &Path) -> Option<String> {
     let path = std::fs::canonicalize(path).ok()?;
     let list = std::fs::read("/proc/self/mountinfo").ok()?;
     name_in_mountinfo(&list, &path)
@@ -319,8 +374,7 @@ mod tests {
     #[test]
     fn only_regular_files_are_opened_and_only_missing_ones_are_missing() {
         let dir = tempfile::tempdir().unwrap();
-        let root = std::fs::File::open(dir.path()).unwrap().into();
-        let mount = Mount { path: dir.path().to_owned(), fsname: "lus".into(), root };
+        let mount = Mount::for_tests(dir.path());
         let open =
             |oid| mount.open_file(Fid::new(0x400, oid, 0)).map_err(|error| error.raw_os_error().unwrap());
         assert_eq!(open(1).map(drop), Err(libc::EOPNOTSUPP), "no .lustre/fid, as in a subdirectory mount");

@@ -6,9 +6,10 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use lustreapi_sys::Fid;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::call::Call;
 use super::lane::{Lane, Make};
@@ -137,14 +138,14 @@ impl State {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn serve(&self) {
         let mut state = self.lock();
         while !state.closed {
             let Some(fid) = state.unknown.pop_front() else {
-                state = self.wanted.wait(state).unwrap_or_else(PoisonError::into_inner);
+                self.wanted.wait(&mut state);
                 continue;
             };
             let forgotten = state.forgotten;
@@ -200,7 +201,7 @@ mod tests {
         let find: Find = Arc::new(move |fid| {
             count.fetch_add(1, Ordering::SeqCst);
             if fid.seq == 0x400 {
-                let _ = gate.lock().unwrap().recv();
+                let _ = gate.lock().recv();
             }
             Some(0)
         });
@@ -227,7 +228,7 @@ mod tests {
         let (release, gate) = channel::<()>();
         let gate = Mutex::new(gate);
         let find: Find = Arc::new(move |_| {
-            let _ = gate.lock().unwrap().recv();
+            let _ = gate.lock().recv();
             None
         });
         let (router, told) = router(find);

@@ -6,7 +6,7 @@ use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
 use lustreapi_sys::Fid;
-use lustreapi_sys::abi::{self, hsm_copy, hsm_progress, hsm_user_state, lu_fid};
+use lustreapi_sys::abi::{self, hsm_copy, hsm_current_action, hsm_progress, hsm_user_state, lu_fid};
 use lustreapi_sys::ioctl;
 
 /// Longest name of a device, its NUL included (`MAX_OBD_NAME`).
@@ -34,25 +34,23 @@ pub(super) fn metadata_device(root: BorrowedFd<'_>) -> io::Result<String> {
 /// Registers a copytool that writes to `write_end`. No archive ids: all of them.
 pub(super) fn register(
     root: BorrowedFd<'_>,
-    read_end: BorrowedFd<'_>,
     write_end: BorrowedFd<'_>,
     archive_ids: &[u32],
 ) -> io::Result<()> {
-    let fds = [write_end.as_raw_fd() as u32, read_end.as_raw_fd() as u32];
-    let mut words = kernelcomm(fds, abi::LK_FLG_DATANR, archive_ids)?;
+    let mut words = kernelcomm(write_end.as_raw_fd() as u32, abi::LK_FLG_DATANR, archive_ids)?;
     call(root, ioctl::HSM_CT_START, words.as_mut_ptr()).map(|_| ())
 }
 
-/// Ends the registration of this process.
+/// Ends the registration of this mount, whoever made it; other processes' pipes stay open.
 pub(super) fn unregister(root: BorrowedFd<'_>) -> io::Result<()> {
-    let mut words = kernelcomm([abi::LK_NOFD; 2], abi::LK_FLG_STOP, &[])?;
+    let mut words = kernelcomm(abi::LK_NOFD, abi::LK_FLG_STOP, &[])?;
     call(root, ioctl::HSM_CT_START, words.as_mut_ptr()).map(|_| ())
 }
 
-/// `struct lustre_kernelcomm` with its archive ids, which are all 32-bit words.
-fn kernelcomm(fds: [u32; 2], flags: u32, archive_ids: &[u32]) -> io::Result<Vec<u32>> {
+/// `struct lustre_kernelcomm` with its archive ids, which are all 32-bit words. Nobody looks at its read end.
+fn kernelcomm(write_end: u32, flags: u32, archive_ids: &[u32]) -> io::Result<Vec<u32>> {
     let count = u32::try_from(archive_ids.len()).map_err(|_| io::Error::from_raw_os_error(libc::E2BIG))?;
-    let mut words = vec![fds[0], fds[1], std::process::id(), abi::KUC_GRP_HSM, count, flags];
+    let mut words = vec![write_end, abi::LK_NOFD, std::process::id(), abi::KUC_GRP_HSM, count, flags];
     words.extend_from_slice(archive_ids);
     Ok(words)
 }
@@ -74,6 +72,27 @@ pub(super) fn state_get(file: BorrowedFd<'_>) -> io::Result<hsm_user_state> {
     Ok(state)
 }
 
+/// What the MDT's log has to do for an open file.
+pub(super) fn current_action(file: BorrowedFd<'_>) -> io::Result<hsm_current_action> {
+    let mut action = hsm_current_action::default();
+    call(file, ioctl::HSM_ACTION, std::ptr::from_mut(&mut action))?;
+    Ok(action)
+}
+
+/// A path of a file, below the root of its file system.
+pub(super) fn path_of(root: BorrowedFd<'_>, fid: Fid) -> io::Result<String> {
+    // `struct getinfo_fid2path`: FID, record number (none), number of the link, room for the path.
+    const HEAD: usize = 32;
+    let mut body = vec![0; HEAD + libc::PATH_MAX as usize];
+    body[..8].copy_from_slice(&fid.seq.to_ne_bytes());
+    for (at, word) in (8..).step_by(4).zip([fid.oid, fid.ver, u32::MAX, u32::MAX, 0, libc::PATH_MAX as u32]) {
+        body[at..at + 4].copy_from_slice(&word.to_ne_bytes());
+    }
+    call(root, ioctl::FID2PATH, body.as_mut_ptr())?;
+    let path = body[HEAD..].split(|byte| *byte == 0).next().unwrap_or_default();
+    Ok(String::from_utf8_lossy(path).into_owned())
+}
+
 /// Hands in a `struct hsm_user_request` with its items and data. EINVAL if it is not as long as its head says, which is how
 /// much the kernel reads.
 pub(super) fn request(root: BorrowedFd<'_>, request: &mut [u8]) -> io::Result<()> {
@@ -87,6 +106,17 @@ pub(super) fn request(root: BorrowedFd<'_>, request: &mut [u8]) -> io::Result<()
 pub(super) fn mdt_index(root: BorrowedFd<'_>, fid: Fid) -> io::Result<u32> {
     let mut fid = lu_fid::from(fid);
     call(root, ioctl::FID2MDTIDX, std::ptr::from_mut(&mut fid)).map(|index| index as u32)
+}
+
+/// `LL_IOC_GETOBDCOUNT`: `_IOR('f', 168, long)`, of which the kernel uses 32 bits.
+const GETOBDCOUNT: u64 = 0x8008_66a8;
+
+/// How many MDTs the file system has.
+pub(super) fn mdt_count(root: BorrowedFd<'_>) -> io::Result<u32> {
+    // 0 would ask for OSTs.
+    let mut count = [1u32, 0];
+    call(root, GETOBDCOUNT, count.as_mut_ptr())?;
+    Ok(count[0])
 }
 
 /// FID of an open file.

@@ -1,6 +1,6 @@
 //! What an MDT's HSM coordinator is set to: `active_request_timeout`, `max_requests` and `hsm_control`.
 //!
-//! They can be read where the MDT is mounted only (`/sys/fs/lustre/mdt`). Elsewhere they may come with a listing of
+//! They can be read where the MDT is mounted only. Elsewhere they may come with a listing of
 //! requests, as lines of `lctl get_param`.
 
 use std::collections::BTreeMap;
@@ -9,8 +9,12 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use super::heading::{Line, Parameter};
+
 /// Where the kernel shows them.
 pub const SYSFS: &str = "/sys/fs/lustre/mdt";
+/// Where Lustre 2.12 does (mdt_coordinator.c `lprocfs_mdt_hsm_vars`).
+const PROCFS: &str = "/proc/fs/lustre/mdt";
 
 /// A timeout that is longer than this was made so because requests timed out in queues, which they no longer do.
 const LONG_TIMEOUT: Duration = Duration::from_secs(86_400);
@@ -28,6 +32,8 @@ pub struct MdtSettings {
     pub max_requests: Option<u64>,
     /// `hsm_control`.
     pub control: Option<Control>,
+    /// How many copytools are registered, of `hsm/agents`.
+    pub agents: Option<u32>,
 }
 
 /// State of an MDT's coordinator.
@@ -37,6 +43,8 @@ pub enum Control {
     Enabled,
     /// Takes requests and hands out none.
     Disabled,
+    /// Waits for its thread to end, or to begin.
+    Stopping,
     /// Refuses everything.
     Stopped,
 }
@@ -45,6 +53,8 @@ pub enum Control {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tunables {
     mdts: BTreeMap<String, MdtSettings>,
+    /// Whose copytools are being listed.
+    agents_of: Option<String>,
 }
 
 /// Something about the settings that an administrator should know.
@@ -54,6 +64,10 @@ pub enum Remark {
     NotEnabled(String, Control),
     /// The MDT hands out very few requests at a time.
     FewRequests(String, u64),
+    /// All that it hands out at a time are under way.
+    AllGiven(String, u64),
+    /// No copytool is registered there.
+    NoAgent(String),
     /// The timeout is of the kind that the C version asked for.
     LongTimeout(String, Duration),
 }
@@ -62,13 +76,32 @@ impl fmt::Display for Remark {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotEnabled(mdt, control) => {
-                let state = if *control == Control::Disabled { "disabled" } else { "stopped" };
+                let state = match control {
+                    Control::Enabled => "enabled",
+                    Control::Disabled => "disabled",
+                    Control::Stopping => "stopping",
+                    Control::Stopped => "stopped",
+                };
                 write!(f, "the HSM coordinator of {mdt} is {state}: it hands out no requests ")?;
                 write!(f, "(`lctl set_param mdt.{mdt}.hsm_control=enabled` on its server)")
             }
             Self::FewRequests(mdt, max) => {
                 write!(f, "{mdt} hands out {max} requests at a time: raise mdt.{mdt}.hsm.max_requests, ")?;
                 write!(f, "or there is nothing to choose from")
+            }
+            Self::AllGiven(mdt, max) => {
+                write!(
+                    f,
+                    "all {max} requests that {mdt} hands out at a time are under way: others come as these end "
+                )?;
+                write!(f, "(mdt.{mdt}.hsm.max_requests)")
+            }
+            Self::NoAgent(mdt) => {
+                write!(
+                    f,
+                    "no copytool is registered at {mdt}, not even this daemon: it hands out no requests "
+                )?;
+                write!(f, "(mdt.{mdt}.hsm.agents)")
             }
             Self::LongTimeout(mdt, timeout) => {
                 write!(f, "mdt.{mdt}.hsm.active_request_timeout is {} s: ", timeout.as_secs())?;
@@ -79,7 +112,14 @@ impl fmt::Display for Remark {
 }
 
 impl Tunables {
-    /// Reads those of the MDTs of a file system that are mounted here. Nothing is known where there are none.
+    /// Reads those of the MDTs of a file system that are mounted here, with any version of Lustre.
+    pub fn read_here(fsname: &str) -> io::Result<Self> {
+        let mut tunables = Self::read(PROCFS.as_ref(), fsname)?;
+        tunables.merge(&Self::read(SYSFS.as_ref(), fsname)?);
+        Ok(tunables)
+    }
+
+    /// Reads those of the MDTs of a file system that are below this directory. Nothing is known where there are none.
     pub fn read(sysfs: &Path, fsname: &str) -> io::Result<Self> {
         let mut tunables = Self::default();
         let entries = match std::fs::read_dir(sysfs) {
@@ -106,11 +146,19 @@ impl Tunables {
     /// Takes a line of `lctl get_param`, `mdt.testfs0-MDT0000.hsm.max_requests=1000`. Returns whether it was one of those
     /// that are known, of this file system.
     pub fn line(&mut self, line: &str, fsname: &str) -> bool {
-        let Some((name, value)) = line.trim().split_once('=') else { return false };
-        let Some((mdt, name)) = name.strip_prefix("mdt.").and_then(|rest| rest.split_once('.')) else {
+        let Line { parameter, text, .. } = Line::split(line);
+        let Some(Parameter { mdt, name }) = parameter else {
+            // Copytools stand below the name of the parameter, each in a line (mdt_hsm_cdt_agent.c).
+            let agents = self.agents_of.as_ref().filter(|_| text.starts_with("uuid="));
+            let settings = agents.and_then(|mdt| self.mdts.get_mut(mdt));
+            if let Some(agents) = settings.and_then(|settings| settings.agents.as_mut()) {
+                *agents = agents.saturating_add(1);
+                return true;
+            }
             return false;
         };
-        is_mdt_of(mdt, fsname) && self.set(mdt, &name.replace('.', "/"), value.trim())
+        self.agents_of = None;
+        is_mdt_of(mdt, fsname) && self.set(mdt, &name.replace('.', "/"), text)
     }
 
     fn set(&mut self, mdt: &str, name: &str, value: &str) -> bool {
@@ -131,10 +179,15 @@ impl Tunables {
                 settings.control = Some(match value {
                     "enabled" => Control::Enabled,
                     "disabled" => Control::Disabled,
+                    "stopping" => Control::Stopping,
                     "stopped" => Control::Stopped,
                     // States in between.
                     _ => return false,
                 });
+            }
+            "hsm/agents" => {
+                settings.agents = Some(value.lines().filter(|line| line.starts_with("uuid=")).count() as u32);
+                self.agents_of = Some(mdt.to_owned());
             }
             _ => return false,
         }
@@ -149,6 +202,7 @@ impl Tunables {
             settings.active_request_timeout = new.active_request_timeout.or(settings.active_request_timeout);
             settings.max_requests = new.max_requests.or(settings.max_requests);
             settings.control = new.control.or(settings.control);
+            settings.agents = new.agents.or(settings.agents);
         }
     }
 
@@ -168,12 +222,31 @@ impl Tunables {
         self.all_remarks().into_iter().filter(|remark| !old.contains(remark)).collect()
     }
 
+    /// What may keep an MDT from handing out requests, by its own settings and by how many requests it has under way (`given`,
+    /// by index).
+    pub fn obstacles(&self, given: &BTreeMap<u32, u64>) -> Vec<Remark> {
+        let all = self.all_remarks().into_iter();
+        let mut obstacles: Vec<Remark> =
+            all.filter(|remark| !matches!(remark, Remark::LongTimeout(..))).collect();
+        for (mdt, settings) in &self.mdts {
+            let given = index_of(mdt).and_then(|index| given.get(&index)).copied().unwrap_or(0);
+            if let Some(max) = settings.max_requests.filter(|max| given >= *max && given > 0) {
+                obstacles.retain(|remark| !matches!(remark, Remark::FewRequests(of, _) if of == mdt));
+                obstacles.push(Remark::AllGiven(mdt.clone(), max));
+            }
+        }
+        obstacles
+    }
+
     fn all_remarks(&self) -> Vec<Remark> {
         let mut remarks = Vec::new();
         for (mdt, settings) in &self.mdts {
             let name = || mdt.clone();
             if let Some(control) = settings.control.filter(|control| *control != Control::Enabled) {
                 remarks.push(Remark::NotEnabled(name(), control));
+            }
+            if settings.agents == Some(0) {
+                remarks.push(Remark::NoAgent(name()));
             }
             if let Some(max) = settings.max_requests.filter(|max| *max <= FEW_REQUESTS) {
                 remarks.push(Remark::FewRequests(name(), max));
@@ -188,6 +261,23 @@ impl Tunables {
 
 /// Files below an MDT's directory.
 const NAMES: [&str; 3] = ["hsm/active_request_timeout", "hsm/max_requests", "hsm_control"];
+
+/// 26 of `testfs0-MDT001a`.
+fn index_of(mdt: &str) -> Option<u32> {
+    u32::from_str_radix(mdt.rsplit_once("-MDT")?.1, 16).ok()
+}
+
+impl Remark {
+    /// Index of the MDT that it is about.
+    pub fn mdt(&self) -> Option<u32> {
+        let (Self::NotEnabled(mdt, _)
+        | Self::FewRequests(mdt, _)
+        | Self::AllGiven(mdt, _)
+        | Self::NoAgent(mdt)
+        | Self::LongTimeout(mdt, _)) = self;
+        index_of(mdt)
+    }
+}
 
 /// `testfs0-MDT001a` of `testfs0`. Names of file systems may hold dashes themselves.
 fn is_mdt_of(name: &str, fsname: &str) -> bool {
@@ -220,6 +310,7 @@ mod tests {
             active_request_timeout: Some(Duration::from_secs(600)),
             max_requests: Some(1000),
             control: Some(Control::Enabled),
+            agents: None,
         };
         assert_eq!(tunables.mdts()["lus-MDT0001"], second);
         let mut same = tunables.clone();
@@ -228,7 +319,7 @@ mod tests {
             "mdt.lus-MDTxyz1.hsm.active_request_timeout=1",
             "mdt.lus-MDT0000.hsm.active_request_timeout=soon",
             "mdt.lus-MDT0000.hsm.loop_period=1",
-            "mdt.lus-MDT0000.hsm_control=stopping",
+            "mdt.lus-MDT0000.hsm_control=init",
             "mdt.lus-MDT0000.hsm.actions=",
             "fid=[0x200000401:0x1:0x0] dfid=[0x200000401:0x1:0x0]",
             "",
@@ -236,6 +327,31 @@ mod tests {
             assert!(!same.line(line, "lus"), "{line}");
         }
         assert_eq!(same, tunables);
+    }
+
+    /// "no request is here" is no answer to "why does my archive wait?".
+    #[test]
+    fn what_keeps_an_mdt_from_handing_out_requests_is_told() {
+        let agent =
+            "uuid=5d0c1c5a-9f0e-4a9f-8f0e-0c1c5a9f0e4a archive_id=ANY requests=[current:0 ok:0 errors:0]";
+        let mut tunables = of(&[
+            "mdt.lus-MDT0000.hsm.max_requests=10",
+            "mdt.lus-MDT0000.hsm_control=stopping",
+            "mdt.lus-MDT0000.hsm.agents=",
+            "mdt.lus-MDT0001.hsm.agents=",
+            agent,
+        ]);
+        let told = |tunables: &Tunables, given: u64| -> Vec<String> {
+            let obstacles = tunables.obstacles(&BTreeMap::from([(0, given), (1, given)]));
+            assert!(obstacles.iter().all(|remark| remark.mdt() == Some(0)), "{obstacles:?}");
+            obstacles.iter().map(ToString::to_string).collect()
+        };
+        let some = told(&tunables, 9);
+        assert_eq!(some.len(), 2);
+        assert!(some[0].contains("lus-MDT0000 is stopping") && some[1].contains("no copytool is registered"));
+        assert!(told(&tunables, 10)[2].contains("all 10 requests that lus-MDT0000 hands out"));
+        tunables.merge(&of(&["mdt.lus-MDT0000.hsm.agents=", agent, "mdt.lus-MDT0000.hsm_control=enabled"]));
+        assert_eq!(told(&tunables, 0), [""; 0]);
     }
 
     #[test]

@@ -2,8 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::flow::{Mover, Stranded, Top};
+use super::flow::{ClassLoad, Mover, Stranded, Top};
 use super::status::{Counters, Lock, Store};
+use crate::hsm::paused::PausedArchive;
+use crate::hsm::reason::Reason;
+use crate::hsm::time::Wall;
 
 /// How bad it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
@@ -52,6 +55,18 @@ pub struct Facts<'a> {
     pub given_up: u64,
     /// What no connected mover can take.
     pub stranded: &'a [Stranded],
+    /// Archives to which movers cannot write.
+    pub paused: &'a [PausedArchive],
+    /// The time, for what has lasted.
+    pub now: Wall,
+    /// Released files whose copies are not in the archive: how many, and the names of the first.
+    pub missing: (u64, &'a [String]),
+    /// Requests that the MDTs had not handed over when they were compared last.
+    pub waiting_at_mdts: u64,
+    /// Copytools that are refused since another one has their id: the id, and where they are.
+    pub refused: &'a [(String, String)],
+    /// What may keep the MDTs from handing out requests, and how bad it is.
+    pub obstacles: &'a [(Severity, String)],
 }
 
 fn plural(count: u64, one: &str) -> String {
@@ -71,6 +86,16 @@ pub fn alerts(facts: &Facts<'_>) -> Vec<Alert> {
     };
     let client = |rest: &str| Some(format!("coordinatool-client {rest}"));
     let waiting: u64 = facts.top.classes.iter().map(|class| class.load.waiting).sum();
+    if let (count @ 1.., files) = facts.missing {
+        let more = count.saturating_sub(files.len() as u64);
+        let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+        let text = format!(
+            "DATA LOST: the archive has no copy of {}: {}{more}",
+            plural(count, "released file"),
+            files.join(", ")
+        );
+        add(Severity::Critical, "copy_missing", "", text, client("dead-letters"));
+    }
     match facts.lock {
         Lock::Unlocked => {}
         Lock::Locked => {
@@ -119,12 +144,44 @@ pub fn alerts(facts: &Facts<'_>) -> Vec<Alert> {
         );
         add(Severity::Critical, "stranded", &about, text, client("movers"));
     }
+    for paused in facts.paused {
+        let here = |class: &&ClassLoad| class.action == "ARCHIVE" && class.archive_id == paused.archive_id;
+        let waiting = facts.top.classes.iter().find(here).map_or(0, |class| class.load.waiting);
+        let text = Reason::ArchivePaused(paused.clone()).text(facts.now);
+        let text = match paused.whole {
+            true => format!("{text}. Restores go on; {} in its queue", plural(waiting, "ARCHIVE request")),
+            false => format!("{text}. Other movers go on"),
+        };
+        let severity = if paused.whole { Severity::Critical } else { Severity::Warning };
+        let id = paused.archive_id.to_string();
+        add(severity, "archive_paused", &id, text, client(&format!("resume {id}")));
+    }
+    for (severity, obstacle) in facts.obstacles {
+        // Few requests at a time are a choice, as long as none waits for that.
+        if *severity == Severity::Critical || facts.waiting_at_mdts > 0 {
+            add(*severity, "mdt_settings", obstacle, obstacle.clone(), None);
+        }
+    }
+    if facts.waiting_at_mdts > 0 {
+        let text = format!(
+            "{} not handed over by the MDTs, as of the last comparison",
+            plural(facts.waiting_at_mdts, "request")
+        );
+        add(Severity::Warning, "waiting_at_mdts", "", text, None);
+    }
     if facts.counters.doubtful > 0 {
         let text = format!(
             "{} not handed out: an MDT may have forgotten them, or does not answer",
             plural(facts.counters.doubtful, "request")
         );
         add(Severity::Warning, "doubtful", "", text, None);
+    }
+    for (id, peer) in facts.refused {
+        let text = format!(
+            "a copytool at {peer} is refused: another one has its id, {id}. Give each copytool of a host its own \
+             COORDINATOOL_CLIENT_ID"
+        );
+        add(Severity::Warning, "refused", id, text, None);
     }
     for mover in facts.movers {
         let held = mover.running.sum();
@@ -151,8 +208,13 @@ pub fn alerts(facts: &Facts<'_>) -> Vec<Alert> {
             add(Severity::Warning, "drained", &mover.id, text, client(&format!("undrain {}", mover.id)));
         }
     }
-    if facts.given_up > 0 {
-        let text = format!("{} failed and will not be tried again", plural(facts.given_up, "request"));
+    let unlisted = facts.counters.letters_unlisted;
+    if facts.given_up + unlisted > 0 {
+        let failed = plural(facts.given_up + unlisted, "request");
+        let mut text = format!("{failed} failed and will not be tried again");
+        if unlisted > 0 {
+            text.push_str(&format!("; the last {} are remembered (dead_letters)", facts.given_up));
+        }
         add(Severity::Warning, "failed", "", text, client("dead-letters"));
     }
     if facts.counters.ending > 0 {
@@ -190,7 +252,7 @@ pub fn store_alerts(store: &Store) -> Vec<Alert> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::flow::{ClassLoad, Load};
+    use super::super::flow::Load;
     use super::*;
 
     fn kinds(change: impl FnOnce(&mut Vec<Mover>, &mut Top, &mut Counters)) -> Vec<String> {
@@ -202,7 +264,7 @@ mod tests {
             ..Mover::default()
         };
         let load = Load { waiting: 3, ..Load::default() };
-        let class = ClassLoad { action: "ARCHIVE".into(), archive_id: 1, load };
+        let class = ClassLoad { action: "ARCHIVE".into(), archive_id: 1, load, ..ClassLoad::default() };
         let mut top = Top { classes: vec![class], ..Top::default() };
         let (mut movers, mut counters) = (vec![mover], Counters::default());
         change(&mut movers, &mut top, &mut counters);
@@ -215,6 +277,12 @@ mod tests {
             top: &top,
             given_up: 0,
             stranded: &[],
+            paused: &[],
+            now: Wall(0),
+            missing: (0, &[]),
+            waiting_at_mdts: 0,
+            refused: &[],
+            obstacles: &[],
         };
         alerts(&facts).into_iter().map(|alert| alert.kind).collect()
     }

@@ -176,6 +176,8 @@ pub struct DeadLetter {
     pub trying: bool,
     /// What came of asking the MDT last: a positive errno.
     pub refused: Option<i32>,
+    /// The file is released and the archive has no copy of it: its path below the mount, or its FID.
+    pub missing: Option<String>,
     /// The last attempts, the oldest first.
     pub attempts: Vec<Attempt>,
 }
@@ -196,6 +198,7 @@ impl From<&core::DeadLetter> for DeadLetter {
             asking: of.asking,
             trying: of.trying,
             refused: of.refused,
+            missing: of.missing.clone(),
             attempts: of.attempts.iter().map(Attempt::from).collect(),
         }
     }
@@ -240,6 +243,9 @@ pub struct ClassLoad {
     pub action: String,
     /// Archive id.
     pub archive_id: u32,
+    /// Why movers cannot write to the archive, where none can: a positive errno.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub paused: Option<i32>,
     /// How much.
     #[serde(flatten)]
     pub load: Load,
@@ -307,6 +313,24 @@ pub struct Top {
     pub owners: Vec<OwnerLoad>,
     /// How many owners with work are left out.
     pub more_owners: usize,
+    /// By MDT and action.
+    pub mdts: Vec<MdtLoad>,
+    /// What may keep MDTs from handing out requests, as far as it is known.
+    pub obstacles: Vec<String>,
+}
+
+/// Requests of one action for files of one MDT.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MdtLoad {
+    /// Index of the MDT; `null` where that could not be found out.
+    pub mdt: Option<u32>,
+    /// `ARCHIVE`, `RESTORE`, `REMOVE`.
+    pub action: String,
+    /// How many are here, by state: `queued`, `held`, `running` ...
+    pub states: std::collections::BTreeMap<String, u64>,
+    /// How many the MDT had not handed over when it was compared last.
+    pub at_mdt: u64,
 }
 
 impl From<&core::TagLoad> for TagLoad {
@@ -333,6 +357,7 @@ impl From<&core::Top> for Top {
         let class = |(action, archive_id, load): &(crate::hsm::Action, u32, core::Load)| ClassLoad {
             action: action.name().to_owned(),
             archive_id: *archive_id,
+            paused: None,
             load: Load::from(load),
         };
         let named = |name: String, load: &core::Load| NamedLoad { name, load: Load::from(load) };
@@ -343,7 +368,20 @@ impl From<&core::Top> for Top {
             more_tags: of.more_tags,
             owners: of.owners.iter().map(OwnerLoad::from).collect(),
             more_owners: of.more_owners,
+            ..Self::default()
         }
+    }
+}
+
+impl Top {
+    /// With what is known of archives to which movers cannot write.
+    #[must_use]
+    pub fn with_paused(mut self, paused: &[crate::hsm::paused::PausedArchive]) -> Self {
+        for class in self.classes.iter_mut().filter(|class| class.action == "ARCHIVE") {
+            let of = paused.iter().find(|paused| paused.whole && paused.archive_id == class.archive_id);
+            class.paused = of.map(|paused| paused.errno);
+        }
+        self
     }
 }
 
@@ -406,6 +444,37 @@ impl From<&crate::hsm::Stranded> for Stranded {
             movers: of.hosts.clone(),
             requests: of.requests,
             lasted_ms: milliseconds(of.lasted),
+        }
+    }
+}
+
+/// An archive to which movers cannot write.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PausedArchive {
+    /// Which.
+    pub archive_id: u32,
+    /// The last error: a positive errno.
+    pub errno: i32,
+    /// Since when, in nanoseconds since the epoch.
+    pub since: i64,
+    /// When one request is tried again; `null` when the next one that comes is.
+    pub until: Option<i64>,
+    /// Movers that cannot write to it.
+    pub movers: Vec<String>,
+    /// No mover can: nothing is archived there.
+    pub whole: bool,
+}
+
+impl From<&crate::hsm::paused::PausedArchive> for PausedArchive {
+    fn from(of: &crate::hsm::paused::PausedArchive) -> Self {
+        Self {
+            archive_id: of.archive_id,
+            errno: of.errno,
+            since: of.since.0,
+            until: of.until.map(|until| until.0),
+            movers: of.movers.clone(),
+            whole: of.whole,
         }
     }
 }

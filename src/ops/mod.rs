@@ -5,6 +5,7 @@
 mod alerts;
 mod event;
 mod flow;
+pub mod record;
 mod request;
 mod select;
 mod status;
@@ -14,10 +15,10 @@ pub use crate::hsm::reconcile::Reconciled;
 pub use alerts::{Alert, Facts, Severity, alerts, store_alerts};
 pub use event::{Event, Kind as EventKind};
 pub use flow::{
-    ByteCount, CancelReport, ClassLoad, DeadLetter, ErrorCount, Load, Mover, NamedLoad, OwnerLoad, Stranded,
-    TagLoad, Top,
+    ByteCount, CancelReport, ClassLoad, DeadLetter, ErrorCount, Load, MdtLoad, Mover, NamedLoad, OwnerLoad,
+    PausedArchive, Stranded, TagLoad, Top,
 };
-pub use request::{Attempt, Ended, Explanation, FileReport, Position, Reason, Request};
+pub use request::{AtMdt, Attempt, Ended, Explanation, FileReport, Position, Reason, Request};
 pub use select::{Select, action};
 pub use status::{Counters, Counts, History, Lock, Status, Store};
 pub use text::{Cookie, Data, FidText};

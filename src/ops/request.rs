@@ -187,6 +187,10 @@ pub struct Ended {
     pub status: i32,
     /// How many attempts at the same action failed before for this file.
     pub failed_before: u32,
+    /// The file's user, where files are looked at.
+    pub user: Option<u32>,
+    /// Bytes that were to be moved, where that is known.
+    pub size: Option<u64>,
 }
 
 impl From<&views::Ended> for Ended {
@@ -204,6 +208,8 @@ impl From<&views::Ended> for Ended {
             outcome: of.outcome.name().to_owned(),
             status: of.status,
             failed_before: of.failed_before,
+            user: of.user,
+            size: of.size,
         }
     }
 }
@@ -220,4 +226,18 @@ pub struct FileReport {
     pub requests: Vec<Explanation>,
     /// Its requests that ended, as far as they are remembered, the last first.
     pub history: Vec<Ended>,
+    /// What its MDT still has to do for it, when no request is here.
+    pub at_mdt: Option<AtMdt>,
+}
+
+/// A request that its MDT has not handed over.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AtMdt {
+    /// `ARCHIVE`, `RESTORE`, `REMOVE`.
+    pub action: String,
+    /// A copytool was told of it, though not this daemon, or no longer.
+    pub started: bool,
+    /// What may keep the MDT from handing it out, as far as its settings are known.
+    pub obstacles: Vec<String>,
 }

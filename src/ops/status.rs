@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::alerts::Alert;
-use super::flow::{CancelReport, Mover, Stranded, Top};
+use super::flow::{CancelReport, Mover, PausedArchive, Stranded, Top};
 use crate::hsm;
 
 /// A number for each kind of request.
@@ -92,6 +92,8 @@ pub struct Counters {
     pub limited: u64,
     /// Times that a mover was put into quarantine.
     pub quarantines: u64,
+    /// Times that a mover could not write to an archive.
+    pub archive_pauses: u64,
     /// Failed requests for which another attempt was planned.
     pub retries_planned: u64,
     /// Failed requests that the MDT took once more.
@@ -131,6 +133,8 @@ pub struct Counters {
     pub stranded: u64,
     /// Now: failed requests that are kept for an operator or for another attempt.
     pub letters: u64,
+    /// Now: requests that failed for good and are not kept since there were too many, until all are forgotten.
+    pub letters_unlisted: u64,
     /// Now: requests that the store does not have.
     pub unpersisted: u64,
     /// Now: cancels that wait for their mover.
@@ -168,10 +172,12 @@ impl From<hsm::Counters> for Counters {
             oversized: of.oversized,
             limited: of.limited,
             quarantines: of.quarantines,
+            archive_pauses: of.archive_pauses,
             retries_planned: of.retries_planned,
             retried: of.retried,
             letters_dropped: of.letters_dropped,
             letters: of.letters,
+            letters_unlisted: of.letters_unlisted,
             refused_removes: of.refused_removes,
             removes_told: of.removes_told,
             needless_archives: of.needless_archives,
@@ -233,6 +239,8 @@ pub struct Status {
     pub history: History,
     /// Requests that no connected mover can take, by what they have in common.
     pub stranded: Vec<Stranded>,
+    /// Archives to which movers cannot write.
+    pub paused: Vec<PausedArchive>,
     /// Orders of operators that are being carried out.
     pub orders: Vec<CancelReport>,
     /// All movers and peers, connected ones first.

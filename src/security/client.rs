@@ -111,7 +111,7 @@ fn finish(mut config: ClientConfig, alpn: Vec<u8>) -> ClientConfig {
 }
 
 fn certificate_config(authority: &Path, certificate: &Path, key: &Path) -> Result<ClientConfig, FileError> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = super::provider();
     let mut roots = RootCertStore::empty();
     for root in files::certificates(authority)? {
         roots.add(root).map_err(|error| FileError::new(authority, error))?;
@@ -135,7 +135,7 @@ fn certificate_config(authority: &Path, certificate: &Path, key: &Path) -> Resul
 }
 
 fn psk_config(psk: &Psk) -> Result<ClientConfig, rustls::Error> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = super::provider();
     let verifier = OnlyThisKey::new(psk.server_public()?, Arc::clone(&provider));
     let config = builder(&provider)?
         .dangerous()

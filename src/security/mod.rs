@@ -20,6 +20,10 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
+
+use rustls::crypto::CryptoProvider;
+
 pub use client::{Credentials, explain, server_name};
 pub use files::FileError;
 pub use keys::Keys;
@@ -40,6 +44,13 @@ pub const ALPN_PSK: &str = "coordinatool-psk/1:";
 pub const SERVER_URI: &str = "urn:coordinatool:server";
 /// URIs that begin like this are ours. A certificate with another one of them belongs to no daemon.
 pub const OUR_URIS: &str = "urn:coordinatool:";
+
+/// The cryptography of TLS.
+// The other provider, aws-lc, has key exchanges that withstand quantum computers, takes minutes to build, and needs CMake.
+#[allow(deprecated)]
+pub fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
 
 /// Where the socket of the local administrator is by default: `mover-FSNAME.sock` in here. Clients look for it.
 pub const SOCKETS: &str = "/run/coordinatool";

@@ -12,6 +12,7 @@ use tokio::net::UnixListener;
 use tokio::sync::mpsc;
 use tokio::sync::oneshot;
 
+use super::local_socket;
 use super::reconcile::Intake;
 use super::shell::Shell;
 use crate::api::caller::Groups;
@@ -156,9 +157,9 @@ impl Api {
                 match open(&path, groups) {
                     Ok(socket) => (api.socket, api.path) = (Some(socket), Some(path)),
                     Err(error) => tracing::warn!(
-                        "no API for the administrator at {}: {error} (`api_socket PATH` puts it elsewhere, `api_socket \
-                         none` does without)",
-                        path.display()
+                        "no API for the administrator at {}: {error} ({})",
+                        path.display(),
+                        local_socket::advice(&error, wanted.fsname, "api_socket", "none")
                     ),
                 }
             }
@@ -216,7 +217,7 @@ pub struct Parts {
 
 /// Bound here, so that it is there when the daemon says that it is ready; served by another runtime.
 fn open(path: &Path, groups: Groups) -> io::Result<std::os::unix::net::UnixListener> {
-    let socket = super::local_socket::bind(path, groups.admin).and_then(UnixListener::into_std)?;
+    let socket = local_socket::bind(path, groups.admin).and_then(UnixListener::into_std)?;
     if groups.read_only.is_some() {
         // A socket has one group only: everybody may connect, and who is in none of them is refused.
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o666))?;
@@ -224,7 +225,8 @@ fn open(path: &Path, groups: Groups) -> io::Result<std::os::unix::net::UnixListe
     Ok(socket)
 }
 
-fn group(key: &str, name: &str) -> io::Result<Gid> {
+/// The number of a group that `key` names.
+pub(super) fn group(key: &str, name: &str) -> io::Result<Gid> {
     let unknown = || io::Error::new(io::ErrorKind::NotFound, format!("{key}: there is no group {name:?}"));
     if let Ok(number) = name.parse() {
         return Ok(Gid::from_raw(number));

@@ -1,14 +1,51 @@
-//! What `--check-config` says: what was set where, and what follows from it, in words of the configuration file.
+//! What `--check-config` says: what was set where, what follows from it in words of the configuration file, and whether it can
+//! work on this host.
 
 use std::fmt::Write as _;
+use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
+use crate::config::Problem;
 use crate::hsm::config::{HostChoice, HostMapping};
 use crate::security::FileError;
 
 use super::api;
-use super::config::{Loaded, Lustre, Note, Redis, Settings, StoreKind};
+use super::config::{self, Examined, Loaded, Lustre, Note, Redis, Settings, StoreKind};
+use super::options::Options;
 use super::security::Credentials;
+use super::surroundings::{self, Finding};
+
+/// Checks everything, says all that is wrong at once, and ends with 1 if anything is.
+pub fn run(options: &Options) -> ExitCode {
+    let Examined { mut loaded, mut problems, places } = config::examine(options, &config::System);
+    let settings = &mut loaded.settings;
+    let mut warnings = Vec::new();
+    for Finding { key, text, works } in surroundings::look(settings) {
+        match places.get(key) {
+            _ if works => warnings.push(text),
+            Some(place) => problems.push(Problem::at(place, format!("{key}: {text}"))),
+            None => problems.push(Problem::at(key, text)),
+        }
+    }
+    match files(settings, SystemTime::now()) {
+        Ok(found) => warnings.extend(found),
+        Err(error) => problems.push(Problem::at("TLS", error.to_string())),
+    }
+    if !problems.is_empty() {
+        problems.iter().for_each(|problem| eprintln!("coordinatool: {problem}"));
+        warnings.iter().for_each(|warning| eprintln!("coordinatool: {warning}"));
+        return ExitCode::FAILURE;
+    }
+    print!("{}", report(&loaded));
+    warnings.iter().for_each(|warning| println!("warning: {warning}"));
+    let doubts = warnings.len() + loaded.notes.iter().filter(|note| matches!(note, Note::Warn(_))).count();
+    match doubts {
+        0 => println!("The configuration is good."),
+        1 => println!("The configuration is good, but for the warning above."),
+        doubts => println!("The configuration is good, but for the {doubts} warnings above."),
+    }
+    ExitCode::SUCCESS
+}
 
 /// The report for an administrator.
 pub fn report(loaded: &Loaded) -> String {
@@ -82,6 +119,7 @@ fn file_system(settings: &Settings) -> String {
             Some(name) => format!("{name}, mounted on {}", path.display()),
             None => format!("what is mounted on {}", path.display()),
         },
+        Lustre::None if name.is_none() => "that of the mount point that is given at the start".to_owned(),
         Lustre::None => format!("{}, without a Lustre: requests come from clients only", name.unwrap_or("?")),
     }
 }

@@ -1,9 +1,10 @@
 //! Commits that reach a store, or do not.
 
 use std::io;
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, mpsc};
 
 use lustreapi_sys::Fid;
+use parking_lot::Mutex;
 
 use super::*;
 use crate::hsm::{Action, ActionItem, RequestKey};
@@ -40,12 +41,12 @@ impl Store for LostStore {
     }
 
     fn append(&mut self, ops: &[StoreOp]) -> Result<(), StoreError> {
-        self.0.lock().unwrap().1.push(format!("{} ops", ops.len()));
+        self.0.lock().1.push(format!("{} ops", ops.len()));
         Ok(())
     }
 
     fn sync(&mut self) -> Result<(), StoreError> {
-        self.0.lock().unwrap().1.push("sync".into());
+        self.0.lock().1.push("sync".into());
         Ok(())
     }
 
@@ -58,11 +59,11 @@ impl Store for LostStore {
     }
 
     fn wants_snapshot(&self) -> Option<u64> {
-        self.0.lock().unwrap().0
+        self.0.lock().0
     }
 
     fn snapshot(&mut self, part: &Snapshot) -> Result<(), StoreError> {
-        let mut state = self.0.lock().unwrap();
+        let mut state = self.0.lock();
         state.1.push(format!("part {} of {}", part.requests.len(), part.number));
         if part.last {
             state.0 = None;
@@ -71,7 +72,7 @@ impl Store for LostStore {
     }
 
     fn health(&self) -> Health {
-        Health { trouble: self.0.lock().unwrap().0.map(|_| "lost".into()), ..Health::default() }
+        Health { trouble: self.0.lock().0.map(|_| "lost".into()), ..Health::default() }
     }
 
     fn close(&mut self) -> Result<(), StoreError> {
@@ -92,7 +93,7 @@ fn a_snapshot_stands_between_the_commits_where_it_was_taken() {
     let committer = Committer::start(Box::new(store), move |report| send.send(report).unwrap()).unwrap();
     committer.commit(1, vec![put(1)]);
     assert_eq!(reports.recv().unwrap(), Report::Done { upto: 1, failed: vec![] });
-    state.lock().unwrap().0 = Some(7);
+    state.lock().0 = Some(7);
     assert_eq!(reports.recv().unwrap(), Report::WantsSnapshot(7));
     assert!(matches!(reports.recv().unwrap(), Report::Health(Health { trouble: Some(_), .. })));
     committer.commit(2, vec![put(2), put(3)]);
@@ -105,7 +106,7 @@ fn a_snapshot_stands_between_the_commits_where_it_was_taken() {
     let asked = rest.iter().filter(|report| matches!(report, Report::WantsSnapshot(_))).count();
     assert_eq!((taken, asked), (2, 0), "{rest:?}");
     assert!(rest.contains(&Report::Health(Health::default())), "{rest:?}");
-    let mut steps = state.lock().unwrap().1.clone();
+    let mut steps = state.lock().1.clone();
     steps.retain(|step| step != "sync");
     assert_eq!(steps, ["1 ops", "2 ops", "part 1 of 7", "3 ops", "part 0 of 7"]);
 }
@@ -116,7 +117,7 @@ impl Store for FakeStore {
     }
 
     fn append(&mut self, ops: &[StoreOp]) -> Result<(), StoreError> {
-        let mut disk = self.0.lock().unwrap();
+        let mut disk = self.0.lock();
         if disk.full && !(disk.takes_ends && ops.iter().all(|op| matches!(op, StoreOp::Remove { .. }))) {
             return Err(full());
         }
@@ -140,11 +141,11 @@ impl Store for FakeStore {
     }
 
     fn may_hold(&self, key: &RequestKey) -> bool {
-        self.0.lock().unwrap().held.contains(key)
+        self.0.lock().held.contains(key)
     }
 
     fn sync(&mut self) -> Result<(), StoreError> {
-        let mut disk = self.0.lock().unwrap();
+        let mut disk = self.0.lock();
         disk.syncs += 1;
         let appended = std::mem::take(&mut disk.appended);
         if disk.sync_fails > 0 {
@@ -157,13 +158,13 @@ impl Store for FakeStore {
     }
 
     fn has_room(&mut self) -> bool {
-        let mut disk = self.0.lock().unwrap();
+        let mut disk = self.0.lock();
         disk.full &= !(disk.takes_ends && disk.held.is_empty());
         !disk.full
     }
 
     fn close(&mut self) -> Result<(), StoreError> {
-        self.0.lock().unwrap().closed = true;
+        self.0.lock().closed = true;
         Ok(())
     }
 
@@ -224,7 +225,7 @@ impl Bench {
                 break;
             }
         }
-        assert_eq!(self.disk.lock().unwrap().durable, ops);
+        assert_eq!(self.disk.lock().durable, ops);
     }
 }
 
@@ -235,7 +236,7 @@ fn commits_are_durable_when_they_are_reported_and_share_syncs() {
         bench.committer.commit(number, vec![put(number)]);
     }
     assert_eq!(bench.done(1000), []);
-    let disk = bench.disk.lock().unwrap();
+    let disk = bench.disk.lock();
     assert_eq!(disk.durable, (1..=1000).map(put).collect::<Vec<_>>());
     assert!(disk.syncs <= 1000);
 }
@@ -245,12 +246,12 @@ fn a_full_store_fails_commits_and_writes_them_in_order_when_there_is_room() {
     let bench = bench();
     bench.committer.commit(1, vec![put(1)]);
     assert_eq!(bench.done(1), []);
-    bench.disk.lock().unwrap().full = true;
+    bench.disk.lock().full = true;
     bench.committer.commit(2, vec![put(2)]);
     assert_eq!(bench.done(2), [(2, libc::ENOSPC)]);
     bench.committer.commit(3, vec![remove(1), put(3)]);
     assert_eq!(bench.done(3), [(3, libc::ENOSPC)]);
-    bench.disk.lock().unwrap().full = false;
+    bench.disk.lock().full = false;
     bench.wait_until_stored(&[put(1), put(2), remove(1), put(3)]);
     bench.committer.commit(4, vec![put(4)]);
     assert_eq!(bench.done(4), []);
@@ -262,7 +263,7 @@ fn a_store_that_is_full_from_the_start_is_reported_and_takes_ends_and_then_more(
     let store = FakeStore::default();
     let disk = Arc::clone(&store.0);
     {
-        let mut disk = disk.lock().unwrap();
+        let mut disk = disk.lock();
         (disk.full, disk.takes_ends) = (true, true);
         disk.held.insert(item(1).key());
     }
@@ -282,7 +283,7 @@ fn a_full_store_has_room_again_when_its_requests_have_ended() {
     bench.committer.commit(1, vec![put(1), put(2)]);
     assert_eq!(bench.done(1), []);
     {
-        let mut disk = bench.disk.lock().unwrap();
+        let mut disk = bench.disk.lock();
         (disk.full, disk.takes_ends) = (true, true);
     }
     bench.committer.commit(2, vec![put(3)]);
@@ -296,30 +297,30 @@ fn a_full_store_has_room_again_when_its_requests_have_ended() {
 #[test]
 fn a_failed_sync_fails_its_commits_and_they_are_written_again() {
     let bench = bench();
-    bench.disk.lock().unwrap().sync_fails = 1;
+    bench.disk.lock().sync_fails = 1;
     bench.committer.commit(1, vec![put(1)]);
     assert_eq!(bench.done(1), [(1, libc::EIO)]);
     bench.committer.commit(2, vec![put(2)]);
     assert_eq!(bench.done(2), [(2, libc::EIO)], "it waits behind the first");
     bench.committer.close();
     assert_eq!(bench.reports.recv().unwrap(), Report::Closed(Ok(())));
-    let disk = bench.disk.lock().unwrap();
+    let disk = bench.disk.lock();
     assert_eq!((&disk.durable[..], disk.closed), (&[put(1), put(2)][..], true));
 }
 
 #[test]
 fn a_request_that_cannot_be_stored_costs_only_itself() {
     let bench = bench();
-    bench.disk.lock().unwrap().poison = Some(2);
+    bench.disk.lock().poison = Some(2);
     bench.committer.commit(1, vec![put(1), put(2), put(3)]);
     assert_eq!(bench.done(1), []);
-    assert_eq!(bench.disk.lock().unwrap().durable, [put(1), put(3)]);
+    assert_eq!(bench.disk.lock().durable, [put(1), put(3)]);
 }
 
 #[test]
 fn closing_says_what_was_lost() {
     let bench = bench();
-    bench.disk.lock().unwrap().full = true;
+    bench.disk.lock().full = true;
     bench.committer.commit(1, vec![put(1)]);
     assert_eq!(bench.done(1), [(1, libc::ENOSPC)]);
     bench.committer.close();
@@ -331,7 +332,7 @@ fn closing_says_what_was_lost() {
 #[test]
 fn what_could_not_be_written_is_tried_again_while_commits_keep_coming() {
     let bench = bench();
-    bench.disk.lock().unwrap().sync_fails = 1;
+    bench.disk.lock().sync_fails = 1;
     let end = Instant::now() + Duration::from_secs(60);
     bench.committer.commit(1, vec![put(1)]);
     assert_eq!(bench.done(1), [(1, libc::EIO)]);
@@ -350,7 +351,7 @@ fn what_could_not_be_written_is_tried_again_while_commits_keep_coming() {
 #[test]
 fn the_backlog_keeps_removals_of_what_may_be_on_the_disk() {
     let store = FakeStore::default();
-    store.0.lock().unwrap().sync_fails = 1;
+    store.0.lock().sync_fails = 1;
     let report = Box::new(|_| ());
     let mut worker = Worker::new(Box::new(store), report);
     let (_jobs, queue) = jobs::queue().unwrap();
@@ -401,12 +402,12 @@ impl Store for LateStore {
     }
 
     fn append(&mut self, ops: &[StoreOp]) -> Result<(), StoreError> {
-        self.state.lock().unwrap().appended.extend_from_slice(ops);
+        self.state.lock().appended.extend_from_slice(ops);
         Ok(())
     }
 
     fn sync(&mut self) -> Result<(), StoreError> {
-        let mut state = self.state.lock().unwrap();
+        let mut state = self.state.lock();
         assert!(state.begun.is_empty());
         let ops = std::mem::take(&mut state.appended);
         state.durable.extend(ops);
@@ -414,20 +415,20 @@ impl Store for LateStore {
     }
 
     fn begin_sync(&mut self) -> Result<usize, StoreError> {
-        let mut state = self.state.lock().unwrap();
+        let mut state = self.state.lock();
         let ops = std::mem::take(&mut state.appended);
         state.begun.push(ops);
         Ok(0)
     }
 
     fn wants_sync(&self, more: bool) -> bool {
-        !more && self.state.lock().unwrap().begun.len() < 3
+        !more && self.state.lock().begun.len() < 3
     }
 
     fn under_way(&self) -> Option<crate::store::UnderWay<'_>> {
         use std::os::fd::AsFd;
 
-        let under_way = !self.state.lock().unwrap().begun.is_empty();
+        let under_way = !self.state.lock().begun.is_empty();
         under_way.then(|| crate::store::UnderWay {
             descriptor: self.readable.as_fd(),
             until: Instant::now() + Duration::from_secs(60),
@@ -436,7 +437,7 @@ impl Store for LateStore {
     }
 
     fn go_on(&mut self) -> Result<usize, StoreError> {
-        let mut state = self.state.lock().unwrap();
+        let mut state = self.state.lock();
         match state.answers.remove(0) {
             Some(done) => {
                 let ops: Vec<_> = state.begun.drain(..done).flatten().collect();
@@ -481,7 +482,7 @@ fn commits_are_durable_one_by_one_and_fail_together() {
         worker.begin_sync(false);
     }
     assert_eq!(all(), []);
-    state.lock().unwrap().answers = vec![Some(0), Some(1), None];
+    state.lock().answers = vec![Some(0), Some(1), None];
     worker.go_on();
     assert_eq!(all(), []);
     worker.go_on();
@@ -496,9 +497,9 @@ fn commits_are_durable_one_by_one_and_fail_together() {
     let failed = (4..=6).flat_map(failed).collect();
     assert_eq!(all(), [Report::Done { upto: 6, failed }]);
     worker.retry();
-    assert_eq!(state.lock().unwrap().durable, (1..=6).map(put).collect::<Vec<_>>());
+    assert_eq!(state.lock().durable, (1..=6).map(put).collect::<Vec<_>>());
     worker.take(Job::Commit(7, vec![put(7)]), &queue);
-    state.lock().unwrap().answers = vec![Some(1)];
+    state.lock().answers = vec![Some(1)];
     drop(_writer);
     worker.settle();
     assert_eq!(all(), [Report::Done { upto: 7, failed: vec![] }]);

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use dns_lookup::{AddrInfoHints, LookupErrorKind, getaddrinfo};
+use dns_lookup::{AddrInfoHints, LookupError, LookupErrorKind, getaddrinfo};
 use socket2::{Domain, Socket, Type};
 use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio::sync::mpsc::Receiver;
@@ -20,6 +20,7 @@ use super::security::door::Arrival;
 use super::security::{Credentials, Principal};
 use super::shell::Shell;
 use super::transport::Transport;
+use crate::config;
 use crate::hsm::ConnId;
 use crate::system::handover::Inherited;
 
@@ -28,6 +29,29 @@ const BACKLOG: i32 = 1024;
 const RESERVED_FILES: u64 = 64;
 /// How often the same complaint is logged.
 const COMPLAIN_EVERY: Duration = Duration::from_secs(10);
+
+/// The hosts to listen on, separated by commas: those configured, with this host in place of the default name where nobody
+/// knows that.
+///
+/// # Errors
+/// When it cannot be told whether anybody knows it.
+pub fn hosts(configured: &str) -> io::Result<String> {
+    let names = configured.split(',').map(str::trim).filter(|name| !name.is_empty());
+    let meant = names.map(|name| {
+        if !name.eq_ignore_ascii_case(config::DEFAULT_HOST) {
+            return Ok(name);
+        }
+        match look_up(name, None, true) {
+            Ok(_) => Ok(name),
+            Err(error) => config::instead_of(name, error.error_num()).ok_or_else(|| unresolved(name, error)),
+        }
+    });
+    Ok(meant.collect::<io::Result<Vec<_>>>()?.join(","))
+}
+
+fn unresolved(what: &str, error: LookupError) -> io::Error {
+    io::Error::new(io::ErrorKind::NotFound, format!("cannot resolve {what}: {}", io::Error::from(error)))
+}
 
 /// Binds the first address of `host` that can be bound and listens. `host` may be several names, separated by commas. `what` is
 /// said in the log: nothing, or "for TLS ".
@@ -92,22 +116,36 @@ pub fn close_others(inherited: &mut Inherited) {
     }
 }
 
+/// Addresses of a host to listen on.
+///
+/// # Errors
+/// Names what nobody knows.
 fn resolve(host: &str, port: &str) -> io::Result<Vec<SocketAddr>> {
+    look_up(host, Some(port), true).map_err(|error| unresolved(&format!("{host}:{port}"), error))
+}
+
+/// Asks the system's resolver, and again for half a minute while no name server answers, if `patient`.
+///
+/// # Errors
+/// The resolver's last one.
+pub(super) fn look_up(host: &str, port: Option<&str>, patient: bool) -> Result<Vec<SocketAddr>, LookupError> {
     let mut tries = 0;
     loop {
         let hints =
             AddrInfoHints { socktype: libc::SOCK_STREAM, flags: libc::AI_PASSIVE, ..Default::default() };
-        let error = match getaddrinfo(Some(host), Some(port), Some(hints)) {
+        let error = match getaddrinfo(Some(host), port, Some(hints)) {
             Ok(found) => return Ok(found.filter_map(|info| info.ok().map(|info| info.sockaddr)).collect()),
             Err(error) => error,
         };
         tries += 1;
-        if !matches!(error.kind(), LookupErrorKind::Again) || tries >= 30 {
-            let text = format!("cannot resolve {host}:{port}: {}", io::Error::from(error));
-            return Err(io::Error::new(io::ErrorKind::NotFound, text));
+        if !patient || !matches!(error.kind(), LookupErrorKind::Again) || tries >= 30 {
+            return Err(error);
         }
         if tries == 1 {
-            tracing::warn!("the name server does not answer for {host}:{port}, trying again");
+            tracing::warn!(
+                "no name server answers for `{host}`, trying again for 30 s (`host` may be an address, such as {})",
+                config::THIS_HOST
+            );
         }
         std::thread::sleep(Duration::from_secs(1));
     }

@@ -26,7 +26,7 @@ pub fn bind(path: &Path, group: Option<Gid>) -> io::Result<UnixListener> {
     }
     match std::fs::symlink_metadata(path) {
         Ok(found) if found.file_type().is_socket() => match UnixStream::connect(path) {
-            Ok(_) => return Err(io::Error::new(io::ErrorKind::AddrInUse, "another process listens on it")),
+            Ok(owner) => return Err(io::Error::new(io::ErrorKind::AddrInUse, taken_by(owner))),
             Err(_) => std::fs::remove_file(path)?,
         },
         Ok(_) => return Err(io::Error::new(io::ErrorKind::AlreadyExists, "this is there, and is no socket")),
@@ -48,6 +48,29 @@ pub fn bind(path: &Path, group: Option<Gid>) -> io::Result<UnixListener> {
     Ok(bound)
 }
 
+/// Says whose a socket is: a peer's credentials are those of whoever began to listen (`SO_PEERCRED` in unix(7)).
+fn taken_by(owner: UnixStream) -> String {
+    let peer =
+        owner.set_nonblocking(true).and_then(|()| tokio::net::UnixStream::from_std(owner)?.peer_cred());
+    // 0 is a process of another container.
+    let Some(pid) = peer.ok().and_then(|peer| peer.pid()).filter(|pid| *pid > 0) else {
+        return "another process listens on it".to_owned();
+    };
+    let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
+    format!("process {pid} ({}) listens on it", name.trim_end())
+}
+
+/// What to do when the usual socket of a file system is another daemon's.
+pub fn advice(error: &io::Error, fsname: &str, key: &str, none: &str) -> String {
+    if error.kind() != io::ErrorKind::AddrInUse {
+        return format!("`{key} PATH` puts it elsewhere, `{key} {none}` does without");
+    }
+    format!(
+        "that is another daemon for {fsname} on this host, and the one that coordinatool-client asks; stop one of the two, or \
+         give this one a socket of its own with `{key} PATH` and ask it there"
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -58,7 +81,10 @@ mod tests {
         let path = dir.path().join("below/hsm.sock");
         let first = bind(&path, None).unwrap();
         assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
-        assert_eq!(bind(&path, None).unwrap_err().kind(), io::ErrorKind::AddrInUse);
+        let taken = bind(&path, None).unwrap_err();
+        assert_eq!(taken.kind(), io::ErrorKind::AddrInUse);
+        let owner = format!("process {} (", std::process::id());
+        assert!(taken.to_string().starts_with(&owner), "{taken}");
         drop(first);
         drop(bind(&path, Some(Gid::current())).unwrap());
         assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o660);

@@ -25,11 +25,13 @@ pub mod options;
 mod pool;
 mod recent;
 pub mod reconcile;
+pub mod record;
 pub mod reporting;
 pub mod security;
 pub mod shell;
 pub mod space;
 pub mod stores;
+mod surroundings;
 pub mod transport;
 
 pub use crate::wire::outbox;
@@ -37,6 +39,8 @@ pub use crate::wire::outbox;
 use std::process::ExitCode;
 
 use options::Command;
+
+use crate::system::handover::{self, Inherited};
 
 /// The program: reads the command line and runs until told to stop. Exit code 0 after a clean stop, 1 when it cannot start
 /// or is told twice to stop, 70 after a panic.
@@ -64,33 +68,24 @@ pub fn main() -> ExitCode {
         let arguments = options.ha_arguments().unwrap_or_default();
         return ha::process::main(std::iter::once("coordinatool".into()).chain(arguments));
     }
+    if options.check_config {
+        return check::run(&options);
+    }
+    let passed = handover::Passed::take();
     let loaded = match config::load(&options, &config::System) {
         Ok(loaded) => loaded,
         Err(problems) => {
             for problem in &problems.0 {
                 eprintln!("coordinatool: {problem}");
             }
+            daemon::end_registrations(Inherited::sort(passed, &[]).give_up());
             return ExitCode::FAILURE;
         }
     };
-    if options.check_config {
-        print!("{}", check::report(&loaded));
-        return match check::files(&loaded.settings, std::time::SystemTime::now()) {
-            Ok(warnings) => {
-                warnings.iter().for_each(|warning| println!("warning: {warning}"));
-                println!("The configuration is good.");
-                ExitCode::SUCCESS
-            }
-            Err(error) => {
-                eprintln!("coordinatool: {error}");
-                ExitCode::FAILURE
-            }
-        };
-    }
     let _flush = crate::system::logging::Flush;
     let logging = crate::system::logging::Logging::start(loaded.settings.verbose);
     crate::system::logging::exit_on_panic();
-    let inherited = crate::system::handover::Inherited::take(&loaded.settings.hsm.archive_ids);
+    let inherited = Inherited::sort(passed, &loaded.settings.hsm.archive_ids);
     let socket = options.ha_socket.clone().unwrap_or_else(|| ha::options::SOCKET.into());
     let child =
         options.ha_arguments().map(|arguments| ha::child::HaChild::start(arguments, socket)).transpose();

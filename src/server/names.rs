@@ -4,10 +4,11 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 /// How long a connection waits for its name before it goes by its address.
@@ -95,10 +96,7 @@ fn system(ip: IpAddr) -> Option<String> {
 
 fn answer(queue: &Mutex<Receiver<Question>>, lookup: Lookup) {
     loop {
-        let question = match queue.lock() {
-            Ok(queue) => queue.recv(),
-            Err(_) => return,
-        };
+        let question = queue.lock().recv();
         let Ok(Question { ip, answer }) = question else { return };
         // Whoever asked has stopped waiting: answering would only delay the next.
         if answer.is_closed() {

@@ -10,81 +10,88 @@ use clap::{ArgAction, CommandFactory, Parser};
 #[command(
     name = "coordinatool",
     about = "Lustre HSM coordinator in user space",
-    override_usage = "coordinatool [OPTIONS] MOUNTPOINT\n       coordinatool [OPTIONS] --lustre none --fsname NAME",
+    override_usage = "coordinatool [OPTIONS] MOUNTPOINT                     HSM: gives the requests of a file system to movers
+       coordinatool [OPTIONS] --lustre none --fsname NAME    the same without a Lustre
+       coordinatool --ha-config FILE [OPTIONS] [MOUNTPOINT]  keeps resources running on servers (HA), and HSM if there
+                                                             is a MOUNTPOINT
+       coordinatool ha-manager [OPTIONS]                     HA alone; `coordinatool ha-manager --help` has its options
+       coordinatool locate-phobos LIBRARY copies|no-copies   what `locator phobos` runs: FIDs in, hosts out",
+    after_help = "Without a configuration file requests are kept in the redis of this host or in files, and movers connect to port \
+                  5123.\nMore: coordinatool(8), coordinatool.conf(5), coordinatool-client(1).",
     disable_version_flag = true,
     infer_long_args = true,
     args_override_self = true
 )]
 pub struct Options {
-    /// Address to listen on
-    #[arg(short = 'H', long, value_name = "HOST")]
-    pub host: Option<String>,
-    /// Port to listen on
-    #[arg(short, long, value_name = "PORT")]
-    pub port: Option<String>,
+    /// Where the Lustre file system is mounted
+    #[arg(value_name = "MOUNTPOINT")]
+    pub mount: Vec<PathBuf>,
+    /// Configuration file, which must exist then [default: /etc/coordinatool.conf, if it exists]
+    #[arg(short, long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// Check the configuration, show it, and exit; needs no MOUNTPOINT
+    #[arg(long)]
+    pub check_config: bool,
     /// Log more (repeatable)
     #[arg(short, long, action = ArgAction::Count)]
     pub verbose: u8,
     /// Log less (repeatable)
     #[arg(short, long, action = ArgAction::Count)]
     pub quiet: u8,
-    /// Configuration file, which must exist then
-    #[arg(short, long, value_name = "FILE")]
-    pub config: Option<PathBuf>,
+    /// Address to listen on
+    #[arg(short = 'H', long, value_name = "HOST", help_heading = "HSM")]
+    pub host: Option<String>,
+    /// Port to listen on
+    #[arg(short, long, value_name = "PORT", help_heading = "HSM")]
+    pub port: Option<String>,
     /// Archive id to serve (repeatable; replaces those of the configuration file; default: any)
-    #[arg(short = 'A', long = "archive", value_name = "ID")]
+    #[arg(short = 'A', long = "archive", value_name = "ID", help_heading = "HSM")]
     pub archive: Vec<String>,
-    /// Host of the redis server
-    #[arg(long, value_name = "HOST")]
-    pub redis_host: Option<String>,
-    /// Port of the redis server
-    #[arg(long, value_name = "PORT")]
-    pub redis_port: Option<String>,
     /// How long a disconnected mover keeps its work, in milliseconds
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", help_heading = "HSM")]
     pub client_grace: Option<String>,
     /// `none` runs without a Lustre, fed by `queue` requests only
-    #[arg(long, value_name = "none|MOUNTPOINT")]
+    #[arg(long, value_name = "none|MOUNTPOINT", help_heading = "HSM")]
     pub lustre: Option<String>,
     /// Name of the file system: needed with `--lustre none`, else checked
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", help_heading = "HSM")]
     pub fsname: Option<String>,
+    /// Socket of the API for the administrator (default: /run/coordinatool/hsm-FSNAME.sock)
+    #[arg(long, value_name = "PATH|none", help_heading = "HSM")]
+    pub api_socket: Option<String>,
     /// Where requests are kept
-    #[arg(long, value_name = "redis|embedded|none")]
+    #[arg(long, value_name = "redis|embedded|none", help_heading = "HSM")]
     pub store: Option<String>,
     /// Directory of the embedded store
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", help_heading = "HSM")]
     pub state_dir: Option<PathBuf>,
-    /// Socket of the API for the administrator (default: /run/coordinatool/hsm-FSNAME.sock)
-    #[arg(long, value_name = "PATH|none")]
-    pub api_socket: Option<String>,
-    /// Keep resources running on servers as well (HA), as this file says; without MOUNTPOINT and --lustre only that
-    #[arg(long, value_name = "FILE")]
+    /// Host of the redis server
+    #[arg(long, value_name = "HOST", help_heading = "HSM")]
+    pub redis_host: Option<String>,
+    /// Port of the redis server
+    #[arg(long, value_name = "PORT", help_heading = "HSM")]
+    pub redis_port: Option<String>,
+    /// Keep resources running on servers as well, as this file says; without MOUNTPOINT and --lustre only that
+    #[arg(long, value_name = "FILE", help_heading = "HA")]
     pub ha_config: Option<PathBuf>,
-    /// HA: socket of its API
-    #[arg(long, value_name = "PATH")]
-    pub ha_socket: Option<PathBuf>,
-    /// HA: directory of what must survive a restart
-    #[arg(long, value_name = "DIR")]
-    pub ha_state_dir: Option<PathBuf>,
-    /// HA: directory of certificates
-    #[arg(long, value_name = "DIR")]
-    pub ha_tls_dir: Option<PathBuf>,
-    /// HA: start, stop, move and fence (default: only observe)
-    #[arg(long)]
+    /// Start, stop, move and fence (default: only observe)
+    #[arg(long, help_heading = "HA")]
     pub manage_resources: bool,
-    /// HA, only for tests: no certificates, and only agents on loopback addresses
-    #[arg(long)]
+    /// Socket of its API
+    #[arg(long, value_name = "PATH", help_heading = "HA")]
+    pub ha_socket: Option<PathBuf>,
+    /// Directory of what must survive a restart
+    #[arg(long, value_name = "DIR", help_heading = "HA")]
+    pub ha_state_dir: Option<PathBuf>,
+    /// Directory of certificates
+    #[arg(long, value_name = "DIR", help_heading = "HA")]
+    pub ha_tls_dir: Option<PathBuf>,
+    /// Only for tests: no certificates, and only agents on loopback addresses
+    #[arg(long, help_heading = "HA")]
     pub insecure_loopback: bool,
-    /// Check the configuration, show it, and exit
-    #[arg(long)]
-    pub check_config: bool,
     /// Print the version
     #[arg(short = 'V', long)]
     pub version: bool,
-    /// Where the Lustre file system is mounted
-    #[arg(value_name = "MOUNTPOINT")]
-    pub mount: Vec<PathBuf>,
 }
 
 /// What to do with a command line.
@@ -142,7 +149,7 @@ where
 
 /// The line that `-V` prints, in the C server's words.
 pub fn version() -> String {
-    format!("Coordinatool version {}\n", env!("CARGO_PKG_VERSION"))
+    format!("Coordinatool version {}\n", crate::VERSION)
 }
 
 /// Names of the long options, for documentation tests.
@@ -191,7 +198,16 @@ mod tests {
         assert!(
             matches!(parse(["c", "-V"]), Command::Print(text) if text.starts_with("Coordinatool version "))
         );
-        assert!(matches!(parse(["c", "-h"]), Command::Print(text) if text.contains("--client-grace")));
+        let Command::Print(help) = parse(["c", "-h"]) else { panic!("no help") };
+        for role in
+            ["ha-manager", crate::server::locator::phobos::COMMAND, "--ha-config FILE", "--lustre none"]
+        {
+            assert!(
+                help.split("Options:").next().is_some_and(|usage| usage.contains(role)),
+                "{role}:\n{help}"
+            );
+        }
+        assert!(help.contains("--client-grace"), "{help}");
         assert!(matches!(parse(["c", "--hots", "x"]), Command::Fail(text) if text.contains("--host")));
     }
 }

@@ -5,10 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use lustreapi_sys::Fid;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::recent::Recent;
 use crate::hsm::RequestKey;
@@ -88,7 +89,7 @@ struct State<O: Oracle> {
 
 impl<O: Oracle> Shared<O> {
     fn state(&self) -> MutexGuard<'_, State<O>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 
@@ -158,7 +159,7 @@ fn work<O: Oracle>(shared: &Shared<O>) {
     let mut state = shared.state();
     loop {
         let Some(number) = state.queue.pop_front() else {
-            state = shared.work.wait(state).unwrap_or_else(PoisonError::into_inner);
+            shared.work.wait(&mut state);
             continue;
         };
         // It may have been given up on while all threads were waiting for an MDT.
@@ -188,12 +189,12 @@ fn watch<O: Oracle>(shared: &Shared<O>) {
     let mut state = shared.state();
     loop {
         let Some(&(deadline, number)) = state.due.first() else {
-            state = shared.watch.wait(state).unwrap_or_else(PoisonError::into_inner);
+            shared.watch.wait(&mut state);
             continue;
         };
         let left = deadline.saturating_duration_since(Instant::now());
         if state.pending.contains_key(&number) && !left.is_zero() {
-            state = shared.watch.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
+            shared.watch.wait_for(&mut state, left);
             continue;
         }
         state.due.remove(&(deadline, number));

@@ -117,7 +117,7 @@ pub fn open(settings: &Settings, fsname: &str) -> Result<Option<Opened>, OpenErr
     }
 }
 
-fn refused(settings: &Settings, error: &::redis::RedisError, advice: &'static str) -> OpenError {
+fn refused(settings: &Settings, error: &redis::RedisError, advice: &'static str) -> OpenError {
     let RedisServer { host, port, .. } = &settings.redis_server;
     let server = if host.starts_with('/') { host.clone() } else { format!("{host}:{port}") };
     OpenError::Redis { server: format!("redis at {server}"), reason: error.to_string(), advice }
@@ -127,7 +127,7 @@ fn open_redis(
     settings: &Settings,
     fsname: &str,
     state: &Path,
-) -> Result<Result<Opened, ::redis::RedisError>, OpenError> {
+) -> Result<Result<Opened, redis::RedisError>, OpenError> {
     let RedisServer { host, port, user, password_file, namespace } = settings.redis_server.clone();
     let password = password_file.as_deref().map(read_password).transpose()?;
     let server = Server { host, port, user, password };
@@ -160,7 +160,7 @@ fn forget_redis(state: &Path) {
 }
 
 /// The first line of a file that nobody else may read.
-fn read_password(path: &Path) -> Result<String, OpenError> {
+pub(super) fn read_password(path: &Path) -> Result<String, OpenError> {
     let wrong = |reason: String| OpenError::Password { path: path.to_owned(), reason };
     let read = || -> io::Result<(u32, u64, String)> {
         use std::io::Read as _;

@@ -86,12 +86,10 @@ impl Transport {
         Self { socket: Socket::Unix(stream), tls: None }
     }
 
-    /// After the handshake. The peer's first message may have come with its end.
-    pub fn tls(stream: TcpStream, session: Box<ServerConnection>) -> Self {
-        Self {
-            socket: Socket::Tcp(stream),
-            tls: Some(RefCell::new(Tls { session, holds: true, ended: false })),
-        }
+    /// After the handshake. The peer's first message may have come with its end, and so may its goodbye.
+    pub fn tls(stream: TcpStream, mut session: Box<ServerConnection>) -> Self {
+        let ended = session.process_new_packets().is_ok_and(|state| state.peer_has_closed());
+        Self { socket: Socket::Tcp(stream), tls: Some(RefCell::new(Tls { session, holds: true, ended })) }
     }
 
     /// Waits until something came.

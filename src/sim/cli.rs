@@ -4,6 +4,10 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use tracing_subscriber::Layer;
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
 
 use super::ha;
 use super::hsm::{self, Options, Report};
@@ -14,7 +18,7 @@ const ENOUGH: u64 = 200;
 
 /// Runs whole systems on virtual time, and judges them.
 #[derive(Debug, Parser)]
-#[command(name = "coordinatool-sim", version)]
+#[command(name = "coordinatool-sim", version = crate::VERSION)]
 struct Args {
     #[command(subcommand)]
     what: What,
@@ -107,10 +111,11 @@ pub fn main() -> ExitCode {
 
 /// Prints what the machines log among what happens.
 fn show_logs() {
-    let filter = tracing_subscriber::EnvFilter::new("coordinatool=debug");
-    let logs = tracing_subscriber::fmt().without_time().with_ansi(false).with_target(false);
+    let ours = Targets::new().with_target("coordinatool", tracing::Level::DEBUG);
+    let logs = tracing_subscriber::fmt::layer().without_time().with_ansi(false).with_target(false);
     // Somebody else may have set one up before: then it is there that they are seen.
-    let _ = logs.with_env_filter(filter).with_writer(std::io::stdout).try_init();
+    let _ =
+        tracing_subscriber::registry().with(logs.with_writer(std::io::stdout).with_filter(ours)).try_init();
 }
 
 /// What came of one seed.

@@ -22,11 +22,16 @@ fn root_name(archive_ids: &[u32]) -> String {
     format!("coordinatool.1.root.{:08x}", crc32fast::hash(&bytes))
 }
 
+/// What the last run left, as the service manager passed it.
+#[derive(Debug)]
+pub struct Passed(Result<Vec<(String, OwnedFd)>, String>);
+
 /// What the last run left.
 #[derive(Debug, Default)]
 pub struct Inherited {
     listeners: VecDeque<OwnedFd>,
     registration: Option<Registration>,
+    old_roots: Vec<OwnedFd>,
 }
 
 /// A copytool that is registered at Lustre already.
@@ -34,33 +39,50 @@ pub struct Inherited {
 pub struct Registration {
     /// Read end of the kernel's pipe; a frame begins at what is read first.
     pub pipe: OwnedFd,
-    /// The root of the mount: the registration lasts as long as this open file does (Lustre ll_file_release).
+    /// The root of the mount, through which the registration was made.
     pub root: OwnedFd,
 }
 
+impl Passed {
+    /// Takes what the service manager passed to this process. To be called once, before any other descriptor is opened, and
+    /// before anything can fail: a kernel that writes into a pipe that nobody reads stops all copytools of this host.
+    pub fn take() -> Self {
+        let found = sd_listen_fds::get().map_err(|error| error.to_string());
+        Self(found.map(|found| {
+            let mut named = Vec::new();
+            for (name, fd) in found {
+                let name = name.unwrap_or_default();
+                // The store must not keep them beyond us: it would pin the mount and the port.
+                forget(&name);
+                named.push((name, fd.into_std()));
+            }
+            named
+        }))
+    }
+}
+
 impl Inherited {
-    /// Takes what the service manager passed to this process. To be called once, before any other descriptor is opened.
-    /// A registration for other archive ids is given up.
-    pub fn take(archive_ids: &[u32]) -> Self {
-        let found = match sd_listen_fds::get() {
-            Ok(found) => found,
+    /// Sorts what was passed. A registration for other archive ids than these is given up.
+    pub fn sort(passed: Passed, archive_ids: &[u32]) -> Self {
+        match passed.0 {
+            Ok(named) => Self::of(named, &root_name(archive_ids)),
             Err(error) => {
                 tracing::warn!("descriptors that the service manager passed cannot be used: {error}");
-                return Self::default();
+                Self::default()
             }
-        };
-        let named: Vec<_> =
-            found.into_iter().map(|(name, fd)| (name.unwrap_or_default(), fd.into_std())).collect();
-        // The store must not keep them beyond us: it would pin the mount and the port.
-        for (name, _) in &named {
-            forget(name);
         }
-        Self::sort(named, &root_name(archive_ids))
     }
 
-    fn sort(found: impl IntoIterator<Item = (String, OwnedFd)>, root: &str) -> Self {
+    /// Gives all of it up. Returns what [`Inherited::old_roots`] does.
+    pub fn give_up(mut self) -> Vec<OwnedFd> {
+        // The pipe goes first: a kernel that waits for room in it lets go then.
+        let root = self.registration.take().map(|Registration { pipe: _, root }| root);
+        self.old_roots.into_iter().chain(root).collect()
+    }
+
+    fn of(found: impl IntoIterator<Item = (String, OwnedFd)>, root: &str) -> Self {
         let (mut listeners, mut pipes, mut roots) = (VecDeque::new(), Vec::new(), Vec::new());
-        let mut others = Vec::new();
+        let (mut others, mut old_roots) = (Vec::new(), Vec::new());
         for (name, fd) in found {
             // Agents, scripts and fence agents must not get them.
             if rustix::io::fcntl_setfd(&fd, FdFlags::CLOEXEC).is_err() {
@@ -76,7 +98,11 @@ impl Inherited {
                         "descriptor `{name}` of the service manager is not one of ours ({kind:?}): closed"
                     );
                     // Pipes first: a kernel that waits for room in one lets go then.
-                    if kind == Some(FileType::Fifo) { drop(fd) } else { others.push(fd) }
+                    match kind {
+                        Some(FileType::Fifo) => drop(fd),
+                        Some(FileType::Directory) => old_roots.push(fd),
+                        _ => others.push(fd),
+                    }
                 }
             }
         }
@@ -85,8 +111,9 @@ impl Inherited {
             _ => None,
         };
         drop(pipes);
-        drop((roots, others));
-        Self { listeners, registration }
+        drop(others);
+        old_roots.extend(roots);
+        Self { listeners, registration, old_roots }
     }
 
     /// The next listening socket.
@@ -97,6 +124,11 @@ impl Inherited {
     /// Puts back a listening socket that may be meant for another purpose.
     pub fn put_back(&mut self, listener: OwnedFd) {
         self.listeners.push_back(listener);
+    }
+
+    /// Roots of mounts through which something was registered that nobody goes on with. What was ends before they are closed.
+    pub fn old_roots(&mut self) -> Vec<OwnedFd> {
+        std::mem::take(&mut self.old_roots)
     }
 
     /// The registration at Lustre.
@@ -133,12 +165,12 @@ pub fn keep(
 
 fn store(name: &str, fd: BorrowedFd<'_>) -> io::Result<()> {
     // FDPOLL stays on: the service manager drops the pipe when the file system is unmounted.
-    sd_notify::notify_with_fds(false, &[NotifyState::FdStore, NotifyState::FdName(name)], &[fd])
+    sd_notify::notify_with_fds(&[NotifyState::FdStore, NotifyState::FdName(name)], &[fd])
 }
 
 fn forget(name: &str) {
     let state = [NotifyState::FdStoreRemove, NotifyState::FdName(name)];
-    if let Err(error) = sd_notify::notify(false, &state) {
+    if let Err(error) = sd_notify::notify(&state) {
         tracing::warn!("the service manager cannot be told to forget `{name}`: {error}");
     }
 }
@@ -181,7 +213,7 @@ mod tests {
         ];
         for (number, (given, listeners, registration)) in cases.into_iter().enumerate() {
             let fds = given.iter().map(|(name, make)| ((*name).to_owned(), make()));
-            let found = Inherited::sort(fds, &one);
+            let found = Inherited::of(fds, &one);
             let got = (found.listeners.len(), found.registration.is_some());
             assert_eq!(got, (listeners, registration), "case {number}");
         }

@@ -46,8 +46,10 @@ impl Logging {
     pub fn start(verbosity: Verbosity) -> Self {
         LINES.get_or_init(|| begin(io::stderr()));
         let (filter, handle) = reload::Layer::new(targets(verbosity));
-        let layer =
-            fmt::layer().with_writer(|| Lines).with_target(false).with_ansi(std::io::stderr().is_terminal());
+        // no-color.org
+        let plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
+        let colours = io::stderr().is_terminal() && !plain;
+        let layer = fmt::layer().with_writer(|| Lines).with_target(false).with_ansi(colours);
         let journal = std::env::var_os("JOURNAL_STREAM").is_some();
         let registry = tracing_subscriber::registry();
         let started = if journal {

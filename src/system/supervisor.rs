@@ -21,13 +21,12 @@ pub fn alive() {
 
 /// How often [`alive`] is to be called; `None` when nobody asks.
 pub fn watchdog_interval() -> Option<Duration> {
-    let mut micros = 0;
     // Half of the time allowed, as sd_watchdog_enabled(3) advises.
-    (sd_notify::watchdog_enabled(false, &mut micros) && micros > 1).then(|| Duration::from_micros(micros / 2))
+    sd_notify::watchdog_enabled().map(|allowed| allowed / 2).filter(|half| !half.is_zero())
 }
 
 fn send(state: &[NotifyState<'_>]) {
-    if let Err(error) = sd_notify::notify(false, state) {
+    if let Err(error) = sd_notify::notify(state) {
         tracing::debug!("cannot notify the service manager: {error}");
     }
 }

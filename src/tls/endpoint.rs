@@ -1,9 +1,10 @@
 //! One end of connections, whose certificates are read again when their files change.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use parking_lot::{Mutex, MutexGuard};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
@@ -126,7 +127,7 @@ impl Endpoint {
 
     fn current(&self) -> MutexGuard<'_, Current> {
         // Nothing is ever left half done in it.
-        self.0.current.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.current.lock()
     }
 }
 

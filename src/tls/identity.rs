@@ -49,7 +49,7 @@ impl Identity {
     /// Reads the files. Errors name the file. A certificate that has expired is read all the same, since it may be renewed
     /// while we run; [`Identity::warnings`] tells.
     pub fn load(paths: &Paths) -> Result<Self, Error> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = crate::security::provider();
         let authorities = certificates(&paths.authority)?;
         let chain = certificates(&paths.certificate)?;
         let key = read_key(&paths.key)?;

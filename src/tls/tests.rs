@@ -125,7 +125,7 @@ fn nobody_gets_in_without_a_certificate() {
     for certificate in rustls::pki_types::pem::PemObject::pem_slice_iter(&authority) {
         roots.add(certificate.unwrap()).unwrap();
     }
-    let provider = std::sync::Arc::new(rustls::crypto::ring::default_provider());
+    let provider = crate::security::provider();
     for version in [&rustls::version::TLS13, &rustls::version::TLS12] {
         let config = rustls::ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[version])

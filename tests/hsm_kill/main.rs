@@ -35,12 +35,7 @@ fn kill_at_random(store: Store) -> Tally {
     }
     println!("{store:?}\n{tally}");
     log(&format!("{store:?}, {kills} kills and more:\n{tally}"));
-    let daemon = tally.hits("daemon");
-    assert!(
-        daemon.queued > 0 && daemon.running > 0 && daemon.unsent > 0,
-        "no kill hit what it should: {tally}"
-    );
-    assert!(tally.hits("mover").running > 0, "no kill of a mover hit its work: {tally}");
+    assert!(tally.has_hit_all(store == Store::Redis), "no kill hit what it should: {tally}");
     tally
 }
 
@@ -58,9 +53,7 @@ fn whoever_is_killed_nothing_is_lost_of_the_embedded_store() {
 
 #[test]
 fn whoever_is_killed_nothing_is_lost_with_redis() {
-    let tally = kill_at_random(Store::Redis);
-    let redis = tally.hits("redis");
-    assert!(redis.queued > 0 && redis.running > 0 && redis.unsent > 0, "no kill hit what it should: {tally}");
+    kill_at_random(Store::Redis);
 }
 
 /// A daemon without a store forgets what is queued and what was acknowledged. The MDTs do not: once movers have claimed what

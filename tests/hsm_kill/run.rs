@@ -96,11 +96,11 @@ pub struct Run<'bed> {
     kills: usize,
 }
 
-/// So many kills from this seed.
+/// So many kills from this seed, and more until they have hit what they should.
 pub fn round(store: Store, seed: u64, kills: usize) -> Tally {
     let bed = TestbedSettings::new(&format!("kill-{}", store.name())).start();
     let mut run = Run::start(&bed, store, seed);
-    while run.kills < kills {
+    while run.kills < kills || run.kills < 10 * kills && !run.tally.has_hit_all(store == Store::Redis) {
         run.be_busy();
         run.kill_somebody();
     }

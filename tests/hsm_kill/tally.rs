@@ -69,6 +69,15 @@ impl Tally {
         self.hits.get(who).copied().unwrap_or_default()
     }
 
+    /// Whether a mover was killed at work, and daemon and redis with requests in each state.
+    pub fn has_hit_all(&self, with_redis: bool) -> bool {
+        let hit = |who| {
+            let hits = self.hits(who);
+            hits.queued > 0 && hits.running > 0 && hits.unsent > 0
+        };
+        hit("daemon") && (!with_redis || hit("redis")) && self.hits("mover").running > 0
+    }
+
     /// Adds another run's.
     pub fn add(&mut self, other: &Tally) {
         for (who, hits) in &other.hits {

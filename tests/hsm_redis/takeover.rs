@@ -239,9 +239,9 @@ fn what_cannot_be_read_is_set_aside_and_prevents_no_start() {
     assert_eq!(c_reader::read(&redis).len(), 3, "C can start as well");
     let kept: u64 = redis.ask(&["HLEN", "coordinatool_rs_quarantine"]);
     assert_eq!(kept, 8);
-    let value: Vec<u8> =
+    let value: String =
         redis.ask(&["HGET", "coordinatool_rs_quarantine", "coordinatool_requests:not a field"]);
-    assert_eq!(value, good.as_bytes());
+    assert_eq!(value, good);
     assert_eq!(daemon.log().matches("was set aside").count(), 8);
     assert_eq!(serve_all(&daemon, "mover2", 2).len(), 2, "all but what mover1 has");
     daemon.restart();

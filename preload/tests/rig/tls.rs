@@ -5,9 +5,9 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use coordinatool::security::Psk;
+use coordinatool::security::{Psk, provider};
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::{CryptoProvider, ring, verify_tls13_signature_with_raw_key};
+use rustls::crypto::{CryptoProvider, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::AlwaysResolvesServerRawPublicKeys;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -18,7 +18,7 @@ use rustls::{
 /// Listens, and hands every connection on to `backend`. Lives until the test program ends. Returns where it listens.
 pub fn in_front_of(backend: String, key: &Path) -> String {
     let psk = Psk::read(key).unwrap();
-    let provider = Arc::new(ring::default_provider());
+    let provider = provider();
     let holders = Holders { public: psk.client_public().unwrap(), provider: Arc::clone(&provider) };
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])

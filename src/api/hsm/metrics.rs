@@ -4,11 +4,12 @@ use axum::extract::State;
 use axum::http::header;
 use axum::response::IntoResponse;
 
-use super::page::{Page, TYPE};
 use super::{Answer, Context};
+use crate::api::page::{Page, TYPE};
 use crate::hsm::event::Lock;
 use crate::hsm::mover_views::{Flow, Histogram, MoverView, Top};
 use crate::hsm::overview::Overview;
+use crate::hsm::paused::PausedArchive;
 use crate::hsm::{Action, Counters, TopWalk};
 use crate::server::shell::{Shell, StoreState};
 use crate::store::Health;
@@ -21,6 +22,8 @@ struct Moment {
     overview: Overview,
     flows: Vec<(Action, u32, Flow)>,
     errors: Vec<(i32, u64)>,
+    paused: Vec<PausedArchive>,
+    missing: u64,
     store: StoreState,
     health: Health,
 }
@@ -32,6 +35,8 @@ fn moment(shell: &Shell) -> Moment {
         overview: core.overview(now),
         flows: core.flows(),
         errors: core.errors(),
+        paused: core.paused_archives(),
+        missing: core.missing_copies().count,
         store,
         health,
     })
@@ -84,6 +89,14 @@ fn state(page: &mut Page, moment: &Moment) {
     page.single("lustre_hsm_store_not_for_c", "gauge", help, moment.health.not_for_c as f64);
     let help = "Settings of redis that may lose what it has confirmed.";
     page.single("lustre_hsm_store_warnings", "gauge", help, moment.health.warnings.len() as f64);
+    let help = "Released files whose copies are not in the archive: lost data.";
+    page.single("lustre_hsm_missing_copies", "gauge", help, moment.missing as f64);
+    let help = "Archives to which movers cannot write: 1 when none can, 0 while others go on.";
+    page.family("lustre_hsm_archive_paused", "gauge", help);
+    for paused in &moment.paused {
+        let (archive, errno) = (paused.archive_id.to_string(), paused.errno.to_string());
+        page.value(&[("archive", &archive), ("errno", &errno)], flag(paused.whole));
+    }
     let help = "Requests that failed and may be asked for again.";
     page.single("lustre_hsm_dead_letters", "gauge", help, moment.counters.letters as f64);
 }
@@ -252,6 +265,11 @@ fn counters(page: &mut Page, counters: &Counters) {
             counters.limited,
         ),
         ("lustre_hsm_quarantines_total", "Times that a mover was put into quarantine.", counters.quarantines),
+        (
+            "lustre_hsm_archive_pauses_total",
+            "Times that a mover could not write to an archive.",
+            counters.archive_pauses,
+        ),
         (
             "lustre_hsm_retries_planned_total",
             "Failed requests for which another attempt was planned.",

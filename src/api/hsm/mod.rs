@@ -5,10 +5,10 @@
 
 mod body;
 pub mod events;
+mod mdts;
 mod metrics;
 mod openapi;
 mod orders;
-mod page;
 mod questions;
 mod reconcile;
 mod requests;
@@ -90,6 +90,7 @@ fn router(context: Context) -> Router {
         .route("/hsm/lock", post(orders::lock))
         .route("/hsm/cancel", post(orders::cancel))
         .route("/hsm/movers/{id}/{verb}", post(orders::mover))
+        .route("/hsm/archives/{id}/resume", post(orders::resume))
         .route("/hsm/dead-letters/{verb}", post(orders::letters))
         .route("/openapi.json", get(openapi::document));
     // A listing is read while it comes, and may be longer than other bodies.

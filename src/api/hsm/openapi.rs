@@ -59,6 +59,7 @@ const OPERATIONS: &[Operation] = &[
         &[("max", "integer")],
     ),
     act("/api/v1/hsm/movers/{id}/release", "A mover in quarantine gets work again at once", &[]),
+    act("/api/v1/hsm/archives/{id}/resume", "Try an archive again to which movers could not write", &[]),
     act(
         "/api/v1/hsm/cancel",
         "Cancel requests, or count what would be cancelled (`preview`)",

@@ -122,6 +122,17 @@ pub async fn mover(
     order(&context, &caller, wanted).await
 }
 
+/// `POST /api/v1/hsm/archives/{id}/resume`
+pub async fn resume(
+    State(context): State<Context>,
+    ConnectInfo(caller): ConnectInfo<Caller>,
+    Path(archive_id): Path<u32>,
+    bytes: Bytes,
+) -> Answer {
+    body::nothing(&bytes)?;
+    order(&context, &caller, Order::Resume { archive_id }).await
+}
+
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct LettersBody {

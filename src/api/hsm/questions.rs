@@ -1,15 +1,19 @@
 //! What changes nothing: why, when, who, how much.
 
+use std::time::Duration;
+
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::Response;
+use lustreapi_sys::Fid;
 use serde::Deserialize;
 
 use super::super::envelope::{Problem, good};
 use super::{Answer, Context, invalid};
 use crate::hsm::views::{Find, HistoryQuery};
 use crate::hsm::{Coordinator, Now, RequestKey};
-use crate::ops::{Cookie, DeadLetter, Ended, Explanation, FidText, FileReport, Mover, Select, Top};
+use crate::lustre::tunables::Remark;
+use crate::ops::{AtMdt, Cookie, DeadLetter, Ended, Explanation, FidText, FileReport, Mover, Select, Top};
 
 /// Ended requests that are shown unless more are asked for.
 const USUAL_HISTORY: usize = 100;
@@ -20,6 +24,9 @@ const FILE_HISTORY: usize = 20;
 /// Tags that `top` shows unless told.
 const USUAL_TAGS: usize = 20;
 const MOST_TAGS: usize = 1000;
+
+/// How long an MDT may take to say what it has for a file.
+const MDT_PATIENCE: Duration = Duration::from_secs(5);
 
 /// Which requests are to be explained.
 #[derive(Debug, Deserialize)]
@@ -43,13 +50,27 @@ pub async fn explain(
     let of_file = HistoryQuery { fid: Some(fid.0), most: FILE_HISTORY, ..HistoryQuery::default() };
     let look = move |core: &Coordinator, now: Now| (core.explain(&find), core.history(&of_file), now);
     let (explanations, history, now) = context.core.look(look).await?;
+    let at_mdt = if explanations.is_empty() { at_mdt(&context, fid.0).await } else { None };
     let report = FileReport {
         fid,
         now: now.wall.0,
         requests: explanations.iter().map(|of| Explanation::new(of, now.wall)).collect(),
         history: history.iter().map(Ended::from).collect(),
+        at_mdt,
     };
     Ok(good(StatusCode::OK, report))
+}
+
+/// Asks the file's MDT what it has for it. One that is away leaves that open.
+async fn at_mdt(context: &Context, fid: Fid) -> Option<AtMdt> {
+    let intake = context.intake.clone();
+    let asked = tokio::task::spawn_blocking(move || intake.action_of(fid));
+    let (action, started) = tokio::time::timeout(MDT_PATIENCE, asked).await.ok()?.ok()??;
+    let mdt = super::mdts::places(context, [fid.seq].into()).await.get(&fid.seq).copied();
+    let mdts = super::mdts::gather(context).await.unwrap_or_default();
+    let of_file = |remark: &&Remark| !started && (mdt.is_none() || remark.mdt() == mdt);
+    let obstacles = mdts.obstacles.iter().filter(of_file).map(ToString::to_string).collect();
+    Some(AtMdt { action: action.name().to_owned(), started, obstacles })
 }
 
 /// Which ended requests are wanted.
@@ -94,7 +115,11 @@ pub struct WantedTop {
 pub async fn top(State(context): State<Context>, Query(wanted): Query<WantedTop>) -> Answer {
     let tags = wanted.tags.unwrap_or(USUAL_TAGS).min(MOST_TAGS);
     let walk = context.walk(tags).await?;
-    Ok(good(StatusCode::OK, Top::from(&walk.top)))
+    let paused = context.core.look(|core, _| core.paused_archives()).await?;
+    let mdts = super::mdts::gather(&context).await?;
+    let obstacles = mdts.obstacles.iter().map(ToString::to_string).collect();
+    let top = Top { mdts: mdts.loads, obstacles, ..Top::from(&walk.top).with_paused(&paused) };
+    Ok(good(StatusCode::OK, top))
 }
 
 /// `GET /api/v1/hsm/movers`

@@ -12,9 +12,9 @@ use super::super::caller::Caller;
 use super::super::envelope::Problem;
 use super::{Answer, Context, invalid, orders};
 use crate::hsm::reconcile::{Listing, Reconcile};
-use crate::hsm::{AskId, OperatorReply, Wall};
+use crate::hsm::{AskId, Event, OperatorReply, Wall};
 use crate::server::api::{Loop, Stopping};
-use crate::server::reconcile::{Feed, Whose};
+use crate::server::reconcile::{Feed, Intake, Whose};
 
 /// How long nothing may come of a listing.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -49,6 +49,7 @@ pub async fn reconcile(
         Some(other) => return Err(invalid(format!("adopt: {other:?} is none of own, all, none"))),
     };
     let source: String = wanted.source.unwrap_or_default().chars().take(100).collect();
+    let learner = context.intake.clone();
     let source = if source.is_empty() { caller.to_string() } else { format!("{source}, {caller}") };
     let intake = context.intake.clone();
     let begin = move || {
@@ -62,13 +63,19 @@ pub async fn reconcile(
     let internal = |error| Problem::new(StatusCode::INTERNAL_SERVER_ERROR, error);
     let (listing, reader) = tokio::task::spawn_blocking(begin).await.map_err(internal)?;
     // Of its own, so that it comes to an end also when whoever sends it goes away.
-    let task = tokio::spawn(async move { feed(&context.core, reader, listing, body).await });
+    let task = tokio::spawn(async move { feed(&context.core, &learner, reader, listing, body).await });
     let reply = task.await.map_err(internal)??;
     // Nothing in this answer has an age.
     orders::answer(reply, Wall(0))
 }
 
-async fn feed(core: &Loop, mut feed: Feed, listing: Listing, body: Body) -> Result<OperatorReply, Stopping> {
+async fn feed(
+    core: &Loop,
+    intake: &Intake,
+    mut feed: Feed,
+    listing: Listing,
+    body: Body,
+) -> Result<OperatorReply, Stopping> {
     let (ask, reply) = core.with(move |shell| shell.reconcile(listing)).await?;
     let mut stream = body.into_data_stream();
     let mut length: u64 = 0;
@@ -92,7 +99,10 @@ async fn feed(core: &Loop, mut feed: Feed, listing: Listing, body: Body) -> Resu
             step(core, ask, next).await?;
         }
     }
-    let (last, _) = feed.finish();
+    let (last, summary) = feed.finish();
+    if let Some(timeout) = intake.learn(&summary.tunables) {
+        core.with(move |shell| shell.handle(Event::RequestTimeout(timeout))).await?;
+    }
     for next in last {
         step(core, ask, next).await?;
     }

@@ -4,13 +4,17 @@ use axum::extract::State;
 use axum::http::StatusCode;
 
 use super::super::envelope::good;
-use super::{Answer, Context};
+use super::{Answer, Context, mdts};
 use crate::hsm::Stranded as CoreStranded;
+use crate::hsm::missing::MissingCopies;
 use crate::hsm::operator::CancelReport as CoreReport;
 use crate::hsm::overview::Overview;
+use crate::hsm::paused::PausedArchive as CorePaused;
 use crate::hsm::time::Wall;
+use crate::lustre::tunables::Remark;
 use crate::ops::{
-    CancelReport, Counts, Facts, History, Mover, Status, Store, Stranded, Top, alerts, store_alerts,
+    CancelReport, Counts, Facts, History, Mover, PausedArchive, Severity, Status, Store, Stranded, Top,
+    alerts, store_alerts,
 };
 use crate::server::api::Stopping;
 use crate::server::shell::{Shell, StoreState};
@@ -27,6 +31,10 @@ struct Moment {
     history: (usize, usize),
     orders: Vec<CoreReport>,
     stranded: Vec<CoreStranded>,
+    paused: Vec<CorePaused>,
+    missing: MissingCopies,
+    waiting_at_mdts: u64,
+    refused: Vec<(String, String)>,
     store: StoreState,
     health: Health,
 }
@@ -40,6 +48,10 @@ fn moment(shell: &Shell) -> Moment {
         history: core.history_kept(),
         orders: core.orders().into_iter().map(|(_, report)| report).collect(),
         stranded: core.stranded(),
+        paused: core.paused_archives(),
+        missing: core.missing_copies(),
+        waiting_at_mdts: core.waiting_at_mdts().values().sum(),
+        refused: core.refused_movers(now).into_iter().map(|refused| (refused.id, refused.peer)).collect(),
         store,
         health,
     })
@@ -50,16 +62,26 @@ pub async fn status(State(context): State<Context>) -> Answer {
     Ok(good(StatusCode::OK, gather(&context).await?))
 }
 
+/// An MDT that is not enabled hands out nothing.
+fn obstacle(remark: &Remark) -> (Severity, String) {
+    let is_off = matches!(remark, Remark::NotEnabled(..) | Remark::NoAgent(_));
+    (if is_off { Severity::Critical } else { Severity::Warning }, remark.to_string())
+}
+
 /// Everything at this moment, requests themselves left out.
 pub async fn gather(context: &Context) -> Result<Status, Stopping> {
     let walk = context.walk(TAGS).await?;
+    let mdts = mdts::gather(context).await?;
     let moment = context.core.with(moment).await?;
     let movers: Vec<Mover> = walk.movers.iter().map(Mover::from).collect();
     let (given_up, letters) = moment.letters;
-    let (top, counters) = (Top::from(&walk.top), moment.counters.into());
+    let (top, counters) = (Top::from(&walk.top).with_paused(&moment.paused), moment.counters.into());
+    let top =
+        Top { mdts: mdts.loads, obstacles: mdts.obstacles.iter().map(ToString::to_string).collect(), ..top };
     let stranded: Vec<Stranded> = moment.stranded.iter().map(Stranded::from).collect();
     let lock = moment.overview.lock.into();
     let now = Wall(moment.overview.now);
+    let obstacles: Vec<(Severity, String)> = mdts.obstacles.iter().map(obstacle).collect();
     let facts = Facts {
         lock,
         store_full: moment.overview.store_full,
@@ -69,6 +91,12 @@ pub async fn gather(context: &Context) -> Result<Status, Stopping> {
         top: &top,
         given_up,
         stranded: &stranded,
+        paused: &moment.paused,
+        now,
+        missing: (moment.missing.count, &moment.missing.files),
+        waiting_at_mdts: moment.waiting_at_mdts,
+        refused: &moment.refused,
+        obstacles: &obstacles,
     };
     let store = Store {
         kind: context.store.to_string(),
@@ -98,6 +126,7 @@ pub async fn gather(context: &Context) -> Result<Status, Stopping> {
         dead_letters: letters,
         history: History { kept: moment.history.0 as u64, most: moment.history.1 as u64 },
         stranded: stranded.clone(),
+        paused: moment.paused.iter().map(PausedArchive::from).collect(),
         orders: moment.orders.iter().map(|order| CancelReport::new(order, now)).collect(),
         movers,
         top,

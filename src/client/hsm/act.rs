@@ -1,16 +1,19 @@
-//! `cancel`, `drain`, `undrain`, `release`, `retry`, `forget`.
+//! `cancel`, `drain`, `undrain`, `release`, `resume`, `retry`, `forget`.
 
 use std::io::{self, BufRead, IsTerminal};
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::options::{CancelOptions, LettersOptions, LimitOptions, MoverOptions, RetryOptions};
+use super::options::{
+    CancelOptions, LettersOptions, LimitOptions, MoverOptions, ResumeOptions, RetryOptions,
+};
 use super::selection::query;
 use super::words::{self, count};
 use super::{Outcome, Run, Stop, complain, print, print_json};
 use crate::client::ha::api::{Api, ApiError, segment};
 use crate::client::ha::text::now;
+use crate::client::table::columns;
 use crate::ops::{CancelReport, DeadLetter, Mover, Select};
 
 /// How long an order may take: millions of requests are gone through in slices.
@@ -82,7 +85,7 @@ fn describe(report: &CancelReport) -> String {
     }
     text.push('\n');
     if !report.examples.is_empty() {
-        text.push_str(&words::requests(&report.examples));
+        text.push_str(&words::requests(&report.examples, columns()));
         let more = report.selected.saturating_sub(report.examples.len() as u64);
         if more > 0 {
             text.push_str(&format!("and {more} more\n"));
@@ -168,6 +171,17 @@ pub async fn mover(api: &Api, verb: &str, options: &MoverOptions, wait: bool) ->
         _ => format!("{id} is out of quarantine and gets work again"),
     };
     print(&format!("{text}\n"));
+    Ok(Outcome::Done)
+}
+
+/// `resume`
+pub async fn resume(api: &Api, options: ResumeOptions) -> Run {
+    let id = options.archive_id;
+    api.post_waiting::<Value>(&format!("/api/v1/hsm/archives/{id}/resume"), &json!({}), LONG).await?;
+    match options.plain.json {
+        true => print_json(&json!({"archive_id": id, "order": "resume"}))?,
+        false => print(&format!("archive {id} gets requests again\n")),
+    }
     Ok(Outcome::Done)
 }
 
@@ -289,7 +303,7 @@ pub async fn retry(api: &Api, options: RetryOptions) -> Run {
     } else {
         print(&format!("{} ended well\n", count(well as u64, "request")));
         if !failed.is_empty() {
-            print(&format!("{} failed again:\n{}", failed.len(), words::letters(&failed, now())));
+            print(&format!("{} failed again:\n{}", failed.len(), words::letters(&failed, now(), columns())));
         }
     }
     Ok(if failed.is_empty() { Outcome::Done } else { Outcome::Failed })

@@ -1,17 +1,19 @@
 //! `events`: what happens, as it happens.
 
-use std::io::{self, Write};
 use std::num::NonZeroU64;
 use std::time::Duration;
 
 use super::options::EventsOptions;
 use super::selection::{file, query};
 use super::words::{count, errno};
-use super::{Run, Stop, complain};
+use super::{Run, Stop, complain, print};
 use crate::client::ha::api::{Api, ApiError};
 use crate::client::ha::text::{moment, one_line};
+use crate::client::table::{columns, folded};
 use crate::ops::{Event, EventKind, Select, Severity};
 
+/// What stands behind the time of an event is that far from the edge of a terminal.
+const INDENT: usize = 21;
 /// How long to wait before a stream that broke is asked for again.
 const AGAIN: Duration = Duration::from_secs(1);
 
@@ -55,13 +57,6 @@ fn line(event: &Event) -> String {
     format!("{}  {words}\n", moment(event.at))
 }
 
-/// Prints at once; whoever reads it may be gone.
-fn show(text: &str) -> Result<(), ApiError> {
-    let mut out = io::stdout().lock();
-    let written = out.write_all(text.as_bytes()).and_then(|()| out.flush());
-    written.map_err(|error| ApiError::Strange(format!("standard output: {error}")))
-}
-
 /// Shows events as they come; a daemon that restarts is waited for.
 pub async fn events(api: &Api, options: &EventsOptions) -> Run {
     let mut more = Vec::new();
@@ -81,11 +76,11 @@ pub async fn events(api: &Api, options: &EventsOptions) -> Run {
             if event.kind == EventKind::End {
                 complain(event.text.as_deref().unwrap_or("the daemon ended the stream"));
             }
-            if options.plain.json {
-                show(&format!("{data}\n"))?
-            } else {
-                show(&line(&event))?
-            }
+            let shown = match options.plain.json {
+                true => data.to_owned(),
+                false => folded(line(&event).trim_end(), INDENT, columns()),
+            };
+            print(&(shown + "\n"));
             left -= 1;
             if left == 0 {
                 std::process::exit(0);

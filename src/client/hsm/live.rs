@@ -9,7 +9,8 @@ use serde_json::Value;
 use super::options::{StatusOptions, TopOptions};
 use super::{Outcome, Run, Stop, print, print_json, words};
 use crate::client::ha::api::Api;
-use crate::client::ha::text::{Table, moment, now, one_line, span};
+use crate::client::ha::text::{one_line, span};
+use crate::client::table::{Table, columns, folded, screen};
 use crate::ops::{Counts, Load, Lock, NamedLoad, OwnerLoad, Severity, Status, Top};
 
 /// How often a watched status is shown anew.
@@ -24,7 +25,8 @@ pub async fn status(api: &Api, options: StatusOptions) -> Run {
             let all: Value = api.get(path).await?;
             print_json(&all)?;
         } else {
-            let shown = api.get::<Status>(path).await.map(|status| overview(&status)).map_err(Stop::from);
+            let shown =
+                api.get::<Status>(path).await.map(|status| overview(&status, columns())).map_err(Stop::from);
             let text = match shown {
                 // A daemon that restarts is waited for.
                 Err(Stop::Failed(error) | Stop::Usage(error)) if options.watch => format!("{error}\n"),
@@ -49,11 +51,11 @@ pub async fn top(api: &Api, options: &TopOptions) -> Run {
     }
     if options.once || !io::stdout().is_terminal() {
         let top: Top = api.get(&path).await?;
-        print(&loads(&top));
+        print(&loads(&top, columns()));
         return Ok(Outcome::Done);
     }
     loop {
-        let shown = api.get::<Top>(&path).await.map(|top| loads(&top)).map_err(Stop::from);
+        let shown = api.get::<Top>(&path).await.map(|top| loads(&top, columns())).map_err(Stop::from);
         let text = match shown {
             Err(Stop::Failed(error) | Stop::Usage(error)) => format!("{error}\n"),
             Ok(text) => text,
@@ -63,39 +65,12 @@ pub async fn top(api: &Api, options: &TopOptions) -> Run {
     }
 }
 
-/// Over what was shown before, on a terminal: as many lines and columns as it has.
-fn screen(text: &str, terminal: bool) -> String {
-    let text = format!("{}\n{text}", moment(now()));
-    if !terminal {
-        return text + "\n";
-    }
-    let size = rustix::termios::tcgetwinsize(io::stdout()).ok();
-    let (rows, columns) = size.map_or((0, 0), |size| (size.ws_row.into(), size.ws_col.into()));
-    format!("\x1b[H\x1b[J{}", fitted(&text, rows, columns))
-}
-
-/// What fits on a terminal of this size; 0 where it is not known.
-fn fitted(text: &str, rows: usize, columns: usize) -> String {
-    let cut = |line: &str| match line.char_indices().nth(columns).filter(|_| columns > 0) {
-        Some((end, _)) => line[..end].to_owned(),
-        None => line.to_owned(),
-    };
-    let lines: Vec<String> = text.lines().map(cut).collect();
-    // The cursor needs the last row.
-    let most = if rows > 2 { rows - 1 } else { lines.len() };
-    if lines.len() <= most {
-        return lines.join("\n") + "\n";
-    }
-    let left = lines.len() + 1 - most;
-    format!("{}\n({left} more lines)\n", lines[..most - 1].join("\n"))
-}
-
 fn counts(of: Counts) -> String {
     format!("{} restore, {} remove, {} archive", of.restore, of.remove, of.archive)
 }
 
 /// The first screen: what needs somebody, what waits, who works.
-pub fn overview(status: &Status) -> String {
+pub fn overview(status: &Status, columns: usize) -> String {
     let mut out = String::new();
     let lock = match status.lock {
         Lock::Unlocked => "",
@@ -109,7 +84,8 @@ pub fn overview(status: &Status) -> String {
             Severity::Critical => "CRITICAL",
             Severity::Warning => "WARNING",
         };
-        out.push_str(&format!("{severity:<8}  {}\n", one_line(&alert.text)));
+        out.push_str(&folded(&format!("{severity:<8}  {}", one_line(&alert.text)), 10, columns));
+        out.push('\n');
         if let Some(command) = &alert.command {
             out.push_str(&format!("          -> {}\n", one_line(command)));
         }
@@ -151,7 +127,8 @@ pub fn overview(status: &Status) -> String {
             .map(|(count, what)| format!("{count} {what}"))
             .collect();
         if !some.is_empty() {
-            out.push_str(&format!("{title:<8} {}\n", some.join(", ")));
+            out.push_str(&folded(&format!("{title:<8} {}", some.join(", ")), 9, columns));
+            out.push('\n');
         }
     }
     for order in &status.orders {
@@ -164,10 +141,14 @@ pub fn overview(status: &Status) -> String {
     if status.store.kind.is_empty() {
         out.push_str("requests are kept in memory only: a restart forgets them\n");
     }
+    // Otherwise the sums above say it; `top` has the table in any case.
+    if status.top.mdts.iter().any(|load| load.at_mdt > 0) {
+        mdts(&status.top, columns, &mut out);
+    }
     let movers: Vec<_> = status.movers.iter().filter(|mover| mover.is_mover).cloned().collect();
     if !movers.is_empty() {
         out.push('\n');
-        out.push_str(&words::movers(&movers, status.now));
+        out.push_str(&words::movers(&movers, status.now, columns));
     }
     out
 }
@@ -186,21 +167,53 @@ fn cells(load: &Load) -> Vec<String> {
 
 const COLUMNS: [&str; 6] = ["WAITING", "RUNNING", "OLDEST", "DONE", "FAILED", "PER S"];
 
-fn table(first: &str, rows: impl Iterator<Item = (String, Load)>, out: &mut String) {
-    let header: Vec<&str> = std::iter::once(first).chain(COLUMNS).collect();
+fn table(first: &str, rows: impl Iterator<Item = (String, Load)>, columns: usize, out: &mut String) {
+    table_with_notes(first, rows.map(|(name, load)| (name, load, String::new())), columns, out);
+}
+
+/// The same with a note at the end of each row.
+fn table_with_notes(
+    first: &str,
+    rows: impl Iterator<Item = (String, Load, String)>,
+    columns: usize,
+    out: &mut String,
+) {
+    let header: Vec<&str> = std::iter::once(first).chain(COLUMNS).chain(["NOTE"]).collect();
     let mut table = Table::new(&header);
-    for (name, load) in rows {
-        table.row(std::iter::once(name).chain(cells(&load)).collect());
+    for (name, load, note) in rows {
+        table.row(std::iter::once(name).chain(cells(&load)).chain([note]).collect());
     }
     if !table.is_empty() {
         if !out.is_empty() {
             out.push('\n');
         }
-        table.print(out);
+        table.print(columns, out);
     }
 }
 
-fn tags(top: &Top, out: &mut String) {
+/// States of requests in the order of their columns, as the API calls them.
+const STATES: [&str; 9] =
+    ["queued", "oversized", "held", "limited", "asking", "doubtful", "bound", "settling", "running"];
+
+/// Requests by MDT, action and state.
+fn mdts(top: &Top, columns: usize, out: &mut String) {
+    let states: Vec<String> = STATES.iter().map(|state| state.to_uppercase()).collect();
+    let first = ["MDT", "ACTION", "STILL THERE"];
+    let header: Vec<&str> = first.into_iter().chain(states.iter().map(String::as_str)).collect();
+    let mut table = Table::new(&header);
+    let some = |count: u64| if count > 0 { count.to_string() } else { String::new() };
+    for load in &top.mdts {
+        let mdt = load.mdt.map_or_else(|| "unknown".to_owned(), |mdt| format!("MDT{mdt:04x}"));
+        let states = STATES.iter().map(|state| some(load.states.get(*state).copied().unwrap_or(0)));
+        table.row([mdt, one_line(&load.action), some(load.at_mdt)].into_iter().chain(states).collect());
+    }
+    if !table.is_empty() {
+        out.push('\n');
+        table.print(columns, out);
+    }
+}
+
+fn tags(top: &Top, columns: usize, out: &mut String) {
     let mut table = Table::new(&["BATCH", "ARCHIVE", "WAITING", "RUNNING", "OLDEST", "SLOTS"]);
     for tag in &top.tags {
         table.row(vec![
@@ -214,7 +227,7 @@ fn tags(top: &Top, out: &mut String) {
     }
     if !table.is_empty() {
         out.push('\n');
-        table.print(out);
+        table.print(columns, out);
     }
     if top.more_tags > 0 {
         out.push_str(&format!("and {} more\n", top.more_tags));
@@ -234,22 +247,30 @@ fn owner(of: &OwnerLoad) -> String {
 }
 
 /// All tables of `top`.
-fn loads(top: &Top) -> String {
+fn loads(top: &Top, columns: usize) -> String {
     let mut out = String::new();
     let classes = top.classes.iter().map(|class| {
         let name = format!("{} {}", class.action, class.archive_id);
-        (name, class.load.clone())
+        let note = class.paused.map(|errno| format!("paused: {}", words::errno(errno)));
+        (name, class.load.clone(), note.unwrap_or_default())
     });
-    table("ACTION, ARCHIVE", classes, &mut out);
+    table_with_notes("ACTION, ARCHIVE", classes, columns, &mut out);
     let named = |list: &[NamedLoad]| -> Vec<(String, Load)> {
         list.iter().map(|one| (one_line(&one.name), one.load.clone())).collect()
     };
-    table("MOVER", named(&top.movers).into_iter(), &mut out);
-    table("OWNER", top.owners.iter().map(|one| (owner(one), one.load.clone())), &mut out);
+    table("MOVER", named(&top.movers).into_iter(), columns, &mut out);
+    table("OWNER", top.owners.iter().map(|one| (owner(one), one.load.clone())), columns, &mut out);
     if top.more_owners > 0 {
         out.push_str(&format!("and {} more\n", top.more_owners));
     }
-    tags(top, &mut out);
+    tags(top, columns, &mut out);
+    mdts(top, columns, &mut out);
+    if top.mdts.iter().any(|load| load.at_mdt > 0) {
+        for obstacle in &top.obstacles {
+            out.push_str(&folded(&one_line(obstacle), 2, columns));
+            out.push('\n');
+        }
+    }
     if out.is_empty() {
         out.push_str("nothing is here, and nothing has been\n");
     }
@@ -259,7 +280,7 @@ fn loads(top: &Top) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ops::{Alert, ClassLoad};
+    use crate::ops::{Alert, ClassLoad, MdtLoad};
 
     #[test]
     fn alerts_come_first() {
@@ -272,7 +293,7 @@ mod tests {
         };
         let status =
             Status { fsname: "fs".into(), version: "1".into(), alerts: vec![alert], ..Status::default() };
-        let text = overview(&status);
+        let text = overview(&status, usize::MAX);
         let lines: Vec<&str> = text.lines().take(3).collect();
         let want = [
             "fs: coordinatool 1, up 0 s",
@@ -286,20 +307,11 @@ mod tests {
     fn counters_are_shown_where_something_was_counted() {
         let counters =
             crate::ops::Counters { keepalives: 7, requested_again: 1, shares: 2, ..Default::default() };
-        let text = overview(&Status { counters, ..Status::default() });
+        let text = overview(&Status { counters, ..Status::default() }, usize::MAX);
         let counts: Vec<&str> =
             text.lines().filter(|line| line.starts_with("so far") || line.starts_with("now")).collect();
         assert_eq!(counts, ["so far   7 keepalives, 1 of these requested again", "now      2 shares"]);
-        assert!(!overview(&Status::default()).contains("keepalives"));
-    }
-
-    #[test]
-    fn a_screen_is_not_scrolled() {
-        let text = "one\ntwo\nthree is long\nfour\n";
-        assert_eq!(fitted(text, 0, 0), text);
-        assert_eq!(fitted(text, 5, 80), text);
-        assert_eq!(fitted(text, 4, 5), "one\ntwo\n(2 more lines)\n");
-        assert_eq!(fitted(text, 9, 5), "one\ntwo\nthree\nfour\n");
+        assert!(!overview(&Status::default(), usize::MAX).contains("keepalives"));
     }
 
     #[test]
@@ -319,11 +331,35 @@ mod tests {
     }
 
     #[test]
+    fn requests_are_shown_by_mdt_action_and_state() {
+        let of = |mdt, action: &str, states: &[(&str, u64)], at_mdt| MdtLoad {
+            mdt,
+            action: action.into(),
+            states: states.iter().map(|&(state, count)| (state.into(), count)).collect(),
+            at_mdt,
+        };
+        let mdts = vec![
+            of(Some(0), "ARCHIVE", &[("queued", 5), ("running", 2)], 7),
+            of(Some(26), "RESTORE", &[("held", 1)], 0),
+            of(None, "REMOVE", &[("running", 1)], 0),
+        ];
+        let top = Top { mdts, obstacles: vec!["fs-MDT0000 is disabled".into()], ..Top::default() };
+        assert_eq!(
+            loads(&top, usize::MAX),
+            "\nMDT      ACTION   STILL THERE  QUEUED  HELD  RUNNING\n\
+             MDT0000  ARCHIVE  7            5             2\n\
+             MDT001a  RESTORE                       1\n\
+             unknown  REMOVE                              1\n\
+             fs-MDT0000 is disabled\n"
+        );
+    }
+
+    #[test]
     fn top_shows_what_there_is() {
-        assert_eq!(loads(&Top::default()), "nothing is here, and nothing has been\n");
+        assert_eq!(loads(&Top::default(), usize::MAX), "nothing is here, and nothing has been\n");
         let load = Load { waiting: 2, oldest_ms: Some(61_000), rate: 0.25, ..Load::default() };
-        let class = ClassLoad { action: "ARCHIVE".into(), archive_id: 1, load };
-        let text = loads(&Top { classes: vec![class], ..Top::default() });
+        let class = ClassLoad { action: "ARCHIVE".into(), archive_id: 1, load, ..ClassLoad::default() };
+        let text = loads(&Top { classes: vec![class], ..Top::default() }, usize::MAX);
         assert_eq!(
             text,
             "ACTION, ARCHIVE  WAITING  RUNNING  OLDEST     DONE  FAILED  PER S\n\

@@ -10,6 +10,8 @@ pub mod options;
 pub mod place;
 pub mod questions;
 pub mod reconcile;
+pub mod record;
+pub mod room;
 pub mod selection;
 pub mod words;
 
@@ -21,6 +23,7 @@ use clap::{CommandFactory, FromArgMatches};
 
 use self::options::{Command, Options};
 use super::ha::api::{Api, ApiError};
+use super::{complete, files};
 
 /// How a subcommand ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,6 +36,8 @@ pub enum Outcome {
     Usage,
     /// 3: nothing was found that fits.
     Nothing,
+    /// 124, as `timeout` has it: the time was over before the end.
+    TimedOut,
     /// 130: Ctrl-C.
     Interrupted,
 }
@@ -44,6 +49,7 @@ impl From<Outcome> for ExitCode {
             Outcome::Failed => 1,
             Outcome::Usage => 2,
             Outcome::Nothing => 3,
+            Outcome::TimedOut => 124,
             Outcome::Interrupted => 130,
         })
     }
@@ -77,15 +83,16 @@ impl From<ApiError> for Stop {
     }
 }
 
-type Run = Result<Outcome, Stop>;
+/// How a subcommand ended, or why it could not.
+pub(super) type Run = Result<Outcome, Stop>;
 
 /// Says why something failed; nobody can be told if that does not work.
-fn complain(message: &str) {
+pub(super) fn complain(message: &str) {
     let _ = writeln!(io::stderr(), "coordinatool-client: {message}");
 }
 
 /// Prints. A reader that has gone away (`| head`) ends the program, as it would by SIGPIPE.
-fn print(text: &str) {
+pub(super) fn print(text: &str) {
     let mut out = io::stdout().lock();
     if out.write_all(text.as_bytes()).and_then(|()| out.flush()).is_err() {
         std::process::exit(1);
@@ -93,7 +100,7 @@ fn print(text: &str) {
 }
 
 /// Prints as JSON, for programs.
-fn print_json(value: &impl serde::Serialize) -> Result<(), Stop> {
+pub(super) fn print_json(value: &impl serde::Serialize) -> Result<(), Stop> {
     let text = serde_json::to_string_pretty(value).map_err(|error| Stop::Failed(error.to_string()))?;
     print(&(text + "\n"));
     Ok(())
@@ -122,8 +129,16 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
         }
     };
     if let Command::Completion { shell } = options.command {
-        print(&completion(shell));
+        print(&complete::script(shell, "coordinatool-client"));
         return Outcome::Done.into();
+    }
+    if let Some(outcome) = files::run(&options) {
+        return ended(outcome);
+    }
+    if let Command::History(history) = &options.command
+        && history.wants_record()
+    {
+        return ended(record::history(&options.place, history));
     }
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
@@ -138,6 +153,10 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
             Ok(()) = tokio::signal::ctrl_c() => Ok(Outcome::Interrupted),
         }
     });
+    ended(outcome)
+}
+
+fn ended(outcome: Run) -> ExitCode {
     match outcome {
         Ok(outcome) => outcome.into(),
         Err(Stop::Usage(error)) => {
@@ -152,7 +171,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
 }
 
 async fn run(options: Options) -> Run {
-    let api = Api::new(&place::socket(&options.place)?);
+    let api = Api::new(&place::socket(&options.place, options.command.files())?);
     match options.command {
         Command::Status(options) => live::status(&api, options).await,
         Command::Top(options) => live::top(&api, &options).await,
@@ -162,26 +181,26 @@ async fn run(options: Options) -> Run {
         Command::Requests(options) => questions::requests(&api, &options).await,
         Command::Movers(plain) => questions::movers(&api, plain).await,
         Command::DeadLetters(plain) => questions::dead_letters(&api, plain).await,
+        Command::Room(options) => room::room(&api, &options).await,
         Command::Cancel(options) => act::cancel(&api, options).await,
         Command::Drain(options) => act::mover(&api, "drain", &options.mover, options.wait).await,
         Command::Undrain(options) => act::mover(&api, "undrain", &options, false).await,
         Command::Limit(options) => act::limit(&api, &options).await,
-        Command::Release(options) => act::mover(&api, "release", &options, false).await,
+        Command::Release(options) => match options.mover() {
+            Some(options) => act::mover(&api, "release", &options, false).await,
+            None => Ok(Outcome::Done),
+        },
+        Command::Resume(options) => act::resume(&api, options).await,
         Command::Retry(options) => act::retry(&api, options).await,
         Command::Forget(options) => act::forget(&api, options).await,
         Command::Reconcile(options) => reconcile::reconcile(&api, &options).await,
-        // Needs no daemon: done before.
-        Command::Completion { .. } => Ok(Outcome::Done),
+        // Need no daemon: done before.
+        Command::Archive(_)
+        | Command::Restore(_)
+        | Command::Remove(_)
+        | Command::Wait(_)
+        | Command::Completion { .. } => Ok(Outcome::Done),
     }
-}
-
-/// A script for a shell, with the subcommands of `ha`.
-pub fn completion(shell: clap_complete::Shell) -> String {
-    let mut command = Options::command().subcommand(super::ha::options::Options::command().name("ha"));
-    let mut script = Vec::new();
-    clap_complete::generate(shell, &mut command, "coordinatool-client", &mut script);
-    // The generator for bash (clap_complete 4.6.11) gives a program with a hyphen in its name two names.
-    String::from_utf8_lossy(&script).replace("coordinatool__subcmd__client", "coordinatool__client")
 }
 
 #[cfg(test)]

@@ -5,19 +5,20 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 
-/// Exit codes, for the help.
-const EXIT_CODES: &str = "Exit codes: 0 done; 1 failed, refused, or no daemon; 2 called wrongly, or nobody to ask; \
-    3 nothing was found that fits; 130 interrupted.";
+use super::record::moment;
+use crate::client::files::options::{ArchiveOptions, AskOptions, ReleaseOptions, WaitOptions};
+
+/// What help calls the options by which a daemon is chosen.
+const DAEMON: &str = "Which daemon";
+/// What help calls the options by which requests are chosen.
+const REQUESTS: &str = "Which requests";
+
+/// What help calls the options that read what was recorded.
+const RECORD: &str = "From the daemon's record, which goes back for months";
 
 /// Show, explain and steer the requests of a coordinatool daemon.
 #[derive(Debug, Parser)]
-#[command(
-    name = "coordinatool-client",
-    version,
-    max_term_width = 110,
-    disable_help_subcommand = true,
-    after_help = EXIT_CODES
-)]
+#[command(name = "coordinatool-client", version = crate::VERSION, max_term_width = 110, disable_help_subcommand = true)]
 pub struct Options {
     /// Where the daemon is.
     #[command(flatten)]
@@ -30,15 +31,14 @@ pub struct Options {
 /// Where the daemon is.
 #[derive(Debug, Clone, Default, Args)]
 pub struct Place {
-    /// The daemon's socket [default: $COORDINATOOL_API_SOCKET, api_socket of the configuration file, or the only one in
-    /// /run/coordinatool]
-    #[arg(long, global = true, value_name = "PATH")]
+    /// The daemon's socket [default: as configured, or the only one in /run/coordinatool]
+    #[arg(long, global = true, value_name = "PATH", help_heading = DAEMON)]
     pub socket: Option<PathBuf>,
     /// The daemon of this file system, where several run
-    #[arg(long, global = true, value_name = "NAME", conflicts_with = "socket")]
+    #[arg(long, global = true, value_name = "FSNAME", conflicts_with = "socket", help_heading = DAEMON)]
     pub fs: Option<String>,
     /// Configuration file [default: $COORDINATOOL_CONF, /etc/coordinatool.conf]
-    #[arg(short, long, global = true, value_name = "FILE")]
+    #[arg(short, long, global = true, value_name = "FILE", help_heading = DAEMON)]
     pub config: Option<PathBuf>,
 }
 
@@ -49,7 +49,7 @@ pub enum Command {
     Status(StatusOptions),
     /// Say why the requests of files are where they are, and how earlier ones ended
     Explain(ExplainOptions),
-    /// Show requests that ended, the last first
+    /// Show requests that ended, the last first; months ago as well, where they are recorded
     History(HistoryOptions),
     /// Show what goes through, by action and archive, mover, owner and tag; live on a terminal
     Top(TopOptions),
@@ -59,6 +59,8 @@ pub enum Command {
     Requests(RequestsOptions),
     /// Show the movers
     Movers(Plain),
+    /// Print how many more archives may be requested, for policy engines
+    Room(RoomOptions),
     /// Cancel requests: shows what would be cancelled and asks first
     Cancel(CancelOptions),
     /// Give a mover nothing new; it finishes what it has
@@ -67,21 +69,47 @@ pub enum Command {
     Undrain(MoverOptions),
     /// Let a mover run at most so many requests at the same time
     Limit(LimitOptions),
-    /// Give a mover in quarantine work again at once
-    Release(MoverOptions),
+    /// Have Lustre archive files
+    Archive(ArchiveOptions),
+    /// Have Lustre bring files back from the archive, for instance before a job reads them
+    Restore(AskOptions),
+    /// Wait for files that somebody has asked for
+    Wait(WaitOptions),
+    /// Free the room of archived files in Lustre; or give a mover in quarantine work again at once
+    Release(ReleaseOptions),
+    /// Remove the archive's copies of files that are in Lustre
+    Remove(AskOptions),
+    /// Archive to an archive again that took nothing
+    Resume(ResumeOptions),
     /// Show requests that failed and may be asked for again
     DeadLetters(Plain),
     /// Ask the MDT again for requests that failed
     Retry(RetryOptions),
     /// Forget requests that failed
     Forget(LettersOptions),
-    /// Compare what is here with a listing of the MDTs: lctl get_param -n mdt.*.hsm.actions
+    /// Compare what is here with a listing of the MDTs: lctl get_param mdt.*.hsm.actions
     Reconcile(ReconcileOptions),
     /// Print a script that has a shell complete all commands
     Completion {
         /// Which shell
         shell: clap_complete::Shell,
     },
+}
+
+impl Command {
+    /// The files that it is about: FIDs and paths.
+    pub fn files(&self) -> &[String] {
+        match self {
+            Self::Explain(options) => &options.files,
+            Self::History(options) => options.file.as_slice(),
+            Self::Events(options) => options.file.as_slice(),
+            Self::Requests(options) => &options.which.files,
+            Self::Cancel(options) => &options.which.files,
+            Self::Retry(options) => &options.letters.which.files,
+            Self::Forget(options) => &options.which.files,
+            _ => &[],
+        }
+    }
 }
 
 /// Output for programs.
@@ -124,7 +152,7 @@ pub struct HistoryOptions {
     #[arg(value_name = "FID|PATH")]
     pub file: Option<String>,
     /// Only what this mover had last
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "MOVER")]
     pub mover: Option<String>,
     /// Only what did not succeed
     #[arg(long)]
@@ -132,9 +160,55 @@ pub struct HistoryOptions {
     /// Only what ended with this errno, by number
     #[arg(long, value_name = "ERRNO")]
     pub status: Option<i32>,
-    /// At most so many
-    #[arg(short = 'n', long, value_name = "N", default_value_t = 50)]
-    pub limit: usize,
+    /// At most so many: the last ones [default: 50; with --json all of the record]
+    #[arg(short = 'n', long, value_name = "N")]
+    pub limit: Option<usize>,
+    /// From the record: since then (2026-10-01, "2026-10-01 12:30", or 3d for three days ago)
+    #[arg(long, value_name = "TIME", value_parser = moment, help_heading = RECORD)]
+    pub since: Option<i64>,
+    /// From the record: before then
+    #[arg(long, value_name = "TIME", value_parser = moment, help_heading = RECORD)]
+    pub until: Option<i64>,
+    /// From the record: of files of this user, by name or number
+    #[arg(long, value_name = "USER", help_heading = RECORD)]
+    pub user: Option<String>,
+    /// From the record: of this archive id
+    #[arg(short = 'A', long, value_name = "ID", help_heading = RECORD)]
+    pub archive: Option<u32>,
+    /// From the record: of this action
+    #[arg(long, value_name = "ACTION", value_parser = ["archive", "restore", "remove"], ignore_case = true, help_heading = RECORD)]
+    pub action: Option<String>,
+    /// The record in this directory [default: record_dir of the configuration]
+    #[arg(long, value_name = "PATH", help_heading = RECORD)]
+    pub record_dir: Option<PathBuf>,
+    /// How to show it.
+    #[command(flatten)]
+    pub plain: Plain,
+}
+
+impl HistoryOptions {
+    /// Whether the daemon's memory does not do.
+    pub fn wants_record(&self) -> bool {
+        self.since.or(self.until).is_some()
+            || self.user.is_some()
+            || self.archive.is_some()
+            || self.action.is_some()
+            || self.record_dir.is_some()
+    }
+}
+
+/// `room`.
+#[derive(Debug, Clone, Args)]
+pub struct RoomOptions {
+    /// Of this archive id
+    #[arg(short = 'A', long, value_name = "ID")]
+    pub archive: u32,
+    /// So many archives may wait and run together
+    #[arg(long, value_name = "N", default_value_t = 10_000)]
+    pub most: u64,
+    /// No more than are done in this time at the present pace: 30m, 2h
+    #[arg(long, value_name = "TIME", value_parser = crate::client::ha::text::duration)]
+    pub within: Option<Duration>,
     /// How to show it.
     #[command(flatten)]
     pub plain: Plain,
@@ -163,11 +237,11 @@ pub struct EventsOptions {
     /// Of requests of this file only
     #[arg(value_name = "FID|PATH")]
     pub file: Option<String>,
-    /// Of these only: request, mover, alert (several with commas)
+    /// Of these only; several with commas
     #[arg(long, value_name = "KIND", value_delimiter = ',', value_parser = ["request", "mover", "alert"])]
     pub kind: Vec<String>,
     /// Of this mover only, and of what it runs
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "MOVER")]
     pub mover: Option<String>,
     /// Only requests that did not succeed
     #[arg(long)]
@@ -184,25 +258,25 @@ pub struct EventsOptions {
 #[derive(Debug, Clone, Default, Args)]
 pub struct Selection {
     /// Of these files: FIDs, or paths in a mounted file system
-    #[arg(value_name = "FID|PATH")]
+    #[arg(value_name = "FID|PATH", help_heading = REQUESTS)]
     pub files: Vec<String>,
     /// With this hint in the data: `tag=a`, or `tag=` for any value
-    #[arg(long, value_name = "HINT")]
+    #[arg(long, value_name = "HINT", help_heading = REQUESTS)]
     pub hint: Option<String>,
-    /// Of files of this user, by name or number, where the daemon looks users up
-    #[arg(long, value_name = "USER")]
+    /// Of files of this user, by name or number
+    #[arg(long, value_name = "USER", help_heading = REQUESTS)]
     pub user: Option<String>,
-    /// That this mover runs, or that wait for it alone; for failed ones: on which they failed last
-    #[arg(long, value_name = "ID")]
+    /// That this mover runs, that wait for it alone, or that failed there last
+    #[arg(long, value_name = "MOVER", help_heading = REQUESTS)]
     pub mover: Option<String>,
     /// Of this archive id
-    #[arg(short = 'A', long, value_name = "ID")]
+    #[arg(short = 'A', long, value_name = "ID", help_heading = REQUESTS)]
     pub archive: Option<u32>,
-    /// Of this action: archive, restore, remove
-    #[arg(long, value_name = "ACTION", value_parser = ["archive", "restore", "remove"], ignore_case = true)]
+    /// Of this action
+    #[arg(long, value_name = "ACTION", value_parser = ["archive", "restore", "remove"], ignore_case = true, help_heading = REQUESTS)]
     pub action: Option<String>,
     /// With this cookie
-    #[arg(long, value_name = "COOKIE")]
+    #[arg(long, value_name = "COOKIE", help_heading = REQUESTS)]
     pub cookie: Option<String>,
 }
 
@@ -266,12 +340,23 @@ pub struct DrainOptions {
     pub wait: bool,
 }
 
-/// `undrain`, `release`.
+/// `undrain`, `release` of a mover.
 #[derive(Debug, Clone, Args)]
 pub struct MoverOptions {
     /// The mover's id
     #[arg(value_name = "MOVER")]
     pub mover: String,
+    /// How to show it.
+    #[command(flatten)]
+    pub plain: Plain,
+}
+
+/// `resume`.
+#[derive(Debug, Clone, Copy, Args)]
+pub struct ResumeOptions {
+    /// The archive's id
+    #[arg(value_name = "ARCHIVE")]
+    pub archive_id: u32,
     /// How to show it.
     #[command(flatten)]
     pub plain: Plain,

@@ -1,23 +1,26 @@
 //! Which daemon is meant.
 
 use std::ffi::OsString;
-use std::io;
-use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use super::Stop;
 use super::options::Place;
 use crate::client::args::Options as ClientOptions;
+use crate::client::daemons::{ENABLED, Only, list, only, sockets};
 use crate::client::settings::{Settings, Surroundings};
+use crate::lustre::mount::mounted_name;
 
 /// Where sockets are, unless told.
-const DIRECTORY: &str = "/run/coordinatool";
+pub const DIRECTORY: &str = "/run/coordinatool";
+/// What the names of these sockets begin with.
+pub const PREFIX: &str = "hsm-";
 
-/// The daemon's socket: as told, by the configuration, or the only one there is.
+/// The daemon's socket: as told, by the configuration, that of the file system in which `files` are, or the only one there
+/// is.
 ///
 /// # Errors
-/// When there is none, or several.
-pub fn socket(place: &Place) -> Result<PathBuf, Stop> {
+/// When it is not there, or when there are several.
+pub fn socket(place: &Place, files: &[String]) -> Result<PathBuf, Stop> {
     if let Some(socket) = &place.socket {
         return Ok(socket.clone());
     }
@@ -25,23 +28,33 @@ pub fn socket(place: &Place) -> Result<PathBuf, Stop> {
         if name.contains('/') {
             return Err(Stop::Usage(format!("--fs: {name:?} is not the name of a file system")));
         }
-        return Ok(Path::new(DIRECTORY).join(format!("hsm-{name}.sock")));
+        return of(Path::new(DIRECTORY), name);
     }
     if let Some(socket) = configured(place, &super::super::System)? {
         return Ok(socket);
     }
-    only_one(Path::new(DIRECTORY))
+    // Words that are FIDs are in no file system that is mounted.
+    if let Some(name) = files.iter().find_map(|file| mounted_name(Path::new(file))) {
+        return of(Path::new(DIRECTORY), &name);
+    }
+    the_only(Path::new(DIRECTORY), Path::new(ENABLED))
 }
 
-/// What the environment or the configuration file says.
-fn configured(place: &Place, around: &dyn Surroundings) -> Result<Option<PathBuf>, Stop> {
+/// The settings of the environment and the configuration file.
+///
+/// # Errors
+/// When the file cannot be read.
+pub fn settings(place: &Place, around: &dyn Surroundings) -> Result<Settings, Stop> {
     let config = place.config.clone().map(PathBuf::into_os_string).map(OsString::into_string).transpose();
     let config = config.map_err(|path| Stop::Usage(format!("--config: {path:?} is not UTF-8")))?;
     let options = ClientOptions { config, ..ClientOptions::default() };
-    // Warnings are the other commands' business: this one wants a single key.
-    let settings = Settings::resolve(&options, around, &mut Vec::new())
-        .map_err(|problem| Stop::Failed(problem.to_string()))?;
-    match settings.api_socket {
+    // Warnings are the other commands' business: these want a single key.
+    Settings::resolve(&options, around, &mut Vec::new()).map_err(|problem| Stop::Failed(problem.to_string()))
+}
+
+/// Where the API is, if the environment or the configuration file says so.
+fn configured(place: &Place, around: &dyn Surroundings) -> Result<Option<PathBuf>, Stop> {
+    match settings(place, around)?.api_socket {
         Some(none) if none.eq_ignore_ascii_case("none") => Err(Stop::Failed(
             "the configuration says `api_socket none`: the daemon has no API to ask".to_owned(),
         )),
@@ -50,45 +63,36 @@ fn configured(place: &Place, around: &dyn Surroundings) -> Result<Option<PathBuf
     }
 }
 
-/// The only socket in a directory on which somebody listens.
-fn only_one(directory: &Path) -> Result<PathBuf, Stop> {
-    let mut found: Vec<PathBuf> = std::fs::read_dir(directory)
-        .into_iter()
-        .flatten()
-        .flatten()
-        .map(|entry| entry.path())
-        .filter(|path| name_of(path).is_some() && !is_left_over(path))
-        .collect();
-    found.sort();
-    match found.as_slice() {
-        [only] => Ok(only.clone()),
-        [] => Err(Stop::Failed(format!(
-            "no coordinatool daemon runs on this host: there is no hsm-*.sock in {}. Run this on the host of the \
+/// The socket of a file system's daemon, which must run.
+fn of(directory: &Path, name: &str) -> Result<PathBuf, Stop> {
+    let found = sockets(directory, PREFIX);
+    if let Some(socket) = found.iter().find(|socket| socket.fsname == name && socket.listens) {
+        return Ok(socket.path.clone());
+    }
+    let others: Vec<_> = found.into_iter().filter(|socket| socket.fsname != name).collect();
+    let others = match others.as_slice() {
+        [] => String::new(),
+        others => format!("; it has those of {}", list(others)),
+    };
+    Err(Stop::Failed(format!("no daemon of the file system `{name}` runs on this host{others}")))
+}
+
+/// The only daemon that this host has.
+fn the_only(directory: &Path, enabled: &Path) -> Result<PathBuf, Stop> {
+    match only(directory, PREFIX, enabled) {
+        Only::One(socket) => Ok(socket),
+        Only::Nobody => Err(Stop::Failed(format!(
+            "no coordinatool daemon runs on this host: there is no {PREFIX}*.sock in {}. Run this on the host of the \
              daemon; `systemctl list-units 'coordinatool*'` shows what runs, --socket PATH asks one that listens elsewhere",
             directory.display()
         ))),
-        several => {
-            let names: Vec<&str> = several.iter().filter_map(|path| name_of(path)).collect();
-            Err(Stop::Usage(format!(
-                "several daemons run on this host; --fs says which: {}",
-                names.join(", ")
-            )))
-        }
+        Only::Several(which) => Err(Stop::Usage(format!("{which}. --fs NAME says which is meant"))),
     }
-}
-
-/// `testfs0` of `hsm-testfs0.sock`.
-fn name_of(path: &Path) -> Option<&str> {
-    path.file_name()?.to_str()?.strip_prefix("hsm-")?.strip_suffix(".sock")
-}
-
-/// Whether a daemon left it that was killed.
-fn is_left_over(path: &Path) -> bool {
-    matches!(UnixStream::connect(path), Err(error) if error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::io;
     use std::os::unix::net::UnixListener;
 
     use super::*;
@@ -101,18 +105,24 @@ mod tests {
     }
 
     #[test]
-    fn the_only_daemon_is_found() {
+    fn the_only_daemon_is_found_and_another_never() {
         let dir = tempfile::tempdir().unwrap();
-        assert!(text(only_one(dir.path())).contains("no coordinatool daemon runs"));
-        assert!(text(only_one(&dir.path().join("missing"))).contains("no coordinatool daemon runs"));
+        let only = || the_only(dir.path(), &dir.path().join("missing"));
+        assert!(text(only()).contains("no coordinatool daemon runs"));
+        assert!(
+            text(the_only(&dir.path().join("missing"), dir.path())).contains("no coordinatool daemon runs")
+        );
         let path = |name: &str| dir.path().join(name);
         let _other = UnixListener::bind(path("ha.sock")).unwrap();
         let _one = UnixListener::bind(path("hsm-one.sock")).unwrap();
-        // Nobody listens any more.
-        drop(UnixListener::bind(path("hsm-old.sock")).unwrap());
-        assert_eq!(only_one(dir.path()).unwrap(), path("hsm-one.sock"));
-        let _two = UnixListener::bind(path("hsm-two.sock")).unwrap();
-        assert!(text(only_one(dir.path())).ends_with("one, two"));
+        assert_eq!(only().unwrap(), path("hsm-one.sock"));
+        assert_eq!(of(dir.path(), "one").unwrap(), path("hsm-one.sock"));
+        let absent = "no daemon of the file system `two` runs on this host; it has those of `one`";
+        assert_eq!(text(of(dir.path(), "two")), absent);
+        // It was killed.
+        drop(UnixListener::bind(path("hsm-two.sock")).unwrap());
+        assert_eq!(text(of(dir.path(), "two")), absent);
+        assert!(text(only()).ends_with("`one`, `two` (does not run). --fs NAME says which is meant"));
     }
 
     struct World(Option<&'static str>, &'static str);

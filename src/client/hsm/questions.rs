@@ -3,10 +3,12 @@
 use serde_json::Value;
 
 use super::options::{ExplainOptions, HistoryOptions, Plain, RequestsOptions};
+use super::record::USUAL;
 use super::selection::{file, query};
 use super::{Outcome, Run, Stop, print, print_json, words};
 use crate::client::ha::api::{Api, ApiError, segment};
 use crate::client::ha::text::now;
+use crate::client::table::{columns, page};
 use crate::ops::{DeadLetter, Ended, FileReport, Mover, Request, Status};
 
 /// Says that there is nothing, unless nobody reads it as a text.
@@ -33,7 +35,7 @@ pub async fn explain(api: &Api, options: &ExplainOptions) -> Run {
         } else {
             let report: FileReport = api.get(&path).await?;
             found |= !report.requests.is_empty();
-            print(&words::report(&report, name));
+            print(&page(&words::report(&report, name), columns()));
         }
     }
     if options.plain.json {
@@ -44,7 +46,7 @@ pub async fn explain(api: &Api, options: &ExplainOptions) -> Run {
 
 /// `history`
 pub async fn history(api: &Api, options: &HistoryOptions) -> Run {
-    let mut more = vec![("limit", options.limit.to_string())];
+    let mut more = vec![("limit", options.limit.unwrap_or(USUAL).to_string())];
     if let Some(word) = &options.file {
         more.push(("fid", file(word)?.to_string()));
     }
@@ -63,15 +65,18 @@ pub async fn history(api: &Api, options: &HistoryOptions) -> Run {
     if all.is_empty() {
         nothing(false, "no such request has ended, as far as is remembered");
     } else {
-        print(&words::history(&all));
+        print(&words::history(&all, columns()));
     }
-    print(&words::remembered(status.history, status.started));
+    print(&page(&words::remembered(status.history, status.started), columns()));
     Ok(if all.is_empty() { Outcome::Nothing } else { Outcome::Done })
 }
 
 fn some(list: &Value) -> Outcome {
     if list.as_array().is_some_and(|list| !list.is_empty()) { Outcome::Done } else { Outcome::Nothing }
 }
+
+/// Requests that a terminal is shown in one table, whose columns are as wide as they need.
+const SCREENS: usize = 500;
 
 /// `requests`: printed as they come, there may be millions.
 pub async fn requests(api: &Api, options: &RequestsOptions) -> Run {
@@ -84,6 +89,8 @@ pub async fn requests(api: &Api, options: &RequestsOptions) -> Run {
         more.push(("limit", limit.to_string()));
     }
     let path = format!("/api/v1/hsm/requests{}", query(&select, &more));
+    let columns = columns();
+    let mut screen: Vec<Request> = Vec::new();
     let mut seen: u64 = 0;
     let mut ended = false;
     let mut each = |line: &str| -> Result<(), ApiError> {
@@ -102,15 +109,25 @@ pub async fn requests(api: &Api, options: &RequestsOptions) -> Run {
         } else {
             let request: Request =
                 serde_json::from_str(text).map_err(|error| ApiError::Strange(error.to_string()))?;
-            if seen == 0 {
-                print(&format!("{}\n", words::request_header()));
+            if columns < usize::MAX {
+                screen.push(request);
+                if screen.len() == SCREENS {
+                    print(&words::requests(&std::mem::take(&mut screen), columns));
+                }
+            } else {
+                if seen == 0 {
+                    print(&format!("{}\n", words::request_header()));
+                }
+                print(&format!("{}\n", words::request_line(&request)));
             }
-            print(&format!("{}\n", words::request_line(&request)));
         }
         seen += 1;
         Ok(())
     };
     api.lines(&path, &mut each).await?;
+    if !screen.is_empty() {
+        print(&words::requests(&screen, columns));
+    }
     if !ended {
         return Err(Stop::Failed("the daemon broke off its answer".to_owned()));
     }
@@ -131,7 +148,7 @@ pub async fn movers(api: &Api, plain: Plain) -> Run {
     if shown.is_empty() {
         return Ok(nothing(false, "no mover is connected or awaited"));
     }
-    print(&words::movers(&shown, now()));
+    print(&words::movers(&shown, now(), columns()));
     Ok(Outcome::Done)
 }
 
@@ -147,6 +164,6 @@ pub async fn dead_letters(api: &Api, plain: Plain) -> Run {
     if all.is_empty() {
         return Ok(nothing(false, "no failed request waits for anybody"));
     }
-    print(&words::letters(&all, now()));
+    print(&words::letters(&all, now(), columns()));
     Ok(Outcome::Done)
 }

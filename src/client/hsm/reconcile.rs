@@ -75,6 +75,7 @@ fn describe(found: &Reconciled) -> String {
     let lines = [
         (found.waiting, "not given to an agent yet: will come"),
         (found.elsewhere, "of another agent"),
+        (found.other_file_systems, "of other file systems: left out"),
         (found.different, "known here with another action or archive id: what is here stays"),
         (found.adopted, "unknown here, and adopted"),
         (found.stale, "unknown here and to the MDT: ended meanwhile"),

@@ -24,7 +24,10 @@ pub fn file(word: &str) -> Result<FidText, Stop> {
 }
 
 /// A user by number or name.
-fn user(word: &str) -> Result<u32, Stop> {
+///
+/// # Errors
+/// When this host does not know the name.
+pub fn user(word: &str) -> Result<u32, Stop> {
     if let Ok(number) = word.parse() {
         return Ok(number);
     }

@@ -1,9 +1,11 @@
-//! What is known of requests, in words and tables.
+//! What is known of requests, in words and tables. Tables are for a terminal of so many `columns`, see [`table`].
+//!
+//! [`table`]: crate::client::table
 
 use std::time::Duration;
 
-use crate::client::ha::text::{Table, ago, moment, one_line, span};
-use crate::ops::{Attempt, Data, DeadLetter, Ended, Explanation, FileReport, History, Mover, Request};
+use crate::client::ha::text::{Table, ago, moment, one_line, size, span};
+use crate::ops::{AtMdt, Attempt, Data, DeadLetter, Ended, Explanation, FileReport, History, Mover, Request};
 
 /// Longest data in a table, in characters.
 const DATA: usize = 40;
@@ -41,13 +43,13 @@ fn took(from: i64, to: i64) -> String {
 }
 
 /// Requests, one a row.
-pub fn requests(requests: &[Request]) -> String {
+pub fn requests(requests: &[Request], columns: usize) -> String {
     let mut table = Table::new(&["FID", "COOKIE", "ACTION", "ARCHIVE", "STATE", "MOVER", "AGE", "DATA"]);
     for request in requests {
         table.row(request_row(request));
     }
     let mut out = String::new();
-    table.print(&mut out);
+    table.print(columns, &mut out);
     out
 }
 
@@ -86,7 +88,9 @@ pub fn report(report: &FileReport, name: &str) -> String {
     let mut out = String::new();
     let fid = report.fid.to_string();
     let title = if name.parse() == Ok(report.fid) { fid } else { format!("{} {fid}", one_line(name)) };
-    if report.requests.is_empty() {
+    if let (true, Some(at_mdt)) = (report.requests.is_empty(), &report.at_mdt) {
+        waits_at_mdt(at_mdt, &title, &mut out);
+    } else if report.requests.is_empty() {
         out.push_str(&format!("{title}: no request is here\n"));
     }
     for explanation in &report.requests {
@@ -99,6 +103,25 @@ pub fn report(report: &FileReport, name: &str) -> String {
         }
     }
     out
+}
+
+/// What no daemon was told of yet.
+fn waits_at_mdt(at: &AtMdt, title: &str, out: &mut String) {
+    let action = one_line(&at.action);
+    if at.started {
+        let text = "was handed to a copytool, and is not here: `coordinatool-client reconcile` finds what is missing";
+        return out.push_str(&format!("{title}: {action} {text}\n"));
+    }
+    out.push_str(&format!("{title}: {action} waits at its MDT, which has not handed it over\n"));
+    for obstacle in &at.obstacles {
+        out.push_str(&format!("  perhaps: {}\n", one_line(obstacle)));
+    }
+    if at.obstacles.is_empty() {
+        out.push_str(
+            "  perhaps: its coordinator is disabled, its max_requests are in use, or no copytool serves the archive: see `lctl \
+             get_param mdt.*.hsm_control mdt.*.hsm.max_requests mdt.*.hsm.agents` on its server\n",
+        );
+    }
 }
 
 fn explain(of: &Explanation, title: &str, now: i64, out: &mut String) {
@@ -179,10 +202,17 @@ fn ended_line(ended: &Ended, now: i64) -> String {
     )
 }
 
+/// A user by name, where this host knows it.
+fn user(uid: u32) -> String {
+    let known = nix::unistd::User::from_uid(uid.into()).ok().flatten();
+    known.map_or_else(|| uid.to_string(), |user| one_line(&user.name))
+}
+
 /// Requests that ended, one a row.
-pub fn history(history: &[Ended]) -> String {
+pub fn history(history: &[Ended], columns: usize) -> String {
     let mut table = Table::new(&[
-        "ENDED", "FID", "COOKIE", "ACTION", "ARCHIVE", "MOVER", "WAITED", "RAN", "RESULT", "DATA",
+        "ENDED", "FID", "COOKIE", "ACTION", "ARCHIVE", "USER", "SIZE", "MOVER", "WAITED", "RAN", "RESULT",
+        "DATA",
     ]);
     for ended in history {
         let sent = ended.sent.unwrap_or(ended.ended);
@@ -192,6 +222,8 @@ pub fn history(history: &[Ended]) -> String {
             ended.cookie.to_string(),
             one_line(&ended.action),
             ended.archive_id.to_string(),
+            ended.user.map(user).unwrap_or_default(),
+            ended.size.map(size).unwrap_or_default(),
             one_line(ended.mover.as_deref().unwrap_or("")),
             took(ended.queued, sent),
             ended.sent.map(|sent| took(sent, ended.ended)).unwrap_or_default(),
@@ -200,7 +232,7 @@ pub fn history(history: &[Ended]) -> String {
         ]);
     }
     let mut out = String::new();
-    table.print(&mut out);
+    table.print(columns, &mut out);
     out
 }
 
@@ -211,7 +243,7 @@ pub fn remembered(history: History, started: i64) -> String {
 }
 
 /// Movers, one a row.
-pub fn movers(movers: &[Mover], now: i64) -> String {
+pub fn movers(movers: &[Mover], now: i64, columns: usize) -> String {
     let mut table = Table::new(&[
         "MOVER",
         "STATE",
@@ -249,7 +281,7 @@ pub fn movers(movers: &[Mover], now: i64) -> String {
         ]);
     }
     let mut out = String::new();
-    table.print(&mut out);
+    table.print(columns, &mut out);
     out
 }
 
@@ -283,12 +315,15 @@ fn note(mover: &Mover, now: i64) -> String {
 }
 
 /// Requests that failed, one a row.
-pub fn letters(letters: &[DeadLetter], now: i64) -> String {
+pub fn letters(letters: &[DeadLetter], now: i64, columns: usize) -> String {
     let mut table = Table::new(&[
         "FAILED", "FID", "COOKIE", "ACTION", "ARCHIVE", "MOVER", "TIMES", "ERROR", "NEXT", "DATA",
     ]);
     for letter in letters {
         let next = match (letter.asking, letter.retry, letter.refused) {
+            _ if letter.missing.is_some() => {
+                format!("NO COPY of {}", one_line(letter.missing.as_deref().unwrap_or_default()))
+            }
             (true, _, _) => "the MDT is being asked".to_owned(),
             (_, Some(retry), _) => format!("in {}", ago(retry, now)),
             (_, None, Some(refused)) => format!("the MDT refused: {}", errno(refused)),
@@ -308,7 +343,7 @@ pub fn letters(letters: &[DeadLetter], now: i64) -> String {
         ]);
     }
     let mut out = String::new();
-    table.print(&mut out);
+    table.print(columns, &mut out);
     out
 }
 
@@ -339,7 +374,7 @@ mod tests {
             ..Explanation::default()
         };
         let fid = "0x1:0x2:0x0".parse().unwrap();
-        let file = FileReport { fid, now: 0, requests: vec![explanation], history: Vec::new() };
+        let file = FileReport { fid, now: 0, requests: vec![explanation], ..FileReport::default() };
         let want = "/mnt/f [0x1:0x2:0x0]: ARCHIVE for archive 2, cookie 0x10, queued for 1 min 30 s\n\
             \x20 waits: no mover\n  position: about 3 before it, of 9 in its queue\n  data: tag=a [2J\n";
         assert_eq!(report(&file, "/mnt/f"), want);

@@ -15,7 +15,7 @@ fn asking() -> Session {
     Session::new(HsmConfig { ask_lustre: true, client_grace: Duration::from_secs(30), ..config() })
 }
 
-fn ours(s: &mut Session, conn: u64, id: &str) {
+pub(super) fn ours(s: &mut Session, conn: u64, id: &str) {
     s.connect(conn);
     let features = Features { lease: true, ..Features::default() };
     s.ehlo(conn, Ehlo { id: Some(id.into()), features, ..Ehlo::default() });
@@ -204,7 +204,8 @@ fn a_restart_in_between_repeats_it() {
     s.event(Event::RecoveredNotes(notes.clone()));
     s.mover(2, "m1");
     s.recv(2, ANY);
-    assert_eq!(cookies(&s.pass(31), 2), [1]);
+    s.pass(31);
+    assert_eq!(cookies(&s.still_there(1), 2), [1]);
     assert!(
         s.store.contains(&StoreOp::Note { name: notes[0].0.clone(), value: None }),
         "forgotten with the mover"
@@ -237,7 +238,9 @@ fn what_comes_bound_waits_for_its_mover() {
         assert_eq!(s.core.counters().done, [1, 0, 0]);
 
         let mut s = start();
-        assert_eq!(cookies(&s.lustre(vec![restore(1, "")]), 2), [1], "its MDT has let go of it");
+        let mut effects = s.lustre(vec![restore(1, "")]);
+        effects.extend(s.still_there(1));
+        assert_eq!(cookies(&effects, 2), [1], "its MDT has let go of it");
     }
 }
 

@@ -15,6 +15,33 @@ fn view(s: &Session, id: &str) -> crate::hsm::mover_views::MoverView {
     s.walk(0).0.movers.into_iter().find(|view| view.id == id).unwrap()
 }
 
+/// Maintenance of an archive does not end because the daemon is upgraded meanwhile.
+#[test]
+fn a_lock_lasts_over_a_restart() {
+    for (locks, locked) in [
+        (&[Lock::Locked][..], true),
+        (&[Lock::Locked, Lock::Unlocked], false),
+        (&[Lock::Locked, Lock::LockedQuit], false),
+        (&[Lock::LockedQuit], false),
+    ] {
+        let mut s = Session::new(config());
+        s.connect(1);
+        locks.iter().for_each(|lock| drop(s.lock(1, *lock)));
+        let mut notes = std::collections::BTreeMap::new();
+        for op in s.store {
+            if let StoreOp::Note { name, value } = op {
+                notes.insert(name, value);
+            }
+        }
+        let notes = notes.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+        let mut s = Session::new(config());
+        s.event(Event::RecoveredNotes(notes));
+        s.mover(1, "m0");
+        s.lustre(vec![archive(1, "")]);
+        assert_eq!(s.work(1, ANY).is_empty(), locked, "{locks:?}");
+    }
+}
+
 #[test]
 fn a_drained_mover_finishes_and_gets_nothing_new() {
     let mut s = Session::new(config());
@@ -109,7 +136,7 @@ fn errors_that_lead_to_quarantine() {
     let cases: &[Case<'_>] = &[
         (&[EIO, EIO], Some(&[]), false),
         (&[EIO, EIO, EIO], Some(&[]), true),
-        (&[EIO, 0, EIO, 28], Some(&[]), true),
+        (&[EIO, 0, EIO, 121], Some(&[]), true),
         (&[0, 0, 0, 0, EIO, EIO, EIO, 0], Some(&[]), false),
         (&[2, 2, 2, 125, 16, 38], Some(&[]), false),
         (&[EIO, EIO, EIO], None, false),

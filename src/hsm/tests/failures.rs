@@ -10,8 +10,13 @@ fn retrying(limit: u32) -> Session {
     Session::new(HsmConfig { retry_limit: limit, retry_backoff: backoff, ..config() })
 }
 
+/// The MDT answers the last question for a request.
 fn answer(s: &mut Session, key: RequestKey, errno: i32) -> Vec<Effect> {
-    s.event(Event::LustreAnswered(LustreAnswer::Requested { key, number: u64::MAX, errno }))
+    let asked = s.visible.iter().rev().find_map(|effect| match effect {
+        Effect::AskLustre(LustreCall::Request { item, number }) if item.key() == key => Some(*number),
+        _ => None,
+    });
+    s.event(Event::LustreAnswered(LustreAnswer::Requested { key, number: asked.unwrap_or(0), errno }))
 }
 
 /// One request is given to the mover and fails.
@@ -25,7 +30,7 @@ fn fail(s: &mut Session, what: ActionItem, errno: i32) -> Vec<Effect> {
 #[test]
 fn what_failed_is_kept_or_not() {
     // With what errno, whether it is kept, whether it is tried again.
-    let cases = [(EIO, true), (28, true), (38, true), (16, true), (2, false), (125, false)];
+    let cases = [(EIO, true), (121, true), (38, true), (16, true), (2, false), (125, false)];
     for (errno, kept) in cases {
         for limit in [0, 1] {
             let mut s = retrying(limit);
@@ -37,6 +42,19 @@ fn what_failed_is_kept_or_not() {
             assert_eq!(asked(&s.pass(61)), if tried { vec![1] } else { vec![] }, "{errno} {limit}");
         }
     }
+}
+
+#[test]
+fn the_answer_to_another_question_is_not_taken() {
+    let mut s = retrying(1);
+    s.mover(1, "m0");
+    fail(&mut s, archive(1, ""), EIO);
+    s.pass(60);
+    // A mover had it as well, and its request was asked for again later.
+    s.event(Event::LustreAnswered(LustreAnswer::Requested { key: key(1), number: u64::MAX, errno: 0 }));
+    assert!(s.core.dead_letters()[0].asking);
+    answer(&mut s, key(1), 0);
+    assert!(s.core.dead_letters().is_empty());
 }
 
 #[test]

@@ -36,7 +36,7 @@ fn step() -> impl Strategy<Value = Step> {
         5 => (mover.clone(), proptest::bool::ANY).prop_map(|(mover, some)| Step::Connect(mover, some)),
         2 => mover.clone().prop_map(Step::Disconnect),
         8 => (mover.clone(), 0..4u8, proptest::bool::ANY).prop_map(|(mover, most, small)| Step::Recv(mover, most, small)),
-        6 => (mover.clone(), prop_oneof![2 => Just(0u8), 2 => Just(5), 1 => Just(2)])
+        6 => (mover.clone(), prop_oneof![3 => Just(0u8), 2 => Just(5), 1 => Just(2), 2 => Just(28), 1 => Just(13)])
             .prop_map(|(mover, errno)| Step::Done(mover, errno)),
         3 => (0..20_000u32).prop_map(Step::Pass),
         1 => proptest::bool::ANY.prop_map(Step::Lock),
@@ -287,6 +287,8 @@ impl World {
                 self.disconnect(mover);
                 self.connect(mover, false);
             }
+            // Whoever serves the archive will do.
+            Reason::Refused { .. } => {}
             Reason::HostAbsent { mover, .. } | Reason::MoverAway { mover, .. } => {
                 self.connect(self.mover(mover), false);
             }
@@ -328,6 +330,12 @@ impl World {
                     self.pass_ms(1000);
                 }
             },
+            Reason::ArchivePaused(paused) => {
+                // Somebody has made room.
+                let (reply, effects) = self.s.order(Order::Resume { archive_id: paused.archive_id });
+                assert_eq!(reply, OperatorReply::Done);
+                self.absorb(effects);
+            }
             Reason::Settling { until } | Reason::Quarantined { until, .. } => self.until(*until),
             Reason::TooLarge { .. } => {
                 for mover in 0..MOVERS {

@@ -648,3 +648,65 @@ fn a_restore_that_comes_again_is_run_however_often_its_end_was_refused() {
         assert_eq!((s.waiting(), endings(&s.visible)), (1, vec![]));
     }
 }
+
+/// A restarting MDT evicts movers, which hear EIO and the like: of work that was done, or when they end it.
+#[test]
+fn what_a_restarting_mdt_cut_off_is_asked_about() {
+    for (status, unheard, known) in
+        [(5, true, false), (5, false, false), (108, true, true), (107, false, true), (5, true, true)]
+    {
+        let mut s = Session::new(watched());
+        s.mover(1, "m0");
+        s.lustre(vec![archive(1, "")]);
+        assert_eq!(s.work(1, ANY), [1]);
+        let done = Done { cookie: 1, dfid: fid(1), status };
+        s.message(1, if unheard { Message::Unheard(done) } else { Message::Done(done) });
+        assert_eq!(kept(&s.pass_ms(1)), [1], "does the MDT still have it? {status}");
+        s.alive(1, if known { 0 } else { ENOENT });
+        if known {
+            assert_eq!(s.work(1, ANY), [1], "it is run again");
+            s.done(1, 1, 1, 0);
+            assert_eq!(s.waiting(), 0);
+        } else {
+            assert_eq!(looked(&s.pass_ms(1)), [1], "is it done? {status}");
+            let mut effects = s.answer_state(1, Ok(HS_EXISTS));
+            effects.extend(s.pass_ms(1));
+            assert_eq!(requested(&effects).len(), 1, "{status}");
+        }
+        assert_eq!(s.core.dead_letters(), [], "nothing has failed");
+    }
+}
+
+/// Our library says what the MDT has not heard of; C's cannot.
+#[test]
+fn an_error_that_the_mdt_has_heard_of_is_final() {
+    let mut s = Session::new(watched());
+    super::bound::ours(&mut s, 1, "m0");
+    s.lustre(vec![archive(1, "")]);
+    assert_eq!(s.work(1, ANY), [1]);
+    s.done(1, 1, 1, 5);
+    assert_eq!((s.waiting(), s.core.counters().doubtful, s.core.dead_letters().len()), (0, 0, 1));
+}
+
+/// Who always fails with EIO has failed.
+#[test]
+fn the_second_error_of_the_same_kind_counts() {
+    let mut s = Session::new(watched());
+    s.mover(1, "m0");
+    for cookie in [1, 2] {
+        s.lustre(vec![item(Action::Archive, 1, cookie, "")]);
+        assert_eq!(s.work(1, ANY), [cookie]);
+        s.done(1, cookie, 1, 5);
+        if cookie == 1 {
+            s.pass_ms(1);
+            s.alive(1, ENOENT);
+            s.pass_ms(1);
+            s.answer_state(1, Ok(HS_EXISTS));
+            s.pass_ms(1);
+            s.answer_request(1, 0);
+            assert_eq!(s.core.dead_letters(), []);
+        }
+    }
+    assert_eq!(s.core.dead_letters().len(), 1);
+    assert_eq!(s.waiting(), 0);
+}

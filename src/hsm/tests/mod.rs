@@ -14,9 +14,11 @@ mod golden;
 mod hosts;
 mod keepalive;
 mod limits;
+mod listed;
 mod movers;
 mod orders;
 mod owed;
+mod paused;
 mod queueing;
 mod reading;
 mod reconcile;
@@ -185,6 +187,16 @@ impl Session {
 
     pub(super) fn lock(&mut self, conn: u64, lock: Lock) -> Vec<Effect> {
         self.message(conn, Message::Lock(Some(lock)))
+    }
+
+    /// The MDT has a request of before the start, and its log as well.
+    pub(super) fn still_there(&mut self, oid: u32) -> Vec<Effect> {
+        let (key, number) = (key(oid), u64::MAX);
+        let mut effects =
+            self.event(Event::LustreAnswered(LustreAnswer::KeptAlive { key, number, errno: 0 }));
+        let logged = LustreAnswer::Logged { key, number, logged: Ok(Some(Action::Archive)) };
+        effects.extend(self.event(Event::LustreAnswered(logged)));
+        effects
     }
 
     /// What came of an order, and what else happened until then.

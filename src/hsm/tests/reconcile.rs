@@ -3,7 +3,7 @@
 use super::keepalive::{kept, watched};
 use super::*;
 use crate::hsm::reconcile::{Adopt, Listed, ListedStatus, Listing, Reconcile, Reconciled};
-use ListedStatus::{Ended, Started, Waiting};
+use ListedStatus::{Cancelled, Cancelling, Ended, Started, Waiting};
 
 const ENOENT: i32 = 2;
 const ECANCELED: i32 = 125;
@@ -65,6 +65,9 @@ fn what_is_missing_is_adopted_if_the_mdt_knows_it() {
         (Started, 11, true, false, false),
         (Waiting, 0, false, false, false),
         (Ended, 0, false, false, false),
+        (Cancelled, ECANCELED, false, false, false),
+        // What was cancelled and lost on its way waits for an end.
+        (Cancelling, ECANCELED, true, true, true),
     ];
     for (status, errno, asked, adopted, cancelled) in cases {
         let mut s = Session::new(watched());
@@ -174,6 +177,42 @@ fn what_is_gone_there_is_looked_into_before_it_is_dropped() {
     s.compare(vec![listed(archive(1, ""), Ended)]);
     s.alive(1, ENOENT);
     assert_eq!(s.core.counters().running[2], 1);
+}
+
+/// A purge while the daemon was stopped cancels the records, and reaches no copytool: the MDT goes on taking keepalives.
+#[test]
+fn what_the_mdt_calls_cancelled_ends_here_as_well() {
+    for status in [Cancelled, Cancelling] {
+        for errno in [0, ECANCELED, ENOENT] {
+            let mut s = Session::new(watched());
+            s.lustre(vec![restore(1, ""), restore(2, "")]);
+            let effects = s.compare(vec![listed(restore(1, ""), status), listed(restore(2, ""), Started)]);
+            assert_eq!(kept(&effects), [1]);
+            let effects = s.alive(1, errno);
+            assert_eq!(reports(&effects)[0].dropped, 1, "{status:?} {errno}");
+            assert_eq!(endings(&effects).len(), usize::from(errno != ENOENT), "the MDT may wait for an end");
+            s.mover(1, "m0");
+            assert_eq!(s.work(1, ANY), [2], "{status:?} {errno}");
+        }
+    }
+    // What runs is cancelled at its mover.
+    let mut s = Session::new(watched());
+    s.mover(1, "m0");
+    s.lustre(vec![restore(1, "")]);
+    s.work(1, ANY);
+    s.recv(1, ANY);
+    s.compare(vec![listed(restore(1, ""), Cancelled)]);
+    let effects = s.alive(1, 0);
+    assert_eq!(list(&effects, 1).unwrap().items[0].action, Action::Cancel);
+}
+
+#[test]
+fn requests_of_other_file_systems_are_only_counted() {
+    let mut s = Session::new(watched());
+    s.begin(true, Adopt::All);
+    s.step(1, Reconcile::Elsewhere(7));
+    let report = &reports(&s.end())[0];
+    assert_eq!((report.listed, report.other_file_systems), (7, 7));
 }
 
 #[test]

@@ -52,6 +52,17 @@ fn the_lines_of_a_request() {
     }
 }
 
+/// The MDTs show five bytes of a request's data: `cr=re` may be the beginning of `cr=rep1`.
+#[test]
+fn a_name_that_may_be_cut_short_is_no_name() {
+    for (data, reported) in [("cr=re", false), ("cr=r,", true), ("g=cr=", false)] {
+        let mut s = Session::new(reporting(0));
+        let cut = ActionItem { extra: "\"hai_data_truncated\":true".into(), ..archive(1, data) };
+        s.lustre(vec![cut]);
+        assert_eq!(!reports(&s.visible).is_empty(), reported, "{data}");
+    }
+}
+
 /// run_tests.sh 61: removed 1 to 2 intervals after its last request ended, not while one is there.
 #[test]
 fn files_are_removed_when_nothing_reports_to_them() {

@@ -315,7 +315,9 @@ fn a_recovered_archive_is_asked_about() {
         suspect: false,
     });
     s.mover(1, "m0");
-    assert_eq!(asked(&s.recv(1, ANY)), [("state", 1), ("state", 2)]);
+    assert_eq!(asked(&s.recv(1, ANY)), [("alive", 1), ("state", 1), ("alive", 2), ("state", 2)]);
+    s.still_there(1);
+    s.still_there(2);
     assert_eq!(endings(&state(&mut s, 1, HS_ARCHIVED | HS_RELEASED)), [(1, EALREADY)]);
     assert_eq!(cookies(&state(&mut s, 2, 0), 1), [2]);
 }
@@ -426,6 +428,55 @@ fn a_cancel_of_what_may_be_archived_does_not_make_the_file_dirty() {
     s.lock(1, Lock::Locked);
     s.lustre(vec![other.clone()]);
     assert_eq!(endings(&s.lustre(vec![cancel(&other)])), [(2, ECANCELED)]);
+}
+
+/// Answers all questions about these requests that are among the effects, and returns the cookies that were looked up in the
+/// log, and what else happened.
+fn answer_all(s: &mut Session, mut effects: Vec<Effect>, logged: bool) -> (Vec<u64>, Vec<Effect>) {
+    let (mut looked_up, mut others) = (Vec::new(), Vec::new());
+    while let Some(effect) = effects.pop() {
+        let Effect::AskLustre(call) = effect else {
+            others.push(effect);
+            continue;
+        };
+        let answer = match call {
+            LustreCall::Logged { key, number } => {
+                looked_up.push(key.cookie);
+                LustreAnswer::Logged { key, number, logged: Ok(logged.then_some(Action::Archive)) }
+            }
+            LustreCall::State { key, number } => {
+                LustreAnswer::State { key, number, state: Ok(FileState { states: HS_EXISTS, archive_id: 0 }) }
+            }
+            call => call.answer(0),
+        };
+        effects.extend(s.event(Event::LustreAnswered(answer)));
+    }
+    looked_up.sort_unstable();
+    (looked_up, others)
+}
+
+/// Nobody told the daemon: it was stopped. The MDT goes on taking keepalives of what it has purged.
+#[test]
+fn what_was_purged_before_a_start_is_ended_and_not_sent() {
+    for purged in [true, false] {
+        let mut s = asking();
+        let requests = vec![(restore(1, ""), None), (archive(2, ""), None), (remove(3, ""), None)];
+        s.event(Event::Recovered { requests, suspect: false });
+        s.mover(1, "m0");
+        let effects = s.recv(1, ANY);
+        assert_eq!(cookies(&effects, 1), [0; 0]);
+        let (looked_up, mut effects) = answer_all(&mut s, effects, !purged);
+        assert_eq!(looked_up, [1, 2, 3]);
+        effects.extend(s.recv(1, ANY));
+        let sent = effects.iter().filter(|effect| matches!(effect, Effect::Work { .. })).count();
+        assert_eq!((sent > 0, endings(&effects).len()), (!purged, if purged { 3 } else { 0 }), "{effects:?}");
+        // Once the log is known to have one, the others of its MDT need no question; what comes now needs none at all.
+        let more = vec![(restore(4, ""), None)];
+        s.event(Event::Recovered { requests: more, suspect: false });
+        let (looked_up, _) = answer_all(&mut s, Vec::new(), true);
+        assert_eq!(looked_up, [0; 0]);
+        assert_eq!(asked(&s.lustre(vec![restore(5, "")])), []);
+    }
 }
 
 /// Found by the simulator: an operator queued an archive that the MDT had handed to who we were before; the file had been

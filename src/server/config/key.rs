@@ -4,9 +4,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::values::{
-    INT_MAX, adopt, api_socket, at_least, command, fsname, host_mapping, metrics_listen, seconds, store, text,
+    INT_MAX, adopt, api_socket, at_least, command, fsname, host_mapping, hosts, metrics_listen, seconds,
+    store, text,
 };
-use super::{Loader, Lustre, Note, Redis, work_limits};
+use super::{Loader, Lustre, Note, Redis, movers, work_limits};
 use crate::config::{parse_int, parse_port, parse_size, parse_switch};
 use crate::store::redis;
 
@@ -19,10 +20,11 @@ const MAX_ARCHIVE_IDS: usize = lustreapi_sys::abi::LL_HSM_MAX_ARCHIVES_PER_AGENT
 impl Loader {
     /// Sets a key to what is said at `place`. An error says what would be right, without the place.
     pub(super) fn set(&mut self, key: &'static str, value: &str, place: &str) -> Result<(), String> {
+        self.places.insert(key, place.to_owned());
         let settings = &mut self.settings;
         let millis = |max| parse_int(value, 0, max).map(Duration::from_millis);
         match key {
-            "host" => settings.host = text(value)?,
+            "host" => settings.host = hosts(value)?,
             "port" => settings.port = parse_port(value)?,
             "verbose" => settings.verbose = value.parse()?,
             "redis_host" => {
@@ -53,16 +55,24 @@ impl Loader {
             }
             "client_grace_ms" => settings.hsm.client_grace = millis(INT_MAX)?,
             "archive_id" => {
-                let id = parse_int(value, 1, INT_MAX)? as u32;
-                if self.archive_ids.len() >= MAX_ARCHIVE_IDS {
-                    return Err(format!("more than {MAX_ARCHIVE_IDS} archive ids"));
+                for id in value.split(',') {
+                    let id = parse_int(id, 1, INT_MAX)? as u32;
+                    if self.archive_ids.len() >= MAX_ARCHIVE_IDS {
+                        return Err(format!("more than {MAX_ARCHIVE_IDS} archive ids"));
+                    }
+                    self.archive_ids.push(id);
                 }
-                self.archive_ids.push(id);
             }
             "archive_on_hosts" | "archive_on_hosts_ch" => {
                 let hashed = key == "archive_on_hosts_ch";
                 match host_mapping(value, hashed)? {
-                    Some(mapping) => settings.hsm.host_mappings.push(mapping),
+                    Some(mapping) => {
+                        let names =
+                            mapping.hosts.iter().chain(Some(&mapping.tag).filter(|tag| tag.starts_with('=')));
+                        let doubts = names.filter_map(|name| movers::doubt(name));
+                        self.notes.extend(doubts.map(|doubt| Note::Warn(format!("{place}: {key}: {doubt}"))));
+                        settings.hsm.host_mappings.push(mapping);
+                    }
                     None => self
                         .notes
                         .push(Note::Info(format!("{place}: skipping {key} `{value}` without hosts"))),
@@ -134,6 +144,9 @@ impl Loader {
                 settings.hsm.retry_backoff = Duration::from_millis(parse_int(value, 1, INT_MAX)?);
             }
             "dead_letters" => settings.hsm.dead_letters = parse_int(value, 0, MAX_KEPT)? as usize,
+            "archive_pause_ms" => {
+                settings.hsm.archive_pause = Duration::from_millis(parse_int(value, 0, INT_MAX)?);
+            }
             "quarantine_errors" => settings.hsm.quarantine.errors = parse_int(value, 0, INT_MAX)? as u32,
             "quarantine_window_ms" => {
                 settings.hsm.quarantine.window = Duration::from_millis(parse_int(value, 1000, INT_MAX)?);
@@ -146,6 +159,21 @@ impl Loader {
             "limit_user" => work_limits::user(value, &mut settings.hsm.limits)?,
             "history_size" => settings.hsm.history_size = parse_int(value, 0, MAX_KEPT)? as usize,
             "count_bytes" => settings.hsm.count_bytes = parse_switch(value)?,
+            "record_dir" => {
+                if !value.starts_with('/') {
+                    return Err(format!("`{value}` is not an absolute path"));
+                }
+                self.record.directory = PathBuf::from(value);
+            }
+            "record_max_size" => {
+                self.record.size = work_limits::bytes(value)?;
+                if self.record.size < 1 << 20 {
+                    return Err(format!("`{value}` is less than 1M"));
+                }
+            }
+            "record_max_days" => {
+                self.record.age = Duration::from_secs(parse_int(value, 1, 36_500)? * 86_400);
+            }
             "max_message_size" => settings.limits.message_bytes = at_least(parse_size(value)?, 4096)?,
             "max_message_depth" => settings.limits.depth = parse_int(value, 8, 1024)? as usize,
             "max_client_buffer" => settings.limits.client_buffer = at_least(parse_size(value)?, 65536)?,

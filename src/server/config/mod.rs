@@ -1,11 +1,13 @@
 //! What the daemon is to do: command line, environment, file and defaults put together.
 
 mod key;
+pub(in crate::server) mod movers;
 mod scheduling;
 mod settings;
-mod values;
+pub(in crate::server) mod values;
 pub mod work_limits;
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt;
 use std::io;
@@ -15,6 +17,7 @@ use std::time::Duration;
 use self::scheduling::Scheduling;
 use super::locator::settings::LocatorKeys;
 use super::options::Options;
+use super::record;
 use crate::config::{self, LineKind, Owner, Problem, keys};
 use crate::hsm::config::BatchConfig;
 
@@ -89,7 +92,27 @@ fn read_file(path: &Path) -> io::Result<Vec<u8>> {
 }
 
 /// Puts command line, environment, file and defaults together, in this order of precedence.
+///
+/// # Errors
+/// Everything that is wrong, and with it what only looks wrong.
 pub fn load(options: &Options, sources: &dyn Sources) -> Result<Loaded, Problems> {
+    let Examined { loaded, problems, .. } = examine(options, sources);
+    if problems.is_empty() { Ok(loaded) } else { Err(Problems(problems)) }
+}
+
+/// All that can be said of a configuration.
+#[derive(Debug)]
+pub(super) struct Examined {
+    /// What was understood of it.
+    pub(super) loaded: Loaded,
+    /// What is wrong. If anything is, what only looks wrong is here as well.
+    pub(super) problems: Vec<Problem>,
+    /// Where each key was set last.
+    pub(super) places: BTreeMap<&'static str, String>,
+}
+
+/// Reads everything, however much is wrong.
+pub(super) fn examine(options: &Options, sources: &dyn Sources) -> Examined {
     let mut loader = Loader::default();
     loader.file(options, sources);
     loader.environment(sources);
@@ -105,7 +128,9 @@ struct Loader {
     archive_ids: Vec<u32>,
     scheduling: Scheduling,
     locator: LocatorKeys,
+    record: record::Settings,
     lustre_none: bool,
+    places: BTreeMap<&'static str, String>,
     notes: Vec<Note>,
     problems: Vec<Problem>,
 }
@@ -130,13 +155,13 @@ impl Loader {
                 return self.problem(&shown, format!("cannot read the configuration file: {error}"));
             }
         };
-        for line in config::lines(&text) {
+        for line in config::lines(&config::decode(&text)) {
             let place = format!("{shown}:{}", line.number);
             let (name, value) = match line.kind {
                 LineKind::Pair { key, value } => (key, value),
                 LineKind::Bare { key } => (key, ""),
                 LineKind::NotText => {
-                    self.problem(&place, "this line is not UTF-8 text");
+                    self.problem(&place, "this line is not UTF-8 text: save the file as UTF-8");
                     continue;
                 }
             };
@@ -213,7 +238,8 @@ impl Loader {
         match options.mount.as_slice() {
             [] => {
                 let told = options.lustre.is_some() || self.settings.lustre != Lustre::None;
-                if !told && !self.lustre_none {
+                // A configuration can be looked at before there is a mount point.
+                if !told && !self.lustre_none && !options.check_config {
                     self.problem(
                         "command line",
                         "no mount point specified (or `--lustre none --fsname NAME`)",
@@ -235,16 +261,21 @@ impl Loader {
                 self.problem("command line", text);
             }
         }
-        let none = options.mount.is_empty() && self.settings.lustre == Lustre::None;
+        let told = self.lustre_none || !options.check_config;
+        let none = options.mount.is_empty() && self.settings.lustre == Lustre::None && told;
         if none && self.settings.fsname.is_none() && self.problems.is_empty() {
             self.problem("command line", "`--lustre none` needs `--fsname NAME`");
         }
     }
 
-    fn finish(mut self) -> Result<Loaded, Problems> {
+    fn finish(mut self) -> Examined {
+        // What follows from what was not understood is no news.
+        let said = self.notes.len();
         self.problems.extend(self.settings.security.problems());
-        if !self.problems.is_empty() {
-            return Err(Problems(self.problems));
+        if self.settings.store == StoreKind::Redis && self.settings.redis == Redis::Disabled {
+            let text =
+                "`store redis` needs a redis, and `redis_host` is set to nothing: leave one of them out";
+            self.problem("store", text);
         }
         let hsm = &mut self.settings.hsm;
         self.notes.extend(self.scheduling.finish(hsm).into_iter().map(Note::Warn));
@@ -268,11 +299,6 @@ impl Loader {
         if hsm.lease > hsm.client_grace {
             hsm.lease = hsm.client_grace;
         }
-        if self.settings.store == StoreKind::Redis && self.settings.redis == Redis::Disabled {
-            let text =
-                "`store redis` needs a redis, and `redis_host` is set to nothing: leave one of them out";
-            return Err(Problems(vec![Problem::at("store", text)]));
-        }
         let half = match (&self.settings.reporting_dir, &hsm.reporting_hint) {
             (Some(_), None) => Some(("reporting_dir", "reporting_hint")),
             (None, Some(_)) => Some(("reporting_hint", "reporting_dir")),
@@ -284,6 +310,19 @@ impl Loader {
             self.settings.reporting_dir = None;
             self.settings.hsm.reporting_hint = None;
         }
-        Ok(Loaded { settings: self.settings, notes: self.notes })
+        if !self.record.directory.as_os_str().is_empty() {
+            // Who it was and how much: what a record is asked for.
+            self.settings.hsm.count_bytes = true;
+            self.settings.record = Some(self.record);
+        }
+        if !self.problems.is_empty() {
+            let warnings = self.notes[..said].iter().filter_map(|note| match note {
+                Note::Warn(text) => Some(text.split_once(": ").unwrap_or(("configuration", text))),
+                Note::Info(_) => None,
+            });
+            self.problems.extend(warnings.map(|(place, text)| Problem::at(place, text)));
+        }
+        let loaded = Loaded { settings: self.settings, notes: self.notes };
+        Examined { loaded, problems: self.problems, places: self.places }
     }
 }

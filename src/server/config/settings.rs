@@ -7,7 +7,7 @@ use crate::config::{self, Verbosity};
 use crate::hsm::HsmConfig;
 use crate::server::locator::settings::LocatorSettings;
 use crate::server::security::settings::SecuritySettings;
-use crate::server::{api, reconcile};
+use crate::server::{api, reconcile, record};
 use crate::store::redis;
 
 /// Everything the daemon needs to know to start.
@@ -33,6 +33,8 @@ pub struct Settings {
     pub redis_server: RedisServer,
     /// Directory of the reporting files, relative to the mount point.
     pub reporting_dir: Option<String>,
+    /// Where what has ended is recorded, if it is.
+    pub record: Option<record::Settings>,
     /// Bounds on what peers may do.
     pub limits: Limits,
     /// What lists the requests of the MDTs.
@@ -156,6 +158,7 @@ impl Default for Settings {
             redis: Redis::Unset,
             redis_server: RedisServer::default(),
             reporting_dir: None,
+            record: None,
             limits: Limits::default(),
             reconcile: reconcile::Settings::default(),
             security: SecuritySettings::default(),

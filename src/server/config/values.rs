@@ -3,13 +3,19 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::StoreKind;
+use super::{StoreKind, movers};
 use crate::config::{keys, parse_int};
 use crate::hsm::config::{HostChoice, HostMapping};
 use crate::server::{api, reconcile};
 
 /// The largest `int` of C.
 pub(super) const INT_MAX: u64 = i32::MAX as u64;
+
+/// Hosts to listen on, separated by commas. Blanks separate them as well, as for clients.
+pub(super) fn hosts(value: &str) -> Result<String, String> {
+    let names = value.split([',', ' ', '\t']).filter(|name| !name.is_empty());
+    text(&names.collect::<Vec<_>>().join(","))
+}
 
 pub(super) fn text(value: &str) -> Result<String, String> {
     if value.is_empty() { Err("must not be empty".to_owned()) } else { Ok(value.to_owned()) }
@@ -49,7 +55,7 @@ pub(super) fn api_socket(value: &str) -> Result<api::Place, String> {
 }
 
 /// `PORT` is that port of the loopback address; anybody else's must be told. `None` for `none`.
-pub(super) fn metrics_listen(value: &str) -> Result<Option<String>, String> {
+pub(in crate::server) fn metrics_listen(value: &str) -> Result<Option<String>, String> {
     let wrong = || format!("`{value}` is not `none`, PORT or ADDRESS:PORT ([ADDRESS]:PORT for IPv6)");
     if value.eq_ignore_ascii_case("none") {
         return Ok(None);
@@ -89,24 +95,32 @@ pub(super) fn fsname(value: &str) -> Result<String, String> {
     Ok(value.to_owned())
 }
 
+/// The first word, and what follows it.
+fn first_word(text: &str) -> Option<(&str, &str)> {
+    let text = text.trim_start();
+    let (word, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
+    (!word.is_empty()).then_some((word, rest))
+}
+
 /// `TAG HOST...`, or `TAG N HOST...` when hashed. `None` when there is no host, which C skips.
 pub(super) fn host_mapping(value: &str, hashed: bool) -> Result<Option<HostMapping>, String> {
-    let mut words = value.split_whitespace();
-    let tag = words.next().ok_or("must not be empty")?.to_owned();
+    let (tag, mut rest) = first_word(value).ok_or("must not be empty")?;
     let choice = if hashed {
-        let count = words.next().ok_or_else(|| format!("`{value}` lacks the hash count: TAG N HOST..."))?;
+        let (count, hosts) =
+            first_word(rest).ok_or_else(|| format!("`{value}` lacks the hash count: TAG N HOST..."))?;
         let text = |error| format!("hash count: {error} (0 keeps the value): TAG N HOST...");
         let count = parse_int(count, 0, INT_MAX).map_err(text)?;
+        rest = hosts;
         HostChoice::Hash { modulus: (count > 0).then_some(count) }
     } else {
         HostChoice::Any
     };
     let mut hosts: Vec<String> = Vec::new();
-    for host in words {
+    for host in movers::names(rest)? {
         // A host named twice would only weigh double in C's random start.
-        if hashed || !hosts.iter().any(|known| known == host) {
-            hosts.push(host.to_owned());
+        if hashed || !hosts.contains(&host) {
+            hosts.push(host);
         }
     }
-    Ok((!hosts.is_empty()).then_some(HostMapping { tag, hosts, choice }))
+    Ok((!hosts.is_empty()).then_some(HostMapping { tag: tag.to_owned(), hosts, choice }))
 }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::hsm::config::{Limit, Limits, Rate};
-
+use super::movers;
 use crate::config::parse_int;
+use crate::hsm::config::{Limit, Limits, Rate};
 
 /// Lines of each kind.
 const MOST: usize = 10_000;
@@ -12,7 +12,7 @@ const MOST: usize = 10_000;
 const SYNTAX: &str = "max=N, bytes=SIZE (with K, M, G or T) or rate=N/s (or N/min, N/h)";
 
 /// Bytes, with K, M, G or T (of 1024) behind the number.
-fn bytes(text: &str) -> Result<u64, String> {
+pub(super) fn bytes(text: &str) -> Result<u64, String> {
     let wrong = || format!("`{text}` is not a size: a number with or without K, M, G or T");
     let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
     let shift = match text[digits.len()..].to_ascii_uppercase().as_str() {
@@ -73,11 +73,13 @@ pub fn mover(value: &str, limits: &mut Limits) -> Result<(), String> {
     let mut words = value.split_whitespace();
     let id = words.next().ok_or("must not be empty")?;
     let limit = limit(words)?;
-    if limits.movers.iter().any(|(other, _)| other == id) {
-        return Err(format!("there is a limit for mover {id} already"));
+    for id in movers::names(id)? {
+        if limits.movers.iter().any(|(other, _)| *other == id) {
+            return Err(format!("there is a limit for mover {id} already"));
+        }
+        room(limits.movers.len())?;
+        limits.movers.push((id, limit));
     }
-    room(limits.movers.len())?;
-    limits.movers.push((id.to_owned(), limit));
     Ok(())
 }
 

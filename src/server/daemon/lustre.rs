@@ -1,8 +1,9 @@
 //! Lustre: the registration, taken over or new, what asks it, and what is left to the next run.
 
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -12,9 +13,13 @@ use crate::hsm::{ActionItem, LustreCall};
 use crate::lustre::calls::Calls;
 use crate::lustre::kuc::Copytool;
 use crate::lustre::link::{CurrentMount, FromLustre, Tell};
+use crate::lustre::mount;
 use crate::server::files::Files;
 use crate::server::shell::{LustreCalls, Shell};
 use crate::system::handover::{self, Registration};
+
+/// How long a process that ends waits for the MDTs.
+const LAST_WORDS: Duration = Duration::from_secs(2);
 
 impl Daemon<'_> {
     /// Goes on with the registration of an earlier run, if there is one that is good for this mount.
@@ -35,7 +40,7 @@ impl Daemon<'_> {
                 tracing::warn!("something else is mounted now: the registration of the last run is given up");
                 // A kernel that waits for room in the pipe lets go first.
                 drop(pipe);
-                drop(root);
+                self.old_roots.push(root);
                 self.mount = Some(mount);
                 Ok(None)
             }
@@ -54,7 +59,8 @@ impl Daemon<'_> {
             (None, Some(mount)) => {
                 let mount = CurrentMount::new(mount);
                 let ids = self.settings.hsm.archive_ids.clone();
-                let copytool = Copytool::start(mount.clone(), ids, Arc::clone(&tell))?;
+                let old = std::mem::take(&mut self.old_roots);
+                let copytool = Copytool::replace(old, mount.clone(), ids, Arc::clone(&tell))?;
                 (mount, copytool)
             }
             (None, None) => {
@@ -101,6 +107,23 @@ impl Daemon<'_> {
             drop(pipe);
             drop(root);
         }
+    }
+}
+
+/// Ends what earlier runs have registered through these roots, as far as the MDTs answer soon: this process ends.
+pub fn end_registrations(roots: Vec<OwnedFd>) {
+    if roots.is_empty() {
+        return;
+    }
+    let (ended, wait) = std::sync::mpsc::channel();
+    let end = move || {
+        roots.into_iter().for_each(mount::end_registration);
+        // Nobody may wait any more.
+        let _ = ended.send(());
+    };
+    if std::thread::Builder::new().name("unregister".into()).spawn(end).is_ok() {
+        // Disconnected or too late: the roots are closed with this process.
+        let _ = wait.recv_timeout(LAST_WORDS);
     }
 }
 

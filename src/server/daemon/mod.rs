@@ -8,6 +8,7 @@ mod signals;
 mod stop;
 
 use std::io;
+use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,6 +16,8 @@ use std::time::Duration;
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
+
+pub use self::lustre::end_registrations;
 
 use self::inputs::{feed, timers};
 use self::recovery::{read_store, recover};
@@ -27,11 +30,13 @@ use super::listener::{self, Hall};
 use super::names::Names;
 use super::options::Options;
 use super::reconcile::{self, Intake, periodic::Periodic};
+use super::record::Record;
 use super::reporting::Reporting;
 use super::security::Credentials;
 use super::security::entrances::{EntranceError, Entrances};
 use super::shell::Shell;
 use super::stores::{self, OpenError};
+use crate::hsm::time::Wall;
 use crate::hsm::{Coordinator, HsmConfig};
 use crate::lustre::mount::{Mount, MountError};
 use crate::system::clock::Clock;
@@ -61,6 +66,14 @@ pub enum DaemonError {
         /// What the system said.
         source: io::Error,
     },
+    /// The record.
+    #[error("cannot write to record_dir {}: {source}", dir.display())]
+    Record {
+        /// As configured.
+        dir: PathBuf,
+        /// What the system said.
+        source: io::Error,
+    },
     /// Where the API is to be.
     #[error("cannot serve the API: {0}")]
     Api(io::Error),
@@ -81,13 +94,19 @@ pub fn run(
     loaded: Loaded,
     logging: &Logging,
     ha: Option<&HaChild>,
-    inherited: Inherited,
+    mut inherited: Inherited,
 ) -> Result<(), DaemonError> {
     say(&loaded.notes);
     let settings = loaded.settings;
     let files = listener::raise_file_limit();
     let mount = match &settings.lustre {
-        Lustre::Mount(path) => Some(Mount::open(path, settings.fsname.as_deref())?),
+        Lustre::Mount(path) => match Mount::open(path, settings.fsname.as_deref()) {
+            Ok(mount) => Some(mount),
+            Err(error) => {
+                end_registrations(inherited.give_up());
+                return Err(error.into());
+            }
+        },
         Lustre::None => None,
     };
     let fsname = match (&mount, &settings.fsname) {
@@ -96,10 +115,21 @@ pub fn run(
         // The configuration was refused without one.
         (None, None) => String::new(),
     };
+    let old_roots = inherited.old_roots();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let local = tokio::task::LocalSet::new();
-    let daemon =
-        Daemon { options, settings, logging, ha, mount, fsname, files, inherited, credentials: None };
+    let daemon = Daemon {
+        options,
+        settings,
+        logging,
+        ha,
+        mount,
+        fsname,
+        files,
+        old_roots,
+        inherited,
+        credentials: None,
+    };
     runtime.block_on(local.run_until(daemon.serve()))
 }
 
@@ -145,6 +175,8 @@ struct Daemon<'a> {
     files: usize,
     /// What an earlier run left.
     inherited: Inherited,
+    /// Roots through which earlier runs have registered.
+    old_roots: Vec<OwnedFd>,
     /// What peers are judged by, once somebody can come in.
     credentials: Option<Credentials>,
 }
@@ -168,6 +200,7 @@ impl Daemon<'_> {
         }
         let kind = store.as_ref().map(|opened| opened.store.describe()).unwrap_or_default();
         let reporting = start_reporting(&self.settings)?;
+        let record = self.start_record(clock.now().wall)?;
         let names = Names::start()?;
 
         // Whoever finds the daemon listening finds the API as well.
@@ -176,6 +209,7 @@ impl Daemon<'_> {
         let credentials = entrances.credentials.clone();
         self.credentials = Some(credentials.clone());
         let kept = entrances.listeners()?;
+        let (addresses, plain_rule) = (entrances.addresses(), entrances.plain_rule());
         // Not before the port is ours: a second daemon by mistake must not take the requests over.
         let (committer, found) = match store {
             None => (None, None),
@@ -188,6 +222,9 @@ impl Daemon<'_> {
         let limits = self.settings.limits;
         let shell =
             Rc::new(Shell::new(core, clock, self.fsname.clone(), committer, reporting, limits.client_buffer));
+        if let Some(record) = record {
+            shell.record_to(record);
+        }
         tokio::task::spawn_local(timers(Rc::clone(&shell)));
         // Movers are let in at once; they get work when all is known.
         let max = self.max_connections(limits, entrances.handshakes());
@@ -204,8 +241,13 @@ impl Daemon<'_> {
         let periodic = Periodic::new(Rc::clone(&shell), intake.clone());
         tokio::task::spawn_local(periodic.run(self.settings.hsm.settle));
         let closed = tokio::task::spawn_local(feed(Rc::clone(&shell), self.fsname.clone(), received));
+        let serving = self.serving(&addresses, &kind);
         let parts = api::Parts { fsname: self.fsname.clone(), store: kind, intake };
         api.serve(&shell, parts).map_err(DaemonError::Api)?;
+        tracing::info!(target: NOTICE, "{serving}");
+        if let Some(rule) = plain_rule {
+            tracing::info!(target: NOTICE, "{rule}");
+        }
         tracing::info!(target: NOTICE, "Starting main loop");
         supervisor::ready(&format!("serving {}", self.fsname));
 
@@ -228,6 +270,26 @@ impl Daemon<'_> {
                 Err(DaemonError::KilledTwice)
             }
         }
+    }
+
+    fn start_record(&self, now: Wall) -> Result<Option<Record>, DaemonError> {
+        let Some(settings) = &self.settings.record else { return Ok(None) };
+        let failed = |source| DaemonError::Record { dir: settings.directory.clone(), source };
+        Record::start(settings.clone(), &self.fsname, now).map(Some).map_err(failed)
+    }
+
+    /// What this daemon is, in one line.
+    fn serving(&self, addresses: &str, store: &str) -> String {
+        let mount = match &self.settings.lustre {
+            Lustre::Mount(path) => format!("mounted on {}", path.display()),
+            Lustre::None => "without a Lustre".to_owned(),
+        };
+        let kept = if store.is_empty() { "memory only".to_owned() } else { format!("the {store}") };
+        format!(
+            "coordinatool {} serves {} ({mount}) on {addresses}; requests are kept in {kept}",
+            env!("CARGO_PKG_VERSION"),
+            self.fsname
+        )
     }
 
     fn bind_api(&self) -> Result<Api, DaemonError> {

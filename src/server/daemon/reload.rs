@@ -65,6 +65,7 @@ fn needs_restart(old: &Settings, new: &Settings) -> Vec<&'static str> {
         ("a key of redis", old.redis_server != new.redis_server),
         ("archive_id", old.hsm.archive_ids != new.hsm.archive_ids),
         ("reporting_dir", old.reporting_dir != new.reporting_dir),
+        ("record_dir", old.record != new.record),
         ("locator", old.locator != new.locator),
         (
             "archives_first_when_full",

@@ -15,7 +15,7 @@ use crate::system::handover;
 const STOP_LUSTRE: Duration = Duration::from_secs(2);
 /// How long it waits for the store.
 const STOP_STORE: Duration = Duration::from_secs(10);
-/// How long it waits for peers to read their answers, and for reporting files.
+/// How long it waits for peers to read their answers, and for reporting files and the record.
 const STOP_OUTPUT: Duration = Duration::from_secs(1);
 
 /// Stops without losing anything: movers keep what they have, and what was acknowledged is stored.
@@ -38,7 +38,9 @@ pub(super) async fn stop(
     wait_for(STOP_STORE, || shell.all_stored()).await;
     wait_for(STOP_OUTPUT, || shell.all_sent()).await;
     let (committer, reporting) = shell.take_outputs();
-    if let Some(thread) = reporting.and_then(|mut reporting| reporting.finish()) {
+    let reporting = reporting.and_then(|mut reporting| reporting.finish());
+    let record = shell.take_record().and_then(|mut record| record.finish());
+    for thread in reporting.into_iter().chain(record) {
         wait_for(STOP_OUTPUT, || thread.is_finished()).await;
     }
     let Some(mut committer) = committer else { return Ok(()) };

@@ -1,7 +1,7 @@
 //! `libphobos_store`, loaded at run time, and all that is unsafe about it.
 //!
 //! The functions are those of `phobos_store.h`: `phobos_init` without arguments, and `phobos_locate` with the signature of
-//! phobos 1.95, or of phobos 3 with the name of a copy.
+//! phobos 1.95 to 2.2, or of phobos 3 with the name of a copy.
 
 use std::ffi::{CStr, CString, c_char, c_int};
 use std::io;

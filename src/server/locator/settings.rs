@@ -19,7 +19,7 @@ pub enum Means {
     Phobos {
         /// Name or path.
         library: String,
-        /// The signature of phobos 3, which has the name of a copy; otherwise that of 1.95.
+        /// The signature of phobos 3, which has the name of a copy; otherwise that of 1.95 to 2.2.
         copies: bool,
     },
 }
@@ -124,7 +124,7 @@ fn means(value: &str) -> Result<Option<Means>, String> {
         }
         ["http", url] if url.starts_with("http://") => Ok(Some(Means::Http((*url).to_owned()))),
         ["http", ..] => Err(format!("`{value}` is not `http http://HOST[:PORT]/PATH`")),
-        [name @ ("phobos" | "phobos-1.95"), rest @ ..] if rest.len() <= 1 => {
+        [name @ ("phobos" | "phobos-2" | "phobos-1.95"), rest @ ..] if rest.len() <= 1 => {
             let library = rest.first().copied().unwrap_or("libphobos_store.so").to_owned();
             Ok(Some(Means::Phobos { library, copies: *name == "phobos" }))
         }
@@ -197,6 +197,7 @@ mod tests {
             ("command /bin/locate -x", Means::Command(vec!["/bin/locate".into(), "-x".into()]), false),
             ("http http://h:1/p", Means::Http("http://h:1/p".into()), false),
             ("phobos", Means::Phobos { library: "libphobos_store.so".into(), copies: true }, true),
+            ("phobos-2", Means::Phobos { library: "libphobos_store.so".into(), copies: false }, true),
             ("phobos-1.95 /lib/x.so", Means::Phobos { library: "/lib/x.so".into(), copies: false }, true),
         ];
         for (value, means, phobos) in cases {

@@ -7,15 +7,20 @@
 pub mod command;
 pub mod periodic;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use lustreapi_sys::Fid;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::hsm::Action;
 use crate::hsm::reconcile::{Adopt, Listing};
 pub use crate::lustre::feed::Feed;
 use crate::lustre::link::CurrentMount;
 use crate::lustre::mount::Mount;
+use crate::lustre::tunables::{Remark, Tunables};
 
 /// What lists the requests of the MDTs, and when.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,12 +83,26 @@ pub struct Intake {
     fsname: Arc<str>,
     mount: Option<CurrentMount>,
     settings: watch::Receiver<Settings>,
+    /// What the MDTs are set to, as far as anybody said.
+    mdts: Arc<Mutex<Tunables>>,
+    sequences: Arc<Sequences>,
 }
+
+/// On which MDTs sequences of FIDs are. They stay there.
+#[derive(Debug, Default)]
+struct Sequences {
+    known: Mutex<BTreeMap<u64, u32>>,
+    /// Held while Lustre is asked; counts how often it was.
+    asking: Mutex<u64>,
+}
+
+/// Sequences that are remembered. One is some 100,000 files of one client.
+const MOST_SEQUENCES: usize = 100_000;
 
 impl Intake {
     /// For this file system.
     pub fn new(fsname: &str, mount: Option<CurrentMount>, settings: watch::Receiver<Settings>) -> Self {
-        Self { fsname: fsname.into(), mount, settings }
+        Self { fsname: fsname.into(), mount, settings, mdts: Arc::default(), sequences: Arc::default() }
     }
 
     /// Begins a listing: of some MDTs, whose requests may be adopted as configured. Asks the kernel for a name and reads a
@@ -99,6 +118,54 @@ impl Intake {
     /// What may be adopted where somebody says so for one listing. Asks and reads as [`Intake::begin`] does.
     pub fn adopt(&self, whose: Whose) -> Adopt {
         whose.on(self.mount.as_ref().map(CurrentMount::get).as_deref())
+    }
+
+    /// Takes note of what MDTs are set to, and says once in the log what looks wrong. Returns how often requests are to be kept
+    /// alive.
+    pub fn learn(&self, found: &Tunables) -> Option<Duration> {
+        let mut known = self.mdts.lock();
+        let before = known.clone();
+        known.merge(found);
+        for remark in known.remarks(&before) {
+            tracing::warn!("{remark}");
+        }
+        known.shortest_timeout()
+    }
+
+    /// What may keep MDTs from handing out requests: it is known where they or their settings were listed. `given` says how many
+    /// each has handed to us that have not ended.
+    pub fn obstacles(&self, given: &BTreeMap<u32, u64>) -> Vec<Remark> {
+        self.mdts.lock().obstacles(given)
+    }
+
+    /// Asks Lustre on which MDTs these sequences of FIDs are. Waits while an MDT is away that has to say so; others do not ask
+    /// meanwhile.
+    pub fn find_mdts(&self, sequences: &BTreeSet<u64>) {
+        let (Some(mount), Some(mut asking)) = (&self.mount, self.sequences.asking.try_lock()) else { return };
+        let mount = mount.get();
+        for &seq in sequences {
+            if !self.sequences.known.lock().contains_key(&seq)
+                && let Ok(mdt) = mount.mdt_of(Fid::new(seq, 1, 0))
+            {
+                let mut known = self.sequences.known.lock();
+                if known.len() >= MOST_SEQUENCES {
+                    known.clear();
+                }
+                known.insert(seq, mdt);
+            }
+        }
+        *asking += 1;
+    }
+
+    /// Where these sequences are, as far as it is known.
+    pub fn known_mdts(&self, sequences: &BTreeSet<u64>) -> BTreeMap<u64, u32> {
+        let known = self.sequences.known.lock();
+        sequences.iter().filter_map(|seq| Some((*seq, *known.get(seq)?))).collect()
+    }
+
+    /// What its MDT still has to do for a file, and whether a copytool was told. Waits while the MDT is away.
+    pub fn action_of(&self, fid: Fid) -> Option<(Action, bool)> {
+        self.mount.as_ref()?.get().action_of(fid).ok().flatten()
     }
 
     /// Name of the file system.

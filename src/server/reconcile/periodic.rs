@@ -7,7 +7,7 @@ use super::command::{self, CommandError};
 use super::{Intake, Settings};
 use crate::hsm::reconcile::Reconcile;
 use crate::hsm::{Event, OperatorReply};
-use crate::lustre::tunables::{self, Tunables};
+use crate::lustre::tunables::Tunables;
 use crate::server::shell::Shell;
 
 /// How often the settings of MDTs on this host are read.
@@ -18,15 +18,13 @@ const LOOK_AT_SYSFS: Duration = Duration::from_secs(60);
 pub struct Periodic {
     shell: Rc<Shell>,
     intake: Intake,
-    /// What the MDTs are set to, as far as anybody said.
-    tunables: Tunables,
     failing: bool,
 }
 
 impl Periodic {
     /// Of listings that are handed in there.
     pub fn new(shell: Rc<Shell>, intake: Intake) -> Self {
-        Self { shell, intake, tunables: Tunables::default(), failing: false }
+        Self { shell, intake, failing: false }
     }
 
     /// Goes on until the task is dropped. `first` is how long to wait before the first run: what movers hold from before
@@ -110,22 +108,16 @@ impl Periodic {
     async fn look_at_sysfs(&mut self) {
         let fsname = self.intake.fsname().to_owned();
         // Reading takes locks in the kernel.
-        let read = tokio::task::spawn_blocking(move || Tunables::read(tunables::SYSFS.as_ref(), &fsname));
+        let read = tokio::task::spawn_blocking(move || Tunables::read_here(&fsname));
         match read.await {
             Ok(Ok(found)) => self.learn(&found),
-            Ok(Err(error)) => tracing::debug!("cannot read {}: {error}", tunables::SYSFS),
+            Ok(Err(error)) => tracing::debug!("cannot read the settings of MDTs: {error}"),
             Err(_) => {}
         }
     }
 
-    fn learn(&mut self, found: &Tunables) {
-        let mut known = self.tunables.clone();
-        known.merge(found);
-        for remark in known.remarks(&self.tunables) {
-            tracing::warn!("{remark}");
-        }
-        self.tunables = known;
-        if let Some(timeout) = self.tunables.shortest_timeout() {
+    fn learn(&self, found: &Tunables) {
+        if let Some(timeout) = self.intake.learn(found) {
             self.shell.handle(Event::RequestTimeout(timeout));
         }
     }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::SystemTime;
 
+use parking_lot::{Mutex, MutexGuard};
 use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::server::AlwaysResolvesServerRawPublicKeys;
@@ -174,7 +175,7 @@ impl Credentials {
 
     fn state(&self) -> MutexGuard<'_, State> {
         // Nothing is ever left half done in it.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -205,7 +206,7 @@ impl State {
 
 /// How to go on with a client that asked for this key.
 fn psk_config(psk: &Psk) -> Result<ServerConfig, rustls::Error> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = crate::security::provider();
     let verifier = OnlyThisKey::new(psk.client_public()?, Arc::clone(&provider));
     let config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])?

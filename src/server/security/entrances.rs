@@ -10,10 +10,16 @@ use tokio::task::AbortHandle;
 use super::credentials::Credentials;
 use super::door::{Door, MOST};
 use super::local::{self, Local};
+use super::policy::Access;
+use crate::config;
 use crate::security::FileError;
 use crate::server::config::Settings;
 use crate::server::listener::{self, Hall};
+use crate::server::local_socket;
 use crate::system::handover::Inherited;
+
+/// The options that say the same as `host` and `port`.
+const HOST_AND_PORT: &str = ", or give -H and -p";
 
 /// Why peers cannot be let in.
 #[derive(Debug, thiserror::Error)]
@@ -87,14 +93,26 @@ impl Entrances {
         for warning in credentials.warnings(SystemTime::now()) {
             tracing::warn!("TLS: {warning}");
         }
-        let mut listen = |port: &String, key, option, what| {
-            listener::adopt_or_bind(inherited, &settings.host, port, what).map_err(|source| {
-                let (host, port) = (settings.host.clone(), port.clone());
-                EntranceError::Listen { host, port, key, option, source }
-            })
+        let refused = |host: &str, port: &str, key, option, source| {
+            let (host, port) = (host.to_owned(), port.to_owned());
+            EntranceError::Listen { host, port, key, option, source }
+        };
+        let hosts = listener::hosts(&settings.host)
+            .map_err(|error| refused(&settings.host, &settings.port, "port", HOST_AND_PORT, error))?;
+        if hosts == config::THIS_HOST && settings.host != hosts {
+            tracing::warn!(
+                "nobody knows the name `{}`, the default of `host`: listening for this host only ({hosts}). For movers of other \
+                 hosts set `host` to a name or address of this one, in {} here and there",
+                settings.host,
+                config::DEFAULT_PATH
+            );
+        }
+        let mut listen = |port: &str, key, option, what| {
+            listener::adopt_or_bind(inherited, &hosts, port, what)
+                .map_err(|source| refused(&hosts, port, key, option, source))
         };
         let plain = if security.plain {
-            Some(listen(&settings.port, "port", ", or give -H and -p", "")?)
+            Some(listen(&settings.port, "port", HOST_AND_PORT, "")?)
         } else {
             tracing::info!("no plain port: `plain off`");
             None
@@ -111,7 +129,11 @@ impl Entrances {
                 }
                 // Nobody asked for it, and nobody needs it.
                 Err(error) if security.local == Default::default() => {
-                    tracing::warn!("no socket for local administrators: {}: {error}", path.display());
+                    tracing::warn!(
+                        "no socket for local administrators at {}: {error} ({})",
+                        path.display(),
+                        local_socket::advice(&error, fsname, "local_socket", "off")
+                    );
                     None
                 }
                 Err(source) => return Err(EntranceError::Local { path, source }),
@@ -126,6 +148,34 @@ impl Entrances {
     /// As duplicating a descriptor.
     pub fn listeners(&self) -> io::Result<Vec<std::net::TcpListener>> {
         self.plain.iter().chain(&self.tls).map(std::net::TcpListener::try_clone).collect()
+    }
+
+    /// Where peers of other hosts come in.
+    pub fn addresses(&self) -> String {
+        let address =
+            |listener: &std::net::TcpListener| listener.local_addr().ok().map(|address| address.to_string());
+        let plain = self.plain.as_ref().and_then(address);
+        let tls = self.tls.as_ref().and_then(address).map(|address| format!("{address} (TLS)"));
+        plain.into_iter().chain(tls).collect::<Vec<_>>().join(" and ")
+    }
+
+    /// Who may do what on the plain port, and the key that says so; `None` without one.
+    pub fn plain_rule(&self) -> Option<String> {
+        let address = self.plain.as_ref()?.local_addr().ok()?;
+        let here = address.ip().is_loopback();
+        let who = if here { "every user of this host" } else { "everybody who reaches it" };
+        let role = self.credentials.policy().plain;
+        let rule = match role {
+            Access::Admin => {
+                "may do everything, lock the daemon and empty its queues too; `plain_role mover` leaves that to \
+                              administrators"
+            }
+            Access::Mover => "may be a mover; the rest is for administrators",
+            Access::ReadOnly => {
+                "may look at the status; the rest is for movers and administrators with TLS, and for root here"
+            }
+        };
+        Some(format!("port {} is plain (plain_role {role}): {who} {rule}", address.port()))
     }
 
     /// How many of the files that may be open are for handshakes, which are no connections yet.

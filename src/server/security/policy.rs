@@ -71,6 +71,10 @@ impl fmt::Display for Principal {
     }
 }
 
+/// What whoever wants more than a mover on the plain port is told.
+const NOT_FOR_EVERYBODY: &str = "not permitted for the role mover, which everybody has on the plain port; root of the daemon's \
+                                 host may, with -H /run/coordinatool/mover-FSNAME.sock";
+
 /// What is configured.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Policy {
@@ -140,6 +144,7 @@ impl Policy {
         let refuse = |why| Err(Refusal { command: command(message), why });
         if access < needed(message) {
             return refuse(match access {
+                Access::Mover if *principal == Principal::Plain => NOT_FOR_EVERYBODY,
                 Access::ReadOnly => "not permitted for the role read_only",
                 Access::Mover => "not permitted for the role mover",
                 Access::Admin => "not permitted",
@@ -252,10 +257,7 @@ mod tests {
             }
         }
         let refused = policy.may(&Principal::Plain, Access::Mover, &Message::Lock(None)).unwrap_err();
-        assert_eq!(
-            refused.reply(),
-            Reply::Error { command: "lock", status: 1, error: "not permitted for the role mover" }
-        );
+        assert_eq!(refused.reply(), Reply::Error { command: "lock", status: 1, error: NOT_FOR_EVERYBODY });
         let refused = policy.may(&Principal::Plain, Access::Mover, &Message::Queue(Queue::default()));
         assert!(matches!(refused.unwrap_err().reply(), Reply::Error { status: -1, .. }));
     }

@@ -6,6 +6,7 @@ use super::credentials::Sources;
 use super::policy::{Access, Policy};
 use crate::config::{Problem, parse_port, parse_switch};
 use crate::security::{DEFAULT_TLS_PORT, PREFIX, SOCKETS};
+use crate::server::config::movers;
 use crate::tls::Paths;
 
 /// Everything that is configured about security.
@@ -111,11 +112,12 @@ impl SecuritySettings {
         } else {
             Some(role.parse().map_err(|error| format!("{error}; `none` bars the name"))?)
         };
-        let name = name.to_ascii_lowercase();
-        match self.policy.roles.insert(name.clone(), access) {
-            Some(before) if before != access => Err(format!("`{name}` was given another role before")),
-            _ => Ok(()),
+        for name in movers::names(&name.to_ascii_lowercase())? {
+            if self.policy.roles.insert(name.clone(), access).is_some_and(|before| before != access) {
+                return Err(format!("`{name}` was given another role before"));
+            }
         }
+        Ok(())
     }
 
     fn local_socket(&mut self, value: &str) -> Result<(), String> {

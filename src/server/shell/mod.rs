@@ -19,6 +19,7 @@ pub use self::storing::StoreState;
 use super::committer::Committer;
 use super::connection::Connection;
 use super::outbox::SLICE;
+use super::record::Record;
 use super::reporting::Reporting;
 use super::security::Policy;
 use crate::hsm::effect::Reply;
@@ -101,6 +102,7 @@ struct Inner {
     operators: BTreeMap<AskId, oneshot::Sender<OperatorReply>>,
     asks: u64,
     reporting: Option<Reporting>,
+    record: Option<Record>,
     terminate: bool,
     /// The snapshot that the store wants, and where its next part begins.
     snapshot: Option<(u64, u32)>,
@@ -142,6 +144,7 @@ impl Shell {
             operators: BTreeMap::new(),
             asks: 0,
             reporting,
+            record: None,
             terminate: false,
             snapshot: None,
             store_health: Health::default(),
@@ -168,6 +171,18 @@ impl Shell {
             inner.files = Some(files);
         }
         self.release();
+    }
+
+    /// From now on what ends is recorded.
+    pub fn record_to(&self, record: Record) {
+        let mut inner = self.inner.borrow_mut();
+        inner.core.record_ends();
+        inner.record = Some(record);
+    }
+
+    /// Hands out the record, to be closed.
+    pub fn take_record(&self) -> Option<Record> {
+        self.inner.borrow_mut().record.take()
     }
 
     /// Gives the core an event and carries out what follows; nothing after [`Shell::take_outputs`].
@@ -352,8 +367,11 @@ impl Inner {
         (ask, reply)
     }
 
-    /// Tells those who follow what happened; nobody collects it when there is nobody left.
+    /// Tells the record and those who follow what happened; nobody collects it when there is nobody left.
     fn tell_followers(&mut self) {
+        if let (Some(record), Some(ended)) = (&self.record, self.core.unrecorded()) {
+            record.add(ended);
+        }
         let Some(followers) = &self.followers else { return };
         if followers.receiver_count() == 0 {
             self.core.watch(false);

@@ -153,6 +153,7 @@ impl World {
         let link = self.net.connect();
         self.link_owner.insert(link, Owner::Mover { mover, life, conn });
         self.link_boot.insert(link, self.boots);
+        self.archives.mover_came();
         let clock = self.clock();
         if let Some(daemon) = &mut self.daemon {
             daemon.accept(clock, link, format!("mover{mover}:{}", link.0))?;
@@ -175,6 +176,7 @@ impl World {
             let Some(item) = ActionItem::from_list(&list, item) else { continue };
             self.note(format_args!("mover{mover}: gets {} {}", item.action, item.key()));
             self.is_durable(&item)?;
+            self.not_full(mover, &item)?;
             self.lose_host_after(item.key());
             let since = self.known_since();
             let Some(state) = self.movers.get_mut(mover) else { return Ok(()) };
@@ -301,7 +303,11 @@ impl World {
             self.call(client, read, Then::Readable { mover, life, attempt: number });
             return Ok(());
         }
-        let error = if self.copy_fails(mover) { EIO } else { self.copy(&attempt)? };
+        let error = match self.cannot_write(mover, item) {
+            0 if self.copy_fails(mover) => EIO,
+            0 => self.copy(&attempt)?,
+            errno => errno,
+        };
         if let Some(attempt) = self.movers.get_mut(mover).and_then(|m| m.attempts.get_mut(&number)) {
             attempt.error = error;
         }
@@ -399,7 +405,7 @@ impl World {
 
     pub(super) fn ended(&mut self, mover: usize, number: u64, errno: i32) -> Result<(), String> {
         let Some(state) = self.movers.get_mut(mover) else { return Ok(()) };
-        let client = state.client;
+        let (client, c) = (state.client, state.plan.c);
         let Some(attempt) = state.attempts.remove(&number) else { return Ok(()) };
         if let Some(volatile) = attempt.volatile {
             self.call(client, Call::Close { fid: volatile }, Then::Nobody);
@@ -408,8 +414,16 @@ impl World {
             // Refused while the end was under way: what the MDT said is no business of the daemon's any more.
             return Ok(());
         }
-        let status = if attempt.error != 0 { attempt.error } else { errno };
+        let refused =
+            errno != 0 && !c && attempt.item.action != Action::Restore && attempt.error != ECANCELED;
+        let status = match attempt.error {
+            0 => errno,
+            _ if refused => ENOENT,
+            error => error,
+        };
         self.note(format_args!("mover{mover}: ended {} with {status}", attempt.item.key()));
+        // What was cancelled had ended for the daemon.
+        self.archive_ended(mover, &attempt.item, if attempt.cancel_acked { ECANCELED } else { status });
         let (key, dfid) = (attempt.item.key(), attempt.item.dfid);
         if self.end_is_lost(mover) {
             return self.shim(mover, Event::Abandoned { key });
@@ -419,7 +433,6 @@ impl World {
             self.given_up.insert(key);
         }
         // C movers cannot say it.
-        let c = self.movers.get(mover).is_some_and(|mover| mover.plan.c);
         let refused = attempt.error == 0 && status != 0;
         let unheard = refused && !c;
         if refused && c {

@@ -84,6 +84,20 @@ impl World {
         self.after(delay, Task::MdtStart { mdt });
     }
 
+    /// An MDT that starts evicts clients that have not recovered in time: what they ask of it fails with EIO.
+    pub(super) fn evict_movers(&mut self, mdt: u32) {
+        for mover in 0..self.movers.len() {
+            if !self.eviction_rng.one_in(4) {
+                continue;
+            }
+            let Some(state) = self.movers.get(mover) else { continue };
+            let (client, busy) = (state.client, !state.attempts.is_empty());
+            self.report.evicted_busy += u64::from(busy);
+            self.note(format_args!("MDT{mdt} evicts mover{mover}"));
+            self.mdt_event(FsEvent::Evict { client, mdt: Some(mdt) });
+        }
+    }
+
     /// From now on nothing goes wrong any more: everything must come to an end.
     pub(super) fn calm_down(&mut self) -> Result<(), String> {
         self.note(format_args!("calm"));
@@ -93,6 +107,7 @@ impl World {
         self.stop_at_renewal = false;
         self.lose_host_soon = false;
         self.slow_until = 0;
+        self.archives.open();
         self.movers.iter_mut().for_each(|mover| mover.paused_until = 0);
         self.after(0, Task::DaemonStart);
         for mover in 0..self.movers.len() {

@@ -115,6 +115,9 @@ impl World {
 
     /// Bytes that the daemon died with before it had read them.
     pub(super) fn lost_in_the_pipe(&mut self, bytes: &[u8]) {
+        if self.calm && self.unaided() {
+            self.after(45 * SECOND, self.catch_up());
+        }
         self.report.frames_lost += 1;
         let Ok(Some((Frame::ActionList(list), _))) = kuc::next_frame(bytes) else { return };
         let Ok(list) = ActionList::parse(list) else { return };

@@ -1,5 +1,6 @@
 //! The HSM coordinator in its world: daemon, movers, MDTs, store, network, users, and what goes wrong.
 
+mod archives;
 mod copytool;
 mod daemon;
 mod durable;

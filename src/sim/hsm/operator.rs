@@ -1,8 +1,9 @@
 //! The operator: looks at the status, locks and unlocks, and queues what the MDTs show as active.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::world::{Owner, Task, World};
+use crate::hsm::RequestKey;
 use crate::hsm::event::Lock;
 use crate::lustre::active_requests::{Line, State, parse_line};
 use crate::sim::network::{Arrival, End, LinkId};
@@ -24,6 +25,8 @@ pub enum Errand {
 #[derive(Debug, Default)]
 pub struct Operator {
     sessions: BTreeMap<LinkId, (Errand, Decoder)>,
+    /// What was handed in from lists.
+    pub(super) listed: BTreeSet<RequestKey>,
 }
 
 impl World {
@@ -46,6 +49,7 @@ impl World {
                             if matches!(record.state, State::Active { canceled: false, .. }) =>
                         {
                             queue.item(&record.item, &mut bytes);
+                            self.operator.listed.insert(record.item.key());
                             self.report.requeued += 1;
                         }
                         _ => {}

@@ -71,6 +71,8 @@ report! {
     delivered_twice: "lists delivered twice", true;
     /// Restarts of an MDT while it had requests in memory.
     mdt_restart_busy: "MDT restarts with requests", true;
+    /// Movers that an MDT evicted when it restarted, while they had work.
+    evicted_busy: "evictions of movers with work", true;
     /// Cancels asked for.
     cancels: "cancels", true;
     /// Files changed while they were being archived.
@@ -99,6 +101,10 @@ report! {
     letters: "failed requests ordered back or away", true;
     /// Copies that failed for their mover's sake.
     sick: "copies failed by a sick mover", true;
+    /// Copies that failed because their archive took nothing.
+    unwritable: "copies to an archive that takes nothing", true;
+    /// Times that a mover was kept from an archive for that.
+    archive_pauses: "pauses of archives", true;
     /// Failed requests that the daemon had the MDT take again.
     retried: "failed requests taken again", true;
     /// Movers put into quarantine.

@@ -20,6 +20,7 @@ impl World {
         self.report.unbound += counters.unbound;
         self.report.retried += counters.retried;
         self.report.quarantines += counters.quarantines;
+        self.report.archive_pauses += counters.archive_pauses;
         self.report.limited += counters.limited;
     }
 

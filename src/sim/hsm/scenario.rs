@@ -40,6 +40,8 @@ pub struct Scenario {
     pub net_delay: u64,
     /// Longest time of a sync, in nanoseconds.
     pub sync_delay: u64,
+    /// Whether archives are full now and then.
+    pub archives_fill: bool,
     /// What operators order.
     pub orders: OrderPlan,
     /// Timeouts and comparisons.
@@ -116,6 +118,7 @@ impl Scenario {
             config.reporting_interval = Duration::from_secs(rng.between(0, 5));
         }
         let mut scenario = Self {
+            archives_fill: false,
             orders: OrderPlan::default(),
             watch: WatchPlan::default(),
             config,
@@ -137,6 +140,7 @@ impl Scenario {
         super::outages::draw(seed, &mut scenario);
         super::orphans::draw(seed, &mut scenario.movers);
         super::habits::draw(seed, &mut scenario);
+        super::archives::draw(seed, &mut scenario);
         scenario
     }
 

@@ -21,7 +21,8 @@ const ECANCELED: i32 = 125;
 fn mdt_call(call: &LustreCall) -> Call {
     match call {
         LustreCall::KeepAlive { key, .. } => Call::Progress(mdt::Progress::keepalive(key.fid, key.cookie)),
-        LustreCall::State { key, .. } => Call::StateGet { fid: key.fid },
+        LustreCall::State { key, .. } | LustreCall::Released { key, .. } => Call::StateGet { fid: key.fid },
+        LustreCall::Logged { key, .. } => Call::CurrentAction { fid: key.fid },
         LustreCall::Request { item, .. } => {
             let extent = mdt::Extent { offset: item.extent_offset, length: item.extent_length };
             Call::Request(mdt::UserRequest {
@@ -35,6 +36,15 @@ fn mdt_call(call: &LustreCall) -> Call {
     }
 }
 
+fn hsm_action(action: mdt::Action) -> Option<Action> {
+    match action {
+        mdt::Action::Archive => Some(Action::Archive),
+        mdt::Action::Restore => Some(Action::Restore),
+        mdt::Action::Remove => Some(Action::Remove),
+        mdt::Action::Cancel => None,
+    }
+}
+
 /// What the MDTs say, as the daemon understands it.
 pub(super) fn answer_of(call: &LustreCall, result: Result<mdt::Answer, mdt::Errno>) -> LustreAnswer {
     match (call, result) {
@@ -43,6 +53,15 @@ pub(super) fn answer_of(call: &LustreCall, result: Result<mdt::Answer, mdt::Errn
             let state = FileState { states: state.flags, archive_id: state.archive_id };
             LustreAnswer::State { key: *key, number: *number, state: Ok(state) }
         }
+        (LustreCall::Released { key, number }, Ok(mdt::Answer::State(state))) => {
+            let released = state.flags & lustreapi_sys::abi::HS_RELEASED != 0;
+            LustreAnswer::Released { key: *key, number: *number, released: Ok(released.then(String::new)) }
+        }
+        (LustreCall::Logged { key, number }, Ok(mdt::Answer::Action(current))) => LustreAnswer::Logged {
+            key: *key,
+            number: *number,
+            logged: Ok(current.action.and_then(hsm_action)),
+        },
         (call, Ok(_)) => call.answer(0),
     }
 }
@@ -141,7 +160,11 @@ impl World {
 
     pub(super) fn register(&mut self, boot: u64) {
         if self.daemon.as_ref().is_some_and(|d| d.boot == boot) {
-            self.call(DAEMON, Call::Register { archives: Vec::new() }, Then::Registered { boot });
+            self.call(
+                DAEMON,
+                Call::Register { receiver: 1, archives: Vec::new() },
+                Then::Registered { boot },
+            );
         }
     }
 
@@ -189,7 +212,7 @@ impl World {
             let delay = self.rng.below(SECOND);
             self.net.cut(self.now, link, delay, 0);
         }
-        self.call(DAEMON, Call::Unregister, Then::Nobody);
+        self.call(DAEMON, Call::Unregister { receiver: 1 }, Then::Nobody);
         let delay = self.rng.between(SECOND / 100, 8 * SECOND);
         self.after(delay, Task::DaemonStart);
         Ok(())

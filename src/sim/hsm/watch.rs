@@ -128,6 +128,11 @@ impl World {
         // may refuse to take them again.
         let key = RequestKey { cookie: entry.cookie, fid: entry.fid };
         let excused = cancelled || self.given_up.contains(&key) || (!self.scenario.store && self.boots > 1);
+        // What is known from a list only is asked for anew if the MDT's log has it, and that tells one action of a file.
+        let hidden = self.operator.listed.contains(&key)
+            && self.fs.ledger().any(|other| {
+                other.fid == entry.fid && other.mdt == entry.mdt && other.action != entry.action
+            });
         // A file whose request was looked into after an end with ENOENT is not looked into again for a day: a copytool that
         // always says so would be asked for ever. Only movers of the C version cannot say that it was the MDT that refused.
         let twice = self.unsaid.contains(&key)
@@ -146,7 +151,7 @@ impl World {
                 && other.status == RecordStatus::Succeed
         });
         let unwanted = entry.action == Action::Archive && removed;
-        if done || excused || twice || unwanted {
+        if done || excused || hidden || twice || unwanted {
             return Ok(false);
         }
         Err(format!(

@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 use lustre_sim::mdt::{self, Call, CallId, ClientId, Cred, FileSystem, FsConfig, FsEvent, Params, Time};
 use lustreapi_sys::Fid;
 
+use super::archives::Archives;
 use super::daemon::Daemon;
 use super::durable::Promised;
 use super::exclusive::Began;
@@ -89,6 +90,8 @@ pub(super) enum Task {
     Located { boot: u64, found: (RequestKey, Located) },
     /// The daemon learns how full the file system is.
     Space,
+    /// An archive is full from now on.
+    CloseArchive,
     /// From now on nothing goes wrong any more.
     Calm,
 }
@@ -188,6 +191,8 @@ pub(super) struct World {
     pub removed: BTreeSet<Fid>,
     /// Files that Lustre made dirty although they are released, after an end that a mover gave.
     pub locked: BTreeSet<Fid>,
+    /// What is wrong with the archives.
+    pub archives: Archives,
     /// What the back end holds.
     pub backend: BTreeMap<Fid, u64>,
     /// Restores that are bound to a mover of which the daemon has forgotten that it had them.
@@ -206,6 +211,8 @@ pub(super) struct World {
     pub outage_rng: Rng,
     /// For habits of copytools and what processes suffer.
     pub habit_rng: Rng,
+    /// For clients that MDTs evict when they restart.
+    pub eviction_rng: Rng,
     /// For owners and tapes.
     pub site_rng: Rng,
     /// For orders and what leads to them.
@@ -248,8 +255,10 @@ impl World {
             watch_rng: Rng::stream(seed, "watch, later"),
             outage_rng: Rng::stream(seed, "outages, later"),
             habit_rng: Rng::stream(seed, "habits"),
+            eviction_rng: Rng::stream(seed, "evictions"),
             site_rng: Rng::stream(seed, "site, later"),
             order_rng: Rng::stream(seed, "operators"),
+            archives: Archives::new(seed),
             scenario,
             seed,
             agenda: BTreeMap::new(),
@@ -311,6 +320,9 @@ impl World {
         }
         if world.scenario.fault_every > 0 {
             world.after(world.scenario.fault_every, Task::Fault);
+        }
+        if world.scenario.archives_fill {
+            world.after(10 * SECOND, Task::CloseArchive);
         }
         if world.scenario.orders.every > 0 {
             world.after(world.scenario.orders.every, Task::Orders);
@@ -541,8 +553,8 @@ impl World {
             Task::Fault => return self.fault(),
             Task::MdtStart { mdt } => {
                 self.note(format_args!("MDT{mdt} is up"));
-                let time = self.time();
-                self.fs.handle(time, FsEvent::StartMdt(mdt), &mut self.fs_effects);
+                self.evict_movers(mdt);
+                self.mdt_event(FsEvent::StartMdt(mdt));
             }
             Task::LoseHost => return self.lose_host(),
             Task::StopMovers { mdt } => self.stop_movers_of(mdt),
@@ -565,6 +577,7 @@ impl World {
             Task::RedisBack { loss } => self.redis_back(loss),
             Task::Tend => return self.tend_redis(),
             Task::Space => return self.measure_space(),
+            Task::CloseArchive => self.close_archive(),
             Task::Calm => return self.calm_down(),
         }
         Ok(())

@@ -6,10 +6,9 @@
 
 use std::time::{Duration, Instant};
 
-use redis::RedisError;
-
 use super::batch::Batch;
 use super::link::{Connecting, Server};
+use super::message::{Command, FromValue, Pipe, RedisError};
 use super::meta::{self, Meta};
 use super::names::Hash;
 use super::replay::Plan;
@@ -319,7 +318,7 @@ impl RedisStore {
     /// Empties the keys that a snapshot is put together in.
     fn begin_anew(&mut self) -> Result<(), RedisError> {
         self.places.clear();
-        let mut unlink = redis::cmd("UNLINK");
+        let mut unlink = Command::new("UNLINK");
         for hash in Hash::ALL {
             unlink.arg(self.names.hash_in_the_making(hash));
         }
@@ -341,16 +340,15 @@ impl RedisStore {
     /// Everything is in redis: says so there, and forgets the spill.
     fn finish(&mut self, anew: bool) -> Result<(), RedisError> {
         let stamp = self.confirmed.at(self.attempted + 1);
-        let mut pipe = redis::pipe();
-        pipe.atomic();
+        let mut pipe = Pipe::atomic();
         if anew {
-            let mut exist = redis::pipe();
+            let mut exist = Pipe::default();
             for hash in Hash::ALL {
                 exist.cmd("EXISTS").arg(self.names.hash_in_the_making(hash));
             }
             let exist = self.linked()?.send(&exist)?;
             for (hash, exists) in Hash::ALL.into_iter().zip(exist) {
-                let exists: bool = redis::from_redis_value(exists)?;
+                let exists = bool::from_value(exists)?;
                 let (new, old) = (self.names.hash_in_the_making(hash), self.names.hash(hash));
                 if exists {
                     pipe.cmd("RENAME").arg(new).arg(old);
@@ -366,7 +364,7 @@ impl RedisStore {
             let before = meta::stamp_of_all_read(self.linked()?.send(&pipe)?);
             if !self.spill_head().follows(before) {
                 // Our stamp must not stand there as if nothing had happened.
-                let mut forget = redis::cmd("DEL");
+                let mut forget = Command::new("DEL");
                 forget.arg(self.names.meta());
                 self.linked()?.ask::<()>(&forget)?;
                 return Err(std::io::Error::other(

@@ -3,9 +3,8 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use redis::RedisError;
-
 use super::link::{Link, Server};
+use super::message::{Command, RedisError};
 
 /// How often the server is asked.
 const CHECK: Duration = Duration::from_secs(60);
@@ -55,7 +54,7 @@ impl Durability {
 
 fn ask(link: &mut Link) -> Result<Vec<String>, RedisError> {
     // Users of shared servers may not be allowed to ask.
-    let info: String = match link.ask(&redis::cmd("INFO")) {
+    let info: String = match link.ask(&Command::new("INFO")) {
         Ok(info) => info,
         Err(error) if error.is_io_error() => return Err(error),
         Err(error) => {
@@ -65,7 +64,7 @@ fn ask(link: &mut Link) -> Result<Vec<String>, RedisError> {
         }
     };
     let info: HashMap<&str, &str> = info.lines().filter_map(|line| line.trim_end().split_once(':')).collect();
-    let mut config = redis::cmd("CONFIG");
+    let mut config = Command::new("CONFIG");
     config.arg("GET").arg("append*");
     let config = match link.ask::<HashMap<String, String>>(&config) {
         Ok(config) => Some(config),

@@ -5,9 +5,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use redis::RedisError;
-
 use super::link::{ANSWER, Answer};
+use super::message::RedisError;
 use super::meta::{self, Stamp};
 use super::recovery::not_connected;
 use super::resp::too_late;
@@ -215,15 +214,14 @@ mod tests {
     use std::os::unix::net::{UnixListener, UnixStream};
     use std::thread::JoinHandle;
 
-    use lustreapi_sys::Fid;
-    use redis::Value;
-
     use super::super::link::Server;
+    use super::super::message::Value;
     use super::super::resp::Reader;
     use super::super::store::Options;
     use super::*;
     use crate::hsm::{Action, ActionItem};
     use crate::store::Store;
+    use lustreapi_sys::Fid;
 
     /// What a played server does with a transaction.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -241,7 +239,7 @@ mod tests {
         script: Vec<Play>,
     ) -> JoinHandle<(Vec<usize>, String)> {
         let word = |value: &Value| match value {
-            Value::BulkString(bytes) => String::from_utf8_lossy(bytes).into_owned(),
+            Value::Text(bytes) => String::from_utf8_lossy(bytes).into_owned(),
             other => panic!("{other:?}"),
         };
         // Whoever has sent all this may be gone: what it sent is carried out all the same.

@@ -2,15 +2,15 @@
 
 use std::fmt;
 use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
 use std::sync::mpsc::{self, Receiver, TryRecvError};
 use std::time::{Duration, Instant};
 
-use redis::{RedisError, Value};
 use rustix::net::sockopt::{self, Timeout};
 
+use super::message::{Command, FromValue, Pipe, RedisError, Value};
 use super::resp::Reader;
 use super::scan::Scanner;
 use super::transaction::Transaction;
@@ -47,9 +47,18 @@ impl Socket {
     }
 }
 
+/// `localhost` is this host, whether or not anybody knows the name (RFC 6761, 6.3).
+fn addresses(host: &str, port: u16, found: io::Result<Vec<SocketAddr>>) -> io::Result<Vec<SocketAddr>> {
+    match found {
+        Err(_) if host.eq_ignore_ascii_case("localhost") => Ok(vec![(Ipv4Addr::LOCALHOST, port).into()]),
+        found => found,
+    }
+}
+
 fn connect_tcp(host: &str, port: u16) -> io::Result<TcpStream> {
     let mut last = None;
-    for address in (host, port).to_socket_addrs()? {
+    let found = (host, port).to_socket_addrs().map(Iterator::collect);
+    for address in addresses(host, port, found)? {
         match TcpStream::connect_timeout(&address, CONNECT) {
             Ok(stream) => {
                 stream.set_nodelay(true)?;
@@ -134,7 +143,7 @@ impl Server {
     pub fn connect(&self) -> Result<Link, RedisError> {
         let mut link = Link { input: Reader::new(Socket::connect(&self.host, self.port)?) };
         if let Some(password) = &self.password {
-            let mut auth = redis::cmd("AUTH");
+            let mut auth = Command::new("AUTH");
             if let Some(user) = &self.user {
                 auth.arg(user);
             }
@@ -177,7 +186,9 @@ impl Server {
 
 /// Whether an error of [`Server::connect`] says that nobody listens there, rather than that somebody refuses us.
 pub fn nobody_listens(error: &RedisError) -> bool {
-    error.is_connection_refusal()
+    // Without a server there is no unix socket either.
+    use io::ErrorKind::{ConnectionRefused, NotFound};
+    matches!(error, RedisError::Io(error) if matches!(error.kind(), ConnectionRefused | NotFound))
 }
 
 /// Whether an error says that the server answers but takes nothing now: its memory or its disk is full, or it is a replica.
@@ -251,7 +262,7 @@ impl Answer {
     fn take(&mut self, value: Value) {
         self.left -= 1;
         match value {
-            Value::ServerError(error) => drop(self.refused.get_or_insert(RedisError::from(error))),
+            Value::Error(text) => drop(self.refused.get_or_insert(RedisError::Refused(text))),
             // What comes before the last one only says that the commands were taken.
             value if self.transaction => self.results = vec![value],
             value => self.results.push(value),
@@ -272,7 +283,7 @@ impl Answer {
                 }
             };
         }
-        results.into_iter().map(Value::extract_error).collect()
+        results.into_iter().map(Value::or_error).collect()
     }
 }
 
@@ -293,14 +304,10 @@ impl Link {
     /// # Errors
     /// Of the connection, or the first one of the commands; in a transaction none of them was carried out then, unless one
     /// met a key of another type.
-    pub fn send(&mut self, pipe: &redis::Pipeline) -> Result<Vec<Value>, RedisError> {
-        self.write(&pipe.get_packed_pipeline())?;
-        let commands = pipe.len();
-        self.answer(if pipe.is_transaction() {
-            Answer::of_transaction(commands)
-        } else {
-            Answer::of(commands)
-        })
+    pub fn send(&mut self, pipe: &Pipe) -> Result<Vec<Value>, RedisError> {
+        self.write(&pipe.bytes())?;
+        let commands = pipe.commands().len();
+        self.answer(if pipe.is_atomic() { Answer::of_transaction(commands) } else { Answer::of(commands) })
     }
 
     /// Sends a transaction and gives the results of its commands.
@@ -372,9 +379,11 @@ impl Link {
     ///
     /// # Errors
     /// Of the connection or of the command.
-    pub fn ask<T: redis::FromRedisValue>(&mut self, command: &redis::Cmd) -> Result<T, RedisError> {
-        self.write(&command.get_packed_command())?;
-        Ok(redis::from_redis_value(self.input.value()?.extract_error()?)?)
+    pub fn ask<T: FromValue>(&mut self, command: &Command) -> Result<T, RedisError> {
+        let mut bytes = Vec::new();
+        command.push(&mut bytes);
+        self.write(&bytes)?;
+        T::from_value(self.input.value()?.or_error()?)
     }
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -387,13 +396,11 @@ impl Link {
 
 #[cfg(test)]
 mod tests {
-    use redis::{ErrorKind, ServerErrorKind};
-
     use super::*;
 
     #[test]
     fn a_server_that_loads_is_asked_again_and_others_are_not() {
-        let loading = || RedisError::from((ErrorKind::Server(ServerErrorKind::BusyLoading), "loading"));
+        let loading = || RedisError::Refused("LOADING Redis is loading the dataset in memory".into());
         let mut asked = 0;
         let answer = once_loaded(|| {
             asked += 1;
@@ -403,7 +410,7 @@ mod tests {
         let mut asked = 0;
         let refused: Result<(), _> = once_loaded(|| {
             asked += 1;
-            Err(RedisError::from((ErrorKind::AuthenticationFailed, "no")))
+            Err(RedisError::Refused("WRONGPASS no".into()))
         });
         assert!(refused.is_err() && asked == 1);
     }

@@ -3,9 +3,8 @@
 use std::collections::HashMap;
 use std::fmt;
 
-use redis::{Pipeline, RedisError, Value, from_redis_value};
-
 use super::link::{Link, Server};
+use super::message::{Command, FromValue, Pipe, RedisError, Value};
 use super::names::{CANARY, Hash, Names};
 use crate::store::StoreError;
 
@@ -82,13 +81,13 @@ impl Meta {
     /// # Errors
     /// Of the connection, or where a key has another type.
     pub fn read(link: &mut Link, names: &Names) -> Result<Self, RedisError> {
-        let mut pipe = redis::pipe();
+        let mut pipe = Pipe::default();
         pipe.cmd("HGETALL").arg(names.meta());
         pipe.cmd("HEXISTS").arg(names.hash(Hash::Assigned)).arg(CANARY);
         let mut results = link.send(&pipe)?.into_iter();
         let mut next = || results.next().unwrap_or(Value::Nil);
-        let fields: HashMap<String, String> = from_redis_value(next())?;
-        let canary: bool = from_redis_value(next())?;
+        let fields: HashMap<String, String> = FromValue::from_value(next())?;
+        let canary: bool = FromValue::from_value(next())?;
         let stamp = |field| fields.get(field).and_then(|text: &String| Stamp::parse(text));
         Ok(Self {
             version: fields.get(FIELD_VERSION).cloned(),
@@ -144,7 +143,7 @@ impl Meta {
 /// # Errors
 /// Of the connection.
 pub fn process(link: &mut Link) -> Result<Option<String>, RedisError> {
-    match link.ask::<String>(redis::cmd("INFO").arg("server")) {
+    match link.ask::<String>(Command::new("INFO").arg("server")) {
         Ok(info) => Ok(run_id(&info)),
         Err(error) if error.is_io_error() => Err(error),
         Err(_) => Ok(None),
@@ -157,18 +156,18 @@ fn run_id(info: &str) -> Option<String> {
 }
 
 /// Adds the command that reads the stamp.
-pub fn read_stamp(names: &Names, pipe: &mut Pipeline) {
+pub fn read_stamp(names: &Names, pipe: &mut Pipe) {
     pipe.cmd("HGET").arg(names.meta()).arg(FIELD_STAMP);
 }
 
 /// The stamp that the first command of a transaction read.
 pub fn stamp_read(results: Vec<Value>) -> Option<Stamp> {
-    let text: Option<String> = from_redis_value(results.into_iter().next()?).ok()?;
-    Stamp::parse(&text?)
+    let text = String::from_value(results.into_iter().next()?).ok()?;
+    Stamp::parse(&text)
 }
 
 /// Adds the commands that read [`Meta::stamp_of_all`].
-pub fn read_stamp_of_all(names: &Names, pipe: &mut Pipeline) {
+pub fn read_stamp_of_all(names: &Names, pipe: &mut Pipe) {
     read_stamp(names, pipe);
     for field in [FIELD_VERSION, FIELD_FSNAME] {
         pipe.cmd("HEXISTS").arg(names.meta()).arg(field);
@@ -183,24 +182,24 @@ pub fn stamp_of_all_read(results: Vec<Value>) -> Option<Stamp> {
 }
 
 /// Adds the command that writes the stamp.
-pub fn write_stamp(names: &Names, stamp: Stamp, pipe: &mut Pipeline) {
+pub fn write_stamp(names: &Names, stamp: Stamp, pipe: &mut Pipe) {
     pipe.cmd("HSET").arg(names.meta()).arg(FIELD_STAMP).arg(stamp.to_string());
 }
 
 /// Adds the commands that take the namespace over.
-pub fn write_all(names: &Names, fsname: &str, stamp: Stamp, pipe: &mut Pipeline) {
-    pipe.cmd("HSET").arg(names.meta());
-    pipe.arg(FIELD_VERSION).arg(VERSION).arg(FIELD_FSNAME).arg(fsname);
-    pipe.arg(FIELD_STAMP).arg(stamp.to_string());
+pub fn write_all(names: &Names, fsname: &str, stamp: Stamp, pipe: &mut Pipe) {
+    let set = pipe.cmd("HSET").arg(names.meta());
+    set.arg(FIELD_VERSION).arg(VERSION.to_string()).arg(FIELD_FSNAME).arg(fsname);
+    set.arg(FIELD_STAMP).arg(stamp.to_string());
     pipe.cmd("HDEL").arg(names.meta()).arg(FIELD_CLEAN).arg(FIELD_CLEAN_ON);
     pipe.cmd("HDEL").arg(names.hash(Hash::Assigned)).arg(CANARY);
 }
 
 /// Adds the commands that note a clean stop, on this process of the server.
-pub fn write_clean(names: &Names, stamp: Stamp, process: Option<&str>, pipe: &mut Pipeline) {
-    pipe.cmd("HSET").arg(names.meta()).arg(FIELD_CLEAN).arg(stamp.to_string());
+pub fn write_clean(names: &Names, stamp: Stamp, process: Option<&str>, pipe: &mut Pipe) {
+    let set = pipe.cmd("HSET").arg(names.meta()).arg(FIELD_CLEAN).arg(stamp.to_string());
     if let Some(process) = process {
-        pipe.arg(FIELD_CLEAN_ON).arg(process);
+        set.arg(FIELD_CLEAN_ON).arg(process);
     }
     let value = format!("coordinatool-{:016x}", stamp.run);
     pipe.cmd("HSET").arg(names.hash(Hash::Assigned)).arg(CANARY).arg(value);
@@ -251,7 +250,7 @@ mod tests {
         assert_eq!(Meta { version: None, ..meta.clone() }.stamp_of_all(), None);
         assert_eq!(Meta { fsname: None, ..meta }.stamp_of_all(), None);
         let read = |version, fsname| {
-            let text = Value::BulkString(stamp.to_string().into_bytes());
+            let text = Value::Text(stamp.to_string().into_bytes());
             stamp_of_all_read(vec![text, Value::Int(version), Value::Int(fsname)])
         };
         assert_eq!((read(1, 1), read(1, 0), read(0, 1)), (Some(stamp), None, None));

@@ -7,6 +7,7 @@ mod commands;
 pub mod durability;
 mod in_flight;
 pub mod link;
+pub mod message;
 pub mod meta;
 pub mod names;
 mod quick;
@@ -21,5 +22,6 @@ pub mod transaction;
 pub mod values;
 
 pub use link::{Server, nobody_listens};
+pub use message::RedisError;
 pub use names::{C_NAMESPACE, check_namespace};
 pub use store::{Options, RedisStore};

@@ -2,9 +2,8 @@
 
 use std::collections::HashMap;
 
-use redis::RedisError;
-
 use super::link::{Link, Socket, once_loaded, takes_nothing};
+use super::message::{Command, Pipe, RedisError};
 use super::meta::{self, Meta, Stamp};
 use super::names::{CANARY, Hash, parse_field};
 use super::replay::Earlier;
@@ -71,8 +70,7 @@ impl RedisStore {
     fn take_over(&mut self, meta: &Meta, spilled: Option<u64>) -> Result<(), StoreError> {
         let generation = meta.stamp.map_or(0, |stamp| stamp.generation).max(spilled.unwrap_or(0)) + 1;
         let stamp = Stamp { generation, sequence: 0, ..self.confirmed };
-        let mut pipe = redis::pipe();
-        pipe.atomic();
+        let mut pipe = Pipe::atomic();
         meta::read_stamp(&self.names, &mut pipe);
         meta::write_all(&self.names, &self.fsname, stamp, &mut pipe);
         match self.linked().and_then(|link| link.send(&pipe)) {
@@ -155,7 +153,7 @@ impl RedisStore {
     /// Takes requests away from where they are not, or not any more.
     fn drop_stale(&self, link: &mut Link, stale: &[(RequestKey, Place)]) -> Result<(), RedisError> {
         for part in stale.chunks(SCAN) {
-            let mut pipe = redis::pipe();
+            let mut pipe = Pipe::default();
             for (key, place) in part {
                 let (requests, assigned) = match place {
                     Place::Shared(_) => (Hash::Requests, Hash::Assigned),
@@ -185,7 +183,7 @@ impl RedisStore {
     ) -> Result<(), RedisError> {
         let orphans: Vec<_> = orphans.into_iter().collect();
         for part in orphans.chunks(SCAN) {
-            let mut command = redis::cmd("HDEL");
+            let mut command = Command::new("HDEL");
             command.arg(self.names.hash(hash));
             for (field, mover) in part {
                 tracing::info!(field, mover, "assignment without a request: removed");
@@ -227,7 +225,7 @@ impl RedisStore {
         hash: Hash,
         requests: &mut Requests,
     ) -> Result<(), RedisError> {
-        let mut count = redis::cmd("HLEN");
+        let mut count = Command::new("HLEN");
         requests.expect(from.link.ask(count.arg(self.names.hash(hash)))?);
         self.scan(from, hash, |field, value| {
             let item = values::read_item(hash == Hash::OwnRequests, field, value)?;
@@ -309,8 +307,7 @@ impl RedisStore {
         recovery: &mut Recovery,
     ) -> Result<(), RedisError> {
         let quarantine = self.names.quarantine();
-        let mut pipe = redis::pipe();
-        pipe.atomic();
+        let mut pipe = Pipe::atomic();
         for (field, value, reason) in &bad {
             let mut name = format!("{key}:").into_bytes();
             name.extend_from_slice(field);

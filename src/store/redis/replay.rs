@@ -1,8 +1,7 @@
 //! What an earlier run could not give to redis any more, at the next start.
 
-use redis::RedisError;
-
 use super::link::takes_nothing;
+use super::message::{Command, RedisError};
 use super::meta::Meta;
 use super::names::Hash;
 use super::recovery::not_connected;
@@ -192,7 +191,7 @@ impl RedisStore {
     }
 
     fn unlink_all(&mut self) -> Result<(), RedisError> {
-        let mut unlink = redis::cmd("UNLINK");
+        let mut unlink = Command::new("UNLINK");
         for hash in Hash::ALL {
             unlink.arg(self.names.hash(hash));
         }

@@ -5,10 +5,10 @@ use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Instant;
 
-use redis::{RedisError, Value};
 use rustix::net::RecvFlags;
 
 use super::link::ANSWER;
+use super::message::{RedisError, Value};
 
 /// Bytes that are read at a time.
 const READ: usize = 256 << 10;
@@ -18,6 +18,8 @@ const LONGEST: usize = 512 << 20;
 const LONGEST_LINE: usize = 64 << 10;
 /// The longest answer that is looked at as a whole: all but those to `HSCAN`.
 const LONGEST_ANSWER: usize = 4 << 20;
+/// How deep arrays are in each other: `EXEC` answers with what its commands do.
+const DEEPEST: usize = 8;
 
 /// An answer that nothing can be made of.
 pub(super) fn odd(what: &[u8]) -> io::Error {
@@ -61,27 +63,30 @@ fn string(bytes: &[u8]) -> io::Result<Option<(Range<usize>, usize)>> {
     Ok(Some((begin..end, end + 2)))
 }
 
-/// How long the value at the beginning is, with all that is in it. `None` when it is not all there.
-fn value_len(bytes: &[u8]) -> io::Result<Option<usize>> {
-    let (mut at, mut values) = (0, 1);
-    while values > 0 {
-        let Some((head, used)) = line(&bytes[at..])? else { return Ok(None) };
-        values -= 1;
-        match head.first() {
-            Some(b'+' | b'-' | b':') => at += used,
-            _ if matches!(head, b"$-1" | b"*-1") => at += used,
-            Some(b'$') => match string(&bytes[at..])? {
-                Some((_, used)) => at += used,
-                None => return Ok(None),
-            },
-            Some(b'*') => {
-                values += number(&head[1..]).ok_or_else(|| odd(head))?;
+/// The value at the beginning, in so many arrays, and where the next one begins. `None` when it is not all there.
+fn value(bytes: &[u8], depth: usize) -> io::Result<Option<(Value, usize)>> {
+    let Some((head, mut at)) = line(bytes)? else { return Ok(None) };
+    let text = |text| String::from_utf8_lossy(text).into_owned();
+    let value = match head.split_first() {
+        _ if matches!(head, b"$-1" | b"*-1") => Value::Nil,
+        Some((b'+', word)) => Value::Status(text(word)),
+        Some((b'-', word)) => Value::Error(text(word)),
+        Some((b':', digits)) => Value::Int(text(digits).parse().map_err(|_| odd(head))?),
+        Some((b'$', _)) => {
+            return Ok(string(bytes)?.map(|(at, next)| (Value::Text(bytes[at].to_vec()), next)));
+        }
+        Some((b'*', count)) if depth < DEEPEST => {
+            let mut values = Vec::new();
+            for _ in 0..number(count).ok_or_else(|| odd(head))? {
+                let Some((value, used)) = value(&bytes[at..], depth + 1)? else { return Ok(None) };
+                values.push(value);
                 at += used;
             }
-            _ => return Err(odd(head)),
+            Value::Array(values)
         }
-    }
-    Ok(Some(at))
+        _ => return Err(odd(head)),
+    };
+    Ok(Some((value, at)))
 }
 
 /// What comes from a server.
@@ -126,13 +131,12 @@ impl<S> Reader<S> {
     /// When it is none.
     pub(super) fn next(&mut self) -> Result<Option<Value>, RedisError> {
         let there = &self.bytes[self.at..self.end];
-        let Some(len) = value_len(there)? else {
+        let Some((value, len)) = value(there, 0)? else {
             if there.len() >= LONGEST_ANSWER {
                 return Err(io::Error::other("its answer does not end").into());
             }
             return Ok(None);
         };
-        let value = redis::parse_redis_value(&self.bytes[self.at..self.at + len])?;
         self.at += len;
         Ok(Some(value))
     }
@@ -277,20 +281,19 @@ mod tests {
             let mut reader = Reader::new(Parts(answers, part));
             let all: Vec<Value> = (0..9).map(|_| reader.value().unwrap()).collect();
             let inner = Value::Array(vec![Value::Int(1), Value::Int(2)]);
-            let x = Value::SimpleString("x".into());
+            let x = Value::Status("x".into());
             let want = [
-                Value::Okay,
-                all[1].clone(),
+                Value::Status("OK".into()),
+                Value::Error("ERR no".into()),
                 Value::Int(12),
                 Value::Nil,
-                Value::BulkString(b"a\r\n".into()),
+                Value::Text(b"a\r\n".into()),
                 Value::Nil,
                 Value::Array(Vec::new()),
-                Value::Array(vec![Value::BulkString(Vec::new()), inner, x]),
-                Value::SimpleString("last".into()),
+                Value::Array(vec![Value::Text(Vec::new()), inner, x]),
+                Value::Status("last".into()),
             ];
             assert_eq!(all, want);
-            assert!(matches!(&all[1], Value::ServerError(error) if error.details() == Some("no")));
             assert!(reader.value().unwrap_err().to_string().contains("end of file"));
         }
     }
@@ -323,8 +326,13 @@ mod tests {
         assert!(error.contains("it answers"), "{error}");
         assert!(Reader::new(Endless(b"*", 0)).count().unwrap_err().to_string().contains("it answers"));
         assert!(Reader::new(Endless(b"$", 0)).string().unwrap_err().to_string().contains("it answers"));
-        let many = b"*999999999999\r\n";
-        let mut reader = Reader::new(Endless(many, 0));
+        let deep = Reader::new(Endless(b"*999999999999\r\n", 0)).value().unwrap_err().to_string();
+        assert!(deep.contains("it answers"), "{deep}");
+        let many = b"*999999999999\r\n".chain(Endless(
+            b"+a status of some length, since each is read again whenever more has come\r\n",
+            0,
+        ));
+        let mut reader = Reader::new(many);
         assert!(reader.value().unwrap_err().to_string().contains("does not end"));
         assert!(reader.bytes.len() < 2 * LONGEST_ANSWER);
     }

@@ -5,13 +5,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use redis::RedisError;
-
 use super::batch::{Batch, Places};
 use super::catch_up::Behind;
 use super::durability::Durability;
 use super::in_flight::{InFlight, OPERATIONS};
 use super::link::{Link, Server};
+use super::message::{Pipe, RedisError};
 use super::meta::{self, Stamp};
 use super::names::Names;
 use super::spill::{Spill, SpillHead};
@@ -176,7 +175,7 @@ impl RedisStore {
             }
             self.attempted += 1;
             let stamp = self.confirmed.at(self.attempted);
-            let (mut before, mut after) = (redis::pipe(), redis::pipe());
+            let (mut before, mut after) = (Pipe::default(), Pipe::default());
             meta::read_stamp(&self.names, &mut before);
             meta::write_stamp(&self.names, stamp, &mut after);
             transaction.begin();
@@ -202,7 +201,7 @@ impl RedisStore {
             return Ok(Found::Intact);
         }
         self.watched = Some(now);
-        let mut pipe = redis::pipe();
+        let mut pipe = Pipe::default();
         meta::read_stamp(&self.names, &mut pipe);
         let found = meta::stamp_read(self.linked()?.send(&pipe)?);
         if found != Some(self.confirmed) {
@@ -391,8 +390,7 @@ impl Store for RedisStore {
         let Some(link) = &mut self.link else { return Ok(()) };
         let mut note = || {
             let process = meta::process(link)?;
-            let mut pipe = redis::pipe();
-            pipe.atomic();
+            let mut pipe = Pipe::atomic();
             meta::write_clean(&self.names, self.confirmed, process.as_deref(), &mut pipe);
             link.send(&pipe)
         };

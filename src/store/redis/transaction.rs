@@ -1,6 +1,7 @@
 //! Commands as they are sent, between `MULTI` and `EXEC`: nothing is copied more often than it has to be.
 
 use super::batch::Batch;
+use super::message::Pipe;
 use crate::wire::text::push_int;
 
 /// Bytes of memory that are kept for the next one.
@@ -69,11 +70,9 @@ impl Transaction {
     }
 
     /// Adds commands that were put together elsewhere.
-    pub fn add_pipe(&mut self, pipe: &redis::Pipeline) {
-        for command in pipe.cmd_iter() {
-            self.bytes.extend_from_slice(&command.get_packed_command());
-            self.commands += 1;
-        }
+    pub fn add_pipe(&mut self, pipe: &Pipe) {
+        pipe.commands().iter().for_each(|command| command.push(&mut self.bytes));
+        self.commands += pipe.commands().len();
     }
 
     /// Adds what a batch does, and empties it.

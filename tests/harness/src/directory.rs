@@ -4,6 +4,17 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use rustix::process::{Signal, kill_process};
+
+use crate::ha::end_agents_of;
+use crate::process::processes_of;
+use crate::wait::poll;
+
+/// All that this process has made and not yet removed; `None` once it ends.
+static LIVING: Mutex<Option<Vec<PathBuf>>> = Mutex::new(Some(Vec::new()));
 
 /// A directory of its own for one test.
 #[derive(Debug)]
@@ -17,12 +28,21 @@ impl TestDirectory {
     ///
     /// It is not below the build directory because paths of unix sockets are limited to 107 bytes.
     pub fn new(name: &str) -> Self {
+        let mut living = LIVING.lock().unwrap_or_else(PoisonError::into_inner);
+        if living.is_none() {
+            drop(living);
+            // Nobody would remove another one.
+            loop {
+                std::thread::park();
+            }
+        }
         let path = tempfile::Builder::new()
             .prefix(&format!("ct-{name}-"))
             .tempdir()
             .expect("a directory for temporary files can be made")
             .keep();
         let path = path.canonicalize().expect("a directory just made exists");
+        living.iter_mut().for_each(|living| living.push(path.clone()));
         Self { path, keep: std::env::var_os("COORDINATOOL_KEEP_LOGS").is_some() }
     }
 
@@ -48,6 +68,16 @@ impl TestDirectory {
         self.keep = true;
     }
 
+    /// Ends everything that was started for it, the polite way first, and removes it.
+    pub(crate) fn end(self, politeness: Duration) {
+        for pid in processes_of(&self.path) {
+            // It may have ended; then there is nobody to signal.
+            let _ = kill_process(pid, Signal::HUP);
+        }
+        poll(politeness, || processes_of(&self.path).is_empty().then_some(()));
+        end_agents_of(&self.path);
+    }
+
     /// Detaches file systems still mounted below it, deepest first.
     fn unmount(&self) {
         let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
@@ -62,13 +92,26 @@ impl TestDirectory {
     }
 }
 
+/// The directories that there are, for who ends the whole process: no other is made from now on.
+pub(crate) fn living_directories() -> Vec<TestDirectory> {
+    let paths = LIVING.lock().unwrap_or_else(PoisonError::into_inner).take();
+    paths.into_iter().flatten().map(|path| TestDirectory { path, keep: false }).collect()
+}
+
 impl Drop for TestDirectory {
     fn drop(&mut self) {
+        if let Some(living) = &mut *LIVING.lock().unwrap_or_else(PoisonError::into_inner) {
+            living.retain(|path| *path != self.path);
+        }
         self.unmount();
         if self.keep || std::thread::panicking() {
             eprintln!("logs and files are kept in {}", self.path.display());
         } else {
-            let _ = fs::remove_dir_all(&self.path);
+            // A process that has just been killed may still have made a file.
+            poll(Duration::from_secs(1), || {
+                let _ = fs::remove_dir_all(&self.path);
+                (!self.path.exists()).then_some(())
+            });
         }
     }
 }

@@ -9,6 +9,7 @@
 
 pub mod captured;
 mod daemon;
+pub mod demo;
 mod directory;
 mod files;
 pub mod ha;
@@ -22,6 +23,7 @@ mod process;
 mod programs;
 mod random;
 mod redis;
+pub mod resp;
 mod testbed;
 mod wait;
 
@@ -35,7 +37,7 @@ pub use lustre_sim::control::{Command as Control, Faults};
 pub use mover::{Gate, Mover, MoverSettings, copies};
 pub use network::{FarNetwork, skip};
 pub use peer::Peer;
-pub use process::{Process, TEST_VARIABLE, kill_processes_of, processes_of, send};
+pub use process::{Process, TEST_VARIABLE, kill_processes_of, processes_of, processes_with, send};
 pub use programs::Programs;
 pub use random::{Random, seed};
 pub use redis::{ASSIGNED, Backup, REQUESTS, Redis};

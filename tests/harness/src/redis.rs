@@ -1,13 +1,15 @@
 //! A real redis server for one test.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::Command;
 
-use redis::{Connection, FromRedisValue};
 use rustix::process::Signal;
 
 use crate::process::{Process, TEST_VARIABLE};
+use crate::resp::{self, Answer, FromAnswer};
 use crate::testbed::Testbed;
 use crate::wait::{patience, poll};
 
@@ -112,37 +114,28 @@ impl<'bed> Redis<'bed> {
         }
     }
 
-    fn try_connect(&self) -> Option<Connection> {
-        let client = redis::Client::open(format!("redis://{}:{}/", self.host(), self.port)).ok()?;
-        client.get_connection().ok()
+    fn try_ask(&self, words: &[&[u8]]) -> io::Result<Answer> {
+        resp::ask(TcpStream::connect((self.bed.address().ip(), self.port))?, words)
     }
 
     fn wait_ready(&self) {
-        self.bed.wait("redis answers", || {
-            self.try_connect().is_some_and(|mut connection| redis::cmd("PING").exec(&mut connection).is_ok())
-        });
+        self.bed.wait("redis answers", || self.try_ask(&[b"PING"]).is_ok());
     }
 
     /// Runs a command.
     ///
     /// # Panics
     /// When it fails.
-    pub fn ask<T: FromRedisValue>(&self, words: &[&str]) -> T {
-        let (name, rest) = words.split_first().expect("a command");
-        let mut command = redis::cmd(name);
-        for word in rest {
-            command.arg(*word);
-        }
-        let mut connection = self.try_connect().expect("redis listens");
-        command.query(&mut connection).unwrap_or_else(|error| panic!("{words:?}: {error}"))
+    pub fn ask<T: FromAnswer>(&self, words: &[&str]) -> T {
+        let bytes: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
+        let answer = self.try_ask(&bytes).unwrap_or_else(|error| panic!("{words:?}: {error}"));
+        let shown = format!("{answer:?}");
+        T::from_answer(answer).unwrap_or_else(|| panic!("{words:?}: {shown}"))
     }
 
     /// Sets a field of a hash to any bytes.
     pub fn set(&self, hash: &str, field: &str, value: &[u8]) {
-        let mut connection = self.try_connect().expect("redis listens");
-        let mut command = redis::cmd("HSET");
-        command.arg(hash).arg(field).arg(value);
-        command.exec(&mut connection).expect("HSET works");
+        self.try_ask(&[b"HSET", hash.as_bytes(), field.as_bytes(), value]).expect("HSET works");
     }
 
     /// All fields of a hash.
@@ -177,7 +170,8 @@ impl<'bed> Redis<'bed> {
     /// Waits for its end after a signal.
     pub fn wait_end(&mut self) {
         assert!(self.process.wait(patience()).is_some(), "redis ends");
-        poll(patience(), || self.try_connect().is_none().then_some(())).expect("nobody listens any more");
+        poll(patience(), || self.try_ask(&[b"PING"]).is_err().then_some(()))
+            .expect("nobody listens any more");
     }
 }
 

@@ -17,6 +17,9 @@ use crate::process::{TEST_VARIABLE, kill_processes_of, read_log};
 use crate::programs::Programs;
 use crate::wait::{patience, poll};
 
+/// A user without any rights, where tests run as root.
+const USER: u32 = 4242;
+
 /// How a test bed is set up.
 #[derive(Debug, Clone)]
 pub struct TestbedSettings {
@@ -57,6 +60,12 @@ impl TestbedSettings {
     #[must_use]
     pub fn first_cookie(self, cookie: u64) -> Self {
         self.argument("--wall").argument(&(cookie - 1).to_string())
+    }
+
+    /// A Lustre that has been released: copytools that die stay registered until their pipe is found broken.
+    #[must_use]
+    pub fn released(self) -> Self {
+        self.argument("--released")
     }
 
     /// So many mounts.
@@ -200,11 +209,51 @@ impl Testbed {
 
     /// Runs `coordinatool-client` with these arguments and this standard input.
     pub fn client(&self, arguments: &[&str], input: &str) -> Output {
+        let mut command = Command::new(self.programs.path("coordinatool-client"));
+        command.args(arguments).env("COORDINATOOL_CONF", self.configuration());
+        self.run(command, input)
+    }
+
+    /// The same on a node with the file system mounted.
+    pub fn client_with_lustre(&self, arguments: &[&str], input: &str) -> Output {
+        let mut command = Command::new(self.programs.path("coordinatool-client"));
+        command.args(arguments).env("COORDINATOOL_CONF", self.configuration());
+        self.set_preload(&mut command, Some(self.liblustreapi()));
+        self.run(command, input)
+    }
+
+    /// Runs a program with Lustre's calls, and this standard input, as the owner of the files of [`Self::give_to_user`] who has
+    /// nothing but the mounts: in the directory of the first one, without a configuration.
+    pub fn run_as_user(&self, program: &str, arguments: &[&str], input: &str) -> Output {
+        use std::os::unix::process::CommandExt as _;
+
+        let mut command = Command::new(self.programs.path(program));
+        command.args(arguments).current_dir(self.mount(0)).env_remove("COORDINATOOL_CONF");
+        self.set_preload(&mut command, Some(self.liblustreapi()));
+        if rustix::process::geteuid().is_root() {
+            command.uid(USER).gid(USER);
+        }
+        self.run(command, input)
+    }
+
+    /// Gives files to the user of [`Self::run_as_user`], and lets users reach the mounts. Without root everything is this
+    /// process's already.
+    pub fn give_to_user(&self, paths: &[PathBuf]) {
+        use std::os::unix::fs::{PermissionsExt as _, chown};
+
+        if rustix::process::geteuid().is_root() {
+            let mode = std::fs::Permissions::from_mode(0o755);
+            std::fs::set_permissions(self.directory(), mode).expect("the directory is ours");
+            for path in paths {
+                chown(path, Some(USER), Some(USER)).expect("root gives files away");
+            }
+        }
+    }
+
+    fn run(&self, mut command: Command, input: &str) -> Output {
         use std::io::Write as _;
 
-        let mut child = Command::new(self.programs.path("coordinatool-client"))
-            .args(arguments)
-            .env("COORDINATOOL_CONF", self.configuration())
+        let mut child = command
             .env(TEST_VARIABLE, self.directory())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::cluster::Cluster;
 use super::dark::sign;
-use crate::process::{Process, TEST_VARIABLE, processes_with, read_log};
+use crate::process::{Process, TEST_VARIABLE, processes_of, processes_with, read_log};
 use crate::wait::{patience, poll};
 
 /// Where agents listen, from this port on. The address is the cluster's own.
@@ -44,6 +44,9 @@ impl Cluster {
         command.arg("--address-file").arg(&announced);
         command.args(&self.shape().agent_arguments);
         command.env(TEST_VARIABLE, &directory).env(MACHINE, directory.join(host)).env("RUST_BACKTRACE", "1");
+        // The service manager of a host is a script: see `shut_down`.
+        let path = std::env::var("PATH").unwrap_or_default();
+        command.env("PATH", format!("{}:{path}", self.fence_path().join("bin").display()));
         let log = self.agent_log(host);
         let mut process = Process::spawn(host, command, &log);
         let listens = poll(patience(), || {
@@ -70,6 +73,16 @@ impl Cluster {
     pub fn stop_agent(&mut self, host: &str) {
         let status = self.agent(host).terminate(patience());
         assert!(status.success(), "the agent of {host} ended with {status}");
+    }
+
+    /// An administrator shuts a host down: its service manager says so, and tells the agent to stop. When that has ended the
+    /// host is off.
+    pub fn shut_down(&mut self, host: &str) {
+        let state = self.directory().join(format!("{host}.system"));
+        write(&state, "stopping");
+        self.stop_agent(host);
+        self.power_off(host);
+        let _ = fs::remove_file(state);
     }
 
     /// Sends an agent a signal, if it runs.
@@ -150,40 +163,39 @@ impl Cluster {
             &format!("{:08x}-0000-4000-8000-{number:012x}", std::process::id()),
         );
     }
+}
 
-    /// Cgroups that agents made: known from their logs.
-    fn cgroups(&self) -> Vec<PathBuf> {
-        let logs = self.host_names().into_iter().map(|host| read_log(&self.agent_log(&host)));
-        let mut found = Vec::new();
-        for log in logs {
-            for line in log.lines() {
-                let path = line.split_once("a cgroup of its own below ").map(|(_, rest)| rest);
-                if let Some((path, _)) = path.and_then(|rest| rest.split_once(" (version")) {
-                    found.push(PathBuf::from(path));
-                }
+/// Ends all that is left of the agents of the test with this directory, and what they started.
+pub(crate) fn end_agents_of(directory: &Path) {
+    let cgroups = cgroups(directory);
+    let parameter = format!("OCF_RESKEY_dir={}", directory.display());
+    kill_all(|| {
+        let mut left = processes_with(&parameter);
+        left.extend(processes_of(directory));
+        left.extend(cgroups.iter().flat_map(|cgroup| processes_in(cgroup)));
+        left
+    });
+    for cgroup in cgroups {
+        remove_cgroup(&cgroup);
+    }
+}
+
+/// Cgroups that agents made: known from their logs.
+fn cgroups(directory: &Path) -> Vec<PathBuf> {
+    let files = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
+    let logs = files.filter(|path| path.extension().is_some_and(|extension| extension == "log"));
+    let mut found = Vec::new();
+    for log in logs.map(|path| read_log(&path)) {
+        for line in log.lines() {
+            let path = line.split_once("a cgroup of its own below ").map(|(_, rest)| rest);
+            if let Some((path, _)) = path.and_then(|rest| rest.split_once(" (version")) {
+                found.push(PathBuf::from(path));
             }
         }
-        found.sort();
-        found.dedup();
-        found
     }
-
-    /// Ends all that is left of the agents and what they started.
-    pub(super) fn clean_up_agents(&mut self) {
-        self.agents.clear();
-        let cgroups = self.cgroups();
-        let parameter = format!("OCF_RESKEY_dir={}", self.directory().display());
-        let own = format!("{TEST_VARIABLE}={}", self.directory().display());
-        kill_all(|| {
-            let mut left = processes_with(&parameter);
-            left.extend(processes_with(&own));
-            left.extend(cgroups.iter().flat_map(|cgroup| processes_in(cgroup)));
-            left
-        });
-        for cgroup in cgroups {
-            remove_cgroup(&cgroup);
-        }
-    }
+    found.sort();
+    found.dedup();
+    found
 }
 
 fn processes_of_host(directory: &Path, host: &str) -> Vec<Pid> {

@@ -8,7 +8,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
-use super::agents::{PORT, write};
+use super::agents::{PORT, end_agents_of, write};
 use super::dark::Darkness;
 use super::manager::MANAGER;
 use super::shape::Shape;
@@ -347,7 +347,8 @@ fn own_address() -> String {
 impl Drop for Cluster {
     fn drop(&mut self) {
         self.managers.clear();
-        self.clean_up_agents();
+        self.agents.clear();
+        end_agents_of(self.directory.path());
         let found = truth::violations(self.directory.path());
         if !found.is_empty() && !self.expect_double && !std::thread::panicking() {
             self.directory.keep();

@@ -31,6 +31,7 @@ mod shape;
 mod status;
 mod truth;
 
+pub(crate) use agents::end_agents_of;
 pub use cluster::Cluster;
 pub use http::Answer;
 pub use shape::{Fencing, GroupShape, Shape};

@@ -85,6 +85,8 @@ pub struct Shape {
     pub manager_prefix: Vec<String>,
     /// Where resource agents are, if not those of the tests.
     pub ocf_root: Option<PathBuf>,
+    /// More of the configuration, as YAML; `%d` is the directory of the test.
+    pub more: String,
 }
 
 impl Shape {
@@ -97,6 +99,8 @@ impl Shape {
             ("proof_age", "1500ms"),
             ("agent_grace", "300ms"),
             ("monitor_interval", "200ms"),
+            // What a test lets fail once shall count.
+            ("monitor", "{failures: 1}"),
             ("fence_monitor_interval", "0"),
             ("unfinished_limit", "2s"),
         ];
@@ -110,6 +114,7 @@ impl Shape {
             agent_prefix: Vec::new(),
             manager_prefix: Vec::new(),
             ocf_root: None,
+            more: String::new(),
         }
     }
 
@@ -202,6 +207,6 @@ impl Shape {
                 add(format_args!("  {key}"));
             }
         }
-        text
+        text + &self.more.replace("%d", &directory.display().to_string())
     }
 }

@@ -36,15 +36,17 @@ pub fn digests(paths: &[PathBuf]) -> Vec<String> {
     text.lines().map(|line| line.trim_start_matches('\\')[..64].to_owned()).collect()
 }
 
-/// Prints the table and gives what is wrong.
-pub fn print(root: &Path, rows: &[Row], ledger: &[Entry]) -> Vec<String> {
+/// Gives what is wrong; prints the table if `verbose`.
+pub fn check(root: &Path, rows: &[Row], ledger: &[Entry], verbose: bool) -> Vec<String> {
     let mut wrong = Vec::new();
     let paths: Vec<PathBuf> = rows.iter().map(|row| row.path.clone()).collect();
     let after = digests(&paths);
-    println!(
-        "\n{:<20} {:<22} {:<12}   {:<12} {:<7} requests and their ends at the MDT",
-        "file", "FID", "before", "after", "content"
-    );
+    if verbose {
+        println!(
+            "\n{:<20} {:<22} {:<12}   {:<12} {:<7} requests and their ends at the MDT",
+            "file", "FID", "before", "after", "content"
+        );
+    }
     for (row, after) in rows.iter().zip(&after) {
         let name = row.path.strip_prefix(root).unwrap_or(&row.path).display().to_string();
         let same = *after == row.before;
@@ -61,15 +63,17 @@ pub fn print(root: &Path, rows: &[Row], ledger: &[Entry]) -> Vec<String> {
                 wrong.push(format!("{name}: {}", end(entry)));
             }
         }
-        println!(
-            "{name:<20} {:<22} {:<12} {} {:<12} {:<7} {}",
-            row.fid,
-            &row.before[..12],
-            if same { "=" } else { "!" },
-            &after[..12],
-            if same { "equal" } else { "DIFFERS" },
-            ends.join(", ")
-        );
+        if verbose {
+            println!(
+                "{name:<20} {:<22} {:<12} {} {:<12} {:<7} {}",
+                row.fid,
+                &row.before[..12],
+                if same { "=" } else { "!" },
+                &after[..12],
+                if same { "equal" } else { "DIFFERS" },
+                ends.join(", ")
+            );
+        }
     }
     wrong
 }

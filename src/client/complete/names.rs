@@ -1,0 +1,105 @@
+//! Names for a shell: asked of who knows them, quickly, and none where nobody answers.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use super::words::Given;
+use crate::client::daemons::sockets;
+use crate::client::ha::api::Api;
+use crate::client::ha::{manager_socket, validate};
+use crate::client::hsm::options::Place;
+use crate::client::hsm::place;
+use crate::ha::status::Status;
+use crate::ops::Mover;
+
+/// Somebody waits at the keyboard.
+const PATIENCE: Duration = Duration::from_millis(500);
+
+/// What a name is of.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// A mover of the HSM daemon.
+    Mover,
+    /// A file system with a daemon on this host.
+    FileSystem,
+    /// A Lustre server.
+    Host,
+    /// A resource group.
+    Group,
+    /// A group or a resource.
+    Resource,
+    /// Any of these three.
+    Object,
+}
+
+impl Kind {
+    /// By what help calls the value of an option.
+    pub fn of(value: &str) -> Option<Self> {
+        Some(match value {
+            "MOVER" => Self::Mover,
+            "FSNAME" => Self::FileSystem,
+            "HOST" => Self::Host,
+            "GROUP" => Self::Group,
+            "RESOURCE" => Self::Resource,
+            "OBJECT" => Self::Object,
+            _ => return None,
+        })
+    }
+}
+
+/// The names that there are.
+pub fn names(kind: Kind, given: &Given) -> Vec<String> {
+    let found = match kind {
+        Kind::FileSystem => {
+            let found = sockets(Path::new(place::DIRECTORY), place::PREFIX);
+            return found.into_iter().map(|socket| socket.fsname).collect();
+        }
+        Kind::Mover => soon(movers(given)),
+        _ => soon(manager(kind, given)).or_else(|| configured(kind)),
+    };
+    found.unwrap_or_default().into_iter().collect()
+}
+
+/// What comes in time.
+fn soon<T>(work: impl Future<Output = Option<T>>) -> Option<T> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
+    runtime.block_on(async { tokio::time::timeout(PATIENCE, work).await.ok().flatten() })
+}
+
+async fn movers(given: &Given) -> Option<BTreeSet<String>> {
+    let path = |name: &str| given.get(name).map(PathBuf::from);
+    let place = Place { socket: path("socket"), fs: given.get("fs").cloned(), config: path("config") };
+    let api = Api::new(&place::socket(&place, &[]).ok()?);
+    let movers: Vec<Mover> = api.get("/api/v1/hsm/movers").await.ok()?;
+    Some(movers.into_iter().filter(|mover| mover.is_mover).map(|mover| mover.id).collect())
+}
+
+/// Hosts, groups and resources, each with what it is.
+fn chosen(kind: Kind, all: impl Iterator<Item = (Kind, String)>) -> BTreeSet<String> {
+    let fits = |of: Kind| match kind {
+        Kind::Object => true,
+        Kind::Resource => of != Kind::Host,
+        kind => of == kind,
+    };
+    all.filter(|(of, _)| fits(*of)).map(|(_, name)| name).collect()
+}
+
+async fn manager(kind: Kind, given: &Given) -> Option<BTreeSet<String>> {
+    let api = Api::new(&manager_socket(given.get("socket").map(PathBuf::from)));
+    let status: Status = api.get("/api/v1/ha/status").await.ok()?;
+    let hosts = status.hosts.iter().map(|host| (Kind::Host, host.id.to_string()));
+    let groups = status.groups.iter().map(|group| (Kind::Group, group.id.to_string()));
+    let resources = status.groups.iter().flat_map(|group| &group.resources);
+    let resources = resources.map(|resource| (Kind::Resource, resource.id.to_string()));
+    Some(chosen(kind, hosts.chain(groups).chain(resources)))
+}
+
+/// Without a manager its configuration says it, on whose host that may be read.
+fn configured(kind: Kind) -> Option<BTreeSet<String>> {
+    let config = validate::usual()?;
+    let hosts = config.hosts.keys().map(|id| (Kind::Host, id.to_string()));
+    let groups = config.groups.keys().map(|id| (Kind::Group, id.to_string()));
+    let resources = config.resources.keys().map(|id| (Kind::Resource, id.to_string()));
+    Some(chosen(kind, hosts.chain(groups).chain(resources)))
+}

@@ -1,0 +1,37 @@
+//! What the daemon of this host knows of a file's request, where there is one that this user may ask.
+
+use std::path::Path;
+use std::time::Duration;
+
+use lustreapi_sys::Fid;
+
+use crate::client::ha::api::{Api, segment};
+use crate::client::ha::text::one_line;
+use crate::client::hsm::options::Place;
+use crate::client::hsm::{place, words};
+use crate::ops::{FidText, FileReport};
+
+/// It is asked for a word of explanation: nobody waits for that.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+fn report(of: &Place, path: &Path, fid: Fid) -> Option<FileReport> {
+    let socket = place::socket(of, &[path.to_str()?.to_owned()]).ok()?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
+    let question = format!("/api/v1/hsm/explain?fid={}", segment(&FidText(fid).to_string()));
+    runtime
+        .block_on(async { tokio::time::timeout(PATIENCE, Api::new(&socket).get(&question)).await.ok()?.ok() })
+}
+
+/// Why the request of a file waits.
+pub fn why_waits(of: &Place, path: &Path, fid: Fid) -> Option<String> {
+    let report = report(of, path, fid)?;
+    let reasons = report.requests.iter().flat_map(|request| &request.reasons).map(|reason| &reason.text);
+    let obstacles = report.at_mdt.iter().flat_map(|at| &at.obstacles);
+    reasons.chain(obstacles).next().map(|text| one_line(text))
+}
+
+/// The error with which the last request of a file ended.
+pub fn why_failed(of: &Place, path: &Path, fid: Fid) -> Option<String> {
+    let ended = report(of, path, fid)?.history.into_iter().next()?;
+    (ended.status != 0).then(|| words::errno(ended.status))
+}

@@ -1,0 +1,258 @@
+//! `history` of the record: what ended in months, read from the daemon's files ([`crate::ops::record`]).
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use jiff::Timestamp;
+use jiff::civil::{Date, DateTime};
+use jiff::tz::TimeZone;
+use memchr::memmem::Finder;
+
+use super::options::{HistoryOptions, Place};
+use super::selection::{file, user};
+use super::{Outcome, Run, Stop, complain, place, print, words};
+use crate::client::ha::text::{duration, now};
+use crate::client::table::columns;
+use crate::ops::record::{LOST, RecordFile, files};
+use crate::ops::{Ended, FidText};
+
+/// Ended requests that are shown unless told.
+pub const USUAL: usize = 50;
+/// The longest line that is looked at: the daemon writes far shorter ones.
+const MAX_LINE: u64 = 1 << 20;
+
+/// Reads a moment: `2026-10-01`, `2026-10-01 12:30`, or how long ago: `3d`, `12h`. Nanoseconds since the epoch.
+///
+/// # Errors
+/// Says how it is to be written.
+pub fn moment(text: &str) -> Result<i64, String> {
+    if let Ok(ago) = duration(text) {
+        return Ok(now().saturating_sub(i64::try_from(ago.as_nanos()).unwrap_or(i64::MAX)));
+    }
+    let local = text.parse::<DateTime>().or_else(|_| text.parse::<Date>().map(DateTime::from));
+    let local = local.and_then(|at| TimeZone::system().to_timestamp(at));
+    // With an offset it is a moment by itself.
+    let at = text.parse::<Timestamp>().or(local);
+    let at = at.map_err(|_| {
+        format!("{text:?} is no time: 2026-10-01, \"2026-10-01 12:30\", or 3d for three days ago")
+    })?;
+    i64::try_from(at.as_nanosecond()).map_err(|error| error.to_string())
+}
+
+/// What is wanted of the record.
+struct Filter<'a> {
+    options: &'a HistoryOptions,
+    fid: Option<(FidText, Finder<'static>)>,
+    user: Option<u32>,
+}
+
+impl Filter<'_> {
+    fn wants(&self, ended: &Ended) -> bool {
+        let of = self.options;
+        let same = |wanted: &Option<String>, is: &str| {
+            wanted.as_deref().is_none_or(|one| one.eq_ignore_ascii_case(is))
+        };
+        of.since.is_none_or(|since| ended.ended >= since)
+            && of.until.is_none_or(|until| ended.ended < until)
+            && self.fid.as_ref().is_none_or(|(fid, _)| ended.fid == *fid)
+            && self.user.is_none_or(|user| ended.user == Some(user))
+            && of.archive.is_none_or(|id| ended.archive_id == id)
+            && same(&of.action, &ended.action)
+            && of.mover.as_ref().is_none_or(|mover| ended.mover.as_ref() == Some(mover))
+            && of.status.is_none_or(|status| ended.outcome == "done" && ended.status == status)
+            && (!of.failed || ended.outcome != "done" || ended.status != 0)
+    }
+}
+
+/// What was found, and what could not be.
+#[derive(Default)]
+struct Found {
+    /// The last of them, where not all are printed.
+    last: VecDeque<Ended>,
+    count: u64,
+    /// Ends that the daemon could not write.
+    lost: u64,
+    /// Lines that are none of the record.
+    broken: u64,
+}
+
+/// An open file of the record, unpacked if it is packed.
+struct Source {
+    reader: Box<dyn BufRead>,
+    unpacker: Option<Child>,
+}
+
+impl Source {
+    fn open(from: &RecordFile) -> io::Result<Self> {
+        let program = match from.packed.as_deref() {
+            None => {
+                let reader = BufReader::with_capacity(1 << 16, File::open(&from.path)?);
+                return Ok(Self { reader: Box::new(reader), unpacker: None });
+            }
+            Some("gz") => "gzip",
+            Some("zst") => "zstd",
+            Some("xz") => "xz",
+            Some("bz2") => "bzip2",
+            Some(other) => return Err(io::Error::other(format!("nobody knows how to unpack .{other}"))),
+        };
+        let mut unpacker = Command::new(program)
+            .args(["-dc"])
+            .stdin(File::open(&from.path)?)
+            .stdout(Stdio::piped())
+            .spawn()
+            .map_err(|error| io::Error::other(format!("{program}: {error}")))?;
+        let output = unpacker.stdout.take().ok_or_else(|| io::Error::other("no pipe"))?;
+        Ok(Self { reader: Box::new(BufReader::with_capacity(1 << 16, output)), unpacker: Some(unpacker) })
+    }
+
+    /// Calls `each` with each line.
+    fn lines(mut self, each: &mut dyn FnMut(&[u8])) -> io::Result<()> {
+        let mut line = Vec::new();
+        loop {
+            line.clear();
+            if (&mut self.reader).take(MAX_LINE).read_until(b'\n', &mut line)? == 0 {
+                break;
+            }
+            each(line.trim_ascii_end());
+        }
+        match self.unpacker.map(|mut unpacker| unpacker.wait()).transpose()? {
+            Some(status) if !status.success() => Err(io::Error::other("it cannot be unpacked to its end")),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Where the record is: as told, or as the daemon's configuration has it.
+fn directory(place: &Place, options: &HistoryOptions) -> Result<PathBuf, Stop> {
+    if let Some(directory) = &options.record_dir {
+        return Ok(directory.clone());
+    }
+    let configured = place::settings(place, &super::super::System)?.record_dir;
+    configured.map(PathBuf::from).ok_or_else(|| {
+        let text = "there is no record: the configuration has no `record_dir`. --record-dir names the directory of one";
+        Stop::Usage(text.to_owned())
+    })
+}
+
+/// `history` with an option that needs the record.
+pub fn history(place: &Place, options: &HistoryOptions) -> Run {
+    let directory = directory(place, options)?;
+    let fid = options.file.as_deref().map(file).transpose()?;
+    let filter = Filter {
+        options,
+        fid: fid.map(|fid| (fid, Finder::new(fid.to_string().as_bytes()).into_owned())),
+        user: options.user.as_deref().map(user).transpose()?,
+    };
+    let all = files(&directory, place.fs.as_deref()).map_err(|error| {
+        Stop::Failed(format!("cannot read the record in {}: {error}", directory.display()))
+    })?;
+    let json = options.plain.json;
+    // Programs want all of it.
+    let most = options.limit.unwrap_or(if json { usize::MAX } else { USUAL });
+    let streamed = json && most == usize::MAX;
+    let mut found = Found::default();
+    let mut failed = false;
+    for (at, from) in all.iter().enumerate() {
+        // It ends where the next one of its file system begins.
+        let next = all[at + 1..].iter().find(|next| next.fsname == from.fsname);
+        let over = |since: i64| next.is_some_and(|next| next.begun.saturating_add(SECOND) <= since);
+        if options.since.is_some_and(over) || options.until.is_some_and(|until| from.begun >= until) {
+            continue;
+        }
+        let mut each = |line: &[u8]| take(line, &filter, streamed, most, &mut found);
+        if let Err(error) = Source::open(from).and_then(|source| source.lines(&mut each)) {
+            complain(&format!("{}: {error}", from.path.display()));
+            failed = true;
+        }
+    }
+    show(&found, &directory, &all, json);
+    Ok(match (failed, found.count) {
+        (true, _) => Outcome::Failed,
+        (_, 0) => Outcome::Nothing,
+        _ => Outcome::Done,
+    })
+}
+
+/// A file's name has no parts of a second.
+const SECOND: i64 = 1_000_000_000;
+
+fn take(line: &[u8], filter: &Filter<'_>, streamed: bool, most: usize, found: &mut Found) {
+    if let Some(rest) = line.strip_prefix(LOST.as_bytes()) {
+        let digits = rest.iter().take_while(|byte| byte.is_ascii_digit());
+        let lost =
+            digits.fold(0u64, |sum, digit| sum.saturating_mul(10).saturating_add(u64::from(digit - b'0')));
+        found.lost = found.lost.saturating_add(lost);
+        return;
+    }
+    if line.is_empty() || filter.fid.as_ref().is_some_and(|(_, finder)| finder.find(line).is_none()) {
+        return;
+    }
+    let Ok(ended) = serde_json::from_slice::<Ended>(line) else {
+        found.broken += 1;
+        return;
+    };
+    if !filter.wants(&ended) {
+        return;
+    }
+    found.count += 1;
+    if streamed {
+        print(&format!("{}\n", String::from_utf8_lossy(line)));
+        return;
+    }
+    if found.last.len() >= most {
+        found.last.pop_front();
+    }
+    found.last.push_back(ended);
+}
+
+fn show(found: &Found, directory: &Path, all: &[RecordFile], json: bool) {
+    if found.lost > 0 {
+        complain(&format!("{} ended requests are missing: the daemon could not write them", found.lost));
+    }
+    if found.broken > 0 {
+        complain(&format!(
+            "{} lines cannot be read: a crash has cut them, or they are not the daemon's",
+            found.broken
+        ));
+    }
+    if json {
+        for ended in &found.last {
+            if let Ok(line) = serde_json::to_string(ended) {
+                print(&(line + "\n"));
+            }
+        }
+        return;
+    }
+    if found.last.is_empty() {
+        print("no such request has ended, as far as is recorded\n");
+    } else {
+        // The last first, as elsewhere.
+        let last: Vec<Ended> = found.last.iter().rev().cloned().collect();
+        print(&words::history(&last, columns()));
+    }
+    let since = all.first().map_or_else(String::new, |first| {
+        format!(", since {}", crate::client::ha::text::moment(first.begun))
+    });
+    print(&format!("({} of {} recorded in {}{since})\n", found.last.len(), found.count, directory.display()));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn moments_are_read() {
+        let hour = 3600 * SECOND;
+        assert!((moment("2h").unwrap() - (now() - 2 * hour)).abs() < hour);
+        assert_eq!(moment("2026-12-23T00:21:00Z"), Ok(1_797_985_260 * SECOND));
+        assert_eq!(moment("2026-12-23T01:21:00+01:00"), Ok(1_797_985_260 * SECOND));
+        let day = moment("2026-12-23").unwrap();
+        assert_eq!(moment("2026-12-23 12:30"), Ok(day + 12 * hour + hour / 2));
+        for text in ["", "yesterday", "2026-13-01", "23.12.2026"] {
+            assert!(moment(text).is_err(), "{text}");
+        }
+    }
+}

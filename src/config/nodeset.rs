@@ -1,0 +1,381 @@
+//! Sets of hosts as clusters' tools write them: `oss[01-40],mds1`, as in ClusterShell
+//! (clustershell.readthedocs.io/en/latest/tools/nodeset.html), without its groups.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+/// More hosts than this are a mistake.
+const MAX_HOSTS: usize = 100_000;
+/// Parentheses in each other.
+const MAX_DEPTH: usize = 32;
+
+/// A number in a name, as long as it is written: `1`, `01` and `001` are three.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Number {
+    digits: usize,
+    value: u64,
+}
+
+impl Number {
+    fn read(text: &str) -> Result<Self, String> {
+        let value = text.parse().map_err(|_| format!("{text:?} is no number, or too long a one"))?;
+        Ok(Self { digits: text.len(), value })
+    }
+
+    fn begins_with_zeros(self) -> bool {
+        self.digits > 1 && self.to_string().starts_with('0')
+    }
+}
+
+impl fmt::Display for Number {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:0digits$}", self.value, digits = self.digits)
+    }
+}
+
+/// What is between the numbers of a name. The numbers stand behind these texts, but for the last if the name ends with it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Pattern {
+    texts: Vec<String>,
+    ends_with_text: bool,
+}
+
+impl Pattern {
+    fn fill<T: fmt::Display>(&self, numbers: &[T]) -> String {
+        let mut numbers = numbers.iter();
+        let with_number = |text: &String| match numbers.next() {
+            Some(number) => format!("{text}{number}"),
+            None => text.clone(),
+        };
+        self.texts.iter().map(with_number).collect()
+    }
+}
+
+/// Hosts, each once.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NodeSet(BTreeSet<(Pattern, Vec<Number>)>);
+
+impl NodeSet {
+    /// Their names: those that differ in numbers only are together, in the order of the numbers.
+    pub fn names(&self) -> impl Iterator<Item = String> {
+        self.0.iter().map(|(pattern, numbers)| pattern.fill(numbers))
+    }
+
+    /// How many there are.
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+/// Reads `oss[1-4,7]`, `oss[01-40/2]`, `rack[1-2]n[1-8]`, and what they are joined with: `,` or a blank for one or the other,
+/// `!` or ` - ` for one without the other, `&` for both, `^` for one of them.
+impl std::str::FromStr for NodeSet {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut reader = Reader { rest: text };
+        let set = reader.expression(0)?;
+        if reader.rest.is_empty() { Ok(set) } else { Err(format!("{:?} is not expected", reader.rest)) }
+    }
+}
+
+struct Reader<'a> {
+    rest: &'a str,
+}
+
+impl<'a> Reader<'a> {
+    fn take_while(&mut self, takes: impl Fn(char) -> bool) -> &'a str {
+        let end = self.rest.find(|c| !takes(c)).unwrap_or(self.rest.len());
+        let (taken, rest) = self.rest.split_at(end);
+        self.rest = rest;
+        taken
+    }
+
+    fn take(&mut self, what: char) -> bool {
+        let rest = self.rest.strip_prefix(what);
+        self.rest = rest.unwrap_or(self.rest);
+        rest.is_some()
+    }
+
+    fn expression(&mut self, depth: usize) -> Result<NodeSet, String> {
+        let mut all = BTreeSet::new();
+        let mut operator = Some(',');
+        self.take_while(char::is_whitespace);
+        while !self.rest.is_empty() && !self.rest.starts_with(')') {
+            let Some(join) = operator else { return Err(format!("{:?} is not expected", self.rest)) };
+            let NodeSet(next) = if self.take('(') {
+                let inner = if depth < MAX_DEPTH { self.expression(depth + 1)? } else { NodeSet::default() };
+                if !self.take(')') {
+                    return Err("a parenthesis is not closed".to_owned());
+                }
+                inner
+            } else {
+                self.hosts()?
+            };
+            all = match join {
+                '&' => &all & &next,
+                '^' => &all ^ &next,
+                '!' | '-' => &all - &next,
+                _ => {
+                    all.extend(next);
+                    all
+                }
+            };
+            operator = self.operator();
+        }
+        Ok(NodeSet(all))
+    }
+
+    fn operator(&mut self) -> Option<char> {
+        let blanks = self.take_while(char::is_whitespace);
+        let next = self.rest.chars().next()?;
+        let is_minus = next == '-' && !blanks.is_empty() && self.rest[1..].starts_with(char::is_whitespace);
+        if matches!(next, ',' | '&' | '!' | '^') || is_minus {
+            self.rest = self.rest[1..].trim_start();
+            return Some(next);
+        }
+        (!blanks.is_empty()).then_some(' ')
+    }
+
+    /// Names without a blank between them.
+    fn hosts(&mut self) -> Result<NodeSet, String> {
+        let begin = self.rest;
+        // Numbers alone need no brackets.
+        let bare = self.take_while(|c| c.is_ascii_digit() || c == '-' || c == '/');
+        let ends = self.rest.is_empty()
+            || self.rest.starts_with([',', '&', '!', '^', '(', ')'])
+            || self.rest.starts_with(char::is_whitespace);
+        if ends
+            && bare.starts_with(|c: char| c.is_ascii_digit())
+            && let Ok(numbers) = range(bare)
+        {
+            let pattern = Pattern { texts: vec![String::new()], ends_with_text: false };
+            return Ok(NodeSet(numbers.into_iter().map(|number| (pattern.clone(), vec![number])).collect()));
+        }
+        self.rest = begin;
+
+        let mut pattern = Pattern::default();
+        let mut all = vec![Vec::new()];
+        loop {
+            let text = self.take_while(|c| c.is_alphabetic() || "-_./+:".contains(c));
+            let numbers =
+                if text.is_empty() && !pattern.texts.is_empty() { Vec::new() } else { self.numbers()? };
+            if !text.is_empty() || !numbers.is_empty() {
+                pattern.texts.push(text.to_owned());
+            }
+            if numbers.is_empty() {
+                pattern.ends_with_text = !text.is_empty();
+                break;
+            }
+            few(all.len().saturating_mul(numbers.len()))?;
+            let with = |before: &Vec<Number>, number: &Number| [&before[..], &[*number]].concat();
+            all = all
+                .iter()
+                .flat_map(|before| numbers.iter().map(move |number| with(before, number)))
+                .collect();
+        }
+        if pattern.texts.is_empty() {
+            return Err(if begin.starts_with('@') {
+                "groups are not known here".to_owned()
+            } else {
+                format!("{begin:?} is not expected")
+            });
+        }
+        Ok(NodeSet(all.into_iter().map(|numbers| (pattern.clone(), numbers)).collect()))
+    }
+
+    /// `12`, or `1[2-4]`, which is `[12-14]`; nothing if there are no digits here.
+    fn numbers(&mut self) -> Result<Vec<Number>, String> {
+        let before = self.take_while(|c| c.is_ascii_digit());
+        if !self.take('[') {
+            return if before.is_empty() { Ok(Vec::new()) } else { Ok(vec![Number::read(before)?]) };
+        }
+        let ranges = self.take_while(|c| c != ']');
+        if !self.take(']') {
+            return Err("a bracket is not closed".to_owned());
+        }
+        let behind = self.take_while(|c| c.is_ascii_digit());
+        let mut numbers = Vec::new();
+        for part in ranges.split(',') {
+            for number in range(part)? {
+                numbers.push(Number::read(&format!("{before}{number}{behind}"))?);
+            }
+            few(numbers.len())?;
+        }
+        Ok(numbers)
+    }
+}
+
+/// `7`, `1-4`, `01-40`, `1-9/2`.
+fn range(text: &str) -> Result<Vec<Number>, String> {
+    let (ends, step) = text.split_once('/').unwrap_or((text, "1"));
+    let (from, to) = ends.split_once('-').unwrap_or((ends, ends));
+    let (from, to, step) = (Number::read(from)?, Number::read(to)?, Number::read(step)?.value);
+    let zeros = from.begins_with_zeros() || to.begins_with_zeros();
+    if from.value > to.value || step == 0 || zeros && from.digits != to.digits {
+        return Err(format!("{text:?} is no range"));
+    }
+    few(usize::try_from((to.value - from.value) / step).unwrap_or(usize::MAX))?;
+    let number = |value: u64| Number { digits: from.digits.max(value.to_string().len()), value };
+    Ok((from.value..=to.value).step_by(step as usize).map(number).collect())
+}
+
+fn few(hosts: usize) -> Result<(), String> {
+    if hosts > MAX_HOSTS { Err(format!("it names more than {MAX_HOSTS} hosts")) } else { Ok(()) }
+}
+
+/// Folded: `oss[1-4],mds1`.
+impl fmt::Display for NodeSet {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut products: BTreeMap<&Pattern, Vec<Vec<BTreeSet<Number>>>> = BTreeMap::new();
+        for (pattern, numbers) in &self.0 {
+            let one = numbers.iter().map(|number| BTreeSet::from([*number])).collect();
+            products.entry(pattern).or_default().push(one);
+        }
+        let mut comma = "";
+        for (pattern, mut products) in products {
+            // The last numbers first: `rack1n[1-4]` before `rack[1-4]n1`.
+            for place in (0..products[0].len()).rev() {
+                products = joined(products, place);
+            }
+            products.sort();
+            for product in products {
+                let ranges: Vec<String> = product.iter().map(folded).collect();
+                write!(f, "{comma}{}", pattern.fill(&ranges))?;
+                comma = ",";
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Makes one of those that differ in this place only.
+fn joined(products: Vec<Vec<BTreeSet<Number>>>, place: usize) -> Vec<Vec<BTreeSet<Number>>> {
+    let mut others: BTreeMap<Vec<BTreeSet<Number>>, BTreeSet<Number>> = BTreeMap::new();
+    for mut product in products {
+        let here = product.remove(place);
+        others.entry(product).or_default().extend(here);
+    }
+    let together = |(mut product, here): (Vec<_>, _)| {
+        product.insert(place, here);
+        product
+    };
+    others.into_iter().map(together).collect()
+}
+
+/// `7`, or `[1-4,7]`.
+fn folded(numbers: &BTreeSet<Number>) -> String {
+    let mut ranges: Vec<(Number, Number)> = Vec::new();
+    for &number in numbers {
+        match ranges.last_mut() {
+            Some((from, to))
+                if number.value == to.value + 1
+                    && (number.digits == from.digits
+                        || !from.begins_with_zeros() && !number.begins_with_zeros()) =>
+            {
+                *to = number;
+            }
+            _ => ranges.push((number, number)),
+        }
+    }
+    let range =
+        |(from, to): &(Number, Number)| if from == to { from.to_string() } else { format!("{from}-{to}") };
+    let text = ranges.iter().map(range).collect::<Vec<_>>().join(",");
+    if numbers.len() == 1 { text } else { format!("[{text}]") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn names(text: &str) -> String {
+        text.parse::<NodeSet>()
+            .map_or_else(|error| panic!("{text}: {error}"), |set| set.names().collect::<Vec<_>>().join(" "))
+    }
+
+    #[test]
+    fn sets_are_unfolded() {
+        for (text, hosts) in [
+            ("mds", "mds"),
+            ("oss[1-3]", "oss1 oss2 oss3"),
+            ("oss[8-11]", "oss8 oss9 oss10 oss11"),
+            ("oss[08-11]", "oss08 oss09 oss10 oss11"),
+            ("oss[1,3-4,01]", "oss1 oss3 oss4 oss01"),
+            ("oss[0-10/5]", "oss0 oss5 oss10"),
+            ("oss1[0-2]5", "oss105 oss115 oss125"),
+            ("r[1-2]n[1-2]-ib0", "r1n1-ib0 r1n2-ib0 r2n1-ib0 r2n2-ib0"),
+            ("oss1.cluster,mds-1:8000", "mds-1:8000 oss1.cluster"),
+            ("10.0.0.[1-2]", "10.0.0.1 10.0.0.2"),
+            ("1-3", "1 2 3"),
+            ("[1-2]a", "1a 2a"),
+            ("b a,a", "a b"),
+            (" a , b, ", "a b"),
+            ("oss[1-5]!oss[2-3]", "oss1 oss4 oss5"),
+            ("oss[1-5] - oss[2-3],oss9", "oss1 oss4 oss5 oss9"),
+            ("oss[1-5]&oss[4-9]", "oss4 oss5"),
+            ("oss[1-3]^oss[3-4]", "oss1 oss2 oss4"),
+            ("a[1-4]!(a1,a2)", "a3 a4"),
+            ("", ""),
+        ] {
+            assert_eq!(names(text), hosts, "{text}");
+        }
+    }
+
+    #[test]
+    fn what_is_no_set_is_refused() {
+        for text in [
+            "oss[1-",
+            "oss[1-3",
+            "oss]1",
+            "oss[a-b]",
+            "oss[3-1]",
+            "oss[01-100]",
+            "oss[1-4/0]",
+            "oss[]",
+            "oss[1][2]",
+            "(a",
+            "a)",
+            "a(b)",
+            "@group",
+            "a,,b",
+            "*",
+            "oss[1-999999999]",
+            "a[1-999]b[1-999]",
+            "oss[99999999999999999999]",
+            &"(".repeat(100_000),
+        ] {
+            assert!(text.parse::<NodeSet>().is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn sets_are_folded() {
+        for (text, folded) in [
+            ("h1,h0,mds", "h[0-1],mds"),
+            ("h8,h9,h10,h12", "h[8-10,12]"),
+            ("h08,h09,h10,h100", "h[08-10,100]"),
+            ("h9,h010", "h[9,010]"),
+            ("r1n1,r1n2,r2n1,r2n2", "r[1-2]n[1-2]"),
+            ("r1n1,r1n2,r2n1", "r1n[1-2],r2n1"),
+            ("oss1-ib0,oss2-ib0", "oss[1-2]-ib0"),
+        ] {
+            assert_eq!(text.parse::<NodeSet>().unwrap().to_string(), folded, "{text}");
+        }
+    }
+
+    proptest::proptest! {
+        #![proptest_config(proptest::prelude::ProptestConfig::with_cases(3000))]
+
+        /// What was folded is the same set.
+        #[test]
+        fn folding_loses_nothing(names in proptest::collection::vec("[a-b]?0?[0-9]{1,2}(-0?[0-9])?c?", 0..12)) {
+            let set: NodeSet = names.join(",").parse().unwrap();
+            proptest::prop_assert_eq!(set.to_string().parse::<NodeSet>().unwrap(), set);
+        }
+    }
+}

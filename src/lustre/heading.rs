@@ -1,0 +1,223 @@
+//! What stands before Lustre's own text in a line of a saved list.
+//!
+//! `lctl get_param` prints `mdt.NAME.hsm.PARAMETER=` before a value, `-p` the path instead; `grep` and `tail` put a path there
+//! as well, `clush` and `pdsh` the host, a mail program a quotation mark. Only these names say whose requests are listed: FIDs
+//! and cookies of two file systems may well be the same.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+/// Whoever mixes the lines of more hosts than this has other problems.
+const MOST_SOURCES: usize = 4096;
+const BOM: &[u8] = "\u{feff}".as_bytes();
+
+/// A line in its parts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Line<'a> {
+    /// Who printed it, where the lines of several are mixed: `mds1:`.
+    source: &'a str,
+    /// The parameter, if it is named.
+    pub(super) parameter: Option<Parameter<'a>>,
+    /// The rest: Lustre's text.
+    pub(super) text: &'a str,
+}
+
+/// The name of a parameter of an MDT.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Parameter<'a> {
+    /// `testfs0-MDT0000`.
+    pub(super) mdt: &'a str,
+    /// `hsm.actions`, or `hsm/actions` as in a path.
+    pub(super) name: &'a str,
+}
+
+impl<'a> Parameter<'a> {
+    /// Finds `mdt.NAME.PARAMETER` or `mdt/NAME/PARAMETER`. Returns what is before it as well, and what is behind.
+    fn find(line: &'a str) -> Option<(&'a str, Self, &'a str)> {
+        let is_name = |c: char| c.is_ascii_alphanumeric() || "_-".contains(c);
+        line.match_indices("mdt").find_map(|(at, _)| {
+            let (before, rest) = (&line[..at], line[at + 3..].strip_prefix(['.', '/'])?);
+            let (mdt, rest) = rest.split_once(['.', '/'])?;
+            if before.ends_with(char::is_alphanumeric) || mdt.is_empty() || !mdt.chars().all(is_name) {
+                return None;
+            }
+            let end = rest.find(|c| !is_name(c) && !"./".contains(c)).unwrap_or(rest.len());
+            let text = rest[end..].trim_start_matches(['=', ':']);
+            Some((before, Self { mdt, name: &rest[..end] }, text))
+        })
+    }
+
+    /// Whether its value is a list of requests.
+    pub(super) fn is_list(self) -> bool {
+        matches!(self.name.split_once(['.', '/']), Some(("hsm", "actions" | "active_requests")))
+    }
+
+    /// The file system of its MDT: names of file systems may hold dashes themselves.
+    fn fsname(self) -> Option<&'a str> {
+        self.mdt.rsplit_once("-MDT").map(|(fsname, _)| fsname)
+    }
+}
+
+/// Where a record begins in a line, whatever is before it.
+fn record(line: &str) -> Option<usize> {
+    let fid = line.match_indices("fid=[").map(|(at, _)| at).find(|&at| !line[..at].ends_with('d'));
+    line.find("lrh=[").into_iter().chain(fid).min()
+}
+
+/// The source without the number of the line, which `grep -n` adds.
+fn unnumbered(source: &str) -> &str {
+    let source = source.trim();
+    let Some(numbered) = source.strip_suffix(':') else { return source };
+    let (name, number) = numbered.rsplit_once(':').unwrap_or(("", numbered));
+    if number.bytes().all(|byte| byte.is_ascii_digit()) { name } else { source }
+}
+
+impl<'a> Line<'a> {
+    /// Takes a line apart.
+    pub(super) fn split(line: &'a str) -> Self {
+        let line = line.trim();
+        if line.starts_with("fid=[") || line.starts_with("lrh=[") {
+            return Self { source: "", parameter: None, text: line };
+        }
+        // A name that `tail` puts above the lines of each file.
+        let line = line.strip_prefix("==> ").and_then(|line| line.strip_suffix(" <==")).unwrap_or(line);
+        let begin = record(line).unwrap_or(line.len());
+        if let Some((before, parameter, text)) = Parameter::find(&line[..begin]) {
+            // Behind a path `grep -n` prints the number of the line.
+            let text = if begin < line.len() { &line[begin..] } else { text };
+            // The beginning of a path is no name of a host.
+            let host = if before.ends_with('/') {
+                before.rsplit_once(' ').map_or("", |(host, _)| host)
+            } else {
+                before
+            };
+            return Self { source: unnumbered(host), parameter: Some(parameter), text: text.trim() };
+        }
+        let is_source = !line[..begin].contains('=')
+            && (begin < line.len() || line.ends_with(':') && !line.contains([' ', '\t']));
+        let (source, text) = line.split_at(if is_source { begin } else { 0 });
+        Self { source: unnumbered(source), parameter: None, text }
+    }
+}
+
+/// Whose lines follow in a list: its headings stand above them.
+#[derive(Debug, Default)]
+pub(super) struct Headings {
+    /// For each source: the file system, and whether requests are listed.
+    last: BTreeMap<Box<str>, (Option<Box<str>>, bool)>,
+    /// UTF-16, as PowerShell and some editors save it.
+    wide: bool,
+}
+
+impl Headings {
+    /// The bytes of a line without marks of their encoding. Of UTF-16 only what is ASCII stays right, as all of Lustre's text
+    /// is.
+    pub(super) fn decode<'a>(&mut self, line: &'a [u8]) -> Cow<'a, [u8]> {
+        self.wide |= line.starts_with(b"\xff\xfe") || line.starts_with(b"\xfe\xff");
+        if self.wide {
+            return line.iter().copied().filter(|byte| ![0, 0xfe, 0xff].contains(byte)).collect();
+        }
+        Cow::Borrowed(line.strip_prefix(BOM).unwrap_or(line))
+    }
+
+    /// Notes what a line says of itself and of those after it. Returns the file system whose MDT printed it, as far as that can
+    /// be known, and whether it may be a request.
+    pub(super) fn note(&mut self, line: &Line<'_>) -> (Option<&str>, bool) {
+        if let Some(parameter) = line.parameter {
+            let is_known = self.last.contains_key(line.source);
+            if is_known || self.last.len() < MOST_SOURCES {
+                let now = (parameter.fsname().map(Into::into), parameter.is_list());
+                self.last.insert(line.source.into(), now);
+            }
+        }
+        self.last.get(line.source).map_or((None, true), |(fsname, list)| (fsname.as_deref(), *list))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const RECORD: &str = "fid=[0x200000500:0x1:0x0] dfid=[0x200000500:0x1:0x0] x=0";
+
+    #[test]
+    fn whatever_programs_put_before_a_record_is_taken_off() {
+        let of = |mdt, name| Some(Parameter { mdt, name });
+        for (before, source, parameter) in [
+            ("", "", None),
+            ("mdt.lus-MDT0000.hsm.active_requests=", "", of("lus-MDT0000", "hsm.active_requests")),
+            ("mdt.x.hsm.actions= ", "", of("x", "hsm.actions")),
+            ("mds1: ", "mds1:", None),
+            ("> ", ">", None),
+            ("saved.txt:12:", "saved.txt", None),
+            ("12:", "", None),
+            ("mds1: mdt.my-fs-MDT001a.hsm.actions=", "mds1:", of("my-fs-MDT001a", "hsm.actions")),
+            ("/sys/fs/lustre/mdt/lus-MDT0001/hsm/actions:", "", of("lus-MDT0001", "hsm/actions")),
+            ("/proc/fs/lustre/mdt/lus-MDT0001/hsm/actions:7:", "", of("lus-MDT0001", "hsm/actions")),
+            (
+                "mds1: /sys/kernel/debug/lustre/mdt/l-MDT0001/hsm/actions=",
+                "mds1:",
+                of("l-MDT0001", "hsm/actions"),
+            ),
+        ] {
+            for record in [RECORD, &format!("lrh=[type=1 len=1 idx=1/1] {RECORD}")] {
+                let line = format!("{before}{record}");
+                assert_eq!(Line::split(&line), Line { source, parameter, text: record }, "{line}");
+            }
+        }
+    }
+
+    #[test]
+    fn what_is_no_record_is_left_alone() {
+        for (line, parameter, text) in [
+            ("mds1:", None, ""),
+            ("ssh: connect to host mds1: no route", None, "ssh: connect to host mds1: no route"),
+            ("uuid=5d0c done=0", None, "uuid=5d0c done=0"),
+            ("a=1 fid=[0x1:0x1:0x0]", None, "a=1 fid=[0x1:0x1:0x0]"),
+            ("mds1: mdt.lus-MDT0000.hsm_control=enabled", Some("hsm_control"), "enabled"),
+            ("==> /sys/fs/lustre/mdt/lus-MDT0000/hsm/actions <==", Some("hsm/actions"), ""),
+            ("the mdt. is away", None, "the mdt. is away"),
+            ("mdt.site: mdt.lus-MDT0000.hsm.actions=", Some("hsm.actions"), ""),
+        ] {
+            let split = Line::split(line);
+            assert_eq!((split.parameter.map(|p| p.name), split.text), (parameter, text), "{line}");
+        }
+    }
+
+    #[test]
+    fn a_heading_counts_for_the_lines_of_its_source() {
+        let mut headings = Headings::default();
+        let mut note = |line: &str| {
+            let (fsname, list) = headings.note(&Line::split(line));
+            (fsname.map(str::to_owned), list)
+        };
+        assert_eq!(note(RECORD), (None, true));
+        note("mds1: mdt.lus-MDT0000.hsm.actions=");
+        note("mds2: mdt.old-fs-MDT0000.hsm.actions=");
+        for (line, fsname) in [("mds1: ", Some("lus")), ("mds2: ", Some("old-fs")), ("", None)] {
+            assert_eq!(note(&format!("{line}{RECORD}")), (fsname.map(str::to_owned), true));
+        }
+        assert_eq!(note("mdt.lus-MDT0000.hsm.agents="), (Some("lus".into()), false));
+        assert!(!note("uuid=5d0c archive_id=1 requests=[current:5 ok:1 errors:0]").1);
+    }
+
+    #[test]
+    fn marks_of_an_encoding_are_no_text() {
+        let wide = |text: &str, big| {
+            let bytes = |unit: u16| if big { unit.to_be_bytes() } else { unit.to_le_bytes() };
+            text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>()
+        };
+        for text in [
+            format!("{RECORD}\r\n{RECORD}\r\n").into_bytes(),
+            format!("\u{feff}{RECORD}\r\n{RECORD}\r\n").into_bytes(),
+            wide(&format!("\u{feff}{RECORD}\r\n{RECORD}\r\n"), false),
+            wide(&format!("\u{feff}{RECORD}\r\n{RECORD}\r\n"), true),
+        ] {
+            let mut headings = Headings::default();
+            let lines = text.split(|byte| *byte == b'\n').map(|line| headings.decode(line).into_owned());
+            let lines: Vec<String> = lines.map(|line| String::from_utf8(line).unwrap()).collect();
+            assert_eq!(lines.iter().map(|line| line.trim()).collect::<Vec<_>>(), [RECORD, RECORD, ""]);
+        }
+        assert_eq!(*Headings::default().decode(b"\0"), *b"\0", "a file that was damaged is not blank");
+    }
+}

@@ -1,0 +1,187 @@
+//! A site to try things on: two movers, users at work, and some things that need an administrator.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use harness::demo::Shell;
+use harness::{
+    Ask, Client, Daemon, Mover, MoverSettings, Request, Settings, Testbed, TestbedSettings, known,
+};
+
+/// ENOSPC.
+const NO_SPACE: &str = "28";
+
+/// Directories of the users' projects, one on each MDT.
+const PROJECTS: [&str; 2] = ["climate", "genome"];
+
+/// Owners of files, where we may give them away: accounts that every Linux has.
+const USERS: [u32; 3] = [0, 1, 2];
+
+/// What is said in the beginning: what runs, and what to type first.
+const GREETING: &str = "\
+An embedded Lustre, a daemon, two movers, and users at work. Try first:
+  coordinatool-client status                what needs somebody, and what helps
+  coordinatool-client explain climate/run7  why its reader has to wait
+  mover mover3 --archive 2 &                what was missing
+  coordinatool-client top                   who keeps the movers busy
+`exit` ends it all. More to try: \"Situations\" in docs/admin.md";
+
+/// Opens it, and ends with the shell.
+pub fn open() -> ExitCode {
+    println!("Starting ...");
+    let bed = TestbedSettings::new("demo").mounts(3).start();
+    let mut settings = Settings::new().line("client_grace_ms 1000").line("fair_share uid");
+    for kind in ["max_archive 2", "max_restore 2", "max_remove 2"] {
+        settings = settings.line(kind);
+    }
+    let daemon = Daemon::start(&bed, &settings);
+    for (mdt, project) in PROJECTS.iter().enumerate() {
+        bed.lustre().make_directory(project, mdt);
+    }
+    let _reader = strand_a_reader(&bed, &daemon);
+    fill_an_archive(&bed, &daemon);
+    // Slow enough to be seen at work.
+    let slow = |id, mount| MoverSettings::new(&bed, id, mount).archives(&[1]).argument("--delay-ms=2000");
+    let _movers: [Mover<'_>; 2] = [slow("mover1", 1).start(&bed), slow("mover2", 2).start(&bed)];
+    let _users = Users::start(&bed);
+    daemon.wait_mover("mover1");
+    daemon.wait_mover("mover2");
+    bed.wait("users want more than movers can do at once", || known(&daemon.status()) > 8);
+
+    let shell = Shell::new("coordinatool-demo", bed.directory())
+        .programs(bed.mount(0).join(".lustre/bin"))
+        .programs(programs(&bed))
+        .variable("COORDINATOOL_CONF", bed.configuration())
+        .variable("LUSTRE_SIM_ROOT", bed.mount(0));
+    println!("{GREETING}");
+    shell.run(bed.mount(0))
+}
+
+/// Somebody reads a file whose copy is in archive 2, which nobody serves any more.
+fn strand_a_reader(bed: &Testbed, daemon: &Daemon<'_>) -> harness::Reader {
+    let mut mover = MoverSettings::new(bed, "mover3", 1).archives(&[2]).start(bed);
+    let path = bed.mount(0).join("climate/run7");
+    fs::write(&path, "The results of run 7\n").expect("a file can be written");
+    let files = std::slice::from_ref(&path);
+    bed.lustre().request(Ask::Archive, files, &Request { archive_id: Some(2), data: b"tag=run7".to_vec() });
+    wait_ended(bed, 1);
+    bed.lustre().request(Ask::Release, files, &Request::default());
+    mover.stop();
+    bed.wait("the mover is forgotten", || daemon.mover_status("mover3").is_none());
+    bed.lustre().read(&path)
+}
+
+/// Some archives fail, because the archive is full.
+fn fill_an_archive(bed: &Testbed, daemon: &Daemon<'_>) {
+    let mover = MoverSettings::new(bed, "mover2", 2).archives(&[1]).argument("--fail").argument(NO_SPACE);
+    let mut mover = mover.start(bed);
+    let paths = ["sample1", "sample2"].map(|name| bed.mount(0).join(PROJECTS[1]).join(name));
+    for path in &paths {
+        fs::write(path, "ACGT\n").expect("a file can be written");
+    }
+    bed.lustre().request(Ask::Archive, &paths, &Request::data("tag=genome"));
+    wait_ended(bed, 3);
+    mover.stop();
+    bed.wait("the mover is forgotten", || daemon.mover_status("mover2").is_none());
+}
+
+fn wait_ended(bed: &Testbed, count: usize) {
+    bed.wait("requests have ended", || {
+        bed.lustre().ledger().iter().filter(|entry| entry.has_ended()).count() == count
+    });
+}
+
+/// A directory with the programs that a person types, each told where the embedded Lustre is.
+fn programs(bed: &Testbed) -> PathBuf {
+    let directory = bed.directory().join("bin");
+    fs::create_dir_all(&directory).expect("a directory can be made");
+    let program = |name: &str| bed.programs().path(name).display().to_string();
+    let lustre = bed.liblustreapi().display();
+    let client =
+        format!("#!/bin/sh\nLD_PRELOAD='{lustre}' exec '{}' \"$@\"\n", program("coordinatool-client"));
+    let mover = format!(
+        "#!/bin/sh\n# A copytool that knows nothing of coordinatool, under its library.\n\
+         id=${{1:?the id of the mover, then options of the copytool}}\nshift\n\
+         LD_LIBRARY_PATH='{}' LD_PRELOAD='{}' COORDINATOOL_CLIENT_ID=\"$id\" \\\n  \
+         exec '{}' --hsm-root '{}' \"$@\" '{}' >>'{}'/\"$id.log\" 2>&1\n",
+        bed.liblustreapi().parent().unwrap_or(Path::new("")).display(),
+        program("libcoordinatool_client.so"),
+        program("lustre-sim-copytool"),
+        bed.directory().join("archive").display(),
+        bed.mount(1).display(),
+        bed.directory().join("logs").display(),
+    );
+    harness::write_program(&directory.join("coordinatool-client"), &client);
+    harness::write_program(&directory.join("mover"), &mover);
+    std::os::unix::fs::symlink(program("lustre-sim"), directory.join("lustre-sim"))
+        .expect("a link can be made");
+    directory
+}
+
+/// Users who archive files, release some and need them again, until this is dropped. They want more than the movers can do
+/// at once, so that something always waits.
+struct Users(Arc<AtomicBool>);
+
+impl Users {
+    fn start(bed: &Testbed) -> Self {
+        /// So many requests of theirs are under way.
+        const WANTED: usize = 14;
+        let stop = Arc::new(AtomicBool::new(false));
+        let (client, root, stopped) =
+            (bed.lustre().client().clone(), bed.mount(0).to_owned(), Arc::clone(&stop));
+        std::thread::spawn(move || {
+            let has_enough = || {
+                let requests = client.get_param("mdt.*.hsm.actions").unwrap_or_default();
+                let count = |status| requests.matches(status).count();
+                count("status=WAITING") + count("status=STARTED") >= WANTED
+            };
+            for step in 0.. {
+                while has_enough() && !stopped.load(Ordering::Relaxed) {
+                    std::thread::sleep(Duration::from_millis(300));
+                }
+                if stopped.load(Ordering::Relaxed) {
+                    return;
+                }
+                work(&client, &root, step);
+            }
+        });
+        Self(stop)
+    }
+}
+
+impl Drop for Users {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// One archive, and every third time a file of earlier is released and needed again. What is refused, because the person at
+/// the shell has other plans with the file, is left alone.
+fn work(client: &Client, root: &Path, step: usize) {
+    /// Files of all users together.
+    const FILES: usize = 60;
+    /// So many steps later a file is needed again.
+    const LATER: usize = 20;
+    let path = |step: usize| {
+        let number = step % FILES;
+        root.join(PROJECTS[number % PROJECTS.len()]).join(format!("file{number:02}"))
+    };
+    let new = path(step);
+    let written = fs::write(&new, format!("{step}\n").repeat(1000));
+    // Only root may give files away.
+    let _ = std::os::unix::fs::chown(&new, Some(USERS[step % USERS.len()]), None);
+    let tag = format!("tag={}", PROJECTS[step % PROJECTS.len()]);
+    if written.is_ok() {
+        let _ = client.request(Ask::Archive as u32, 1, 0, &[&new], tag.as_bytes());
+    }
+    if step >= LATER && step.is_multiple_of(3) {
+        let old = path(step - LATER);
+        if client.request(Ask::Release as u32, 0, 0, &[&old], &[]).is_ok() {
+            let _ = client.request(Ask::Restore as u32, 0, 0, &[&old], tag.as_bytes());
+        }
+    }
+}

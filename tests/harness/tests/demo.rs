@@ -1,0 +1,185 @@
+//! The demos' shells as a person uses them, on a terminal: what they suggest and what the administrators' guide says is typed,
+//! and they leave nothing behind, however they end.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+use std::io::{BufReader, Read, Write};
+use std::process::{Child, ChildStdin, ChildStdout, Command, ExitStatus, Stdio};
+
+use harness::{Signal, TestDirectory, patience, poll, processes_with, send};
+
+const HSM: &str = env!("CARGO_BIN_EXE_hsm-demo");
+const HA: &str = env!("CARGO_BIN_EXE_ha-demo");
+
+/// A demo on a terminal of its own.
+struct Typed {
+    terminal: Child,
+    keyboard: ChildStdin,
+    screen: BufReader<ChildStdout>,
+    /// Where it has all its files.
+    directory: TestDirectory,
+}
+
+impl Typed {
+    fn start(demo: &str) -> Self {
+        let directory = TestDirectory::new("typed");
+        let mut command = Command::new("script");
+        command.args(["-qec", &format!("stty cols 250 && exec {demo} --shell"), "/dev/null"]);
+        command.env("SHELL", "/bin/bash").env("TERM", "dumb").env("TMPDIR", directory.path());
+        let mut terminal = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let (keyboard, screen) = (terminal.stdin.take().unwrap(), terminal.stdout.take().unwrap());
+        Self { terminal, keyboard, screen: BufReader::new(screen), directory }
+    }
+
+    fn read_until(&mut self, is_enough: impl Fn(&str) -> bool) -> String {
+        let mut printed = String::new();
+        while !is_enough(&printed) {
+            let mut byte = [0];
+            assert!(self.screen.read(&mut byte).unwrap() > 0, "it ends after {printed}");
+            if byte != *b"\r" {
+                printed.push(byte[0].into());
+            }
+        }
+        printed
+    }
+
+    /// What is printed until it ends with this.
+    fn read_to(&mut self, end: &str) -> String {
+        self.read_until(|printed| printed.ends_with(end))
+    }
+
+    /// What is printed until the shell asks for a line: `coordinatool-demo:mnt0# `.
+    fn read_to_prompt(&mut self) -> String {
+        self.read_until(|printed| {
+            let last = printed.rsplit('\n').next().unwrap_or_default();
+            last.contains("-demo:") && (last.ends_with("# ") || last.ends_with("$ "))
+        })
+    }
+
+    fn press(&mut self, keys: &str) {
+        self.keyboard.write_all(keys.as_bytes()).unwrap();
+    }
+
+    /// Types a line, and gives what is printed until the shell asks for the next.
+    fn type_in(&mut self, line: &str) -> String {
+        self.press(&format!("{line}\n"));
+        self.read_to_prompt()
+    }
+
+    /// Types a line that must succeed and print this.
+    fn expect(&mut self, line: &str, printed: &str) {
+        let text = self.type_in(line);
+        assert!(text.contains(printed), "{line}: no `{printed}` in {text}");
+        let code = self.type_in("echo $?");
+        assert!(code.contains("\n0\n"), "{line}: {text}{code}");
+    }
+
+    /// It ends by itself, and leaves no process and no file.
+    fn ends(mut self) -> ExitStatus {
+        let mut rest = String::new();
+        let _ = self.screen.read_to_string(&mut rest);
+        let ended = self.terminal.wait().unwrap();
+        let started = format!("TMPDIR={}", self.directory.path().display());
+        let left = || {
+            let files = std::fs::read_dir(self.directory.path()).unwrap().flatten();
+            (processes_with(&started), files.map(|file| file.path()).collect::<Vec<_>>())
+        };
+        let nothing = poll(patience(), || Some(left()).filter(|(p, f)| p.is_empty() && f.is_empty()));
+        assert!(nothing.is_some(), "{:?} is left: {rest}", left());
+        ended
+    }
+}
+
+/// What a greeting tells to type.
+fn suggested(greeting: &str) -> Vec<&str> {
+    greeting.lines().filter_map(|line| line.strip_prefix("  ")?.split("  ").next()).collect()
+}
+
+#[test]
+fn an_administrators_work_on_the_embedded_lustre() {
+    let mut demo = Typed::start(HSM);
+    let greeting = demo.read_to_prompt();
+    let answers = [
+        ("coordinatool-client status", "1 RESTORE request for archive 2: no connected mover serves it"),
+        ("coordinatool-client explain climate/run7", "  waits: no connected mover serves archive 2"),
+        ("mover mover3 --archive 2 &", ""),
+        ("coordinatool-client top", ""),
+    ];
+    assert_eq!(suggested(&greeting), answers.map(|(command, _)| command));
+    demo.expect(answers[0].0, answers[0].1);
+    demo.expect(answers[1].0, answers[1].1);
+    demo.expect("lfs hsm_state climate/run7", "(0x0000000d) released exists archived, archive_id:2");
+    demo.expect("lfs hsm_action climate/run7", "RESTORE");
+    demo.expect("lctl get_param mdt.*.hsm.max_requests", "mdt.testfs0-MDT0001.hsm.max_requests=1000");
+
+    // Drained movers finish what they have, and others go on.
+    demo.expect("coordinatool-client drain mover1 --wait", "mover1 gets nothing new and runs nothing");
+    demo.expect("coordinatool-client movers | grep mover1", " drained ");
+    demo.expect("coordinatool-client undrain mover1", "mover1 gets work again");
+
+    // Nobody serves archive 3, so this waits until it is cancelled.
+    demo.expect("date > mine && lfs hsm_archive --archive 3 --data tag=mine mine", "");
+    demo.expect(
+        "until coordinatool-client explain mine; do sleep 0.1; done",
+        "no connected mover serves archive 3",
+    );
+    demo.expect("coordinatool-client cancel --hint tag=mine -y", "cancelled 1 request: 1 waiting, 0 running");
+    demo.expect("until lfs hsm_action mine | grep NOOP; do sleep 0.1; done", "\nmine: NOOP");
+
+    // Ctrl-C ends what runs in the shell, not the shell.
+    demo.press("coordinatool-client top\n");
+    let shown = demo.read_to("\nMOVER ");
+    assert!(shown.contains("\nRESTORE 2 ") && shown.contains("\nARCHIVE 1 "), "{shown}");
+    demo.read_to("\nuser ");
+    demo.press("\x03");
+    demo.read_to_prompt();
+
+    demo.expect(answers[2].0, "");
+    let restored = "lustre-sim wait state --clear released climate/run7 && cat climate/run7";
+    demo.expect(restored, "\nThe results of run 7");
+    demo.expect("coordinatool-client retry --all --wait", "2 requests ended well");
+    demo.press("exit 7\n");
+    assert_eq!(demo.ends().code(), Some(7));
+}
+
+#[test]
+fn an_administrators_work_on_a_cluster() {
+    let mut demo = Typed::start(HA);
+    let greeting = demo.read_to_prompt();
+    let suggested = suggested(&greeting);
+    let [status, crash, events, power, failback] = suggested[..] else { panic!("{greeting}") };
+    let moved = |host: &str| {
+        let there = format!("\"id\":\"pool-ost1\",\"location\":\"{host}\"");
+        format!("until {status} --json | tr -d ' \\n' | grep -q '{there}'; do sleep 0.1; done")
+    };
+    demo.expect(status, "pool-ost1");
+    demo.expect(crash, "");
+    demo.expect(&moved("oss1"), "");
+    demo.expect(events, "oss2");
+    demo.expect(power, "oss2");
+    demo.expect(&format!("until {failback}; do sleep 0.1; done"), "");
+    demo.expect(&moved("oss2"), "");
+    demo.press("\x04");
+    assert!(demo.ends().success());
+}
+
+#[test]
+fn nothing_is_left_however_it_ends() {
+    for demo in [HSM, HA] {
+        // Ctrl-D.
+        let mut typed = Typed::start(demo);
+        typed.read_to_prompt();
+        typed.press("\x04");
+        assert!(typed.ends().success());
+        // Ctrl-C while it starts.
+        let mut typed = Typed::start(demo);
+        typed.read_to("Starting ...");
+        typed.press("\x03");
+        assert!(!typed.ends().success());
+        // The window is closed, with something in the background.
+        let mut typed = Typed::start(demo);
+        typed.read_to_prompt();
+        typed.expect("sleep 1000 &", "");
+        send(&typed.terminal, Signal::KILL);
+        typed.ends();
+    }
+}
