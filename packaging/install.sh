@@ -1,64 +1,106 @@
 #!/bin/bash
-# Installs what was built: the packages use it, and so can you.
+# Installs what was built, or removes it again: the packages use it, and so can you.
 #
-#   packaging/install.sh [--from DIR] [--part daemon|client|lib|agent|halo]...
+#   packaging/install.sh [--from DIR] [--part daemon|client|lib|agent|halo|web]... [--uninstall]
 #
 # --from DIR   where cargo put the programs (default: target/dist)
 # --part NAME  only this part (repeatable; default: all)
+# --uninstall  removes what it installs with the same environment; configuration and state (/var/lib/coordinatool) stay
 #
-# Environment, with defaults: DESTDIR (none), PREFIX=/usr, LIBDIR=$PREFIX/lib64 where that exists, else $PREFIX/lib,
-# UNITDIR=$PREFIX/lib/systemd/system, SYSCONFDIR=/etc. Configuration files that exist are left as they are.
+# Environment, with defaults: DESTDIR (none), PREFIX=/usr, UNITDIR=$PREFIX/lib/systemd/system, SYSCONFDIR=/etc, and, as this
+# distribution's loader and shells look for them, LIBDIR (the movers' library), ZSHDIR and FISHDIR (completions).
+# Configuration files that exist are left as they are.
 set -euo pipefail
 here=$(cd "$(dirname "$0")/.." && pwd)
 
-from=$here/target/dist parts=()
+from=$here/target/dist parts=() uninstall=
 while (($#)); do
 	case $1 in
 	--from) from=${2:?--from needs a directory}; shift 2 ;;
 	--part) parts+=("${2:?--part needs a name}"); shift 2 ;;
+	--uninstall) uninstall=1; shift ;;
 	-h | --help) sed -n '2,/^set/{/^set/d;s/^# \{0,1\}//;p}' "$0"; exit 0 ;;
 	*) echo "$0: what is \`$1\`? (--help tells)" >&2; exit 2 ;;
 	esac
 done
-from=$(realpath "$from")
+((${#parts[@]})) || parts=(daemon client lib agent halo web)
+if [[ -z $uninstall && ! -d $from ]]; then
+	echo "$0: $from is not there: build first (cargo build --profile dist), or say --from" >&2
+	exit 1
+fi
+from=$(realpath -m "$from")
 # What is given by pattern below is in the tree, from wherever this is run.
 cd "$here"
-((${#parts[@]})) || parts=(daemon client lib agent halo)
 
+PATH=$PATH:/usr/sbin:/sbin # ldconfig
 PREFIX=${PREFIX:-/usr}
-if [[ -z ${LIBDIR:-} ]]; then
-	if [[ -d $PREFIX/lib64 && ! -L $PREFIX/lib64 ]]; then LIBDIR=$PREFIX/lib64; else LIBDIR=$PREFIX/lib; fi
-fi
 UNITDIR=${UNITDIR:-$PREFIX/lib/systemd/system}
 SYSCONFDIR=${SYSCONFDIR:-/etc}
+if [[ -z ${LIBDIR:-} ]]; then
+	# Beside the C library: /lib/x86_64-linux-gnu on Debian, /lib64 on RHEL. Below PREFIX only if the loader looks there.
+	libc=$(ldd "$BASH" | sed -n 's|.*=> \(/usr\)\{0,1\}\(/.*\)/libc\.so.*|\2|p')
+	LIBDIR=$PREFIX$libc
+	ldconfig -NXv 2>&1 | grep -E "(^| )$LIBDIR:" >/dev/null || LIBDIR=/usr$libc
+fi
+if [[ -z ${ZSHDIR:-} ]]; then
+	# Debian's zsh leaves site-functions to /usr/local.
+	ZSHDIR=$PREFIX/share/zsh/site-functions
+	[[ $PREFIX != /usr || ! -e /etc/debian_version ]] || ZSHDIR=$PREFIX/share/zsh/vendor-completions
+fi
+if [[ -z ${FISHDIR:-} ]]; then
+	# fish reads no vendor's directory but that below its own prefix.
+	FISHDIR=$SYSCONFDIR/fish/completions
+	[[ $PREFIX != /usr ]] || FISHDIR=$PREFIX/share/fish/vendor_completions.d
+fi
 root=${DESTDIR:-}
 
-program() { install -D -m 755 "$from/$1" "$root$PREFIX/bin/$1"; }
-page() { install -D -m 644 "$here/docs/man/$1" "$root$PREFIX/share/man/man${1##*.}/$1"; }
-unit() { install -D -m 644 "$here/systemd/$1" "$root$UNITDIR/$1"; }
+put() { # FILE DESTINATION [MODE]
+	if [[ $uninstall ]]; then rm -f "$root$2"; else install -D -m "${3:-644}" "$1" "$root$2"; fi
+}
+program() { put "$from/$1" "$PREFIX/bin/$1" 755; }
+page() { put "docs/man/$1" "$PREFIX/share/man/man${1##*.}/$1"; }
+unit() { put <(sed "s|/usr/bin/coordinatool|$PREFIX/bin/coordinatool|" "systemd/$1") "$UNITDIR/$1"; }
 config() { # FROM TO: never over an administrator's own
-	[[ -e $root$SYSCONFDIR/$2 ]] || install -D -m 644 "$here/conf/$1" "$root$SYSCONFDIR/$2"
+	[[ $uninstall || -e $root$SYSCONFDIR/$2 ]] || put "conf/$1" "$SYSCONFDIR/$2"
 }
 doc() { # PACKAGE FILE...
-	local name=$1
+	local dir=$PREFIX/share/doc/$1 file
 	shift
-	for file in "$@"; do install -D -m 644 "$here/$file" "$root$PREFIX/share/doc/$name/${file##*/}"; done
+	if [[ $uninstall ]]; then
+		rm -rf "$root$dir"
+		return
+	fi
+	for file in "$@"; do put "$file" "$dir/${file##*/}"; done
 }
 completions() { # PROGRAM ARGUMENT...
-	local name=$1 dir=$root$PREFIX/share
+	local name=$1 shell
+	local -A to=(
+		[bash]=$PREFIX/share/bash-completion/completions/$name
+		[zsh]=$ZSHDIR/_$name
+		[fish]=$FISHDIR/$name.fish
+	)
 	shift
-	mkdir -p "$dir/bash-completion/completions" "$dir/zsh/site-functions" "$dir/fish/vendor_completions.d"
-	"$from/coordinatool-client" ha completion bash "$@" >"$dir/bash-completion/completions/$name"
-	"$from/coordinatool-client" ha completion zsh "$@" >"$dir/zsh/site-functions/_$name"
-	"$from/coordinatool-client" ha completion fish "$@" >"$dir/fish/vendor_completions.d/$name.fish"
+	for shell in "${!to[@]}"; do
+		put <([[ $uninstall ]] || "$from/coordinatool-client" ha completion "$shell" "$@") "${to[$shell]}"
+	done
+}
+idle() { # UNIT...: what runs is not taken away
+	[[ $uninstall && -z $root && -d /run/systemd/system ]] || return 0
+	local running
+	running=$(systemctl list-units --plain --no-legend --state=active,activating "$@" | cut -d ' ' -f 1 | xargs)
+	[[ -z $running ]] || {
+		echo "$0: still running; first: systemctl disable --now $running" >&2
+		exit 1
+	}
 }
 
 for part in "${parts[@]}"; do
 	case $part in
 	daemon)
+		idle coordinatool.service 'coordinatool@*' coordinatool-ha.service
 		program coordinatool
 		# The C version's name.
-		ln -sfn coordinatool "$root$PREFIX/bin/lhsmd_coordinatool"
+		if [[ $uninstall ]]; then rm -f "$root$PREFIX/bin/lhsmd_coordinatool"; else ln -sfn coordinatool "$root$PREFIX/bin/lhsmd_coordinatool"; fi
 		unit coordinatool@.service
 		unit coordinatool.service
 		unit coordinatool-ha.service
@@ -77,14 +119,23 @@ for part in "${parts[@]}"; do
 		doc coordinatool-client LICENSE-MIT LICENSE-APACHE
 		;;
 	lib)
-		install -D -m 755 "$from/libcoordinatool_client.so" "$root$LIBDIR/libcoordinatool_client.so"
+		idle 'coordinatool-mover@*'
+		put "$from/libcoordinatool_client.so" "$LIBDIR/libcoordinatool_client.so" 755
+		unit coordinatool-mover@.service
 		page libcoordinatool_client.7
+		config coordinatool-mover.sysconfig sysconfig/coordinatool-mover
 		doc coordinatool-lib LICENSE-MIT LICENSE-APACHE
 		;;
 	agent)
+		idle coordinatool-agent.service coordinatool-observer.service
 		program coordinatool-agent
+		program coordinatool-observer
 		unit coordinatool-agent.service
+		# Where all resource agents are, whatever the prefix.
+		put conf/ocf/systemd /usr/lib/ocf/resource.d/coordinatool/systemd 755
+		unit coordinatool-observer.service
 		page coordinatool-agent.8
+		page coordinatool-observer.8
 		doc coordinatool-agent LICENSE-MIT LICENSE-APACHE
 		;;
 	halo)
@@ -93,6 +144,24 @@ for part in "${parts[@]}"; do
 		completions halo --halo
 		doc coordinatool-halo LICENSE-MIT LICENSE-APACHE
 		;;
+	web)
+		idle coordinatool-web.service
+		program coordinatool-web
+		unit coordinatool-web.service
+		page coordinatool-web.8
+		config coordinatool-web.sysconfig sysconfig/coordinatool-web
+		doc coordinatool-web LICENSE-MIT LICENSE-APACHE
+		;;
 	*) echo "$0: there is no part \`$part\` (--help tells)" >&2; exit 2 ;;
 	esac
 done
+
+[[ -z $root ]] || exit 0
+[[ ! -d /run/systemd/system ]] || systemctl daemon-reload
+if [[ " ${parts[*]} " == *" lib "* ]]; then
+	ldconfig
+	if [[ -z $uninstall ]] && ! LD_PRELOAD=libcoordinatool_client.so grep -q libcoordinatool_client /proc/self/maps 2>/dev/null; then
+		echo "$0: the loader does not look into $LIBDIR: add it to /etc/ld.so.conf.d, or copytools ignore LD_PRELOAD" >&2
+		exit 1
+	fi
+fi

@@ -1,13 +1,11 @@
 #!/bin/bash
-# The main job on this machine, without Lustre: an embedded Lustre, the daemon, and two movers that run an unmodified
-# copytool. Files are archived, released, restored and removed; requests printed by a real Lustre are queued and
-# dispatched. Ends with a summary of each file's content and each request's end.
+# Hierarchical storage management on this machine, without Lustre: an embedded Lustre, the daemon, and two movers that run an
+# unmodified copytool. Tells what happens, and why that matters to a site; -v lists every file and request at the end.
+# --shell opens a shell to try commands in, on a site with users at work.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-if ! command -v cargo >/dev/null || ! command -v cc >/dev/null; then
-	echo "Missing: a Rust toolchain (cargo) and a C compiler (cc) are needed." >&2
-	exit 1
-fi
-echo "Building ..."
-cargo build --workspace --quiet
-exec cargo run --quiet -p harness --bin hsm-demo -- "$@"
+. tests/demo_build.sh
+build coordinatool/daemon,coordinatool/client \
+	coordinatool-preload lustre-sim lustre-sim-liblustreapi lustre-sim-copytool -- \
+	coordinatool coordinatool-client lustre-sim lustre-sim-copytool hsm-demo
+exec "$programs/hsm-demo" "$@"

@@ -1,13 +1,10 @@
 #!/bin/bash
-# High availability on this machine, without Lustre: four agents that each play a server, and a manager. A server dies,
-# another hangs, one comes back, the manager is killed; status and events are shown as it happens. --shell opens a shell in
-# which commands can be tried on the cluster afterwards.
+# High availability on this machine, without Lustre: four agents that each play a server, and a manager. Tells what happens when
+# servers die and come back, and why that matters to a site; -v lists every start and stop at the end. --shell opens a shell to
+# try commands in.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-if ! command -v cargo >/dev/null; then
-	echo "Missing: a Rust toolchain (cargo) is needed." >&2
-	exit 1
-fi
-echo "Building ..."
-cargo build --workspace --quiet
-exec cargo run --quiet -p harness --bin ha-demo -- "$@"
+. tests/demo_build.sh
+build coordinatool/daemon,coordinatool/agent,coordinatool/client -- \
+	coordinatool coordinatool-agent coordinatool-client halo ha-demo
+exec "$programs/ha-demo" "$@"

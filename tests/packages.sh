@@ -3,6 +3,7 @@
 #
 #   tests/packages.sh [deb|rpm]...     default: both
 #
+# The packages stay in target/packages-dev/deb, for tests/fresh_host.sh, and .../rpm.
 # As root on Debian it installs first what it needs.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -10,6 +11,7 @@ cd "$(dirname "$0")/.."
 kinds=("$@")
 ((${#kinds[@]})) || kinds=(deb rpm)
 need=()
+command -v systemd-analyze >/dev/null || need+=(systemd)
 for kind in "${kinds[@]}"; do
 	case $kind in
 	deb) command -v dh >/dev/null || need+=(debhelper dpkg-dev) ;;
@@ -27,8 +29,10 @@ if ((${#need[@]})); then
 	fi
 fi
 
-work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
+tests/units.sh
+
+work=$PWD/target/packages-dev
+rm -rf "$work"
 fail() { echo "$kind: $*" >&2; exit 1; }
 
 for kind in "${kinds[@]}"; do
@@ -42,22 +46,32 @@ for kind in "${kinds[@]}"; do
 			(cd "$root" && rpm2cpio "$package" | cpio -idm --quiet)
 		fi
 	done
-	[[ $(find "$work/$kind" -maxdepth 1 -name "*.$kind" | wc -l) == 5 ]] || fail "there should be five packages"
+	[[ $(find "$work/$kind" -maxdepth 1 -name "*.$kind" | wc -l) == 6 ]] || fail "there should be six packages"
 
-	for program in coordinatool coordinatool-client coordinatool-agent halo; do
+	for program in coordinatool coordinatool-client coordinatool-agent coordinatool-observer coordinatool-web halo; do
 		"$root/usr/bin/$program" --version >/dev/null || fail "$program does not run"
 	done
 	[[ $("$root/usr/bin/lhsmd_coordinatool" --version) == "$("$root/usr/bin/coordinatool" --version)" ]] ||
 		fail "lhsmd_coordinatool is not the daemon"
-	COORDINATOOL_CONF=$root/etc/coordinatool.conf "$root/usr/bin/coordinatool" --lustre none --fsname testfs0 --check-config \
+	COORDINATOOL_CONF=$root/usr/share/coordinatool/coordinatool.conf "$root/usr/bin/coordinatool" --lustre none --fsname testfs0 --check-config \
 		>/dev/null || fail "the sample configuration is refused"
 	library=$(find "$root/usr" -name libcoordinatool_client.so)
 	[[ -n $library ]] && LD_PRELOAD=$library /bin/true || fail "the movers' library cannot be loaded"
 
-	# What units start is there, and every page of the tree is installed.
-	while read -r program; do
-		[[ -x $root$program ]] || fail "a unit starts $program, which is in no package"
-	done < <(sed -n 's/^ExecStart=\([^ ]*\).*/\1/p' "$root"/usr/lib/systemd/system/*.service)
+	for program in "$root"/usr/bin/* "$library"; do
+		sections=$(readelf -S "$program")
+		[[ $sections != *.debug_info* && $sections == *.symtab* ]] ||
+			fail "${program##*/} should have the names of functions, and no more debug information"
+	done
+
+	# Every unit is sound with what it starts, for a mount that is there. Every page of the tree is installed.
+	mkdir "$work/$kind/units"
+	printf '[Mount]\nWhat=lustre\nWhere=/mnt/lustre\n' >"$work/$kind/units/mnt-lustre.mount"
+	for unit in "$root"/usr/lib/systemd/system/*.service; do
+		sed "s|/usr/bin/coordinatool|$root&|" "$unit" >"$work/$kind/units/${unit##*/}"
+		unit=${unit##*/}
+		SYSTEMD_UNIT_PATH=$work/$kind/units: systemd-analyze --man=no verify "${unit/@/@mnt-lustre}" || fail "$unit is not sound"
+	done
 	for page in docs/man/*; do
 		ls "$root/usr/share/man/man${page##*.}/${page##*/}"* >/dev/null || fail "${page##*/} is not installed"
 	done
@@ -65,9 +79,12 @@ for kind in "${kinds[@]}"; do
 		[[ -f $root/usr/lib/systemd/system/${unit##*/} ]] || fail "${unit##*/} is not installed"
 	done
 	bash -n "$root/usr/share/bash-completion/completions/coordinatool-client" || fail "the completions are no script"
+	zsh=site-functions
+	[[ $kind == rpm ]] || zsh=vendor-completions # as Debian's zsh looks for them
+	[[ -s $root/usr/share/zsh/$zsh/_coordinatool-client ]] || fail "zsh does not find the completions"
 	if [[ $kind == rpm ]]; then
 		# The C version counts from 0.4: without the epoch ours would be older.
 		[[ $(rpm -qp --qf '%{EPOCH}' "$work"/rpm/coordinatool-lib-*.rpm) == 1 ]] || fail "the epoch is missing"
 	fi
-	echo "$kind: five packages built, unpacked and tried"
+	echo "$kind: six packages built, unpacked and tried"
 done

@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 # Command, and the Debian package that has it.
-needs=(cc:gcc mount:mount script:bsdutils ip:iproute2 nft:nftables fence_ipmilan:fence-agents ipmi_sim:openipmi ipmitool:ipmitool powermand:powerman redis-server:redis-server)
+needs=(cc:gcc mount:mount script:bsdutils ip:iproute2 nft:nftables fence_ipmilan:fence-agents ipmi_sim:openipmi ipmitool:ipmitool powermand:powerman redis-server:redis-server zsh:zsh fish:fish)
 
 missing=()
 # Not a command.
@@ -29,7 +29,7 @@ if ! command -v cargo >/dev/null; then
 fi
 
 # The integration tests start these as separate processes, so they must be built first.
-cargo build --workspace --quiet
+cargo build --workspace
 
 # Tests that cannot run here append a line to this file; each must be listed, with its reason, in tests/skipped.txt.
 export COORDINATOOL_SKIP_LOG="$PWD/target/skipped.log"

@@ -4,8 +4,9 @@
 %global _build_id_links none
 %{!?_unitdir: %global _unitdir /usr/lib/systemd/system}
 %{!?coordinatool_version: %global coordinatool_version 0.0.0}
-%global profile %(echo ${COORDINATOOL_PROFILE:-dist})
-%global built %(p=${COORDINATOOL_PROFILE:-dist}; [ $p = dev ] && p=debug; echo ${CARGO_TARGET_DIR:-target}/$p)
+# Where packaging/build.sh, which calls this, has put the programs.
+%global built %(echo ${COORDINATOOL_BUILT:-target/dist})
+%global _binary_payload %([ -n "$COORDINATOOL_QUICK" ] && echo w0.gzdio || echo w7.xzdio)
 
 Name:           coordinatool
 Epoch:          1
@@ -44,26 +45,44 @@ Conflicts:      halo
 %description halo
 HALO's syntax and output, for people and scripts that are used to it.
 
+%package web
+Summary:        Page of a Lustre site
+%description web
+Shows file systems, targets and servers in a browser, live and with a year of history, from what their observers tell.
+
 %prep
 %setup -q
 
 %build
-cargo build --locked --workspace --profile %{profile}
+[ -d %{built} ] || packaging/build.sh programs
 
 %install
-export DESTDIR=%{buildroot} LIBDIR=%{_libdir} UNITDIR=%{_unitdir}
+export DESTDIR=%{buildroot} LIBDIR=%{_libdir} UNITDIR=%{_unitdir} ZSHDIR=%{_datadir}/zsh/site-functions
 packaging/install.sh --from %{built}
+install -D -m 644 %{buildroot}%{_sysconfdir}/coordinatool.conf %{buildroot}%{_datadir}/coordinatool/coordinatool.conf
 
 # Nothing starts because a package was installed, and nothing is restarted behind the administrator's back: a second
 # coordinator or manager would be worse than none, and an upgrade has its own order (docs/migration.md).
 %post
-if [ -x /usr/bin/systemctl ]; then systemctl daemon-reload || :; fi
+# Who upgrades, or had the C version, keeps the configuration that he has, also if it is none.
+if [ "$1" = 1 ] && [ ! -e %{_sysconfdir}/coordinatool.conf ]; then
+	install -m 644 %{_datadir}/coordinatool/coordinatool.conf %{_sysconfdir}/coordinatool.conf
+fi
+if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
 %postun
-if [ -x /usr/bin/systemctl ]; then systemctl daemon-reload || :; fi
+if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
+%post lib
+if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
+%postun lib
+if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
 %post agent
-if [ -x /usr/bin/systemctl ]; then systemctl daemon-reload || :; fi
+if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
 %postun agent
-if [ -x /usr/bin/systemctl ]; then systemctl daemon-reload || :; fi
+if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
+%post web
+if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
+%postun web
+if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
 
 %files
 %{_bindir}/coordinatool
@@ -74,7 +93,8 @@ if [ -x /usr/bin/systemctl ]; then systemctl daemon-reload || :; fi
 %{_mandir}/man8/coordinatool.8*
 %{_mandir}/man5/coordinatool.conf.5*
 %{_mandir}/man5/coordinatool-ha.yaml.5*
-%config(noreplace) %{_sysconfdir}/coordinatool.conf
+%ghost %config(noreplace) %{_sysconfdir}/coordinatool.conf
+%{_datadir}/coordinatool
 %config(noreplace) %{_sysconfdir}/sysconfig/coordinatool
 %{_datadir}/doc/coordinatool
 
@@ -89,13 +109,19 @@ if [ -x /usr/bin/systemctl ]; then systemctl daemon-reload || :; fi
 
 %files lib
 %{_libdir}/libcoordinatool_client.so
+%{_unitdir}/coordinatool-mover@.service
+%config(noreplace) %{_sysconfdir}/sysconfig/coordinatool-mover
 %{_mandir}/man7/libcoordinatool_client.7*
 %{_datadir}/doc/coordinatool-lib
 
 %files agent
 %{_bindir}/coordinatool-agent
+%{_bindir}/coordinatool-observer
 %{_unitdir}/coordinatool-agent.service
+/usr/lib/ocf/resource.d/coordinatool
+%{_unitdir}/coordinatool-observer.service
 %{_mandir}/man8/coordinatool-agent.8*
+%{_mandir}/man8/coordinatool-observer.8*
 %{_datadir}/doc/coordinatool-agent
 
 %files halo
@@ -105,3 +131,10 @@ if [ -x /usr/bin/systemctl ]; then systemctl daemon-reload || :; fi
 %{_datadir}/zsh/site-functions/_halo
 %{_datadir}/fish/vendor_completions.d/halo.fish
 %{_datadir}/doc/coordinatool-halo
+
+%files web
+%{_bindir}/coordinatool-web
+%{_unitdir}/coordinatool-web.service
+%{_mandir}/man8/coordinatool-web.8*
+%config(noreplace) %{_sysconfdir}/sysconfig/coordinatool-web
+%{_datadir}/doc/coordinatool-web

@@ -1,54 +1,12 @@
-//! The administrator guide's examples (`docs/admin.md`, "Four situations"), done on an embedded Lustre: what the guide shows
-//! is what the commands print, but for names of files, cookies and times.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+//! The examples of `docs/admin.md` ("Situations"), with the movers and faults that they need.
 
 use std::cell::RefCell;
 use std::process::{Command, Stdio};
 
 use harness::{Daemon, FileSet, Gate, MoverSettings, Request, Settings, Testbed};
 
-/// One word, without what is different each time.
-fn word(word: &str) -> String {
-    let bare = word.trim_matches([',', ';', '(', ')', '"']);
-    let digits = bare.chars().filter(char::is_ascii_digit).count();
-    let of = |separator: char| bare.matches(separator).count();
-    let changed = if bare.starts_with("[0x") {
-        "FID"
-    } else if bare.starts_with("0x") {
-        "COOKIE"
-    } else if bare.starts_with("/mnt/lustre/") {
-        "FILE"
-    } else if digits >= 6 && (of('-') == 2 || of(':') == 2) {
-        "MOMENT"
-    } else if of('.') == 1 && bare.parse::<f64>().is_ok() {
-        "RATE"
-    } else {
-        return word.to_owned();
-    };
-    word.replace(bare, changed)
-}
-
-/// A line, without what is different each time.
-fn normal(line: &str) -> String {
-    let words: Vec<&str> = line.split_whitespace().collect();
-    let mut out: Vec<String> = Vec::new();
-    let mut at = 0;
-    while at < words.len() {
-        let number = words[at].trim_start_matches('(').parse::<f64>().is_ok();
-        let unit = words.get(at + 1).map(|unit| unit.trim_end_matches([',', ';', ')', ':', '.']));
-        if number && matches!(unit, Some("s" | "min" | "h" | "d" | "ms")) {
-            // A time may have two parts, one or the other.
-            if out.last().is_none_or(|last| last != "TIME") {
-                out.push("TIME".to_owned());
-            }
-            at += 2;
-            continue;
-        }
-        out.push(word(words[at]));
-        at += 1;
-    }
-    out.join(" ")
-}
+use super::page::Page;
+use super::shown::normal;
 
 struct Guide<'bed> {
     bed: &'bed Testbed,
@@ -58,8 +16,8 @@ struct Guide<'bed> {
 
 impl<'bed> Guide<'bed> {
     fn new(bed: &'bed Testbed) -> Self {
-        let text = include_str!("../docs/admin.md");
-        Self { bed, lines: text.lines().map(normal).collect(), missing: RefCell::default() }
+        let lines = Page::read("docs/admin.md").lines().map(normal).collect();
+        Self { bed, lines, missing: RefCell::default() }
     }
 
     /// Runs a command, which ends with this code, and finds it in the guide with what it prints.
@@ -133,7 +91,7 @@ fn a_mover_fails_everything() {
     let settings = Settings::new().line("quarantine_errors 3").line("max_archive 1");
     let daemon = Daemon::start(&bed, &settings);
     let guide = Guide::new(&bed);
-    let mut bad = mover(&bed, "mover0", 1).argument("--fail").argument("28").start(&bed);
+    let mut bad = mover(&bed, "mover0", 1).argument("--fail").argument("5").start(&bed);
     daemon.wait_mover("mover0");
     let gate = Gate::closed_for_all(&bed, "all");
     let _good = mover(&bed, "mover1", 2).behind(&gate).start(&bed);
@@ -152,6 +110,24 @@ fn a_mover_fails_everything() {
     guide.shows(&["release", "mover0"], 0);
     guide.shows(&["retry", "--all", "--wait"], 0);
     files.wait_archived();
+    guide.end();
+}
+
+#[test]
+fn the_archive_is_full() {
+    let bed = Testbed::start("guide-full");
+    let daemon = Daemon::start(&bed, &Settings::new().line("max_archive 1"));
+    let guide = Guide::new(&bed);
+    let mut full = mover(&bed, "mover0", 1).argument("--fail").argument("28").start(&bed);
+    daemon.wait_mover("mover0");
+    let files = FileSet::create(&bed, 0..5);
+    files.archive(&Request::default());
+    bed.wait("one has failed", || daemon.status()["done_archive"] == 1);
+    guide.shows(&["status"], 0);
+    full.stop();
+    guide.shows(&["resume", "1"], 0);
+    let _mended = mover(&bed, "mover0", 1).start(&bed);
+    bed.wait("the rest is done", || daemon.status()["done_archive"] == 5);
     guide.end();
 }
 

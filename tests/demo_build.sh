@@ -1,0 +1,31 @@
+# Sourced by the demos in the top directory: `build ROLES PACKAGE... -- PROGRAM...` builds the programs with what the crate
+# `coordinatool` needs for these roles, and the libraries of the packages; `programs` is where they are then.
+# shellcheck shell=bash
+
+# Said without a build.
+case " $* " in *" --help "* | *" -h "*) sed -n '2,/^set/{/^set/d;s/^# //;p}' "tests/${0##*/}"; exit ;; esac
+
+build() {
+	local missing=() options=() roles=$1
+	shift
+	command -v cargo >/dev/null || missing+=("a Rust toolchain (cargo, from https://rustup.rs)")
+	command -v cc >/dev/null || missing+=("a C compiler (cc, on most systems from the package gcc)")
+	if ((${#missing[@]})); then
+		printf 'Missing: %s\n' "${missing[@]}" >&2
+		exit 1
+	fi
+	while [[ $1 != -- ]]; do
+		options+=(-p "$1")
+		shift
+	done
+	shift
+	# In a log, only what is wrong.
+	[[ -t 2 ]] || options+=(--quiet)
+	cargo build --no-default-features --features "$roles" -p coordinatool -p harness "${options[@]}" --lib "${@/#/--bin=}"
+	# shellcheck disable=SC2034 # Used by who sources this.
+	programs=${CARGO_TARGET_DIR:-target}/debug
+}
+
+# For a quick build: nobody debugs a demo, or builds it again and again.
+export CARGO_PROFILE_DEV_DEBUG=${CARGO_PROFILE_DEV_DEBUG-false} CARGO_INCREMENTAL=${CARGO_INCREMENTAL-0}
+export CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=false CARGO_PROFILE_DEV_OVERFLOW_CHECKS=false CARGO_PROFILE_DEV_PANIC=abort

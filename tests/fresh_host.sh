@@ -1,0 +1,146 @@
+#!/bin/bash
+# The README's installation, typed on a fresh host: a minimal Debian 12 of its own, booted by its own systemd, with the
+# embedded Lustre in place of the kernel's. Runs every block of README.md that is marked `sh host`.
+#
+#   tests/fresh_host.sh [DIRECTORY]     where tests/packages.sh has left packages; default: it is run first
+#
+# Needs root. Changes nothing on this machine: the host has its own mounts, processes, network and cgroup. Debian's
+# packages come from where apt gets them here, and are kept in target/fresh-host.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+((EUID == 0)) || { echo "$0: needs root" >&2; exit 1; }
+cache=$PWD/target/fresh-host
+mkdir -p "$cache"
+packages=${1:-target/packages-dev}
+[[ ${1:-} ]] || tests/packages.sh
+built=$(realpath -m "${CARGO_TARGET_DIR:-target}")/debug
+
+debian=$cache/debian
+if [[ ! -d $debian ]]; then
+	echo "Getting a minimal Debian 12 ..."
+	if ! command -v debootstrap >/dev/null; then
+		# Unpacked only: it is a script.
+		(cd "$cache" && apt-get -qq download debootstrap && dpkg-deb -x debootstrap_*.deb .)
+		export DEBOOTSTRAP_DIR=$cache/usr/share/debootstrap PATH=$PATH:$cache/usr/sbin
+	fi
+	mirror=$(apt-get indextargets --format '$(CODENAME) $(REPO_URI)' | sed -n 's/^bookworm //p' | head -n 1)
+	rm -rf "$debian.part"
+	unshare --mount debootstrap --variant=minbase --include=systemd-sysv,rpm bookworm "$debian.part" ${mirror:+"$mirror"} >"$cache/debootstrap.log" ||
+		{ tail -n 20 "$cache/debootstrap.log" >&2; exit 1; }
+	mv "$debian.part" "$debian"
+fi
+
+root=$(mktemp -d "$cache/root.XXXX")
+unified=/sys/fs/cgroup/unified
+[[ -d $unified ]] || unified=/sys/fs/cgroup
+cgroup=$unified/${root##*/}
+boot=
+clean() {
+	status=$?
+	((status == 0)) || [[ -z $boot ]] || on_host journalctl --no-pager -o cat -u 'coordinatool*' -n 60 >&2 || :
+	# Process 1 takes all others of its namespace with it, and they the mounts.
+	[[ -z $boot ]] || kill -KILL "$boot" || :
+	wait
+	[[ ! -d $cgroup ]] || find "$cgroup" -depth -type d -exec rmdir {} +
+	rm -rf --one-file-system "$root"
+}
+trap clean EXIT
+trap 'exit 130' INT TERM
+
+cp -a "$debian/." "$root"
+rm -f "$root/etc/resolv.conf"
+echo fresh-host >"$root/etc/hostname"
+# Nobody is there to answer, and only the packages themselves are.
+printf '%s;\n' 'APT::Get::Assume-Yes "true"' 'APT::Install-Recommends "false"' 'quiet "2"' >"$root/etc/apt/apt.conf.d/90unattended"
+echo "127.0.0.1 localhost fresh-host coordinatool" >"$root/etc/hosts"
+mkdir "$root/root/tree" "$root/archive"
+cp -r "$packages" "$root/root/packages"
+
+# The embedded Lustre, under the names that a Lustre client has.
+install "$built/lustre-sim" "$root/usr/sbin/lustre-sim"
+ln -s lustre-sim "$root/usr/sbin/lctl"
+ln -s ../sbin/lustre-sim "$root/usr/bin/lfs"
+install "$built/lustre-sim-copytool" "$root/usr/sbin/lhsmtool_posix"
+install "$built/liblustreapi.so" "$root/usr/lib/liblustreapi.so.1"
+echo "lustre /mnt/lustre tmpfs" >"$root/etc/fstab"
+cat >"$root/etc/systemd/system/lustre-sim.service" <<'END'
+[Unit]
+RequiresMountsFor=/mnt/lustre
+[Service]
+ExecStart=/usr/sbin/lustre-sim serve --root /mnt/lustre
+END
+start() { # as process 1 of the host
+	mount --bind "$root" "$root"
+	cd "$root"
+	mount -t proc proc proc
+	# What is not the host's own, but this machine's, it must not set: here the kernel's settings, below clock and modules.
+	mount --bind proc/sys proc/sys
+	mount -o remount,bind,ro proc/sys
+	mount -t sysfs -o ro sysfs sys
+	mount -t cgroup2 cgroup2 sys/fs/cgroup
+	mount -t tmpfs -o mode=755 tmpfs run
+	mount -t tmpfs -o mode=755 tmpfs dev
+	mkdir dev/pts dev/shm
+	mount -t devpts -o newinstance,ptmxmode=0666,mode=620,gid=5 devpts dev/pts
+	ln -s pts/ptmx dev/ptmx
+	ln -s /proc/self/fd dev/fd
+	for device in null zero full random urandom tty; do
+		touch "dev/$device"
+		mount --bind "/dev/$device" "dev/$device"
+	done
+	mkdir -p old
+	pivot_root . old
+	umount -l old
+	rmdir old
+	exec setpriv --bounding-set=-sys_time,-sys_module,-sys_rawio,-syslog \
+		env -i container=test PATH=/usr/sbin:/usr/bin /lib/systemd/systemd
+}
+on_host() {
+	nsenter -t "$boot" -m -u -i -n -p -C -- \
+		env -i HOME=/root PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LUSTRE_SIM_ROOT=/mnt/lustre "$@"
+}
+within() { # SECONDS COMMAND...: until it succeeds
+	local end=$((SECONDS + $1))
+	shift
+	until "$@"; do
+		((SECONDS < end)) || { echo "not in time: $*" >&2; return 1; }
+		sleep 0.2
+	done
+}
+
+echo "Starting the host ..."
+mkdir "$cgroup"
+export -f start
+export root cgroup
+unshare --mount --uts --ipc --net --pid --fork --kill-child bash -euc \
+	'echo 0 >"$cgroup/cgroup.procs"; exec unshare --cgroup bash -euc start' </dev/null &>"$cache/start.log" &
+child() { boot=$(pgrep -P $!) && [[ $(readlink "/proc/$boot/exe") == */systemd ]]; }
+within 30 child
+up() { on_host systemctl is-system-running --wait 2>/dev/null | grep -q running; }
+within 60 up
+on_host systemctl start lustre-sim
+# As if the kernel answered: every program that asks is answered by the embedded Lustre.
+echo /usr/lib/liblustreapi.so.1 >"$root/etc/ld.so.preload"
+served() { on_host lctl get_param mdt.*.hsm_control &>/dev/null; }
+within 30 served
+
+grep -qx '```sh host' README.md || { echo "README.md has no commands for a host (a block marked sh host)" >&2; exit 1; }
+block="" inside=0
+while IFS= read -r line; do
+	if [[ $line == '```sh host' ]]; then
+		inside=1 block=""
+	elif [[ $line == '```' && $inside == 1 ]]; then
+		inside=0
+		printf '# %s' "$block"
+		on_host timeout 120 bash -euo pipefail -c "cd /root/packages/deb; $block" </dev/null
+	elif ((inside)); then
+		block+="$line"$'\n'
+	fi
+done <README.md
+
+echo "What the README does not type ..."
+git ls-files -z packaging conf systemd docs tests/fresh_host_checks.sh '*.md' 'LICENSE*' |
+	tar --null --files-from=- -cf - | tar -xf - -C "$root/root/tree"
+on_host timeout 300 bash /root/tree/tests/fresh_host_checks.sh </dev/null
+echo "The README's installation works on a fresh host."

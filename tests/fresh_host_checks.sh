@@ -1,0 +1,176 @@
+#!/bin/bash
+# Run by tests/fresh_host.sh on its host, once the README's commands have been typed there: the units, who may do what, and
+# which configuration an installation leaves.
+set -euo pipefail
+cd /root/packages
+
+fail() { echo "$*" >&2; exit 1; }
+within() { # SECONDS COMMAND...: until it succeeds
+	local end=$((SECONDS + $1))
+	shift
+	until "$@" &>/dev/null; do
+		((SECONDS < end)) || fail "not in time: $*"
+		sleep 0.2
+	done
+}
+daemon=coordinatool@mnt-lustre mover=coordinatool-mover@mnt-lustre
+
+# Files come back as they were, and a restart of the daemon in between is noticed by nobody.
+mkdir /mnt/lustre/files
+for name in a b c; do seq 1000 | sed "s/^/$name /" >/mnt/lustre/files/$name; done
+sha256sum /mnt/lustre/files/* >sums
+registered=$(lustre-sim calls | grep -c CT_START)
+lfs hsm_archive /mnt/lustre/files/*
+within 60 lfs hsm_release /mnt/lustre/files/*
+systemctl restart $daemon
+for name in a b c; do lustre-sim read /mnt/lustre/files/$name | cmp - <(seq 1000 | sed "s/^/$name /"); done
+sha256sum --quiet -c sums
+[[ $(lustre-sim calls | grep -c CT_START) == "$registered" ]] || fail "the registration was not handed over at the restart"
+systemctl reload $daemon
+
+# Only root of this host may lock.
+coordinatool-client --lock
+coordinatool-client --unlock
+[[ $(coordinatool-client -H localhost --lock 2>&1) == *"not permitted"* ]] || fail "anybody may lock the daemon"
+
+# A mover stops cleanly, and does not start without its library.
+systemctl stop $mover
+[[ $(systemctl is-active $mover) == inactive ]] || fail "the mover did not stop cleanly"
+library=$(dpkg -L coordinatool-lib | grep '\.so$')
+mv "$library" .
+! systemctl start $mover || fail "the mover started without its library"
+mv "${library##*/}" "$library"
+within 30 systemctl is-active $mover # by itself
+
+# Two for one mount, as libcoordinatool_client(7) says.
+cp /usr/lib/systemd/system/coordinatool-mover@.service /etc/systemd/system/coordinatool-mover2@.service
+echo COORDINATOOL_CLIENT_ID=second >/etc/sysconfig/coordinatool-mover2.mnt-lustre
+systemctl start coordinatool-mover2@mnt-lustre
+second() { coordinatool-client | grep '"client_id": "second"'; }
+within 30 second
+systemctl stop coordinatool-mover2@mnt-lustre $mover $daemon
+
+# High availability: the manager starts a resource through the agent, and what runs does not notice when either is restarted.
+dpkg -i deb/coordinatool-agent_*.deb >/dev/null
+coordinatool-client ha ca init --name test >/dev/null
+coordinatool-client ha ca issue manager --role manager >/dev/null
+coordinatool-client ha ca issue fresh-host >/dev/null
+cp -r /etc/coordinatool/ca /etc/coordinatool/tls
+mkdir -p /usr/lib/ocf/resource.d/test
+cat >/usr/lib/ocf/resource.d/test/Sleeper <<'END'
+#!/bin/sh
+pid=/run/sleeper.pid
+runs() { kill -0 "$(cat $pid)" 2>/dev/null; }
+case $1 in
+start) runs || { setsid sleep infinity >/dev/null 2>&1 & echo $! >$pid; } ;;
+stop) runs && kill "$(cat $pid)"; rm -f $pid ;;
+monitor) runs || exit 7 ;;
+meta-data) echo '<resource-agent name="Sleeper"><actions><action name="monitor" timeout="20s" interval="1s"/></actions></resource-agent>' ;;
+esac
+END
+chmod +x /usr/lib/ocf/resource.d/test/Sleeper
+cat >/etc/coordinatool/ha.yaml <<'END'
+cluster: {name: test, manage: true}
+hosts: [{hostname: fresh-host}]
+resources: [{name: sleeper, kind: test/Sleeper, parameters: {}, dependents: []}]
+resource_groups: [{root: sleeper, home_host: fresh-host}]
+END
+systemctl start coordinatool-agent coordinatool-ha
+runs() { coordinatool-client ha status | grep 'sleeper .* running'; }
+within 60 runs
+sleeper=$(cat /run/sleeper.pid)
+systemctl restart coordinatool-agent coordinatool-ha
+within 60 runs
+kill -0 "$sleeper" && [[ $(cat /run/sleeper.pid) == "$sleeper" ]] || fail "a restart of the agent touched what runs"
+systemctl stop coordinatool-agent coordinatool-ha
+
+# Figures: the observer reads, and answers.
+systemctl start coordinatool-observer
+has_figures() {
+	exec 3<>/dev/tcp/127.0.0.1/32221
+	printf 'GET /metrics HTTP/1.0\r\n\r\n' >&3
+	grep 'coordinatool_observer_age_seconds{source="storage"}' <&3
+}
+within 30 has_figures
+
+# The page asks it, as a user of its own that reads accounts which root has made.
+dpkg -i deb/coordinatool-web_*.deb >/dev/null
+echo correct horse | coordinatool-web user add anna
+echo 'COORDINATOOL_WEB_OPTS=--observe localhost' >/etc/sysconfig/coordinatool-web
+systemctl start coordinatool-web
+logs_in() {
+	exec 3<>/dev/tcp/127.0.0.1/8043
+	printf 'POST /login HTTP/1.0\r\nContent-Type: application/x-www-form-urlencoded\r\nContent-Length: 32\r\n\r\n%s' 'name=anna&password=correct+horse' >&3
+	grep 'set-cookie: coordinatool=' <&3
+}
+within 30 logs_in
+systemctl stop coordinatool-web coordinatool-observer
+dpkg --purge coordinatool-web >/dev/null
+
+# Which configuration an installation leaves: the packages' own only where there was nothing before.
+conf=/etc/coordinatool.conf
+grep -qx 'plain_role mover' $conf || fail "a first installation lets anybody lock"
+dpkg --purge coordinatool >/dev/null
+[[ ! -e $conf ]] || fail "purging leaves the configuration"
+
+# What an earlier version, or C's, had: the same file as a configuration file of the package.
+mkdir -p old/DEBIAN old/etc
+echo '#plain_role admin' >old$conf
+printf '%s\n' 'Package: coordinatool' 'Version: 0.0.1' 'Architecture: all' 'Maintainer: nobody' 'Description: old' >old/DEBIAN/control
+echo $conf >old/DEBIAN/conffiles
+dpkg-deb --build old old.deb >/dev/null
+cat >old.spec <<END
+Name: coordinatool
+Version: 0.4
+Release: 1
+Summary: old
+License: none
+%description
+%install
+install -D -m 644 $PWD/old$conf %{buildroot}$conf
+%files
+%config(noreplace) $conf
+END
+rpmbuild -bb --define "_topdir $PWD/build" old.spec &>/dev/null
+mv build/RPMS/*/*.rpm old.rpm
+
+dpkg_install() { dpkg --force-unsafe-io -i "$1" >/dev/null; }
+dpkg_remove() { dpkg --purge coordinatool >/dev/null; }
+rpm_install() { rpm -U --nodeps "$1" 2>/dev/null; }
+rpm_remove() { rpm -e coordinatool 2>/dev/null && rm $conf; }
+kept() { # HOW PACKAGE CONTENT
+	"$1_install" "$2"
+	[[ $(cat $conf) == "$3" ]] || fail "$1 does not keep \`$3\` in the configuration"
+	"$1_remove"
+}
+# (echo puts the files for the patterns.)
+for how in "dpkg deb/coordinatool_*.deb old.deb" "rpm rpm/coordinatool-[0-9]*.rpm old.rpm"; do
+	read -r how ours old <<<"$(echo $how)"
+	"${how}_install" "$ours"
+	grep -qx 'plain_role mover' $conf || fail "$how: a first installation lets anybody lock"
+	"${how}_remove"
+	"${how}_install" $old
+	kept "$how" "$ours" '#plain_role admin'
+	"${how}_install" $old
+	echo 'host hsm1' >$conf
+	kept "$how" "$ours" 'host hsm1'
+	echo 'port 5124' >$conf # without a package
+	kept "$how" "$ours" 'port 5124'
+done
+
+# Without packages, below /usr/local: the units start what was installed, the loader finds the library, and all goes again.
+dpkg --purge coordinatool-client coordinatool-lib coordinatool-agent >/dev/null
+for package in deb/*.deb; do dpkg-deb -x "$package" built; done
+cp "$(find built -name '*.so')" built/usr/bin
+files() { find /etc /usr /var/lib ! -type d ! -path /etc/ld.so.cache | sort; }
+files >before
+export PREFIX=/usr/local
+../tree/packaging/install.sh --from built/usr/bin
+systemctl start $daemon
+[[ $(readlink "/proc/$(systemctl show -P MainPID $daemon)/exe") == /usr/local/bin/coordinatool ]] || fail "the unit starts another program"
+LD_PRELOAD=libcoordinatool_client.so grep -q /usr/local/.*libcoordinatool_client /proc/self/maps || fail "the loader does not find the library"
+! ../tree/packaging/install.sh --uninstall || fail "what runs was taken away"
+systemctl stop $daemon
+../tree/packaging/install.sh --uninstall
+[[ $(files | diff before - | grep '^[<>]' | grep -v /var/lib/coordinatool | xargs) == "> /etc/coordinatool.conf > /etc/sysconfig/coordinatool > /etc/sysconfig/coordinatool-mover > /etc/sysconfig/coordinatool-web" ]] ||
+	fail "--uninstall leaves more or less than the configuration: $(files | diff before -)"

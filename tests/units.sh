@@ -1,0 +1,28 @@
+#!/bin/bash
+# Two things about units that no unit tells by itself.
+# Are ours in nobody's way on a server with OpenZFS and Lustre? systemd breaks a circle of orders by leaving out a unit that is
+# in it: the import of the pools, for instance.
+# Do fence agents reach what they need: ssh keys below /root, serial ports, /dev/ipmi0?
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+units=$(mktemp -d)
+trap 'rm -rf "$units"' EXIT
+cp tests/data/units/*.* "$units"
+for unit in systemd/*.service; do
+	sed 's|^\(Exec[A-Za-z]*=\).*|\1/bin/true|' "$unit" >"$units/${unit##*/}"
+done
+said=$(SYSTEMD_UNIT_PATH=$units: systemd-analyze --man=no --recursive-errors=yes verify "$units/server.target" 2>&1) || true
+if grep -i 'cycle' <<<"$said"; then
+	echo "the units form a circle" >&2
+	exit 1
+fi
+for unit in coordinatool-ha coordinatool@; do
+	hidden=$(systemd-analyze --man=no security --offline=true --json=short "$units/$unit.service" | tr '{' '\n' |
+		grep -E '"json_field":"(PrivateDevices|ProtectClock|DeviceAllow|ProtectHome)"' | grep '"set":true') || true
+	if [[ -n $hidden ]]; then
+		printf '%s hides from fence agents what they need:\n%s\n' "$unit" "$hidden" >&2
+		exit 1
+	fi
+done
+echo "no circle among ours, OpenZFS's and Lustre's units, and nothing hidden from fence agents"
