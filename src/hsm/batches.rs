@@ -334,6 +334,10 @@ impl Coordinator {
         entry.slots.insert(mover, slot as u32);
         entry.moved = moved;
         let classes = entry.classes.clone();
+        // Oversized requests are in no class's queue, so no class wakes the mover for them.
+        if !entry.shelf.parked[Kind::Archive.at()].by_cost.is_empty() {
+            self.fresh_movers.insert(mover);
+        }
         self.update_waiting(tag);
         self.arm_slot(mover, slot);
         self.refresh_mover(mover);

@@ -389,6 +389,24 @@ impl World {
     }
 }
 
+/// Its batch loses the slot on a mover whose buffer is too small, and gets one on a mover that has been waiting all along.
+#[test]
+fn an_oversized_request_follows_its_batch_to_another_mover() {
+    use Step::{Connect, Drain, Lustre, Recv};
+    let mut world = World::new(4);
+    for step in [
+        Connect(0, false),
+        Lustre(vec![(0, 0, 7, 0)]),
+        Recv(0, 1, true),
+        Connect(1, false),
+        Recv(1, 1, false),
+        Drain(0, true),
+    ] {
+        world.step(&step);
+    }
+    assert_eq!(world.running[1].len(), 1);
+}
+
 /// More of them with `PROPTEST_CASES`.
 fn cases() -> ProptestConfig {
     let usual = ProptestConfig::default();
