@@ -264,7 +264,9 @@ fn a_second_copytool_of_a_mount_gets_every_list_and_leaves_for_both() {
     let second = one_more(&sim, &[]);
     assert!(agents(&sim, 0).contains("archive_id=1 "), "{}", agents(&sim, 0));
     let file = sim.file("f", b"data");
-    sim.archive(&file);
+    // Two that write one copy may spoil it for each other: how the request ends is open.
+    sim.request(HUA_ARCHIVE, &file, b"").unwrap();
+    sim.wait_ended(1);
     let begun = |copytool: &server::Process| sim.calls(copytool.0.id()).contains(&"COPY_START".to_owned());
     sim.wait(Until::Calls { name: "COPY_START".into(), at_least: 2 });
     assert!(begun(&first) && begun(&second));
