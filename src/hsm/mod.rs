@@ -65,6 +65,7 @@ mod removed;
 mod replacing;
 mod reporting;
 mod requests;
+pub mod restore_ahead;
 mod running;
 mod schedule;
 mod select;

@@ -166,7 +166,11 @@ impl Coordinator {
         let many = priorities.bulk_restores > 0
             && share != NIL
             && self.shares.at(share).restores >= priorities.bulk_restores;
-        if hinted || many { Lane::Bulk } else { Lane::Restore }
+        if hinted || many || is_hinted(bytes, super::restore_ahead::HINT) {
+            Lane::Bulk
+        } else {
+            Lane::Restore
+        }
     }
 
     /// Where a request stands when its class is worked out again.

@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use lustreapi_sys::Fid;
@@ -177,12 +177,17 @@ impl Mounts {
     /// The MDT's answer.
     pub fn request(&self, mount: usize, request: &UserRequest<'_>) -> io::Result<()> {
         let directory = &self.mounts.get(mount).ok_or(io::ErrorKind::NotFound)?.directory;
-        let mut bytes = request.bytes().ok_or_else(|| io::Error::from_raw_os_error(libc::E2BIG))?;
-        match sys::request(directory.as_fd(), &mut bytes) {
-            // The MDT's policy is NonBlockingRestore: it is requested.
-            Err(error) if error.raw_os_error() == Some(libc::ENODATA) => Ok(()),
-            result => result,
-        }
+        hand_in(directory.as_fd(), request)
+    }
+}
+
+/// Hands in a request at any directory of a file system.
+pub(super) fn hand_in(directory: BorrowedFd<'_>, request: &UserRequest<'_>) -> io::Result<()> {
+    let mut bytes = request.bytes().ok_or_else(|| io::Error::from_raw_os_error(libc::E2BIG))?;
+    match sys::request(directory, &mut bytes) {
+        // The MDT's policy is NonBlockingRestore: it is requested.
+        Err(error) if error.raw_os_error() == Some(libc::ENODATA) => Ok(()),
+        result => result,
     }
 }
 

@@ -30,6 +30,7 @@ pub mod path;
 #[cfg(feature = "daemon")]
 mod pipe;
 #[cfg(feature = "daemon")]
+mod released;
 mod router;
 #[cfg(any(feature = "daemon", feature = "client"))]
 #[cfg_attr(not(feature = "daemon"), allow(dead_code))]

@@ -27,6 +27,7 @@ mod recent;
 pub mod reconcile;
 pub mod record;
 pub mod reporting;
+pub mod restore_ahead;
 pub mod security;
 pub mod shell;
 pub mod space;

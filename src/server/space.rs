@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use crate::lustre::link::CurrentMount;
+use crate::lustre::mount::Mount;
 
 const EVERY: Duration = Duration::from_secs(30);
 
@@ -11,8 +12,8 @@ const EVERY: Duration = Duration::from_secs(30);
 pub fn watch(mount: CurrentMount, tell: impl Fn(u8) + Send + 'static) -> io::Result<()> {
     let run = move || {
         loop {
-            match rustix::fs::fstatvfs(mount.get().root()) {
-                Ok(found) => tell(percent(found.f_blocks, found.f_bfree, found.f_bavail)),
+            match used(&mount.get()) {
+                Ok(percent) => tell(percent),
                 Err(error) => tracing::warn!("cannot see how full the file system is: {error}"),
             }
             std::thread::sleep(EVERY);
@@ -20,6 +21,12 @@ pub fn watch(mount: CurrentMount, tell: impl Fn(u8) + Send + 'static) -> io::Res
     };
     std::thread::Builder::new().name("space".into()).spawn(run)?;
     Ok(())
+}
+
+/// The percentage in use now. Waits while a target is away.
+pub fn used(mount: &Mount) -> io::Result<u8> {
+    let found = rustix::fs::fstatvfs(mount.root())?;
+    Ok(percent(found.f_blocks, found.f_bfree, found.f_bavail))
 }
 
 /// Percent in use, rounded up, as `df` counts: of what users may have.

@@ -184,6 +184,7 @@ impl Loader {
                 .scheduling
                 .set(other, value)
                 .or_else(|| self.locator.set(other, value))
+                .or_else(|| settings.restore_ahead.set(other, value))
                 .or_else(|| settings.security.set(other, value, place))
             {
                 Some(result) => result?,

@@ -7,7 +7,7 @@ use crate::config::{self, Verbosity};
 use crate::hsm::HsmConfig;
 use crate::server::locator::settings::LocatorSettings;
 use crate::server::security::settings::SecuritySettings;
-use crate::server::{api, reconcile, record};
+use crate::server::{api, reconcile, record, restore_ahead};
 use crate::store::redis;
 
 /// Everything the daemon needs to know to start.
@@ -35,6 +35,8 @@ pub struct Settings {
     pub reporting_dir: Option<String>,
     /// Where what has ended is recorded, if it is.
     pub record: Option<record::Settings>,
+    /// What is restored before it is read.
+    pub restore_ahead: restore_ahead::Settings,
     /// Bounds on what peers may do.
     pub limits: Limits,
     /// What lists the requests of the MDTs.
@@ -159,6 +161,7 @@ impl Default for Settings {
             redis_server: RedisServer::default(),
             reporting_dir: None,
             record: None,
+            restore_ahead: restore_ahead::Settings::default(),
             limits: Limits::default(),
             reconcile: reconcile::Settings::default(),
             security: SecuritySettings::default(),

@@ -12,7 +12,7 @@ const MOST: usize = 10_000;
 const SYNTAX: &str = "max=N, bytes=SIZE (with K, M, G or T) or rate=N/s (or N/min, N/h)";
 
 /// Bytes, with K, M, G or T (of 1024) behind the number.
-pub(super) fn bytes(text: &str) -> Result<u64, String> {
+pub(in crate::server) fn bytes(text: &str) -> Result<u64, String> {
     let wrong = || format!("`{text}` is not a size: a number with or without K, M, G or T");
     let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
     let shift = match text[digits.len()..].to_ascii_uppercase().as_str() {

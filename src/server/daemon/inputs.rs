@@ -9,6 +9,7 @@ use crate::hsm::Event;
 use crate::lustre::link::FromLustre;
 use crate::lustre::list;
 use crate::server::committer;
+use crate::server::restore_ahead::RestoreAhead;
 use crate::server::shell::Shell;
 
 /// Everything that happens on other threads.
@@ -44,11 +45,19 @@ pub(super) async fn timers(shell: Rc<Shell>) {
 pub(super) type Closed = Option<Result<(), String>>;
 
 /// Feeds what other threads report to the shell, until the store is closed.
-pub(super) async fn feed(shell: Rc<Shell>, fsname: String, mut inputs: UnboundedReceiver<Input>) -> Closed {
+pub(super) async fn feed(
+    shell: Rc<Shell>,
+    fsname: String,
+    ahead: Option<RestoreAhead>,
+    mut inputs: UnboundedReceiver<Input>,
+) -> Closed {
     while let Some(input) = inputs.recv().await {
         match input {
             Input::Lustre(FromLustre::List(bytes)) => {
                 let items = list::read(&bytes, &fsname);
+                if let Some(ahead) = &ahead {
+                    ahead.notice(&items);
+                }
                 if !items.is_empty() {
                     shell.handle(Event::Lustre { items });
                 }

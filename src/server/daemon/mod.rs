@@ -32,6 +32,7 @@ use super::options::Options;
 use super::reconcile::{self, Intake, periodic::Periodic};
 use super::record::Record;
 use super::reporting::Reporting;
+use super::restore_ahead::RestoreAhead;
 use super::security::Credentials;
 use super::security::entrances::{EntranceError, Entrances};
 use super::shell::Shell;
@@ -237,10 +238,11 @@ impl Daemon<'_> {
         // What was there before comes before anything new.
         let (mut copytool, mount) = self.connect_lustre(lustre, &shell, &inputs)?;
         let (reconcile, told) = watch::channel(self.settings.reconcile.clone());
+        let ahead = RestoreAhead::start(&self.settings.restore_ahead, mount.clone())?;
         let intake = Intake::new(&self.fsname, mount, told);
         let periodic = Periodic::new(Rc::clone(&shell), intake.clone());
         tokio::task::spawn_local(periodic.run(self.settings.hsm.settle));
-        let closed = tokio::task::spawn_local(feed(Rc::clone(&shell), self.fsname.clone(), received));
+        let closed = tokio::task::spawn_local(feed(Rc::clone(&shell), self.fsname.clone(), ahead, received));
         let serving = self.serving(&addresses, &kind);
         let parts = api::Parts { fsname: self.fsname.clone(), store: kind, intake };
         api.serve(&shell, parts).map_err(DaemonError::Api)?;

@@ -66,6 +66,7 @@ fn needs_restart(old: &Settings, new: &Settings) -> Vec<&'static str> {
         ("archive_id", old.hsm.archive_ids != new.hsm.archive_ids),
         ("reporting_dir", old.reporting_dir != new.reporting_dir),
         ("record_dir", old.record != new.record),
+        ("restore_ahead", old.restore_ahead != new.restore_ahead),
         ("locator", old.locator != new.locator),
         (
             "archives_first_when_full",

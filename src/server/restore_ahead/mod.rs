@@ -1,0 +1,148 @@
+//! The shell of [`crate::hsm::restore_ahead`]: a thread of its own, since all that it does waits while an MDT is away.
+
+mod hint_index;
+mod sets;
+mod settings;
+
+use std::io;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::time::{Duration, Instant};
+
+use lustreapi_sys::Fid;
+
+use self::sets::Sets;
+pub use self::settings::{Grouping, Settings};
+use super::space;
+use crate::hsm::ActionItem;
+use crate::hsm::restore_ahead::{HINT, Plan, archived_with, is_read};
+use crate::lustre::link::CurrentMount;
+use crate::lustre::mount::Mount;
+use crate::system::clock::Clock;
+
+/// How often files are looked at and requested.
+const ROUND: Duration = Duration::from_secs(1);
+/// Once in so many rounds one request is looked for in its MDT's log, which is costly: it may have failed.
+const LOG_ROUNDS: usize = 5;
+/// Requests that may wait for the thread. More are not counted; they are served all the same.
+const BACKLOG: usize = 65_536;
+/// How often a trouble is logged.
+const SAY_AGAIN: Duration = Duration::from_secs(60);
+
+enum Seen {
+    Read(Fid),
+    /// With this value of the hint.
+    Archived(Fid, Box<[u8]>),
+}
+
+/// The way to the thread, which ends with this.
+pub struct RestoreAhead {
+    seen: SyncSender<Seen>,
+    hint: Option<String>,
+}
+
+impl RestoreAhead {
+    /// Starts the thread, if anything is to be restored ahead.
+    ///
+    /// # Errors
+    /// When there can be no thread, or no index of hints.
+    pub fn start(settings: &Settings, mount: Option<CurrentMount>) -> io::Result<Option<Self>> {
+        let (Some(grouping), Some(mount)) = (&settings.grouping, mount) else { return Ok(None) };
+        let sets = Sets::open(grouping, mount.get().fsname())?;
+        let worker = Worker { sets, plan: Plan::new(settings.pace), clock: Clock::new(), rounds: 0 };
+        let (seen, received) = sync_channel(BACKLOG);
+        std::thread::Builder::new()
+            .name("restore-ahead".into())
+            .spawn(move || worker.run(&mount, &received))?;
+        let hint = if let Grouping::Hint { prefix, .. } = grouping { Some(prefix.clone()) } else { None };
+        Ok(Some(Self { seen, hint }))
+    }
+
+    /// These requests have come from Lustre. Never waits.
+    pub fn notice(&self, items: &[ActionItem]) {
+        for item in items {
+            let seen = match self.hint.as_ref().and_then(|hint| archived_with(item, hint)) {
+                Some(value) => Seen::Archived(item.fid, value.into()),
+                None if is_read(item) => Seen::Read(item.fid),
+                None => continue,
+            };
+            let _ = self.seen.try_send(seen);
+        }
+    }
+}
+
+struct Worker {
+    sets: Sets,
+    plan: Plan,
+    clock: Clock,
+    rounds: usize,
+}
+
+impl Worker {
+    fn run(mut self, mount: &CurrentMount, seen: &Receiver<Seen>) {
+        let (mut next_round, mut quiet_until) = (Instant::now(), Instant::now());
+        loop {
+            let left = next_round.checked_duration_since(Instant::now());
+            let result = match left.map(|left| seen.recv_timeout(left)) {
+                Some(Ok(Seen::Read(file))) => self.read(&mount.get(), file),
+                Some(Ok(Seen::Archived(file, value))) => self.sets.archived(file, &value),
+                Some(Err(RecvTimeoutError::Disconnected)) => return,
+                Some(Err(RecvTimeoutError::Timeout)) | None => {
+                    let result = self.round(&mount.get());
+                    next_round = Instant::now() + ROUND;
+                    result
+                }
+            };
+            if let Err(error) = result
+                && Instant::now() >= quiet_until
+            {
+                tracing::warn!("restore_ahead: {error}");
+                quiet_until = Instant::now() + SAY_AGAIN;
+            }
+        }
+    }
+
+    fn read(&mut self, mount: &Mount, file: Fid) -> io::Result<()> {
+        let Some(set) = self.sets.set_of(mount, file)? else { return Ok(()) };
+        if self.plan.read(self.clock.now().mono, &set, file) {
+            let files = self.sets.files(mount, &set, file)?;
+            tracing::info!(fid = %file, files = files.len(), "restoring ahead");
+            self.plan.add(&set, files, file);
+        }
+        Ok(())
+    }
+
+    fn round(&mut self, mount: &Mount) -> io::Result<()> {
+        if self.plan.is_idle() {
+            return Ok(());
+        }
+        self.find_ended(mount);
+        let used = space::used(mount)?;
+        if self.plan.space_used(used) {
+            return Err(io::Error::other(format!(
+                "given up: the file system is {used} % full (restore_ahead_full)"
+            )));
+        }
+        while let Some(file) = self.plan.candidate() {
+            // A file that is gone needs no restore.
+            if self.plan.looked(mount.released_size(file).unwrap_or_default())
+                && let Err(error) = mount.restore(file, HINT.as_bytes())
+            {
+                self.plan.ended(file);
+                return Err(io::Error::other(format!("cannot request {file}: {error}")));
+            }
+        }
+        Ok(())
+    }
+
+    fn find_ended(&mut self, mount: &Mount) {
+        self.rounds += 1;
+        let files = self.plan.under_way();
+        for (number, file) in files.iter().enumerate() {
+            let its_turn = self.rounds % (LOG_ROUNDS * files.len()) == number * LOG_ROUNDS;
+            let released = matches!(mount.released_size(*file), Ok(Some(_)));
+            if !released || (its_turn && matches!(mount.action_of(*file), Ok(None))) {
+                self.plan.ended(*file);
+            }
+        }
+    }
+}
