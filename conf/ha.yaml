@@ -26,6 +26,7 @@ cluster:
   lustre_order: true            # MGS, MDT0000, other MDTs, OSTs
   shutdown_wait: 0s             # groups of a rebooted server wait so long for it
   failback_after: 10m           # auto_failback only to a host that stays well
+  leave_after: 30s              # a preferred clone is down so long: groups leave
   unfinished_limit: 1m          # an operation that does not end: fence the host
   proof_age: 5s
   blast_radius: 25              # per cent of the hosts lost at once: no fencing
@@ -97,6 +98,9 @@ resources:
   kind: lustre/Lustre
   parameters: {target: pool1/ost1, mountpoint: /mnt/ost1}
   dependents: []
+- name: lnet
+  kind: lnet                    # runs while LNet works; also exec, systemd:UNIT
+  parameters: {peers: 10.2.0.1@o2ib 10.2.0.2@o2ib}
 
 resource_groups:
 - root: mgs                     # it and all below it; the group has its name
@@ -107,6 +111,12 @@ resource_groups:
   failover_hosts: [oss2]
   auto_failback: false          # true: goes home by itself
   after: [mgs]                  # starts when that group runs, wherever
+  prefers: [lnet]               # hosts where this clone runs
+
+# What runs on several hosts at once: never storage.
+clones:
+- root: lnet
+  hosts: ['oss[1-2]']           # default: all
 
 # Who is told of alerts, groups that run elsewhere than before, and fencing. The
 # default is nobody.

@@ -132,7 +132,10 @@ for part in "${parts[@]}"; do
 		program coordinatool-observer
 		unit coordinatool-agent.service
 		# Where all resource agents are, whatever the prefix.
-		put conf/ocf/systemd /usr/lib/ocf/resource.d/coordinatool/systemd 755
+		for kind in systemd exec lnet; do
+			put "conf/ocf/$kind" "/usr/lib/ocf/resource.d/coordinatool/$kind" 755
+		done
+		put conf/ocf/attrd_updater /usr/lib/ocf/lib/coordinatool/attrd_updater 755
 		unit coordinatool-observer.service
 		page coordinatool-agent.8
 		page coordinatool-observer.8

@@ -241,10 +241,12 @@ fn configurations_of_others_are_imported() {
     let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/pacemaker");
     for file in ["site.xml", "site-pcs-0.10.txt", "site-pcs-0.11.10.txt"] {
         let ran = ha(&["import", data.join(file).to_str().unwrap()]);
-        assert_eq!(ran.code, Some(1), "{ran:?}");
-        assert!(ran.err.contains("left out: clone healthLNET-clone"), "{ran:?}");
-        assert!(valid(&ran.out).contains("pool1  oss1  oss2      pool1 ost0 ost1\n"), "{ran:?}");
+        assert_eq!(ran.code, Some(0), "{ran:?}");
+        assert!(ran.out.contains("prefers: [healthLNET]"), "{ran:?}");
+        assert!(valid(&ran.out).contains("  oss1  oss2      pool1 ost0 ost1\n"), "{ran:?}");
     }
+    let ran = ha(&["import", data.join("small.xml").to_str().unwrap()]);
+    assert!(ran.code == Some(1) && ran.err.contains("left out: clone ms"), "{ran:?}");
     for (text, says) in [
         ("primitive ost ocf:lustre:Lustre\n", "cibadmin -Q"),
         ("[[hosts]]\nhostname = \"a\"\n", "tomllib"),

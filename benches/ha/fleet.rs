@@ -284,6 +284,7 @@ impl<'a> Conversation<'a> {
                     reason: String::new(),
                     took_ms: 1,
                     advised_interval_ms: None,
+                    unique: Vec::new(),
                     unstopped: false,
                 }))
             }

@@ -89,6 +89,7 @@ pub fn to_agent(data: &[u8]) {
                                 took_ms: 0,
                                 left_behind: order.number % 2 == 1,
                                 advised_interval_ms: None,
+                                unique: Vec::new(),
                             },
                         );
                     }

@@ -119,6 +119,7 @@ if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
 %{_bindir}/coordinatool-observer
 %{_unitdir}/coordinatool-agent.service
 /usr/lib/ocf/resource.d/coordinatool
+/usr/lib/ocf/lib/coordinatool
 %{_unitdir}/coordinatool-observer.service
 %{_mandir}/man8/coordinatool-agent.8*
 %{_mandir}/man8/coordinatool-observer.8*

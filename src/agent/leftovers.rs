@@ -88,6 +88,7 @@ impl Leftovers {
                     took_ms: 0,
                     left_behind: true,
                     advised_interval_ms: None,
+                    unique: Vec::new(),
                 });
                 true
             }

@@ -19,6 +19,7 @@ use super::isolation::Isolation;
 use super::leaders::Leaders;
 use super::script::{self, Advice, Script};
 use crate::ha::agent::Event;
+use crate::ha::config::Resource;
 use crate::ha::ids::{HostId, OrderId};
 use crate::ha::ocf::{Outcome, environment as ocf};
 use crate::ha::protocol::{Action, Operation};
@@ -36,6 +37,10 @@ const KILL: i32 = Signal::KILL.as_raw();
 const KEPT: usize = 16 * 1024;
 /// Time for stragglers (`logger &`) to end by themselves.
 const STRAGGLERS: Duration = Duration::from_millis(200);
+/// Where programs are looked for.
+const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+/// Below the OCF root: what instances of clones find in place of Pacemaker's tools (`conf/ocf/attrd_updater`).
+const CLONE_TOOLS: &str = "lib/coordinatool";
 
 /// Runs operations.
 #[derive(Debug)]
@@ -58,7 +63,6 @@ pub struct Runner {
 
 /// What every program of ours finds in its environment, whatever is in the agent's.
 pub fn environment() -> impl Iterator<Item = (&'static str, OsString)> {
-    const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
     let home = std::env::var_os("HOME").unwrap_or_else(|| "/".into());
     [("PATH", OsStr::new(PATH).to_owned()), ("LC_ALL", "C".into()), ("HOME", home)].into_iter()
 }
@@ -79,6 +83,7 @@ impl Runner {
         let start = Instant::now();
         let prepared = tokio::time::timeout(PREPARATION, self.prepare(&operation)).await;
         let unwanted = self.prepared.borrow_mut().remove(&order).unwrap_or_default();
+        let mut unique = Vec::new();
         let (outcome, reason, advised) = match prepared.unwrap_or_else(|_| Err(slow(&operation))) {
             // From here to its beginning nothing else happens.
             _ if unwanted => (Outcome::Signaled(KILL), "killed before it began".to_owned(), None),
@@ -87,6 +92,7 @@ impl Runner {
                 let called = called.as_ref().unwrap_or(&operation);
                 let (outcome, reason) = self.execute(order, called, &script, timeout).await;
                 let (outcome, reason) = contradict(&operation, outcome, reason).await;
+                unique = self.advice.unique(&script, &operation).await;
                 (outcome, reason, advised)
             }
             Err(why) => (Outcome::NotRun(why.clone()), why, None),
@@ -110,7 +116,7 @@ impl Runner {
             tracing::warn!("{:?} of {} failed: {outcome}: {reason}", operation.action, operation.resource.id);
         }
         tracing::info!(%order, resource = %operation.resource.id, action = ?operation.action, %outcome, took_ms, reason);
-        Event::Exited { order, outcome, reason, took_ms, left_behind, advised_interval_ms }
+        Event::Exited { order, outcome, reason, took_ms, left_behind, advised_interval_ms, unique }
     }
 
     async fn prepare(&self, operation: &Operation) -> Result<(Script, Duration, Option<Duration>), String> {
@@ -181,6 +187,9 @@ impl Runner {
             .envs(environment())
             .envs(ocf::variables(&self.root, &self.host, operation, timeout));
         command.envs(self.isolation.variables(order));
+        if Resource::is_instance(&operation.resource) {
+            command.env("PATH", format!("{}:{PATH}", self.root.join(CLONE_TOOLS).display()));
+        }
         if let Some(id) = &self.test_id {
             command.env("HALO_TEST_ID", id);
         }

@@ -64,7 +64,7 @@ impl Advice {
     pub async fn of(&self, script: &Script, operation: &Operation) -> (Duration, Option<Duration>) {
         let monitor = matches!(operation.action, Action::Monitor { .. });
         let given = operation.timeout_ms.filter(|ms| *ms > 0).map(Duration::from_millis);
-        if let (Some(given), false) = (given, monitor) {
+        if let (Some(given), Action::Start | Action::Stop) = (given, operation.action) {
             return (given, None);
         }
         let metadata = self.metadata(script, operation).await;
@@ -72,6 +72,14 @@ impl Advice {
             if operation.resource.kind == "lustre/Lustre" { LUSTRE_TIMEOUT } else { DEFAULT_TIMEOUT };
         let advised = || metadata.timeout(ocf::argument(operation.action));
         (given.or_else(advised).unwrap_or(fallback), metadata.interval().filter(|_| monitor))
+    }
+
+    /// For a probe: the parameters that are marked unique. After [`Self::of`] that takes no time.
+    pub async fn unique(&self, script: &Script, operation: &Operation) -> Vec<String> {
+        if operation.action != Action::Probe {
+            return Vec::new();
+        }
+        self.metadata(script, operation).await.unique().to_vec()
     }
 
     async fn metadata(&self, script: &Script, operation: &Operation) -> Metadata {

@@ -73,6 +73,20 @@ name! {
     BootId
 }
 
+impl ResourceId {
+    /// The name that this resource of a clone has on a host.
+    pub fn on(&self, host: &HostId) -> Self {
+        format!("{self}@{host}").into()
+    }
+}
+
+impl GroupId {
+    /// The name of this clone's instance on a host.
+    pub fn on(&self, host: &HostId) -> Self {
+        format!("{self}@{host}").into()
+    }
+}
+
 macro_rules! number {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*

@@ -66,6 +66,8 @@ pub enum Event {
         left_behind: bool,
         /// See [`crate::ha::protocol::Finished::advised_interval_ms`].
         advised_interval_ms: Option<u64>,
+        /// See [`crate::ha::protocol::Finished::unique`].
+        unique: Vec<String>,
     },
     /// The last process of an operation is gone.
     Emptied {

@@ -115,8 +115,8 @@ impl Agent {
             Event::Connected { link } => self.connected(link),
             Event::Received { link, message } => self.received(now, link, message),
             Event::Disconnected { link } => self.disconnected(link),
-            Event::Exited { order, outcome, reason, took_ms, left_behind, advised_interval_ms } => {
-                self.exited(order, outcome, reason, took_ms, left_behind, advised_interval_ms);
+            Event::Exited { order, outcome, reason, took_ms, left_behind, advised_interval_ms, unique } => {
+                self.exited(order, outcome, reason, took_ms, left_behind, (advised_interval_ms, unique));
             }
             Event::Emptied { order } => self.emptied(order),
             Event::Stored { count, error } => self.stored(now, count, error.as_deref()),

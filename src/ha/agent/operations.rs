@@ -238,7 +238,7 @@ impl Agent {
         reason: String,
         took_ms: u64,
         left_behind: bool,
-        advised_interval_ms: Option<u64>,
+        (advised_interval_ms, unique): (Option<u64>, Vec<String>),
     ) {
         let Some(operation) = self.operations.get_mut(&id) else { return };
         let what = operation.what.clone();
@@ -303,6 +303,7 @@ impl Agent {
             reason,
             took_ms,
             advised_interval_ms,
+            unique,
             unstopped,
         };
         if changes(action) {
@@ -375,6 +376,7 @@ impl Agent {
                     reason: "the agent was restarted while it ran".to_owned(),
                     took_ms: 0,
                     advised_interval_ms: None,
+                    unique: Vec::new(),
                     unstopped: false,
                 };
                 self.results.insert(resource.clone(), finished.clone());

@@ -144,6 +144,7 @@ impl Play {
             took_ms: 1,
             left_behind,
             advised_interval_ms: None,
+            unique: Vec::new(),
         });
     }
 

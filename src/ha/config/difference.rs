@@ -82,6 +82,7 @@ fn settings(old: &Settings, new: &Settings) -> Vec<String> {
         shutdown_wait,
         lustre_order,
         failback_after,
+        leave_after,
         blast_radius_percent,
     } = old;
     let mut all = Vec::new();
@@ -113,6 +114,7 @@ fn settings(old: &Settings, new: &Settings) -> Vec<String> {
     change(&mut all, "shutdown_wait", show(*shutdown_wait), show(new.shutdown_wait));
     change(&mut all, "lustre_order", lustre_order, new.lustre_order);
     change(&mut all, "failback_after", show(*failback_after), show(new.failback_after));
+    change(&mut all, "leave_after", show(*leave_after), show(new.leave_after));
     change(&mut all, "blast_radius", blast_radius_percent, new.blast_radius_percent);
     all
 }
@@ -232,6 +234,7 @@ fn group(old: &Group, new: &Group) -> Vec<String> {
     let mut all = Vec::new();
     change(&mut all, "home_host", &old.home, &new.home);
     change(&mut all, "failover_hosts", list(&old.failover), list(&new.failover));
+    change(&mut all, "prefers", list(&old.prefers), list(&new.prefers));
     change(&mut all, "auto_failback", old.auto_failback, new.auto_failback);
     all
 }

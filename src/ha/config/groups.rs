@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::clones::{self, RawClone};
 use super::host::Hosts;
 use super::keys;
 use super::model::{Group, Resource};
@@ -12,8 +13,8 @@ use super::resource::{Raw, names};
 use super::yaml::{Node, Place};
 use crate::ha::ids::{GroupId, HostId, ResourceId};
 
-type Groups = BTreeMap<GroupId, Arc<Group>>;
-type Resources = BTreeMap<ResourceId, Arc<Resource>>;
+pub(super) type Groups = BTreeMap<GroupId, Arc<Group>>;
+pub(super) type Resources = BTreeMap<ResourceId, Arc<Resource>>;
 /// Names, and where each is written.
 type Names = Vec<(Place, String)>;
 
@@ -23,67 +24,128 @@ struct Forest {
     children: Vec<Vec<usize>>,
 }
 
-/// Reads the groups.
+/// Which group or clone each tree of resources belongs to.
+struct Owners<'a> {
+    raw: &'a [Raw],
+    index: &'a BTreeMap<ResourceId, usize>,
+    forest: &'a Forest,
+    owner: Vec<Option<GroupId>>,
+    /// Where each of them is written.
+    lines: BTreeMap<GroupId, usize>,
+}
+
+impl Owners<'_> {
+    /// Takes a resource and all below it, the root first, or tells why that cannot be.
+    fn claim(
+        &mut self,
+        reader: &mut Reader,
+        name: &ResourceId,
+        place: Place,
+        at: &str,
+    ) -> Option<Vec<usize>> {
+        let Some(root) = self.index.get(name).copied() else {
+            let hint = reader.suggest(name.as_str(), self.index.keys().map(ResourceId::as_str));
+            reader.error_with_hint(place, at, format!("there is no resource {name}"), hint);
+            return None;
+        };
+        let id = GroupId::from(name.as_str());
+        if let Some(line) = self.lines.get(&id) {
+            reader.error(place, at, format!("resource {id} is the root of the group in line {line} already"));
+            return None;
+        }
+        self.lines.insert(id.clone(), place.line);
+        if let Some(parent) = self.forest.parent[root] {
+            let (parent, line) = (&self.raw[parent].spec.id, self.raw[parent].place.line);
+            let message =
+                format!("resource {id} cannot be a root: it is a dependent of {parent} in line {line}");
+            let hint = format!("a group takes a resource with its dependents: make {parent} the root");
+            reader.error_with_hint(place, at, message, hint);
+            return None;
+        }
+        let members = self.forest.below(root);
+        for member in &members {
+            self.owner[*member] = Some(id.clone());
+        }
+        Some(members)
+    }
+
+    fn names(&self, members: &[usize]) -> Vec<ResourceId> {
+        members.iter().map(|member| self.raw[*member].spec.id.clone()).collect()
+    }
+
+    /// Each clone with its members.
+    fn claim_clones(
+        &mut self,
+        reader: &mut Reader,
+        clones: Vec<RawClone>,
+    ) -> Vec<(RawClone, Vec<ResourceId>)> {
+        let mut claimed = Vec::new();
+        for clone in clones {
+            let Some(members) = self.claim(reader, &clone.root, clone.place, &clone.path) else { continue };
+            members.iter().for_each(|member| clones::check_member(reader, &clone, &self.raw[*member]));
+            claimed.push((clone, self.names(&members)));
+        }
+        let cloned: BTreeSet<&ResourceId> = claimed.iter().flat_map(|(_, members)| members).collect();
+        for resource in self.raw {
+            for (place, name) in
+                resource.after.iter().filter(|(_, name)| cloned.contains(&ResourceId::from(name.as_str())))
+            {
+                let hint = "a group waits for a clone that it `prefers`".to_owned();
+                reader.error_with_hint(
+                    *place,
+                    &below(&resource.path, "after"),
+                    format!("{name} is of a clone"),
+                    hint,
+                );
+            }
+        }
+        claimed
+    }
+}
+
+/// Reads the groups, and adds the instances of clones.
 pub(super) fn read(
     reader: &mut Reader,
     node: &Node,
+    clones: Vec<RawClone>,
     hosts: &Hosts,
     raw: Vec<Raw>,
     index: &BTreeMap<ResourceId, usize>,
 ) -> (Groups, Resources) {
     let forest = forest(reader, &raw, index);
     let mut groups = Groups::new();
-    let mut owner: Vec<Option<GroupId>> = vec![None; raw.len()];
-    let mut lines: BTreeMap<GroupId, usize> = BTreeMap::new();
+    let mut owners =
+        Owners { raw: &raw, index, forest: &forest, owner: vec![None; raw.len()], lines: BTreeMap::new() };
     let mut after = after_of_resources(reader, &raw, index);
     let mut groups_after: Vec<(usize, String, Names)> = Vec::new();
     let items = reader.list(node, "resource_groups").unwrap_or_default();
-    if items.is_empty() {
+    if items.is_empty() && clones.is_empty() {
         reader.warn(node.place, "resource_groups", "there are no groups, so nothing is looked after", None);
     }
     for (position, node) in items.iter().enumerate() {
         let path = format!("resource_groups[{position}]");
         let Some(group) = group(reader, node, &path, hosts) else { continue };
-        let at = below(&path, "root");
-        let Some(root) = index.get(&group.root).copied() else {
-            let hint = reader.suggest(group.root.as_str(), index.keys().map(ResourceId::as_str));
-            reader.error_with_hint(group.place, &at, format!("there is no resource {}", group.root), hint);
+        let Some(members) = owners.claim(reader, &group.root, group.place, &below(&path, "root")) else {
             continue;
         };
-        let id = GroupId::from(group.root.as_str());
-        if let Some(line) = lines.get(&id) {
-            reader.error(
-                group.place,
-                &at,
-                format!("resource {id} is the root of the group in line {line} already"),
-            );
-            continue;
-        }
-        lines.insert(id.clone(), node.place.line);
-        if let Some(parent) = forest.parent[root] {
-            let parent = &raw[parent];
-            let message = format!(
-                "resource {id} cannot be a root: it is a dependent of {} in line {}",
-                parent.spec.id, parent.place.line
-            );
-            let hint =
-                format!("a group takes a resource with its dependents: make {} the root", parent.spec.id);
-            reader.error_with_hint(group.place, &at, message, hint);
-            continue;
-        }
-        let members = forest.below(root);
-        for member in &members {
-            owner[*member] = Some(id.clone());
-        }
-        let members = members.into_iter().map(|member| raw[member].spec.id.clone()).collect();
-        groups_after.push((root, below(&path, "after"), group.after));
-        let (Some(home), root) = (group.home, group.root) else { continue };
-        let (failover, auto_failback) = (group.failover, group.auto_failback);
-        groups.insert(
-            id.clone(),
-            Arc::new(Group { id, root, members, home, failover, auto_failback, position }),
-        );
+        groups_after.push((members[0], below(&path, "after"), group.after));
+        let prefers = preferred(reader, group.prefers, &below(&path, "prefers"), &clones);
+        let Some(home) = group.home else { continue };
+        let group = Group {
+            id: group.root.as_str().into(),
+            root: group.root,
+            members: owners.names(&members),
+            home,
+            failover: group.failover,
+            auto_failback: group.auto_failback,
+            clone_of: None,
+            prefers,
+            position,
+        };
+        groups.insert(group.id.clone(), Arc::new(group));
     }
+    let clones = owners.claim_clones(reader, clones);
+    let owner = owners.owner;
     unused(reader, &raw, &forest, &owner);
     for (root, path, names) in groups_after {
         for (number, (place, name)) in names.into_iter().enumerate() {
@@ -98,8 +160,19 @@ pub(super) fn read(
         }
     }
     let order = order(reader, &raw, &forest.parent, after);
-    let resources = resources(raw, &forest, owner, order);
+    let mut resources = resources(raw, &forest, owner, order);
+    clones::instantiate(reader, &clones, &mut groups, &mut resources);
     (groups, resources)
+}
+
+/// The clones that `prefers` names.
+fn preferred(reader: &mut Reader, names: Names, path: &str, clones: &[RawClone]) -> Vec<GroupId> {
+    let known = || clones.iter().map(|clone| clone.root.as_str());
+    for (place, name) in names.iter().filter(|(_, name)| known().all(|clone| clone != name)) {
+        let hint = reader.suggest(name, known());
+        reader.error_with_hint(*place, path, format!("there is no clone {name:?}"), hint);
+    }
+    names.into_iter().map(|(_, name)| name.into()).collect()
 }
 
 struct RawGroup {
@@ -109,6 +182,7 @@ struct RawGroup {
     failover: Vec<HostId>,
     auto_failback: bool,
     after: Names,
+    prefers: Names,
 }
 
 /// What `after` of each resource means.
@@ -176,6 +250,7 @@ fn group(reader: &mut Reader, node: &Node, path: &str, hosts: &Hosts) -> Option<
         failover,
         auto_failback: auto_failback.unwrap_or(false),
         after: names(reader, &fields, path, "after"),
+        prefers: names(reader, &fields, path, "prefers"),
     })
 }
 

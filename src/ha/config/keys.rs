@@ -26,6 +26,7 @@ pub const SECTIONS: &[&Section] = &[
     &MONITOR,
     &FAILURES,
     &GROUP,
+    &CLONE,
     &NOTIFY,
 ];
 
@@ -36,6 +37,7 @@ pub const TOP: Section = Section {
         ("hosts", "HALO. List of servers."),
         ("resources", "HALO. List of resources."),
         ("resource_groups", "HALO. List of groups."),
+        ("clones", "List of resources that run on several hosts at once."),
         ("cluster", "What holds for the cluster."),
         ("notify", "Who is told of alerts, failovers and fencing."),
     ],
@@ -83,6 +85,10 @@ pub const CLUSTER: Section = Section {
         (
             "failback_after",
             "With `auto_failback`, a group returns home when that has been well for so long. Default: 10m.",
+        ),
+        (
+            "leave_after",
+            "A group leaves a host where a clone that it prefers has been down for so long. Default: 30s.",
         ),
         (
             "unfinished_limit",
@@ -159,7 +165,7 @@ pub const RESOURCE: Section = Section {
     path: "resources[]",
     keys: &[
         ("name", "HALO. Unique."),
-        ("kind", "HALO. The OCF resource agent: `provider/type`. Here also `systemd:UNIT`."),
+        ("kind", "HALO. The OCF resource agent: `provider/type`. Here also `systemd:UNIT`, `exec`, `lnet`."),
         ("parameters", "HALO. Its parameters."),
         ("dependents", "HALO. Names of resources that are started after this one and stopped before it."),
         ("after", "Names of resources that must run, on whatever host, before this one is started."),
@@ -219,6 +225,16 @@ pub const GROUP: Section = Section {
         ("failover_hosts", "HALO (there at most one). Where else it may run, best first."),
         ("after", "Names of groups that must run, on whatever host, before this one is started."),
         ("auto_failback", "Return home by itself once home is well again. Default: false."),
+        ("prefers", "Names of clones: it goes to hosts where they run, and leaves those where they do not."),
+    ],
+};
+
+/// Resources that run on several hosts at once.
+pub const CLONE: Section = Section {
+    path: "clones[]",
+    keys: &[
+        ("root", "Its root resource, which names the clone."),
+        ("hosts", "List of hosts, or of sets as `oss[1-4]`. Default: all of them."),
     ],
 };
 

@@ -6,7 +6,7 @@ use super::model::Config;
 use super::problem::Problem;
 use super::read::Reader;
 use super::yaml::{self, Place};
-use super::{check, groups, halo_pairs, host, keys, notify, resource, settings};
+use super::{check, clones, groups, halo_pairs, host, keys, notify, resource, settings};
 use crate::ha::ids::{HostId, ResourceId};
 
 /// A configuration, and what there is to say about it.
@@ -54,7 +54,7 @@ pub fn load(text: &str, file: &str) -> Result<Loaded, Vec<Problem>> {
     let root = halo_pairs::current(&mut reader, root);
     let mut config = Config::default();
     let mut host_lines = BTreeMap::new();
-    let mut resource_lines = BTreeMap::new();
+    let mut resource_lines: BTreeMap<ResourceId, usize> = BTreeMap::new();
     if let Some(fields) = reader.fields(&root, "", &keys::TOP) {
         config.settings = settings::read(&mut reader, fields.get("cluster"));
         config.notify = notify::read(&mut reader, fields.get("notify"));
@@ -73,7 +73,12 @@ pub fn load(text: &str, file: &str) -> Result<Loaded, Vec<Problem>> {
         let resource_places =
             raw.iter().map(|raw| (raw.spec.id.clone(), (raw.place, raw.path.clone()))).collect();
         if let Some(node) = groups {
-            (config.groups, config.resources) = groups::read(&mut reader, node, &hosts, raw, &index);
+            let clones = clones::read(&mut reader, fields.get("clones"), &hosts);
+            (config.groups, config.resources) = groups::read(&mut reader, node, clones, &hosts, raw, &index);
+        }
+        for group in config.groups.values() {
+            let line = group.clone_of.as_ref().and_then(|clone| resource_lines.get(clone.as_str()).copied());
+            resource_lines.extend(group.members.iter().filter_map(|member| Some((member.clone(), line?))));
         }
         config.hosts = hosts.all;
         let places = check::Places { hosts: hosts.places, resources: resource_places };

@@ -1,6 +1,7 @@
 //! The configuration of high availability: HALO's YAML as it is, and optional keys.
 
 mod check;
+mod clones;
 mod difference;
 mod fencing;
 mod groups;

@@ -9,6 +9,9 @@ use crate::ha::protocol::ResourceSpec;
 use crate::ha::status::Severity;
 use crate::ha::storage;
 
+/// The parameter that makes a resource an instance of a clone, and names its host.
+pub(super) const INSTANCE_HOST: &str = "CRM_meta_clone_host";
+
 /// A whole configuration. Only [`super`]'s checks make one, so what is named here exists here.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Config {
@@ -113,6 +116,8 @@ pub struct Settings {
     pub lustre_order: bool,
     /// With `auto_failback`, a group returns to a host that has been well for so long.
     pub failback_after: Duration,
+    /// A group leaves a host where a clone that it prefers has been down for so long.
+    pub leave_after: Duration,
     /// How long an operation that is past its timeout may stay unfinished before its host is fenced.
     pub unfinished_limit: Duration,
     /// How old a stopped-proof or off-proof may be at a start, by the manager's clock.
@@ -140,6 +145,7 @@ impl Default for Settings {
             shutdown_wait: Duration::ZERO,
             lustre_order: true,
             failback_after: Duration::from_secs(600),
+            leave_after: Duration::from_secs(30),
             unfinished_limit: Duration::from_secs(60),
             proof_age: Duration::from_secs(5),
             blast_radius_percent: 25,
@@ -261,14 +267,7 @@ impl Resource {
     /// have their own (`heartbeat/LVM-activate` vgname and lvname, `heartbeat/IPaddr2` ip). Where no parameter names it, all
     /// of them count.
     pub fn identity_of(kind: &str, parameters: &BTreeMap<String, String>) -> Identity {
-        let own = match kind {
-            "lustre/Lustre" => vec!["target"],
-            "heartbeat/ZFS" => vec!["pool"],
-            "heartbeat/Filesystem" => vec!["device"],
-            "heartbeat/LVM-activate" => vec!["vgname", "lvname"],
-            "heartbeat/IPaddr2" => vec!["ip"],
-            _ => storage::naming(kind, parameters),
-        };
+        let own = Self::naming(kind, parameters);
         let named = own.iter().any(|own| parameters.contains_key(*own));
         let mut text = kind.to_owned();
         for (name, value) in parameters.iter().filter(|(name, _)| !named || own.contains(&name.as_str())) {
@@ -280,10 +279,35 @@ impl Resource {
         text.into()
     }
 
-    /// The same, but a file system of another machine is as many resources as it has names: several hosts may mount it.
+    fn naming(kind: &str, parameters: &BTreeMap<String, String>) -> Vec<&'static str> {
+        match kind {
+            "lustre/Lustre" => vec!["target"],
+            "heartbeat/ZFS" => vec!["pool"],
+            "heartbeat/Filesystem" => vec!["device"],
+            "heartbeat/LVM-activate" => vec!["vgname", "lvname"],
+            "heartbeat/IPaddr2" => vec!["ip"],
+            _ => storage::naming(kind, parameters),
+        }
+    }
+
+    /// Whether a resource is an instance of a clone.
+    pub fn is_instance(spec: &ResourceSpec) -> bool {
+        spec.parameters.contains_key(INSTANCE_HOST)
+    }
+
+    /// Whether a resource belongs on one host, and only its agent's meta-data can tell which parameters name it.
+    pub(in crate::ha) fn is_unnamed(spec: &ResourceSpec) -> bool {
+        Self::naming(&spec.kind, &spec.parameters).is_empty()
+            && !Self::is_instance(spec)
+            && !storage::is_remote(spec)
+    }
+
+    /// As [`Self::identity_of`], but instances of clones and file systems of other machines are as many resources as they have
+    /// names: several hosts may have them.
     pub fn identify(spec: &ResourceSpec) -> Identity {
         let identity = Self::identity_of(&spec.kind, &spec.parameters);
-        if storage::is_remote(spec) { format!("{identity} for {}", spec.id).into() } else { identity }
+        let many = storage::is_remote(spec) || Self::is_instance(spec);
+        if many { format!("{identity} for {}", spec.id).into() } else { identity }
     }
 }
 
@@ -320,6 +344,10 @@ pub struct Group {
     pub failover: Vec<HostId>,
     /// Return home by itself when home is well again.
     pub auto_failback: bool,
+    /// The clone of which it is the instance on [`Group::home`].
+    pub clone_of: Option<GroupId>,
+    /// Clones: it goes to hosts where these run, and leaves those where they do not.
+    pub prefers: Vec<GroupId>,
     /// Its place in the configuration file, for display.
     pub position: usize,
 }

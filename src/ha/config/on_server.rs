@@ -97,7 +97,7 @@ pub fn check_unique(loaded: &Loaded, unique: &BTreeMap<String, Vec<String>>) -> 
         let Some(names) = unique.get(&resource.spec.kind) else { continue };
         let given = |name: &String| resource.spec.parameters.get(name).map(String::as_str);
         let values: Vec<&str> = names.iter().filter_map(given).collect();
-        if values.is_empty() || storage::is_remote(&resource.spec) {
+        if values.is_empty() || storage::is_remote(&resource.spec) || Resource::is_instance(&resource.spec) {
             continue;
         }
         let other = *seen.entry((&resource.spec.kind, values)).or_insert(id.as_str());

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::keys::{self, Section};
-use super::model::FailurePolicy;
+use super::model::{FailurePolicy, INSTANCE_HOST};
 use super::problem::shown;
 use super::read::{Fields, Reader, below};
 use super::settings::monitor_failures;
@@ -22,11 +22,14 @@ const REQUIRED: &[(&str, &[&str])] = &[
     ("heartbeat/Filesystem", &["device", "directory", "fstype"]),
     ("heartbeat/LVM-activate", &["vgname", "vg_access_mode"]),
     ("heartbeat/IPaddr2", &["ip"]),
+    ("coordinatool/exec", &["command"]),
 ];
 
 /// Our own resource agent for units of systemd (`conf/ocf/systemd`), and what is short for it.
 const SYSTEMD: &str = "coordinatool/systemd";
 const UNIT: &str = "systemd:";
+/// Our other agents in `conf/ocf`, which need no provider.
+const OWN: [&str; 2] = ["exec", "lnet"];
 
 /// A resource as it is written, before it has a place in a tree.
 pub(super) struct Raw {
@@ -138,6 +141,7 @@ fn kind(reader: &mut Reader, fields: &Fields<'_>, path: &str) -> Option<String> 
         _ if kind.strip_prefix(UNIT).is_some_and(|name| !name.is_empty() && unit(name)) => {
             return Some(kind.to_owned());
         }
+        None if OWN.contains(&kind) => return Some(format!("coordinatool/{kind}")),
         Some((provider, name)) if fine(provider) && fine(name) => return Some(kind.to_owned()),
         Some(_) if kind.contains("..") || kind.starts_with('/') => {
             let hint = "a kind never leaves resource.d of the OCF root".to_owned();
@@ -177,6 +181,8 @@ fn parameters(reader: &mut Reader, fields: &Fields<'_>, path: &str, kind: &str) 
         if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
             let hint = "letters, digits and _ only: it becomes a variable OCF_RESKEY_NAME".to_owned();
             reader.error_with_hint(place, &at, "this is not the name of a parameter", hint);
+        } else if name == INSTANCE_HOST {
+            reader.error(place, &at, "this parameter is set by `clones` alone");
         } else if value.len() > MAX_VALUE || value.contains('\0') {
             reader.error(place, &at, "this value is too long, or holds a null byte");
         } else {

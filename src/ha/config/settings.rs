@@ -47,6 +47,7 @@ pub(super) fn read(reader: &mut Reader, node: Option<&Node>) -> Settings {
     time(reader, "monitor_interval", &mut settings.monitor_interval, SHORTEST);
     time(reader, "shutdown_wait", &mut settings.shutdown_wait, Duration::ZERO);
     time(reader, "failback_after", &mut settings.failback_after, Duration::ZERO);
+    time(reader, "leave_after", &mut settings.leave_after, SHORTEST);
     time(reader, "unfinished_limit", &mut settings.unfinished_limit, SHORTEST);
     time(reader, "proof_age", &mut settings.proof_age, SHORTEST);
 

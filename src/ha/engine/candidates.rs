@@ -143,6 +143,7 @@ impl Engine {
         let subject = Subject {
             spec: spec.clone(),
             identity: identity.clone(),
+            aliases: BTreeSet::new(),
             current: false,
             on: std::collections::BTreeMap::new(),
             wanted_since: None,
@@ -238,7 +239,8 @@ impl Engine {
     }
 
     /// Which groups care about which host.
-    fn index_groups(&mut self) {
+    pub(super) fn index_groups(&mut self) {
+        self.find_aliases();
         self.groups_of.clear();
         for (id, resource) in self
             .config

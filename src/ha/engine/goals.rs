@@ -28,6 +28,8 @@ pub(super) enum Goal {
     Down { group: GroupId, resource: ResourceId },
     /// The change of the host's power is over: it reports itself.
     Power(HostId),
+    /// Each of these.
+    All(Vec<Goal>),
 }
 
 impl Engine {
@@ -65,6 +67,10 @@ impl Engine {
         match goal {
             Goal::Instant => done("done"),
             Goal::Power(_) => None,
+            Goal::All(goals) => {
+                let mut all = goals.iter().filter_map(|goal| self.progress(now, goal));
+                all.find(|progress| !matches!(progress, Progress::Done { .. })).or_else(|| done("done"))
+            }
             Goal::On { groups, host } => {
                 let mut waiting = Vec::new();
                 for id in groups {
@@ -111,11 +117,13 @@ impl Engine {
                     .config
                     .groups
                     .values()
+                    .filter(|group| group.clone_of.is_none())
                     .filter(|group| self.is_managed(&group.id) && self.may_be_on(group, host))
                     .map(|group| group.id.clone())
                     .collect();
                 let moving = self.config.groups.values().filter(|group| {
                     self.is_managed(&group.id)
+                        && group.clone_of.is_none()
                         && group.hosts().any(|other| other == host)
                         && self.groups.get(&group.id).is_some_and(|entry| {
                             matches!(entry.phase, Phase::Planned | Phase::Starting | Phase::Stopping)

@@ -29,6 +29,10 @@ pub(super) struct GroupEntry {
     pub(super) place: Option<HostId>,
     /// Since when it does not run as a whole.
     pub(super) down_since: Mono,
+    /// Of an instance of a clone: since when all of it runs that is meant to.
+    pub(super) up_since: Option<Mono>,
+    /// Of an instance of a clone: since when it is meant to run, and does not.
+    pub(super) wanted_since: Option<Mono>,
     /// Since when it is in this phase, and waits or does not.
     pub(super) since: i64,
 }
@@ -40,6 +44,8 @@ impl GroupEntry {
             waits_for: Vec::new(),
             place: None,
             down_since: now.mono,
+            up_since: None,
+            wanted_since: None,
             since: now.wall.0,
         }
     }
@@ -66,6 +72,7 @@ impl Engine {
             }
             self.touched.append(&mut self.held_back);
         }
+        self.follow_instance(now, &group, phase);
         // Not only the command that waits for it: after a restart of the manager nobody does.
         if matches!(phase, Phase::Running | Phase::Partial)
             && let Some(host) = self.location(&group)

@@ -18,6 +18,8 @@ pub(super) struct SubjectId(pub(super) u32);
 pub(super) struct Subject {
     pub(super) spec: ResourceSpec,
     pub(super) identity: Identity,
+    /// Others that are the same thing by what their agent calls unique ([`super::unique`]).
+    pub(super) aliases: BTreeSet<SubjectId>,
     /// It is defined like this in the present configuration.
     pub(super) current: bool,
     /// Hosts on which it may be active: of the configuration, or of an earlier one.

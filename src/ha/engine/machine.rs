@@ -45,6 +45,8 @@ pub struct Engine {
     pub(super) current: BTreeMap<ResourceId, SubjectId>,
     pub(super) by_name: BTreeMap<ResourceId, BTreeSet<SubjectId>>,
     pub(super) by_identity: BTreeMap<Identity, BTreeSet<SubjectId>>,
+    /// The parameters that each kind calls unique, as far as agents have told.
+    pub(super) unique: BTreeMap<String, BTreeSet<Vec<String>>>,
     pub(super) groups: BTreeMap<GroupId, GroupEntry>,
     pub(super) groups_of: BTreeMap<HostId, BTreeSet<GroupId>>,
     pub(super) orders: BTreeMap<OrderId, Given>,
@@ -128,6 +130,7 @@ impl Engine {
             current: BTreeMap::new(),
             by_name: BTreeMap::new(),
             by_identity: BTreeMap::new(),
+            unique: BTreeMap::new(),
             groups: BTreeMap::new(),
             groups_of: BTreeMap::new(),
             orders: BTreeMap::new(),

@@ -7,6 +7,7 @@
 mod alerts;
 mod candidates;
 mod check;
+mod clones;
 mod commands;
 mod consequences;
 mod departures;
@@ -33,6 +34,7 @@ mod reload;
 mod status;
 mod steps;
 mod timers;
+mod unique;
 mod wishes;
 
 #[cfg(test)]

@@ -171,6 +171,7 @@ impl Engine {
     }
 
     fn monitored(&mut self, now: Now, given: &Given, host: &HostId, finished: &Finished) {
+        self.learn_unique(given.subject, &finished.unique);
         let state = KnownState::from(finished.outcome.monitored());
         let comment = (!finished.reason.is_empty()).then(|| finished.reason.clone());
         let comment = match (state, comment) {

@@ -78,20 +78,20 @@ impl Engine {
 
     /// Whether a group can be started on a host where nothing of it failed too often, or why not.
     pub(super) fn can_run_on(&self, now: Now, group: &Group, id: &HostId) -> Result<(), Obstacle> {
-        self.can_take_groups(id)?;
+        self.can_take(group, id)?;
         for member in group.members.iter().filter(|member| self.is_wanted(now, group, member)) {
             if let Some(why) = self.is_exhausted(now, member, id) {
                 return Err(Obstacle::Failed { member: member.clone(), why, host: id.clone() });
             }
         }
-        Ok(())
+        self.unhealthy(now, group, id).map_or(Ok(()), Err)
     }
 
-    /// Whether groups can be started on a host, whatever failed there.
-    pub(super) fn can_take_groups(&self, id: &HostId) -> Result<(), Obstacle> {
+    /// Whether a group can be started on a host, whatever failed there. Clones run on deactivated hosts as well.
+    pub(super) fn can_take(&self, group: &Group, id: &HostId) -> Result<(), Obstacle> {
         let Some(host) = self.hosts.get(id) else { return Err(Obstacle::Other(format!("{id} is unknown"))) };
         let flags = self.state.hosts.get(id);
-        if flags.is_some_and(|flags| flags.deactivated) {
+        if flags.is_some_and(|flags| flags.deactivated) && group.clone_of.is_none() {
             return Err(Obstacle::Deactivated(id.clone()));
         }
         if flags.is_some_and(|flags| flags.maintenance_until.is_some()) {
@@ -164,14 +164,14 @@ impl Engine {
                 group.members.iter().map(|member| self.failures_on(now, member, host)).sum()
             };
             let soon = matches!(*obstacles, [Obstacle::BeingLetIn(_)]);
-            let left = self.preferred(group).filter(|host| !soon && self.can_take_groups(host).is_ok());
+            let left = self.preferred(group).filter(|host| !soon && self.can_take(group, host).is_ok());
             left.min_by_key(failures).cloned().ok_or_else(|| in_words(&obstacles))
         })
     }
 
     /// When a group with `auto_failback` may return to its home, if that stays well.
     pub(super) fn returns_at(&self, group: &Group) -> Option<Mono> {
-        let since = self.hosts.get(&group.home)?.well_since?;
+        let since = self.healthy_since(group, &group.home)?;
         Some(since + self.config.settings.failback_after)
     }
 
@@ -182,6 +182,9 @@ impl Engine {
         group: &Group,
         location: &HostId,
     ) -> Option<Result<HostId, String>> {
+        if group.clone_of.is_some() {
+            return None;
+        }
         let wanted = self.wanted_on(group);
         if let Some(wanted) = wanted.filter(|wanted| *wanted != location) {
             return match self.can_run_on(now, group, wanted) {
@@ -204,6 +207,8 @@ impl Engine {
             format!("{member} {why} on {location}")
         } else if stranger {
             format!("{location} is not one of its hosts any more")
+        } else if let Some(healthier) = self.healthier_host(now, group, location) {
+            return Some(Ok(healthier));
         } else {
             let home = group.auto_failback && group.home != *location && wanted.is_none();
             let well = self.returns_at(group).is_some_and(|at| now.mono >= at);

@@ -53,7 +53,8 @@ impl Engine {
         let same = wanted.and_then(|wanted| self.by_identity.get(&wanted.identity));
         let old = named.into_iter().flatten().filter(move |id| !same.is_some_and(|same| same.contains(id)));
         let old = old.filter(|id| self.subjects.get(id).is_some_and(|other| !other.current));
-        same.into_iter().flatten().chain(old).filter_map(|id| self.subjects.get_key_value(id))
+        let aliases = wanted.into_iter().flat_map(|wanted| &wanted.aliases);
+        same.into_iter().flatten().chain(old).chain(aliases).filter_map(|id| self.subjects.get_key_value(id))
     }
 
     /// What is missing for a proof that `known` is not active on `host`.

@@ -26,6 +26,7 @@ impl Engine {
         groups.sort_by_key(|(position, _)| *position);
         let mut alerts = self.alerts();
         alerts.extend(self.without_failover(now));
+        alerts.extend(self.alias_alerts());
         alerts.sort();
         Status {
             cluster: self.config.settings.cluster.clone(),

@@ -40,11 +40,15 @@ impl Engine {
         }
         if self.hosts.get(location).is_some_and(|host| host.departure.is_some()) {
             waits.push(format!("{location} is being shut down"));
+            if self.stops_last(group) {
+                return Phase::Stopping;
+            }
             return self.stop_all(now, group, location, waits);
         }
         if let Some(at) = self.returns_at(group).filter(|_| group.auto_failback && group.home != *location) {
             self.timers.by(Timer::Group(group.id.clone()), at.max(now.mono + WORTH_TELLING));
         }
+        self.watch_health(now, group, location);
         match self.wants_to_leave(now, group, location) {
             Some(Ok(destination)) => {
                 self.forget_place(&group.id);
@@ -296,6 +300,9 @@ impl Engine {
             ));
             return Phase::Failed;
         }
+        if let Some(phase) = self.phase_without_host(group) {
+            return phase;
+        }
         if self.awaits_return(now, group, waits) {
             return Phase::Planned;
         }
@@ -334,7 +341,9 @@ impl Engine {
         if self.pauses(now, group, &root, &destination, waits) {
             return if failed { Phase::Failed } else { Phase::Planned };
         }
-        if self.awaits_predecessor(now, group, &root, waits) {
+        if self.awaits_predecessor(now, group, &root, waits)
+            || self.awaits_clone(now, group, &destination, waits)
+        {
             return Phase::Planned;
         }
         match self.start(now, group, &root, &destination, waits) {

@@ -262,6 +262,9 @@ pub struct Finished {
     /// it does not run is then a failure, and no proof.
     #[serde(default)]
     pub unstopped: bool,
+    /// For a probe: the parameters that the meta-data marks unique.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unique: Vec<String>,
 }
 
 /// Why an order is not executed.

@@ -288,6 +288,8 @@ fn add_group(config: &mut Config, number: usize, hosts: usize, rng: &mut Rng) {
         home: host_id(home),
         failover: others.into_iter().map(host_id).collect(),
         auto_failback: rng.one_in(6),
+        clone_of: None,
+        prefers: Vec::new(),
         position: number,
     };
     config.groups.insert(group, Arc::new(entry));

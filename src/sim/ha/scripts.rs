@@ -418,6 +418,7 @@ impl World {
             took_ms: (now - cgroup.began) / MILLI,
             left_behind: cgroup.others,
             advised_interval_ms: None,
+            unique: Vec::new(),
         };
         if cgroup.life == machine.agents {
             self.tell_agent(host, event);
@@ -439,6 +440,7 @@ impl World {
                 took_ms: 0,
                 left_behind: true,
                 advised_interval_ms: None,
+                unique: Vec::new(),
             };
             self.tell_agent(host, event);
         }

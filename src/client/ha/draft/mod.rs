@@ -16,6 +16,17 @@ pub struct Draft {
     pub hosts: Vec<Host>,
     /// Groups with their resources.
     pub groups: Vec<Group>,
+    /// Clones with their resources.
+    pub clones: Vec<Cloned>,
+}
+
+/// Resources that run on several hosts at once.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Cloned {
+    /// Where.
+    pub hosts: Vec<String>,
+    /// The root first.
+    pub resources: Vec<Resource>,
 }
 
 /// A host.
@@ -51,6 +62,8 @@ pub struct Group {
     pub home: String,
     /// Where else it may run, as far as that is known.
     pub failover: Vec<String>,
+    /// Clones that it goes by.
+    pub prefers: Vec<String>,
     /// Other keys.
     pub settings: Vec<(&'static str, String)>,
     /// The root first.
@@ -70,6 +83,8 @@ pub struct Resource {
     pub parameters: Vec<(String, String)>,
     /// What is started after it.
     pub dependents: Vec<String>,
+    /// What it is started after, on whatever host.
+    pub after: Vec<String>,
     /// Times of `start`, `stop` and `monitor`.
     pub operations: Vec<(&'static str, Vec<(&'static str, String)>)>,
     /// How its failures are met.

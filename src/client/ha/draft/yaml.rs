@@ -105,6 +105,9 @@ impl File {
             self.line(&format!("      {}: {}", scalar(name), scalar(value)));
         }
         self.line(&format!("    dependents: {}", list(&resource.dependents)));
+        if !resource.after.is_empty() {
+            self.line(&format!("    after: {}", list(&resource.after)));
+        }
         if !resource.operations.is_empty() {
             self.line("    operations:");
         }
@@ -138,8 +141,9 @@ pub fn render(draft: &Draft) -> String {
     };
     head(&mut file, "hosts", draft.hosts.is_empty() && others.is_empty());
     draft.hosts.iter().chain(&others).for_each(|host| file.host(host));
-    head(&mut file, "resources", draft.groups.is_empty());
+    head(&mut file, "resources", draft.groups.is_empty() && draft.clones.is_empty());
     draft.groups.iter().flat_map(|group| &group.resources).for_each(|resource| file.resource(resource));
+    draft.clones.iter().flat_map(|clone| &clone.resources).for_each(|resource| file.resource(resource));
     head(&mut file, "resource_groups", draft.groups.is_empty());
     for group in &draft.groups {
         for note in &group.notes {
@@ -151,6 +155,16 @@ pub fn render(draft: &Draft) -> String {
             if group.failover.is_empty() { "  # fill in which other hosts reach its disks" } else { "" };
         file.line(&format!("    failover_hosts: {}{unknown}", list(&group.failover)));
         file.settings("    ", &group.settings);
+        if !group.prefers.is_empty() {
+            file.line(&format!("    prefers: {}", list(&group.prefers)));
+        }
+    }
+    if !draft.clones.is_empty() {
+        file.line("clones:");
+    }
+    for clone in &draft.clones {
+        let root = clone.resources.first().map_or("", |root| &root.name);
+        file.line(&format!("  - {{root: {}, hosts: {}}}", scalar(root), list(&clone.hosts)));
     }
     file.0
 }
@@ -216,6 +230,7 @@ mod tests {
             ..Resource::new("r", "x/y", &[])
         };
         let text = render(&Draft {
+            clones: Vec::new(),
             notes: vec!["read\nme".into()],
             cluster: vec![("name", "a b".into())],
             hosts: vec![Host { name: "h".into(), settings, fencing: levels }],

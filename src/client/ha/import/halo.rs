@@ -12,7 +12,7 @@ pub(super) fn import(config: &Config, secrets: &mut Secrets) -> Imported {
     let mut hosts: Vec<_> = config.hosts.values().collect();
     hosts.sort_by_key(|host| host.position);
     let hosts = hosts.into_iter().map(|host| self::host(host, secrets)).collect();
-    let mut groups: Vec<_> = config.groups.values().collect();
+    let mut groups: Vec<_> = config.groups.values().filter(|group| group.clone_of.is_none()).collect();
     groups.sort_by_key(|group| group.position);
     let groups = groups.into_iter().map(|group| self::group(config, group)).collect();
     let mut lost = Vec::new();
@@ -32,6 +32,8 @@ fn has_more(config: &Config) -> bool {
             resource.monitor_interval,
         ];
         times.iter().any(Option::is_some)
+            || config::Resource::is_instance(&resource.spec)
+            || !resource.after.is_empty()
             || resource.monitor_depth != 0
             || resource.failures != config::FailurePolicy::default()
     };

@@ -137,6 +137,13 @@ fn join(all: &mut Draft, more: Draft) -> Vec<String> {
             None => all.hosts.push(host),
         }
     }
+    // Each pair of servers may have been a cluster of its own, with the same clones.
+    for clone in more.clones {
+        match all.clones.iter_mut().find(|known| known.resources == clone.resources) {
+            Some(known) => known.hosts.extend(clone.hosts),
+            None => all.clones.push(clone),
+        }
+    }
     let device = |resource: &draft::Resource| {
         let device = resource.parameters.iter().find(|(name, _)| ["target", "pool"].contains(&name.as_str()));
         device.map(|(_, value)| value.clone())

@@ -1,5 +1,6 @@
 //! What operators ask: checked, recorded, and then followed by [`super::goals`].
 
+mod clones;
 mod maintenance;
 mod moves;
 mod power;
@@ -185,7 +186,7 @@ impl Engine {
         !self.state.hosts.get(host).is_some_and(|flags| flags.deactivated)
     }
 
-    /// Groups that are on a host, by all that is known.
+    /// Groups that are on a host, by all that is known; not clones, which never leave it.
     pub(in crate::ha::engine) fn groups_on(&self, host: &HostId) -> Vec<GroupId> {
         let here = |group: &Group| {
             group.members.iter().any(|member| {
@@ -193,10 +194,14 @@ impl Engine {
                     .is_some_and(|known| known.is_here() || known.is_failed() || known.last_active)
             })
         };
-        self.config.groups.values().filter(|group| here(group)).map(|group| group.id.clone()).collect()
+        let groups = self.config.groups.values().filter(|group| group.clone_of.is_none());
+        groups.filter(|group| here(group)).map(|group| group.id.clone()).collect()
     }
 
     fn plan(&self, now: Now, command: Command) -> Result<Plan, Denied> {
+        if let Some(plan) = self.plan_for_clone(now, &command) {
+            return plan;
+        }
         match command {
             Command::Manage { group } => {
                 self.acting()?;

@@ -60,6 +60,7 @@ impl Engine {
         let groups = self.groups_of.get(host).into_iter().flatten();
         groups.filter_map(|id| self.config.groups.get(id)).map(AsRef::as_ref).filter(move |group| {
             self.is_managed(&group.id)
+                && group.clone_of.is_none()
                 && !self.is_stopped_by_operator(group)
                 && match self.location(group) {
                     Some(at) => at != *host && !self.is_active(&at),
@@ -75,7 +76,7 @@ impl Engine {
         frozen.then(|| format!("{id} is frozen: {}", self.waits_of(id)))
     }
 
-    fn is_stopped_by_operator(&self, group: &Group) -> bool {
+    pub(in crate::ha::engine) fn is_stopped_by_operator(&self, group: &Group) -> bool {
         self.group_flags(&group.id).stopped || self.is_to_be_down(&group.root)
     }
 
@@ -101,7 +102,7 @@ impl Engine {
         for group in
             self.config.groups.values().filter(|group| group.home == host && self.is_managed(&group.id))
         {
-            if self.location(group).as_ref() == Some(&host) {
+            if group.clone_of.is_some() || self.location(group).as_ref() == Some(&host) {
                 continue;
             }
             if let Some(why) = self.why_frozen(&group.id) {
@@ -129,6 +130,9 @@ impl Engine {
     pub(super) fn plan_move(&self, now: Now, id: &GroupId, to: Option<HostId>) -> Result<Plan, Denied> {
         self.acting()?;
         let group = self.group(id)?;
+        if group.clone_of.is_some() {
+            return conflict(format!("Could not move '{id}': an instance of a clone stays on its host."));
+        }
         if !self.is_managed(id) {
             return conflict(format!("Could not move '{id}': it is not managed, or in maintenance."));
         }

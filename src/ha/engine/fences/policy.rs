@@ -169,7 +169,7 @@ impl Engine {
             if lives {
                 self.can_run_on(now, group, other).is_ok()
             } else {
-                self.can_take_groups(other).is_ok()
+                self.can_take(group, other).is_ok()
             }
         });
         if !active {
@@ -225,7 +225,11 @@ impl Engine {
                     .any(|member| self.known(member, host).is_some_and(|known| known.last_active))
             })
         };
-        self.groups_of.get(host)?.iter().filter(|id| !self.is_managed(id)).find(was_there)
+        self.groups_of
+            .get(host)?
+            .iter()
+            .filter(|id| !self.is_managed(id) && !self.is_instance(id))
+            .find(was_there)
     }
 
     /// Why a host may not be fenced automatically once more.

@@ -77,6 +77,8 @@ pub(super) fn add_group(config: &mut Config, number: usize, home: &str, failover
         home: home.into(),
         failover: failover.iter().map(|host| HostId::from(*host)).collect(),
         auto_failback: false,
+        clone_of: None,
+        prefers: Vec::new(),
         position: number,
     };
     config.groups.insert(group.id.clone(), Arc::new(group));

@@ -72,6 +72,7 @@ fn a_start_that_completes_after_its_timeout_is_not_repeated_elsewhere() {
         reason: String::new(),
         took_ms: 1,
         advised_interval_ms: None,
+        unique: Vec::new(),
         unstopped: false,
     };
     play.says("h1", FromAgent::Finished(late));

@@ -1,6 +1,7 @@
 //! The engine against agents and fence devices that are played by hand.
 
 mod advice;
+mod clones;
 mod configs;
 mod device_changes;
 mod failures;

@@ -176,6 +176,7 @@ pub(super) fn finished(order: OrderId, resource: ResourceId, action: Action, cod
         reason: String::new(),
         took_ms: 1,
         advised_interval_ms: None,
+        unique: Vec::new(),
         unstopped: false,
     })
 }

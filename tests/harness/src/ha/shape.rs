@@ -71,6 +71,8 @@ pub struct Shape {
     pub hosts: Vec<(String, Fencing)>,
     /// Groups.
     pub groups: Vec<GroupShape>,
+    /// Clones, on all hosts.
+    pub clones: Vec<GroupShape>,
     /// Keys below `cluster`; short times unless set otherwise.
     pub settings: BTreeMap<String, String>,
     /// Whether the manager may act.
@@ -107,6 +109,7 @@ impl Shape {
         Self {
             hosts: (0..count).map(|number| (format!("h{number}"), Fencing::Test)).collect(),
             groups: Vec::new(),
+            clones: Vec::new(),
             settings: settings.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
             manage: true,
             manager_arguments: Vec::new(),
@@ -183,7 +186,7 @@ impl Shape {
             }
         }
         add(format_args!("resources:"));
-        for group in &self.groups {
+        for group in self.groups.iter().chain(&self.clones) {
             for member in group.members() {
                 let dependents = if member == group.root { group.children.join(", ") } else { String::new() };
                 add(format_args!("- name: {member}\n  kind: {}\n  dependents: [{dependents}]", group.kind));
@@ -206,6 +209,12 @@ impl Shape {
             for key in &group.keys {
                 add(format_args!("  {key}"));
             }
+        }
+        if !self.clones.is_empty() {
+            add(format_args!("clones:"));
+        }
+        for clone in &self.clones {
+            add(format_args!("- root: {}", clone.root));
         }
         text + &self.more.replace("%d", &directory.display().to_string())
     }

@@ -2,7 +2,9 @@
 
 use roxmltree::{Document, Node, ParsingOptions};
 
-use super::{Cluster, Colocation, Container, Level, Location, Operation, Order, Pairs, Primitive, score};
+use super::{
+    Cluster, Colocation, Container, Level, Location, Operation, Order, Pairs, Primitive, Rule, score,
+};
 
 /// Reads a CIB.
 ///
@@ -91,7 +93,8 @@ fn resources(cluster: &mut Cluster, resources: Node<'_, '_>) {
                 cluster.primitives.push(primitive(node, template));
             }
             "group" => cluster.groups.push(container()),
-            "clone" | "master" => cluster.clones.push(container()),
+            "clone" => cluster.clones.push(container()),
+            "master" => cluster.clones.push(container().promotable()),
             "bundle" => cluster.others.push(format!("bundle {}: containers are not managed", id(node))),
             _ => {}
         }
@@ -143,8 +146,12 @@ fn constraint(cluster: &mut Cluster, node: Node<'_, '_>) {
             let score = score(node.attribute("score"));
             cluster.locations.push(Location { resource: get("rsc"), node: get("node"), score });
         }
+        "rsc_location" if node.has_attribute("rsc") => {
+            let named = node.descendants().filter_map(|part| part.attribute("attribute"));
+            cluster.rules.push(Rule { resource: get("rsc"), words: named.map(str::to_owned).collect() });
+        }
         "rsc_location" => {
-            let what = [get("rsc"), get("rsc-pattern")].concat();
+            let what = get("rsc-pattern");
             cluster.others.push(format!("location rule {} for {what}", id(node)));
         }
         "rsc_order" => {

@@ -1,6 +1,7 @@
 //! A cluster as Pacemaker has it, from `cibadmin -Q` or `pcs config`, and what becomes of it here.
 
 mod cib;
+mod clones;
 mod fencing;
 mod order;
 mod pcs;
@@ -29,6 +30,7 @@ pub(super) struct Cluster {
     groups: Vec<Container>,
     clones: Vec<Container>,
     locations: Vec<Location>,
+    rules: Vec<Rule>,
     orders: Vec<Order>,
     colocations: Vec<Colocation>,
     levels: Vec<Level>,
@@ -63,12 +65,28 @@ struct Container {
     meta: Pairs,
 }
 
+impl Container {
+    /// What was a `master` before Pacemaker 2.
+    fn promotable(mut self) -> Self {
+        self.meta.insert("promotable".to_owned(), "true".to_owned());
+        self
+    }
+}
+
 /// How much a resource likes a node.
 #[derive(Debug, PartialEq)]
 struct Location {
     resource: String,
     node: String,
     score: i64,
+}
+
+/// A location constraint that goes by attributes of nodes.
+#[derive(Debug, PartialEq)]
+struct Rule {
+    resource: String,
+    /// Words of its expressions, the names of those attributes among them.
+    words: Vec<String>,
 }
 
 /// One starts after the other.
@@ -158,8 +176,9 @@ pub(super) fn import(cluster: &Cluster, secrets: &mut Secrets) -> Imported {
     let name = cluster.properties.get("cluster-name").filter(|name| !name.is_empty());
     let hosts = fencing::hosts(cluster, secrets, &mut imported);
     let groups = resources::groups(cluster, &mut imported);
+    let clones = clones::clones(cluster, &mut imported);
     let cluster = name.map(|name| ("name", name.clone())).into_iter().collect();
-    imported.draft = Draft { cluster, hosts, groups, ..Draft::default() };
+    imported.draft = Draft { cluster, hosts, groups, clones, ..Draft::default() };
     imported
 }
 

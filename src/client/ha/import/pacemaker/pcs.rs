@@ -1,7 +1,9 @@
 //! The text of `pcs config`, which is made for people and differs between versions: 0.9 and 0.10 (RHEL 7 and 8), 0.11 before
 //! and after its constraints became sentences (RHEL 9). Names of parts and their nesting say what is what.
 
-use super::{Cluster, Colocation, Container, Level, Location, Operation, Order, Pairs, Primitive, score};
+use super::{
+    Cluster, Colocation, Container, Level, Location, Operation, Order, Pairs, Primitive, Rule, score,
+};
 
 /// Deeper lines belong to the last of these.
 const MAX_DEPTH: usize = 16;
@@ -166,7 +168,7 @@ fn resource(cluster: &mut Cluster, line: &Line) -> Vec<String> {
             let members: Vec<String> = inner.flat_map(|line| resource(cluster, line)).collect();
             let container = Container { id, members: members.clone(), meta };
             let containers = if line.head() == "Group" { &mut cluster.groups } else { &mut cluster.clones };
-            containers.push(container);
+            containers.push(if line.head() == "Master" { container.promotable() } else { container });
             members
         }
         "Bundle" => {
@@ -215,6 +217,10 @@ fn location(cluster: &mut Cluster, line: &Line) {
         cluster.locations.push(Location { resource: (*id).to_owned(), node: (*node).to_owned(), score });
         return;
     }
+    if let Some((resource, _)) = line.text.strip_prefix("resource '").and_then(|rest| rest.split_once('\'')) {
+        cluster.rules.push(Rule { resource: resource.to_owned(), words: words(&line.whole()) });
+        return;
+    }
     if line.head() != "Resource" {
         cluster.others.push(format!("location rule: {}", line.text));
         return;
@@ -222,7 +228,7 @@ fn location(cluster: &mut Cluster, line: &Line) {
     let resource = line.rest().to_owned();
     for how in &line.below {
         if !matches!(how.head(), "Enabled on" | "Disabled on") {
-            cluster.others.push(format!("location rule {} for {resource}", how.rest()));
+            cluster.rules.push(Rule { resource: resource.clone(), words: words(&how.whole()) });
             continue;
         }
         // `Enabled on: oss1 (score:100)`, later one line below for each node.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Cluster, INFINITY, Primitive, order, score, time};
+use super::{Cluster, INFINITY, Primitive, clones, order, score, time};
 use crate::client::ha::draft::{Group, Resource};
 use crate::client::ha::import::Imported;
 
@@ -76,17 +76,20 @@ pub(super) fn groups(cluster: &Cluster, imported: &mut Imported) -> Vec<Group> {
         let places = together.places(&group.id);
         orders.extend(places.windows(2).map(|pair| (pair[0], pair[1])));
     }
+    let mut after: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for order in &cluster.orders {
         let (first, then) = (together.places(&order.first), together.places(&order.then));
         match (first.last(), then.first()) {
             (Some(first), Some(then)) if together.root(*first) == together.root(*then) => {
                 orders.insert((*first, *then));
             }
+            (Some(first), Some(then)) if order.mandatory => {
+                let id = |place: &usize| &together.primitives[*place].id;
+                after.entry(id(then)).or_default().push(id(first).clone());
+            }
+            (None, Some(_)) if clones::is_carried(cluster, &order.first) => {}
             _ if order.mandatory => {
-                imported.notes.push(format!(
-                    "order: {} before {}, which may be on another host",
-                    order.first, order.then
-                ));
+                imported.notes.push(format!("{} does not wait for {}", order.then, order.first))
             }
             _ => {}
         }
@@ -95,28 +98,30 @@ pub(super) fn groups(cluster: &Cluster, imported: &mut Imported) -> Vec<Group> {
         let (one, other, score) = (&colocation.resource, &colocation.with, colocation.score);
         let how = if score < 0 { "apart from" } else { "near" };
         let known = !together.places(one).is_empty() && !together.places(other).is_empty();
-        if score < INFINITY || !known {
+        let preferred = score > 0 && !together.places(one).is_empty() && clones::is_carried(cluster, other);
+        if (score < INFINITY || !known) && !preferred {
             imported.notes.push(format!("{one} is not kept {how} {other} (score {score})"));
         }
     }
     let groups =
         together.sets().into_iter().filter_map(|set| group(cluster, &together, &set, &orders, imported));
-    groups.collect()
+    let mut groups: Vec<Group> = groups.collect();
+    for resource in groups.iter_mut().flat_map(|group| &mut group.resources) {
+        resource.after = after.remove(resource.name.as_str()).unwrap_or_default();
+    }
+    groups
 }
 
-/// Resources that have no counterpart here; each is told.
+pub(super) fn is_run_here(one: &Primitive) -> bool {
+    matches!(one.class.as_str(), "ocf" | "systemd" | "service")
+}
+
+/// Resources that are in no group: those of clones, and those that have no counterpart here, which are told.
 fn left_out<'a>(cluster: &'a Cluster, imported: &mut Imported) -> BTreeSet<&'a str> {
-    let mut ids = BTreeSet::new();
-    for clone in &cluster.clones {
-        let kinds: Vec<String> = {
-            let own = cluster.primitives.iter().filter(|one| clone.members.contains(&one.id));
-            own.map(|one| format!("{}:{}", one.provider, one.kind)).collect()
-        };
-        imported.lost.push(format!("clone {} ({}): a resource runs on one host", clone.id, kinds.join(", ")));
-        ids.extend(clone.members.iter().map(String::as_str));
-    }
+    let mut ids: BTreeSet<&str> =
+        cluster.clones.iter().flat_map(|clone| &clone.members).map(String::as_str).collect();
     for one in &cluster.primitives {
-        if !matches!(one.class.as_str(), "ocf" | "stonith" | "systemd" | "service") && ids.insert(&one.id) {
+        if !is_run_here(one) && one.class != "stonith" && ids.insert(&one.id) {
             let what = format!("{} ({}:{})", one.id, one.class, one.kind);
             imported.lost.push(format!("{what}: only OCF resource agents and units of systemd are run"));
         }
@@ -178,11 +183,18 @@ fn group(
         resource(cluster, primitive(*index), dependents.collect(), hosts.len(), imported)
     });
     let resources = resources.collect();
+    let prefers = clones::preferred(cluster, &ids);
+    notes.extend(
+        prefers
+            .iter()
+            .map(|clone| format!("it prefers hosts where {clone} runs, and goes on where there is none")),
+    );
     imported.notes.extend(notes.iter().map(|note| format!("group {root}: {note}")));
     Some(Group {
         home: home.to_string(),
         failover: others.iter().map(|(host, _)| (*host).to_owned()).collect(),
         settings: returns.then(|| ("auto_failback", "true".to_owned())).into_iter().collect(),
+        prefers,
         resources,
         notes,
         root,
@@ -201,7 +213,7 @@ fn stickiness(cluster: &Cluster, one: &Primitive) -> i64 {
 }
 
 /// Hosts on which something with these ids may run, best first, with its score there.
-fn hosts<'a>(cluster: &'a Cluster, ids: &BTreeSet<&str>) -> Vec<(&'a str, i64)> {
+pub(super) fn hosts<'a>(cluster: &'a Cluster, ids: &BTreeSet<&str>) -> Vec<(&'a str, i64)> {
     let anywhere = cluster.properties.get("symmetric-cluster").is_none_or(|value| value != "false");
     let mut hosts = Vec::new();
     for node in &cluster.nodes {
@@ -217,7 +229,7 @@ fn hosts<'a>(cluster: &'a Cluster, ids: &BTreeSet<&str>) -> Vec<(&'a str, i64)> 
     hosts
 }
 
-fn resource(
+pub(super) fn resource(
     cluster: &Cluster,
     one: &Primitive,
     dependents: Vec<String>,
@@ -256,6 +268,7 @@ fn resource(
         },
         parameters: one.parameters.clone().into_iter().collect(),
         dependents,
+        after: Vec::new(),
         operations,
         failures: failures(cluster, one, hosts),
     }

@@ -23,6 +23,7 @@ fn a_site_is_carried_over() {
     let groups: Vec<_> = config
         .groups
         .values()
+        .filter(|group| group.clone_of.is_none())
         .map(|group| {
             let names = |ids: &[crate::ha::ids::HostId]| {
                 ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
@@ -55,10 +56,20 @@ fn a_site_is_carried_over() {
     assert_eq!((device.delay.as_secs(), device.timeout.as_secs()), (5, 90));
     assert!(!text.contains("geheim") && !text.contains("privat"), "{text}");
 
-    assert_eq!(imported.lost, ["clone healthLNET-clone (lustre:healthLNET): a resource runs on one host"]);
-    for said in ["location rule l5 for pool1", "pool1 is not kept apart from mds", "`stop ost1`"] {
+    assert_eq!(imported.lost, [""; 0]);
+    assert_eq!(config.resources["healthLNET@oss1"].spec.kind, "lustre/healthLNET");
+    assert_eq!(config.groups["pool1"].prefers, ["healthLNET".into()]);
+    assert_eq!(config.groups["mgs"].prefers, []);
+    for said in ["prefers hosts where healthLNET runs", "pool1 is not kept apart from mds", "`stop ost1`"] {
         assert!(imported.notes.iter().any(|note| note.contains(said)), "{said}: {:?}", imported.notes);
     }
+}
+
+#[test]
+fn an_order_across_hosts_is_kept() {
+    let (text, _) = written(&cib(&CIB.replace("Optional", "Mandatory")).expect("CIB"));
+    let config = crate::ha::config::load(&text, "f").expect(&text).config;
+    assert_eq!(config.resources["ost0"].after, ["mdt0".into()]);
 }
 
 /// The text that people have at hand is as good as the XML.
@@ -72,11 +83,12 @@ fn every_pcs_says_the_same() {
         lines
     };
     for (version, text) in PCS {
+        let (_, other_rule) = written(&pcs(&text.replace("pingd", "rack")));
         let (text, imported) = written(&pcs(text));
         assert_eq!(lines(&text), lines(&wanted), "pcs {version}");
-        assert_eq!(imported.lost.len(), 1, "pcs {version}: {:?}", imported.lost);
-        let rules = imported.notes.iter().filter(|note| note.contains("location rule"));
-        assert_eq!(rules.count(), 1, "pcs {version}: {:?}", imported.notes);
+        assert_eq!(imported.lost.len(), 0, "pcs {version}: {:?}", imported.lost);
+        let rules = other_rule.notes.iter().filter(|note| note.contains("location rule"));
+        assert_eq!(rules.count(), 1, "pcs {version}: {:?}", other_rule.notes);
     }
 }
 

@@ -1,0 +1,168 @@
+//! Reading `clones`: resources that run on several hosts at once. Each instance becomes a group of one host, `NAME@HOST`, so
+//! that all that holds for groups holds for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::groups::{Groups, Resources};
+use super::host::Hosts;
+use super::keys;
+use super::model::{Group, INSTANCE_HOST, Resource};
+use super::read::{Reader, below};
+use super::resource::{Raw, names};
+use super::yaml::{Node, Place};
+use crate::config::nodeset::NodeSet;
+use crate::ha::ids::{GroupId, HostId, ResourceId};
+use crate::ha::storage;
+
+/// The most resources that all instances may have together.
+const MAX_INSTANCES: usize = 100_000;
+/// Kinds that have storage or an address for themselves, whatever their parameters look like.
+const EXCLUSIVE: [&str; 4] =
+    ["lustre/Lustre", "heartbeat/LVM-activate", "heartbeat/Raid1", "heartbeat/IPaddr2"];
+
+/// A clone as it is written.
+pub(super) struct RawClone {
+    pub place: Place,
+    pub path: String,
+    pub root: ResourceId,
+    hosts: BTreeSet<HostId>,
+}
+
+/// Reads the list.
+pub(super) fn read(reader: &mut Reader, node: Option<&Node>, hosts: &Hosts) -> Vec<RawClone> {
+    let items = node.and_then(|node| reader.list(node, "clones")).unwrap_or_default();
+    let one = |(number, node)| clone(reader, node, &format!("clones[{number}]"), hosts);
+    items.iter().enumerate().filter_map(one).collect()
+}
+
+fn clone(reader: &mut Reader, node: &Node, path: &str, all: &Hosts) -> Option<RawClone> {
+    let fields = reader.fields(node, path, &keys::CLONE)?;
+    let root = reader.name(&fields, path, "root");
+    let mut hosts = BTreeSet::new();
+    if fields.get("hosts").is_none() {
+        hosts.extend(all.all.keys().cloned());
+    }
+    for (place, set) in names(reader, &fields, path, "hosts") {
+        let found = set.parse::<NodeSet>().map_err(|error| error.to_string()).and_then(|set| {
+            set.names().try_for_each(|name| all.find(&name).map(|host| hosts.extend(host.cloned())))
+        });
+        if let Err(message) = found {
+            let hint = reader.suggest(&set, all.names());
+            reader.error_with_hint(place, &below(path, "hosts"), message, hint);
+        }
+    }
+    Some(RawClone { place: node.place, path: below(path, "root"), root: root?.into(), hosts })
+}
+
+/// Refuses a member of a clone that must never be on two hosts.
+pub(super) fn check_member(reader: &mut Reader, clone: &RawClone, member: &Raw) {
+    let spec = &member.spec;
+    let owns = storage::device(spec).or_else(|| storage::pool(spec)).is_some() && !storage::is_remote(spec);
+    if owns || EXCLUSIVE.contains(&spec.kind.as_str()) {
+        let message = format!("{} ({}) must never be active on two hosts at once", spec.id, spec.kind);
+        let hint = "it belongs into resource_groups".to_owned();
+        reader.error_with_hint(clone.place, &clone.path, message, hint);
+    }
+}
+
+/// Puts instances in the place of the resources that clones were written with. `members` has those, each parent first.
+pub(super) fn instantiate(
+    reader: &mut Reader,
+    clones: &[(RawClone, Vec<ResourceId>)],
+    groups: &mut Groups,
+    resources: &mut Resources,
+) {
+    if clones.iter().map(|(clone, members)| clone.hosts.len() * members.len()).sum::<usize>() > MAX_INSTANCES
+    {
+        return reader.error(Place::default(), "clones", format!("more than {MAX_INSTANCES} instances"));
+    }
+    for (clone, members) in clones {
+        let written: BTreeMap<_, _> = members.iter().filter_map(|id| resources.remove_entry(id)).collect();
+        for host in &clone.hosts {
+            for instance in written.values().map(|resource| instance(resource, host)) {
+                if let Some(other) = resources.insert(instance.spec.id.clone(), Arc::new(instance)) {
+                    let message = format!("there is a resource {} already", other.spec.id);
+                    reader.error(clone.place, &clone.path, message);
+                }
+            }
+            let name = GroupId::from(clone.root.as_str());
+            let group = Group {
+                id: name.on(host),
+                root: clone.root.on(host),
+                members: members.iter().map(|member| member.on(host)).collect(),
+                home: host.clone(),
+                failover: Vec::new(),
+                auto_failback: false,
+                clone_of: Some(name),
+                prefers: Vec::new(),
+                position: groups.len(),
+            };
+            groups.insert(group.id.clone(), Arc::new(group));
+        }
+    }
+}
+
+fn instance(written: &Resource, host: &HostId) -> Resource {
+    let mut spec = written.spec.clone();
+    spec.id = spec.id.on(host);
+    spec.parameters.insert(INSTANCE_HOST.to_owned(), host.to_string());
+    Resource {
+        identity: Resource::identify(&spec),
+        spec,
+        group: written.group.on(host),
+        parent: written.parent.as_ref().map(|parent| parent.on(host)),
+        children: written.children.iter().map(|child| child.on(host)).collect(),
+        ..written.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::ha::config::load;
+
+    const FILE: &str = "
+hosts: [{hostname: oss1}, {hostname: oss2}, {hostname: oss3}]
+resources:
+- {name: ost, kind: lustre/Lustre, parameters: {target: /dev/a, mountpoint: /a}}
+- {name: client, kind: heartbeat/Filesystem, parameters: {device: 'm@tcp:/l', directory: /l, fstype: lustre}, dependents: [mover]}
+- {name: mover, kind: exec, parameters: {command: lhsmtool_posix /l}}
+- {name: net, kind: lnet}
+resource_groups:
+- {root: ost, home_host: oss1, failover_hosts: [oss2], prefers: [net]}
+clones:
+- {root: net}
+- {root: client, hosts: ['oss[2-3]']}
+";
+
+    #[test]
+    fn each_instance_is_a_group() {
+        let config = load(FILE, "f").unwrap().config;
+        let names: Vec<&str> = config.groups.keys().map(|id| id.as_str()).collect();
+        assert_eq!(names, ["client@oss2", "client@oss3", "net@oss1", "net@oss2", "net@oss3", "ost"]);
+        let mover = &config.resources["mover@oss3"];
+        assert_eq!(
+            (mover.spec.kind.as_str(), &mover.parent),
+            ("coordinatool/exec", &Some("client@oss3".into()))
+        );
+        assert_ne!(mover.identity, config.resources["mover@oss2"].identity);
+        assert!(!config.resources.contains_key("mover"));
+    }
+
+    #[test]
+    fn mistakes_are_named() {
+        for (right, wrong, said) in [
+            ("'m@tcp:/l'", "/dev/b", "client (heartbeat/Filesystem) must never be active on two hosts"),
+            ("{command: lhsmtool_posix /l}", "{pool: tank}", "mover (coordinatool/exec) must never"),
+            ("{root: net}", "{root: ost}", "is the root of the group in line 9"),
+            ("{root: net}", "{root: mover}", "cannot be a root"),
+            ("oss[2-3]", "oss[2-4]", "oss4"),
+            ("prefers: [net]", "prefers: [nett]", "there is no clone \"nett\""),
+            ("{name: ost,", "{name: ost, after: [net],", "net is of a clone"),
+            ("ost,", "net@oss1,", "there is a resource net@oss1 already"),
+        ] {
+            let problems = load(&FILE.replace(right, wrong), "f").unwrap_err();
+            assert!(problems.iter().any(|problem| problem.message.contains(said)), "{wrong}: {problems:?}");
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! A command that names a clone is given to each of its instances.
+
+use super::*;
+
+impl Engine {
+    /// `None`: the command names no clone.
+    pub(super) fn plan_for_clone(&self, now: Now, command: &Command) -> Option<Result<Plan, Denied>> {
+        let (name, for_instance): (&str, fn(GroupId) -> Command) = match command {
+            Command::Start { target } => (target, |id| Command::Start { target: id.to_string() }),
+            Command::Stop { target } => (target, |id| Command::Stop { target: id.to_string() }),
+            Command::Clear { target: Some(target) } => {
+                (target, |id| Command::Clear { target: Some(id.to_string()) })
+            }
+            Command::Manage { group } => (group.as_str(), |group| Command::Manage { group }),
+            Command::Unmanage { group } => (group.as_str(), |group| Command::Unmanage { group }),
+            _ => return None,
+        };
+        let groups = self.config.groups.values();
+        let instances =
+            groups.filter(|group| group.clone_of.as_ref().is_some_and(|clone| clone.as_str() == name));
+        let plans = instances.map(|instance| {
+            let plan = self.plan(now, for_instance(instance.id.clone()))?;
+            // A host that is away does as it is told when it is back.
+            let away = self.phase_without_host(instance).is_some();
+            Ok(Plan {
+                object: name.to_owned(),
+                what: format!("{} {name}", plan.event),
+                goal: Goal::All(if away { Vec::new() } else { vec![plan.goal] }),
+                ..plan
+            })
+        });
+        plans.reduce(|all, next| Ok(all?.and(next?)))
+    }
+}
+
+impl Plan {
+    /// Two plans of the same kind as one.
+    fn and(mut self, other: Self) -> Self {
+        self.consequences.extend(other.consequences);
+        self.records.extend(other.records);
+        match (&mut self.then, other.then) {
+            (Then::LookAnew(all), Then::LookAnew(more)) => all.extend(more),
+            (Then::ClearFailures(all), Then::ClearFailures(more)) => all.extend(more),
+            _ => {}
+        }
+        if let Goal::All(goals) = &mut self.goal {
+            goals.push(other.goal);
+        }
+        self
+    }
+}
