@@ -163,14 +163,18 @@ impl Engine {
                 Some(Progress::Running { doing: self.doing(group) })
             }
             Goal::Down { group, resource } => {
-                let Some((_, subject)) = self.subject_of(resource) else { return gone(resource.as_str()) };
+                let Some((id, subject)) = self.subject_of(resource) else { return gone(resource.as_str()) };
                 let hosts: Vec<HostId> = subject.on.keys().cloned().collect();
                 let running = subject.on.values().any(|known| !known.is_stopped() && known.may_be_active());
                 let children = hosts.iter().all(|host| {
                     self.children_are_down(resource, host)
                         || !self.hosts.get(host).is_some_and(|host| host.is_up())
                 });
-                if !running && children {
+                // While it is being started, the last look still says stopped. And it may run as it was defined before.
+                let mut definitions =
+                    self.same_resource(id).filter(|(other, entry)| **other == id || !entry.current);
+                let here = definitions.any(|(_, entry)| !entry.here().is_empty());
+                if !running && !here && children {
                     return done("it is stopped");
                 }
                 if !self.is_managed(group) {

@@ -231,3 +231,16 @@ fn maintenance_ended_by_hand_acts_at_once() {
     play.ask(Command::Maintenance { target: None, time: Duration::ZERO }).unwrap();
     play.runs_on("h0", "h1");
 }
+
+#[test]
+fn a_stop_is_not_done_while_a_start_is_under_way() {
+    let mut play = Play::new(pair());
+    play.host("h0").hung.insert(("start", "pool0".into()));
+    play.until("it is being started", |play| play.log.contains(&"start pool0 h0".to_owned()));
+    play.ask(Command::Stop { target: "pool0".into() }).unwrap();
+    let is_done = |play: &Play| matches!(play.status().commands[0].progress, Progress::Done { .. });
+    assert!(!is_done(&play));
+    play.end("h0", 0);
+    play.until("it is done", is_done);
+    assert!(play.log.contains(&"stop pool0 h0".to_owned()));
+}
