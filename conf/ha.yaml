@@ -30,6 +30,8 @@ cluster:
   unfinished_limit: 1m          # an operation that does not end: fence the host
   proof_age: 5s
   blast_radius: 25              # per cent of the hosts lost at once: no fencing
+  web: read                     # what a page may at the API: or operate, administer
+  barred: []                    # names of certificates that the API refuses
 
 hosts:
 # HALO's way: powerman, redfish, fence_test, or the name of any fence agent.

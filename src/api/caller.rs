@@ -57,6 +57,11 @@ impl Caller {
         Self { name, access: access(owns, &member_of, groups) }
     }
 
+    /// Somebody whose request has been admitted already.
+    pub(super) fn named(name: String) -> Self {
+        Self { name, access: None }
+    }
+
     /// For who is not asked.
     #[cfg(test)]
     fn with(access: Option<Access>) -> Self {
@@ -104,12 +109,17 @@ pub async fn guard(ConnectInfo(caller): ConnectInfo<Caller>, request: Request, n
                 None => "is in no group that may use this socket",
             };
             tracing::warn!(%caller, %method, path, "refused: the caller {why}");
-            // Read, so that a client that is still writing gets the answer instead of a broken pipe.
-            let body = axum::body::to_bytes(request.into_body(), MAX_IGNORED);
-            let _ = tokio::time::timeout(NAME, body).await;
-            Problem::new(StatusCode::FORBIDDEN, format!("{caller} {why}")).into_response()
+            refuse(request, format!("{caller} {why}")).await
         }
     }
+}
+
+/// Answers 403.
+pub(super) async fn refuse(request: Request, why: String) -> Response {
+    // Read, so that a client that is still writing gets the answer instead of a broken pipe.
+    let body = axum::body::to_bytes(request.into_body(), MAX_IGNORED);
+    let _ = tokio::time::timeout(NAME, body).await;
+    Problem::new(StatusCode::FORBIDDEN, why).into_response()
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::Context;
 use super::caller::Caller;
 use super::envelope::{Problem, envelope, good, written};
+use super::revision::{self, Revised};
 use crate::ha::command::{Command, PowerCommand, Progress};
 use crate::ha::ids::CommandId;
 use crate::server::ha::handle::Order;
@@ -84,9 +85,13 @@ async fn order(context: &Context, caller: &Caller, body: Body, command: Command)
 }
 
 /// `GET /api/v1/ha/status`
-pub async fn status(State(context): State<Context>) -> Answer {
-    let snapshot = context.manager.status().await?;
-    Ok(written(snapshot.written(|status| envelope(status))))
+pub async fn status(State(context): State<Context>, asked: revision::Asked) -> Answer {
+    let look = || async {
+        let snapshot = context.manager.status().await?;
+        Ok(Revised { revision: snapshot.revision(revision::of), status: snapshot })
+    };
+    let Revised { status: snapshot, revision } = revision::next(asked, look).await?;
+    Ok(written(snapshot.written(|status| envelope(Revised { status, revision }))))
 }
 
 /// How long to wait for a change.

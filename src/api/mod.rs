@@ -1,4 +1,4 @@
-//! The HTTP APIs of both roles, each on a unix socket for the local administrator.
+//! The HTTP APIs of both roles, each on a unix socket for the local administrator, and over TLS (`remote`).
 //!
 //! The HSM role's is in [`hsm`], what follows is the HA role's.
 //!
@@ -9,12 +9,15 @@ pub mod caller;
 mod document;
 mod envelope;
 mod events;
+mod grant;
 mod ha;
 mod halo;
 pub mod hsm;
 mod metrics;
 mod openapi;
 mod page;
+pub(crate) mod remote;
+mod revision;
 mod serve;
 mod stall;
 mod stream;
@@ -70,6 +73,12 @@ pub fn router(context: Context) -> Router {
 pub async fn serve(socket: UnixListener, context: Context) {
     // Its socket is its owner's alone.
     serve::serve(socket, serve::with_whole_bodies(router(context)), caller::Groups::default()).await;
+}
+
+/// Answers over TLS, as far as each caller's certificate allows.
+pub(crate) async fn serve_remote(listener: remote::Listener, context: Context) {
+    let rules = remote::Rules::Manager(context.manager.clone());
+    listener.serve(serve::with_whole_bodies(router(context)), rules).await;
 }
 
 /// Answers over TCP, where there is nothing but metrics, and nobody is asked who he is.

@@ -21,7 +21,7 @@ const fn command(path: &'static str, summary: &'static str) -> Operation {
 }
 
 const OPERATIONS: &[Operation] = &[
-    read("/api/v1/ha/status", "Everything at this moment", &[]),
+    read("/api/v1/ha/status", "Everything at this moment", &[("revision", "integer"), ("wait", "integer")]),
     read(
         "/api/v1/ha/events",
         "What happened, oldest first",

@@ -38,18 +38,21 @@ pub fn with_whole_bodies<S: Clone + Send + Sync + 'static>(router: Router<S>) ->
 }
 
 /// Where clients come in, so many at once.
-struct Door {
+pub(super) struct Door {
     slots: Arc<Semaphore>,
     complaint: Complaint,
 }
 
 impl Door {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self { slots: Arc::new(Semaphore::new(MAX_CLIENTS)), complaint: Complaint::default() }
     }
 
     /// The next client, as soon as there is room for one, with the slot that it has while it is here.
-    async fn next<S, A, Accepted>(&self, accept: impl Fn() -> Accepted) -> Option<(S, OwnedSemaphorePermit)>
+    pub(super) async fn next<S, A, Accepted>(
+        &self,
+        accept: impl Fn() -> Accepted,
+    ) -> Option<(S, OwnedSemaphorePermit)>
     where
         Accepted: Future<Output = io::Result<(S, A)>>,
     {
@@ -93,7 +96,7 @@ pub async fn serve_tcp(socket: TcpListener, router: Router) {
     }
 }
 
-async fn answer<S>(stream: S, router: Router)
+pub(super) async fn answer<S>(stream: S, router: Router)
 where
     S: AsyncRead + AsyncWrite + Unpin + 'static,
 {

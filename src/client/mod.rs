@@ -16,6 +16,7 @@ pub mod mover;
 pub mod output;
 pub mod psk;
 pub mod queue;
+pub mod remote;
 pub mod settings;
 pub mod stream;
 pub mod table;
@@ -57,7 +58,8 @@ impl Surroundings for System {
 /// argument is `ha`, certificates and keys with `ca` and `psk`, a subcommand about requests if it is one of those, else what
 /// the C client does.
 pub fn program(args: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let args: Vec<OsString> = args.into_iter().collect();
+    let mut args: Vec<OsString> = args.into_iter().collect();
+    subcommand_first(args.get_mut(1..).unwrap_or_default());
     let name = args.first().map(std::path::Path::new).and_then(std::path::Path::file_name);
     if name.is_some_and(|name| name == "halo") {
         return ha::halo_main(args.into_iter());
@@ -79,6 +81,17 @@ pub fn program(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         return hsm::main(args.into_iter());
     }
     main(args.into_iter().skip(1))
+}
+
+/// `--server HOST status` is `status --server HOST`.
+fn subcommand_first(args: &mut [OsString]) {
+    let mut at = 0;
+    while let Some(word) = args.get(at).and_then(|word| word.to_str()) {
+        match word.split('=').next() {
+            Some("--server" | "--certificate") => at += if word.contains('=') { 1 } else { 2 },
+            _ => return args[..=at].rotate_right(1),
+        }
+    }
 }
 
 /// Runs the program with its arguments, the name left out.

@@ -61,6 +61,8 @@ pub const KEYS: &[Key] = &[
     key("api_group", Owner::Server, None),
     key("api_read_group", Owner::Server, None),
     key("metrics_listen", Owner::Server, None),
+    key("api_listen", Owner::Server, None),
+    key("web", Owner::Server, None),
     key("lease_ms", Owner::Server, None),
     key("ageing_remove_ms", Owner::Server, None),
     key("ageing_archive_ms", Owner::Server, None),

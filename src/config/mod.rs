@@ -7,11 +7,13 @@
 pub mod host;
 pub mod keys;
 pub mod nodeset;
+mod permission;
 pub mod reader;
 pub mod value;
 
 pub use host::{THIS_HOST, instead_of};
 pub use keys::{KEYS, Key, Owner};
+pub use permission::Permission;
 pub use reader::{Line, LineKind, decode, lines};
 pub use value::{Verbosity, parse_int, parse_limit, parse_port, parse_size, parse_switch};
 

@@ -14,9 +14,12 @@ use tokio::sync::oneshot;
 
 use super::local_socket;
 use super::reconcile::Intake;
+use super::security::Credentials;
+use super::security::settings::SecuritySettings;
 use super::shell::Shell;
 use crate::api::caller::Groups;
 use crate::api::hsm;
+use crate::api::remote::{Listener, Rules};
 use crate::hsm::{Coordinator, Now, OperatorReply, Order};
 
 /// Pieces of work that may wait for the loop; whoever has more waits.
@@ -106,6 +109,7 @@ pub struct Api {
     path: Option<PathBuf>,
     socket: Option<std::os::unix::net::UnixListener>,
     metrics: Option<std::net::TcpListener>,
+    remote: Option<(Listener, Credentials)>,
     groups: Groups,
 }
 
@@ -144,7 +148,7 @@ impl Api {
             admin: find("api_group", wanted.group)?,
             read_only: find("api_read_group", wanted.read_group)?,
         };
-        let mut api = Self { path: None, socket: None, metrics: None, groups };
+        let mut api = Self { path: None, socket: None, metrics: None, remote: None, groups };
         match wanted.place {
             Place::Off => {}
             Place::Path(path) => {
@@ -173,13 +177,27 @@ impl Api {
         Ok(api)
     }
 
+    /// Binds `api_listen` as well, if that is set.
+    pub(super) fn listen(
+        &mut self,
+        security: &SecuritySettings,
+        credentials: &Credentials,
+    ) -> io::Result<()> {
+        if let (Some(address), Some(files)) = (&security.api_listen, security.certificate_files()) {
+            let named = |error| io::Error::other(format!("api_listen {address}: {error}"));
+            self.remote = Some((Listener::bind(address, files).map_err(named)?, credentials.clone()));
+        }
+        Ok(())
+    }
+
     /// Begins to serve.
     ///
     /// # Errors
     /// When there can be no thread.
     pub fn serve(&mut self, shell: &Rc<Shell>, parts: Parts) -> io::Result<()> {
         let (socket, metrics, groups) = (self.socket.take(), self.metrics.take(), self.groups);
-        if socket.is_none() && metrics.is_none() {
+        let remote = self.remote.take();
+        if socket.is_none() && metrics.is_none() && remote.is_none() {
             return Ok(());
         }
         let (pieces, received) = mpsc::channel(WAITING);
@@ -195,7 +213,12 @@ impl Api {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         std::thread::Builder::new().name("api".to_owned()).spawn(move || {
             let local = tokio::task::LocalSet::new();
-            runtime.block_on(local.run_until(hsm::run(socket, metrics, groups, context)));
+            if let Some((listener, credentials)) = remote {
+                let rules = Rules::Daemon(credentials, context.fsname.clone());
+                local.spawn_local(listener.serve(hsm::router(context.clone()), rules));
+            }
+            local.spawn_local(hsm::run(socket, metrics, groups, context));
+            runtime.block_on(local);
         })?;
         if let Some(path) = &self.path {
             tracing::info!("the API is at {}", path.display());

@@ -7,8 +7,10 @@ use dns_lookup::{LookupError, LookupErrorKind};
 
 use super::api;
 use super::config::{Redis, Settings, StoreKind};
+use super::restore_ahead::Grouping;
 use super::{listener, stores};
 use crate::config::{THIS_HOST, instead_of};
+use crate::tls::{Endpoint, Role, Trust};
 
 /// Something that does not fit.
 #[derive(Debug, PartialEq, Eq)]
@@ -55,10 +57,25 @@ pub(super) fn look(settings: &mut Settings) -> Vec<Finding> {
             found.push(wrong(key, error.to_string()));
         }
     }
-    if let Some(address) = &settings.metrics_listen
-        && let Err(error) = address.to_socket_addrs()
+    let security = &settings.security;
+    for (key, address) in [("metrics_listen", &settings.metrics_listen), ("api_listen", &security.api_listen)]
     {
-        found.push(wrong("metrics_listen", format!("`{address}`: {error}")));
+        if let Some(address) = address
+            && let Err(error) = address.to_socket_addrs()
+        {
+            found.push(wrong(key, format!("`{address}`: {error}")));
+        }
+    }
+    if let Some(files) = security.certificate_files().filter(|_| security.api_listen.is_some())
+        && let Err(error) = Endpoint::open(Role::Server, files, Trust::default())
+    {
+        found.push(wrong("api_listen", error.to_string()));
+    }
+    if let Some(Grouping::Command(argv)) = &settings.restore_ahead.grouping
+        && let Some(program) = argv.first()
+        && let Err(error) = rustix::fs::access(program, rustix::fs::Access::EXEC_OK)
+    {
+        found.push(wrong("restore_ahead", format!("`{program}`: {error}")));
     }
     found
 }

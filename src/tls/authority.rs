@@ -124,7 +124,7 @@ impl Authority {
         params.extended_key_usages = match request.role {
             Role::Agent => vec![ExtendedKeyUsagePurpose::ServerAuth],
             Role::Server => vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],
-            Role::Manager | Role::Admin | Role::Mover | Role::ReadOnly => {
+            Role::Manager | Role::Admin | Role::Mover | Role::ReadOnly | Role::Web => {
                 vec![ExtendedKeyUsagePurpose::ClientAuth]
             }
         };

@@ -59,9 +59,16 @@ impl Endpoint {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let config = self.fresh().await?.server_config(&self.0.trust).map_err(io::Error::other)?;
-        let stream = TlsAcceptor::from(Arc::new(config)).accept(stream).await?;
-        let peer = peer(stream.get_ref().1.peer_certificates())?;
-        Ok((stream, peer))
+        accept(config, stream).await
+    }
+
+    /// An API's side: whoever has a certificate of the authority gets through, to be judged by the caller.
+    pub async fn accept_any_role<S>(&self, stream: S) -> io::Result<(server::TlsStream<S>, Peer)>
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        let config = self.fresh().await?.server_config_for(|_| Ok(())).map_err(io::Error::other)?;
+        accept(config, stream).await
     }
 
     /// A manager's side: the handshake with the agent that has one of these names, the host's and the address that is
@@ -129,6 +136,15 @@ impl Endpoint {
         // Nothing is ever left half done in it.
         self.0.current.lock()
     }
+}
+
+async fn accept<S>(config: rustls::ServerConfig, stream: S) -> io::Result<(server::TlsStream<S>, Peer)>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    let stream = TlsAcceptor::from(Arc::new(config)).accept(stream).await?;
+    let peer = peer(stream.get_ref().1.peer_certificates())?;
+    Ok((stream, peer))
 }
 
 fn load(role: Role, paths: &Paths) -> Result<Identity, Error> {

@@ -132,8 +132,21 @@ impl Identity {
         let expected: Vec<String> = expected.iter().map(|name| (*name).to_owned()).collect();
         let trust = trust.clone();
         // The name that was dialled does not matter: an address may have moved to another host.
+        self.client_config_for(move |peer| peer.may_obey(&expected, &trust))
+    }
+
+    /// How a client of an API connects: only the server of this name or address gets through.
+    pub fn api_client_config(&self, host: &str) -> Result<ClientConfig, Error> {
+        let host = host.to_owned();
+        self.client_config_for(move |peer| peer.may_serve(&host))
+    }
+
+    fn client_config_for(
+        &self,
+        admits: impl Fn(&Peer) -> Result<(), String> + Send + Sync + 'static,
+    ) -> Result<ClientConfig, Error> {
         let check = move |certificate: &CertificateDer<'_>, _: &ServerName<'_>| {
-            Facts::of(certificate).and_then(|facts| facts.peer.may_obey(&expected, &trust)).map_err(refused)
+            Facts::of(certificate).and_then(|facts| admits(&facts.peer)).map_err(refused)
         };
         let verifier = SignedServers::new(self.roots.clone(), self.provider.clone(), check);
         let mut config = ClientConfig::builder_with_provider(self.provider.clone())

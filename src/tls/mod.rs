@@ -36,20 +36,22 @@ pub enum Role {
     Agent,
     /// To command.
     Manager,
-    /// To be the HSM daemon on the host that it names.
+    /// To be the HSM daemon, or an API, on the host that it names.
     Server,
-    /// To do everything at the HSM daemon.
+    /// To do everything at the HSM daemon, and at the APIs.
     Admin,
     /// To take work from the HSM daemon, as the mover that it names.
     Mover,
     /// To look at the HSM daemon's status.
     ReadOnly,
+    /// To use the APIs for people, as far as `web` in their configurations allows.
+    Web,
 }
 
 impl Role {
     /// All of them.
-    pub const ALL: [Role; 6] =
-        [Role::Agent, Role::Manager, Role::Server, Role::Admin, Role::Mover, Role::ReadOnly];
+    pub const ALL: [Role; 7] =
+        [Role::Agent, Role::Manager, Role::Server, Role::Admin, Role::Mover, Role::ReadOnly, Role::Web];
 
     /// The URI among the alternative names of a certificate that gives it this role.
     pub fn uri(self) -> &'static str {
@@ -60,6 +62,7 @@ impl Role {
             Role::Admin => "urn:coordinatool:admin",
             Role::Mover => "urn:coordinatool:mover",
             Role::ReadOnly => "urn:coordinatool:read-only",
+            Role::Web => "urn:coordinatool:web",
         }
     }
 }
@@ -76,6 +79,7 @@ impl std::fmt::Display for Role {
             Role::Admin => "admin",
             Role::Mover => "mover",
             Role::ReadOnly => "read_only",
+            Role::Web => "web",
         })
     }
 }

@@ -131,6 +131,18 @@ impl Peer {
         Err(format!("the certificate is for {self}, not for {}", expected.join(" or ")))
     }
 
+    /// Whether this is the server of that name. The error says why not.
+    pub(super) fn may_serve(&self, host: &str) -> Result<(), String> {
+        if self.is_ours && self.role != Some(Role::Server) {
+            return Err(format!("the certificate of {self} is not a server's"));
+        }
+        if self.is_called(host) {
+            Ok(())
+        } else {
+            Err(format!("the certificate is for {self}, not for {host}"))
+        }
+    }
+
     /// Exactly, without patterns, and not by its common name.
     fn is_called(&self, name: &str) -> bool {
         match name.parse::<IpAddr>() {

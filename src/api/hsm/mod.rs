@@ -77,7 +77,7 @@ impl From<Stopping> for Problem {
 }
 
 /// All paths of the administrator's socket.
-fn router(context: Context) -> Router {
+pub(crate) fn router(context: Context) -> Router {
     let ours = Router::new()
         .route("/hsm/status", get(status::status))
         .route("/hsm/requests", get(requests::requests))

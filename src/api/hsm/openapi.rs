@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::super::document::{Operation, act, document as build, read};
 
 const OPERATIONS: &[Operation] = &[
-    read("/api/v1/hsm/status", "Everything at this moment, requests themselves left out", &[]),
+    read("/api/v1/hsm/status", "Everything at this moment, requests themselves left out", &[("revision", "integer"), ("wait", "integer")]),
     read(
         "/api/v1/hsm/requests",
         "All requests, in no order, each at most once, one a line within the envelope",

@@ -2,8 +2,10 @@
 
 use axum::extract::State;
 use axum::http::StatusCode;
+use serde_json::Value;
 
 use super::super::envelope::good;
+use super::super::revision::{self, Revised};
 use super::{Answer, Context, mdts};
 use crate::hsm::Stranded as CoreStranded;
 use crate::hsm::missing::MissingCopies;
@@ -58,8 +60,28 @@ fn moment(shell: &Shell) -> Moment {
 }
 
 /// `GET /api/v1/hsm/status`
-pub async fn status(State(context): State<Context>) -> Answer {
-    Ok(good(StatusCode::OK, gather(&context).await?))
+pub async fn status(State(context): State<Context>, asked: revision::Asked) -> Answer {
+    let look = || async {
+        let status = gather(&context).await?;
+        let mut shown = serde_json::to_value(&status).unwrap_or_default();
+        drop_clocks(&mut shown);
+        Ok(Revised { revision: revision::of(&shown), status })
+    };
+    Ok(good(StatusCode::OK, revision::next(asked, look).await?))
+}
+
+/// Takes out what changes with time alone.
+fn drop_clocks(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(drop_clocks),
+        Value::Object(members) => {
+            members.retain(|name, _| {
+                !matches!(name.as_str(), "now" | "rate" | "lease_until") && !name.ends_with("_ms")
+            });
+            members.values_mut().for_each(drop_clocks);
+        }
+        _ => {}
+    }
 }
 
 /// An MDT that is not enabled hands out nothing.

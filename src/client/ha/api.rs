@@ -1,4 +1,4 @@
-//! HTTP with the manager, over its unix socket.
+//! HTTP with the manager, over its unix socket or TLS.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,8 +12,12 @@ use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
+
+use crate::client::remote::Remote;
+use crate::tls::is_distrust;
 
 /// No answer is longer: thousands of hosts with all that is known of them are a few MiB.
 const MAX_ANSWER: usize = 256 << 20;
@@ -67,14 +71,57 @@ struct Envelope {
 
 /// The manager.
 #[derive(Debug, Clone)]
-pub struct Api {
-    socket: PathBuf,
+pub struct Api(Way);
+
+#[derive(Debug, Clone)]
+enum Way {
+    Socket(PathBuf),
+    Remote(Remote),
+}
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
+impl Way {
+    async fn connect(&self) -> Result<Box<dyn Stream>, ApiError> {
+        match self {
+            Self::Socket(socket) => match UnixStream::connect(socket).await {
+                Ok(stream) => Ok(Box::new(stream)),
+                Err(why) if why.kind() == io::ErrorKind::PermissionDenied => {
+                    Err(ApiError::Forbidden { socket: socket.clone(), why })
+                }
+                Err(why) => Err(ApiError::NoManager { socket: socket.clone(), why }),
+            },
+            Self::Remote(remote) => match remote.connect().await {
+                Ok(stream) => Ok(Box::new(stream)),
+                Err(why) if is_distrust(&why) => Err(distrust(&why)),
+                Err(why) => Err(ApiError::NoManager { socket: remote.to_string().into(), why }),
+            },
+        }
+    }
+}
+
+fn distrust(why: &io::Error) -> ApiError {
+    let errors = vec![format!("no trust between this certificate and the server's: {why}")];
+    ApiError::Refused { status: StatusCode::FORBIDDEN, errors }
+}
+
+/// That our certificate is refused shows only at the first read.
+fn lost(error: hyper::Error) -> ApiError {
+    let cause = std::error::Error::source(&error).and_then(|cause| cause.downcast_ref());
+    cause.filter(|cause| is_distrust(cause)).map_or_else(|| ApiError::Lost(error.to_string()), distrust)
 }
 
 impl Api {
     /// The manager that listens there.
     pub fn new(socket: &Path) -> Self {
-        Self { socket: socket.to_owned() }
+        Self(Way::Socket(socket.to_owned()))
+    }
+
+    /// One on another host.
+    pub fn remote(remote: Remote) -> Self {
+        Self(Way::Remote(remote))
     }
 
     /// `GET`, and what is in the envelope.
@@ -183,15 +230,7 @@ impl Api {
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        let no_manager = |why: io::Error| {
-            let socket = self.socket.clone();
-            match why.kind() {
-                io::ErrorKind::PermissionDenied => ApiError::Forbidden { socket, why },
-                _ => ApiError::NoManager { socket, why },
-            }
-        };
-        let stream = UnixStream::connect(&self.socket).await.map_err(no_manager)?;
-        let lost = |error: hyper::Error| ApiError::Lost(error.to_string());
+        let stream = self.0.connect().await?;
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(lost)?;
         // What it fails with is told to the request and the body as well.

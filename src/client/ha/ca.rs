@@ -68,15 +68,17 @@ pub enum RoleName {
     Agent,
     /// A manager on that host
     Manager,
-    /// The HSM daemon on that host
+    /// The HSM daemon, or an API, on that host
     Server,
-    /// An administrator of the HSM daemon
+    /// An administrator
     Admin,
     /// The mover of that name
     Mover,
-    /// Somebody who may look at the HSM daemon's status
+    /// Somebody who may only look
     #[value(name = "read_only", alias = "read-only")]
     ReadOnly,
+    /// A page that uses the APIs for people
+    Web,
 }
 
 /// Does it.
@@ -125,6 +127,7 @@ fn issue(options: &Issue) -> Outcome {
         RoleName::Admin => Role::Admin,
         RoleName::Mover => Role::Mover,
         RoleName::ReadOnly => Role::ReadOnly,
+        RoleName::Web => Role::Web,
     };
     let mut outcome = Outcome::Done;
     for name in names {

@@ -30,7 +30,7 @@ use clap::{CommandFactory, FromArgMatches};
 use self::act::{Order, carry_out};
 use self::api::{Api, segment};
 use self::options::{Command, EventsCommand, Options, SOCKET};
-use crate::client::complete;
+use crate::client::{complete, remote};
 use crate::ha::ids::CommandId;
 
 /// How the program ends.
@@ -138,7 +138,10 @@ pub fn manager_socket(given: Option<PathBuf>) -> PathBuf {
 }
 
 async fn run(options: Options) -> Outcome {
-    let api = Api::new(&manager_socket(options.socket));
+    let api = match options.remote.open(remote::HA_PORT) {
+        Ok(remote) => remote.map_or_else(|| Api::new(&manager_socket(options.socket)), Api::remote),
+        Err(error) => return Outcome::usage(&error),
+    };
     let host =
         |host: &str, verb: &str| Order::new(format!("/api/v1/ha/hosts/{}/{verb}", segment(host)), host);
     let group =

@@ -22,6 +22,9 @@ pub struct Options {
     /// The manager's socket [default: $COORDINATOOL_HA_SOCKET, $HALO_SOCKET, /run/coordinatool/ha.sock]
     #[arg(long, global = true, value_name = "PATH", help_heading = COMMON)]
     pub socket: Option<PathBuf>,
+    /// Or on another host.
+    #[command(flatten)]
+    pub remote: crate::client::remote::RemoteOptions,
     /// What to do.
     #[command(subcommand)]
     pub command: Command,

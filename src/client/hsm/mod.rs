@@ -23,7 +23,7 @@ use clap::{CommandFactory, FromArgMatches};
 
 use self::options::{Command, Options};
 use super::ha::api::{Api, ApiError};
-use super::{complete, files};
+use super::{complete, files, remote};
 
 /// How a subcommand ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,7 +68,7 @@ impl From<ApiError> for Stop {
     fn from(error: ApiError) -> Self {
         Self::Failed(match error {
             ApiError::NoManager { socket, why } => format!(
-                "no coordinatool daemon listens on {}: {why} (is it running on this host? --socket PATH or --fs NAME \
+                "no coordinatool daemon listens on {}: {why} (is it running? --socket PATH, --fs NAME or --server HOST \
                  choose another)",
                 socket.display()
             ),
@@ -138,6 +138,11 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     if let Command::History(history) = &options.command
         && history.wants_record()
     {
+        if options.remote.server.is_some() {
+            return ended(Err(Stop::Usage(
+                "the record is read on the daemon's host, without --server".to_owned(),
+            )));
+        }
         return ended(record::history(&options.place, history));
     }
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
@@ -171,7 +176,15 @@ fn ended(outcome: Run) -> ExitCode {
 }
 
 async fn run(options: Options) -> Run {
-    let api = Api::new(&place::socket(&options.place, options.command.files())?);
+    let api = match options.remote.open(remote::HSM_PORT).map_err(Stop::Usage)? {
+        Some(_) if options.place.fs.is_some() => {
+            return Err(Stop::Usage(
+                "--fs: on another host, the port of --server says which daemon is meant".to_owned(),
+            ));
+        }
+        Some(remote) => Api::remote(remote),
+        None => Api::new(&place::socket(&options.place, options.command.files())?),
+    };
     match options.command {
         Command::Status(options) => live::status(&api, options).await,
         Command::Top(options) => live::top(&api, &options).await,

@@ -23,6 +23,9 @@ pub struct Options {
     /// Where the daemon is.
     #[command(flatten)]
     pub place: Place,
+    /// Or on another host.
+    #[command(flatten)]
+    pub remote: crate::client::remote::RemoteOptions,
     /// What to do.
     #[command(subcommand)]
     pub command: Command,

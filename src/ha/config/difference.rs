@@ -84,6 +84,8 @@ fn settings(old: &Settings, new: &Settings) -> Vec<String> {
         failback_after,
         leave_after,
         blast_radius_percent,
+        web,
+        barred,
     } = old;
     let mut all = Vec::new();
     let manages =
@@ -116,6 +118,8 @@ fn settings(old: &Settings, new: &Settings) -> Vec<String> {
     change(&mut all, "failback_after", show(*failback_after), show(new.failback_after));
     change(&mut all, "leave_after", show(*leave_after), show(new.leave_after));
     change(&mut all, "blast_radius", blast_radius_percent, new.blast_radius_percent);
+    change(&mut all, "web", web, new.web);
+    change(&mut all, "barred", list(barred), list(&new.barred));
     all
 }
 

@@ -102,6 +102,8 @@ pub const CLUSTER: Section = Section {
             "blast_radius",
             "More hosts than this share, per cent, lost at once: nothing is fenced. Default: 25.",
         ),
+        ("web", "The most that a page may ask of the API: `read`, `operate` or `administer`. Default: read."),
+        ("barred", "Names of certificates that the API refuses."),
     ],
 };
 

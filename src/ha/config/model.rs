@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::config::Permission;
 use crate::ha::ids::{GroupId, HostId, Identity, ResourceId};
 use crate::ha::protocol::ResourceSpec;
 use crate::ha::status::Severity;
@@ -125,6 +126,10 @@ pub struct Settings {
     /// A larger share of the hosts than this (per cent), and more than one host, lost within one detection time: nothing
     /// is fenced.
     pub blast_radius_percent: u8,
+    /// The most that a page may ask of the API.
+    pub web: Permission,
+    /// Names of certificates that the API refuses, in lower case.
+    pub barred: Vec<String>,
 }
 
 impl Default for Settings {
@@ -149,6 +154,8 @@ impl Default for Settings {
             unfinished_limit: Duration::from_secs(60),
             proof_age: Duration::from_secs(5),
             blast_radius_percent: 25,
+            web: Permission::Read,
+            barred: Vec::new(),
         }
     }
 }

@@ -67,6 +67,16 @@ pub(super) fn read(reader: &mut Reader, node: Option<&Node>) -> Settings {
         settings.blast_radius_percent =
             percent(reader, node, "cluster.blast_radius").unwrap_or(settings.blast_radius_percent);
     }
+    if let Some(node) = fields.get("web")
+        && let Some(text) = reader.text(node, "cluster.web")
+    {
+        match text.parse() {
+            Ok(ceiling) => settings.web = ceiling,
+            Err(message) => reader.error(node.place, "cluster.web", message),
+        }
+    }
+    let barred = super::resource::names(reader, &fields, PATH, "barred");
+    settings.barred = barred.into_iter().map(|(_, name)| name.to_ascii_lowercase()).collect();
     let place = |key: &str| fields.get(key).map(|node| node.place);
     contradictions(reader, &settings, &place);
     settings

@@ -209,6 +209,7 @@ impl Daemon<'_> {
         let entrances = Entrances::bind(&self.settings, &self.fsname, self.files, &mut self.inherited)?;
         let credentials = entrances.credentials.clone();
         self.credentials = Some(credentials.clone());
+        api.listen(&self.settings.security, &credentials).map_err(DaemonError::Api)?;
         let kept = entrances.listeners()?;
         let (addresses, plain_rule) = (entrances.addresses(), entrances.plain_rule());
         // Not before the port is ours: a second daemon by mistake must not take the requests over.

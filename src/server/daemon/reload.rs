@@ -73,6 +73,7 @@ fn needs_restart(old: &Settings, new: &Settings) -> Vec<&'static str> {
             old.hsm.archives_first_when_full.is_none() && new.hsm.archives_first_when_full.is_some(),
         ),
         ("api_socket", old.api != new.api),
+        ("api_listen", old.security.api_listen != new.security.api_listen),
         ("api_group", old.api_group != new.api_group),
         ("api_read_group", old.api_read_group != new.api_read_group),
         ("metrics_listen", old.metrics_listen != new.metrics_listen),

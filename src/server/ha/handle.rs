@@ -37,11 +37,17 @@ pub struct Snapshot {
     /// How often each kind of event was recorded since the manager began.
     pub happened: BTreeMap<String, u64>,
     written: OnceLock<Vec<u8>>,
+    revision: OnceLock<u32>,
 }
 
 impl Snapshot {
     pub(super) fn new(status: Status, happened: BTreeMap<String, u64>) -> Self {
-        Self { status, happened, written: OnceLock::new() }
+        Self { status, happened, written: OnceLock::new(), revision: OnceLock::new() }
+    }
+
+    /// The number that `of` gives it, which must be the same for all.
+    pub fn revision(&self, of: impl FnOnce(&Status) -> u32) -> u32 {
+        *self.revision.get_or_init(|| of(&self.status))
     }
 
     /// What `write` makes of it, which must be the same for all.

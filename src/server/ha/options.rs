@@ -64,6 +64,9 @@ pub struct HaOptions {
     /// Give metrics for Prometheus over TCP too: PORT of the loopback address, or ADDRESS:PORT
     #[arg(long, value_name = "PORT", value_parser = metrics_listen)]
     pub metrics_listen: Option<String>,
+    /// Give the API over TLS too, with api.crt and api.key of --tls-dir; clients expect port 5126
+    #[arg(long, value_name = "ADDRESS:PORT", value_parser = metrics_listen)]
+    pub api_listen: Option<String>,
     /// Only for tests: no certificates, and only agents on loopback addresses
     #[arg(long)]
     pub insecure_loopback: bool,

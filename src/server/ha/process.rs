@@ -86,6 +86,7 @@ pub fn run(options: &HaOptions) -> Result<(), Failure> {
     loaded.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let endpoint = endpoint(options)?;
     let metrics = options.metrics_listen.as_deref().map(metrics).transpose()?;
+    let remote = options.api_listen.as_deref().map(|address| remote(address, options)).transpose()?;
     listener::raise_file_limit();
     let opened = Journal::open(&options.state_dir, || import(&options.statefile));
     // A disk that is full or a manager that is about to end: the next time it may be better.
@@ -126,6 +127,9 @@ pub fn run(options: &HaOptions) -> Result<(), Failure> {
         let (run, manager) = shell::start(shell::Parts { start, endpoint, agents, journal, reports });
         let context = api::Context::new(manager.clone(), file.clone());
         tokio::task::spawn_local(api::serve(listener, context.clone()));
+        if let Some(remote) = remote {
+            tokio::task::spawn_local(api::serve_remote(remote, context.clone()));
+        }
         if let Some(metrics) = metrics {
             let metrics = tokio::net::TcpListener::from_std(metrics).map_err(failed)?;
             tokio::task::spawn_local(api::serve_metrics(metrics, context));
@@ -164,6 +168,13 @@ fn endpoint(options: &HaOptions) -> Result<Option<Endpoint>, String> {
     })?;
     endpoint.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
     Ok(Some(endpoint))
+}
+
+/// Binds where the API is given over TLS. The manager's own certificate is one for clients only.
+fn remote(address: &str, options: &HaOptions) -> Result<api::remote::Listener, String> {
+    api::remote::Listener::bind(address, Paths::in_directory(&options.tls_dir, "api")).map_err(|error| {
+        format!("--api-listen {address}: {error} (its certificate: `coordinatool-client ca issue api --role server --also HOST`)")
+    })
 }
 
 /// Binds where metrics are given over TCP.

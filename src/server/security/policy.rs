@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use crate::config::keys;
+use crate::config::{Permission, keys};
 use crate::hsm::effect::Reply;
 use crate::hsm::event::Message;
 use crate::tls::{Peer, Role};
@@ -87,11 +87,19 @@ pub struct Policy {
     pub bind_ids: bool,
     /// What holders of pre-shared keys may do, by the key's id.
     pub keys: BTreeMap<String, Access>,
+    /// The most that a page may ask of the API.
+    pub web: Permission,
 }
 
 impl Default for Policy {
     fn default() -> Self {
-        Self { plain: Access::Admin, roles: BTreeMap::new(), bind_ids: true, keys: BTreeMap::new() }
+        Self {
+            plain: Access::Admin,
+            roles: BTreeMap::new(),
+            bind_ids: true,
+            keys: BTreeMap::new(),
+            web: Permission::Read,
+        }
     }
 }
 
@@ -126,7 +134,7 @@ impl Policy {
         match peer.role {
             Some(Role::Admin | Role::Server) => Ok(Access::Admin),
             Some(Role::Mover) => Ok(Access::Mover),
-            Some(Role::ReadOnly) => Ok(Access::ReadOnly),
+            Some(Role::ReadOnly | Role::Web) => Ok(Access::ReadOnly),
             Some(role @ (Role::Agent | Role::Manager)) => Err(format!(
                 "the certificate of {peer} is for the role {role}, of high availability; `role NAME ROLE` allows more"
             )),

@@ -6,7 +6,7 @@ use super::credentials::Sources;
 use super::policy::{Access, Policy};
 use crate::config::{Problem, parse_port, parse_switch};
 use crate::security::{DEFAULT_TLS_PORT, PREFIX, SOCKETS};
-use crate::server::config::movers;
+use crate::server::config::{movers, values};
 use crate::tls::Paths;
 
 /// Everything that is configured about security.
@@ -28,6 +28,8 @@ pub struct SecuritySettings {
     pub plain: bool,
     /// The socket for local administrators.
     pub local: LocalSocket,
+    /// Where the API listens with TLS.
+    pub api_listen: Option<String>,
     /// Who may do what.
     pub policy: Policy,
     /// Where `tls` and `plain` were set, for what is wrong with them only in the end.
@@ -65,6 +67,7 @@ impl Default for SecuritySettings {
             psk: [None, None, None],
             plain: true,
             local: LocalSocket::default(),
+            api_listen: None,
             policy: Policy::default(),
             tls_place: String::new(),
             plain_place: String::new(),
@@ -90,6 +93,8 @@ impl SecuritySettings {
             "psk_admin_file" => path(value).map(|path| self.psk[1] = path),
             "psk_read_only_file" => path(value).map(|path| self.psk[2] = path),
             "plain_role" => value.parse().map(|access| self.policy.plain = access),
+            "api_listen" => values::metrics_listen(value).map(|address| self.api_listen = address),
+            "web" => value.parse().map(|ceiling| self.policy.web = ceiling),
             "role" => self.role(value),
             "local_socket" => self.local_socket(value),
             "local_group" => {
@@ -148,6 +153,12 @@ impl SecuritySettings {
             let text = "tls: on needs tls_ca, tls_cert and tls_key, or psk_file";
             problems.push(Problem::at(&self.tls_place, text));
         }
+        if self.api_listen.is_some() && !missing.is_empty() {
+            problems.push(Problem::at(
+                "api_listen",
+                format!("it needs a certificate; missing: {}", missing.join(", ")),
+            ));
+        }
         if !self.plain && !self.tls {
             let text = "plain: off without `tls on` leaves movers no way in";
             problems.push(Problem::at(&self.plain_place, text));
@@ -160,17 +171,18 @@ impl SecuritySettings {
         if !self.tls {
             return Sources::default();
         }
-        let certificate = match (&self.ca, &self.certificate, &self.key) {
-            (Some(authority), Some(certificate), Some(key)) => Some(Paths {
-                authority: authority.clone(),
-                certificate: certificate.clone(),
-                key: key.clone(),
-            }),
-            _ => None,
-        };
         let keys = self.psk.iter().zip(PSK_ACCESS);
         let keys = keys.filter_map(|(path, access)| Some((path.clone()?, access))).collect();
-        Sources { certificate, keys }
+        Sources { certificate: self.certificate_files(), keys }
+    }
+
+    /// The files of the daemon's certificate, if it has one.
+    pub fn certificate_files(&self) -> Option<Paths> {
+        Some(Paths {
+            authority: self.ca.clone()?,
+            certificate: self.certificate.clone()?,
+            key: self.key.clone()?,
+        })
     }
 }
 

@@ -1,0 +1,162 @@
+//! What the holder of a certificate may ask of an API. Pure: a request in, a name for the history or a refusal out.
+
+use axum::http::{HeaderMap, Method};
+
+use crate::config::Permission;
+use crate::ha::config::Settings;
+use crate::server::security::{Access, Policy, Principal};
+use crate::tls::{Peer, Role};
+
+/// The header in which a page names the person for whom it acts.
+const USER: &str = "Coordinatool-User";
+/// The header with the name that this person has typed, to confirm what needs `administer`.
+const CONFIRM: &str = "Coordinatool-Confirm";
+/// The longest name of a person, in bytes.
+const MAX_USER: usize = 128;
+
+/// What a certificate is good for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Grant {
+    permission: Permission,
+    /// What this API is of: the cluster, or the file system.
+    subject: String,
+}
+
+impl Grant {
+    /// At the HA manager. The error says why there is none.
+    pub(crate) fn of_manager(peer: &Peer, settings: &Settings) -> Result<Self, String> {
+        if let Some(name) = settings.barred.iter().find(|name| peer.names.contains(*name)) {
+            return Err(format!("{name} is barred"));
+        }
+        let permission = match peer.role {
+            Some(Role::Admin) => Permission::Administer,
+            Some(Role::ReadOnly) => Permission::Read,
+            Some(Role::Web) => settings.web,
+            _ => return Err(no_role(peer)),
+        };
+        Ok(Self { permission, subject: settings.cluster.clone() })
+    }
+
+    /// At the HSM daemon, whose lines `role NAME ROLE` hold here as well. They never raise a page above its ceiling.
+    pub(crate) fn of_daemon(peer: &Peer, policy: &Policy, fsname: &str) -> Result<Self, String> {
+        let permission = match policy.access(&Principal::Certificate(Box::new(peer.clone())))? {
+            _ if peer.role == Some(Role::Web) => policy.web,
+            Access::Admin => Permission::Administer,
+            Access::ReadOnly => Permission::Read,
+            Access::Mover => return Err(no_role(peer)),
+        };
+        Ok(Self { permission, subject: fsname.to_owned() })
+    }
+
+    /// Who makes this request, for the history. The error says why it is refused.
+    pub(super) fn admit(
+        &self,
+        peer: &Peer,
+        method: &Method,
+        path: &str,
+        headers: &HeaderMap,
+    ) -> Result<String, String> {
+        let parts: Vec<&str> = path.strip_prefix("/api/v1/").unwrap_or_default().split('/').collect();
+        let needed =
+            if matches!(*method, Method::GET | Method::HEAD) { Permission::Read } else { needed(&parts) };
+        if needed > self.permission {
+            return Err(format!(
+                "this needs `{needed}`, and the certificate of {peer} may only {}",
+                self.permission
+            ));
+        }
+        if peer.role != Some(Role::Web) || needed == Permission::Read {
+            return Ok(format!("{peer} (certificate)"));
+        }
+        let header = |name| headers.get(name).and_then(|value| std::str::from_utf8(value.as_bytes()).ok());
+        let is_name = |name: &&str| (1..=MAX_USER).contains(&name.len()) && !name.contains(char::is_control);
+        let user = header(USER)
+            .filter(is_name)
+            .ok_or_else(|| format!("the header {USER} must say for whom the page acts"))?;
+        let object = match *parts {
+            ["ha", "hosts", host, _] => host,
+            ["ha" | "hsm", ..] => &self.subject,
+            _ => return Err("a page acts below /api/v1 only".to_owned()),
+        };
+        if needed == Permission::Administer && header(CONFIRM) != Some(object) {
+            return Err(format!("this is confirmed by typing {object:?}, for the header {CONFIRM}"));
+        }
+        Ok(format!("{user} (through {peer})"))
+    }
+}
+
+fn no_role(peer: &Peer) -> String {
+    format!("the certificate of {peer} has none of the roles admin, read_only and web")
+}
+
+/// What it takes to act on a path below `/api/v1`. Whatever is not listed, or is spelt in another way, takes the most.
+fn needed(path: &[&str]) -> Permission {
+    match path {
+        ["ha", "groups", _, "manage" | "unmanage" | "move" | "start" | "stop" | "clear" | "maintenance"]
+        | ["ha", "hosts", _, "activate" | "deactivate" | "failback" | "clear" | "maintenance"]
+        | ["ha", "start" | "stop" | "clear" | "maintenance"]
+        | ["hsm", "movers", _, "drain" | "undrain" | "limit" | "release"]
+        | ["hsm", "archives", _, "resume"]
+        | ["hsm", "dead-letters", "retry"]
+        | ["hsm", "cancel"] => Permission::Operate,
+        _ => Permission::Administer,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use Permission::{Administer, Operate, Read};
+
+    fn peer(role: Role) -> Peer {
+        Peer { names: ["p".to_owned()].into(), role: Some(role), ..Peer::default() }
+    }
+
+    #[test]
+    fn a_page_stays_below_its_ceiling() {
+        // ceiling, path, user, what was typed, whether it may
+        for (web, path, user, typed, may) in [
+            (Read, "/api/v1/ha/groups/g/move", "anna", "", false),
+            (Operate, "/api/v1/ha/groups/g/move", "Änne", "", true),
+            (Operate, "/api/v1/ha/groups/g/move", "", "", false),
+            (Operate, "/api/v1/ha/groups/g/move", "a\tb", "", false),
+            (Operate, "/api/v1/ha/hosts/h/fence", "anna", "h", false),
+            (Operate, "/api/v1/ha/hosts/h/f%65nce", "anna", "h", false),
+            (Operate, "/api/v1/ha/hosts/h/power", "anna", "h", false),
+            (Operate, "/api/v1/ha/reload", "anna", "lustre", false),
+            (Administer, "/api/v1/ha/hosts/h/confirm_off", "anna", "h", true),
+            (Administer, "/api/v1/ha/hosts/h/confirm_off", "anna", "lustre", false),
+            (Administer, "/api/v1/ha/takeover", "anna", "", false),
+            (Administer, "/api/v1/ha/takeover", "anna", "lustre", true),
+            (Administer, "/hosts/h", "anna", "lustre", false),
+        ] {
+            let page = peer(Role::Web);
+            let grant = Grant::of_manager(&page, &Settings { web, ..Settings::default() }).unwrap();
+            let headers = [(USER, user), (CONFIRM, typed)]
+                .map(|(name, value)| (name.parse().unwrap(), value.as_bytes().try_into().unwrap()));
+            let admitted = grant.admit(&page, &Method::POST, path, &headers.into_iter().collect());
+            assert_eq!(admitted.ok(), may.then(|| format!("{user} (through p)")), "{web} {path} {typed}");
+        }
+    }
+
+    #[test]
+    fn what_each_role_is_granted() {
+        for role in Role::ALL {
+            let wanted = match role {
+                Role::Admin => [Some(Administer); 2],
+                Role::ReadOnly | Role::Web => [Some(Read); 2],
+                Role::Server => [None, Some(Administer)],
+                Role::Agent | Role::Manager | Role::Mover => [None; 2],
+            };
+            let granted = |settings, policy| {
+                let both =
+                    [Grant::of_manager(&peer(role), &settings), Grant::of_daemon(&peer(role), &policy, "fs")];
+                both.map(|grant| Some(grant.ok()?.permission))
+            };
+            assert_eq!(granted(Settings::default(), Policy::default()), wanted, "{role}");
+            let settings = Settings { barred: vec!["p".into()], ..Settings::default() };
+            let policy = Policy { roles: [("p".into(), None)].into(), ..Policy::default() };
+            assert_eq!(granted(settings, policy), [None; 2], "{role}");
+        }
+    }
+}
