@@ -280,7 +280,8 @@ impl Coordinator {
                 return;
             };
             let stage = self.letters.all.get(&oldest).map(|letter| letter.stage);
-            self.letters.unlisted += u64::from(stage == Some(Stage::Dead));
+            // One that waited for its retry is given up by this.
+            self.letters.unlisted += u64::from(matches!(stage, Some(Stage::Dead | Stage::Waiting(_))));
             tracing::warn!(fid = %oldest.0, "too many failed requests: the oldest is no longer known");
             self.counts.letters_dropped += 1;
             self.note_settled(oldest, effects);

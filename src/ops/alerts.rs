@@ -213,7 +213,7 @@ pub fn alerts(facts: &Facts<'_>) -> Vec<Alert> {
         let failed = plural(facts.given_up + unlisted, "request");
         let mut text = format!("{failed} failed and will not be tried again");
         if unlisted > 0 {
-            text.push_str(&format!("; the last {} are remembered (dead_letters)", facts.given_up));
+            text.push_str(&format!("; {unlisted} of them did not fit into the list (dead_letters)"));
         }
         add(Severity::Warning, "failed", "", text, client("dead-letters"));
     }

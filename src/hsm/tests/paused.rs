@@ -259,3 +259,16 @@ fn failures_beyond_the_list_are_counted() {
     s.order(Order::Forget { select: Select::default() });
     assert_eq!((s.core.letter_counts(), s.core.counters().letters_unlisted), ((0, 0), 0));
 }
+
+/// A mover without a limit has taken more than the list holds before the first one fails.
+#[test]
+fn retries_that_do_not_fit_into_the_list_are_counted() {
+    let mut s = session(|of| of.dead_letters = 3);
+    s.mover(1, "m0");
+    s.lustre((1..=10).map(|oid| archive(oid, "")).collect());
+    assert_eq!(s.work(1, limits(10, 10, 10)).len(), 10);
+    for oid in 1..=10 {
+        s.done(1, oid.into(), oid, ENOSPC);
+    }
+    assert_eq!((s.core.letter_counts(), s.core.counters().letters_unlisted), ((0, 3), 7));
+}
