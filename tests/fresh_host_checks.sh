@@ -72,16 +72,29 @@ chmod +x /usr/lib/ocf/resource.d/test/Sleeper
 cat >/etc/coordinatool/ha.yaml <<'END'
 cluster: {name: test, manage: true}
 hosts: [{hostname: fresh-host}]
-resources: [{name: sleeper, kind: test/Sleeper, parameters: {}, dependents: []}]
+resources:
+- {name: sleeper, kind: test/Sleeper, parameters: {}, dependents: []}
+- {name: unit, kind: 'systemd:gateway', dependents: [job]}
+- {name: job, kind: exec, parameters: {command: 'echo $$ $(id -un); exec sleep 600', user: nobody}}
 resource_groups: [{root: sleeper, home_host: fresh-host}]
+clones: [{root: unit}]
 END
+printf '[Service]\nExecStart=/bin/sleep 600\n' >/run/systemd/system/gateway.service
+systemctl daemon-reload
 systemctl start coordinatool-agent coordinatool-ha
-runs() { coordinatool-client ha status | grep 'sleeper .* running'; }
+runs() { [[ $(coordinatool-client ha status | grep -cE '^ *(sleeper|job@fresh-host) .* running') == 2 ]]; }
 within 60 runs
 sleeper=$(cat /run/sleeper.pid)
 systemctl restart coordinatool-agent coordinatool-ha
 within 60 runs
 kill -0 "$sleeper" && [[ $(cat /run/sleeper.pid) == "$sleeper" ]] || fail "a restart of the agent touched what runs"
+said() { journalctl -q -o cat -t job@fresh-host | grep ' nobody$'; }
+within 30 said
+read -r job _ < <(said)
+kill -0 "$job" && systemctl -q is-active gateway || fail "a unit and a command do not run on"
+coordinatool-client ha stop unit >/dev/null
+within 30 test ! -e "/proc/$job"
+! systemctl -q is-active gateway || fail "the unit was not stopped"
 systemctl stop coordinatool-agent coordinatool-ha
 
 # Figures: the observer reads, and answers.

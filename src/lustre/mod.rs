@@ -31,6 +31,7 @@ pub mod path;
 mod pipe;
 #[cfg(feature = "daemon")]
 mod released;
+#[cfg(feature = "daemon")]
 mod router;
 #[cfg(any(feature = "daemon", feature = "client"))]
 #[cfg_attr(not(feature = "daemon"), allow(dead_code))]

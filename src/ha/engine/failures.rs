@@ -158,7 +158,7 @@ impl Engine {
         let last = self.state.failures.get(resource).and_then(|failures| failures.last());
         let why = last
             .map_or_else(String::new, |last| format!(" ({} on {}: {})", last.action, last.host, last.what));
-        let place = if everywhere { " on every host" } else { "" };
+        let place = if everywhere && group.clone_of.is_none() { " on every host" } else { "" };
         let next = at.map_or_else(
             || "is being tried again".to_owned(),
             |at| format!("is tried again in {:.0} s", at.since(now.mono).as_secs_f64().ceil()),

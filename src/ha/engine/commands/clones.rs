@@ -37,6 +37,7 @@ impl Plan {
     /// Two plans of the same kind as one.
     fn and(mut self, other: Self) -> Self {
         self.consequences.extend(other.consequences);
+        self.consequences.dedup();
         self.records.extend(other.records);
         match (&mut self.then, other.then) {
             (Then::LookAnew(all), Then::LookAnew(more)) => all.extend(more),
