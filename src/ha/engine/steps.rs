@@ -107,9 +107,7 @@ impl Engine {
                 continue;
             }
             let parent = self.config.resources.get(member).and_then(|resource| resource.parent.clone());
-            let ready = parent
-                .as_ref()
-                .is_none_or(|parent| self.known(parent, host).is_some_and(|known| known.is_running()));
+            let ready = self.ancestors_run(member, host);
             let coming = parent.as_ref().is_some_and(|parent| {
                 self.known(parent, host)
                     .is_some_and(|known| matches!(known.pending, Some((_, Action::Start))))
@@ -130,6 +128,13 @@ impl Engine {
             (false, true) => Phase::Failed,
             (false, false) => Phase::Starting,
         }
+    }
+
+    /// Whether all that a resource depends on runs. Its parent alone may be about to be stopped for a failure further up.
+    fn ancestors_run(&self, member: &ResourceId, host: &HostId) -> bool {
+        let parent = |of: &&ResourceId| self.config.resources.get(*of)?.parent.as_ref();
+        std::iter::successors(parent(&member), parent)
+            .all(|above| self.known(above, host).is_some_and(|known| known.is_running()))
     }
 
     /// An active resource reports an error: it is stopped, after what depends on it, and started again.

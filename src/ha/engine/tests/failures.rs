@@ -429,3 +429,24 @@ fn what_an_agent_has_started_is_stopped_although_it_does_not_run() {
     let at = |what: &str| play.log.iter().position(|logged| logged.starts_with(what));
     assert!(at("stop ost0 h1").is_some() && at("stop ost0 h1") < at("start ost0"), "{:?}", play.log);
 }
+
+/// Else they take turns for ever, and their parent is never free to stop.
+#[test]
+fn grandchildren_of_what_failed_stay_stopped_until_it_is_back() {
+    let file = "
+hosts: [{hostname: h0}]
+resources:
+- {name: pool, kind: test/A, dependents: [mgs]}
+- {name: mgs, kind: test/B, dependents: [quick, slow]}
+- {name: quick, kind: test/C}
+- {name: slow, kind: test/D}
+resource_groups: [{root: pool, home_host: h0}]
+";
+    let mut play = Play::new(crate::ha::config::load(file, "f").unwrap().config);
+    play.until("it runs", |play| play.is_on("pool", "h0"));
+    play.log.clear();
+    play.host("h0").hung.insert(("stop", "slow".into()));
+    play.host("h0").sick.insert("pool".into(), 1);
+    play.run(Duration::from_secs(30));
+    assert_eq!(play.log, ["stop slow h0", "stop quick h0"]);
+}
