@@ -272,7 +272,11 @@ impl World {
         if self.managers[1].process.is_some() {
             return self.kill_manager(1);
         }
-        let copy = self.rng.faults.one_in(2);
+        // As in `state_fault`: only the state tells of a host that was taken out of the configuration with something active.
+        let configured = &self.managers[0].config.hosts;
+        let hidden =
+            self.hosts.iter().any(|host| !configured.contains_key(&host.id) && !host.active.is_empty());
+        let copy = self.rng.faults.one_in(2) || hidden;
         let mut other = Manager::new(&self.scenario);
         other.life = self.managers[1].life;
         other.config = self.managers[0].config.clone();

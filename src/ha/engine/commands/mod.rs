@@ -284,7 +284,11 @@ impl Engine {
                 event: "takeover",
                 object: "cluster".to_owned(),
                 what: "take over".to_owned(),
-                consequences: vec!["every agent obeys this manager from now on, and no other".to_owned()],
+                consequences: vec![
+                    "every agent obeys this manager from now on, and no other".to_owned(),
+                    "targets are looked for on their configured hosts: none may be active elsewhere"
+                        .to_owned(),
+                ],
                 records: Vec::new(),
                 then: Then::Takeover,
                 goal: Goal::Instant,
