@@ -312,10 +312,28 @@ impl World {
             .beating
             .get(&host)
             .is_some_and(|(since, last)| now - last < 2 * beat && last - since > 10 * beat);
+        // While its power is changed, the device is asked how far that is: those are no checks.
+        let checked = beats && facts.open.values().all(|attempt| attempt.host != self.hosts[host].id);
         let known = facts.false_offs.entry(host).or_default();
-        *known += u32::from(beats);
+        *known += u32::from(checked);
         self.report.false_offs += u64::from(beats);
-        beats || *known >= ENOUGH
+        let known = *known;
+        if checked && known > ENOUGH {
+            self.judge_distrust(manager, host);
+        }
+        beats || known >= ENOUGH
+    }
+
+    /// A device that its manager's regular checks have caught out is not believed. What operators ask is no such check.
+    fn judge_distrust(&mut self, manager: usize, host: usize) {
+        let Some(process) = &self.managers[manager].process else { return };
+        let (state, id) = (process.engine.state(), &self.hosts[host].id);
+        let believed = !state.distrusted_devices.contains_key(id) && !state.distrusted.contains_key(id);
+        if believed && self.scenario.faults.operator == 0 {
+            self.fail(format!(
+                "the device of h{host} calls it off while it lives, again and again, and is believed"
+            ));
+        }
     }
 
     /// A manager's process was stopped for some time: it could not hear anything.
