@@ -7,8 +7,8 @@
 #   tests/mutations.sh --check      only whether the texts that they change are there
 #
 # A mutation is a text: what is wrong in one line, `sim hsm` if it is not the HA simulator that must find it, `seeds N` (how
-# many seeds may be needed), then changes: `file PATH`,
-# `<<<<`, the old text, `====`, the new text, `>>>>`. The old text must be there exactly once.
+# many seeds may be needed), `try N` (a seed that has found it: the others are run only if it does so no more), then changes:
+# `file PATH`, `<<<<`, the old text, `====`, the new text, `>>>>`. The old text must be there exactly once.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -108,10 +108,14 @@ build
 
 # Runs a simulator with a mistake in it. Fails if no seed finds it.
 judge() {
-	local name=$1 program=$2 mutation=tests/mutations/$1 seeds simulator output found=0 first
+	local name=$1 program=$2 mutation=tests/mutations/$1 seeds try simulator output found=0 first
 	seeds=$(sed -n 's/^seeds \([0-9]*\)$/\1/p' "$mutation" | head -n 1)
 	simulator=$(sed -n 's/^sim \([a-z]*\)$/\1/p' "$mutation" | head -n 1)
-	output=$("$program" "${simulator:-ha}" --seeds "$seeds" --once 2>&1) || found=$?
+	try=$(sed -n 's/^try \([0-9]*\)$/\1/p' "$mutation" | head -n 1)
+	output=$({
+		"$program" "${simulator:-ha}" --seed "${try:-1}" --seeds 1 --once &&
+			"$program" "${simulator:-ha}" --seeds "$seeds" --once
+	} 2>&1) || found=$?
 	first=$(grep -a -m 1 '^seed [0-9]*:' <<<"$output" || true)
 	if ((found == 0)) || [[ -z $first ]]; then
 		printf '%-32s %-7s %s\n' "$name" - "NOT FOUND in $seeds seeds: $(head -n 1 "$mutation")"
