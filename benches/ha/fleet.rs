@@ -269,7 +269,11 @@ impl<'a> Conversation<'a> {
             ToAgent::Hello(hello) => Some(self.welcome(&hello)),
             ToAgent::Seal(seal) => {
                 self.sealed = seal.epoch;
-                Some(FromAgent::Sealed { epoch: seal.epoch, unfinished: Vec::<Unfinished>::new() })
+                Some(FromAgent::Sealed {
+                    epoch: seal.epoch,
+                    unfinished: Vec::<Unfinished>::new(),
+                    started: Vec::new(),
+                })
             }
             ToAgent::Order(order) => {
                 let resource = order.operation.resource.id;

@@ -7,6 +7,7 @@ use super::event::{Effect, Effects, Event, Identity, IntentRecord};
 use super::operations::{Operation, StartedBy};
 use super::sessions::Session;
 use crate::ha::ids::{self, Epoch, LinkId, ManagerId, ManagerRun, OrderId, ResourceId};
+use crate::ha::protocol::ResourceSpec;
 use crate::time::{Mono, Now};
 
 /// Decides which orders are obeyed, and remembers what is unfinished.
@@ -23,7 +24,7 @@ pub struct Agent {
     /// Starts whose processes may still be there, since the resource is what they left.
     pub(super) started: BTreeMap<ResourceId, Vec<StartedBy>>,
     /// The last start of everything that was started in this boot, or may have been, and was not stopped since.
-    pub(super) unstopped: BTreeMap<ids::Identity, OrderId>,
+    pub(super) unstopped: BTreeMap<ids::Identity, (OrderId, ResourceSpec)>,
     /// Results of starts and stops that no manager has confirmed to have. One for each resource at most.
     pub(super) results: BTreeMap<ResourceId, crate::ha::protocol::Finished>,
     /// What waits for the disk, in the order in which it was given to it.

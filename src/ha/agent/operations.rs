@@ -325,10 +325,28 @@ impl Agent {
         match (operation.action, outcome?) {
             // By the standard it was not even tried (OCF RA API 1.1, exit codes).
             (Action::Start, Outcome::Exited(2..=6) | Outcome::NotRun(_)) => None,
-            (Action::Start, _) => self.unstopped.insert(identity(), id).filter(|before| *before != id),
-            (Action::Stop, Outcome::Exited(0)) => self.unstopped.remove(&identity()),
+            (Action::Start, _) => {
+                let before = self.unstopped.insert(identity(), (id, operation.resource.clone()));
+                before.map(|(start, _)| start).filter(|start| *start != id)
+            }
+            (Action::Stop, Outcome::Exited(0)) => self.unstopped.remove(&identity()).map(|(start, _)| start),
             _ => None,
         }
+    }
+
+    /// What was started and not stopped, or is being started.
+    pub(super) fn started_resources(&self) -> Vec<protocol::ResourceSpec> {
+        let starts = self
+            .operations
+            .values()
+            .map(|operation| &operation.what)
+            .filter(|what| what.action == Action::Start);
+        self.unstopped
+            .values()
+            .map(|(_, spec)| spec)
+            .chain(starts.map(|what| &what.resource))
+            .cloned()
+            .collect()
     }
 
     /// A start is not remembered any more as the last one of what was not stopped.
@@ -470,7 +488,7 @@ impl Agent {
             self.results.retain(|_, result| result.order != *order);
             // A start that succeeded stays recorded: its processes are the resource.
             let started = self.started.values().flatten().any(|started| started.0 == *order)
-                || self.unstopped.values().any(|unstopped| unstopped == order);
+                || self.unstopped.values().any(|(start, _)| start == order);
             if had && !started && !self.operations.contains_key(order) {
                 self.store(IntentRecord::Forgotten { order: *order }, Storing::Other);
             }

@@ -207,7 +207,7 @@ impl Agent {
         let lease = session.hello.as_ref().and_then(|hello| hello.lease_ms);
         self.obeyed = Some(link);
         let unfinished = self.unfinished();
-        self.send(link, FromAgent::Sealed { epoch, unfinished });
+        self.send(link, FromAgent::Sealed { epoch, unfinished, started: self.started_resources() });
         self.send_results(link);
         self.announce_departure(link);
         if lease.is_none() {

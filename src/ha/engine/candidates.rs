@@ -170,6 +170,26 @@ impl Engine {
         });
     }
 
+    /// An agent tells what it has started. Another manager may have ordered that, by a configuration that we never had.
+    pub(super) fn add_started(&mut self, host: &HostId, started: &[ResourceSpec]) {
+        let mut is_news = false;
+        for spec in started {
+            let identity = Resource::identify(spec);
+            if self.state.candidates.get(&identity).is_some_and(|hosts| hosts.contains_key(host)) {
+                continue;
+            }
+            is_news = true;
+            self.add_candidate(spec, &identity, host);
+            let id = self.subject(spec, &identity);
+            if let Some(subject) = self.subjects.get_mut(&id) {
+                subject.on.entry(host.clone()).or_insert_with(|| Known::new(true));
+            }
+        }
+        if is_news {
+            self.index_groups();
+        }
+    }
+
     /// A definition that is in force no more was proven stopped on a host: it is no candidate any longer.
     pub(super) fn settle_former(&mut self, now: Now, subject: SubjectId, host: &HostId) {
         self.stop_what_died(now, subject, host);

@@ -193,7 +193,10 @@ impl Engine {
         match (stage, message) {
             (Stage::Greeting, FromAgent::Welcome(welcome)) => self.welcomed(now, &id, link, welcome),
             (Stage::Greeting | Stage::Sealing, FromAgent::Rejected(why)) => self.rejected(now, &id, &why),
-            (Stage::Sealing, FromAgent::Sealed { epoch, unfinished }) if epoch == self.state.epoch => {
+            (Stage::Sealing, FromAgent::Sealed { epoch, unfinished, started })
+                if epoch == self.state.epoch =>
+            {
+                self.add_started(&id, &started);
                 self.sealed(now, &id, link, unfinished);
             }
             (_, FromAgent::Heartbeat { number }) => {
@@ -301,9 +304,11 @@ impl Engine {
         host.lost_at = None;
         host.booting = None;
         host.resumed = false;
-        self.takeover.remove(id);
         host.refused_since = None;
         host.last_sign = Some(now.mono);
+        if self.takeover.remove(id) && self.takeover.is_empty() {
+            self.touch_all();
+        }
         if !self.state.seen.contains(id) {
             self.record(Record::HostSeen { host: id.clone() });
         }

@@ -231,6 +231,7 @@ impl Engine {
             }
             Timer::Power(host) => self.drive_power(now, &host, None),
             Timer::Devices(host) => self.check_devices(now, &host),
+            Timer::Takeover => self.touch_all(),
             Timer::Maintenance => self.end_maintenance(now),
         }
     }

@@ -7,6 +7,7 @@
 use super::hosts::HostEntry;
 use super::knowledge::{Known, Subject, SubjectId};
 use super::machine::Engine;
+use super::timers::Timer;
 use crate::ha::ids::HostId;
 use crate::ha::storage;
 use crate::time::Mono;
@@ -26,6 +27,9 @@ pub(super) enum Missing {
     Busy(HostId, SubjectId),
     /// It is active there, or may be: its agent reports an error.
     Active(HostId, SubjectId),
+    /// After a takeover this host has not told yet what the other manager started there. It is waited for, but not for ever:
+    /// one dead host must not keep the groups of all others down.
+    Seal(HostId),
 }
 
 impl Engine {
@@ -39,6 +43,9 @@ impl Engine {
                 let since = wanted.wanted_since.unwrap_or(now);
                 missing.extend(self.missing_proof(*id, host, known, host == target, since, now));
             }
+        }
+        if self.timers.is_set(&Timer::Takeover) {
+            missing.extend(self.takeover.first().cloned().map(Missing::Seal));
         }
         if !wanted.on.contains_key(target) {
             missing.push(Missing::Host(target.clone()));

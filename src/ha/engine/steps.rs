@@ -399,6 +399,9 @@ impl Engine {
             match missing {
                 Missing::Probe(host, subject) => self.look(now, *subject, host),
                 Missing::PowerStatus(host) => self.read_power(now, host),
+                Missing::Seal(host) => {
+                    waits.push(format!("{host} has not told since the takeover what it runs"))
+                }
                 Missing::Host(host) => waits.push(self.consider_fence(now, host, group)),
                 Missing::Busy(host, subject) => self.watch_unfinished(now, group, *subject, host, waits),
                 // Harmless where it is stopped, and needed where it is not. It may have been moved by hand.

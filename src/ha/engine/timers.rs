@@ -23,6 +23,8 @@ pub(super) enum Timer {
     Devices(HostId),
     /// A maintenance ends.
     Maintenance,
+    /// Hosts have had their time to tell what they run, after a takeover.
+    Takeover,
 }
 
 /// All deadlines.

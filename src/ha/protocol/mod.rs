@@ -158,6 +158,9 @@ pub enum FromAgent {
         epoch: Epoch,
         /// Everything that is queued, runs, or left processes behind, whoever ordered it. What is not listed is over.
         unfinished: Vec<Unfinished>,
+        /// What was started here in this boot and not stopped since, whoever ordered it. Older agents do not say.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        started: Vec<ResourceSpec>,
     },
     /// Hello or Seal were refused. The connection is closed next.
     Rejected(Rejected),

@@ -110,6 +110,8 @@ impl Engine {
             }
             Then::Takeover => {
                 self.superseded = None;
+                self.timers
+                    .set(super::timers::Timer::Takeover, now.mono + 2 * self.config.settings.detection_time);
                 let hosts: Vec<HostId> = self.hosts.keys().cloned().collect();
                 self.takeover = hosts.iter().cloned().collect();
                 for host in hosts {
@@ -286,7 +288,7 @@ impl Engine {
                 what: "take over".to_owned(),
                 consequences: vec![
                     "every agent obeys this manager from now on, and no other".to_owned(),
-                    "targets are looked for on their configured hosts: none may be active elsewhere"
+                    "no target may be active on a host that is out of reach and not configured for it"
                         .to_owned(),
                 ],
                 records: Vec::new(),

@@ -251,3 +251,25 @@ fn who_was_replaced_stops_acting_and_does_not_fight() {
     assert_eq!(play.hosts["h1"].sealed, Epoch(99));
     assert!(play.status().alerts.iter().any(|alert| alert.text.contains("taken over")));
 }
+
+#[test]
+fn after_a_takeover_hosts_tell_what_the_other_manager_started() {
+    let with_third_group_on = |host| {
+        let mut config = pair();
+        super::configs::add_host(&mut config, 2);
+        super::configs::add_group(&mut config, 2, host, &[]);
+        config
+    };
+    let mut play = Play::new(with_third_group_on("h2"));
+    play.until("it runs on h2", |play| play.is_on("pool2", "h2"));
+    play.config = with_third_group_on("h0");
+    play.restart(State::default(), LostState::Absent);
+    play.run(Duration::from_secs(60));
+    // The slowest to answer.
+    play.host("h2").refuses = true;
+    play.ask(Command::Takeover).unwrap();
+    play.run(Duration::from_secs(2));
+    play.host("h2").refuses = false;
+    play.run(Duration::from_secs(60));
+    assert_eq!(play.hosts.values().filter(|host| host.active.contains("pool2")).count(), 1);
+}

@@ -38,7 +38,7 @@ pub(super) struct Play {
     pub(super) held: Vec<(CallId, HostId, DeviceAction)>,
     pub(super) replies: VecDeque<Result<Accepted, Denied>>,
     dials: BTreeMap<LinkId, HostId>,
-    config: Config,
+    pub(super) config: Config,
     manage: bool,
     beat: Mono,
     /// The sum of all records.

@@ -104,7 +104,11 @@ impl Played {
                     return vec![FromAgent::Rejected(Rejected::Epoch { sealed: self.sealed })];
                 }
                 (self.obeys, self.sealed_by, self.sealed) = (Some(manager), Some(run), seal.epoch);
-                vec![FromAgent::Sealed { epoch: seal.epoch, unfinished: self.unfinished.clone() }]
+                let ordered = self.orders.iter().map(|order| &order.operation);
+                let starts = ordered
+                    .filter(|what| what.action == Action::Start && self.active.contains(&what.resource.id));
+                let started = starts.map(|what| what.resource.clone()).collect();
+                vec![FromAgent::Sealed { epoch: seal.epoch, unfinished: self.unfinished.clone(), started }]
             }
             ToAgent::Leave => {
                 self.refuses = true;
