@@ -152,8 +152,11 @@ for part in "${parts[@]}"; do
 		program coordinatool-web
 		unit coordinatool-web.service
 		page coordinatool-web.8
-		config coordinatool-web.sysconfig sysconfig/coordinatool-web
-		doc coordinatool-web LICENSE-MIT LICENSE-APACHE
+		config web.conf coordinatool-web/web.conf
+		put systemd/coordinatool-web.sysusers "$PREFIX/lib/sysusers.d/coordinatool-web.conf"
+		[[ $root || $uninstall ]] || systemd-sysusers "$PREFIX/lib/sysusers.d/coordinatool-web.conf" ||
+			echo "$0: add the user coordinatool-web before you start the page" >&2
+		doc coordinatool-web docs/web.md docs/web-access.md conf/grafana/lustre.json LICENSE-MIT LICENSE-APACHE
 		;;
 	*) echo "$0: there is no part \`$part\` (--help tells)" >&2; exit 2 ;;
 	esac

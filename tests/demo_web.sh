@@ -1,10 +1,10 @@
 #!/bin/bash
-# A Lustre site to look at in a browser: two file systems whose figures move, on servers that are played by files. Prints the
-# address and a login, and goes on until Ctrl-C.
-#
-#   tests/demo_web.sh [OSTS [SERVERS]]     default: 24 on 4
+# A Lustre site to look at in a browser: two file systems with made-up figures, HSM with users at work, and servers that fail now
+# and then. Prints the address and a login, and goes on until Ctrl-C.
+#   --osts N      so many OSTs (24); each takes 1.4 MB below /tmp
+#   --shots DIR   save pictures of each page instead, light, dark and on a phone (needs chromedriver)
 set -euo pipefail
-cd "$(dirname "$0")/.."
-case " $* " in *" --help "* | *" -h "*) sed -n '2,/^set/{/^set/d;s/^# \{0,1\}//;p}' "$0"; exit ;; esac
-cargo build -p coordinatool-web -p coordinatool-observer --bins --example demo-site
-exec "${CARGO_TARGET_DIR:-target}/debug/examples/demo-site" "$@"
+case " $* " in *" --help "* | *" -h "*) sed -n '2,/^set/{/^set/d;s/^# //;p}' "$0"; exit ;; esac
+top=$(dirname "$0")/..
+cargo build --manifest-path "$top/Cargo.toml" --workspace --lib --bins --example demo-site
+exec "${CARGO_TARGET_DIR:-$top/target}/debug/examples/demo-site" "$@"

@@ -26,7 +26,7 @@ if [[ ! -d $debian ]]; then
 	fi
 	mirror=$(apt-get indextargets --format '$(CODENAME) $(REPO_URI)' | sed -n 's/^bookworm //p' | head -n 1)
 	rm -rf "$debian.part"
-	unshare --mount debootstrap --variant=minbase --include=systemd-sysv,rpm bookworm "$debian.part" ${mirror:+"$mirror"} >"$cache/debootstrap.log" ||
+	unshare --mount debootstrap --variant=minbase --include=systemd-sysv,rpm,curl bookworm "$debian.part" ${mirror:+"$mirror"} >"$cache/debootstrap.log" ||
 		{ tail -n 20 "$cache/debootstrap.log" >&2; exit 1; }
 	mv "$debian.part" "$debian"
 fi

@@ -108,15 +108,14 @@ within 30 has_figures
 
 # The page asks it, as a user of its own that reads accounts which root has made.
 dpkg -i deb/coordinatool-web_*.deb >/dev/null
-echo correct horse | coordinatool-web user add anna
-echo 'COORDINATOOL_WEB_OPTS=--observe localhost' >/etc/sysconfig/coordinatool-web
+echo 'observe: localhost' >>/etc/coordinatool-web/web.conf
+echo correct horse | coordinatool-web user add anna --role administrator
 systemctl start coordinatool-web
-logs_in() {
-	exec 3<>/dev/tcp/127.0.0.1/8043
-	printf 'POST /login HTTP/1.0\r\nContent-Type: application/x-www-form-urlencoded\r\nContent-Length: 32\r\n\r\n%s' 'name=anna&password=correct+horse' >&3
-	grep 'set-cookie: coordinatool=' <&3
-}
-within 30 logs_in
+token=$(coordinatool web user add cron --token)
+page() { curl -fsS --noproxy '*' --cacert /var/lib/coordinatool-web/tls/ca.crt "${@:2}" "https://localhost:8043$1"; }
+page /login -d 'name=anna&password=correct+horse' || fail "the page lets nobody in"
+shows_this_host() { page /servers --oauth2-bearer "$token" | grep 'Lustre is not loaded'; }
+within 60 shows_this_host
 systemctl stop coordinatool-web coordinatool-observer
 dpkg --purge coordinatool-web >/dev/null
 
@@ -175,7 +174,7 @@ done
 dpkg --purge coordinatool-client coordinatool-lib coordinatool-agent >/dev/null
 for package in deb/*.deb; do dpkg-deb -x "$package" built; done
 cp "$(find built -name '*.so')" built/usr/bin
-files() { find /etc /usr /var/lib ! -type d ! -path /etc/ld.so.cache | sort; }
+files() { find /etc /usr /var/lib ! -type d ! -path /etc/ld.so.cache | LC_ALL=C sort; }
 files >before
 export PREFIX=/usr/local
 ../tree/packaging/install.sh --from built/usr/bin
@@ -185,5 +184,5 @@ LD_PRELOAD=libcoordinatool_client.so grep -q /usr/local/.*libcoordinatool_client
 ! ../tree/packaging/install.sh --uninstall || fail "what runs was taken away"
 systemctl stop $daemon
 ../tree/packaging/install.sh --uninstall
-[[ $(files | diff before - | grep '^[<>]' | grep -v /var/lib/coordinatool | xargs) == "> /etc/coordinatool.conf > /etc/sysconfig/coordinatool > /etc/sysconfig/coordinatool-mover > /etc/sysconfig/coordinatool-web" ]] ||
+[[ $(files | diff before - | grep '^[<>]' | grep -v /var/lib/coordinatool | xargs) == "> /etc/coordinatool-web/web.conf > /etc/coordinatool.conf > /etc/sysconfig/coordinatool > /etc/sysconfig/coordinatool-mover" ]] ||
 	fail "--uninstall leaves more or less than the configuration: $(files | diff before -)"

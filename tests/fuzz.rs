@@ -189,6 +189,8 @@ targets! {
     coordinator
     shim_replies
     lustre_statistics
+    page_config
+    page_address
     observer_answer
 }
 

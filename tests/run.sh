@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 # Command, and the Debian package that has it.
-needs=(cc:gcc curl:curl mount:mount script:bsdutils ip:iproute2 nft:nftables fence_ipmilan:fence-agents ipmi_sim:openipmi ipmitool:ipmitool powermand:powerman redis-server:redis-server zsh:zsh fish:fish)
+needs=(cc:gcc curl:curl mount:mount script:bsdutils ip:iproute2 nft:nftables fence_ipmilan:fence-agents ipmi_sim:openipmi ipmitool:ipmitool powermand:powerman redis-server:redis-server zsh:zsh fish:fish chromedriver:chromium-driver w3m:w3m)
 
 missing=()
 # Not a command.
@@ -17,7 +17,7 @@ if ((${#missing[@]})); then
 	if ((EUID == 0)) && command -v apt-get >/dev/null; then
 		echo "Installing ${missing[*]} ..."
 		apt-get -qq update
-		DEBIAN_FRONTEND=noninteractive apt-get -qq -y install "${missing[@]}" >/dev/null
+		DEBIAN_FRONTEND=noninteractive apt-get -qq -y install --no-install-recommends "${missing[@]}" >/dev/null
 	else
 		echo "Missing: ${missing[*]}. Install these packages (as root: apt-get install ${missing[*]}) and try again." >&2
 		exit 1

@@ -2,7 +2,10 @@
 
 use coordinatool_observer::formats::{histogram, job_stats, network, quota, recovery, stats};
 use coordinatool_observer::metrics::{Family, Metrics};
-use coordinatool_web::site::Site;
+use coordinatool_web::address::Address;
+use coordinatool_web::config::Config;
+use coordinatool_web::site::Server;
+use coordinatool_web::widget::Widget;
 
 static FOUND: Family = Family::counter("found_total", "What was found");
 
@@ -44,18 +47,27 @@ pub fn statistics(data: &[u8]) {
     assert_eq!(lines.clone().inspect(|line| assert!(is_series(line), "{line:?}")).count(), figures);
 }
 
-/// What an observer answers: facts in the first line, then metrics, as the page reads them. Twice, since rates follow from two.
+/// What an observer answers, a line each time, as the page reads it: rates follow from two.
 pub fn answer(data: &[u8]) {
-    let text = String::from_utf8_lossy(data);
-    let (facts, metrics) = text.split_once('\n').unwrap_or((&text, ""));
-    let mut site = Site::of(["oss1".to_owned()]);
-    for now in [1000, 1010] {
-        let Ok(targets) = site.heard("oss1", now, facts, metrics) else { return };
-        assert!(targets.iter().all(|name| site.targets.contains_key(name)));
+    let mut server = Server::default();
+    for answer in data.split(|byte| *byte == b'\n') {
+        server = server.next("oss1", answer, 1000).unwrap_or(server);
     }
-    for problem in coordinatool_web::problems::problems(&site, 1010) {
-        assert!(!problem.advice.is_empty());
+}
+
+/// `web.conf`: what is refused is refused with its place.
+pub fn page_config(data: &[u8]) {
+    if let Err(why) = Config::parse("web.conf".as_ref(), data) {
+        assert!(why.starts_with("web.conf:"), "{why}");
     }
+}
+
+/// The address of a page: it means the same when it is passed on, and asks for no more than a year.
+pub fn page_address(data: &[u8]) {
+    let address = Address::new(&String::from_utf8_lossy(data));
+    assert_eq!(Widget::of(&Address::new(&address.to_string())), Widget::of(&address));
+    let range = coordinatool_web::time::range(&address, 1_800_000_000);
+    assert!((60..=366 * 86_400).contains(&(range.end - range.start)));
 }
 
 /// `name{label="text",...} number`, every quote and backslash inside a text escaped.

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Parser;
+use coordinatool::tls::{Endpoint, Paths, Role, Trust};
 use coordinatool_observer::options::{Command, Options};
 use coordinatool_observer::reader::{self, Readings};
 use coordinatool_observer::server;
@@ -27,6 +28,8 @@ fn main() -> ExitCode {
 /// Listens until told to stop.
 fn run(options: &Options) -> Result<(), String> {
     tracing_subscriber::fmt().with_writer(std::io::stderr).with_target(false).without_time().init();
+    let open = |certificate| Endpoint::open(Role::Agent, Paths::beside(certificate), Trust::default());
+    let tls = options.certificate.as_deref().map(open).transpose().map_err(|error| error.to_string())?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(|error| error.to_string())?.block_on(async {
         let mut stop = signal(SignalKind::terminate()).map_err(|error| error.to_string())?;
@@ -36,9 +39,14 @@ fn run(options: &Options) -> Result<(), String> {
             let failed = |error| format!("cannot listen on {address}: {error} (--listen)");
             let listener = TcpListener::bind(address).await.map_err(failed)?;
             let address = listener.local_addr().map_err(failed)?;
-            tracing::info!("listening on http://{address}/metrics");
+            match tls {
+                Some(_) => tracing::info!("listening on https://{address}/metrics"),
+                None => tracing::info!(
+                    "listening on http://{address}/metrics, for all who reach it (--listen, --certificate)"
+                ),
+            }
             first.get_or_insert(address);
-            tokio::spawn(server::serve(listener, readings.clone()));
+            tokio::spawn(server::serve(listener, tls.clone(), readings.clone()));
         }
         readings.keep(options);
         if let (Some(path), Some(address)) = (&options.address_file, first) {

@@ -12,15 +12,18 @@ use crate::sources::Source;
 #[command(
     name = "coordinatool-observer",
     about = "Tells what this Lustre server does and how it is: metrics for Prometheus, and JSON",
-    version
+    version = coordinatool::VERSION
 )]
 pub struct Options {
     /// What to do instead of listening
     #[command(subcommand)]
     pub command: Option<Command>,
-    /// Listen here (repeatable). Whoever reaches the address may read names of file systems, users and jobs
-    #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:32221")]
+    /// Listen here (repeatable). Without --certificate, whoever reaches the address may read names of jobs and clients
+    #[arg(long, value_name = "ADDRESS:PORT", default_value = "0.0.0.0:32221")]
     pub listen: Vec<SocketAddr>,
+    /// Answer only over TLS, to the roles web, read_only and admin: this host's NAME.crt (role agent), with NAME.key and ca.crt beside it
+    #[arg(long, value_name = "FILE")]
+    pub certificate: Option<PathBuf>,
     /// Seconds after which a process that reads is killed
     #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..))]
     pub deadline: u64,
@@ -30,6 +33,9 @@ pub struct Options {
     /// Read the files of another machine, below this directory
     #[arg(long, value_name = "DIR", default_value = "/", global = true, hide = true)]
     pub root: PathBuf,
+    /// Read every source this often
+    #[arg(long, value_name = "SECONDS", hide = true)]
+    pub period: Option<u64>,
     /// Write the first address listened on into this file, once it is
     #[arg(long, value_name = "FILE", hide = true)]
     pub address_file: Option<PathBuf>,

@@ -12,6 +12,8 @@ use clap::ValueEnum;
 use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Signal, set_parent_process_death_signal};
+use rustix::time::{ClockId, clock_gettime};
+use serde_json::value::RawValue;
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, Command};
 
@@ -27,11 +29,13 @@ const PERIODS: u32 = 3;
 #[derive(Debug, Clone)]
 pub struct Found {
     /// JSON, as the process wrote it.
-    pub facts: Arc<str>,
+    pub facts: Arc<RawValue>,
     /// Metrics.
     pub metrics: Arc<str>,
     /// When the process began to read.
     pub since: Instant,
+    /// The same, counted from the boot of this machine.
+    pub uptime: Duration,
     /// How long it took.
     pub took: Duration,
 }
@@ -90,11 +94,12 @@ async fn keep(readings: Readings, source: Source, options: Options) {
                 state.found = Some(found);
             }
         });
-        tokio::time::sleep(source.period()).await;
+        tokio::time::sleep(options.period.map_or(source.period(), Duration::from_secs)).await;
     }
 }
 
 async fn read(source: Source, options: &Options, since: Instant) -> Result<Found, String> {
+    let uptime = clock_gettime(ClockId::Monotonic).try_into().unwrap_or_default();
     let mut child = start(source, options).map_err(|error| format!("cannot start a process: {error}"))?;
     let deadline = Duration::from_secs(options.deadline);
     let mut output = Vec::new();
@@ -119,7 +124,8 @@ async fn read(source: Source, options: &Options, since: Instant) -> Result<Found
     }
     let output = String::from_utf8(output).map_err(|error| error.to_string())?;
     let (facts, metrics) = output.split_once('\n').ok_or("the process that read said nothing")?;
-    Ok(Found { facts: facts.into(), metrics: metrics.into(), since, took: since.elapsed() })
+    let facts = RawValue::from_string(facts.to_owned()).map_err(|error| error.to_string())?;
+    Ok(Found { facts: facts.into(), metrics: metrics.into(), since, uptime, took: since.elapsed() })
 }
 
 fn start(source: Source, options: &Options) -> io::Result<Child> {

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use coordinatool::tls::{Endpoint, Role};
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
@@ -14,7 +16,8 @@ use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use serde::Serialize;
 use serde_json::value::RawValue;
-use tokio::net::TcpListener;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
 use crate::metrics::{Family, Metrics};
@@ -33,7 +36,7 @@ static READING: Family = Family::gauge(
 );
 
 /// Answers for as long as the process runs.
-pub async fn serve(listener: TcpListener, readings: Readings) {
+pub async fn serve(listener: TcpListener, tls: Option<Endpoint>, readings: Readings) {
     let room = Arc::new(Semaphore::new(MAX_CLIENTS));
     loop {
         let Ok(slot) = Arc::clone(&room).acquire_owned().await else { return };
@@ -46,20 +49,35 @@ pub async fn serve(listener: TcpListener, readings: Readings) {
                 continue;
             }
         };
-        let readings = readings.clone();
+        let (tls, readings) = (tls.clone(), readings.clone());
         tokio::spawn(async move {
-            let answer = service_fn(|request: Request<Incoming>| {
-                let response = answer(&request, &readings);
-                async { Ok::<_, Infallible>(response) }
-            });
-            let mut server = http1::Builder::new();
-            server.timer(TokioTimer::new()).header_read_timeout(HEAD);
-            if let Err(error) = server.serve_connection(TokioIo::new(stream), answer).await {
+            if let Err(error) = admit(stream, tls, &readings).await {
                 tracing::debug!("a client: {error}");
             }
             drop(slot);
         });
     }
+}
+
+async fn admit(stream: TcpStream, tls: Option<Endpoint>, readings: &Readings) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    let Some(tls) = tls else { return converse(stream, readings).await };
+    let (stream, peer) = tokio::time::timeout(HEAD, tls.accept_any_role(stream)).await??;
+    if !matches!(peer.role, Some(Role::Web | Role::ReadOnly | Role::Admin)) {
+        tracing::warn!("the certificate of {peer} has none of the roles web, read_only and admin");
+        return Ok(());
+    }
+    converse(stream, readings).await
+}
+
+async fn converse(stream: impl AsyncRead + AsyncWrite + Unpin, readings: &Readings) -> io::Result<()> {
+    let answer = service_fn(|request: Request<Incoming>| {
+        let response = answer(&request, readings);
+        async { Ok::<_, Infallible>(response) }
+    });
+    let mut server = http1::Builder::new();
+    server.timer(TokioTimer::new()).header_read_timeout(HEAD);
+    server.serve_connection(TokioIo::new(stream), answer).await.map_err(io::Error::other)
 }
 
 fn answer<B>(request: &Request<B>, readings: &Readings) -> Response<Full<Bytes>> {
@@ -109,10 +127,11 @@ fn facts(readings: &Readings) -> String {
         let found = state.found;
         let told = Told {
             age_seconds: found.as_ref().map(|found| now.duration_since(found.since).as_secs_f64()),
+            uptime_ms: found.as_ref().map(|found| found.uptime.as_millis()),
             took_seconds: found.as_ref().map(|found| found.took.as_secs_f64()),
             reading_seconds: state.reading.map(|since| now.duration_since(since).as_secs_f64()),
             problem: state.problem,
-            facts: found.and_then(|found| RawValue::from_string(found.facts.to_string()).ok()),
+            facts: found.map(|found| found.facts),
         };
         (source.name(), told)
     });
@@ -132,11 +151,13 @@ struct All {
 struct Told {
     /// How old the facts are.
     age_seconds: Option<f64>,
+    /// When they were read, by a clock that nobody sets: rates follow from two of these.
+    uptime_ms: Option<u128>,
     /// How long it took to read them.
     took_seconds: Option<f64>,
     /// For how long a process has been reading anew.
     reading_seconds: Option<f64>,
     /// Why the last process found nothing.
     problem: Option<String>,
-    facts: Option<Box<RawValue>>,
+    facts: Option<Arc<RawValue>>,
 }

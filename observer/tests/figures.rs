@@ -2,48 +2,17 @@
 //! get_param` prints, under lustrefs-exporter's names. `data/busy.txt` was printed by a real Lustre 2.17.57.
 #![allow(clippy::unwrap_used, reason = "a test ends with what is wrong")]
 
+mod printed;
+
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
 
 use coordinatool_observer::sources::Source;
 use lustre_collector::{
     HostStats, LustreServiceStats, QuotaKind, Record, Stat, TargetStat, TargetStats, TargetVariant,
 };
 
-const PRINTED: &str = include_str!("data/busy.txt");
-
-/// Parameters with their values, as printed: `name=value`, or `name=` and lines.
-fn parameters() -> Vec<(String, String)> {
-    let is_name = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || "._-@".contains(c));
-    let mut found: Vec<(String, String)> = Vec::new();
-    for line in PRINTED.lines().filter(|line| !line.starts_with("error:") && !line.starts_with("### ")) {
-        match line.split_once('=') {
-            Some((name, value)) if is_name(name) => {
-                found.push((
-                    name.to_owned(),
-                    if value.is_empty() { String::new() } else { format!("{value}\n") },
-                ));
-            }
-            _ => {
-                let (_, text) = found.last_mut().unwrap();
-                *text += line;
-                text.push('\n');
-            }
-        }
-    }
-    found
-}
-
-/// Where a parameter's file is.
-fn path(name: &str) -> PathBuf {
-    if let Some((namespace, last)) =
-        name.strip_prefix("ldlm.namespaces.").and_then(|rest| rest.rsplit_once('.'))
-    {
-        return Path::new("ldlm/namespaces").join(namespace).join(last);
-    }
-    name.split('.').collect()
-}
+use printed::{parameters, path};
 
 /// Series without help and types, as `name{labels} value`.
 fn ours() -> BTreeSet<String> {
@@ -301,7 +270,8 @@ fn figures_are_those_of_lustrefs_exporter() {
     assert!(expected.len() > 300, "{}", expected.len());
 
     // What there is beyond: metrics that this version of the crate does not have.
-    let newer = ["_start_time", "lustre_osp_", "lustre_job_", "recovery_status_duration"];
+    let newer = ["_start_time", "lustre_osp_", "lustre_job_", "recovery_status_duration", "get_page"];
+    assert!(ours.iter().any(|line| line.starts_with("lustre_get_page_total") && line.ends_with(" 91")));
     let more: Vec<_> =
         ours.difference(&expected).filter(|line| !newer.iter().any(|name| line.contains(name))).collect();
     assert!(more.is_empty(), "{more:#?}");

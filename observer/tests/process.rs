@@ -125,7 +125,7 @@ fn an_observer_started_anew_starts_no_second_reader() {
     assert!(said.contains("a process of an earlier observer still waits for an answer"), "{said}");
     let read = command(&["read", "host"]);
     let text = String::from_utf8(read.stdout).unwrap();
-    assert!(text.starts_with(r#"{"health":{"state":"healthy""#), "{text}");
+    assert!(text.contains(r#""health":{"state":"healthy""#), "{text}");
 }
 
 #[test]

@@ -47,8 +47,9 @@ HALO's syntax and output, for people and scripts that are used to it.
 
 %package web
 Summary:        Page of a Lustre site
+Requires(post): systemd
 %description web
-Shows file systems, targets and servers in a browser, live and with a year of history, from what their observers tell.
+Shows and steers file systems, HSM and high availability in a browser, live and with a year of history.
 
 %prep
 %setup -q
@@ -80,6 +81,7 @@ if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
 %postun agent
 if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
 %post web
+systemd-sysusers coordinatool-web.conf || :
 if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
 %postun web
 if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
@@ -137,5 +139,7 @@ if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
 %{_bindir}/coordinatool-web
 %{_unitdir}/coordinatool-web.service
 %{_mandir}/man8/coordinatool-web.8*
-%config(noreplace) %{_sysconfdir}/sysconfig/coordinatool-web
+%{_prefix}/lib/sysusers.d/coordinatool-web.conf
+%dir %{_sysconfdir}/coordinatool-web
+%config(noreplace) %{_sysconfdir}/coordinatool-web/web.conf
 %{_datadir}/doc/coordinatool-web

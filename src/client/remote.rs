@@ -47,11 +47,7 @@ impl RemoteOptions {
             .clone()
             .or_else(|| std::env::var_os("COORDINATOOL_CERTIFICATE").map(PathBuf::from));
         let certificate = told.unwrap_or_else(|| "/etc/coordinatool/tls/client.crt".into());
-        let paths = Paths {
-            authority: certificate.with_file_name("ca.crt"),
-            key: certificate.with_extension("key"),
-            certificate,
-        };
+        let paths = Paths::beside(&certificate);
         let config = Identity::load(&paths).and_then(|identity| identity.api_client_config(&host.to_str())).map_err(|error| {
             format!("{error} (`coordinatool-client ca issue NAME --role admin` makes a certificate, --certificate FILE names it)")
         })?;
@@ -59,7 +55,8 @@ impl RemoteOptions {
     }
 }
 
-fn split(server: &str, usual: u16) -> Option<(ServerName<'static>, u16)> {
+/// `HOST`, `HOST:PORT` or `[ADDRESS]:PORT`. `None` if it is none of these.
+pub fn split(server: &str, usual: u16) -> Option<(ServerName<'static>, u16)> {
     if let Ok(address) = server.parse::<SocketAddr>() {
         return Some((address.ip().into(), address.port()));
     }

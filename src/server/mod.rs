@@ -37,6 +37,8 @@ pub mod transport;
 
 pub use crate::wire::outbox;
 
+use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::ExitCode;
 
 use options::Command;
@@ -53,6 +55,10 @@ pub fn main() -> ExitCode {
     let mut arguments = std::env::args_os().skip(1).map(|argument| argument.to_string_lossy().into_owned());
     if arguments.next().is_some_and(|first| first == locator::phobos::COMMAND) {
         return locator::phobos::main(&arguments.collect::<Vec<_>>());
+    }
+    // A file system may be mounted on a directory of that name.
+    if std::env::args_os().nth(1).is_some_and(|first| first == "web") && !Path::new("web/.lustre").exists() {
+        return web();
     }
     let options = match options::parse(std::env::args_os()) {
         Command::Run(options) => *options,
@@ -104,4 +110,12 @@ pub fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Becomes the page, which is a program of its own: what browsers can reach has no code that touches Lustre or fences.
+fn web() -> ExitCode {
+    let program = std::env::current_exe().unwrap_or_default().with_file_name("coordinatool-web");
+    let error = std::process::Command::new(&program).args(std::env::args_os().skip(2)).exec();
+    eprintln!("coordinatool: {}: {error} (it is in the package coordinatool-web)", program.display());
+    ExitCode::FAILURE
 }

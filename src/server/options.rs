@@ -15,6 +15,7 @@ use clap::{ArgAction, CommandFactory, Parser};
        coordinatool --ha-config FILE [OPTIONS] [MOUNTPOINT]  keeps resources running on servers (HA), and HSM if there
                                                              is a MOUNTPOINT
        coordinatool ha-manager [OPTIONS]                     HA alone; `coordinatool ha-manager --help` has its options
+       coordinatool web [OPTIONS]                            the page of a site; `coordinatool web --help`
        coordinatool locate-phobos LIBRARY copies|no-copies   what `locator phobos` runs: FIDs in, hosts out",
     after_help = "Without a configuration file requests are kept in the redis of this host or in files, and movers connect to port \
                   5123.\nMore: coordinatool(8), coordinatool.conf(5), coordinatool-client(1).",

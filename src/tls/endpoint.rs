@@ -78,9 +78,15 @@ impl Endpoint {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let config = self.fresh().await?.client_config(expected, &self.0.trust).map_err(io::Error::other)?;
-        // Neither sent nor checked: what is expected is checked by our own rule.
-        let nobody = ServerName::try_from("agent.invalid").map_err(io::Error::other)?;
-        TlsConnector::from(Arc::new(config)).connect(nobody, stream).await
+        connect(config, stream).await
+    }
+
+    /// The same with the API of a host.
+    pub async fn connect_to_api<S>(&self, host: &str, stream: S) -> io::Result<client::TlsStream<S>>
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        connect(self.fresh().await?.api_client_config(host).map_err(io::Error::other)?, stream).await
     }
 
     /// Who we are.
@@ -145,6 +151,15 @@ where
     let stream = TlsAcceptor::from(Arc::new(config)).accept(stream).await?;
     let peer = peer(stream.get_ref().1.peer_certificates())?;
     Ok((stream, peer))
+}
+
+async fn connect<S>(config: rustls::ClientConfig, stream: S) -> io::Result<client::TlsStream<S>>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    // Neither sent nor checked: what is expected is checked by our own rule.
+    let nobody = ServerName::try_from("agent.invalid").map_err(io::Error::other)?;
+    TlsConnector::from(Arc::new(config)).connect(nobody, stream).await
 }
 
 fn load(role: Role, paths: &Paths) -> Result<Identity, Error> {

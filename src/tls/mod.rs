@@ -110,6 +110,15 @@ pub struct Paths {
 }
 
 impl Paths {
+    /// `NAME.crt`, with `NAME.key` and `ca.crt` beside it.
+    pub fn beside(certificate: &Path) -> Self {
+        Self {
+            authority: certificate.with_file_name("ca.crt"),
+            certificate: certificate.to_owned(),
+            key: certificate.with_extension("key"),
+        }
+    }
+
     /// `ca.crt`, `NAME.crt` and `NAME.key` in a directory, as [`Authority`] writes them.
     pub fn in_directory(directory: &Path, name: &str) -> Self {
         Self {

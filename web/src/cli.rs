@@ -1,122 +1,130 @@
 //! The command line.
 
-use std::net::SocketAddr;
+use std::io::{self, BufRead, IsTerminal};
 use std::path::PathBuf;
+use std::process::ExitCode;
 
-use clap::{Args, Parser, Subcommand};
-use coordinatool::config::nodeset::NodeSet;
+use clap::{Parser, Subcommand};
+use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
-/// Options of `coordinatool-web`.
-#[derive(Debug, Clone, Parser)]
-#[command(
-    name = "coordinatool-web",
-    about = "Shows the file systems, targets and servers of a Lustre site in a browser",
-    version
-)]
-pub struct Options {
-    /// What to do instead of showing them
+use crate::auth::{Account, Accounts, Role};
+use crate::config::Config;
+use crate::service;
+
+/// Shows and steers the file systems, HSM and high availability of a Lustre site in a browser
+#[derive(Debug, Parser)]
+#[command(name = "coordinatool-web", version = coordinatool::VERSION)]
+struct Options {
     #[command(subcommand)]
-    pub command: Option<Command>,
-    /// Directory of accounts and of the history of figures
-    #[arg(long, value_name = "DIR", default_value = "/var/lib/coordinatool/web", global = true)]
-    pub state_dir: PathBuf,
-    /// What to show.
-    #[command(flatten)]
-    pub show: Show,
+    command: Option<Command>,
+    /// Whom to ask, and where to listen. One line will do: `observe: oss[1-40],mds[1-2]`
+    #[arg(short, long, value_name = "FILE", default_value = "/etc/coordinatool-web/web.conf")]
+    config: PathBuf,
+    /// Directory of accounts, dashboards and history
+    #[arg(long, value_name = "DIR", default_value = "/var/lib/coordinatool-web", global = true)]
+    state_dir: PathBuf,
 }
 
-/// What to show, and where.
-#[derive(Debug, Clone, Args)]
-pub struct Show {
-    /// Servers whose observers are asked: oss[1-40],mds[1-2]; with :PORT for another port than 32221 (repeatable)
-    #[arg(long, value_name = "SERVERS")]
-    pub observe: Vec<String>,
-    /// Listen here. Other hosts reach it only with a certificate, or behind a proxy that has one
-    #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:8043")]
-    pub listen: SocketAddr,
-    /// Certificate for HTTPS, followed by intermediate ones if there are any (PEM)
-    #[arg(long, value_name = "FILE", requires = "key")]
-    pub certificate: Option<PathBuf>,
-    /// Its key (PEM)
-    #[arg(long, value_name = "FILE", requires = "certificate")]
-    pub key: Option<PathBuf>,
-    /// Write the address listened on into this file, once it is
-    #[arg(long, value_name = "FILE", hide = true)]
-    pub address_file: Option<PathBuf>,
-}
-
-/// What to do instead of showing the page.
-#[derive(Debug, Clone, Subcommand)]
-pub enum Command {
-    /// Accounts: who may look
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Accounts of people and scripts
     #[command(subcommand)]
     User(UserCommand),
 }
 
-/// About accounts.
-#[derive(Debug, Clone, Subcommand)]
-pub enum UserCommand {
-    /// Add an account, or give one another password, which is read from standard input
+#[derive(Debug, Subcommand)]
+enum UserCommand {
+    /// Add or replace an account. Its password is read from standard input
     Add {
-        /// Its name
+        /// Letters, digits and -_.@
         name: String,
+        /// What it may do [default: what it may now, or reader]
+        #[arg(long)]
+        role: Option<Role>,
+        /// For a script: no password, but a token, which is printed once
+        #[arg(long)]
+        token: bool,
+        /// For somebody whom the reverse proxy logs in: no password
+        #[arg(long, conflicts_with = "token")]
+        proxy: bool,
     },
-    /// Take an account away
+    /// Take an account away, and log it out
     Remove {
         /// Its name
         name: String,
     },
-    /// All accounts
+    /// All accounts, with their roles
     List,
 }
 
-/// The port of observers.
-const PORT: u16 = 32221;
+/// The program. Exit code 0 after SIGTERM, 1 when something fails, 2 for a wrong command line.
+pub fn main() -> ExitCode {
+    let options = Options::parse();
+    let result = match options.command {
+        Some(Command::User(command)) => user(&Accounts::of(&options.state_dir), command),
+        None => Config::load(&options.config).and_then(|config| service::run(&config, &options.state_dir)),
+    };
+    let Err(error) = result else { return ExitCode::SUCCESS };
+    error.to_string().lines().for_each(|line| eprintln!("coordinatool-web: {line}"));
+    ExitCode::FAILURE
+}
 
-impl Show {
-    /// The servers to ask: each with its address.
-    ///
-    /// # Errors
-    /// When one is not understood, or there are none.
-    pub fn servers(&self) -> Result<Vec<(String, String)>, String> {
-        let mut found = Vec::new();
-        for part in &self.observe {
-            // Not the colon of an IPv6 address without brackets.
-            let port =
-                part.rsplit_once(':').filter(|(hosts, _)| !hosts.contains(':') || hosts.ends_with(']'));
-            let (hosts, port) = match port {
-                Some((hosts, port)) => {
-                    (hosts, port.parse().map_err(|_| format!("--observe {part}: {port:?} is no port"))?)
-                }
-                None => (&**part, PORT),
-            };
-            let hosts: NodeSet = hosts.parse().map_err(|error| format!("--observe {part}: {error}"))?;
-            found.extend(hosts.names().map(|host| (host.clone(), format!("{host}:{port}"))));
+fn user(accounts: &Accounts, command: UserCommand) -> io::Result<()> {
+    match command {
+        UserCommand::Add { name, role, token, proxy } => {
+            let role = role.or(accounts.named(&name)?.map(|known| known.role)).unwrap_or(Role::Reader);
+            let mut account = Account::new(&name, role)?;
+            let token = token.then(|| account.new_token()).transpose()?;
+            if token.is_none() && !proxy {
+                account.set_password(&password()?)?;
+            }
+            accounts.put(account)?;
+            token.inspect(|token| println!("{token}"));
         }
-        if found.is_empty() {
-            return Err("which servers? --observe oss[1-40],mds[1-2] names them".to_owned());
+        UserCommand::Remove { name } => accounts.remove(&name)?,
+        UserCommand::List => {
+            accounts.all()?.iter().for_each(|account| println!("{}\t{}", account.name, account.role));
         }
-        Ok(found)
     }
+    Ok(())
+}
+
+/// Reads a password, unseen on a terminal.
+fn password() -> io::Result<String> {
+    let input = io::stdin();
+    let terminal = input.is_terminal().then(|| tcgetattr(&input)).transpose()?;
+    if let Some(settings) = &terminal {
+        let mut unseen = settings.clone();
+        unseen.local_modes.remove(LocalModes::ECHO);
+        tcsetattr(&input, OptionalActions::Now, &unseen)?;
+        eprint!("Password: ");
+    }
+    let line = input.lock().lines().next().transpose();
+    if let Some(settings) = &terminal {
+        tcsetattr(&input, OptionalActions::Now, settings)?;
+        eprintln!();
+    }
+    Ok(line?.unwrap_or_default())
 }
 
 #[cfg(test)]
 mod tests {
+    use clap::CommandFactory;
+
     use super::*;
 
     #[test]
-    fn servers_to_ask() {
-        let servers = |observe: &[&str]| {
-            let words =
-                ["coordinatool-web"].into_iter().chain(observe.iter().flat_map(|one| ["--observe", one]));
-            let servers = Options::try_parse_from(words).unwrap().show.servers()?;
-            Ok::<_, String>(servers.into_iter().map(|(_, address)| address).collect::<Vec<_>>())
-        };
-        assert_eq!(
-            servers(&["oss[1-2],mds1", "x:99"]).unwrap(),
-            ["mds1:32221", "oss1:32221", "oss2:32221", "x:99"]
-        );
-        assert!(servers(&["x:y"]).unwrap_err().contains("is no port"));
-        assert!(servers(&[]).unwrap_err().contains("--observe"));
+    fn the_manual_has_all_options_and_keys() {
+        let manual = include_str!("../../docs/man/coordinatool-web.8").replace("\\-", "-");
+        let mut commands = vec![Options::command()];
+        while let Some(command) = commands.pop() {
+            for option in command.get_arguments().filter_map(|argument| argument.get_long()) {
+                assert!(manual.contains(&format!("--{option}")), "{option}");
+            }
+            commands.extend(command.get_subcommands().cloned());
+        }
+        for key in crate::config::KEYS.split(", ") {
+            assert!(manual.contains(&format!("{key}:")), "{key}");
+        }
     }
 }

@@ -1,18 +1,35 @@
-//! The page of a Lustre site: its file systems, targets and servers, live and with their history.
+//! The page of a Lustre site: file systems, HSM and high availability, live and with their history.
 //!
-//! It asks the observers of the servers ([`ask`]) and nobody else, keeps what they say now ([`site`]) and a history of figures in
-//! files of fixed size ([`history`]), and shows both ([`pages`], [`charts`]) to whoever has an account ([`accounts`]). It changes
-//! nothing on any server.
+//! ```text
+//! observers ─┐            ┌─▶ site ─▶ alerts, events ─┐
+//! managers ──┼─▶ collect ─┤                           ├─▶ pages ─▶ http ─▶ browsers
+//! daemons ───┘            └─▶ history ─▶ widget ──────┘             │
+//!     ▲                                                             │
+//!     └──────────────────────────── orders ◀────────────────────────┘
+//! ```
+//!
+//! What is public here is so for the program, its tests and its benchmark.
 
-pub mod accounts;
-pub mod ask;
-pub mod charts;
+pub mod address;
+mod alerts;
+mod auth;
+mod cache;
+mod charts;
+mod cli;
+mod collect;
+pub mod config;
+mod dashboards;
+mod events;
 pub mod figures;
+mod files;
 pub mod history;
-pub mod metrics;
-pub mod options;
-pub mod pages;
-pub mod problems;
-pub mod server;
+mod http;
+mod orders;
+mod pages;
+mod service;
 pub mod site;
-pub mod units;
+pub mod time;
+mod units;
+pub mod widget;
+
+pub use cli::main;

@@ -3,6 +3,10 @@
 /// What a figure counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unit {
+    /// Bytes.
+    Bytes,
+    /// Seconds.
+    Seconds,
     /// Bytes in a second.
     BytesPerSecond,
     /// Operations in a second.
@@ -16,6 +20,22 @@ pub enum Unit {
 }
 
 impl Unit {
+    /// The end of an axis that holds a value: it and its half are round.
+    pub fn round_up(self, value: f32) -> f32 {
+        let base: f32 = match self {
+            Self::Share => return 1.0,
+            Self::Bytes | Self::BytesPerSecond => 1024.0,
+            Self::Seconds if value > 3600.0 => return (value / 7200.0).ceil() * 7200.0,
+            Self::Seconds => 60.0,
+            _ => 1000.0,
+        };
+        let value = value.max(2.0);
+        let scale = base.powi(value.log(base) as i32);
+        let mut round =
+            [1.0, 10.0, 100.0].into_iter().flat_map(|ten| [1.0, 2.0, 4.0, 6.0, 8.0].map(|digit| digit * ten));
+        round.find(|round| round * scale >= value).unwrap_or(base) * scale
+    }
+
     /// A value with its unit, in three digits or so.
     pub fn show(self, value: f32) -> String {
         let value = f64::from(value);
@@ -23,6 +43,8 @@ impl Unit {
             return "–".to_owned();
         }
         match self {
+            Self::Bytes => bytes(value),
+            Self::Seconds => crate::time::span(value as u64),
             Self::BytesPerSecond => format!("{}/s", bytes(value)),
             Self::PerSecond => format!("{}/s", scaled(value, 1000.0, &["", " k", " M", " G"])),
             Self::Share => format!("{:.0} %", value * 100.0),
@@ -60,25 +82,6 @@ fn digits(value: f64) -> String {
     }
 }
 
-/// A time in seconds, in its largest unit: `3 h`.
-pub fn span(seconds: u64) -> String {
-    let units = [(86_400, "d"), (3600, "h"), (60, "min")];
-    let unit = units.into_iter().find(|(length, _)| seconds >= 2 * length);
-    unit.map_or_else(|| format!("{seconds} s"), |(length, name)| format!("{} {name}", seconds / length))
-}
-
-/// A time in seconds since 1970, in UTC: its date `12-23`, and its time `14:05`.
-pub fn clock(at: u64) -> (String, String) {
-    // Days since March of the year 0, so that the day that some years lack or have is their last one
-    // (howardhinnant.github.io/date_algorithms.html, civil_from_days).
-    let day = (at / 86_400 + 719_468) % 146_097;
-    let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let date = format!("{:02}-{:02}", (month + 2) % 12 + 1, day - (153 * month + 2) / 5 + 1);
-    (date, format!("{:02}:{:02}", at / 3600 % 24, at / 60 % 60))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -98,18 +101,14 @@ mod tests {
         ] {
             assert_eq!(unit.show(value), shown);
         }
-        assert_eq!([span(59), span(7200), span(200_000)], ["59 s", "2 h", "2 d"]);
     }
 
     #[test]
-    fn times() {
-        for (at, date, time) in [
-            (0, "01-01", "00:00"),
-            (1_709_164_800, "02-29", "00:00"),
-            (1_709_251_199, "02-29", "23:59"),
-            (1_798_070_700, "12-24", "00:05"),
-        ] {
-            assert_eq!(clock(at), (date.to_owned(), time.to_owned()), "{at}");
-        }
+    fn axes_end_at_round_values() {
+        let top = |unit: Unit, value| unit.show(unit.round_up(value));
+        assert_eq!(top(Unit::BytesPerSecond, 2.0e10), "20 GiB/s");
+        assert_eq!(top(Unit::Bytes, 1010.0), "1 KiB");
+        assert_eq!(top(Unit::Count, 412.0), "600");
+        assert_eq!(top(Unit::Count, 0.0), "2");
     }
 }

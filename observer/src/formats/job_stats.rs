@@ -47,6 +47,11 @@ pub fn busiest(mut file: impl BufRead, most: usize) -> io::Result<(Vec<Job>, usi
     loop {
         line.clear();
         let ended = file.read_until(b'\n', &mut line)? == 0;
+        // Most lines are of what a job has never done: the first field, `samples`, is 0.
+        if memchr::memchr(b',', &line).is_some_and(|comma| line[0] == b' ' && line[..comma].ends_with(b" 0"))
+        {
+            continue;
+        }
         let text = String::from_utf8_lossy(&line);
         let next = text.strip_prefix("- job_id:");
         if ended || next.is_some() {
@@ -67,8 +72,10 @@ pub fn busiest(mut file: impl BufRead, most: usize) -> io::Result<(Vec<Job>, usi
             && let Some(operation) = operation(&text)
         {
             match &*operation.name {
-                "read_bytes" | "write_bytes" => job.weight.0 += operation.values.sum,
-                _ => job.weight.1 += operation.samples,
+                "read_bytes" | "write_bytes" => {
+                    job.weight.0 = job.weight.0.saturating_add(operation.values.sum)
+                }
+                _ => job.weight.1 = job.weight.1.saturating_add(operation.samples),
             }
             job.operations.push(operation);
         }

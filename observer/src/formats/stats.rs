@@ -55,6 +55,11 @@ pub fn start_time(text: &str) -> Option<u64> {
     time.split('.').next()?.parse().ok()
 }
 
+/// Name, samples and their sum, of each operation.
+pub fn totals(text: &str) -> impl Iterator<Item = (&str, u64, u64)> {
+    operations(text).map(|line| (line.name, line.samples, line.values.map_or(0, |values| values.sum)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::BUSIEST;
+use super::{Activity, BUSIEST};
 use crate::formats::stats::{self, Operation};
 use crate::metrics::{Family, Metrics};
 use crate::parameters::Parameters;
@@ -25,8 +25,9 @@ pub fn read(parameters: &Parameters, metrics: &mut Metrics) -> Value {
         for target in parameters.names(kind) {
             let exports = format!("{kind}/{target}/exports");
             let nids = parameters.names(&exports);
-            if component == "mdt" {
-                let clients = nids.iter().map(|nid| clients(parameters, &format!("{exports}/{nid}"))).sum();
+            let connected = (component == "mdt")
+                .then(|| nids.iter().map(|nid| clients(parameters, &format!("{exports}/{nid}"))).sum());
+            if let Some(clients) = connected {
                 metrics.add(&CONNECTED, &[("component", component), ("target", &target)], clients);
             }
             let mut busy: Vec<(u64, String, String)> = Vec::new();
@@ -41,8 +42,9 @@ pub fn read(parameters: &Parameters, metrics: &mut Metrics) -> Value {
                     add(operation, component, nid, &target, metrics);
                 }
             }
-            let busy: Vec<&String> = busy.iter().map(|(_, nid, _)| nid).collect();
-            targets.push(json!({ "target": target, "busiest_clients": busy }));
+            let busy: Vec<_> =
+                busy.iter().map(|(_, nid, text)| Activity::of(nid, stats::totals(text))).collect();
+            targets.push(json!({ "target": target, "clients": connected, "busiest": busy }));
         }
     }
     json!({ "targets": targets })

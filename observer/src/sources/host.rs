@@ -1,5 +1,8 @@
 //! This server: version, health, memory, and the services that answer clients.
 
+use std::fs;
+use std::path::Path;
+
 use serde_json::{Value, json};
 
 use crate::formats::stats;
@@ -58,7 +61,7 @@ static LOCK_SERVICES: [(&str, Family, Family); 2] = [
 ];
 
 /// Reads it.
-pub fn read(parameters: &Parameters, metrics: &mut Metrics) -> Value {
+pub fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Value {
     for (family, parameter) in
         [(&MEMORY, "memused"), (&MEMORY_MAX, "memused_max"), (&NETWORK_MEMORY, "lnet_memused")]
     {
@@ -84,7 +87,28 @@ pub fn read(parameters: &Parameters, metrics: &mut Metrics) -> Value {
     }
     let health = parameters.text("health_check").map(|text| health(&text, metrics));
     let version = parameters.text("version").map(|text| version(&text).to_owned());
-    json!({ "version": version, "health": health })
+    let proc = |name| fs::read_to_string(root.join("proc").join(name)).unwrap_or_default();
+    json!({
+        "version": version,
+        "health": health,
+        "load": proc("loadavg").split(' ').next().and_then(|load| load.parse::<f64>().ok()),
+        "cpu_ticks": cpu_ticks(&proc("stat")),
+        "memory_used": memory_used(&proc("meminfo")),
+    })
+}
+
+/// Busy ones and all. The fourth and fifth number are idle time; those after the eighth are counted twice (proc_stat(5)).
+fn cpu_ticks(stat: &str) -> Option<[u64; 2]> {
+    let words = stat.lines().next()?.strip_prefix("cpu ")?.split_ascii_whitespace();
+    let ticks: Vec<u64> = words.take(8).map_while(|word| word.parse().ok()).collect();
+    let all: u64 = ticks.iter().sum();
+    Some([all - ticks.get(3)? - ticks.get(4)?, all])
+}
+
+/// From 0 to 1, without caches.
+fn memory_used(meminfo: &str) -> Option<f64> {
+    let size = |name| meminfo.split_once(name)?.1.split_ascii_whitespace().next()?.parse::<f64>().ok();
+    Some(1.0 - size("MemAvailable:")? / size("MemTotal:")?)
 }
 
 /// Older versions say `lustre: 2.12.9` and more lines.

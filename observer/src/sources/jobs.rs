@@ -4,8 +4,8 @@ use std::io::BufReader;
 
 use serde_json::{Value, json};
 
-use super::BUSIEST;
 use super::operations::Transfers;
+use super::{Activity, BUSIEST};
 use crate::formats::job_stats::{self, Job};
 use crate::metrics::{Family, Metrics};
 use crate::parameters::Parameters;
@@ -38,14 +38,18 @@ pub fn read(parameters: &Parameters, metrics: &mut Metrics) -> Value {
                     for job in &jobs {
                         add(job, component, &target, metrics);
                     }
-                    let busiest: Vec<&String> = jobs.iter().map(|job| &job.id).collect();
-                    targets.push(json!({ "target": target, "jobs": all, "busiest_jobs": busiest }));
+                    let busiest: Vec<_> = jobs.iter().map(activity).collect();
+                    targets.push(json!({ "target": target, "jobs": all, "busiest": busiest }));
                 }
                 Err(error) => parameters.note_problem(format!("jobs of {target}: {error}")),
             }
         }
     }
     json!({ "targets": targets })
+}
+
+fn activity(job: &Job) -> Activity<'_> {
+    Activity::of(&job.id, job.operations.iter().map(|line| (&*line.name, line.samples, line.values.sum)))
 }
 
 fn add(job: &Job, component: &str, target: &str, metrics: &mut Metrics) {

@@ -15,6 +15,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use clap::ValueEnum;
+use serde::Serialize;
 use serde_json::Value;
 
 use crate::metrics::Metrics;
@@ -53,6 +54,34 @@ pub struct Reading {
     pub metrics: Metrics,
 }
 
+/// What a job or a client has done at a target since Lustre began to count for it.
+#[derive(Debug, Default, Serialize)]
+struct Activity<'a> {
+    id: &'a str,
+    operations: u64,
+    read_bytes: u64,
+    write_bytes: u64,
+}
+
+impl<'a> Activity<'a> {
+    /// Of lines of statistics: each a name, samples and their sum.
+    fn of(id: &'a str, lines: impl Iterator<Item = (&'a str, u64, u64)>) -> Self {
+        let mut activity = Self { id, ..Self::default() };
+        for (name, samples, sum) in lines {
+            match name {
+                "read_bytes" => activity.read_bytes = sum,
+                "write_bytes" => activity.write_bytes = sum,
+                // The same again by time, and kinds of `rename`.
+                "read" | "write" => continue,
+                _ if name != "rename" && name.contains("rename") => continue,
+                _ => {}
+            }
+            activity.operations = activity.operations.saturating_add(samples);
+        }
+        activity
+    }
+}
+
 impl Source {
     /// Its name, for people and addresses.
     pub fn name(self) -> &'static str {
@@ -81,7 +110,7 @@ impl Source {
         let parameters = Parameters::below(root);
         let mut metrics = Metrics::default();
         let mut facts = match self {
-            Self::Host => host::read(&parameters, &mut metrics),
+            Self::Host => host::read(&parameters, root, &mut metrics),
             Self::Targets => targets::read(&parameters, root, &mut metrics),
             Self::Clients => clients::read(&parameters, &mut metrics),
             Self::Jobs => jobs::read(&parameters, &mut metrics),

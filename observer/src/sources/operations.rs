@@ -56,7 +56,7 @@ static WRITES: Transfers = Transfers {
     max: Family::counter("lustre_write_maximum_size_bytes", "Largest write in bytes"),
     bytes: Family::counter("lustre_write_bytes_total", "Bytes written"),
 };
-/// Operations of an OST's cache, as old versions count them.
+/// Operations of an OST's cache.
 static CACHE: [(&str, Family); 5] = [
     ("get_page", Family::counter("lustre_get_page_total", "Pages asked for")),
     ("cache_access", Family::counter("lustre_cache_access_total", "Pages looked for in the cache")),
@@ -95,11 +95,10 @@ static MOUNT_START: Family = Family::gauge(
     "Since when operations of a mount are counted, in seconds since 1970",
 );
 
-/// An OST's.
-pub fn of_ost(parameters: &Parameters, directory: &str, target: &str, metrics: &mut Metrics) {
-    let text = parameters.text(&format!("{directory}/stats")).unwrap_or_default();
-    start(&text, "ost", target, metrics);
-    for operation in stats::operations(&text) {
+/// An OST's `stats`.
+pub fn of_ost(text: &str, target: &str, metrics: &mut Metrics) {
+    start(text, "ost", target, metrics);
+    for operation in stats::operations(text) {
         let labels = |name| [("component", "ost"), ("operation", name), ("target", target)];
         let transfers = match operation.name {
             "read_bytes" => Some(("read", &READS)),
@@ -109,17 +108,26 @@ pub fn of_ost(parameters: &Parameters, directory: &str, target: &str, metrics: &
         if let (Some((name, transfers)), Some(values)) = (transfers, operation.values) {
             transfers.add(&labels(name), operation.samples, values, metrics);
         }
+    }
+}
+
+/// The `stats` of an OST's disk.
+pub fn of_cache(text: &str, target: &str, metrics: &mut Metrics) {
+    for operation in stats::operations(text) {
         if let Some((name, family)) = CACHE.iter().find(|(name, _)| *name == operation.name) {
-            metrics.add(family, &labels(name), operation.samples);
+            metrics.add(
+                family,
+                &[("component", "ost"), ("operation", name), ("target", target)],
+                operation.samples,
+            );
         }
     }
 }
 
-/// An MDT's.
-pub fn of_mdt(parameters: &Parameters, directory: &str, target: &str, metrics: &mut Metrics) {
-    let text = parameters.text(&format!("{directory}/md_stats")).unwrap_or_default();
-    start(&text, "mdt", target, metrics);
-    for operation in stats::operations(&text) {
+/// An MDT's `md_stats`.
+pub fn of_mdt(text: &str, target: &str, metrics: &mut Metrics) {
+    start(text, "mdt", target, metrics);
+    for operation in stats::operations(text) {
         let labels = [("component", "mdt"), ("operation", operation.name), ("target", target)];
         metrics.add(&OPERATIONS, &labels, operation.samples);
         if let Some(values) = operation.values {

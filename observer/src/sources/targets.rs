@@ -1,5 +1,6 @@
 //! The targets of this server: how full they are, who is connected, how far their recovery is, and what they do.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
@@ -9,6 +10,7 @@ use serde_json::{Value, json};
 use super::storage::{Mount, lustre_mounts};
 use super::{component, operations};
 use crate::formats::recovery::Recovery;
+use crate::formats::stats;
 use crate::metrics::{Family, Metrics};
 use crate::parameters::Parameters;
 
@@ -25,6 +27,8 @@ static GRANTS: Numbers<3> = [
     ),
     ("tot_pending", Family::gauge("lustre_exports_pending_total", "Granted bytes that are being written")),
 ];
+static EVICTIONS: Numbers<1> =
+    [("eviction_count", Family::counter("lustre_evictions_total", "Clients that a target has evicted"))];
 static SPACE: Numbers<5> = [
     ("kbytesavail", Family::gauge("lustre_available_kilobytes", "KiB that users can still write")),
     ("kbytesfree", Family::gauge("lustre_free_kilobytes", "Free KiB, reserved ones among them")),
@@ -80,6 +84,9 @@ struct Target {
     inodes: Option<u64>,
     free_inodes: Option<u64>,
     exports: Option<u64>,
+    evictions: Option<u64>,
+    /// Samples and their sum (bytes or microseconds), by name.
+    operations: Option<BTreeMap<String, [u64; 2]>>,
     recovery: Option<Recovery>,
 }
 
@@ -110,7 +117,8 @@ pub fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Valu
         numbers(parameters, &format!("osp/{name}"), &PEERS, &labels, metrics);
     }
     operations::of_mounts(parameters, metrics);
-    json!({ "targets": targets })
+    // A file for each file system (`lproc_mgs_add_live`, lustre/mgs/lproc_mgs.c).
+    json!({ "targets": targets, "mgs_of": parameters.names("mgs/MGS/live") })
 }
 
 /// Adds the numbers of a directory, and returns them in order.
@@ -151,13 +159,22 @@ fn target(
     if let Some(exports) = exports {
         metrics.add(&EXPORTS, &labels, exports);
     }
+    // Older versions do not count them (`eviction_count_show`, lustre/obdclass/lprocfs_status_server.c).
+    let [evictions] = numbers(parameters, &service, &EVICTIONS, &labels, metrics);
+    let text =
+        parameters.text(&format!("{service}/{}", if component == "mdt" { "md_stats" } else { "stats" }));
     match component {
         "ost" => {
             numbers(parameters, &service, &GRANTS, &labels, metrics);
-            operations::of_ost(parameters, &service, &name, metrics);
+            operations::of_cache(
+                &parameters.text(&format!("{disk}/stats")).unwrap_or_default(),
+                &name,
+                metrics,
+            );
+            operations::of_ost(text.as_deref().unwrap_or_default(), &name, metrics);
         }
         "mdt" => {
-            operations::of_mdt(parameters, &service, &name, metrics);
+            operations::of_mdt(text.as_deref().unwrap_or_default(), &name, metrics);
             changelog(parameters, &name, metrics);
         }
         _ => {}
@@ -179,6 +196,10 @@ fn target(
         inodes,
         free_inodes,
         exports,
+        evictions,
+        operations: text.map(|text| {
+            stats::totals(&text).map(|(name, samples, sum)| (name.to_owned(), [samples, sum])).collect()
+        }),
         recovery,
         name,
     }

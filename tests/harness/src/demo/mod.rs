@@ -3,11 +3,13 @@
 
 mod progress;
 mod shell;
+mod users;
 
 use std::process::{Command, ExitCode};
 
 pub use progress::Step;
-pub use shell::Shell;
+pub use shell::{Shell, end_with_everything, is_ending};
+pub use users::{PROJECTS, Users};
 
 /// Runs the demo behind a script in `tests` as its command line says: `tell` is told whether to show `details` at the end,
 /// `open` opens a shell.

@@ -4,7 +4,6 @@ use std::ffi::OsString;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, ExitStatus};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -104,22 +103,21 @@ impl Shell {
 }
 
 /// From here on Ctrl-C, a closed terminal and SIGTERM end this program with all that it has started and made.
-pub(super) fn end_with_everything() -> io::Result<()> {
+pub fn end_with_everything() -> io::Result<()> {
     /// Time for a shell to leave the terminal as it was, and for us to hear of the signal that our children got as well.
     const MOMENT: Duration = Duration::from_millis(300);
     let signals = lustre_sim::server::catch_stop_signals()?;
-    let ending = Arc::new(AtomicBool::new(false));
-    let (tell, ended) = (std::panic::take_hook(), Arc::clone(&ending));
+    let tell = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |what| {
         std::thread::sleep(MOMENT);
-        while ended.load(Ordering::Acquire) {
+        while is_ending() {
             std::thread::park();
         }
         tell(what);
     }));
     std::thread::spawn(move || {
         signals.wait();
-        ending.store(true, Ordering::Release);
+        ENDING.store(true, Ordering::Release);
         // What others say while everything ends under them is no news.
         let _quiet = (io::stdout().lock(), io::stderr().lock());
         for directory in living_directories() {
@@ -128,4 +126,11 @@ pub(super) fn end_with_everything() -> io::Result<()> {
         std::process::exit(130);
     });
     Ok(())
+}
+
+static ENDING: AtomicBool = AtomicBool::new(false);
+
+/// Whether a signal has come. Who writes files stops then, or their directories could not be removed.
+pub fn is_ending() -> bool {
+    ENDING.load(Ordering::Acquire)
 }

@@ -1,0 +1,135 @@
+//! The observer on a server with 32 OSTs and 100 MB of `job_stats`, beside lustrefs-exporter if `LUSTREFS_EXPORTER` names it.
+//!
+//! The files are a real OST's. The exporter's `lctl` is `cat` here, which costs less than the real one.
+#![allow(clippy::unwrap_used, reason = "a benchmark ends with what is wrong")]
+
+#[path = "../tests/printed/mod.rs"]
+mod printed;
+
+use std::collections::HashSet;
+use std::fs;
+use std::io::{self, Write};
+use std::net::{TcpListener, TcpStream};
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use harness::{Process, TestDirectory, patience, poll, write_program};
+
+const OSTS: usize = 32;
+
+fn main() {
+    let directory = TestDirectory::new("observer");
+    let root = directory.path();
+    write_server(root);
+    let observer = || {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_coordinatool-observer"));
+        command.arg("--root").arg(root);
+        Server::start(command, "--listen=127.0.0.1:", root)
+    };
+    let ours = observer();
+    // Six readings of what is read every ten seconds, one of the rest.
+    std::thread::sleep(Duration::from_secs(57));
+    let (figures, cpu) = ours.scrape("observer, all that it does in a minute");
+    if let Some(program) = std::env::var_os("LUSTREFS_EXPORTER") {
+        let (theirs, their_cpu) =
+            Server::start(Command::new(program), "--port=", root).scrape("lustrefs-exporter, one scrape");
+        let [only_ours, only_theirs] =
+            [figures.difference(&theirs), theirs.difference(&figures)].map(|series| {
+                series
+                    .map(|line| line.split(['{', ' ']).next().unwrap())
+                    .collect::<std::collections::BTreeSet<_>>()
+            });
+        println!(
+            "ratio of CPU {:.2}; {} series are equal",
+            cpu / their_cpu,
+            figures.intersection(&theirs).count()
+        );
+        println!("others only here: {only_ours:?}\nothers only there: {only_theirs:?}");
+    }
+
+    let file = root.join("sys/fs/lustre/obdfilter/testfs0-OST0000/stats");
+    fs::remove_file(&file).unwrap();
+    assert!(Command::new("mkfifo").arg(file).status().unwrap().success());
+    let stuck = observer();
+    let answer = |_| {
+        std::thread::sleep(Duration::from_millis(50));
+        let begun = Instant::now();
+        stuck.get();
+        begun.elapsed()
+    };
+    println!("slowest of 100 answers while a file hangs: {:.1?}", (0..100).map(answer).max().unwrap());
+}
+
+struct Server(Process, u16);
+
+impl Server {
+    fn start(mut command: Command, port_option: &str, root: &Path) -> Self {
+        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        command.arg(format!("{port_option}{port}")).env("PATH", root).current_dir(root);
+        Self(Process::spawn("server", command, &root.join("log")), port)
+    }
+
+    fn get(&self) -> String {
+        let mut stream = poll(patience(), || TcpStream::connect(("127.0.0.1", self.1)).ok()).unwrap();
+        stream.write_all(b"GET /metrics?jobstats=true HTTP/1.0\r\n\r\n").unwrap();
+        io::read_to_string(stream).unwrap()
+    }
+
+    /// Its series, and the seconds of CPU that it and its children have taken.
+    fn scrape(self, what: &str) -> (HashSet<String>, f64) {
+        let text = self.get();
+        assert!(text.contains("lustre_job_write_bytes_total{"), "{text:.500}");
+        let series: HashSet<_> = text
+            .lines()
+            .filter(|line| line.starts_with("lustre_") || line.starts_with("recovery_"))
+            .map(str::to_owned)
+            .collect();
+        let stat = fs::read_to_string(format!("/proc/{}/stat", self.0.id())).unwrap();
+        let cpu = stat.split(' ').skip(13).take(4).map(|ticks| ticks.parse::<f64>().unwrap() / 100.0).sum();
+        println!("{what}: {cpu:.2} s of CPU, {} series", series.len());
+        (series, cpu)
+    }
+}
+
+/// As files, and as `lctl get_param` prints them.
+fn write_server(root: &Path) {
+    let [mut parameters, mut jobs, mut not_asked_for] = [const { String::new() }; 3];
+    let mut all = printed::parameters();
+    // The exporter skips what stands between the statistics of exports and the next `obdfilter`.
+    all.sort_by_key(|(name, _)| name.starts_with("obdfilter"));
+    for (name, mut text) in all.into_iter().filter(|(name, _)| name.contains(".testfs0-OST0000.")) {
+        let listing = if name.ends_with(".job_stats") {
+            let job = text
+                .split("- job_id:")
+                .find(|job| job.contains("hist: { 512K"))
+                .unwrap()
+                .split_once('\n')
+                .unwrap()
+                .1;
+            let all: Vec<_> = (0..100_000_000 / OSTS / job.len())
+                .map(|id| format!("- job_id:          dd.{id}\n{job}"))
+                .collect();
+            text = format!("job_stats:\n{}", all.concat());
+            &mut jobs
+        } else if name.ends_with(".uuid") || name.ends_with(".mntdev") {
+            &mut not_asked_for
+        } else {
+            &mut parameters
+        };
+        for name in (0..OSTS).map(|ost| name.replace("OST0000", &format!("OST{ost:04x}"))) {
+            *listing += &format!("{name}={}{text}", if text.lines().count() > 1 { "\n" } else { "" });
+            let path = root.join("sys/fs/lustre").join(printed::path(&name));
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, &text).unwrap();
+        }
+    }
+    println!("{OSTS} OSTs, {} MB of job_stats", jobs.len() / 1_000_000);
+    fs::write(root.join("parameters"), parameters).unwrap();
+    fs::write(root.join("jobs"), jobs).unwrap();
+    write_program(
+        &root.join("lctl"),
+        "#!/bin/sh\ncase $2 in *job_stats) exec /bin/cat jobs ;; *) exec /bin/cat parameters ;; esac\n",
+    );
+    write_program(&root.join("lnetctl"), "#!/bin/sh\n");
+}

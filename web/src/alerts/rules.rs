@@ -1,0 +1,319 @@
+//! What needs attention, and what to do about it. Managers and daemons judge for themselves; servers and targets are judged here.
+
+use std::collections::BTreeSet;
+
+use coordinatool::ha::status::{Phase, Status};
+
+use super::Severity::{self, Critical, Warning};
+use super::{Alert, word};
+use crate::address::Address;
+use crate::events::Part;
+use crate::figures::Kind;
+use crate::site::daemon::Daemon;
+use crate::site::manager::mounts;
+use crate::site::report::Pacemaker;
+use crate::site::target::{State, Target};
+use crate::site::{Contact, Server, Site, is_same_host};
+use crate::time::seconds;
+use crate::units::Unit;
+
+/// From here on a target is nearly full, and as good as full.
+const FULL: [f64; 2] = [0.9, 0.98];
+
+/// All alerts, causes before their effects.
+pub fn find(site: &Site) -> Vec<Alert> {
+    let mut found: Vec<_> = mounted_twice(site).collect();
+    for (at, manager) in &site.managers {
+        let about = About { part: Part::Ha, subject: at, page: "/ha" };
+        if let Contact::Lost(why) = &manager.contact {
+            let alert = about.alert(Critical, "lost", format!("the manager does not answer: {why}"));
+            let hosts = manager.status.iter().flat_map(|status| &status.hosts);
+            let alert = alert.of(hosts.flat_map(|host| served_by(site, host.id.as_str())));
+            found.push(alert.advise(
+                "If it is down, nothing fails over. On its host:",
+                "systemctl status coordinatool-ha",
+            ));
+        }
+        manager.status.iter().for_each(|status| of_manager(site, at, status, &mut found));
+    }
+    site.pacemakers().into_iter().for_each(|cluster| of_pacemaker(site, cluster, &mut found));
+    for (name, server) in &site.servers {
+        found.extend(of_server(name, server).into_iter().map(|alert| alert.of(served_by(site, name))));
+    }
+    let is_complete = site.is_complete();
+    for target in site.targets.values().filter(|target| is_complete || !target.server.is_empty()) {
+        found.extend(of_target(site, target).into_iter().map(|alert| alert.of([&*target.file_system])));
+    }
+    site.daemons.iter().for_each(|(at, daemon)| of_daemon(at, daemon, &mut found));
+    for (subject, text) in &site.troubles {
+        let alert =
+            About { part: Part::Page, subject, page: "/alerts" }.alert(Warning, "trouble", text.clone());
+        found.push(alert.advise("See to that file on the page's host.", ""));
+    }
+    found
+}
+
+struct About<'a> {
+    part: Part,
+    subject: &'a str,
+    page: &'static str,
+}
+
+impl About<'_> {
+    fn alert(&self, severity: Severity, kind: &str, text: String) -> Alert {
+        let Self { part, subject, page } = *self;
+        Alert {
+            key: format!("{} {subject} {} {kind}", part.name(), word(severity)),
+            severity,
+            part,
+            subject: subject.to_owned(),
+            file_systems: BTreeSet::new(),
+            text,
+            advice: String::new(),
+            command: None,
+            order: None,
+            page: if part == Part::Ha { page.to_owned() } else { Address::of(page, subject).to_string() },
+            since: 0,
+            silence: None,
+        }
+    }
+}
+
+impl Alert {
+    fn advise(self, advice: &str, command: &str) -> Self {
+        Self { advice: advice.to_owned(), command: (!command.is_empty()).then(|| command.to_owned()), ..self }
+    }
+
+    fn of<'a>(self, file_systems: impl IntoIterator<Item = &'a str>) -> Self {
+        Self { file_systems: file_systems.into_iter().map(str::to_owned).collect(), ..self }
+    }
+}
+
+/// The file systems of the targets that a server had last.
+fn served_by<'a>(site: &'a Site, server: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+    site.servers
+        .get(server)
+        .into_iter()
+        .flat_map(|server| server.targets.values())
+        .map(|target| &*target.file_system)
+}
+
+/// Not after a move, when both servers tell of a target for a while: only if they have read it at the same time.
+fn mounted_twice(site: &Site) -> impl Iterator<Item = Alert> {
+    let told = site
+        .servers
+        .values()
+        .filter(|server| server.is_fresh("targets"))
+        .flat_map(|server| server.targets.values());
+    told.filter_map(|one| {
+        let other = site
+            .targets
+            .get(one.name())
+            .filter(|other| other.server != one.server && other.state == State::Mounted)?;
+        let overlap = one.read_at.min(other.read_at).saturating_sub(one.since.max(other.since));
+        let about = About { part: Part::Lustre, subject: one.name(), page: "/target" };
+        let alert =
+            about.alert(Critical, "twice", format!("is mounted on {} and on {}", one.server, other.server));
+        let advice =
+            "Unless these are one server, or two file systems have one name, power one of them off at once.";
+        (overlap >= crate::history::SLOT).then(|| alert.advise(advice, "").of([&*one.file_system]))
+    })
+}
+
+fn of_manager(site: &Site, at: &str, status: &Status, found: &mut Vec<Alert>) {
+    for told in &status.alerts {
+        // These have no kind: their words stand for it, without details, numbers and units of time.
+        let gist = told.text.split('(').next().unwrap_or_default();
+        let words: Vec<_> =
+            gist.split(|c: char| !c.is_alphabetic()).filter(|word| word.len() > 3).take(8).collect();
+        let about = About { part: Part::Ha, subject: &told.object, page: "/ha" };
+        let alert =
+            about.alert(told.severity, &format!("{} {}", status.cluster, words.join(" ")), told.text.clone());
+        let order = told.command.as_ref().and_then(|command| crate::orders::of_command(at, status, command));
+        let alert = Alert { command: told.command.clone(), order, since: seconds(told.since), ..alert };
+        let group = status
+            .groups
+            .iter()
+            .find(|group| group.resources.iter().any(|resource| resource.id.as_str() == told.object));
+        found.push(match group {
+            Some(group) => alert.of(site
+                .targets
+                .values()
+                .filter(|target| mounts(group, target))
+                .map(|target| &*target.file_system)),
+            None if site.servers.contains_key(&told.object) => alert.of(served_by(site, &told.object)),
+            None => alert.of(status.hosts.iter().flat_map(|host| served_by(site, host.id.as_str()))),
+        });
+    }
+}
+
+fn of_pacemaker(site: &Site, cluster: &Pacemaker, found: &mut Vec<Alert>) {
+    let hosts = cluster.hosts.iter().filter_map(|host| match host {
+        _ if host.unclean => Some((&host.name, Critical, "is lost, and Pacemaker has not fenced it yet")),
+        _ => (!host.online).then_some((&host.name, Warning, "is offline in Pacemaker")),
+    });
+    let failed = cluster.resources.iter().filter(|resource| resource.failed);
+    for (subject, severity, text) in
+        hosts.chain(failed.map(|resource| (&resource.id, Critical, "has failed in Pacemaker")))
+    {
+        let alert =
+            About { part: Part::Ha, subject, page: "/ha" }.alert(severity, "pacemaker", text.to_owned());
+        let alert = alert.of(cluster.hosts.iter().flat_map(|host| served_by(site, &host.name)));
+        found.push(alert.advise("A host of its cluster says why:", "pcs status --full"));
+    }
+}
+
+fn of_server(name: &str, server: &Server) -> Vec<Alert> {
+    let about = About { part: Part::Lustre, subject: name, page: "/server" };
+    if let Contact::Lost(why) = &server.contact {
+        let alert = about.alert(Warning, "lost", format!("does not answer: {why}"));
+        return vec![
+            alert.advise("See whether it runs, and there:", "systemctl status coordinatool-observer"),
+        ];
+    }
+    let mut found = Vec::new();
+    if let Some(health) = server.host.health.as_ref().filter(|health| health.state != "healthy") {
+        let alert = about.alert(Critical, "health", format!("Lustre says {}", health.state));
+        found.push(alert.advise("It has met a bug of its own or a failing disk. There:", "journalctl -k"));
+    }
+    for (part, why) in server.sources.iter().filter_map(|(part, source)| Some((part, source.stuck.as_ref()?)))
+    {
+        let alert = about.alert(Warning, part, format!("its {part} cannot be read: {why}"));
+        found.push(alert.advise("Look for a disk or target that hangs. There:", "journalctl -k"));
+    }
+    for interface in server.network.interfaces.iter().filter(|interface| interface.status == "down") {
+        let alert = about.alert(Critical, &interface.nid, format!("the interface {} is down", interface.nid));
+        found.push(alert.advise("See to its cable and driver. There:", "lnetctl net show -v"));
+    }
+    for pool in server.storage.pools.iter().filter(|pool| pool.health != "ONLINE") {
+        let severity = if pool.health == "DEGRADED" { Warning } else { Critical };
+        let alert = about.alert(severity, &pool.name, format!("the pool {} is {}", pool.name, pool.health));
+        found.push(alert.advise("Find the disk. There:", "zpool status -x"));
+    }
+    found
+}
+
+/// A manager knows of a failover before the observers do, and of a target whose observer is down.
+fn is_said_to_run(site: &Site, target: &Target) -> bool {
+    let host = site
+        .group_of(target)
+        .filter(|group| group.phase == Phase::Running)
+        .and_then(|group| group.location.as_ref());
+    site.managers.values().all(|manager| manager.contact == Contact::Answers)
+        && host.is_some_and(|host| {
+            target.state == State::Unknown || !is_same_host(host.as_str(), &target.server)
+        })
+}
+
+fn of_target(site: &Site, target: &Target) -> Vec<Alert> {
+    let about = About { part: Part::Lustre, subject: target.name(), page: "/target" };
+    let mut found = Vec::new();
+    if target.state != State::Mounted && !is_said_to_run(site, target) {
+        let text = match target.state {
+            State::Unmounted => format!("is not mounted; it was on {}", target.server),
+            _ if target.server.is_empty() => "is on no server that answers".to_owned(),
+            _ => format!("may be down: {} tells nothing of it", target.server),
+        };
+        // Never "mount it": that is how a target comes to be on two servers.
+        let advice =
+            "See under High availability why it has not failed over. A client tells whether it answers:";
+        found.push(about.alert(Critical, "gone", text).advise(advice, "lfs check servers"));
+    }
+    if target.recovery().is_some() {
+        let alert = about.alert(Warning, "recovery", "is in recovery".to_owned());
+        found.push(alert.advise("Wait: it ends when all clients are back, or their time is over.", ""));
+    }
+    for (what, used) in [("space is", target.space_used()), ("inodes are", target.inodes_used())] {
+        let Some(used) = used.filter(|used| *used >= FULL[0]) else { continue };
+        let severity = if used >= FULL[1] { Critical } else { Warning };
+        let alert =
+            about.alert(severity, what, format!("{} of its {what} used", Unit::Share.show(used as f32)));
+        let command = format!(
+            "lfs find MOUNT --{} {}_UUID",
+            if target.kind == Kind::Ost { "ost" } else { "mdt" },
+            target.name()
+        );
+        found.push(alert.advise("Have files deleted or migrated:", &command));
+    }
+    found
+}
+
+fn of_daemon(at: &str, daemon: &Daemon, found: &mut Vec<Alert>) {
+    let subject = daemon.status.as_ref().map_or(at, |status| &status.fsname);
+    let about = About { part: Part::Hsm, subject, page: "/hsm" };
+    if let Contact::Lost(why) = &daemon.contact {
+        let alert =
+            about.alert(Critical, "lost", format!("the HSM daemon does not answer: {why}")).of([subject]);
+        found.push(
+            alert.advise(
+                "If it is down, nothing is restored. On its host:",
+                "systemctl status 'coordinatool@*'",
+            ),
+        );
+    }
+    for told in daemon.status.iter().flat_map(|status| &status.alerts) {
+        let severity =
+            if told.severity == coordinatool::ops::Severity::Critical { Critical } else { Warning };
+        let alert = about.alert(severity, &format!("{} {}", told.kind, told.about), told.text.clone());
+        found.push(Alert { command: told.command.clone(), ..alert.of([subject]) });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_target_on_two_servers_is_told_from_one_that_moves() {
+        let mut site = Site::default();
+        for (server, now, alerts) in [("x", 100, 0), ("y", 105, 0), ("y", 115, 0), ("x", 120, 1)] {
+            crate::site::tests::hear(&mut site, server, now, now, json!([{"name": "a-MDT0000"}]));
+            assert_eq!(find(&site).len(), alerts, "{now}");
+        }
+    }
+
+    #[test]
+    fn what_a_server_says_concerns_its_file_systems() {
+        let unclean =
+            json!({"name": "x", "online": false, "standby": false, "maintenance": false, "unclean": true});
+        for (source, facts, wanted) in [
+            ("host", json!({"health": {"state": "healthy"}}), ""),
+            ("host", json!({"health": {"state": "LBUG"}}), "critical: Lustre says LBUG"),
+            (
+                "network",
+                json!({"interfaces": [{"nid": "1@tcp", "status": "down"}]}),
+                "critical: the interface 1@tcp is down",
+            ),
+            (
+                "storage",
+                json!({"pools": [{"name": "p", "health": "DEGRADED"}]}),
+                "warning: the pool p is DEGRADED",
+            ),
+            (
+                "cluster",
+                json!({"hosts": [unclean]}),
+                "critical: is lost, and Pacemaker has not fenced it yet",
+            ),
+            ("targets", json!({"targets": []}), "critical: is not mounted; it was on x"),
+            (
+                "targets",
+                json!({"targets": [{"name": "a-MDT0000", "inodes": 100, "free_inodes": 1}]}),
+                "critical: 99 % of its inodes are used",
+            ),
+        ] {
+            let mut site = Site::default();
+            crate::site::tests::hear(&mut site, "x", 1, 1, json!([{"name": "a-MDT0000"}]));
+            let mut answer = json!({"sources": {"targets": {"age_seconds": 1}}});
+            answer["sources"][source] = json!({"age_seconds": 0, "uptime_ms": 2000, "facts": facts});
+            let next = site.servers["x"].next("x", answer.to_string().as_bytes(), 2).unwrap();
+            site.update_server("x", next.into(), 2);
+            let found = find(&site);
+            assert!(found.iter().all(|alert| alert.file_systems.contains("a") && !alert.advice.is_empty()));
+            let said: Vec<_> =
+                found.iter().map(|alert| format!("{}: {}", word(alert.severity), alert.text)).collect();
+            assert_eq!(said.concat(), wanted);
+        }
+    }
+}

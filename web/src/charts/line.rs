@@ -1,0 +1,94 @@
+//! Lines and stacked areas over time.
+
+use std::fmt::Write;
+
+use maud::{Markup, html};
+
+use super::{Series, time_axis, times};
+use crate::figures::Combine;
+use crate::history::Grid;
+use crate::units::Unit;
+
+/// The height of a picture in its own units. A step of time is one wide.
+const HEIGHT: f32 = 500.0;
+
+pub fn chart(all: &[Series<'_>], unit: Unit, grid: &Grid, is_stacked: bool) -> Markup {
+    let mut heights: Vec<Vec<f32>> = all.iter().map(|series| series.values.to_vec()).collect();
+    if is_stacked {
+        stack(&mut heights);
+    }
+    let most = Combine::Max.of(heights.iter().flatten().copied());
+    let top = unit.round_up(most).max(most);
+    html! {
+        div.lines {
+            svg width="100%" height="150" aria-hidden="true" data-times=(times(grid)) {
+                @for y in ["0", "50%", "100%"] { line x2="100%" y1=(y) y2=(y) {} }
+                svg viewBox={ "-.5 0 " (grid.points) " " (HEIGHT) } preserveAspectRatio="none" {
+                    @for (number, heights) in heights.iter().enumerate().rev() {
+                        @if is_stacked { path class={ "area c" (number) } d=(path(heights, top, true)) {} }
+                        path class={ "c" (number) } d=(path(heights, top, false)) {}
+                    }
+                }
+                text.value x="-5" y="0" dy="4" { (unit.show(top)) " " }
+                text.value x="-5" y="50%" dy="4" { (unit.show(top / 2.0)) " " }
+                text.value x="-5" y="100%" dy="4" { "0 " }
+            }
+            (time_axis(grid))
+            ul.legend {
+                @for (number, series) in all.iter().enumerate() {
+                    @let values: Vec<_> = series.values.iter().map(|value| unit.show(*value)).collect();
+                    li class={ "c" (number) } data-values=(values.join("|")) {
+                        span { (series.name) } " " b { (unit.show(series.last())) }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Puts each series on top of those before it.
+fn stack(all: &mut [Vec<f32>]) {
+    let mut sums = vec![0.0; all.first().map_or(0, Vec::len)];
+    for values in all {
+        for (sum, value) in sums.iter_mut().zip(values).filter(|(_, value)| !value.is_nan()) {
+            *sum += *value;
+            *value = *sum;
+        }
+    }
+}
+
+/// Through all values, anew behind each gap. A single value is a dot.
+fn path(values: &[f32], top: f32, is_area: bool) -> String {
+    let (mut path, mut start) = (String::new(), 0);
+    for run in values.split(|value| value.is_nan()) {
+        for (x, value) in (start..).zip(run) {
+            // Writing into a text cannot fail.
+            let _ = write!(
+                path,
+                "{}{x} {}",
+                if x == start { 'M' } else { 'L' },
+                (HEIGHT * (1.0 - value / top)) as i32
+            );
+        }
+        match run.len() {
+            1 => path += "h0",
+            2.. if is_area => path += &format!("V{HEIGHT}H{start}Z"),
+            _ => {}
+        }
+        start += run.len() + 1;
+    }
+    path
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_gap_is_a_gap() {
+        let mut all = [vec![1.0, 1.0, f32::NAN, 0.0], vec![1.0; 4]];
+        stack(&mut all);
+        assert_eq!(path(&all[0], 2.0, false), "M0 250L1 250M3 500h0");
+        assert_eq!(path(&all[1], 2.0, true), "M0 0L1 0L2 250L3 250V500H0Z");
+    }
+}

@@ -1,0 +1,153 @@
+//! Pictures of figures, drawn here: no script is needed to see them. Places are percentages, so that text keeps its size at any width.
+
+pub mod heat;
+mod line;
+
+use maud::{Markup, html};
+
+use crate::address::Address;
+use crate::figures::Combine;
+use crate::history::Grid;
+use crate::time::{self, DAY, HOUR};
+use crate::units::Unit;
+use crate::widget::{Chart, Group, Widget};
+
+/// Series of one chart: there are so many colours.
+const MOST_SERIES: usize = 10;
+
+/// A figure of a group.
+#[derive(Debug)]
+struct Series<'a> {
+    name: String,
+    group: &'a str,
+    values: &'a [f32],
+    mean: f32,
+}
+
+impl Series<'_> {
+    /// The last one, or the one before it, where the last step has only just begun.
+    fn last(&self) -> f32 {
+        self.values.iter().rev().take(2).copied().find(|value| !value.is_nan()).unwrap_or(f32::NAN)
+    }
+}
+
+/// Draws a widget. With a group's `name`, `page` leads to it.
+pub fn draw(widget: &Widget, groups: &[Group], grid: &Grid, page: &Address) -> Markup {
+    let figures = widget.figures.each();
+    let unit = figures[0].unit;
+    if groups.iter().flat_map(|group| &group.values).flatten().all(|value| value.is_nan()) {
+        return html! { p.empty { "No figures of this time." } };
+    }
+    match widget.chart {
+        Chart::Heat => return heat::over_time(groups, unit, grid, page),
+        Chart::Matrix => return heat::of_means(groups, figures, page),
+        _ => {}
+    }
+    let mut all = series(widget, groups);
+    let count = all.len();
+    if count > MOST_SERIES || widget.chart == Chart::Bars {
+        all.sort_by(|one, other| other.mean.total_cmp(&one.mean));
+    }
+    // A stack must reach the true sum.
+    let is_stacked = widget.chart == Chart::Area;
+    let rest = all.split_off(if count > MOST_SERIES { MOST_SERIES - usize::from(is_stacked) } else { count });
+    let others: Vec<f32> = (0..grid.points)
+        .map(|point| Combine::Sum.of(rest.iter().map(|series| series.values[point])))
+        .collect();
+    if is_stacked && !rest.is_empty() {
+        all.push(Series { name: format!("{} others", rest.len()), group: "", values: &others, mean: 0.0 });
+    }
+    html! {
+        @match widget.chart {
+            Chart::Bars => (bars(&all, unit, page)),
+            Chart::Number => dl.numbers {
+                @for series in &all { div { dt { (series.name) } dd { (unit.show(series.last())) } } }
+            },
+            _ => (line::chart(&all, unit, grid, is_stacked)),
+        }
+        @if !is_stacked && !rest.is_empty() { p.note { "The " (MOST_SERIES) " highest of " (count) "." } }
+    }
+}
+
+/// Those of which something is known.
+fn series<'a>(widget: &Widget, groups: &'a [Group]) -> Vec<Series<'a>> {
+    let figures = widget.figures.each();
+    let mut all = Vec::new();
+    for group in groups {
+        for (figure, values) in figures.iter().zip(&group.values) {
+            let name = match (groups.len(), figures.len()) {
+                (1, 1) if group.name == "all" => String::new(),
+                (_, 1) => group.name.clone(),
+                (1, _) => figure.title.to_lowercase(),
+                _ => format!("{} {}", group.name, figure.title.to_lowercase()),
+            };
+            all.push(Series {
+                name,
+                group: &group.name,
+                values,
+                mean: Combine::Mean.of(values.iter().copied()),
+            });
+        }
+    }
+    all.retain(|series| !series.mean.is_nan());
+    all
+}
+
+fn bars(all: &[Series<'_>], unit: Unit, page: &Address) -> Markup {
+    let top = unit.round_up(Combine::Max.of(all.iter().map(|series| series.mean)));
+    html! {
+        table.bars {
+            @for series in all {
+                tr {
+                    th { a href=(page.with("name", series.group)) { (series.name) } }
+                    td { progress value=(series.mean) max=(top) aria-hidden="true" {} }
+                    td.number { (unit.show(series.mean)) }
+                }
+            }
+        }
+    }
+}
+
+pub fn percent(part: f32) -> String {
+    format!("{:.2}%", part * 100.0)
+}
+
+/// For `live.js`: the first time, seconds of a step, steps, and the offset of our time zone.
+fn times(grid: &Grid) -> String {
+    format!("{} {} {} {}", grid.from, grid.step, grid.points, time::offset(grid.to()))
+}
+
+/// Some round times, below a picture of a grid.
+fn time_axis(grid: &Grid) -> Markup {
+    let length = grid.to() - grid.from;
+    let steps = [
+        60,
+        120,
+        300,
+        900,
+        1800,
+        HOUR,
+        2 * HOUR,
+        6 * HOUR,
+        12 * HOUR,
+        DAY,
+        2 * DAY,
+        7 * DAY,
+        14 * DAY,
+        30 * DAY,
+    ];
+    let step = steps.into_iter().find(|step| length / step <= 4).unwrap_or(90 * DAY);
+    let offset = time::offset(grid.to());
+    let first = grid.from.saturating_add_signed(offset).next_multiple_of(step).saturating_add_signed(-offset);
+    html! {
+        svg.axis width="100%" height="18" aria-hidden="true" {
+            @for at in (first..grid.to()).step_by(step as usize) {
+                @let part = (at - grid.from) as f32 / length as f32;
+                @let is_midnight = at.saturating_add_signed(offset).is_multiple_of(DAY);
+                @if (0.04..0.96).contains(&part) {
+                    text x=(percent(part)) y="14" { (time::show(at, if is_midnight { "%b %d " } else { "%H:%M " })) }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! `web.conf`: lines of `key: value`, read as those of `coordinatool.conf` are.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::{fmt, fs, io};
+
+use coordinatool::client::remote::{self, HA_PORT, HSM_PORT};
+use coordinatool::config::nodeset::NodeSet;
+use coordinatool::config::{LineKind, decode, lines, parse_switch};
+
+use crate::auth::Role;
+use crate::files::at;
+
+pub(crate) const KEYS: &str = "observe, observe_tls, ha, hsm, certificate, listen, https_certificate, https_key, proxy_socket, proxy_role";
+/// The port of observers, and of lustrefs-exporter.
+pub(crate) const OBSERVER_PORT: u16 = 32221;
+/// The most servers that can be named.
+const MAX_SERVERS: usize = 10_000;
+
+/// Where somebody listens.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct HostPort {
+    pub host: String,
+    pub port: u16,
+}
+
+impl HostPort {
+    pub fn parse(text: &str, usual_port: u16) -> Result<Self, String> {
+        let (host, port) =
+            remote::split(text, usual_port).ok_or_else(|| format!("{text:?} is not HOST or HOST:PORT"))?;
+        Ok(Self { host: host.to_str().into_owned(), port })
+    }
+}
+
+impl fmt::Display for HostPort {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { host, port } = self;
+        if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
+    }
+}
+
+/// What the file says. coordinatool-web(8) explains each key.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Config {
+    /// By the name of the server.
+    pub(crate) observe: BTreeMap<String, HostPort>,
+    pub(crate) observe_tls: bool,
+    pub(crate) ha: BTreeSet<HostPort>,
+    pub(crate) hsm: BTreeSet<HostPort>,
+    pub(crate) certificate: PathBuf,
+    pub(crate) listen: Option<SocketAddr>,
+    pub(crate) https_certificate: Option<PathBuf>,
+    pub(crate) https_key: Option<PathBuf>,
+    pub(crate) proxy_socket: Option<PathBuf>,
+    pub(crate) proxy_role: Option<Role>,
+}
+
+impl Config {
+    pub(crate) fn load(path: &Path) -> io::Result<Self> {
+        Self::parse(path, &fs::read(path).map_err(at(path))?).map_err(io::Error::other)
+    }
+
+    /// Reads the content of the file at `path`. Other files are looked for beside it.
+    ///
+    /// # Errors
+    /// All that is wrong, a line for each, with its place.
+    pub fn parse(path: &Path, content: &[u8]) -> Result<Self, String> {
+        let mut config = Self { certificate: path.with_file_name("web.crt"), ..Self::default() };
+        let mut problems = Vec::new();
+        for line in lines(&decode(content)) {
+            let result = match line.kind {
+                LineKind::Pair { key, value } => {
+                    config.set(&key.to_ascii_lowercase(), value.trim_matches(['"', '\'']), path)
+                }
+                LineKind::Bare { key } => {
+                    Err(format!("{key:?} has no value; write `key: value` on one line"))
+                }
+                LineKind::NotText => Err("this is no text in UTF-8".to_owned()),
+            };
+            problems.extend(result.err().map(|why| format!("{}:{}: {why}", path.display(), line.number)));
+        }
+        if !problems.is_empty() {
+            return Err(problems.join("\n"));
+        }
+        if config.https_key.is_some() && config.https_certificate.is_none() {
+            return Err(format!("{}: https_key needs https_certificate", path.display()));
+        }
+        if config.observe.is_empty() && config.ha.is_empty() && config.hsm.is_empty() {
+            return Err(format!(
+                "{}: which servers? Add a line like `observe: oss[1-40],mds[1-2]`",
+                path.display()
+            ));
+        }
+        Ok(config)
+    }
+
+    fn set(&mut self, key: &str, value: &str, path: &Path) -> Result<(), String> {
+        let file = || path.with_file_name(value);
+        let apis = |port| {
+            let words = value.split([' ', '\t', ',']).filter(|word| !word.is_empty());
+            words.map(|word| HostPort::parse(word, port)).collect::<Result<Vec<_>, _>>()
+        };
+        match key {
+            "observe" => {
+                value.split_whitespace().try_for_each(|word| self.add_servers(word.trim_matches(',')))?
+            }
+            "observe_tls" => self.observe_tls = parse_switch(value)?,
+            "ha" => self.ha.extend(apis(HA_PORT)?),
+            "hsm" => self.hsm.extend(apis(HSM_PORT)?),
+            "certificate" => self.certificate = file(),
+            "listen" => {
+                self.listen = Some(value.parse().map_err(|_| format!("{value:?} is not ADDRESS:PORT"))?)
+            }
+            "https_certificate" => self.https_certificate = Some(file()),
+            "https_key" => self.https_key = Some(file()),
+            "proxy_socket" => self.proxy_socket = Some(file()),
+            "proxy_role" => self.proxy_role = Some(value.parse()?),
+            _ => return Err(format!("there is no key {key:?}, but {KEYS}")),
+        }
+        Ok(())
+    }
+
+    /// `NODESET[:PORT]` or `NAME=HOST[:PORT]`
+    fn add_servers(&mut self, word: &str) -> Result<(), String> {
+        if let Some((name, address)) = word.split_once('=').filter(|(name, _)| !name.is_empty()) {
+            self.observe.insert(name.to_owned(), HostPort::parse(address, OBSERVER_PORT)?);
+            return Ok(());
+        }
+        let (hosts, port) = word.split_at(word.find(':').unwrap_or(word.len()));
+        for name in hosts.parse::<NodeSet>().map_err(|why| format!("{hosts:?}: {why}"))?.names() {
+            if self.observe.len() >= MAX_SERVERS {
+                return Err(format!("more than {MAX_SERVERS} servers"));
+            }
+            let address = HostPort::parse(&format!("{name}{port}"), OBSERVER_PORT)?;
+            self.observe.insert(name, address);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(text: &str) -> Result<Config, String> {
+        Config::parse(Path::new("/etc/web.conf"), text.as_bytes())
+    }
+
+    #[test]
+    fn servers_as_people_write_them() {
+        for (text, wanted) in [
+            ("observe: oss[1-2],mds1", "mds1:32221 oss1:32221 oss2:32221"),
+            ("\u{feff}Observe = \"a, b:9\" # both\r\n", "a:32221 b:9"),
+            ("observe a\nobserve: b=[::1]:9", "a:32221 [::1]:9"),
+        ] {
+            let found: Vec<_> = parse(text).unwrap().observe.values().map(ToString::to_string).collect();
+            assert_eq!(found.join(" "), wanted);
+        }
+    }
+
+    #[test]
+    fn all_that_is_wrong_is_said_with_its_line() {
+        let said = parse("observe: a:b\n\nobserver: a\nha:\n").unwrap_err();
+        for part in [
+            "web.conf:1: \"a:b\" is not HOST",
+            "web.conf:3: there is no key",
+            "web.conf:4: \"ha\" has no value",
+        ] {
+            assert!(said.contains(part), "{said}");
+        }
+        assert!(parse("# nothing").unwrap_err().contains("observe:"));
+    }
+}

@@ -1,0 +1,68 @@
+//! Small files of the state directory, each replaced as a whole.
+
+use std::fmt::Display;
+use std::fs;
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, fchown};
+use std::path::Path;
+
+use coordinatool::config::decode;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+const VERSION: u32 = 1;
+
+#[derive(Serialize, Deserialize)]
+struct Versioned<T> {
+    version: u32,
+    content: T,
+}
+
+/// Puts the name of a file before an error.
+pub fn at<E: Display>(path: &Path) -> impl Fn(E) -> io::Error {
+    move |error| io::Error::other(format!("{}: {error}", path.display()))
+}
+
+/// The text of a file; none if it is not there.
+pub fn read(path: &Path) -> io::Result<String> {
+    match fs::read(path) {
+        Ok(bytes) => Ok(String::from_utf8_lossy(&decode(&bytes)).trim_start_matches('\u{feff}').to_owned()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
+        Err(error) => Err(at(path)(error)),
+    }
+}
+
+/// Replaces a file by one that only the directory's owner reads. A crash leaves the old one or the new one.
+pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
+    let directory = path.parent().unwrap_or(Path::new("."));
+    let write = || {
+        fs::create_dir_all(directory)?;
+        let mut file = tempfile::NamedTempFile::new_in(directory)?;
+        file.write_all(content)?;
+        // Root adds accounts for the page's user.
+        if rustix::process::geteuid().is_root() {
+            fchown(&file, Some(directory.metadata()?.uid()), None)?;
+        }
+        file.as_file().sync_all()?;
+        file.persist(path)?;
+        fs::File::open(directory)?.sync_all()
+    };
+    write().map_err(at(path))
+}
+
+/// What [`save`] has written, or the default.
+pub fn load<T: DeserializeOwned + Default>(path: &Path) -> io::Result<T> {
+    let text = read(path)?;
+    if text.is_empty() {
+        return Ok(T::default());
+    }
+    match serde_json::from_str(&text).map_err(at(path))? {
+        Versioned { version: VERSION, content } => Ok(content),
+        Versioned { version, .. } => Err(at(path)(format!("format {version} needs a newer program"))),
+    }
+}
+
+/// Writes JSON, with the number of its format.
+pub fn save(path: &Path, content: &impl Serialize) -> io::Result<()> {
+    replace(path, &serde_json::to_vec_pretty(&Versioned { version: VERSION, content })?)
+}

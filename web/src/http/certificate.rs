@@ -1,0 +1,81 @@
+//! The certificate that browsers are shown: the site's, or one of an authority that the page makes for itself.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use coordinatool::security::files::{certificates, read_key};
+use coordinatool::tls::authority::Request;
+use coordinatool::tls::{self, Authority, Identity, Paths, Role};
+use rustls::ServerConfig;
+use rustls::pki_types::PrivateKeyDer;
+use rustls::pki_types::pem::PemObject;
+use tokio_rustls::TlsAcceptor;
+
+use crate::files::at;
+
+#[derive(Debug, Clone)]
+pub enum Certificate {
+    Given {
+        certificate: PathBuf,
+        key: PathBuf,
+    },
+    /// The authority in this directory is not the cluster's: no manager or agent believes it.
+    Own {
+        directory: PathBuf,
+        address: IpAddr,
+    },
+}
+
+impl Certificate {
+    /// Reads it, after making or renewing our own if that is due. Blocks.
+    pub fn load(&self) -> io::Result<TlsAcceptor> {
+        let (certificate, key) = match self {
+            Self::Given { certificate, key } => (certificate.clone(), key.clone()),
+            Self::Own { directory, address } => {
+                own(directory, *address).map(|own| (own.certificate, own.key)).map_err(io::Error::other)?
+            }
+        };
+        let chain = certificates(&certificate).map_err(io::Error::other)?;
+        let secret = PrivateKeyDer::from_pem_slice(read_key(&key).map_err(io::Error::other)?.as_bytes())
+            .map_err(at(&key))?;
+        let builder = ServerConfig::builder_with_provider(coordinatool::security::provider())
+            .with_safe_default_protocol_versions();
+        let mut config = builder
+            .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, secret))
+            .map_err(at(&certificate))?;
+        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        Ok(Arc::new(config).into())
+    }
+}
+
+pub fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().to_lowercase()
+}
+
+fn own(directory: &Path, address: IpAddr) -> Result<Paths, tls::Error> {
+    let mut request = Request::new("localhost", Role::Server);
+    let name = host_name();
+    request.other_names.extend(rustls::pki_types::DnsName::try_from(&*name).is_ok().then(|| name.clone()));
+    request.addresses = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into(), address].into();
+    request.addresses.retain(|address| !address.is_unspecified());
+
+    let paths = Paths::in_directory(directory, &request.name);
+    let is_good = |known: Identity| {
+        known.warnings(SystemTime::now()).is_empty()
+            && request.other_names.iter().all(|name| known.peer().dns_names.contains(name))
+            && request.addresses.iter().all(|address| known.peer().addresses.contains(address))
+    };
+    if Identity::load(&paths).is_ok_and(is_good) {
+        return Ok(paths);
+    }
+    request.renew = paths.key.exists() || paths.certificate.exists();
+    let authority = if paths.authority.exists() {
+        Authority::open(directory)
+    } else {
+        Authority::create(directory, &format!("page on {name}"))
+    };
+    authority?.issue(&request)
+}

@@ -1,0 +1,129 @@
+//! CSV for spreadsheets, and JSON for scripts.
+
+use std::io;
+
+use axum::Json;
+use axum::http::StatusCode;
+use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
+use axum::response::{IntoResponse, Response};
+use serde::Serialize;
+use serde_json::{Map, json};
+
+use super::guard::Call;
+use super::{Answer, Problem};
+use crate::alerts::word;
+use crate::pages::{self, layout::printable};
+use crate::site::target::{State, Target};
+use crate::widget::Widget;
+
+/// As the other APIs answer.
+pub fn envelope(result: Result<impl Serialize, String>) -> Response {
+    match result {
+        Ok(response) => Json(json!({"errors": [], "response": response, "success": true})).into_response(),
+        Err(why) => {
+            (StatusCode::CONFLICT, Json(json!({"errors": [why], "response": null, "success": false})))
+                .into_response()
+        }
+    }
+}
+
+/// `/api/v1/site`
+pub async fn site(call: Call) -> Answer {
+    call.work(|_, view| {
+        let target = |target: &Target| {
+            let figures = target.kind.figures().iter().zip(&target.values);
+            json!({
+                "name": target.name(),
+                "file_system": target.file_system,
+                "server": (target.state == State::Mounted).then_some(&target.server),
+                "recovering": target.recovery().is_some(),
+                "figures": figures.map(|(figure, value)| (figure.name.to_owned(), json!(value))).collect::<Map<_, _>>(),
+            })
+        };
+        let targets: Vec<_> = view.site.targets.values().map(|one| target(one)).collect();
+        Ok(envelope(Ok(json!({"alerts": view.alerts, "targets": targets}))))
+    })
+    .await
+}
+
+pub async fn events(call: Call) -> Answer {
+    call.work(|_, view| {
+        let rows = pages::events::chosen(view).into_iter().map(|event| {
+            [&time(event.at), event.part.name(), &event.subject, &event.what, &event.text, &event.by]
+                .map(cell)
+        });
+        csv(["time", "part", "subject", "event", "text", "by"].map(cell), rows)
+    })
+    .await
+}
+
+pub async fn alerts(call: Call) -> Answer {
+    call.work(|_, view| {
+        let rows = pages::alerts::chosen(view).map(|alert| {
+            let by = alert.silence.as_ref().map_or("", |silence| &silence.by);
+            let command = alert.command.as_deref().unwrap_or("");
+            [
+                &time(alert.since),
+                word(alert.severity),
+                alert.part.name(),
+                &alert.subject,
+                &alert.text,
+                command,
+                by,
+            ]
+            .map(cell)
+        });
+        csv(["since", "severity", "part", "subject", "text", "command", "seen by"].map(cell), rows)
+    })
+    .await
+}
+
+/// A row for each time, a column for each group and figure.
+pub async fn widget(call: Call) -> Answer {
+    call.work(|_, view| {
+        let widget = Widget::of(view.address).map_err(Problem::invalid)?;
+        let grid = view.grid(&widget);
+        let groups = widget.groups(view.site, view.history, &grid);
+        let names = groups.iter().flat_map(|group| {
+            widget.figures.each().iter().map(|figure| cell(&format!("{} {}", group.name, figure.name)))
+        });
+        let row = |point| {
+            let values = groups.iter().flat_map(|group| &group.values).map(|values: &Vec<f32>| values[point]);
+            let values =
+                values.map(|value: f32| if value.is_nan() { String::new() } else { value.to_string() });
+            [time(grid.time(point))].into_iter().chain(values).collect::<Vec<_>>()
+        };
+        csv([cell("time")].into_iter().chain(names).collect(), (0..grid.points).map(row))
+    })
+    .await
+}
+
+fn time(at: u64) -> String {
+    crate::time::show(at, "%Y-%m-%dT%H:%M:%S%:z")
+}
+
+/// Text that no spreadsheet takes for a formula, also one that splits at `;` (OWASP, CSV Injection).
+fn cell(text: &str) -> String {
+    let is_formula = |part: &str| {
+        part.trim_start_matches(|c: char| c.is_whitespace() || c == '"').starts_with(['=', '+', '-', '@'])
+    };
+    let parts = text.split(';').map(|part| format!("{}{part}", if is_formula(part) { "'" } else { "" }));
+    printable(parts.collect::<Vec<_>>().join(";"))
+}
+
+fn csv<Row: IntoIterator<Item = String>>(head: Row, rows: impl Iterator<Item = Row>) -> Answer {
+    let mut text = csv::Writer::from_writer(Vec::new());
+    std::iter::once(head).chain(rows).try_for_each(|row| text.write_record(row)).map_err(io::Error::from)?;
+    let text = text.into_inner().map_err(|error| error.into_error())?;
+    Ok(([(CONTENT_TYPE, "text/csv; charset=utf-8"), (CONTENT_DISPOSITION, "attachment")], text)
+        .into_response())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn no_cell_is_a_formula() {
+        let cells = ["a-b", "=1+1", " @x", "a;-1", "a\n=1", "\t=1"].map(super::cell);
+        assert_eq!(cells, ["a-b", "'=1+1", "' @x", "a;'-1", "a␊=1", "'␉=1"]);
+    }
+}

@@ -1,0 +1,131 @@
+//! One line for each file system: is it well, and what to do next if not. Then the widgets of a dashboard.
+
+use maud::{Markup, html};
+
+use super::alerts::{advice, headline};
+use super::file_system::space;
+use super::parts::{badge, choice, link, post};
+use super::{Page, View};
+use crate::address::Address;
+use crate::alerts::word;
+use crate::auth::{Role, User};
+use crate::figures::Kind;
+use crate::site::target::{Target, total};
+use crate::units::Unit;
+use crate::widget::Widget;
+
+pub fn page(view: &View<'_>) -> Option<Page> {
+    let name = Some(view.address.get("dashboard"))
+        .filter(|name| !name.is_empty())
+        .unwrap_or(&view.dashboards.default);
+    let widgets = view.dashboards.all.get(name)?.iter().map(|widget| Address::new(widget));
+    let is_idle = |widget: &Address| {
+        view.site.daemons.is_empty()
+            && Widget::of(widget).is_ok_and(|widget| widget.figures.kind == Kind::Hsm)
+    };
+    let systems = view.site.file_systems();
+    let content = html! {
+        section.card #systems {
+            @for (name, targets) in &systems { (line(view, name, targets)) }
+            @if systems.is_empty() {
+                p { "No target is known yet. " a href="/servers" { "Servers" } " tells who answers." }
+            }
+        }
+        (view.alerts_about(|alert| !alert.file_systems.iter().any(|name| systems.contains_key(&**name))))
+        div.row {
+            (view.range_choice())
+            div.row.end {
+                (choice(view.address, "dashboard", name, view.dashboards.all.keys().map(|name| (&**name, &**name))))
+                a.button href="/widget" { "New widget" } " "
+                @if view.role >= Role::Operator { a.button href=(Address::of("/dashboard", name)) { "Edit" } }
+            }
+        }
+        div.grid { @for widget in widgets.filter(|widget| !is_idle(widget)) { (view.widget(&widget)) } }
+    };
+    Some(Page::new("Dashboard", content))
+}
+
+fn line(view: &View<'_>, name: &str, targets: &[&Target]) -> Markup {
+    let alerts: Vec<_> = view.alerts.iter().filter(|alert| alert.file_systems.contains(name)).collect();
+    let all = Address::new("/alerts").with("only", name);
+    html! {
+        div.system {
+            h2 { (link("/fs", name)) }
+            div {
+                @match alerts.first() {
+                    None if view.site.is_complete() => (badge("well", "well")),
+                    None => (badge("plain", "asking its servers")),
+                    Some(alert) if alert.is_muted() => a href=(all) {
+                        (badge("plain", format!("{} muted", alerts.len())))
+                    },
+                    Some(alert) => {
+                        (badge(word(alert.severity), word(alert.severity))) (headline(alert))
+                        @if alerts.len() > 1 { " " a.name href=(all) { "(" (alerts.len() - 1) " more)" } }
+                        (advice(alert, view.role))
+                    }
+                }
+            }
+            dl {
+                div { dt { "Space" } dd { (space(targets)) } }
+                div { dt { "Read" } dd { (Unit::BytesPerSecond.show(total(targets, "read"))) } }
+                div { dt { "Written" } dd { (Unit::BytesPerSecond.show(total(targets, "write"))) } }
+                div { dt { "Metadata" } dd { (Unit::PerSecond.show(total(targets, "operations"))) } }
+            }
+        }
+    }
+}
+
+/// `/dashboard?name=` to edit one, `/dashboard?do=add&widget=` to choose one for a widget.
+pub fn form(view: &View<'_>, user: &User) -> Option<Page> {
+    if view.address.get("do") == "add" {
+        return Some(add(view, user));
+    }
+    let name = view.address.get("name");
+    let widgets = view.dashboards.all.get(name)?;
+    let button = |verb, widget: &str, title, is_possible: bool| {
+        post(
+            user,
+            &view.address.with("do", verb).with("widget", widget),
+            html! { button disabled[!is_possible] { (title) } },
+        )
+    };
+    let is_default = name == view.dashboards.default;
+    let content = html! {
+        div.row {
+            a.button.primary href=(Address::new("/").with("dashboard", name)) { "Done" } " "
+            a.button href="/widget" { "New widget" }
+            (button("default", "", "Make it the site's default", !is_default && view.role == Role::Administrator))
+            @if !is_default {
+                details.end { summary { "Delete…" } (button("delete", "", "Delete it for everybody", true)) }
+            }
+        }
+        div.grid {
+            @for (place, widget) in widgets.iter().enumerate() {
+                div {
+                    div.row {
+                        (button("up", widget, "Up", place > 0))
+                        (button("down", widget, "Down", place + 1 < widgets.len()))
+                        (button("remove", widget, "Remove", true))
+                    }
+                    (view.widget(&Address::new(widget)))
+                }
+            }
+        }
+    };
+    Some(Page::new(format!("Edit {name}"), content))
+}
+
+fn add(view: &View<'_>, user: &User) -> Page {
+    let content = html! {
+        div.card.row {
+            @for name in view.dashboards.all.keys() {
+                (post(user, &view.address.with("name", name), html! { button { "Add to " (name) } }))
+            }
+            (post(user, view.address, html! {
+                label { "or to a new one, called " input name="name" required; } " " button { "Create" }
+            }))
+        }
+        (view.widget(&Address::new(view.address.get("widget"))))
+    };
+    Page::new("Add to a dashboard", content)
+}

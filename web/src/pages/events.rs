@@ -1,0 +1,57 @@
+//! What has happened, in all parts.
+
+use std::sync::Arc;
+
+use maud::{Markup, html};
+
+use super::parts::{badge, choice};
+use super::{Page, View};
+use crate::events::{self, Event, Part};
+use crate::time::{self, moment};
+
+/// Those that the address asks for, the last first.
+pub fn chosen(view: &View<'_>) -> Vec<Arc<Event>> {
+    let part = view.address.get("part");
+    let since =
+        if view.address.get("span").is_empty() { 0 } else { time::range(view.address, time::now()).start };
+    let mut events = events::all(view.events, view.site);
+    events.retain(|event| {
+        event.at >= since
+            && (part.is_empty() || event.part.name() == part)
+            && view.finds("events", || text(event))
+    });
+    events
+}
+
+fn text(event: &Arc<Event>) -> String {
+    format!("{} {} {} {}", event.subject, event.what, event.text, event.by)
+}
+
+pub fn part_choice(view: &View<'_>) -> Markup {
+    let parts = Part::ALL.map(|part| (part.name(), part.name()));
+    choice(view.address, "part", view.address.get("part"), [("", "All parts")].into_iter().chain(parts))
+}
+
+pub fn page(view: &View<'_>) -> Option<Page> {
+    let tone = |what: &str| match what {
+        "critical" | "lost" | "failed" | "frozen" | "gave_up" | "fence_failed" => "critical",
+        "warning" | "fencing" | "fence" | "evicted" | "quarantined" | "away" => "warning",
+        "cleared" | "running" | "connected" => "well",
+        _ => "plain",
+    };
+    let content = html! {
+        div.row {
+            (part_choice(view))
+            (choice(view.address, "span", view.address.get("span"), [("", "Any time"), ("1h", "Hour"), ("1d", "Day"), ("7d", "Week")]))
+            a.button.end href=(view.address.at("/events.csv")) { "Export as CSV" }
+        }
+        (view.table("Latest events", &["Time", "Part", "Subject", "Event", "By"]).of(chosen(view), text, |event| html! {
+            td.name { (moment(event.at)) }
+            td { (event.part.name()) }
+            th { (event.subject) }
+            td.text { (badge(tone(&event.what), &event.what)) (event.text) }
+            td.name { (event.by) }
+        }))
+    };
+    Some(Page::new("Events", content))
+}

@@ -1,0 +1,244 @@
+//! High availability: the clusters of our managers, and those of Pacemaker.
+
+use coordinatool::ha::command::Progress;
+use coordinatool::ha::ids::HostId;
+use coordinatool::ha::status::{GroupStatus, HostState, HostStatus, Phase, SeenState, Status};
+use maud::{Markup, html};
+
+use super::parts::{badge, link, list, or_dash, out_of_date};
+use super::{Page, View, failovers};
+use crate::events::Part;
+use crate::orders::Scope;
+use crate::time::{moment, now, seconds};
+
+/// For so many seconds a command stands at the top, where who gave it arrives.
+const RECENT: u64 = 120;
+
+/// Each with the address of its manager.
+type Clusters<'a> = [(&'a str, &'a Status)];
+
+pub fn page(view: &View<'_>) -> Option<Page> {
+    let managers = view.site.managers.iter();
+    let clusters: Vec<_> =
+        managers.filter_map(|(at, manager)| Some((&**at, manager.status.as_deref()?))).collect();
+    let has_pacemaker = !view.site.pacemakers().is_empty();
+    let content = html! {
+        (view.alerts_about(|alert| alert.part == Part::Ha))
+        @for (at, status) in &clusters { (summary(view, at, status)) }
+        @if !clusters.is_empty() {
+            (groups(view, &clusters))
+            (hosts(view, &clusters))
+            (failovers::table(view))
+            (commands(view, &clusters))
+            (resources(view, &clusters))
+        }
+        @if has_pacemaker { (pacemaker(view)) } @else if view.site.managers.is_empty() {
+            p.card { "No server tells of Pacemaker, and web.conf names no manager: " code { "ha: HOST" } }
+        }
+    };
+    Some(Page::new("High availability", content))
+}
+
+/// A state as the API spells it.
+fn word(state: impl serde::Serialize) -> String {
+    serde_json::json!(state).as_str().unwrap_or("").replace('_', " ")
+}
+
+fn maintenance(until: Option<i64>) -> Markup {
+    html! {
+        @if let Some(until) = until { (badge("warning", format!("maintenance until {}", moment(seconds(until))))) }
+    }
+}
+
+fn is_away(group: &GroupStatus) -> bool {
+    group.location.as_ref().is_some_and(|host| *host != group.home)
+}
+
+fn progress(progress: &Progress) -> Markup {
+    match progress {
+        Progress::Running { doing } => html! { (badge("warning", "under way")) (doing) },
+        Progress::Done { result } => html! { (badge("well", "done")) (result) },
+        Progress::Failed { reason } => html! { (badge("critical", "failed")) (reason) },
+    }
+}
+
+fn summary(view: &View<'_>, at: &str, status: &Status) -> Markup {
+    let running = status.groups.iter().filter(|group| group.phase == Phase::Running).count();
+    let connected = status.hosts.iter().filter(|host| host.state == HostState::Connected).count();
+    html! {
+        section.card {
+            header {
+                h2 { (status.cluster) " " small { (at) } }
+                div { (view.orders(at, Scope::Cluster, &status.cluster, &["maintenance", "reload"])) }
+            }
+            (out_of_date(&view.site.managers[at].contact))
+            p {
+                @if !status.managed || status.superseded { (badge("warning", "only observes")) }
+                (maintenance(status.maintenance_until))
+                (running) " of " (status.groups.len()) " groups run, "
+                (status.groups.iter().filter(|group| is_away(group)).count()) " not at home. "
+                (connected) " of " (status.hosts.len()) " hosts are connected."
+            }
+            p role="status" {
+                @if let Some(last) = status.commands.first().filter(|last| seconds(last.at) + RECENT > now()) {
+                    b { (last.what) } " " (progress(&last.progress))
+                }
+            }
+        }
+    }
+}
+
+/// What does not run, or not at home, comes first.
+fn groups(view: &View<'_>, clusters: &Clusters<'_>) -> Markup {
+    let mut rows: Vec<_> = clusters
+        .iter()
+        .flat_map(|(at, status)| status.groups.iter().map(move |group| (*at, group)))
+        .collect();
+    rows.sort_by_key(|(_, group)| (group.phase == Phase::Running, !is_away(group)));
+    let text = |(_, group): &(_, &GroupStatus)| {
+        format!(
+            "{} {} {} {}",
+            group.id,
+            word(group.phase),
+            group.home,
+            group.location.as_ref().unwrap_or(&group.home)
+        )
+    };
+    view.table("Resource groups", &["Group", "State", "Host", "Home", "Failover", ""]).of(rows, text, |(at, group)| {
+        let (tone, orders) = match group.phase {
+            Phase::Running => ("well", ["move", "stop"]),
+            Phase::Planned | Phase::Starting | Phase::Stopping | Phase::Partial => ("warning", ["start", "stop"]),
+            Phase::Stopped if group.stopped_by_operator => ("plain", ["start", "move"]),
+            _ => ("critical", ["start", "clear"]),
+        };
+        html! {
+            th { (group.id) }
+            td {
+                (badge(tone, word(group.phase))) (maintenance(group.maintenance_until))
+                @if !group.managed { (badge("warning", "unmanaged")) }
+                @for reason in &group.waits_for { div.note { (reason) } }
+            }
+            td.name {
+                (or_dash(group.location.as_ref().map(HostId::as_str))) @if is_away(group) {
+                    " " (badge("warning", "not at home"))
+                }
+            }
+            td.name { (group.home) }
+            td { (list(group.failover.iter().map(HostId::as_str))) }
+            td.orders {
+                (view.orders(at, Scope::Group, group.id.as_str(), if group.managed { &orders } else { &["manage"] }))
+            }
+        }
+    })
+}
+
+fn hosts(view: &View<'_>, clusters: &Clusters<'_>) -> Markup {
+    let mut rows: Vec<_> =
+        clusters.iter().flat_map(|cluster| cluster.1.hosts.iter().map(move |host| (cluster, host))).collect();
+    rows.sort_by_key(|(_, host)| host.state == HostState::Connected);
+    let text = |(_, host): &(_, &HostStatus)| format!("{} {}", host.id, word(host.state));
+    view.table("Hosts", &["Host", "State", "Since", "Power", "Fencing", "#Groups", ""]).of(rows, text, |((at, status), host)| {
+        let is_missed = status.groups.iter().any(|group| group.home == host.id && is_away(group));
+        let (tone, orders) = match host.state {
+            HostState::Connected if !host.active => ("well", ["activate", "power"]),
+            HostState::Connected => ("well", [if is_missed { "failback" } else { "deactivate" }, "fence"]),
+            HostState::Off => ("critical", ["maintenance", "power"]),
+            HostState::Suspect | HostState::AgentDown => ("warning", ["maintenance", "fence"]),
+            _ => ("critical", ["maintenance", "fence"]),
+        };
+        html! {
+            th { (link("/server", host.id.as_str())) }
+            td {
+                (badge(tone, word(host.state))) (maintenance(host.maintenance_until))
+                @if !host.active { (badge("warning", "deactivated")) }
+                @if host.fenced { (badge("warning", "was fenced")) }
+                @if host.state != HostState::Connected { div.note { (host.detail) } }
+            }
+            td.name { (or_dash((host.since > 0).then(|| moment(seconds(host.since))))) }
+            td { (or_dash(host.power.as_ref().map(|power| &power.said))) }
+            td { (host.fencing) }
+            td.number { (status.groups.iter().filter(|group| group.location.as_ref() == Some(&host.id)).count()) }
+            td.orders { (view.orders(at, Scope::Host, host.id.as_str(), &orders)) }
+        }
+    })
+}
+
+fn commands(view: &View<'_>, clusters: &Clusters<'_>) -> Markup {
+    let mut rows: Vec<_> = clusters.iter().flat_map(|(_, status)| &status.commands).collect();
+    rows.sort_by_key(|command| std::cmp::Reverse(command.at));
+    view.table("Commands", &["Time", "Command", "By", "Reason", "Result"]).short().of(
+        rows,
+        |command| format!("{} {}", command.what, command.by),
+        |command| {
+            html! {
+                td.name { (moment(seconds(command.at))) }
+                th { (command.what) }
+                td { (command.by) }
+                td { (or_dash(command.reason.as_ref())) }
+                td.text { (progress(&command.progress)) }
+            }
+        },
+    )
+}
+
+/// Without their parameters, among which there may be secrets.
+fn resources(view: &View<'_>, clusters: &Clusters<'_>) -> Markup {
+    let groups = clusters.iter().flat_map(|(at, status)| status.groups.iter().map(move |group| (*at, group)));
+    let mut rows: Vec<_> = groups
+        .flat_map(|(at, group)| group.resources.iter().map(move |resource| (at, &group.id, resource)))
+        .collect();
+    rows.sort_by_key(|(.., resource)| resource.failures.is_empty());
+    let table = view.table("Resources", &["Resource", "Group", "Agent", "State", "Last failure", ""]).short();
+    table.of(rows, |(_, group, resource)| format!("{group} {} {}", resource.id, resource.kind), |(at, group, resource)| {
+        let active = resource.on.iter().filter(|(_, seen)| seen.state != SeenState::Stopped);
+        html! {
+            th { (resource.id) }
+            td.name { (group) }
+            td { (resource.kind) }
+            td.name { (list(active.map(|(host, seen)| format!("{} on {host}", word(seen.state))))) }
+            td {
+                (or_dash(resource.failures.last().map(|last| format!("{} on {}: {}", last.action, last.host, last.what))))
+            }
+            td.orders {
+                (view.orders(at, Scope::Resource, resource.id.as_str(), &[if resource.stopped_by_operator {
+                    "start"
+                } else {
+                    "stop"
+                }]))
+            }
+        }
+    })
+}
+
+fn pacemaker(view: &View<'_>) -> Markup {
+    let clusters = view.site.pacemakers();
+    let mut nodes: Vec<_> = clusters.iter().flat_map(|cluster| &cluster.hosts).collect();
+    nodes.sort_by_key(|node| node.online);
+    let mut resources: Vec<_> = clusters.iter().flat_map(|cluster| &cluster.resources).collect();
+    resources.sort_by_key(|resource| !resource.failed && !resource.hosts.is_empty());
+    let kept = view.table("Kept by Pacemaker", &["Resource", "Agent", "State", "Node"]).short();
+    html! {
+        (view.table("Pacemaker's nodes", &["Node", "State"]).short().of(nodes, |node| node.name.clone(), |node| html! {
+            th { (node.name) }
+            td.text {
+                (if node.online { badge("well", "online") } else { badge("critical", "offline") })
+                @for (is, what) in [(node.unclean, "unclean"), (node.standby, "standby"), (node.maintenance, "maintenance")] {
+                    @if is { (badge("warning", what)) }
+                }
+            }
+        }))
+        (kept.of(resources, |one| format!("{} {}", one.id, one.hosts.join(" ")), |resource| html! {
+            th { (resource.id) }
+            td { (resource.agent) }
+            td {
+                @if resource.failed {
+                    (badge("critical", "failed"))
+                } @else {
+                    (badge(if resource.hosts.is_empty() { "plain" } else { "well" }, resource.role.to_lowercase()))
+                }
+                @if !resource.managed { (badge("warning", "unmanaged")) }
+            }
+            td { (list(&resource.hosts)) }
+        }))
+    }
+}

@@ -1,0 +1,117 @@
+//! What is around every page, and the pages that there are without an account.
+
+use maud::{DOCTYPE, Markup, html};
+
+use super::parts::post;
+use super::{Page, View};
+use crate::address::Address;
+use crate::alerts::word;
+use crate::auth::User;
+use crate::time;
+
+const MENU: [(&str, &str); 8] = [
+    ("/", "Dashboard"),
+    ("/heat", "Heat-maps"),
+    ("/servers", "Servers"),
+    ("/hsm", "HSM"),
+    ("/ha", "High availability"),
+    ("/jobs", "Users and jobs"),
+    ("/events", "Events"),
+    ("/alerts", "Alerts"),
+];
+
+/// A page for one person. With a revision it is live.
+pub fn whole(view: &View<'_>, user: &User, page: &Page, revision: Option<u64>) -> String {
+    let body = html! {
+        a.skip href="#main" { "Skip to the content" }
+        p #offline role="alert" {}
+        (shared(view, page, revision))
+        footer {
+            (post(user, &Address::new("/logout"), html! { (user.name) ", " (user.role) " " button { "Log out" } }))
+            p { "coordinatool " (coordinatool::VERSION) ". Times are in " (time::show(time::now(), "%Z")) "." }
+        }
+    };
+    document(&page.title, body)
+}
+
+/// What replaces the content of a live page.
+pub fn update(view: &View<'_>, page: &Page, revision: u64) -> String {
+    printable(shared(view, page, Some(revision)).0)
+}
+
+fn shared(view: &View<'_>, page: &Page, revision: Option<u64>) -> Markup {
+    let new: Vec<_> = view.alerts.iter().filter(|alert| alert.silence.is_none()).collect();
+    html! {
+        div #live data-revision=[revision] data-assets=(env!("ASSETS")) {
+            nav aria-label="Pages" {
+                b { "coordinatool" } " "
+                @for (path, title) in MENU {
+                    a href=(path) aria-current=[(path == view.address.path()).then_some("page")] {
+                        (title)
+                        @if let ("/alerts", Some(worst)) = (path, new.first()) {
+                            " " span.badge.(word(worst.severity)) { (new.len()) }
+                        }
+                    } " "
+                }
+            }
+            main #main { h1 { (page.title) } (page.content) }
+        }
+    }
+}
+
+pub fn login(address: &Address, problem: Option<&str>) -> String {
+    let body = html! {
+        main.alone {
+            h1 { "coordinatool" }
+            form.card.stack method="post" action=(address) {
+                @if let Some(problem) = problem { p.critical role="alert" { (problem) } }
+                label { "Name " input name="name" autocomplete="username" autocapitalize="none" required autofocus; }
+                label { "Password " input name="password" type="password" autocomplete="current-password" required; }
+                button.primary { "Log in" }
+            }
+        }
+    };
+    document("Log in", body)
+}
+
+pub fn problem(text: &str) -> String {
+    document(
+        "Not possible",
+        html! {
+            main.alone { h1 { "Not possible" } div.card { p { (text) } p { a href="/" { "To the dashboard" } } } }
+        },
+    )
+}
+
+fn document(title: &str, body: Markup) -> String {
+    let document = html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                title { (title) " · coordinatool" }
+                link rel="icon" href={ (env!("ASSETS")) "/icon.svg" };
+                link rel="stylesheet" href={ (env!("ASSETS")) "/style.css" };
+                script src={ (env!("ASSETS")) "/live.js" } defer {}
+            }
+            body { (body) }
+        }
+    };
+    printable(document.0)
+}
+
+/// Makes visible what a terminal would obey, or what turns the direction of text around. Our own markup has none of it.
+pub fn printable(text: String) -> String {
+    let is_hidden =
+        |c: char| c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    if !text.contains(is_hidden) {
+        return text;
+    }
+    let picture = |c: char| {
+        char::from_u32(u32::from('␀') + u32::from(c))
+            .filter(|_| c < ' ')
+            .unwrap_or(char::REPLACEMENT_CHARACTER)
+    };
+    text.chars().map(|c| if is_hidden(c) { picture(c) } else { c }).collect()
+}

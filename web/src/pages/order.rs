@@ -1,0 +1,58 @@
+//! An order before it is given: what follows from it, and the form that confirms it.
+
+use maud::html;
+
+use super::parts::{choice, post};
+use super::{Page, View};
+use crate::auth::{User, digest};
+use crate::orders::{Order, verbs};
+
+/// Of the consequences that somebody has seen.
+pub fn fingerprint(consequences: &[String]) -> String {
+    digest(&consequences.join("\n"))
+}
+
+/// Choices are links, not fields: the button does exactly what is described above it.
+pub fn page(
+    view: &View<'_>,
+    user: &User,
+    order: &Order,
+    consequences: &Result<Vec<String>, String>,
+    reason: &str,
+    problem: Option<String>,
+) -> Page {
+    let others = verbs(order.scope, user.role).map(|verb| (verb.name, verb.title));
+    let choices = order.choices.iter().map(|(value, title)| (&**value, &**title));
+    let back = html! { a.button href=(order.page()) { "Back" } };
+    let fields = html! {
+        div.card.stack {
+            @if let Some(problem) = problem { p.critical role="alert" { (problem) } }
+            p { (order.verb.meaning) }
+            @if !order.choices.is_empty() { (choice(view.address, "value", &order.value, choices)) }
+            @match consequences {
+                Err(why) => { p.critical { "Not possible: " (why) } (back) }
+                Ok(lines) => {
+                    @if !lines.is_empty() {
+                        h2 { "What follows" } ol #consequences { @for line in lines { li { (line) } } }
+                    }
+                    input type="hidden" name="seen" value=(fingerprint(lines));
+                    label { "Reason, for the history " input name="reason" value=(reason) maxlength="250"; }
+                    @if let Some(name) = order.to_type() {
+                        label {
+                            "Type " b { (name) }
+                            " to confirm " input name="typed" autocomplete="off" autocapitalize="none" required;
+                        }
+                    }
+                    p.row { button.primary.danger[order.to_type().is_some()] { "Confirm" } " " (back) }
+                }
+            }
+        }
+    };
+    let content = html! {
+        div.row {
+            (choice(&view.address.with("value", ""), "do", order.verb.name, others)) p.note { "in " (order.owner) }
+        }
+        (post(user, view.address, fields))
+    };
+    Page::new(format!("{}: {}", order.verb.title, order.name), content)
+}

@@ -1,0 +1,151 @@
+//! One target with its history, and tables of targets and their volumes.
+
+use maud::{Markup, html};
+
+use super::parts::{badge, link, list, or_dash, post, share};
+use super::{Page, View};
+use crate::address::Address;
+use crate::auth::{Role, User};
+use crate::figures::Kind;
+use crate::site::target::{State, Target};
+use crate::time::span;
+use crate::units::bytes;
+
+pub fn page(view: &View<'_>) -> Option<Page> {
+    let name = view.address.get("name");
+    let target = view.site.targets.get(name)?;
+    let figures = match target.kind {
+        Kind::Ost => ["bandwidth", "latency", "requests", "used&chart=area", "space", "objects"],
+        _ => {
+            ["each_operation&chart=area", "mdt_latency", "clients", "files&chart=area", "mdt_space", "inodes"]
+        }
+    };
+    let content = html! {
+        (view.alerts_about(|alert| alert.subject == name || alert.subject == target.server))
+        dl.card {
+            div { dt { "State" } dd { (state(target)) } }
+            div { dt { "File system" } dd { (link("/fs", &target.file_system)) } }
+            div { dt { "Server" } dd { (server(target)) } }
+            div { dt { "Standby" } dd { (standby(view, target)) } }
+            @if let Some(group) = view.site.group_of(target) {
+                div {
+                    dt { "Resource group" }
+                    dd { a href=(Address::new("/ha").with("groups", &group.id)) { (group.id) } }
+                }
+            }
+            div { dt { "Mounted on" } dd { (or_dash(target.facts.mounted_on.as_ref())) } }
+            div { dt { "Space" } dd { (share(target.space_used())) } }
+            div { dt { "Full" } dd { (forecast(view, &[target])) } }
+            div { dt { "More" } dd { a href=(Address::new("/events").with("events", name)) { "events" } } }
+        }
+        (view.widgets(name, &figures))
+        (volumes(view, &[target]))
+        @if target.state != State::Mounted && view.role == Role::Administrator {
+            p { a.button href=(Address::of("/forget", name)) { "It is gone for good…" } }
+        }
+    };
+    Some(Page::new(name, content))
+}
+
+pub fn forget(view: &View<'_>, user: &User) -> Option<Page> {
+    let target = view.site.targets.get(view.address.get("name"))?;
+    let content = html! {
+        div.card.stack {
+            p { "The page stops missing it, and sets its history aside. Nothing changes on any server." }
+            (post(user, view.address, html! { button.primary { "Forget " (target.name()) } }))
+            (post(user, &Address::of("/forget", &target.file_system), html! {
+                button { "Forget all of " (target.file_system) " that is not mounted" }
+            }))
+        }
+    };
+    Some(Page::new("Forget a target", content))
+}
+
+/// What is not well comes first.
+pub fn table(view: &View<'_>, targets: &[&Target]) -> Markup {
+    let mut targets = targets.to_vec();
+    targets.sort_by_key(|target| (target.state == State::Mounted, target.recovery().is_none()));
+    view.table("Targets", &["Target", "State", "Server", "Standby", "Device", "Space", "Inodes", "Full"]).of(
+        targets,
+        text,
+        |target| {
+            html! {
+                th { (link("/target", target.name())) }
+                td { (state(target)) }
+                td { (server(target)) }
+                td { (standby(view, target)) }
+                td.name { (or_dash(target.facts.device.as_ref())) }
+                td { (share(target.space_used())) }
+                td { (share(target.inodes_used())) }
+                td.name { (forecast(view, &[target])) }
+            }
+        },
+    )
+}
+
+/// From each target down to its disks.
+pub fn volumes(view: &View<'_>, targets: &[&Target]) -> Markup {
+    let table =
+        view.table("Volumes", &["Device", "Target", "Backend", "#Size", "Consists of", "WWID"]).short();
+    table.of(targets.iter().copied(), text, |target| {
+        let path = target.facts.device.as_deref().unwrap_or("–");
+        let storage = view.site.servers.get(&target.server).map(|server| server.storage.clone()).unwrap_or_default();
+        let (device, pool) = (storage.device(path), storage.pool(path));
+        let parts = device.iter().flat_map(|device| &device.consists_of).map(|part| {
+            let model = storage.device(&format!("/dev/{part}")).and_then(|part| part.model.as_ref());
+            html! { (part) @if let Some(model) = model { " (" (model) ")" } }
+        });
+        let size = device.map(|device| device.bytes).or(pool.and_then(|pool| pool.bytes));
+        html! {
+            th { (path) }
+            td { (link("/target", target.name())) }
+            td { (or_dash(target.facts.backend.as_ref())) }
+            td.number { (or_dash(size.or(target.facts.size_kilobytes.map(|size| size * 1024.0)).map(bytes))) }
+            td.name { @if let Some(pool) = pool { "pool " (pool.name) ", " (pool.health) } @else { (list(parts)) } }
+            td.name { (or_dash(device.and_then(|device| device.wwid.as_ref()))) }
+        }
+    })
+}
+
+pub fn forecast(view: &View<'_>, targets: &[&Target]) -> String {
+    match view.site.days_until_full(targets) {
+        Some(0 | 1) => "within two days".to_owned(),
+        Some(days) => format!("in {days} days"),
+        None => "–".to_owned(),
+    }
+}
+
+fn text(target: &&Target) -> String {
+    format!("{} {} {}", target.name(), target.server, target.facts.device.as_deref().unwrap_or(""))
+}
+
+fn server(target: &Target) -> Markup {
+    html! {
+        @if target.server.is_empty() {
+            "–"
+        } @else {
+            @if target.state != State::Mounted { "was " } (link("/server", &target.server))
+        }
+    }
+}
+
+fn standby(view: &View<'_>, target: &Target) -> Markup {
+    list(view.site.standby(target).into_iter().map(|name| link("/server", name)))
+}
+
+fn state(target: &Target) -> Markup {
+    match (target.state, target.recovery()) {
+        (State::Unmounted, _) => badge("critical", "not mounted"),
+        (State::Unknown, _) => badge("critical", "unknown"),
+        (State::Mounted, None) => badge("well", "mounted"),
+        (State::Mounted, Some(recovery)) => html! {
+            span.name {
+                (badge("warning", recovery.status.to_lowercase().replace('_', " ")))
+                @if let (Some(back), Some(all)) = (recovery.connected_clients.or(recovery.completed_clients), recovery.total_clients) {
+                    progress value=(back) max=(all) aria-hidden="true" {} " " (back) " of " (all) " clients"
+                }
+                @if let Some(left) = recovery.time_remaining { ", at most " (span(left)) }
+            }
+        },
+    }
+}

@@ -1,0 +1,51 @@
+//! Starts all parts, and runs until told to stop.
+
+use std::fs::File;
+use std::io::{self, IsTerminal};
+use std::path::Path;
+use std::sync::Arc;
+
+use rustix::fs::{FlockOperation, Mode, flock};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit, umask};
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::collect::{self, State};
+use crate::config::Config;
+use crate::files::at;
+use crate::history::History;
+use crate::http::{self, App};
+
+pub fn run(config: &Config, directory: &Path) -> io::Result<()> {
+    tracing_subscriber::fmt()
+        .with_writer(io::stderr)
+        .with_ansi(io::stderr().is_terminal())
+        .with_target(false)
+        .without_time()
+        .init();
+    // Better started anew than showing, for ever, what a task that has died knew last.
+    coordinatool::system::logging::exit_on_panic();
+    umask(Mode::RWXG | Mode::RWXO);
+    // Each target has an open file.
+    let files = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
+
+    let history = Arc::new(History::open(directory)?);
+    let lock = File::open(directory.join("history")).map_err(at(directory))?;
+    flock(&lock, FlockOperation::NonBlockingLockExclusive)
+        .map_err(|_| at(directory)("another page uses it"))?;
+    let state = Arc::new(State::open(directory)?);
+
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let result = runtime.block_on(async {
+        let mut stop = signal(SignalKind::terminate())?;
+        let apis = collect::start(config, &state, &history)?;
+        http::listen(config, directory, App::new(config, directory, state, history, apis)?).await?;
+        // Without a service manager nobody wants to know.
+        let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
+        stop.recv().await;
+        Ok(())
+    });
+    // A name that is being looked up is not waited for.
+    runtime.shutdown_background();
+    result
+}

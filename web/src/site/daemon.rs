@@ -1,0 +1,43 @@
+//! The HSM daemon of a file system.
+
+use std::sync::Arc;
+
+use coordinatool::ops::{DeadLetter, Mover, Status};
+
+use super::Contact;
+use crate::figures::Kind;
+
+#[derive(Debug, Clone, Default)]
+pub struct Daemon {
+    pub contact: Contact,
+    /// What it said last.
+    pub status: Option<Arc<Status>>,
+    /// Oldest first.
+    pub failed: Arc<[DeadLetter]>,
+}
+
+/// The figures of [`Kind::Hsm`], with rates since an earlier status.
+pub fn values(status: &Status, before: Option<&Status>) -> Vec<f32> {
+    let before = before.filter(|before| before.started == status.started && before.now < status.now);
+    let rate = |grown: u64| Some(grown as f64 * 1e9 / status.now.abs_diff(before?.now) as f64);
+    let bytes = |mover: &Mover| mover.bytes.iter().map(|count| count.bytes).sum::<u64>();
+    // Mover by mover: one that is forgotten takes its count along.
+    let moved = |mover: &Mover| {
+        bytes(mover).checked_sub(before?.movers.iter().find(|known| known.id == mover.id).map_or(0, bytes))
+    };
+    Kind::Hsm.values(|name| match name {
+        "hsm_waiting" => Some(status.queued.sum() as f64),
+        "hsm_running" => Some(status.running.sum() as f64),
+        "hsm_ended" => rate(status.done.sum().checked_sub(before?.done.sum())?),
+        // Sizes are known with `count_bytes on`.
+        "hsm_bytes" if status.movers.iter().all(|mover| mover.bytes.is_empty()) => None,
+        "hsm_bytes" => rate(status.movers.iter().filter_map(moved).sum()),
+        "hsm_oldest" => Some(oldest(status).unwrap_or(0) as f64),
+        _ => Some(status.dead_letters as f64),
+    })
+}
+
+/// For how many seconds the oldest request has waited.
+pub fn oldest(status: &Status) -> Option<u64> {
+    status.top.classes.iter().filter_map(|class| class.load.oldest_ms).max().map(|age| age / 1000)
+}

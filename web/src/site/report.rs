@@ -1,0 +1,178 @@
+//! What an observer answers at `/api/v1/observer` (`docs/observer.md`), as far as it is shown.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+#[derive(Debug, Deserialize)]
+pub struct Report<'a> {
+    #[serde(borrow)]
+    pub sources: BTreeMap<String, Source<'a>>,
+}
+
+#[derive(Debug, Deserialize)]
+pub struct Source<'a> {
+    pub age_seconds: Option<f64>,
+    pub uptime_ms: Option<u64>,
+    pub reading_seconds: Option<f64>,
+    pub problem: Option<String>,
+    /// Parsed only when they are new.
+    #[serde(borrow)]
+    pub facts: Option<&'a RawValue>,
+}
+
+/// What the facts of any source may have.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Problems {
+    pub problems: Vec<String>,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+pub struct Host {
+    pub version: Option<String>,
+    pub health: Option<Health>,
+    pub load: Option<f64>,
+    /// Busy ones, and all.
+    pub cpu_ticks: Option<[u64; 2]>,
+    pub memory_used: Option<f64>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub struct Health {
+    pub state: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Targets {
+    pub targets: Vec<Target>,
+    pub mgs_of: Vec<String>,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+pub struct Target {
+    pub name: String,
+    pub backend: Option<String>,
+    pub device: Option<String>,
+    pub mounted_on: Option<String>,
+    pub size_kilobytes: Option<f64>,
+    pub available_kilobytes: Option<f64>,
+    pub inodes: Option<f64>,
+    pub free_inodes: Option<f64>,
+    pub evictions: Option<u64>,
+    /// Samples and their sum. What has not happened yet is not there.
+    pub operations: Option<BTreeMap<String, [u64; 2]>>,
+    pub recovery: Option<Recovery>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub struct Recovery {
+    pub status: String,
+    pub time_remaining: Option<u64>,
+    pub connected_clients: Option<u64>,
+    pub completed_clients: Option<u64>,
+    pub total_clients: Option<u64>,
+}
+
+/// The sources `jobs` and `clients`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Busiest {
+    pub targets: Vec<BusiestOfTarget>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct BusiestOfTarget {
+    pub target: String,
+    pub clients: Option<f64>,
+    pub busiest: Vec<Counters>,
+}
+
+#[derive(Debug, Deserialize)]
+pub struct Counters {
+    pub id: String,
+    pub operations: u64,
+    pub read_bytes: u64,
+    pub write_bytes: u64,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Network {
+    pub interfaces: Vec<Interface>,
+}
+
+#[derive(Debug, Deserialize)]
+pub struct Interface {
+    pub nid: String,
+    pub status: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Storage {
+    pub devices: Vec<Device>,
+    pub pools: Vec<Pool>,
+}
+
+#[derive(Debug, Deserialize)]
+pub struct Device {
+    pub name: String,
+    pub mapped_as: Option<String>,
+    pub bytes: f64,
+    pub model: Option<String>,
+    pub wwid: Option<String>,
+    pub consists_of: Vec<String>,
+}
+
+#[derive(Debug, Deserialize)]
+pub struct Pool {
+    pub name: String,
+    pub bytes: Option<f64>,
+    pub health: String,
+}
+
+impl Storage {
+    /// The block device of a path below `/dev`.
+    pub fn device(&self, path: &str) -> Option<&Device> {
+        let is_it = |device: &&Device| {
+            device.mapped_as.as_deref() == Some(path) || path.strip_prefix("/dev/") == Some(&device.name)
+        };
+        self.devices.iter().find(is_it)
+    }
+
+    /// The ZFS pool of a dataset.
+    pub fn pool(&self, dataset: &str) -> Option<&Pool> {
+        self.pools.iter().find(|pool| dataset.split('/').next() == Some(&pool.name))
+    }
+}
+
+/// What `crm_mon` says.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Pacemaker {
+    pub hosts: Vec<PacemakerHost>,
+    pub resources: Vec<PacemakerResource>,
+}
+
+#[derive(Debug, Deserialize)]
+pub struct PacemakerHost {
+    pub name: String,
+    pub online: bool,
+    pub standby: bool,
+    pub maintenance: bool,
+    pub unclean: bool,
+}
+
+#[derive(Debug, Deserialize)]
+pub struct PacemakerResource {
+    pub id: String,
+    pub agent: String,
+    pub role: String,
+    pub managed: bool,
+    pub failed: bool,
+    pub hosts: Vec<String>,
+}

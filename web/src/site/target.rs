@@ -1,0 +1,129 @@
+//! An MDT or OST, and how its figures follow from two readings.
+
+use std::collections::BTreeMap;
+
+use super::report::{self, Recovery};
+use crate::figures::{Combine, Kind};
+
+/// A target as a server told of it last.
+#[derive(Debug, Clone)]
+pub struct Target {
+    pub kind: Kind,
+    pub file_system: String,
+    /// Empty if no server has told of it since the page was started.
+    pub server: String,
+    /// When that server read it first, and last.
+    pub since: u64,
+    pub read_at: u64,
+    pub state: State,
+    pub facts: report::Target,
+    /// [`Kind::values`]
+    pub values: Vec<f32>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum State {
+    Mounted,
+    /// Its server says that it has it no more.
+    Unmounted,
+    /// Its server says nothing.
+    Unknown,
+}
+
+/// Kind and file system of `testfs0-OST0001`. Lustre allows letters, digits, `_` and `-` (`parse_opts`, lustre/utils/mkfs_lustre.c).
+pub fn split_name(name: &str) -> Option<(Kind, &str)> {
+    let is_plain =
+        name.len() <= 64 && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
+    let (file_system, last) = name.rsplit_once('-').filter(|_| is_plain)?;
+    Some(([Kind::Ost, Kind::Mdt].into_iter().find(|kind| last.starts_with(kind.name()))?, file_system))
+}
+
+impl Target {
+    /// Without a server and without figures. `None` for what is neither MDT nor OST.
+    pub fn new(facts: report::Target) -> Option<Self> {
+        let (kind, file_system) = split_name(&facts.name)?;
+        let (file_system, values) = (file_system.to_owned(), kind.values(|_| None));
+        Some(Self {
+            kind,
+            file_system,
+            server: String::new(),
+            since: 0,
+            read_at: 0,
+            state: State::Unknown,
+            facts,
+            values,
+        })
+    }
+
+    /// Sets the figures. `before` is what the same server read so many seconds earlier.
+    pub fn measure(&mut self, before: Option<(&Self, f64)>, clients: Option<f64>) {
+        let rates = before.and_then(|(before, seconds)| rates(&before.facts, &self.facts, seconds));
+        let sum = |is_meant: &dyn Fn(&str) -> bool, part: usize| {
+            let meant = rates.as_ref()?.iter().filter(|(name, _)| is_meant(name));
+            Some(meant.fold(0.0, |sum, (_, rate)| sum + rate[part]))
+        };
+        let mean_time = |is_meant: &dyn Fn(&str) -> bool| Some(sum(is_meant, 1)? / sum(is_meant, 0)?);
+        // Transfers are counted once more by size, and renames by kind (`mdt_stats`, lustre/mdt/mdt_lproc.c).
+        let is_operation =
+            |name: &str| !name.ends_with("_bytes") && (name == "rename" || !name.contains("rename"));
+        self.values = self.kind.values(|figure| match figure {
+            "read" => sum(&|name| name == "read_bytes", 1),
+            "write" => sum(&|name| name == "write_bytes", 1),
+            "requests" => sum(&|name| name.ends_with("_bytes"), 0),
+            "latency" => mean_time(&|name| name == "read" || name == "write"),
+            "operations" => sum(&is_operation, 0),
+            "mdt_latency" => mean_time(&is_operation).filter(|time| *time > 0.0),
+            "used" => Some((self.facts.size_kilobytes? - self.facts.available_kilobytes?) * 1024.0),
+            "files" => Some(self.facts.inodes? - self.facts.free_inodes?),
+            "space" | "mdt_space" => self.space_used(),
+            "objects" | "inodes" => self.inodes_used(),
+            "clients" => clients,
+            operation => sum(&|name| name == operation, 0),
+        });
+    }
+
+    pub fn name(&self) -> &str {
+        &self.facts.name
+    }
+
+    /// NaN if it is not known.
+    pub fn figure(&self, name: &str) -> f32 {
+        self.kind.column(name).map_or(f32::NAN, |column| self.values[column])
+    }
+
+    /// From 0 to 1; what is reserved counts as used.
+    pub fn space_used(&self) -> Option<f64> {
+        Some(1.0 - self.facts.available_kilobytes? / self.facts.size_kilobytes.filter(|size| *size > 0.0)?)
+    }
+
+    /// From 0 to 1.
+    pub fn inodes_used(&self) -> Option<f64> {
+        Some(1.0 - self.facts.free_inodes? / self.facts.inodes.filter(|inodes| *inodes > 0.0)?)
+    }
+
+    /// Its recovery, while clients have to wait for it.
+    pub fn recovery(&self) -> Option<&Recovery> {
+        let recovery = self.facts.recovery.as_ref().filter(|_| self.state == State::Mounted);
+        recovery.filter(|recovery| !["COMPLETE", "INACTIVE", ""].contains(&&*recovery.status))
+    }
+}
+
+/// A figure of some targets together.
+pub fn total(targets: &[&Target], figure: &str) -> f32 {
+    Combine::Sum.of(targets.iter().map(|target| target.figure(figure)))
+}
+
+/// Growth of all counters in a second. `None` if one has shrunk: then the target was mounted anew, or they were cleared.
+fn rates<'a>(
+    before: &report::Target,
+    now: &'a report::Target,
+    seconds: f64,
+) -> Option<BTreeMap<&'a str, [f64; 2]>> {
+    let before = before.operations.as_ref()?;
+    let rate = |(name, now): (&'a String, &[u64; 2])| {
+        let before = before.get(name).unwrap_or(&[0; 2]);
+        let grown = [now[0].checked_sub(before[0])?, now[1].checked_sub(before[1])?];
+        Some((name.as_str(), grown.map(|grown| grown as f64 / seconds)))
+    };
+    now.operations.as_ref()?.iter().map(rate).collect()
+}

@@ -1,0 +1,225 @@
+//! Chromium, driven by WebDriver (W3C).
+
+use std::path::Path;
+use std::process::Command;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use harness::{Process, TestDirectory, Value, json};
+
+use super::page::{PASSWORD, Page};
+use super::{curl, logged, spawn, wait};
+
+const TAB: &str = "\u{e004}";
+const ENTER: &str = "\u{e007}";
+/// JavaScript for the element of the XPath that is the first argument.
+const FIND: &str = "document.evaluate(arguments[0], document, null, 9).singleNodeValue";
+
+/// What a person uses.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Input {
+    Mouse,
+    Keyboard,
+}
+
+pub struct Browser {
+    session: String,
+    site: String,
+    input: Input,
+    _driver: Process,
+    directory: TestDirectory,
+}
+
+impl Browser {
+    pub fn start(page: &Page, input: Input) -> Self {
+        let directory = TestDirectory::new("browser");
+        let mut command = Command::new("chromedriver");
+        command.arg("--port=0").env("TMPDIR", directory.path());
+        let mut driver = spawn("chromedriver (package chromium-driver)", command, directory.path());
+        let session =
+            format!("http://127.0.0.1:{}/session", logged(&mut driver, "successfully on port ", "."));
+        let mut browser = Self { session, site: page.url.clone(), input, _driver: driver, directory };
+        let mut arguments = vec![
+            "--headless",
+            "--disable-gpu",
+            "--disable-dev-shm-usage",
+            "--disable-component-update",
+            "--no-proxy-server",
+            "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+            "--window-size=1440,1000",
+        ];
+        arguments.extend(rustix::process::geteuid().is_root().then_some("--no-sandbox"));
+        let wanted = json!({"acceptInsecureCerts": true, "goog:chromeOptions": {"args": arguments}});
+        let id = browser.call("", json!({"capabilities": {"alwaysMatch": wanted}}))["sessionId"].take();
+        browser.session += &format!("/{}", id.as_str().unwrap());
+        browser
+    }
+
+    fn try_call(&self, path: &str, body: &Value) -> Result<Value, Value> {
+        let output =
+            curl().args(["-d", &body.to_string(), &format!("{}{path}", self.session)]).output().unwrap();
+        let value = serde_json::from_slice::<Value>(&output.stdout).unwrap()["value"].take();
+        if value["error"].is_null() { Ok(value) } else { Err(value["message"].clone()) }
+    }
+
+    pub fn call(&self, path: &str, body: Value) -> Value {
+        self.try_call(path, &body).unwrap()
+    }
+
+    /// The value of an expression; null while the page is being left.
+    pub fn eval(&self, expression: &str, argument: &str) -> Value {
+        self.try_call("/execute/sync", &json!({"script": format!("return {expression}"), "args": [argument]}))
+            .unwrap_or_default()
+    }
+
+    pub fn open(&self, path: &str) {
+        self.call("/url", json!({"url": format!("{}{path}", self.site)}));
+    }
+
+    pub fn address(&self) -> String {
+        self.eval("location.pathname + location.search", "").as_str().unwrap_or("").to_owned()
+    }
+
+    /// Follows a link that needs a login.
+    pub fn log_in(&self, name: &str, path: &str) {
+        self.open(path);
+        self.fill("name", name);
+        self.fill("password", PASSWORD);
+        self.press("Log in");
+    }
+
+    /// With single blanks for all white space.
+    pub fn text(&self, selector: &str) -> String {
+        let text = self.eval(
+            "[...document.querySelectorAll(arguments[0])].map(one => one.innerText).join(' ')",
+            selector,
+        );
+        text.as_str().unwrap_or("").split_whitespace().collect::<Vec<_>>().join(" ")
+    }
+
+    /// Waits until a part of the page has a text.
+    #[track_caller]
+    pub fn sees(&self, selector: &str, text: &str) {
+        let seen = harness::poll(harness::patience(), || self.text(selector).contains(text).then_some(()));
+        assert!(seen.is_some(), "no {text:?} in {selector} at {}: {}", self.address(), self.text("body"));
+    }
+
+    fn keys(&self, keys: &str) {
+        let strokes: Vec<_> = keys
+            .chars()
+            .flat_map(|key| ["keyDown", "keyUp"].map(|kind| json!({"type": kind, "value": key})))
+            .collect();
+        self.call("/actions", json!({"actions": [{"type": "key", "id": "keys", "actions": strokes}]}));
+    }
+
+    /// Clicks on an element, or goes there with the tab key.
+    #[track_caller]
+    fn reach(&self, xpath: &str, input: Input) {
+        wait(xpath, || match input {
+            Input::Mouse => {
+                let element = self.try_call("/element", &json!({"using": "xpath", "value": xpath})).ok()?;
+                self.try_call(
+                    &format!("/element/{}/click", element.as_object()?.values().next()?.as_str()?),
+                    &json!({}),
+                )
+                .ok()
+                .map(drop)
+            }
+            Input::Keyboard => (0..20).find_map(|_| {
+                if self.eval(&format!("document.activeElement === {FIND}"), xpath) == true {
+                    return Some(());
+                }
+                self.keys(TAB);
+                None
+            }),
+        });
+    }
+
+    /// Uses the first link or button of that name, and waits for the next page.
+    #[track_caller]
+    pub fn press(&self, name: &str) {
+        self.eval("window.left = true", "");
+        self.reach(
+            &format!(r#"(//a|//button[not(@disabled)])[normalize-space()="{name}" or @aria-label="{name}"]"#),
+            self.input,
+        );
+        if self.input == Input::Keyboard {
+            self.keys(ENTER);
+        }
+        wait(name, || (self.eval("!window.left && document.readyState", "") == "complete").then_some(()));
+    }
+
+    #[track_caller]
+    pub fn fill(&self, field: &str, text: &str) {
+        self.reach(&format!("//input[@name='{field}']"), self.input);
+        self.keys(text);
+    }
+
+    /// Chooses the option that begins with a word.
+    #[track_caller]
+    pub fn choose(&self, field: &str, word: &str) {
+        if self.input == Input::Mouse {
+            return self
+                .reach(&format!("//select[@name='{field}']//option[starts-with(., '{word}')]"), self.input);
+        }
+        self.reach(&format!("//select[@name='{field}']"), self.input);
+        self.keys(word);
+    }
+
+    /// Points at a place of an element, in parts of its width and height; and presses there to let go at another part of its width.
+    pub fn point(&self, selector: &str, [x, y]: [f64; 2], release: Option<f64>) {
+        let area = self.eval("document.querySelector(arguments[0]).getBoundingClientRect()", selector);
+        let [left, top, width, height] =
+            ["left", "top", "width", "height"].map(|side| area[side].as_f64().unwrap());
+        let to = |x: f64| json!({"type": "pointerMove", "x": (left + x * width) as u32, "y": (top + y * height) as u32});
+        let button = |kind| json!({"type": kind, "button": 0});
+        let mut steps = vec![to(x)];
+        steps.extend(release.into_iter().flat_map(|x| [button("pointerDown"), to(x), button("pointerUp")]));
+        self.call("/actions", json!({"actions": [{"type": "pointer", "id": "mouse", "actions": steps}]}));
+    }
+
+    fn devtools(&self, command: &str, parameters: Value) -> Value {
+        self.call("/goog/cdp/execute", json!({"cmd": command, "params": parameters}))
+    }
+
+    /// A screen of this size, and `light` or `dark`.
+    pub fn screen(&self, width: u64, height: u64, scheme: &str) {
+        self.devtools(
+            "Emulation.setDeviceMetricsOverride",
+            json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false}),
+        );
+        self.devtools(
+            "Emulation.setEmulatedMedia",
+            json!({"features": [{"name": "prefers-color-scheme", "value": scheme}]}),
+        );
+    }
+
+    /// Saves a picture of the whole page.
+    pub fn shoot(&self, path: &Path, width: u64, scheme: &str) {
+        self.screen(width, 600, scheme);
+        self.screen(
+            width,
+            self.eval("document.documentElement.scrollHeight", "").as_u64().unwrap() + 1,
+            scheme,
+        );
+        let picture = self.devtools("Page.captureScreenshot", json!({}));
+        std::fs::write(path, BASE64_STANDARD.decode(picture["data"].as_str().unwrap()).unwrap()).unwrap();
+    }
+
+    /// Errors of scripts, and what the content security policy has refused.
+    pub fn complaints(&self) -> Vec<Value> {
+        let log = self.call("/se/log", json!({"type": "browser"}));
+        log.as_array()
+            .unwrap()
+            .iter()
+            .filter(|entry| entry["level"] == "SEVERE" && entry["source"] != "network")
+            .cloned()
+            .collect()
+    }
+}
+
+impl Drop for Browser {
+    fn drop(&mut self) {
+        let _ = curl().args(["-X", "DELETE", &self.session]).output();
+        harness::kill_processes_of(self.directory.path());
+    }
+}

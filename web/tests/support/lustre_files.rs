@@ -1,0 +1,193 @@
+//! The files of Lustre servers, with made-up figures that move, in the forms of `observer/tests/data/busy.txt`.
+
+use std::fs;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::path::{Path, PathBuf};
+
+use coordinatool_web::figures::Kind;
+
+pub const SLOW_OST: &str = "scratch-OST0007";
+/// Of a target, in bytes.
+const SIZE: f64 = (120_u64 << 40) as f64;
+const INODES: f64 = 4e8;
+const CLIENTS: usize = 24;
+/// Seconds that a recovery takes.
+const RECOVERY: u64 = 30;
+const OPERATIONS: [(&str, f64); 6] =
+    [("open", 0.22), ("close", 0.22), ("getattr", 0.38), ("setattr", 0.1), ("unlink", 0.06), ("mkdir", 0.02)];
+
+/// Whole, as the kernel gives it.
+pub fn write(path: PathBuf, text: impl std::fmt::Display) {
+    if harness::demo::is_ending() {
+        return;
+    }
+    fs::create_dir_all(path.parent().unwrap()).unwrap();
+    fs::write(path.with_extension("new"), format!("{text}\n")).unwrap();
+    fs::rename(path.with_extension("new"), path).unwrap();
+}
+
+/// From 0 to 1, the same for the same.
+fn noise(of: impl std::hash::Hash) -> f64 {
+    (BuildHasherDefault::<DefaultHasher>::new().hash_one(of) % 1000) as f64 / 1000.0
+}
+
+/// From 0 to 1: the day's wave, and jobs that come and go.
+pub fn load(name: &str, at: u64) -> f64 {
+    0.25 + 0.15 * (at as f64 / 13_751.0).sin()
+        + 0.35 * noise((name, at / 700)).powi(2)
+        + 0.15 * noise((name, at / 130))
+}
+
+pub struct Target {
+    pub name: String,
+    pub kind: Kind,
+    /// The root of its server's files, and since when it is there.
+    mounted: Option<(PathBuf, u64)>,
+    /// Bytes read, bytes written, operations, and their time.
+    counted: [f64; 4],
+    created: u64,
+}
+
+impl Target {
+    pub fn new(name: String, now: u64) -> Self {
+        Self {
+            kind: if name.contains("-OST") { Kind::Ost } else { Kind::Mdt },
+            name,
+            mounted: None,
+            counted: [0.0; 4],
+            created: now,
+        }
+    }
+
+    /// By the name that the page has for it.
+    pub fn figure(&self, figure: &str, at: u64) -> f64 {
+        let slowness = if self.name == SLOW_OST { 6.0 } else { 1.0 };
+        let load = |shift| load(&self.name[..7], at + shift) * (0.85 + 0.3 * noise((&self.name, at / 20)));
+        match figure {
+            "read" => load(0) * 2.4e9 / slowness,
+            "write" => load(5000) * 1.5e9 / slowness,
+            "requests" => (self.figure("read", at) + self.figure("write", at)) / 4e6,
+            "latency" => (1500.0 + 5000.0 * load(0)) * slowness,
+            "operations" => load(900) * 40_000.0,
+            "mdt_latency" => 90.0 + 200.0 * load(900),
+            "space" => {
+                0.4 + 0.2 * noise(&self.name[..7])
+                    + 0.15 * noise(&self.name)
+                    + (at as f64 - self.created as f64) / 3e7
+            }
+            "used" => self.figure("space", at) * SIZE,
+            "mdt_space" | "objects" | "inodes" => 0.2,
+            "files" => 0.2 * INODES,
+            "clients" => CLIENTS as f64,
+            _ => OPERATIONS
+                .iter()
+                .find(|one| one.0 == figure)
+                .map_or(0.0, |one| one.1 * self.figure("operations", at)),
+        }
+    }
+
+    /// Of its disk, and of what clients talk to.
+    fn directories(&self, root: &Path) -> [PathBuf; 2] {
+        ["osd-ldiskfs", if self.kind == Kind::Ost { "obdfilter" } else { "mdt" }]
+            .map(|kind| root.join("sys/fs/lustre").join(kind).join(&self.name))
+    }
+
+    /// A server sees its multipath device.
+    pub fn attach(&self, root: &Path, number: usize) {
+        let device = root.join(format!("sys/block/dm-{number}"));
+        write(device.join("size"), SIZE / 512.0);
+        write(device.join("dm/name"), self.name.to_lowercase());
+        write(device.join("dm/uuid"), format!("mpath-3600a098000f6{number:08x}"));
+        (0..2).for_each(|path| write(device.join(format!("slaves/nvme{path}n{}", number + 1)), ""));
+    }
+
+    /// Mounts it on this server and no other, or nowhere.
+    pub fn place(&mut self, root: Option<PathBuf>, now: u64) {
+        if self.mounted.as_ref().map(|(root, _)| root) == root.as_ref() {
+            return;
+        }
+        let old = self.mounted.take();
+        old.iter()
+            .flat_map(|(root, _)| self.directories(root))
+            .for_each(|directory| fs::remove_dir_all(directory).unwrap());
+        let Some(root) = root else { return };
+        let has_moved = std::mem::take(&mut self.counted) != [0.0; 4];
+        let [disk, service] = self.directories(&root);
+        let used = self.figure(if self.kind == Kind::Ost { "space" } else { "mdt_space" }, now);
+        for (file, value) in [
+            ("kbytestotal", SIZE / 1024.0),
+            ("kbytesavail", SIZE / 1024.0 * (1.0 - used)),
+            ("filestotal", INODES),
+            ("filesfree", 0.8 * INODES),
+        ] {
+            write(disk.join(file), value as u64);
+        }
+        write(disk.join("mntdev"), format!("/dev/mapper/{}", self.name.to_lowercase()));
+        write(service.join("eviction_count"), u8::from(has_moved));
+        if self.kind == Kind::Mdt {
+            (1..=CLIENTS)
+                .for_each(|client| write(service.join(format!("exports/10.1.0.{client}@o2ib/uuid")), client));
+        }
+        if self.name.ends_with("MDT0000") {
+            write(root.join("sys/fs/lustre/mgs/MGS/live").join(&self.name[..7]), "");
+        }
+        self.mounted = Some((root, if has_moved { now } else { 0 }));
+    }
+
+    /// Counts what happens in some seconds.
+    pub fn work(&mut self, now: u64, seconds: f64, jobs: &[&str]) {
+        let Some((root, since)) = &self.mounted else { return };
+        let [_, service] = self.directories(root);
+        let [count, time] =
+            if self.kind == Kind::Ost { ["requests", "latency"] } else { ["operations", "mdt_latency"] };
+        let [read, written, count, time] =
+            ["read", "write", count, time].map(|figure| self.figure(figure, now));
+        self.counted
+            .iter_mut()
+            .zip([read, written, count, count * time])
+            .for_each(|(counted, rate)| *counted += rate * seconds);
+        let stats = |part| {
+            self.lines(part, |name, samples, unit, sum| {
+                format!("{name} {samples} samples [{unit}] 1 1 {sum} 1")
+            })
+        };
+        write(service.join(if self.kind == Kind::Ost { "stats" } else { "md_stats" }), stats(1.0));
+        if *since > 0 {
+            let (left, back) =
+                (RECOVERY.saturating_sub(now - since), (now - since) * CLIENTS as u64 / RECOVERY);
+            let recovering =
+                format!("status: RECOVERING\ntime_remaining: {left}\nconnected_clients: {back}/{CLIENTS}");
+            write(service.join("recovery_status"), if left > 0 { &recovering } else { "status: COMPLETE" });
+        }
+        if self.name.ends_with("0000") {
+            let mut text = "job_stats:".to_owned();
+            for (client, job) in (1..).zip(jobs) {
+                let part = noise((job, &self.name)).powi(2) / 3.0;
+                text += &format!("\n- job_id: {job}\n");
+                text += &self.lines(part, |name, samples, unit, sum| {
+                    format!("  {name}: {{ samples: {samples}, unit: {unit}, min: 1, max: 1, sum: {sum} }}")
+                });
+                write(service.join(format!("exports/10.1.0.{client}@o2ib/stats")), stats(part));
+            }
+            write(service.join("job_stats"), text);
+        }
+    }
+
+    /// A part of what was counted.
+    fn lines(&self, part: f64, line: impl Fn(&str, u64, &str, u64) -> String) -> String {
+        let [read, written, count, time] = self.counted.map(|counted| counted * part);
+        let lines = match self.kind {
+            Kind::Ost => vec![
+                ("read_bytes", read / 4e6, "bytes", read),
+                ("write_bytes", written / 4e6, "bytes", written),
+                ("read", count, "usecs", time),
+            ],
+            _ => OPERATIONS.map(|(name, part)| (name, count * part, "usecs", time * part)).into(),
+        };
+        lines
+            .into_iter()
+            .map(|(name, samples, unit, sum)| line(name, samples as u64, unit, sum as u64))
+            .collect::<Vec<_>>()
+            .join("\n")
+    }
+}
