@@ -39,6 +39,9 @@ struct Which {
     /// Run each seed once only, without checking that it repeats.
     #[arg(long)]
     once: bool,
+    /// Check only of every Nth seed that it repeats.
+    #[arg(long, default_value_t = 1)]
+    twice: u64,
     /// Go on after a failure, and list all seeds that fail.
     #[arg(long)]
     all: bool,
@@ -48,6 +51,10 @@ struct Which {
 }
 
 impl Which {
+    fn is_run_once(&self, seed: u64) -> bool {
+        self.once || !seed.is_multiple_of(self.twice.max(1))
+    }
+
     fn seeds(&self) -> Seeds {
         Seeds {
             first: self.seed,
@@ -64,9 +71,6 @@ enum What {
     Hsm {
         #[command(flatten)]
         which: Which,
-        /// Check only of every Nth seed that it repeats.
-        #[arg(long, default_value_t = 1)]
-        twice: u64,
     },
     /// High availability: manager, agents, hosts, fence devices, operators.
     Ha {
@@ -82,14 +86,13 @@ fn default_jobs() -> u64 {
 /// Runs the program.
 pub fn main() -> ExitCode {
     match Args::parse().what {
-        What::Hsm { which, twice } => {
-            let Which { trace, once, .. } = which;
+        What::Hsm { which } => {
+            let trace = which.trace;
             if trace {
                 show_logs();
             }
             let run = which.seeds();
-            let again = |seed: u64| !once && seed.is_multiple_of(twice.max(1));
-            let results = run.run(|seed| check_seed(seed, trace, !again(seed)));
+            let results = run.run(|seed| check_seed(seed, trace, which.is_run_once(seed)));
             conclude("hsm", &run, &results, |results| {
                 let mut total = Report::default();
                 results.for_each(|report| total.add(report));
@@ -97,9 +100,9 @@ pub fn main() -> ExitCode {
             })
         }
         What::Ha { which } => {
-            let Which { trace, once, .. } = which;
+            let trace = which.trace;
             let run = which.seeds();
-            let results = run.run(|seed| check_ha_seed(seed, trace, once));
+            let results = run.run(|seed| check_ha_seed(seed, trace, which.is_run_once(seed)));
             conclude("ha", &run, &results, |results| {
                 let mut total = ha::Report::default();
                 results.for_each(|report| total.add(report));

@@ -1,0 +1,17 @@
+#!/bin/bash
+# Both simulators over fixed seeds; every tenth is run again, and must repeat. A change that is not meant to change behaviour
+# leaves the fingerprints as they are. One that is meant to puts the new ones here.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+check() { # SIMULATOR SEEDS FINGERPRINT
+	local report status=0
+	# The profile `sim` is built in a quarter of the time, and checks itself as it runs.
+	report=$(cargo run --profile sim -p coordinatool-sim -- "$1" --seeds "$2" --twice 10) || status=$?
+	echo "$report"
+	((status == 0)) || exit "$status"
+	grep -q "^fingerprint *$3\$" <<<"$report" || { echo "$0: $1 behaves differently: its fingerprint was $3" >&2; exit 1; }
+}
+
+check hsm 20000 0xdf43c88f116ae4dc
+check ha 10000 0x40f14b06fcfca081
