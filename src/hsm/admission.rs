@@ -2,14 +2,14 @@
 
 use super::Coordinator;
 use super::action::{Action, ActionItem};
+use super::dispatch::priorities::Rank;
+use super::dispatch::tapes::PENDING;
 use super::effect::{Effect, Effects, Reply, StoreOp};
 use super::event::{ConnId, Queue};
-use super::feed::RequestChange;
-use super::index::NIL;
-use super::priorities::Rank;
-use super::requests::{ENDED_BEFORE, Handle, Kind, LISTED, RECOVERED, REDELIVERED, STORED, State};
-use super::tapes::PENDING;
+use super::table::index::NIL;
+use super::table::requests::{ENDED_BEFORE, Handle, Kind, LISTED, RECOVERED, REDELIVERED, STORED, State};
 use super::time::Mono;
+use super::views::feed::RequestChange;
 
 /// What came of a request that was handed in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

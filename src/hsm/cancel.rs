@@ -6,8 +6,8 @@
 use super::Coordinator;
 use super::action::ActionItem;
 use super::effect::Effects;
-use super::requests::{CANCELLING, Handle, Kind, State};
-use super::verdict::EALREADY;
+use super::mdt::dispatch_rules::EALREADY;
+use super::table::requests::{CANCELLING, Handle, Kind, State};
 use super::views::Outcome;
 
 /// `errno` values that mean something here.

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-pub use super::bucket::Rate;
-pub use super::limits::{Limit, Limits};
-pub use super::locations::{HostRule, Locating};
-pub use super::priorities::{Lane, Priorities};
-pub use super::quarantine::QuarantineConfig;
-pub use super::shares::ShareBy;
-pub use super::tapes::TapeRules;
+pub use super::dispatch::bucket::Rate;
+pub use super::dispatch::fair_share::ShareBy;
+pub use super::dispatch::limits::{Limit, Limits};
+pub use super::dispatch::locations::{HostRule, Locating};
+pub use super::dispatch::priorities::{Lane, Priorities};
+pub use super::dispatch::tapes::TapeRules;
+pub use super::movers::quarantine::QuarantineConfig;
 
 /// Configuration of the coordinator's core, already checked.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use super::action::{ActionItem, RequestKey};
 use super::event::ConnId;
-use super::lustre_call::LustreCall;
+use super::mdt::lustre_call::LustreCall;
 use super::operator::{AskId, OperatorReply};
 
 /// What one call of [`super::Coordinator::handle`] asks for.

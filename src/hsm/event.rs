@@ -3,7 +3,7 @@
 use lustreapi_sys::Fid;
 
 use super::action::{ActionItem, RequestKey};
-use super::lustre_call::LustreAnswer;
+use super::mdt::lustre_call::LustreAnswer;
 use super::operator::{AskId, Order};
 
 /// One TCP connection. The shell never uses a number twice.
@@ -87,7 +87,7 @@ pub enum Event {
         /// Chosen by the shell, once for each listing.
         ask: AskId,
         /// Which step.
-        step: super::reconcile::Reconcile,
+        step: super::mdt::reconcile::Reconcile,
     },
     /// The smallest `active_request_timeout` of the MDTs, as read from Lustre: it goes before the configuration's.
     RequestTimeout(std::time::Duration),

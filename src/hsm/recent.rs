@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::index::{Index, Near};
+use super::table::index::{Index, Near};
 
 /// How many are remembered.
 pub(super) const MOST: usize = 65_536;

@@ -4,7 +4,7 @@ use super::Coordinator;
 use super::action::ActionItem;
 use super::admission::take_from_list;
 use super::effect::{Effects, StoreOp};
-use super::requests::{ASSIGNED, CLAIMED, Handle, Kind, LISTED, RECOVERED, STORED, State};
+use super::table::requests::{ASSIGNED, CLAIMED, Handle, Kind, LISTED, RECOVERED, STORED, State};
 use super::timers::Timer;
 
 /// Name of the note that is in a store while what it held is suspect: a daemon that stops before movers could claim what
@@ -60,7 +60,7 @@ impl Coordinator {
     fn recovered_running(&mut self, handle: Handle, name: &str) {
         let host = self.hosts.intern(name);
         let mover = match self.hosts.at(host).mover {
-            super::index::NIL => self.add_absent(host),
+            super::table::index::NIL => self.add_absent(host),
             mover => mover,
         };
         // The store knows already.

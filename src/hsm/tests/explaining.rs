@@ -1,8 +1,8 @@
 //! Why requests wait.
 
 use super::*;
-use crate::hsm::reason::Reason;
 use crate::hsm::views::RequestState;
+use crate::hsm::views::reason::Reason;
 
 /// Every obstacle is named, and what is named keeps the request: once it is gone, the request goes to the mover.
 #[test]

@@ -1,6 +1,6 @@
 //! What those are told who follow what happens.
 
-use super::super::feed::{Happening, MoverChange, RequestChange, Subject};
+use super::super::views::feed::{Happening, MoverChange, RequestChange, Subject};
 use super::*;
 use crate::hsm::config::QuarantineConfig;
 

@@ -8,7 +8,7 @@ use proptest::{prop_assert, prop_oneof, proptest};
 
 use super::*;
 use crate::hsm::config::{Limit, Limits, QuarantineConfig, Rate};
-use crate::hsm::reason::Reason;
+use crate::hsm::views::reason::Reason;
 
 const MOVERS: usize = 4;
 

@@ -55,7 +55,7 @@ fn values_have_limits_of_their_own() {
     let names: Vec<_> = [2, 7, 10, 11]
         .into_iter()
         .map(|oid| match &s.core.explain(&Find::File(fid(oid)))[0].reasons[0] {
-            crate::hsm::reason::Reason::Limit { name, running, .. } => (name.clone(), *running),
+            crate::hsm::views::reason::Reason::Limit { name, running, .. } => (name.clone(), *running),
             other => panic!("{other:?}"),
         })
         .collect();

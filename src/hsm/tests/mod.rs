@@ -1,35 +1,35 @@
 //! Sessions with the coordinator as scripts.
 
 mod batches;
-mod bound;
+mod bound_restores;
 mod cancels;
-mod duties;
+mod dispatch_checks;
 mod explaining;
 mod failures;
 mod fairness;
 mod feed;
 mod following;
-mod forgotten;
 mod golden;
 mod hosts;
 mod keepalive;
 mod limits;
 mod listed;
+mod mdt_restarts;
+mod mover_policy;
 mod movers;
+mod no_eligible_mover;
 mod orders;
-mod owed;
-mod paused;
+mod paused_archives;
+mod pending_ends;
 mod queueing;
-mod reading;
 mod reconcile;
 mod recovery;
-mod removed;
+mod removed_copies;
 mod reporting;
+mod startup;
 mod status;
-mod stranded;
 mod tapes;
 mod top;
-mod vetting;
 
 use std::time::Duration;
 

@@ -2,9 +2,9 @@
 
 use super::super::Attributes;
 use super::super::config::BatchConfig;
-use super::super::mover_views::OwnerLoad;
-use super::super::shares::ShareBy;
-use super::super::top::{LOOK, LOOK_MOVERS};
+use super::super::dispatch::fair_share::ShareBy;
+use super::super::views::mover_views::OwnerLoad;
+use super::super::views::top::{LOOK, LOOK_MOVERS};
 use super::*;
 
 fn owners(of: &[OwnerLoad]) -> Vec<(&str, &str, u64, u64, u64)> {

@@ -1,0 +1,81 @@
+//! Released files whose copy is not in the archive: lost data, unless somebody finds it elsewhere.
+//!
+//! A copytool that finds no copy ends the restore with ENOENT (`lhsmtool_posix.c`, `ct_restore`). It says the same when the file
+//! is gone, and so does an MDT that has forgotten the request. So the file is looked at: when it is there and still released, the
+//! failed request is kept until the file is restored or an operator forgets it, whatever else fails.
+
+use super::lustre_call::LustreCall;
+use crate::hsm::Coordinator;
+use crate::hsm::action::RequestKey;
+use crate::hsm::cancel::ENOENT;
+use crate::hsm::effect::{Effect, Effects};
+use crate::hsm::table::requests::{Handle, Kind};
+
+/// Files that are told by name.
+const MOST_NAMED: usize = 3;
+
+/// Files whose copies are missing.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct MissingCopies {
+    /// How many.
+    pub count: u64,
+    /// Paths below the mount, or FIDs, of the first ones.
+    pub files: Vec<String>,
+}
+
+impl Coordinator {
+    /// A request has ended for good with this status: was there no copy to restore?
+    pub(in crate::hsm) fn look_for_copy(&mut self, handle: Handle, status: i32, effects: &mut Effects) {
+        let request = self.requests.at(handle);
+        let (key, kind) = (request.key(), request.kind);
+        if kind != Kind::Restore || status != ENOENT || !self.config.ask_lustre {
+            return;
+        }
+        if self.note_no_copy(handle, effects) {
+            let number = self.next_sequence();
+            self.letters.sought.insert(key, (number, self.target(handle)));
+            effects.visible.push(Effect::AskLustre(LustreCall::Released { key, number }));
+        }
+    }
+
+    /// Whether a file is released, and where it is.
+    pub(super) fn copy_looked_for(
+        &mut self,
+        key: RequestKey,
+        number: u64,
+        released: Result<Option<String>, i32>,
+        effects: &mut Effects,
+    ) {
+        let Some(&(_, target)) = self.letters.sought.get(&key).filter(|(asked, _)| number >= *asked) else {
+            return;
+        };
+        self.letters.sought.remove(&key);
+        match released {
+            Ok(Some(path)) => {
+                let path = if path.is_empty() { key.fid.to_string() } else { path };
+                tracing::error!(
+                    %key, path,
+                    "DATA LOST: this file is released, and the archive has no copy of it. Look for the copy elsewhere; `lfs \
+                     hsm_set --lost` makes readers fail at once"
+                );
+                self.note_missing_copy(target, path, effects);
+            }
+            Ok(None) | Err(ENOENT) => self.note_settled(target, effects),
+            Err(errno) => {
+                tracing::warn!(%key, errno, "no copy was found, and its MDT does not say whether that matters")
+            }
+        }
+    }
+
+    /// Released files whose copies are missing, as far as restores have shown it. Costs the number of failed requests.
+    pub fn missing_copies(&self) -> MissingCopies {
+        let mut missing = MissingCopies::default();
+        for path in self.letters.all.values().filter_map(|letter| letter.missing.as_ref()) {
+            missing.count += 1;
+            if missing.files.len() < MOST_NAMED {
+                missing.files.push(path.clone());
+            }
+        }
+        missing
+    }
+}
