@@ -18,9 +18,7 @@ const RECENT: u64 = 120;
 type Clusters<'a> = [(&'a str, &'a Status)];
 
 pub fn page(view: &View<'_>) -> Option<Page> {
-    let managers = view.site.managers.iter();
-    let clusters: Vec<_> =
-        managers.filter_map(|(at, manager)| Some((&**at, manager.status.as_deref()?))).collect();
+    let clusters: Vec<_> = view.site.clusters().collect();
     let has_pacemaker = !view.site.pacemakers().is_empty();
     let content = html! {
         (view.alerts_about(|alert| alert.part == Part::Ha))

@@ -27,7 +27,7 @@ pub fn page(view: &View<'_>) -> Option<Page> {
     let content = html! {
         div.row { (choice(view.address, "figure", figure, maps)) }
         @if figure == "placement" {
-            @for status in view.site.managers.values().filter_map(|manager| manager.status.as_ref()) {
+            @for (_, status) in view.site.clusters() {
                 (placement(status))
             }
         } @else {

@@ -12,7 +12,7 @@ pub(crate) mod tests;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use coordinatool::ha::status::GroupStatus;
+use coordinatool::ha::status::{GroupStatus, Status};
 use coordinatool::ops;
 pub use server::Server;
 
@@ -121,14 +121,14 @@ impl Site {
         self.daemons.iter().filter_map(|(at, daemon)| Some((at.as_str(), daemon.status.as_deref()?)))
     }
 
+    /// The last status of each HA manager, with its address.
+    pub fn clusters(&self) -> impl Iterator<Item = (&str, &Status)> {
+        self.managers.iter().filter_map(|(at, manager)| Some((at.as_str(), manager.status.as_deref()?)))
+    }
+
     /// The resource group that mounts a target.
     pub fn group_of(&self, target: &Target) -> Option<&GroupStatus> {
-        let mut groups = self
-            .managers
-            .values()
-            .filter_map(|manager| manager.status.as_ref())
-            .flat_map(|status| &status.groups);
-        groups.find(|group| manager::mounts(group, target))
+        self.clusters().flat_map(|(_, status)| &status.groups).find(|group| manager::mounts(group, target))
     }
 
     /// Servers that could take a target: those of its resource group, or else those that see its disk.
