@@ -91,10 +91,9 @@ impl Alert {
 
 /// The file systems of the targets that a server had last.
 fn served_by<'a>(site: &'a Site, server: &str) -> impl Iterator<Item = &'a str> + use<'a> {
-    site.servers
-        .get(server)
+    site.server(server)
         .into_iter()
-        .flat_map(|server| server.targets.values())
+        .flat_map(|(_, server)| server.targets.values())
         .map(|target| &*target.file_system)
 }
 
@@ -141,7 +140,7 @@ fn of_manager(site: &Site, at: &str, status: &Status, found: &mut Vec<Alert>) {
                 .values()
                 .filter(|target| mounts(group, target))
                 .map(|target| &*target.file_system)),
-            None if site.servers.contains_key(&told.object) => alert.of(served_by(site, &told.object)),
+            None if site.server(&told.object).is_some() => alert.of(served_by(site, &told.object)),
             None => alert.of(status.hosts.iter().flat_map(|host| served_by(site, host.id.as_str()))),
         });
     }
@@ -278,7 +277,9 @@ mod tests {
     fn what_a_server_says_concerns_its_file_systems() {
         let unclean =
             json!({"name": "x", "online": false, "standby": false, "maintenance": false, "unclean": true});
+        let in_full = json!({"name": "x.example", "online": false, "standby": false, "maintenance": false, "unclean": false});
         for (source, facts, wanted) in [
+            ("cluster", json!({"hosts": [in_full]}), "warning: is offline in Pacemaker"),
             ("host", json!({"health": {"state": "healthy"}}), ""),
             ("host", json!({"health": {"state": "LBUG"}}), "critical: Lustre says LBUG"),
             (

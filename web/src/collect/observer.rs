@@ -9,7 +9,7 @@ use coordinatool::tls::Endpoint;
 use super::{Connection, Security, State};
 use crate::config::HostPort;
 use crate::history::SLOT;
-use crate::site::{Contact, Server, is_same_host};
+use crate::site::{Contact, Server};
 use crate::time::now;
 
 #[derive(Debug, Clone)]
@@ -22,8 +22,7 @@ impl Observers {
     /// Begins to ask a server, unless it is asked already, be it under its full or its short name.
     pub fn add(&self, name: &str, address: HostPort) {
         self.state.change(|site| {
-            if !site.servers.contains_key(name) && !site.servers.keys().any(|known| is_same_host(known, name))
-            {
+            if site.server(name).is_none() {
                 let security =
                     self.tls.clone().map_or(Security::None, |tls| Security::Agent(tls, name.to_owned()));
                 tokio::spawn(follow(name.to_owned(), Connection::new(address, security), self.state.clone()));

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 use super::parts::{badge, link, list, or_dash, out_of_date, share};
 use super::{Page, View, target};
-use crate::site::{Contact, Server, is_same_host};
+use crate::site::{Contact, Server};
 use crate::time::span;
 
 pub fn all(view: &View<'_>) -> Option<Page> {
@@ -15,9 +15,7 @@ pub fn all(view: &View<'_>) -> Option<Page> {
 }
 
 pub fn one(view: &View<'_>) -> Option<Page> {
-    let (name, server) =
-        view.site.servers.iter().find(|(name, _)| is_same_host(name, view.address.get("name")))?;
-    let name = name.as_str();
+    let (name, server) = view.site.server(view.address.get("name"))?;
     let targets: Vec<_> =
         view.site.targets.values().filter(|target| target.server == name).map(|target| &**target).collect();
     let content = html! {

@@ -116,6 +116,12 @@ impl Site {
         all
     }
 
+    /// A server by its full or its short name, with the name that it has here.
+    pub fn server(&self, name: &str) -> Option<(&str, &Server)> {
+        let alike = || self.servers.iter().find(|(known, _)| is_same_host(known, name));
+        self.servers.get_key_value(name).or_else(alike).map(|(name, server)| (name.as_str(), &**server))
+    }
+
     /// The last status of each HSM daemon, with its address.
     pub fn hsm(&self) -> impl Iterator<Item = (&str, &ops::Status)> {
         self.daemons.iter().filter_map(|(at, daemon)| Some((at.as_str(), daemon.status.as_deref()?)))
