@@ -288,7 +288,7 @@ impl Engine {
                 what: "take over".to_owned(),
                 consequences: vec![
                     "every agent obeys this manager from now on, and no other".to_owned(),
-                    "no target may be active on a host that is out of reach and not configured for it"
+                    "targets are looked for on their configured hosts: none may be active elsewhere"
                         .to_owned(),
                 ],
                 records: Vec::new(),
