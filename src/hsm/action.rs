@@ -144,6 +144,44 @@ impl ActionItem {
     }
 }
 
+/// The kinds of requests that movers run, the most urgent first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[repr(u8)]
+pub(crate) enum Kind {
+    Restore,
+    Remove,
+    Archive,
+}
+
+/// All kinds, the most urgent first.
+pub(super) const KINDS: [Kind; 3] = [Kind::Restore, Kind::Remove, Kind::Archive];
+
+impl Kind {
+    pub(super) fn of(action: Action) -> Option<Self> {
+        match action {
+            Action::Restore => Some(Self::Restore),
+            Action::Remove => Some(Self::Remove),
+            Action::Archive => Some(Self::Archive),
+            Action::Cancel => None,
+        }
+    }
+
+    pub(super) fn action(self) -> Action {
+        match self {
+            Self::Restore => Action::Restore,
+            Self::Remove => Action::Remove,
+            Self::Archive => Action::Archive,
+        }
+    }
+
+    pub(super) fn at(self) -> usize {
+        self as usize
+    }
+}
+
+/// What failed: an action for a file in an archive.
+pub(super) type Target = (Fid, Kind, u32);
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -2,7 +2,8 @@
 
 use super::action::{ActionItem, RequestKey};
 use super::event::ConnId;
-use super::mdt::lustre_call::LustreCall;
+use super::lookup::{Sought, Wanted};
+use super::lustre_call::LustreCall;
 use super::operator::{AskId, OperatorReply};
 
 /// What one call of [`super::Coordinator::handle`] asks for.
@@ -27,6 +28,23 @@ impl Effects {
     pub fn clear(&mut self) {
         self.store.clear();
         self.visible.clear();
+    }
+
+    pub(super) fn reply(&mut self, conn: ConnId, reply: Reply) {
+        self.visible.push(Effect::Reply { conn, reply });
+    }
+
+    pub(super) fn refuse(&mut self, conn: ConnId, command: &'static str, status: i32, error: &'static str) {
+        self.reply(conn, Reply::Error { command, status, error });
+    }
+
+    pub(super) fn ask(&mut self, call: LustreCall) {
+        self.visible.push(Effect::AskLustre(call));
+    }
+
+    /// Writes a persistent record; `None` removes it.
+    pub(super) fn record(&mut self, name: String, value: Option<String>) {
+        self.store.push(StoreOp::Note { name, value });
     }
 }
 
@@ -83,7 +101,7 @@ pub enum Effect {
         /// Whom.
         conn: ConnId,
         /// The running answer.
-        cursor: super::StatusCursor,
+        cursor: StatusCursor,
     },
     /// Close a connection; [`super::Event::Disconnected`] follows.
     Close {
@@ -113,10 +131,10 @@ pub enum Effect {
         /// Requests for the files.
         keys: Vec<RequestKey>,
         /// What is wanted beside user and group.
-        wanted: super::Wanted,
+        wanted: Wanted,
     },
     /// Ask the locator where these lie. [`super::Event::Located`] follows within a bounded time, whatever happens.
-    Locate(Vec<super::Sought>),
+    Locate(Vec<Sought>),
     /// Answer an operator's order.
     Operator {
         /// Whose.
@@ -200,3 +218,7 @@ pub struct EhloReply {
     /// MDT.
     pub refused: Vec<RequestKey>,
 }
+
+/// A running answer to `status`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StatusCursor(pub u64);

@@ -3,8 +3,11 @@
 use lustreapi_sys::Fid;
 
 use super::action::{ActionItem, RequestKey};
-use super::mdt::lustre_call::LustreAnswer;
+use super::config::HsmConfig;
+use super::lookup::{Attributes, Located};
+use super::lustre_call::LustreAnswer;
 use super::operator::{AskId, Order};
+use super::reconcile::Reconcile;
 
 /// One TCP connection. The shell never uses a number twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -77,9 +80,9 @@ pub enum Event {
     },
     /// The answer to [`super::Effect::LookUp`]: `None` where nothing could be found out. Every key is answered, though not
     /// all at once.
-    LookedUp(Vec<(RequestKey, Option<super::Attributes>)>),
+    LookedUp(Vec<(RequestKey, Option<Attributes>)>),
     /// The answer to [`super::Effect::Locate`]. Every request is answered, though not all at once.
-    Located(Vec<(RequestKey, super::Located)>),
+    Located(Vec<(RequestKey, Located)>),
     /// How full the file system is, in percent.
     SpaceUsed(u8),
     /// A step of a comparison with what the MDTs list; [`super::Effect::Operator`] follows the last.
@@ -87,14 +90,14 @@ pub enum Event {
         /// Chosen by the shell, once for each listing.
         ask: AskId,
         /// Which step.
-        step: super::mdt::reconcile::Reconcile,
+        step: Reconcile,
     },
     /// The smallest `active_request_timeout` of the MDTs, as read from Lustre: it goes before the configuration's.
     RequestTimeout(std::time::Duration),
     /// The store cannot take more, or can again.
     StoreFull(bool),
     /// The configuration was loaded again.
-    Reconfigured(Box<super::HsmConfig>),
+    Reconfigured(Box<HsmConfig>),
     /// A deadline of [`super::Coordinator::next_deadline`] has come. Harmless at any other time.
     Tick,
 }

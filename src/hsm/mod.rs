@@ -3,63 +3,72 @@
 //! [`Coordinator`] is a pure state machine. The shell hands it [`Event`]s with the time and carries out the
 //! [`Effect`]s it answers with; the simulator does the same with a virtual clock. Nothing here reads a socket, a file or a
 //! clock.
+//!
+//! Its parts stand on each other in one order, and each keeps its state to itself: `table`; `movers` and `mdt`; `dispatch`;
+//! `views`; `coordinator`. The files beside them are the words that all of them share. `docs/development.md` says more.
 
 pub mod action;
-mod admission;
-mod bulk_cancel;
-mod cancel;
+pub mod bucket;
+mod collections;
 pub mod config;
+mod context;
 mod coordinator;
 pub mod counters;
 mod dispatch;
 pub mod effect;
+mod errno;
 pub mod event;
-mod invariants;
+mod lookup;
+pub mod lustre_call;
 mod mdt;
 mod movers;
 pub mod operator;
-mod recent;
-mod recovery;
+mod outcome;
+pub mod reconcile;
 pub mod restore_ahead;
-mod startup;
+mod selection;
 mod table;
 mod timers;
 pub mod views;
 
 pub use crate::time;
-pub use dispatch::bucket;
-pub use dispatch::limits;
-pub use dispatch::paused_archives as paused;
-pub use mdt::lustre_call;
-pub use mdt::missing_copies as missing;
-pub use mdt::reconcile;
-pub use movers::quarantine;
-pub use movers::refused;
-pub(crate) use table::index;
-pub use views::feed;
-pub use views::listing;
-pub use views::mover_views;
-pub use views::overview;
-pub use views::reason;
+#[cfg(any(feature = "daemon", feature = "sim"))]
+pub(crate) use collections::index;
+pub use config::limits;
+pub use views::{feed, listing, mover_views, overview, reason};
 
 pub use action::{Action, ActionItem, RequestKey};
 pub use config::HsmConfig;
-pub use coordinator::Coordinator;
+pub use coordinator::{Coordinator, SETTLING};
 pub use counters::Counters;
-pub use dispatch::attributes::{Attributes, Wanted};
-pub use dispatch::locations::{Located, Location, Sought};
-pub use dispatch::no_eligible_mover::Stranded;
-pub use effect::{Effect, Effects};
+pub use dispatch::Stranded;
+pub use effect::{Effect, Effects, StatusCursor};
 pub use event::{ConnId, Event};
-pub use mdt::lustre_call::{FileState, LustreAnswer, LustreCall};
+pub use lookup::{Attributes, Located, Location, Sought, Wanted};
+pub use lustre_call::{FileState, LustreAnswer, LustreCall};
 pub use operator::{AskId, CancelReport, OperatorReply, Order};
-pub use recovery::SETTLING;
 pub use time::{Mono, Now, Wall};
-pub use views::top::TopWalk;
+pub use views::TopWalk;
 
-/// A running answer to `status`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct StatusCursor(pub u64);
+/// Released files whose copy is not in the archive.
+pub mod missing {
+    pub use super::mdt::MissingCopies;
+}
+
+/// Archives to which movers cannot write.
+pub mod paused {
+    pub use super::movers::PausedArchive;
+}
+
+/// Movers that fail too often.
+pub mod quarantine {
+    pub use super::config::QuarantineConfig;
+}
+
+/// Copytools that are refused since another one has their id.
+pub mod refused {
+    pub use super::movers::RefusedMover;
+}
 
 #[cfg(test)]
 mod tests;

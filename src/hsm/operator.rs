@@ -1,8 +1,7 @@
-//! What operators order, and the facts of an earlier run that are not requests.
+//! What operators order, and what they are answered.
 
-use super::Coordinator;
-use super::effect::{Effect, Effects};
-use super::views::{RequestView, Select};
+use super::reconcile::Reconciled;
+use super::selection::{RequestView, Select};
 
 /// One order of an operator. The shell never uses a number twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -15,7 +14,7 @@ pub enum Order {
     Lock(super::event::Lock),
     /// Cancel requests, those that wait at once and those that run through their movers. The answer is
     /// [`OperatorReply::Cancel`], once all requests that were there at the time of the order were looked at; until then
-    /// [`Coordinator::orders`] shows how far it is.
+    /// [`super::Coordinator::orders`] shows how far it is.
     Cancel {
         /// Which requests.
         select: Select,
@@ -50,12 +49,12 @@ pub enum Order {
     },
     /// Ask the MDT again for failed requests. The answer is [`OperatorReply::Letters`].
     Retry {
-        /// Which of [`Coordinator::dead_letters`].
+        /// Which of [`super::Coordinator::dead_letters`].
         select: Select,
     },
     /// Forget failed requests. The answer is [`OperatorReply::Letters`].
     Forget {
-        /// Which of [`Coordinator::dead_letters`].
+        /// Which of [`super::Coordinator::dead_letters`].
         select: Select,
     },
 }
@@ -68,7 +67,7 @@ pub enum OperatorReply {
     /// It was not, and why.
     Refused(String),
     /// What came of comparing a listing with what is here.
-    Reconciled(Box<super::mdt::reconcile::Reconciled>),
+    Reconciled(Box<Reconciled>),
     /// Of [`Order::Cancel`].
     Cancel(CancelReport),
     /// Of [`Order::Retry`] and [`Order::Forget`]: how many failed requests it was about.
@@ -92,59 +91,4 @@ pub struct CancelReport {
     pub progress: u32,
     /// The first ones.
     pub examples: Vec<RequestView>,
-}
-
-fn answer(result: Result<(), String>) -> OperatorReply {
-    result.map_or_else(OperatorReply::Refused, |()| OperatorReply::Done)
-}
-
-impl Coordinator {
-    pub(super) fn operator(&mut self, ask: AskId, who: &str, order: Order, effects: &mut Effects) {
-        tracing::info!(who, ?order, "order of an operator");
-        let reply = match order {
-            Order::Lock(lock) => {
-                self.set_lock_to(lock, effects);
-                OperatorReply::Done
-            }
-            Order::Cancel { select, preview, examples } => {
-                match self.start_sweep(ask, select, preview, examples, effects) {
-                    Some(reply) => reply,
-                    None => return,
-                }
-            }
-            Order::Retry { select } | Order::Forget { select } if select.running.is_some() => {
-                OperatorReply::Refused("failed requests neither wait nor run".to_owned())
-            }
-            Order::Retry { select } | Order::Forget { select } if select.user.is_some() => {
-                OperatorReply::Refused("users of failed requests are not kept".to_owned())
-            }
-            Order::Retry { select } => OperatorReply::Letters(self.retry_letters(&select, effects)),
-            Order::Forget { select } => OperatorReply::Letters(self.forget_letters(&select, effects)),
-            Order::Drain { mover, on } => answer(self.drain(&mover, on, effects)),
-            Order::Limit { mover, most } => answer(self.limit_by_order(&mover, most, effects)),
-            Order::Release { mover } => answer(self.release(&mover)),
-            Order::Resume { archive_id } => answer(self.resume(archive_id)),
-        };
-        effects.visible.push(Effect::Operator { ask, reply });
-    }
-
-    /// Takes up what an earlier run noted. A note that nobody knows is of a newer version: it stays in the store.
-    pub(super) fn recovered_notes(&mut self, notes: Vec<(String, String)>) {
-        for (name, value) in notes {
-            if self.recovered_letter(&name, &value)
-                || self.recovered_lock(&name)
-                || self.recovered_drain(&name)
-                || self.recovered_quarantine(&name, &value)
-                || self.recovered_limit(&name, &value)
-                || self.recovered_pause(&name, &value)
-                || self.recovered_movable(&name)
-                || self.recovered_removed(&name, &value)
-                || self.recovered_owed(&name, &value)
-                || name == super::recovery::SETTLING
-            {
-                continue;
-            }
-            tracing::warn!(name, value, "this note of an earlier run means nothing to this version");
-        }
-    }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use lustreapi_sys::Fid;
 
 use super::action::{Action, ActionItem};
-use super::table::hints::{hint_value, without_nuls};
+use super::table::{hint_value, without_nuls};
 use crate::time::Mono;
 
 /// The data of a restore that nobody waits for yet.

@@ -1,8 +1,4 @@
-//! Deadlines.
-
-use std::collections::BTreeSet;
-
-use super::time::Mono;
+//! What the coordinator wakes up for. Timers that are due at the same time come in this order.
 
 /// What is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,77 +39,4 @@ pub(super) enum Timer {
     Tape(u32),
     /// Requests have waited to be located for long enough.
     Locations,
-}
-
-/// All deadlines, each timer at most once.
-#[derive(Debug, Default)]
-pub(super) struct Timers {
-    due: BTreeSet<(Mono, Timer)>,
-    set: std::collections::BTreeMap<Timer, Mono>,
-}
-
-impl Timers {
-    /// Sets or moves a timer.
-    pub(super) fn set(&mut self, timer: Timer, at: Mono) {
-        if let Some(old) = self.set.insert(timer, at) {
-            self.due.remove(&(old, timer));
-        }
-        self.due.insert((at, timer));
-    }
-
-    pub(super) fn clear(&mut self, timer: Timer) {
-        if let Some(old) = self.set.remove(&timer) {
-            self.due.remove(&(old, timer));
-        }
-    }
-
-    pub(super) fn is_set(&self, timer: Timer) -> bool {
-        self.set.contains_key(&timer)
-    }
-
-    /// When a timer is due.
-    pub(super) fn at(&self, timer: Timer) -> Option<Mono> {
-        self.set.get(&timer).copied()
-    }
-
-    /// Hosts whose first connection is being probed.
-    pub(super) fn probes(&self) -> impl Iterator<Item = u32> + '_ {
-        let all = self.set.range(Timer::Probe(0)..=Timer::Probe(u32::MAX));
-        all.filter_map(|(timer, _)| if let Timer::Probe(host) = timer { Some(*host) } else { None })
-    }
-
-    pub(super) fn next(&self) -> Option<Mono> {
-        self.due.first().map(|&(at, _)| at)
-    }
-
-    /// Takes a timer that is due.
-    pub(super) fn pop(&mut self, now: Mono) -> Option<Timer> {
-        let &(at, timer) = self.due.first()?;
-        if at > now {
-            return None;
-        }
-        self.clear(timer);
-        Some(timer)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn timers_come_in_order_and_once() {
-        let mut timers = Timers::default();
-        timers.set(Timer::Grace(1), Mono(30));
-        timers.set(Timer::Report, Mono(20));
-        timers.set(Timer::Settle, Mono(25));
-        timers.set(Timer::Grace(1), Mono(10));
-        timers.clear(Timer::Settle);
-        assert_eq!(timers.next(), Some(Mono(10)));
-        assert_eq!(timers.pop(Mono(9)), None);
-        assert_eq!(timers.pop(Mono(50)), Some(Timer::Grace(1)));
-        assert_eq!(timers.pop(Mono(50)), Some(Timer::Report));
-        assert_eq!(timers.pop(Mono(50)), None);
-        assert_eq!(timers.next(), None);
-    }
 }

@@ -1,25 +1,34 @@
 //! What goes next of all that a mover may take.
 
-use super::priorities::{Ballot, LANES, Lane};
-use super::queues::{ClassKey, LaneQueue, Lanes, Place, Pool, Shelf, Standing};
+use super::Dispatch;
+use super::priorities::Ballot;
+use super::queues::{ClassKey, LaneQueue, Lanes, Pool, Shelf, Standing};
 use super::tapes::TapeState;
-use crate::hsm::Coordinator;
-use crate::hsm::table::index::NIL;
-use crate::hsm::table::requests::{Handle, KINDS, Kind};
+use crate::hsm::action::{KINDS, Kind};
+use crate::hsm::collections::NIL;
+use crate::hsm::config::{LANES, Lane};
+use crate::hsm::context::Context;
+use crate::hsm::movers::Movers;
+use crate::hsm::table::{Handle, Place};
 
 /// How many classes are passed over in one search.
 const MOST_PASSED: usize = 64;
 
+/// Whether a request must stay where it is for now, for a reason that is not known here.
+pub trait Blocked: Fn(&Context, Handle) -> bool {}
+
+impl<F: Fn(&Context, Handle) -> bool> Blocked for F {}
+
 /// What a mover is to begin with.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::hsm) enum Pick {
+pub enum Pick {
     Class(u32),
     Parked(Handle),
 }
 
 /// What there is at one place.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::hsm) enum Stock {
+pub enum Stock {
     /// The plain class.
     Plain(u32),
     /// The group of classes with priorities and shares.
@@ -31,25 +40,25 @@ pub(in crate::hsm) enum Stock {
 }
 
 /// Where a mover may take requests of one kind, archive id and flags.
-pub(in crate::hsm) struct Source {
+pub struct Source {
     /// Of the plain class.
-    pub(in crate::hsm) key: ClassKey,
-    pub(in crate::hsm) what: Stock,
+    pub key: ClassKey,
+    pub what: Stock,
     /// What the mover may still have of it.
-    pub(in crate::hsm) left: u32,
+    pub left: u32,
 }
 
-impl Coordinator {
+impl Dispatch {
     /// The shelves from which a mover may take requests that need no slot.
-    pub(in crate::hsm) fn shelves(&self, mover: u32) -> Vec<&Shelf> {
-        self.shelves_but(mover, &[])
+    fn shelves(&self, movers: &Movers, mover: u32) -> Vec<&Shelf> {
+        self.shelves_but(movers, mover, &[])
     }
 
     /// The same without those of some archives.
-    pub(super) fn shelves_but(&self, mover: u32, without: &[u32]) -> Vec<&Shelf> {
-        let entry = self.movers.at(mover);
+    pub(super) fn shelves_but(&self, movers: &Movers, mover: u32, without: &[u32]) -> Vec<&Shelf> {
+        let entry = movers.at(mover);
         let served = |pool, ids, unknown| served(pool, ids, unknown, without);
-        let connected = entry.conn.is_some();
+        let connected = entry.is_connected();
         let mut shelves = Vec::with_capacity(4);
         let unknown = self.crews.all.connected == 0;
         if connected {
@@ -60,7 +69,7 @@ impl Coordinator {
             shelves.extend(served(&host.pool, &entry.archive_ids, unknown));
             if connected {
                 for &set in &host.sets {
-                    let pool = &self.hosts.sets[set as usize].pool;
+                    let pool = &self.sets[set as usize].pool;
                     shelves.extend(served(pool, &entry.archive_ids, unknown));
                 }
             }
@@ -69,41 +78,49 @@ impl Coordinator {
     }
 
     /// The tags with a slot on this mover that may run more there.
-    fn open_tags(&self, mover: u32) -> Vec<u32> {
-        let entry = self.movers.at(mover);
-        let limit = self.slot_limit(mover);
-        let open = |tag: &u32| *tag != NIL && entry.tag_running.get(tag).copied().unwrap_or(0) < limit;
+    fn open_tags(&self, movers: &Movers, mover: u32) -> Vec<u32> {
+        let entry = self.capacities.at(mover);
+        let limit = self.slot_limit(movers, mover);
+        let open = |tag: &u32| *tag != NIL && entry.running_of(*tag) < limit;
         entry.slots.iter().map(|slot| slot.tag).filter(open).collect()
     }
 
     /// What goes first of all that the mover may take and has room for, and the lanes it was chosen from.
-    pub(super) fn first_pick(&self, mover: u32) -> (Option<Pick>, [bool; LANES]) {
-        let entry = self.movers.at(mover);
+    pub(super) fn first_pick(
+        &self,
+        cx: &Context,
+        movers: &Movers,
+        mover: u32,
+        blocked: &impl Blocked,
+    ) -> (Option<Pick>, [bool; LANES]) {
+        let entry = movers.at(mover);
         let max_bytes = entry.recv.map_or(0, |recv| recv.max_bytes);
-        let mut shelves = self.shelves(mover);
-        let tags = self.open_tags(mover);
+        let mut shelves = self.shelves(movers, mover);
+        let tags = self.open_tags(movers, mover);
         shelves.extend(tags.iter().map(|&tag| &self.tags.at(tag).shelf));
-        let held = entry.tapes.iter().map(|&tape| self.tapes.at(tape));
-        let served = held.filter(|tape| self.serves_archive(mover, tape.archive_id));
+        let held = self.capacities.at(mover).tapes.iter().map(|&tape| self.tapes.at(tape));
+        let served = held.filter(|tape| self.serves_archive(movers.at(mover), tape.archive_id));
         let mut tapes: Vec<&Lanes> = served.map(|tape| &tape.lanes).collect();
-        if self.has_room_for_tape(mover) {
+        if self.has_room_for_tape(cx, mover) {
             tapes.extend(shelves.iter().map(|shelf| &shelf.tapes));
         }
         let mut ballot = Ballot::new();
-        let kept = self.kept_from(mover);
+        let kept = movers.kept_from(mover);
         for kind in KINDS {
             if entry.room(kind.at()) == 0 {
                 continue;
             }
             if kind == Kind::Archive && !kept.is_empty() {
-                shelves = self.shelves_but(mover, &kept);
+                shelves = self.shelves_but(movers, mover, &kept);
                 let tags = tags.iter().map(|&tag| self.tags.at(tag));
                 shelves.extend(tags.filter(|tag| !kept.contains(&tag.key.archive_id)).map(|tag| &tag.shelf));
             }
             for lanes in shelves.iter().map(|shelf| &shelf.lanes).chain(tapes.iter().copied()) {
                 for lane in Lane::all_of(kind) {
                     let queue = &lanes[lane.at()];
-                    if let (Some((standing, class)), Some(due)) = (self.first_open(queue), queue.due()) {
+                    if let (Some((standing, class)), Some(due)) =
+                        (self.first_open(cx, queue, blocked), queue.due())
+                    {
                         ballot.add(lane, due, (standing.turn, standing.due, 0), Pick::Class(class));
                     }
                 }
@@ -117,27 +134,27 @@ impl Coordinator {
                     let small = parked.by_cost.first().filter(|&&(cost, _, _)| cost <= max_bytes);
                     small.map(|&(_, _, handle)| handle)
                 };
-                if let Some(handle) = parked.filter(|&handle| !self.is_unvettable(handle)) {
-                    let lane = self.classes.at(self.requests.at(handle).class).key.lane;
-                    let due = self.due(handle);
+                if let Some(handle) = parked.filter(|&handle| !blocked(cx, handle)) {
+                    let lane = self.classes.at(cx.table.at(handle).class).key.lane;
+                    let due = cx.table.due(handle);
                     // It was first once already.
                     ballot.add(lane, due, (0, due, 0), Pick::Parked(handle));
                 }
             }
         }
         let waiting = ballot.waiting();
-        (ballot.elect(self), waiting)
+        (ballot.elect(cx, self), waiting)
     }
 
     /// The first class of a lane whose next request may be sent, or asked about.
-    fn first_open(&self, queue: &LaneQueue) -> Option<(Standing, u32)> {
+    fn first_open(&self, cx: &Context, queue: &LaneQueue, blocked: &impl Blocked) -> Option<(Standing, u32)> {
         let open = |&&(_, class): &&(Standing, u32)| {
             let entry = self.classes.at(class);
             let next = match entry.key.tape {
                 NIL => None,
-                tape => self.tapes.next(tape, (entry.key.kind, entry.key.archive_id, entry.key.flags)),
+                tape => self.tapes.next(tape, entry.key.pair()),
             };
-            !self.is_unvettable(next.unwrap_or(entry.list.head))
+            !blocked(cx, next.unwrap_or(entry.list.head))
         };
         queue.by_turn.iter().take(MOST_PASSED).find(open).copied()
     }
@@ -148,14 +165,21 @@ impl Coordinator {
             _ if key.tag != NIL => self.tags.at(key.tag).slots.len() as u32,
             Place::Any => self.crews.serving(key.archive_id),
             Place::Host(_) => 1,
-            Place::Set(set) => self.hosts.sets[set as usize].connected,
+            Place::Set(set) => self.sets[set as usize].connected,
         };
         takers.max(1)
     }
 
     /// Where the mover may take requests of one kind, archive id and flags: queues of plain classes, and groups of others.
-    pub(super) fn sources(&self, mover: u32, kind: Kind, (archive_id, flags): (u32, u64)) -> Vec<Source> {
-        let entry = self.movers.at(mover);
+    pub(super) fn sources(
+        &self,
+        cx: &Context,
+        movers: &Movers,
+        mover: u32,
+        kind: Kind,
+        (archive_id, flags): (u32, u64),
+    ) -> Vec<Source> {
+        let entry = movers.at(mover);
         let mut sources = Vec::with_capacity(4);
         let mut add = |place, tag| {
             let (lane, share) = (Lane::of(kind), NIL);
@@ -172,7 +196,7 @@ impl Coordinator {
             if group.queued > 0 {
                 sources.push(Source { key, what: Stock::Group, left: group.queued.div_ceil(takers) });
             }
-            if self.has_room_for_tape(mover) {
+            if self.has_room_for_tape(cx, mover) {
                 sources.push(Source { key, what: Stock::Ready, left: u32::MAX });
             }
         };
@@ -184,12 +208,12 @@ impl Coordinator {
             }
         }
         if kind == Kind::Archive {
-            for tag in self.open_tags(mover) {
+            for tag in self.open_tags(movers, mover) {
                 let place = self.tags.at(tag).key.place;
                 add(place, tag);
             }
         }
-        for &tape in &entry.tapes {
+        for &tape in &self.capacities.at(mover).tapes {
             if matches!(self.tapes.at(tape).state, TapeState::Mounted { .. }) {
                 sources.push(tape_source(tape, kind, archive_id, flags));
             }
@@ -198,12 +222,20 @@ impl Coordinator {
     }
 
     /// Which class goes next: the source it is in, and the class.
-    pub(super) fn next_of(&self, mover: u32, kind: Kind, sources: &[Source]) -> Option<(usize, u32)> {
-        let limit = self.slot_limit(mover);
+    pub(super) fn next_of(
+        &self,
+        cx: &Context,
+        movers: &Movers,
+        mover: u32,
+        kind: Kind,
+        sources: &[Source],
+        blocked: &impl Blocked,
+    ) -> Option<(usize, u32)> {
+        let limit = self.slot_limit(movers, mover);
         let mut ballot = Ballot::new();
         for (at, source) in sources.iter().enumerate() {
             let tag = source.key.tag;
-            let running = self.movers.at(mover).tag_running.get(&tag).copied().unwrap_or(0);
+            let running = self.capacities.at(mover).running_of(tag);
             if source.left == 0 || (tag != NIL && running >= limit) {
                 continue;
             }
@@ -211,9 +243,9 @@ impl Coordinator {
             let lanes = match source.what {
                 Stock::Plain(class) => {
                     let head = self.classes.at(class).list.head;
-                    if head != NIL && !self.is_unvettable(head) {
-                        let due = self.due(head);
-                        let order = (0, due, self.requests.at(head).timestamp);
+                    if head != NIL && !blocked(cx, head) {
+                        let due = cx.table.due(head);
+                        let order = (0, due, cx.table.at(head).timestamp);
                         ballot.add(source.key.lane, due, order, (at, class));
                     }
                     continue;
@@ -221,12 +253,12 @@ impl Coordinator {
                 Stock::Tape(tape) => {
                     let pair = (kind, source.key.archive_id, source.key.flags);
                     let next = self.tapes.next(tape, pair);
-                    if let Some(next) = next.filter(|&next| !self.is_unvettable(next)) {
-                        let class = self.requests.at(next).class;
+                    if let Some(next) = next.filter(|&next| !blocked(cx, next)) {
+                        let class = cx.table.at(next).class;
                         let key = self.classes.at(class).key;
-                        let due = self.due(next).max(self.tapes.at(tape).floor);
+                        let due = cx.table.due(next).max(self.tapes.at(tape).floor);
                         let turn = self.shares.turn(key.share, key.lane);
-                        let order = (turn, due, self.requests.at(next).timestamp);
+                        let order = (turn, due, cx.table.at(next).timestamp);
                         ballot.add(key.lane, due, order, (at, class));
                     }
                     continue;
@@ -239,14 +271,16 @@ impl Coordinator {
             };
             for lane in Lane::all_of(kind) {
                 let queue = &lanes[lane.at()];
-                if let (Some((standing, class)), Some(due)) = (self.first_open(queue), queue.due()) {
+                if let (Some((standing, class)), Some(due)) =
+                    (self.first_open(cx, queue, blocked), queue.due())
+                {
                     let head = self.classes.at(class).list.head;
-                    let order = (standing.turn, standing.due, self.requests.at(head).timestamp);
+                    let order = (standing.turn, standing.due, cx.table.at(head).timestamp);
                     ballot.add(lane, due, order, (at, class));
                 }
             }
         }
-        ballot.elect(self)
+        ballot.elect(cx, self)
     }
 
     pub(super) fn source_of(&self, class: u32, sources: &[Source]) -> Option<(usize, u32)> {

@@ -7,34 +7,18 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use rustc_hash::FxHashMap;
-
-use super::attributes::Attributes;
-use super::priorities::{LANES, Lane};
+use super::Dispatch;
 use super::queues::{ClassKey, Group, Standing};
-use crate::hsm::Coordinator;
-use crate::hsm::table::hints::{hint_value, without_nuls};
-use crate::hsm::table::index::NIL;
-use crate::hsm::table::requests::{Handle, Kind};
-
-/// What makes requests one share (`fair_share`).
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ShareBy {
-    /// The file's user.
-    User,
-    /// The file's group.
-    Group,
-    /// The file's project.
-    Project,
-    /// The job that made the file (extended attribute `user.job`, Lustre 2.16).
-    Job,
-    /// The value of this hint in the request's data, which needs no look at the file.
-    Hint(String),
-}
+use crate::hsm::action::Kind;
+use crate::hsm::collections::{Interned, NIL};
+use crate::hsm::config::{LANES, Lane, ShareBy};
+use crate::hsm::context::Context;
+use crate::hsm::lookup::Attributes;
+use crate::hsm::table::{Handle, hint_value, without_nuls};
 
 /// Who a share belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(in crate::hsm) enum Owner {
+pub enum Owner {
     /// Not known, or not known yet.
     Unknown,
     User(u32),
@@ -46,7 +30,7 @@ pub(in crate::hsm) enum Owner {
 
 impl Owner {
     /// What it is: as `fair_share` names it.
-    pub(in crate::hsm) fn kind(&self) -> &'static str {
+    pub fn kind(&self) -> &'static str {
         match self {
             Self::Unknown => "unknown",
             Self::User(_) => "user",
@@ -58,7 +42,7 @@ impl Owner {
     }
 
     /// As `share_weight` names it.
-    pub(in crate::hsm) fn name(&self) -> String {
+    pub fn name(&self) -> String {
         match self {
             Self::Unknown => "unknown".to_owned(),
             Self::User(id) | Self::Group(id) | Self::Project(id) => id.to_string(),
@@ -87,15 +71,15 @@ const MOST_BEHIND: u64 = 4 * TURN;
 const MOST_IDLE: usize = 65_536;
 
 #[derive(Debug)]
-pub(in crate::hsm) struct Share {
-    pub(in crate::hsm) owner: Owner,
+pub struct Share {
+    pub owner: Owner,
     weight: u64,
     /// The configuration that the weight is from.
     version: u32,
     /// Classes that refer to it.
     refs: u32,
     /// Its restores that wait or run.
-    pub(in crate::hsm) restores: u32,
+    pub restores: u32,
     turns: [u64; LANES],
     queued: [u32; LANES],
     /// In the list of idle shares.
@@ -104,10 +88,8 @@ pub(in crate::hsm) struct Share {
 
 /// All shares.
 #[derive(Debug)]
-pub(in crate::hsm) struct Shares {
-    entries: Vec<Share>,
-    free: Vec<u32>,
-    index: FxHashMap<Owner, u32>,
+pub struct Shares {
+    entries: Interned<Owner, Share>,
     idle: VecDeque<u32>,
     clock: [u64; LANES],
     /// Weights of all that wait.
@@ -117,9 +99,7 @@ pub(in crate::hsm) struct Shares {
 impl Default for Shares {
     fn default() -> Self {
         Self {
-            entries: Vec::new(),
-            free: Vec::new(),
-            index: FxHashMap::default(),
+            entries: Interned::default(),
             idle: VecDeque::new(),
             clock: [1 << 32; LANES],
             active: [0; LANES],
@@ -128,26 +108,26 @@ impl Default for Shares {
 }
 
 impl Shares {
-    pub(in crate::hsm) fn at(&self, share: u32) -> &Share {
-        &self.entries[share as usize]
+    pub fn at(&self, share: u32) -> &Share {
+        self.entries.at(share)
     }
 
     fn at_mut(&mut self, share: u32) -> &mut Share {
-        &mut self.entries[share as usize]
+        self.entries.at_mut(share)
     }
 
     /// How many are remembered.
-    pub(in crate::hsm) fn len(&self) -> usize {
-        self.index.len()
+    pub fn len(&self) -> usize {
+        self.entries.len()
     }
 
     /// When the share's next turn in this lane is.
-    pub(in crate::hsm) fn turn(&self, share: u32, lane: Lane) -> u64 {
+    pub fn turn(&self, share: u32, lane: Lane) -> u64 {
         if share == NIL { 0 } else { self.at(share).turns[lane.at()] }
     }
 
     fn intern(&mut self, owner: Owner) -> u32 {
-        if let Some(&share) = self.index.get(&owner) {
+        if let Some(share) = self.entries.find(&owner) {
             return share;
         }
         let share = Share {
@@ -160,18 +140,7 @@ impl Shares {
             queued: [0; LANES],
             idle: false,
         };
-        let id = match self.free.pop() {
-            Some(id) => {
-                self.entries[id as usize] = share;
-                id
-            }
-            None => {
-                self.entries.push(share);
-                self.entries.len() as u32 - 1
-            }
-        };
-        self.index.insert(owner, id);
-        id
+        self.entries.insert(owner, share)
     }
 
     /// Takes up a weight from another configuration.
@@ -179,7 +148,7 @@ impl Shares {
         if self.at(share).version == version {
             return;
         }
-        let entry = &mut self.entries[share as usize];
+        let entry = self.entries.at_mut(share);
         let weight = u64::from(weights.get(&entry.owner.name()).copied().unwrap_or(1).max(1));
         for lane in 0..LANES {
             if entry.queued[lane] > 0 {
@@ -191,7 +160,7 @@ impl Shares {
     }
 
     fn count(&mut self, share: u32, lane: usize, change: i64) {
-        let entry = &mut self.entries[share as usize];
+        let entry = self.entries.at_mut(share);
         let before = entry.queued[lane];
         entry.queued[lane] = before.wrapping_add_signed(change as i32);
         if before == 0 && change > 0 {
@@ -204,7 +173,7 @@ impl Shares {
 
     /// One of its requests is given to a mover.
     fn charge(&mut self, share: u32, lane: usize) {
-        let entry = &mut self.entries[share as usize];
+        let entry = self.entries.at_mut(share);
         let others = if entry.queued[lane] > 0 { 0 } else { entry.weight };
         let floor = self.clock[lane].saturating_sub(MOST_BEHIND);
         entry.turns[lane] = entry.turns[lane].max(floor) + TURN / entry.weight;
@@ -221,7 +190,7 @@ impl Shares {
     }
 
     /// Begins to forget a share that nothing refers to.
-    pub(in crate::hsm) fn rest(&mut self, share: u32) {
+    pub fn rest(&mut self, share: u32) {
         let entry = self.at_mut(share);
         if entry.refs == 0 && !entry.idle {
             entry.idle = true;
@@ -236,15 +205,11 @@ impl Shares {
     ///
     /// # Panics
     /// When they differ.
-    pub(in crate::hsm) fn check(&self, queued: &BTreeMap<(u32, usize), u32>, restores: &BTreeMap<u32, u32>) {
+    pub fn check(&self, queued: &BTreeMap<(u32, usize), u32>, restores: &BTreeMap<u32, u32>) {
         let mut active = [0; LANES];
-        let mut used = 0;
-        for (id, share) in self.entries.iter().enumerate() {
-            let id = id as u32;
-            if self.index.get(&share.owner) != Some(&id) {
-                continue;
-            }
-            used += 1;
+        for id in self.entries.ids() {
+            let share = self.at(id);
+            assert_eq!(self.entries.find(&share.owner), Some(id), "every share is found");
             assert_eq!(
                 restores.get(&id).copied().unwrap_or(0),
                 share.restores,
@@ -258,7 +223,6 @@ impl Shares {
             }
             assert!(share.refs > 0 || share.idle, "{:?} is referred to or idle", share.owner);
         }
-        assert_eq!(used, self.index.len(), "every share is found");
         assert_eq!(active, self.active, "weights of those who wait");
     }
 
@@ -275,69 +239,63 @@ impl Shares {
         let caught_up = entry.turns.iter().zip(&self.clock).all(|(turn, clock)| turn <= clock);
         if caught_up || self.idle.len() >= MOST_IDLE {
             let owner = std::mem::replace(&mut self.at_mut(share).owner, Owner::Unknown);
-            self.index.remove(&owner);
-            self.free.push(share);
+            self.entries.remove(&owner);
         } else {
             self.idle.push_back(share);
         }
     }
 }
 
-impl Coordinator {
+impl Dispatch {
     /// The share of a request that comes in.
-    pub(in crate::hsm) fn share_of_new(&mut self, data: u32) -> u32 {
-        let owner = match &self.config.fair_share {
+    pub(super) fn share_of_new(&mut self, cx: &Context, data: u32) -> u32 {
+        let owner = match &cx.config.fair_share {
             None => return NIL,
             Some(ShareBy::Hint(name)) => {
-                let bytes = without_nuls(&self.data.at(data).bytes);
+                let bytes = without_nuls(&cx.table.data(data).bytes);
                 let value = hint_value(bytes, name.as_bytes());
                 value.map_or(Owner::Unknown, |value| Owner::Hint(value.into()))
             }
             Some(_) => Owner::Unknown,
         };
-        self.share_for(owner)
+        self.share_for(cx, owner)
     }
 
     /// The share of a request whose class is worked out again.
-    pub(super) fn share_again(&mut self, key: &ClassKey, handle: Handle, data: u32) -> u32 {
-        match &self.config.fair_share {
+    pub(super) fn share_again(&mut self, cx: &Context, key: &ClassKey, handle: Handle, data: u32) -> u32 {
+        match &cx.config.fair_share {
             None => NIL,
-            Some(ShareBy::Hint(_)) => self.share_of_new(data),
+            Some(ShareBy::Hint(_)) => self.share_of_new(cx, data),
             Some(by) if key.share != NIL && self.shares.at(key.share).owner.is_by(by) => key.share,
             Some(_) => {
-                self.look_up_later(handle);
-                self.share_for(Owner::Unknown)
+                self.look_up_later(cx, handle);
+                self.share_for(cx, Owner::Unknown)
             }
         }
     }
 
     /// The share of a file with these attributes.
-    pub(super) fn share_of_file(&mut self, attributes: &Attributes) -> Option<u32> {
-        let owner = match self.config.fair_share.as_ref()? {
+    pub(super) fn share_of_file(&mut self, cx: &Context, attributes: &Attributes) -> Option<u32> {
+        let owner = match cx.config.fair_share.as_ref()? {
             ShareBy::User => Owner::User(attributes.uid),
             ShareBy::Group => Owner::Group(attributes.gid),
             ShareBy::Project => Owner::Project(attributes.project),
             ShareBy::Job => Owner::Job(attributes.job.clone()?),
             ShareBy::Hint(_) => return None,
         };
-        Some(self.share_for(owner))
+        Some(self.share_for(cx, owner))
     }
 
-    fn share_for(&mut self, owner: Owner) -> u32 {
+    fn share_for(&mut self, cx: &Context, owner: Owner) -> u32 {
         let share = self.shares.intern(owner);
-        self.shares.weigh(share, self.config_version, &self.config.share_weights);
+        self.shares.weigh(share, cx.config_version, &cx.config.share_weights);
         share
     }
 
-    /// Whether shares are by what is known of files.
-    pub(super) fn shares_by_file(&self) -> bool {
-        !matches!(self.config.fair_share, None | Some(ShareBy::Hint(_)))
-    }
-
     /// Whether the request is in the share of the unknown for want of a look at its file.
-    pub(super) fn lacks_share(&self, handle: Handle) -> bool {
-        let share = self.classes.at(self.requests.at(handle).class).key.share;
-        self.shares_by_file() && share != NIL && self.shares.at(share).owner == Owner::Unknown
+    pub(super) fn lacks_share(&self, cx: &Context, handle: Handle) -> bool {
+        let share = self.classes.at(cx.table.at(handle).class).key.share;
+        cx.config.shares_by_file() && share != NIL && self.shares.at(share).owner == Owner::Unknown
     }
 
     /// A request enters a class, which is new if `new`.
@@ -367,13 +325,13 @@ impl Coordinator {
     }
 
     /// A request enters (`1`) or leaves (`-1`) the queue of a class.
-    pub(in crate::hsm) fn count_in_share(&mut self, class: u32, change: i64) {
+    pub(super) fn count_in_share(&mut self, cx: &Context, class: u32, change: i64) {
         let key = self.classes.at(class).key;
         if key.is_plain() {
             return;
         }
         if key.share != NIL {
-            self.shares.weigh(key.share, self.config_version, &self.config.share_weights);
+            self.shares.weigh(key.share, cx.config_version, &cx.config.share_weights);
             self.shares.count(key.share, key.lane.at(), change);
         }
         if key.tape == NIL {
@@ -395,10 +353,10 @@ impl Coordinator {
     }
 
     /// How a class with this first request stands; `None` while nobody may have its tape.
-    pub(in crate::hsm) fn standing(&self, key: &ClassKey, head: Handle) -> Option<Standing> {
+    pub(super) fn standing(&self, cx: &Context, key: &ClassKey, head: Handle) -> Option<Standing> {
         let floor = if key.tape == NIL { 0 } else { self.tapes.at(key.tape).floor };
         let standing =
-            Standing { turn: self.shares.turn(key.share, key.lane), due: self.due(head).max(floor) };
+            Standing { turn: self.shares.turn(key.share, key.lane), due: cx.table.due(head).max(floor) };
         self.tapes.is_offered(key.tape).then_some(standing)
     }
 

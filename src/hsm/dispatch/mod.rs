@@ -1,18 +1,195 @@
 //! What goes to which mover next: queues, priorities, fair share, batches, tapes, limits and host mapping.
+//!
+//! It is never given effects, so it can answer nobody and store nothing, and it knows no MDT. Others may read its classes,
+//! batches and tapes; they are changed only here.
 
-pub(super) mod attributes;
-pub(super) mod batches;
-pub mod bucket;
+mod attributes;
+mod batches;
+mod capacity;
 mod choice;
-pub(super) mod fair_share;
-pub(super) mod host_mapping;
-pub mod limits;
-pub(super) mod locations;
-pub(super) mod no_eligible_mover;
-pub mod paused_archives;
-pub(super) mod priorities;
-pub(super) mod queues;
+mod enqueue;
+mod fair_share;
+mod host_mapping;
+mod inspection;
+mod invariants;
+mod limits;
+mod locations;
+mod no_eligible_mover;
+mod priorities;
+mod queues;
 mod reclassify;
 mod run_queues;
 mod schedule;
-pub(super) mod tapes;
+mod tapes;
+mod wakeups;
+
+use std::collections::BTreeSet;
+
+use rustc_hash::FxHashMap;
+
+use crate::hsm::action::{ActionItem, Kind};
+use crate::hsm::collections::{Interned, NIL, SideTable};
+use crate::hsm::config::HsmConfig;
+use crate::hsm::context::Context;
+use crate::hsm::movers::Movers;
+use crate::hsm::table::{Cursor, Handle, Place};
+use attributes::Lookups;
+use batches::Tag;
+use capacity::{Capacity, Crews};
+use fair_share::Shares;
+use host_mapping::{HostQueue, HostSet};
+use limits::Limited;
+use locations::Locations;
+use no_eligible_mover::Strandings;
+use priorities::Dues;
+use queues::{Class, Pool};
+use tapes::Tapes;
+
+pub(super) use batches::TagKey;
+pub(super) use choice::Blocked;
+pub(super) use fair_share::Owner;
+pub use no_eligible_mover::Stranded;
+pub(super) use priorities::Rank;
+pub(super) use queues::{ClassKey, Parked};
+pub(super) use schedule::Draft;
+pub(super) use tapes::{PENDING, TapeState};
+
+/// All queues, and what each mover has of them.
+#[derive(Debug, Default)]
+pub(super) struct Dispatch {
+    classes: Interned<ClassKey, Class>,
+    /// Classes that differ from a plain one in priority and share only, by the key of that one.
+    groups: FxHashMap<ClassKey, queues::Group>,
+    /// What any mover may take.
+    global: Pool,
+    hosts: SideTable<HostQueue>,
+    sets: Vec<HostSet>,
+    shares: Shares,
+    dues: Dues,
+    lookups: Lookups,
+    tapes: Tapes,
+    locations: Locations,
+    tags: Interned<TagKey, Tag>,
+    limited: Limited,
+    strandings: Strandings,
+    /// By mover.
+    capacities: SideTable<Capacity>,
+    crews: Crews,
+    /// Classes with requests, by where they are shown: (place, kind, class). Those of tags are not here.
+    shown: BTreeSet<(Place, u8, u32)>,
+    /// Where a walk over all requests after a new configuration stands.
+    replacing: Option<Cursor>,
+    /// Classes that got requests in this step, and movers whose own situation changed.
+    fresh_classes: BTreeSet<u32>,
+    fresh_movers: BTreeSet<u32>,
+    /// Movers to be looked at again in the next step.
+    later_movers: BTreeSet<u32>,
+}
+
+impl Dispatch {
+    /// The class of a request that comes in with this data.
+    pub fn class_of_new(
+        &mut self,
+        cx: &mut Context,
+        movers: &mut Movers,
+        item: &ActionItem,
+        kind: Kind,
+        data: u32,
+    ) -> u32 {
+        self.plan(cx, movers, data);
+        let share = self.share_of_new(cx, data);
+        let lane = self.lane_of(cx, kind, item.flags, data, share);
+        let tape = if cx.config.locates(kind) { PENDING } else { NIL };
+        self.class_for(cx, (kind, item.archive_id, item.flags), data, Rank { lane, share, tape, place: None })
+    }
+
+    /// A request has entered the table.
+    pub fn admitted(&mut self, cx: &mut Context, handle: Handle) {
+        if cx.config.locates(cx.table.at(handle).kind) {
+            self.locate_later(cx, handle);
+        }
+        if self.lacks_owner(cx, handle) {
+            self.look_up_later(cx, handle);
+        }
+        self.arm_strandings(cx);
+    }
+
+    /// A mover has it from now on.
+    pub fn started(&mut self, cx: &mut Context, movers: &mut Movers, handle: Handle, mover: u32) {
+        self.count_running(cx, handle, mover, 1);
+        self.begin_use(cx, movers, handle, mover);
+        self.refresh_mover(cx, movers, mover);
+    }
+
+    /// It has left this mover.
+    pub fn stopped(&mut self, cx: &mut Context, movers: &mut Movers, handle: Handle, mover: u32) {
+        let tag = self.count_running(cx, handle, mover, -1);
+        self.end_use(cx, movers, handle, mover);
+        if tag != NIL {
+            self.review_tag(cx, movers, tag);
+        }
+        if movers.at(mover).waiting.is_some() {
+            self.wake_mover(mover);
+        }
+        self.refresh_mover(cx, movers, mover);
+    }
+
+    /// Returns the tag in which it counts.
+    fn count_running(&mut self, cx: &Context, handle: Handle, mover: u32, change: i32) -> u32 {
+        let class = self.classes.at_mut(cx.table.at(handle).class);
+        class.running = class.running.wrapping_add_signed(change);
+        let key = class.key;
+        self.count_on_tape(&key, change);
+        if key.tag != NIL {
+            let tag = self.tags.at_mut(key.tag);
+            tag.running = tag.running.wrapping_add_signed(change.into());
+            let capacity = self.capacities.at_mut(mover);
+            match capacity.running_of(key.tag).wrapping_add_signed(change) {
+                0 => capacity.tag_running.remove(&key.tag),
+                running => capacity.tag_running.insert(key.tag, running),
+            };
+        }
+        key.tag
+    }
+
+    /// A request of this class has left the table.
+    pub fn removed(&mut self, cx: &mut Context, handle: Handle, class: u32) {
+        self.lookups.files.remove(&handle);
+        self.forget_location(handle);
+        self.release_class(cx, class);
+        self.disarm_strandings(cx);
+    }
+
+    /// The configuration was `old` until now.
+    pub fn reconfigure(&mut self, cx: &mut Context, movers: &mut Movers, old: &HsmConfig) {
+        if old.batch != cx.config.batch {
+            self.reset_slots(cx, movers);
+        }
+        self.reclassify_all(cx);
+        for mover in movers.everyone() {
+            self.review_allowance(cx, movers, mover);
+        }
+        self.review_limits(cx, movers);
+        self.wake_everyone(movers);
+    }
+
+    /// Looks at tapes and paused archives whose work or movers have changed. Returns whether there were any.
+    pub fn review(&mut self, cx: &mut Context, movers: &mut Movers) -> bool {
+        let tapes = self.review_tapes(cx, movers);
+        let Some(failed) = movers.review_pauses(|mover, archive_id| self.serves_archive(mover, archive_id))
+        else {
+            return tapes;
+        };
+        self.replace_movers(cx, movers, failed);
+        true
+    }
+
+    pub fn has_reviews(&self) -> bool {
+        !self.tapes.to_review.is_empty()
+    }
+
+    /// Whether owners or locations are to be asked for.
+    pub fn has_lookups(&self) -> bool {
+        !self.lookups.waiting.is_empty() || !self.locations.waiting.is_empty()
+    }
+}

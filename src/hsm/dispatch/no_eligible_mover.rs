@@ -7,15 +7,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::queues::{ClassKey, Crews, Place};
-use crate::hsm::Coordinator;
+use super::Dispatch;
+use super::queues::ClassKey;
 use crate::hsm::action::Action;
-use crate::hsm::effect::Effects;
-use crate::hsm::table::index::NIL;
-use crate::hsm::table::requests::{Handle, State};
-use crate::hsm::time::Mono;
+use crate::hsm::context::Context;
+use crate::hsm::movers::Movers;
+use crate::hsm::table::{Handle, Place};
 use crate::hsm::timers::Timer;
-use crate::hsm::views::Outcome;
+use crate::time::Mono;
 
 /// How often classes are looked at.
 const EVERY: Duration = Duration::from_secs(30);
@@ -59,131 +58,139 @@ struct Entry {
 
 /// Classes without a mover.
 #[derive(Debug, Default)]
-pub(in crate::hsm) struct Strandings {
+pub struct Strandings {
     of: BTreeMap<u32, Entry>,
     armed: bool,
     /// The class to be looked at next, while a look is under way.
     at: Option<u32>,
     /// Requests counted so far in this look, and in the last one.
     counting: u64,
-    counted: u64,
+    pub(super) counted: u64,
 }
 
-impl Coordinator {
-    /// Requests that no connected mover can take, by class; those that have been so only since the last look are missing.
-    pub fn stranded(&self) -> Vec<Stranded> {
-        let known = self.strandings.of.iter().filter(|(id, entry)| self.is_stranded(**id, &entry.key));
+/// One step of a look at all classes.
+pub struct Scan {
+    class: u32,
+    until: u32,
+    end: u32,
+    ended: u32,
+    /// Since when the present class has had no mover, once that is known.
+    since: Option<Mono>,
+}
+
+impl Dispatch {
+    pub fn stranded(&self, cx: &Context, movers: &Movers) -> Vec<Stranded> {
+        let known =
+            self.strandings.of.iter().filter(|(id, entry)| self.is_stranded(movers, **id, &entry.key));
         known
             .map(|(&id, entry)| Stranded {
                 action: entry.key.kind.action(),
                 archive_id: entry.key.archive_id,
-                hosts: self.hosts_of(entry.key.place),
+                hosts: self.hosts_of(movers, entry.key.place),
                 requests: self.queued_in(id),
-                lasted: self.now.mono.since(entry.since),
+                lasted: cx.now.mono.since(entry.since),
             })
             .collect()
-    }
-
-    /// Requests that no mover could take when this was last looked at.
-    pub(in crate::hsm) fn stranded_requests(&self) -> u64 {
-        self.strandings.counted
     }
 
     fn queued_in(&self, class: u32) -> u64 {
         u64::from(self.classes.at(class).list.len)
     }
 
-    fn hosts_of(&self, place: Place) -> Vec<String> {
-        let name = |host: &u32| self.hosts.at(*host).name.to_string();
-        match place {
-            Place::Any => Vec::new(),
-            Place::Host(host) => vec![name(&host)],
-            Place::Set(set) => self.hosts.sets[set as usize].hosts.iter().map(name).collect(),
-        }
+    fn hosts_of(&self, movers: &Movers, place: Place) -> Vec<String> {
+        self.hosts_at(&place).iter().map(|&host| movers.host(host).name.to_string()).collect()
     }
 
     /// Whether requests are queued in this class and nobody who is connected can take them.
-    fn is_stranded(&self, id: u32, key: &ClassKey) -> bool {
+    fn is_stranded(&self, movers: &Movers, id: u32, key: &ClassKey) -> bool {
         self.classes.in_use(id)
             && self.classes.at(id).key == *key
             && !self.classes.at(id).list.is_empty()
-            && !self.has_taker(key)
+            && !self.has_taker(movers, key)
     }
 
     /// Whether a mover that is connected may take requests of this class, now or when it has room.
-    pub(super) fn has_taker(&self, key: &ClassKey) -> bool {
-        let takes = |host: &u32| {
-            let mover = self.hosts.at(*host).mover;
-            mover != NIL && {
-                let entry = self.movers.at(mover);
-                entry.conn.is_some() && serves(&self.crews, &entry.archive_ids, key.archive_id)
-            }
-        };
-        match key.place {
-            Place::Any => self.crews.serving(key.archive_id) > 0,
-            Place::Host(host) => takes(&host),
-            Place::Set(set) => self.hosts.sets[set as usize].hosts.iter().any(takes),
+    fn has_taker(&self, movers: &Movers, key: &ClassKey) -> bool {
+        if key.place == Place::Any {
+            return self.crews.serving(key.archive_id) > 0;
         }
+        movers
+            .connected_of(self.hosts_at(&key.place))
+            .any(|mover| self.serves_archive(movers.at(mover), key.archive_id))
     }
 
     /// There is something queued: it is looked at now and then.
-    pub(in crate::hsm) fn arm_strandings(&mut self) {
+    pub(super) fn arm_strandings(&mut self, cx: &mut Context) {
         if !self.strandings.armed {
             self.strandings.armed = true;
-            let every = match self.config.stranded_timeout {
+            let every = match cx.config.stranded_timeout {
                 Duration::ZERO => EVERY,
                 timeout => (timeout / SHARE).clamp(Duration::from_millis(100), EVERY),
             };
-            self.timers.set(Timer::Stranded, self.now.mono + every);
+            cx.timers.set(Timer::Stranded, cx.now.mono + every);
         }
     }
 
     /// A request was forgotten: when it was the last, nothing can be stranded.
-    pub(in crate::hsm) fn disarm_strandings(&mut self) {
-        if self.requests.slab.len() == 0 {
+    pub(super) fn disarm_strandings(&mut self, cx: &mut Context) {
+        if cx.table.len() == 0 {
             self.strandings = Strandings::default();
-            self.timers.clear(Timer::Stranded);
+            cx.timers.clear(&Timer::Stranded);
         }
     }
 
-    /// Looks at some classes.
-    pub(in crate::hsm) fn look_for_stranded(&mut self, effects: &mut Effects) {
-        let mut id = self.strandings.at.take().unwrap_or(0);
-        let end = self.classes.capacity();
-        let until = end.min(id.saturating_add(CLASSES_PER_STEP));
-        let mut ended = 0;
-        while id < until {
-            if !self.look_at_class(id, &mut ended, effects) {
-                break;
+    /// Begins to look at some classes.
+    pub fn look_for_stranded(&mut self) -> Scan {
+        let (class, end) = (self.strandings.at.take().unwrap_or(0), self.classes.capacity());
+        Scan { class, until: end.min(class.saturating_add(CLASSES_PER_STEP)), end, ended: 0, since: None }
+    }
+
+    /// The next request that is to be ended, and with what error; `None` ends the step.
+    pub fn next_stranded(
+        &mut self,
+        cx: &mut Context,
+        movers: &Movers,
+        scan: &mut Scan,
+    ) -> Option<(Handle, i32)> {
+        while scan.class < scan.until {
+            scan.since = scan.since.or_else(|| self.look_at_class(cx, movers, scan.class));
+            if let Some((handle, errno)) =
+                scan.since.and_then(|since| self.to_be_ended(cx, scan.class, since))
+            {
+                if scan.ended >= ENDED_PER_STEP {
+                    break;
+                }
+                scan.ended += 1;
+                tracing::warn!(key = %cx.table.at(handle).key(), errno, "no mover can take this request: ended");
+                cx.counts.stranded_ended += 1;
+                return Some((handle, errno));
             }
-            id += 1;
+            if scan.since.take().is_some() {
+                self.strandings.counting += self.queued_in(scan.class);
+            }
+            scan.class += 1;
         }
-        if id < end {
-            self.strandings.at = Some(id);
-            self.timers.set(Timer::Stranded, Mono(self.now.mono.0 + 1));
-            return;
+        if scan.class < scan.end {
+            self.strandings.at = Some(scan.class);
+            cx.timers.set(Timer::Stranded, Mono(cx.now.mono.0 + 1));
+            return None;
         }
         self.strandings.counted = std::mem::take(&mut self.strandings.counting);
         self.strandings.armed = false;
-        if self.requests.slab.len() > 0 {
-            self.arm_strandings();
+        if cx.table.len() > 0 {
+            self.arm_strandings(cx);
         }
+        None
     }
 
-    /// Returns whether nothing of this class is left to be ended in this step.
-    fn look_at_class(&mut self, id: u32, ended: &mut u32, effects: &mut Effects) -> bool {
-        let key = match self.classes.in_use(id) {
-            true => self.classes.at(id).key,
-            false => {
-                self.strandings.of.remove(&id);
-                return true;
-            }
-        };
-        if !self.is_stranded(id, &key) {
+    /// Since when no mover can take what is queued in a class, if that is so.
+    fn look_at_class(&mut self, cx: &Context, movers: &Movers, id: u32) -> Option<Mono> {
+        let key = self.classes.at(id).key;
+        if !self.is_stranded(movers, id, &key) {
             self.strandings.of.remove(&id);
-            return true;
+            return None;
         }
-        let now = self.now.mono;
+        let now = cx.now.mono;
         let entry = self.strandings.of.entry(id).or_insert(Entry { key, since: now, told: None });
         if entry.key != key {
             *entry = Entry { key, since: now, told: None };
@@ -195,62 +202,33 @@ impl Coordinator {
             tracing::warn!(
                 action = %key.kind.action(),
                 archive_id = key.archive_id,
-                hosts = self.hosts_of(key.place).join(" "),
+                hosts = self.hosts_of(movers, key.place).join(" "),
                 requests = self.queued_in(id),
                 seconds = now.since(since).as_secs(),
                 "requests wait and no mover that is connected can take them"
             );
         }
-        while let Some((handle, errno)) = self.to_be_ended(id, since) {
-            if *ended >= ENDED_PER_STEP {
-                return false;
-            }
-            *ended += 1;
-            self.end_stranded(handle, errno, effects);
-        }
-        if self.classes.in_use(id) {
-            self.strandings.counting += self.queued_in(id);
-        }
-        true
+        Some(since)
     }
 
     /// The request of a stranded class that is to be ended next, and with what: one that waited too long, or the last to come
     /// of too many.
-    fn to_be_ended(&self, id: u32, since: Mono) -> Option<(Handle, i32)> {
+    fn to_be_ended(&self, cx: &Context, id: u32, since: Mono) -> Option<(Handle, i32)> {
         // Nobody could be told, and the requests may be nowhere else.
-        self.keepalive_interval()?;
+        cx.keepalive_interval()?;
         if !self.classes.in_use(id) {
             return None;
         }
         let list = self.classes.at(id).list;
-        let (timeout, most) = (self.config.stranded_timeout, self.config.stranded_max);
+        let (timeout, most) = (cx.config.stranded_timeout, cx.config.stranded_max);
         if list.is_empty() {
             return None;
         }
-        let queued = self.requests.at(list.head).queued;
-        if !timeout.is_zero() && self.now.mono.since(since.max(queued)) >= timeout {
+        let queued = cx.table.at(list.head).queued;
+        if !timeout.is_zero() && cx.now.mono.since(since.max(queued)) >= timeout {
             return Some((list.head, ETIMEDOUT));
         }
-        let waited = self.now.mono.since(since) >= TOLD_AFTER;
+        let waited = cx.now.mono.since(since) >= TOLD_AFTER;
         (most > 0 && list.len > most && waited).then_some((list.tail, ENODEV))
     }
-
-    fn end_stranded(&mut self, handle: Handle, errno: i32, effects: &mut Effects) {
-        let request = self.requests.at(handle);
-        assert_eq!(request.state, State::Queued, "what is stranded is queued");
-        tracing::warn!(key = %request.key(), errno, "no mover can take this request: ended");
-        self.counts.stranded_ended += 1;
-        let item = self.item(handle, true);
-        self.note_fate(handle, Outcome::Dropped, errno);
-        self.note_given_up(handle, errno, effects);
-        let errno = self.harmless_error(handle, errno);
-        self.owe(&item, errno, effects);
-        self.drop_waiting(handle, effects);
-        self.end_at_lustre(item, errno, true, effects);
-    }
-}
-
-/// Whether a mover with these archive ids serves an archive. Archive 0 is everybody's while nobody serves all.
-fn serves(crews: &Crews, ids: &[u32], archive_id: u32) -> bool {
-    ids.is_empty() || ids.contains(&archive_id) || (archive_id == 0 && crews.all.connected == 0)
 }

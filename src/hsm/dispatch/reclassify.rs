@@ -1,111 +1,55 @@
 //! Requests that wait and belong elsewhere now: after another configuration, or when something about them has become known.
 
+use super::Dispatch;
 use super::priorities::Rank;
-use crate::hsm::Coordinator;
-use crate::hsm::effect::Effects;
-use crate::hsm::table::index::NIL;
-use crate::hsm::table::requests::{BOOKMARKED, Handle, State};
+use crate::hsm::context::Context;
+use crate::hsm::movers::Movers;
+use crate::hsm::table::{Cursor, Handle, Request, State};
 
-impl Coordinator {
+impl Dispatch {
     /// A loose request goes into the class where it belongs by the present configuration.
-    pub(in crate::hsm) fn renew_class(&mut self, handle: Handle) {
-        let request = self.requests.at(handle);
-        let (kind, data, old) = (request.kind, request.data, request.class);
-        self.plan(data);
+    pub fn renew_class(&mut self, cx: &mut Context, movers: &mut Movers, handle: Handle) {
+        let request = cx.table.at(handle);
+        let (data, old) = (request.data, request.class);
+        self.plan(cx, movers, data);
         self.forget_location(handle);
         let key = self.classes.at(old).key;
-        let rank = self.rank_again(&key, handle, data);
-        let new = self.class_for(kind, key.archive_id, key.flags, data, rank);
-        self.requests.at_mut(handle).class = new;
-        self.release_class(old);
+        let rank = self.rank_again(cx, movers, &key, handle, data);
+        let new = self.class_for(cx, key.pair(), data, rank);
+        self.set_class(cx, handle, new);
     }
 
-    /// A cursor that stands on this request goes on to the next of its list.
-    pub(in crate::hsm) fn move_bookmarks(&mut self, handle: Handle) {
-        if !self.requests.at(handle).has(BOOKMARKED) {
-            return;
-        }
-        let next = self.requests.at(handle).next;
-        self.requests.at_mut(handle).set(BOOKMARKED, false);
-        if self.status.move_bookmarks(handle, next) && next != NIL {
-            self.requests.at_mut(next).set(BOOKMARKED, true);
-        }
-        if self.reports.move_bookmark(handle, next) && next != NIL {
-            self.requests.at_mut(next).set(BOOKMARKED, true);
-        }
+    /// All requests are to be looked at again.
+    pub(super) fn reclassify_all(&mut self, cx: &mut Context) {
+        self.replacing = Some(Cursor::default());
+        cx.slice_later();
     }
 
-    /// After a new configuration: puts requests that wait into the queues where they belong now.
-    pub(in crate::hsm) fn replace_slice(&mut self, left: &mut usize, effects: &mut Effects) {
-        let Some(mut at) = self.replacing else {
-            return;
-        };
-        let end = self.requests.slab.capacity();
-        while *left > 0 && at < end {
-            let state = self.requests.at(at).state;
-            if state != State::Free {
-                *left -= 1;
-                self.replace(at, effects);
-            }
-            at += 1;
-        }
-        self.replacing = (at < end).then_some(at);
+    /// The next of these, and where it stands now.
+    pub fn next_to_reclassify(&mut self, cx: &mut Context, movers: &mut Movers) -> Option<(Handle, Rank)> {
+        let (mut cursor, mut unlimited) = (self.replacing.take()?, usize::MAX);
+        let handle = cursor.next(&cx.table, &mut unlimited)?;
+        self.replacing = cursor.rest(&cx.table);
+        let (data, key) = (cx.table.at(handle).data, *self.key_of(cx, handle));
+        self.plan(cx, movers, data);
+        Some((handle, self.rank_again(cx, movers, &key, handle, data)))
     }
 
-    pub(in crate::hsm) fn replace(&mut self, handle: Handle, effects: &mut Effects) {
-        let request = self.requests.at(handle);
-        let (data, class) = (request.data, request.class);
-        self.plan(data);
-        let key = self.classes.at(class).key;
-        let rank = self.rank_again(&key, handle, data);
-        self.rehome(handle, rank, effects);
+    /// The class to which a request is to move with this rank, if any: [`Self::set_class`] follows.
+    pub fn other_class(&mut self, cx: &mut Context, handle: Handle, rank: Rank) -> Option<u32> {
+        let Request { state, data, class, .. } = *cx.table.at(handle);
+        let new = self.class_for(cx, self.classes.at(class).key.pair(), data, rank);
+        // What runs counts in its tag, so it keeps its class until it stops.
+        if new == class || state == State::Running {
+            self.release_class(cx, new);
+            return None;
+        }
+        Some(new)
     }
 
-    /// Moves a request into the class where it belongs with this rank.
-    pub(super) fn rehome(&mut self, handle: Handle, rank: Rank, effects: &mut Effects) {
-        let request = self.requests.at(handle);
-        let (state, kind, data, class, fid) =
-            (request.state, request.kind, request.data, request.class, request.fid);
-        let key = self.classes.at(class).key;
-        let new = self.class_for(kind, key.archive_id, key.flags, data, rank);
-        if new == class {
-            self.release_class(new);
-            return;
-        }
-        if state == State::Running {
-            // It counts in its tag where it runs, so it keeps its class until it stops.
-            self.release_class(new);
-            return;
-        }
-        if matches!(state, State::Doubtful | State::Bound) {
-            self.requests.at_mut(handle).class = new;
-            self.release_class(class);
-            return;
-        }
-        let moves = self.classes.at(new).key.place != key.place;
-        self.unqueue(handle);
-        let let_go = self.clear_released(handle);
-        self.refresh_class(class);
-        self.requests.at_mut(handle).class = new;
-        self.release_class(class);
-        match state {
-            State::Held => {
-                self.hold(handle);
-                // What kept it may have been the one before it in its old class.
-                self.release_held(fid);
-            }
-            State::Settling => self.let_settle(handle),
-            State::Vetting => self.vet(handle, effects),
-            State::Limited if self.set_aside_if_limited(handle) => {}
-            _ => {
-                self.enqueue_by_age(handle);
-                if moves {
-                    self.report_assign(handle, effects);
-                }
-            }
-        }
-        if let_go {
-            self.release_held(fid);
-        }
+    /// Moves a request that is in no queue.
+    pub fn set_class(&mut self, cx: &mut Context, handle: Handle, class: u32) {
+        let old = cx.table.set_class(handle, class);
+        self.release_class(cx, old);
     }
 }

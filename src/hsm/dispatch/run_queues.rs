@@ -2,54 +2,63 @@
 
 use std::collections::BTreeSet;
 
+use super::Dispatch;
 use super::priorities::Rank;
-use super::queues::{ClassKey, Shelf, Standing, restand};
+use super::queues::{Class, ClassKey, Pair, Shelf, Standing, restand};
 use super::tapes::{PENDING, TapeState};
-use crate::hsm::Coordinator;
-use crate::hsm::table::index::NIL;
-use crate::hsm::table::requests::Kind;
+use crate::hsm::collections::NIL;
+use crate::hsm::context::Context;
+use crate::hsm::table::List;
 
-impl Coordinator {
+impl Dispatch {
     /// The class of a request with this (planned) data.
-    pub(in crate::hsm) fn class_for(
+    pub(super) fn class_for(
         &mut self,
-        kind: Kind,
-        archive_id: u32,
-        flags: u64,
+        cx: &mut Context,
+        (kind, archive_id, flags): Pair,
         data: u32,
         rank: Rank,
     ) -> u32 {
-        let place = rank.place.unwrap_or_else(|| self.place_of(kind, data));
-        let tag = self.tag_for(kind, archive_id, place, data);
+        let place = rank.place.unwrap_or_else(|| self.place_of(cx, kind, data));
+        let tag = self.tag_for(cx, kind, archive_id, place, data);
         let Rank { lane, share, tape, .. } = rank;
         let key = ClassKey { kind, archive_id, flags, place, tag, lane, share, tape };
-        let new = self.classes.find(&key).is_none();
-        if tag != NIL && new {
+        let known = self.classes.find(&key);
+        self.join_share(&key, known.is_none());
+        if let Some(class) = known {
+            self.classes.at_mut(class).refs += 1;
+            return class;
+        }
+        if tag != NIL {
             self.tags.at_mut(tag).refs += 1;
         }
-        if new {
-            self.tapes.hold(tape);
-        }
-        self.join_share(&key, new);
-        self.classes.intern(key)
+        self.tapes.hold(tape);
+        self.classes
+            .insert(key, Class { key, list: List::EMPTY, refs: 1, running: 0, standing: None, listed: false })
     }
 
-    pub(in crate::hsm) fn release_class(&mut self, class: u32) {
-        let key = self.classes.at(class).key;
-        let last = self.classes.release(class).is_some();
+    pub(super) fn release_class(&mut self, cx: &mut Context, class: u32) {
+        let entry = self.classes.at_mut(class);
+        entry.refs -= 1;
+        let (key, last) = (entry.key, entry.refs == 0);
+        assert!(
+            !last || (entry.list.is_empty() && entry.standing.is_none() && !entry.listed),
+            "an unused class is on no shelf"
+        );
         self.leave_share(&key, last);
         if !last {
             return;
         }
+        self.classes.remove(&key);
         self.tapes.release(key.tape);
         if key.tag != NIL {
             self.tags.at_mut(key.tag).refs -= 1;
-            self.forget_tag_if_unused(key.tag);
+            self.forget_tag_if_unused(cx, key.tag);
         }
     }
 
     /// Does something to every shelf on which work of this class lies.
-    pub(in crate::hsm) fn update_shelves(&mut self, key: &ClassKey, mut change: impl FnMut(&mut Shelf)) {
+    pub(super) fn update_shelves(&mut self, key: &ClassKey, mut change: impl FnMut(&mut Shelf)) {
         if key.tag == NIL {
             self.pool_mut(key.place).update(key.archive_id, change);
         } else {
@@ -58,10 +67,10 @@ impl Coordinator {
     }
 
     /// Puts a class on its shelves as its first request and its share stand now.
-    pub(in crate::hsm) fn refresh_class(&mut self, id: u32) {
+    pub fn refresh_class(&mut self, cx: &Context, id: u32) {
         let class = self.classes.at(id);
         let (key, old, head) = (class.key, class.standing, class.list.head);
-        let new = if head == NIL { None } else { self.standing(&key, head) };
+        let new = if head == NIL { None } else { self.standing(cx, &key, head) };
         if old != new {
             self.classes.at_mut(id).standing = new;
             self.restand_class(&key, id, old, new);

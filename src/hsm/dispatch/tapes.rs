@@ -4,43 +4,23 @@
 //! is left of it, or until its time is over and another tape waits; then it goes behind those that wait.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::time::Duration;
 
-use rustc_hash::FxHashMap;
-
+use super::Dispatch;
 use super::priorities::Rank;
-use super::queues::{ClassKey, Lanes, Place};
-use crate::hsm::Coordinator;
-use crate::hsm::table::index::NIL;
-use crate::hsm::table::requests::{Handle, Kind};
-use crate::hsm::time::Mono;
+use super::queues::{ClassKey, Lanes, Pair};
+use crate::hsm::collections::{Interned, NIL};
+use crate::hsm::context::Context;
+use crate::hsm::movers::Movers;
+use crate::hsm::table::{Handle, Place};
 use crate::hsm::timers::Timer;
+use crate::time::Mono;
 
 /// The tape of requests of which nobody knows yet where they are.
-pub(in crate::hsm) const PENDING: u32 = 0;
-
-/// How tapes are used.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TapeRules {
-    /// How long a tape waits for more requests before it is mounted (`tape_wait_ms`); as long it stays when it has no more.
-    pub wait: Duration,
-    /// With so many requests it waits no longer (`tape_wait_most`).
-    pub wait_most: u32,
-    /// How long a mover keeps a tape while another tape waits (`tape_max_ms`); zero for as long as there is work.
-    pub max: Duration,
-    /// Tapes that one mover has at a time (`tapes_per_mover`); 0 for any number.
-    pub per_mover: u32,
-}
-
-impl Default for TapeRules {
-    fn default() -> Self {
-        Self { wait: Duration::from_secs(10), wait_most: 1000, max: Duration::from_secs(1800), per_mover: 1 }
-    }
-}
+pub const PENDING: u32 = 0;
 
 /// Who may have a tape.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::hsm) enum TapeState {
+pub enum TapeState {
     /// Nobody asks for anything on it.
     Idle,
     /// It waits for more requests.
@@ -53,23 +33,20 @@ pub(in crate::hsm) enum TapeState {
     Draining { mover: u32 },
 }
 
-/// Requests that may go into one answer.
-type Pair = (Kind, u32, u64);
-
 /// Where a request lies: (position, timestamp, request).
 type Spot = (u64, i64, Handle);
 
 #[derive(Debug)]
-pub(in crate::hsm) struct Tape {
-    pub(in crate::hsm) archive_id: u32,
-    pub(in crate::hsm) name: Box<str>,
-    pub(in crate::hsm) state: TapeState,
+pub struct Tape {
+    pub archive_id: u32,
+    pub name: Box<str>,
+    pub state: TapeState,
     /// Which mover may have it.
-    pub(in crate::hsm) place: Place,
+    pub place: Place,
     /// What is queued, for its mover.
-    pub(in crate::hsm) lanes: Lanes,
+    pub lanes: Lanes,
     /// Its classes with requests.
-    pub(in crate::hsm) classes: BTreeSet<u32>,
+    pub classes: BTreeSet<u32>,
     /// What is queued, by place.
     order: BTreeSet<(Pair, Spot)>,
     /// What was taken last.
@@ -82,17 +59,15 @@ pub(in crate::hsm) struct Tape {
 
 /// All tapes.
 #[derive(Debug)]
-pub(in crate::hsm) struct Tapes {
-    entries: Vec<Tape>,
-    free: Vec<u32>,
-    /// By archive id and name.
-    index: FxHashMap<(u32, Box<str>), u32>,
+pub struct Tapes {
+    /// By archive id and name. The first, without a name, is [`PENDING`].
+    entries: Interned<(u32, Box<str>), Tape>,
     /// How many wait for a mover.
     ready: u32,
     /// Mounted, but without work.
     lingering: BTreeSet<u32>,
     /// To be looked at when the present step is done.
-    to_review: VecDeque<u32>,
+    pub(super) to_review: VecDeque<u32>,
 }
 
 fn tape(archive_id: u32, name: &str, place: Place) -> Tape {
@@ -113,61 +88,41 @@ fn tape(archive_id: u32, name: &str, place: Place) -> Tape {
 
 impl Default for Tapes {
     fn default() -> Self {
-        Self {
-            entries: vec![tape(0, "", Place::Any)],
-            free: Vec::new(),
-            index: FxHashMap::default(),
-            ready: 0,
-            lingering: BTreeSet::new(),
-            to_review: VecDeque::new(),
-        }
+        let mut entries = Interned::default();
+        entries.insert((0, "".into()), tape(0, "", Place::Any));
+        Self { entries, ready: 0, lingering: BTreeSet::new(), to_review: VecDeque::new() }
     }
 }
 
 impl Tapes {
-    pub(in crate::hsm) fn at(&self, tape: u32) -> &Tape {
-        &self.entries[tape as usize]
+    pub fn at(&self, tape: u32) -> &Tape {
+        self.entries.at(tape)
     }
 
-    pub(in crate::hsm) fn at_mut(&mut self, tape: u32) -> &mut Tape {
-        &mut self.entries[tape as usize]
+    pub fn at_mut(&mut self, tape: u32) -> &mut Tape {
+        self.entries.at_mut(tape)
     }
 
     /// How many are known.
-    pub(in crate::hsm) fn len(&self) -> usize {
-        self.index.len()
+    pub fn len(&self) -> usize {
+        self.entries.len() - 1
     }
 
     /// The tape of this name and archive; a new one may be had by movers of this place.
-    pub(in crate::hsm) fn intern(&mut self, archive_id: u32, name: &str, place: Place) -> u32 {
+    pub fn intern(&mut self, archive_id: u32, name: &str, place: Place) -> u32 {
         let key = (archive_id, name.into());
-        if let Some(&tape) = self.index.get(&key) {
-            return tape;
-        }
-        let new = tape(archive_id, name, place);
-        let id = match self.free.pop() {
-            Some(id) => {
-                self.entries[id as usize] = new;
-                id
-            }
-            None => {
-                self.entries.push(new);
-                self.entries.len() as u32 - 1
-            }
-        };
-        self.index.insert(key, id);
-        id
+        self.entries.find(&key).unwrap_or_else(|| self.entries.insert(key, tape(archive_id, name, place)))
     }
 
     /// A class refers to the tape.
-    pub(in crate::hsm) fn hold(&mut self, tape: u32) {
+    pub fn hold(&mut self, tape: u32) {
         if tape != NIL {
             self.at_mut(tape).refs += 1;
         }
     }
 
     /// A class refers to it no longer.
-    pub(in crate::hsm) fn release(&mut self, tape: u32) {
+    pub fn release(&mut self, tape: u32) {
         if tape != NIL {
             self.at_mut(tape).refs -= 1;
             self.review_later(tape);
@@ -184,14 +139,14 @@ impl Tapes {
     ///
     /// # Panics
     /// When they differ.
-    pub(in crate::hsm) fn check(
+    pub fn check(
         &self,
         queued: &BTreeMap<u32, usize>,
         running: &BTreeMap<u32, u32>,
         mounted: &BTreeMap<u32, u32>,
     ) {
         let (mut ready, mut held) = (0, 0);
-        for &id in self.index.values() {
+        for id in self.entries.ids() {
             let tape = self.at(id);
             let waiting = queued.get(&id).copied().unwrap_or(0);
             assert_eq!(tape.order.len(), waiting, "what is queued for tape {}", tape.name);
@@ -214,18 +169,13 @@ impl Tapes {
         assert_eq!((ready, held), (self.ready, mounted.len()), "tapes that are ready and mounted");
     }
 
-    /// Whether tapes are to be looked at.
-    pub(in crate::hsm) fn has_reviews(&self) -> bool {
-        !self.to_review.is_empty()
-    }
-
     /// Whether a class of this tape lies where movers find it.
-    pub(in crate::hsm) fn is_offered(&self, tape: u32) -> bool {
+    pub fn is_offered(&self, tape: u32) -> bool {
         tape == NIL || matches!(self.at(tape).state, TapeState::Ready | TapeState::Mounted { .. })
     }
 
     /// The request that comes next on the tape, of those that go into one answer.
-    pub(in crate::hsm) fn next(&self, tape: u32, pair: Pair) -> Option<Handle> {
+    pub fn next(&self, tape: u32, pair: Pair) -> Option<Handle> {
         let entry = self.at(tape);
         let first = (pair, (0, i64::MIN, 0));
         let last = (pair, (u64::MAX, i64::MAX, u32::MAX));
@@ -235,64 +185,56 @@ impl Tapes {
     }
 }
 
-impl Coordinator {
-    fn tape_rules(&self) -> TapeRules {
-        self.config.locating.as_ref().map(|locating| locating.tapes).unwrap_or_default()
-    }
-
+impl Dispatch {
     /// Whether the mover may mount another tape.
-    pub(in crate::hsm) fn has_room_for_tape(&self, mover: u32) -> bool {
-        let most = self.tape_rules().per_mover;
-        most == 0 || (self.movers.at(mover).tapes.len() as u32) < most
+    pub fn has_room_for_tape(&self, cx: &Context, mover: u32) -> bool {
+        let most = cx.config.tape_rules().per_mover;
+        most == 0 || (self.capacities.at(mover).tapes.len() as u32) < most
     }
 
-    fn spot(&self, handle: Handle) -> Spot {
+    fn spot(&self, cx: &Context, handle: Handle) -> Spot {
         let position = self.locations.position(handle);
-        (position, self.requests.at(handle).timestamp, handle)
-    }
-
-    fn pair(key: &ClassKey) -> Pair {
-        (key.kind, key.archive_id, key.flags)
+        (position, cx.table.at(handle).timestamp, handle)
     }
 
     /// A request has entered the queue of this class.
-    pub(in crate::hsm) fn tape_queued(&mut self, key: &ClassKey, handle: Handle) {
+    pub(super) fn tape_queued(&mut self, cx: &mut Context, key: &ClassKey, handle: Handle) {
         let tape = key.tape;
         if tape == NIL || tape == PENDING {
             return;
         }
-        let spot = self.spot(handle);
+        let spot = self.spot(cx, handle);
         self.tapes.lingering.remove(&tape);
         let entry = self.tapes.at_mut(tape);
-        entry.order.insert((Self::pair(key), spot));
+        entry.order.insert((key.pair(), spot));
         let (state, queued) = (entry.state, entry.order.len());
-        let rules = self.tape_rules();
+        let rules = cx.config.tape_rules();
         let enough = queued >= rules.wait_most as usize;
         match state {
-            TapeState::Idle if rules.wait.is_zero() || enough => self.set_tape(tape, TapeState::Ready),
+            TapeState::Idle if rules.wait.is_zero() || enough => self.set_tape(cx, tape, TapeState::Ready),
             TapeState::Idle => {
-                self.set_tape(tape, TapeState::Gathering);
-                self.timers.set(Timer::Tape(tape), self.now.mono + rules.wait);
+                self.set_tape(cx, tape, TapeState::Gathering);
+                cx.timers.set(Timer::Tape(tape), cx.now.mono + rules.wait);
             }
-            TapeState::Gathering if enough => self.set_tape(tape, TapeState::Ready),
-            TapeState::Mounted { until, .. } => self.arm_tape(tape, until),
+            TapeState::Gathering if enough => self.set_tape(cx, tape, TapeState::Ready),
+            TapeState::Mounted { until, .. } => arm_tape(cx, tape, until),
             _ => {}
         }
     }
 
     /// A request leaves the queue of this class.
-    pub(in crate::hsm) fn tape_unqueued(&mut self, key: &ClassKey, handle: Handle) {
+    pub(super) fn tape_unqueued(&mut self, cx: &Context, key: &ClassKey, handle: Handle) {
         let tape = key.tape;
         if tape == NIL || tape == PENDING {
             return;
         }
-        let spot = self.spot(handle);
-        self.tapes.at_mut(tape).order.remove(&(Self::pair(key), spot));
+        let spot = self.spot(cx, handle);
+        self.tapes.at_mut(tape).order.remove(&(key.pair(), spot));
         self.tapes.review_later(tape);
     }
 
     /// A request of this class begins (`1`) or ends (`-1`) on a mover.
-    pub(in crate::hsm) fn count_on_tape(&mut self, key: &ClassKey, change: i32) {
+    pub(super) fn count_on_tape(&mut self, key: &ClassKey, change: i32) {
         let tape = key.tape;
         if tape == NIL || tape == PENDING {
             return;
@@ -303,8 +245,8 @@ impl Coordinator {
     }
 
     /// A loose request that no mover of its tape can take leaves the tape.
-    pub(super) fn leave_tape(&mut self, handle: Handle) {
-        let request = self.requests.at(handle);
+    pub(super) fn leave_tape(&mut self, cx: &mut Context, handle: Handle) {
+        let request = cx.table.at(handle);
         let (class, data) = (request.class, request.data);
         let key = self.classes.at(class).key;
         if key.tape == NIL {
@@ -312,18 +254,17 @@ impl Coordinator {
         }
         self.forget_location(handle);
         let rank = Rank { lane: key.lane, share: key.share, tape: NIL, place: None };
-        let new = self.class_for(key.kind, key.archive_id, key.flags, data, rank);
-        self.requests.at_mut(handle).class = new;
-        self.release_class(class);
+        let new = self.class_for(cx, key.pair(), data, rank);
+        self.set_class(cx, handle, new);
     }
 
     /// The mover was given a request of the tape.
-    pub(super) fn wind_to(&mut self, tape: u32, handle: Handle) {
-        self.tapes.at_mut(tape).cursor = self.spot(handle);
+    pub(super) fn wind_to(&mut self, cx: &Context, tape: u32, handle: Handle) {
+        self.tapes.at_mut(tape).cursor = self.spot(cx, handle);
     }
 
     /// Moves a tape to another state, and its classes to where they belong then.
-    fn set_tape(&mut self, tape: u32, state: TapeState) {
+    fn set_tape(&mut self, cx: &mut Context, tape: u32, state: TapeState) {
         let old = self.tapes.at(tape).state;
         let classes: Vec<u32> = self.tapes.at(tape).classes.iter().copied().collect();
         for &class in &classes {
@@ -333,66 +274,58 @@ impl Coordinator {
         self.tapes.ready += u32::from(state == TapeState::Ready);
         self.tapes.at_mut(tape).state = state;
         for &class in &classes {
-            self.refresh_class(class);
+            self.refresh_class(cx, class);
         }
         if state == TapeState::Ready {
-            self.timers.clear(Timer::Tape(tape));
+            cx.timers.clear(&Timer::Tape(tape));
             self.fresh_classes.extend(classes);
             let lingering = std::mem::take(&mut self.tapes.lingering);
             self.tapes.to_review.extend(lingering);
         }
     }
 
-    fn arm_tape(&mut self, tape: u32, until: Mono) {
-        if until == Mono::MAX {
-            self.timers.clear(Timer::Tape(tape));
-        } else {
-            self.timers.set(Timer::Tape(tape), until);
-        }
-    }
-
     /// A mover takes a tape that is ready.
-    pub(in crate::hsm) fn mount(&mut self, tape: u32, mover: u32) {
-        let max = self.tape_rules().max;
-        let until = if max.is_zero() { Mono::MAX } else { self.now.mono + max };
-        self.set_tape(tape, TapeState::Mounted { mover, until });
-        self.arm_tape(tape, until);
-        self.movers.at_mut(mover).tapes.push(tape);
-        tracing::info!(tape = %self.tapes.at(tape).name, mover = %self.movers.at(mover).id, "tape goes to mover");
+    pub(super) fn mount(&mut self, cx: &mut Context, movers: &Movers, tape: u32, mover: u32) {
+        let max = cx.config.tape_rules().max;
+        let until = if max.is_zero() { Mono::MAX } else { cx.now.mono + max };
+        self.set_tape(cx, tape, TapeState::Mounted { mover, until });
+        arm_tape(cx, tape, until);
+        self.capacities.at_mut(mover).tapes.push(tape);
+        tracing::info!(tape = %self.tapes.at(tape).name, mover = %movers.at(mover).id, "tape goes to mover");
     }
 
     /// The mover has the tape no longer.
-    fn unmount(&mut self, tape: u32, mover: u32) {
-        self.movers.at_mut(mover).tapes.retain(|&other| other != tape);
-        self.timers.clear(Timer::Tape(tape));
+    fn unmount(&mut self, cx: &mut Context, movers: &Movers, tape: u32, mover: u32) {
+        self.capacities.at_mut(mover).tapes.retain(|&other| other != tape);
+        cx.timers.clear(&Timer::Tape(tape));
         self.tapes.lingering.remove(&tape);
-        let now = self.now.mono.0;
+        let now = cx.now.mono.0;
         let entry = self.tapes.at_mut(tape);
         entry.floor = now;
         let state = if entry.order.is_empty() { TapeState::Idle } else { TapeState::Ready };
-        self.set_tape(tape, state);
+        self.set_tape(cx, tape, state);
         self.fresh_movers.insert(mover);
-        tracing::info!(tape = %self.tapes.at(tape).name, mover = %self.movers.at(mover).id, "tape is free again");
+        tracing::info!(tape = %self.tapes.at(tape).name, mover = %movers.at(mover).id, "tape is free again");
     }
 
     /// The time of a tape has come.
-    pub(in crate::hsm) fn tape_due(&mut self, tape: u32) {
+    pub fn tape_due(&mut self, cx: &mut Context, movers: &Movers, tape: u32) {
         let entry = self.tapes.at(tape);
         let queued = !entry.order.is_empty();
         match entry.state {
-            TapeState::Gathering => self.set_tape(tape, TapeState::Ready),
+            TapeState::Gathering => self.set_tape(cx, tape, TapeState::Ready),
             TapeState::Mounted { mover, .. } if !queued && entry.running == 0 => {
-                self.unmount(tape, mover);
+                self.unmount(cx, movers, tape, mover);
                 self.tapes.review_later(tape);
             }
-            TapeState::Mounted { mover, until } if until <= self.now.mono => {
+            TapeState::Mounted { mover, until } if until <= cx.now.mono => {
                 if self.tapes.ready > 0 {
-                    self.set_tape(tape, TapeState::Draining { mover });
+                    self.set_tape(cx, tape, TapeState::Draining { mover });
                     self.tapes.review_later(tape);
                 } else {
-                    let until = self.now.mono + self.tape_rules().max;
+                    let until = cx.now.mono + cx.config.tape_rules().max;
                     self.tapes.at_mut(tape).state = TapeState::Mounted { mover, until };
-                    self.timers.set(Timer::Tape(tape), until);
+                    cx.timers.set(Timer::Tape(tape), until);
                 }
             }
             _ => {}
@@ -400,36 +333,38 @@ impl Coordinator {
     }
 
     /// Looks at the tapes whose work or mover has changed. Returns whether there were any.
-    pub(in crate::hsm) fn review_tapes(&mut self) -> bool {
+    pub(super) fn review_tapes(&mut self, cx: &mut Context, movers: &Movers) -> bool {
         let some = !self.tapes.to_review.is_empty();
         while let Some(tape) = self.tapes.to_review.pop_front() {
-            self.review_tape(tape);
+            self.review_tape(cx, movers, tape);
         }
         some
     }
 
-    fn review_tape(&mut self, tape: u32) {
+    fn review_tape(&mut self, cx: &mut Context, movers: &Movers, tape: u32) {
         let entry = self.tapes.at(tape);
-        if self.tapes.index.get(&(entry.archive_id, entry.name.clone())) != Some(&tape) {
+        if !self.tapes.entries.in_use(tape) {
             return;
         }
         let (queued, running) = (!entry.order.is_empty(), entry.running > 0);
         match entry.state {
-            TapeState::Draining { mover } if !running => self.unmount(tape, mover),
-            TapeState::Mounted { mover, .. } if !running && !self.can_use(mover, entry.archive_id) => {
-                self.unmount(tape, mover);
+            TapeState::Draining { mover } if !running => self.unmount(cx, movers, tape, mover),
+            TapeState::Mounted { mover, .. }
+                if !running && !self.can_use(movers, mover, entry.archive_id) =>
+            {
+                self.unmount(cx, movers, tape, mover);
             }
             TapeState::Mounted { mover, .. } if !running && !queued => {
-                let wait = self.tape_rules().wait;
+                let wait = cx.config.tape_rules().wait;
                 if self.tapes.ready > 0 || wait.is_zero() {
-                    self.unmount(tape, mover);
+                    self.unmount(cx, movers, tape, mover);
                 } else if self.tapes.lingering.insert(tape) {
-                    self.timers.set(Timer::Tape(tape), self.now.mono + wait);
+                    cx.timers.set(Timer::Tape(tape), cx.now.mono + wait);
                 }
             }
             TapeState::Gathering | TapeState::Ready if !queued => {
-                self.timers.clear(Timer::Tape(tape));
-                self.set_tape(tape, TapeState::Idle);
+                cx.timers.clear(&Timer::Tape(tape));
+                self.set_tape(cx, tape, TapeState::Idle);
             }
             _ => {}
         }
@@ -437,34 +372,31 @@ impl Coordinator {
         if entry.refs == 0 && entry.state == TapeState::Idle {
             let name = std::mem::take(&mut self.tapes.at_mut(tape).name);
             let archive_id = self.tapes.at(tape).archive_id;
-            self.tapes.index.remove(&(archive_id, name));
-            self.tapes.free.push(tape);
+            self.tapes.entries.remove(&(archive_id, name));
         }
     }
 
     /// Whether the mover can be given requests of this archive at all.
-    fn can_use(&self, mover: u32, archive_id: u32) -> bool {
-        let entry = self.movers.at(mover);
-        entry.conn.is_some() && entry.allowance != Some(0) && self.serves_archive(mover, archive_id)
-    }
-
-    /// Whether the mover serves this archive now.
-    pub(super) fn serves_archive(&self, mover: u32, archive_id: u32) -> bool {
-        let ids = &self.movers.at(mover).archive_ids;
-        ids.is_empty() || ids.contains(&archive_id) || (archive_id == 0 && self.crews.all.connected == 0)
+    fn can_use(&self, movers: &Movers, mover: u32, archive_id: u32) -> bool {
+        let entry = movers.at(mover);
+        entry.is_connected() && entry.allowance != Some(0) && self.serves_archive(entry, archive_id)
     }
 
     /// The mover is about to be forgotten.
-    pub(in crate::hsm) fn drop_tapes(&mut self, mover: u32) {
-        for tape in self.movers.at(mover).tapes.clone() {
-            self.unmount(tape, mover);
+    pub(super) fn drop_tapes(&mut self, cx: &mut Context, movers: &Movers, mover: u32) {
+        for tape in self.capacities.at(mover).tapes.clone() {
+            self.unmount(cx, movers, tape, mover);
             self.tapes.review_later(tape);
         }
     }
 
     /// The mover is not connected any more.
-    pub(in crate::hsm) fn review_tapes_of(&mut self, mover: u32) {
-        let tapes = self.movers.at(mover).tapes.clone();
+    pub(super) fn review_tapes_of(&mut self, mover: u32) {
+        let tapes = self.capacities.at(mover).tapes.clone();
         self.tapes.to_review.extend(tapes);
     }
+}
+
+fn arm_tape(cx: &mut Context, tape: u32, until: Mono) {
+    cx.timers.arm(Timer::Tape(tape), (until != Mono::MAX).then_some(until));
 }

@@ -7,65 +7,62 @@
 
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_LOST, HSM_FORCE_ACTION};
 
-use super::lustre_call::FileState;
-use crate::hsm::cancel::{ECANCELED, ENOENT, ENOSYS};
-use crate::hsm::table::requests::Kind;
+use crate::hsm::action::Kind;
+use crate::hsm::errno::{EALREADY, ECANCELED, ENOENT, ENOSYS};
+use crate::hsm::lustre_call::FileState;
 
 /// With this a REMOVE of a released file is ended. The MDT takes it as any failure; ECANCELED would count as a success
 /// (Lustre `hsm_cdt_request_completed`).
-pub(in crate::hsm) const EBUSY: i32 = 16;
-/// With this a second ARCHIVE is ended: the only error of an ARCHIVE that does not mark an archived file dirty (Lustre
-/// `hsm_cdt_request_completed`, since LU-19829; before that none does).
-pub(in crate::hsm) const EALREADY: i32 = 114;
+pub const EBUSY: i32 = 16;
 
 /// What must be asked before a request may be sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(in crate::hsm) struct Questions {
+pub struct Topics {
     /// Does the MDT still know it?
-    pub(in crate::hsm) alive: bool,
+    pub alive: bool,
     /// What state is the file in?
-    pub(in crate::hsm) state: bool,
+    pub state: bool,
     /// Is it still in the MDT's log?
-    pub(in crate::hsm) logged: bool,
+    pub logged: bool,
 }
 
-impl Questions {
-    pub(in crate::hsm) fn any(self) -> bool {
+impl Topics {
+    pub fn any(self) -> bool {
         self.alive || self.state || self.logged
     }
 }
 
 /// What matters of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::hsm) struct Subject {
-    pub(in crate::hsm) kind: Kind,
-    pub(in crate::hsm) archive_id: u32,
+pub struct Subject {
+    pub kind: Kind,
+    pub archive_id: u32,
     /// `hal_flags`.
-    pub(in crate::hsm) flags: u64,
+    pub flags: u64,
     /// It has ended here before and was delivered again.
     pub(super) ended_before: bool,
     /// It came from a list, and its MDT has not said that it knows it.
-    pub(in crate::hsm) listed: bool,
+    pub listed: bool,
     /// The MDT may have been purged while nobody was here to be told of it.
     pub(super) may_be_purged: bool,
     /// An archive of the same file may have stopped while this one waited.
     pub(super) may_be_archived: bool,
     /// A REMOVE of a copy that is known to be gone.
-    pub(in crate::hsm) removed: bool,
+    pub removed: bool,
     /// An ARCHIVE of a file that the MDT is about to be told an error of.
     pub(super) must_wait: bool,
 }
 
 impl Subject {
     /// What must be known before it may be sent.
-    pub(in crate::hsm) fn questions(&self) -> Questions {
+    pub fn questions(&self) -> Topics {
         let state = match self.kind {
             Kind::Remove => true,
             Kind::Archive => self.may_be_archived || self.must_wait,
             Kind::Restore => self.ended_before,
         };
         let alive = self.kind == Kind::Remove || self.ended_before || self.listed || self.may_be_purged;
-        Questions { alive, state, logged: self.may_be_purged }
+        Topics { alive, state, logged: self.may_be_purged }
     }
 
     /// What follows from the answers; what was not asked is `None`.
@@ -118,7 +115,7 @@ impl Subject {
 
 /// What is to be done with a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::hsm) enum Verdict {
+pub enum Verdict {
     /// Give it to a mover.
     Send,
     /// Ask again.

@@ -6,19 +6,18 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::{Deserialize, Serialize};
 
-use super::retries::{MOST_ATTEMPTS, Target};
-use crate::hsm::action::{Action, ActionItem};
-use crate::hsm::table::requests::Kind;
-use crate::hsm::table::select::fits_data;
-use crate::hsm::time::{Mono, Now, Wall};
-use crate::hsm::views::mover_views::DeadLetter;
-use crate::hsm::views::{Attempt, Select};
+use super::retries::MOST_ATTEMPTS;
+use crate::hsm::action::{Action, ActionItem, Kind, RequestKey, Target};
+use crate::hsm::outcome::Attempt;
+use crate::hsm::selection::Select;
+use crate::hsm::table::fits_data;
+use crate::time::{Mono, Now, Wall};
 
 const PREFIX: &str = "letter/";
 
 /// What is being done about a failed request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::hsm) enum Stage {
+pub enum Stage {
     /// The MDT is asked for it then.
     Waiting(Mono),
     /// The MDT is being asked.
@@ -31,25 +30,25 @@ pub(in crate::hsm) enum Stage {
 
 /// A failed request.
 #[derive(Debug)]
-pub(in crate::hsm) struct Letter {
+pub struct Letter {
     /// The last one, with its original data.
-    pub(in crate::hsm) item: ActionItem,
+    pub item: ActionItem,
     /// Only the beginning of its data is known, so that it cannot be asked for.
-    pub(in crate::hsm) truncated: bool,
+    pub truncated: bool,
     /// The last attempts, the oldest first.
-    pub(in crate::hsm) attempts: VecDeque<Attempt>,
-    pub(in crate::hsm) failures: u32,
+    pub attempts: VecDeque<Attempt>,
+    pub failures: u32,
     /// Failures that do not count against the limit.
     pub(super) spared: u32,
     /// How often the MDT was asked since it last took a request.
-    pub(in crate::hsm) asks: u32,
+    pub asks: u32,
     /// What it answered last.
-    pub(in crate::hsm) refused: Option<i32>,
-    pub(in crate::hsm) stage: Stage,
+    pub refused: Option<i32>,
+    pub stage: Stage,
     /// Path of a released file of which the archive has no copy.
-    pub(in crate::hsm) missing: Option<String>,
+    pub missing: Option<String>,
     /// Its place among all.
-    pub(in crate::hsm) order: u64,
+    pub order: u64,
 }
 
 /// A letter in the store.
@@ -82,7 +81,7 @@ struct Note {
 }
 
 impl Letter {
-    pub(in crate::hsm) fn new(item: ActionItem, truncated: bool) -> Self {
+    pub fn new(item: ActionItem, truncated: bool) -> Self {
         Self {
             item,
             truncated,
@@ -98,7 +97,7 @@ impl Letter {
     }
 
     /// Another attempt failed.
-    pub(in crate::hsm) fn failed(&mut self, item: ActionItem, truncated: bool, attempt: Attempt) {
+    pub fn failed(&mut self, item: ActionItem, truncated: bool, attempt: Attempt) {
         // Full data that an earlier attempt had is worth more than the beginning of it.
         if !truncated || self.truncated {
             self.item = item;
@@ -113,7 +112,7 @@ impl Letter {
     }
 
     /// Whether an order is about it.
-    pub(in crate::hsm) fn fits(&self, target: &Target, select: &Select) -> bool {
+    pub fn fits(&self, target: &Target, select: &Select) -> bool {
         let (fid, kind, archive_id) = target;
         let last = self.attempts.back().map(|attempt| attempt.mover.as_str());
         (select.fids.is_empty() || select.fids.contains(fid))
@@ -124,7 +123,7 @@ impl Letter {
             && select.hint.as_deref().is_none_or(|hint| fits_data(&self.item.data, hint))
     }
 
-    pub(in crate::hsm) fn view(&self, now: Now) -> DeadLetter {
+    pub fn view(&self, now: Now) -> DeadLetter {
         let last = self.attempts.back();
         DeadLetter {
             key: self.item.key(),
@@ -152,7 +151,7 @@ impl Letter {
         format!("{PREFIX}{fid}/{}/{archive_id}", kind.action())
     }
 
-    pub(in crate::hsm) fn to_note(&self, now: Now) -> String {
+    pub fn to_note(&self, now: Now) -> String {
         let item = &self.item;
         let (stage, due) = match self.stage {
             Stage::Waiting(due) => ("waiting", now.wall_at(due).0),
@@ -192,7 +191,7 @@ impl Letter {
         serde_json::to_string(&note).unwrap_or_default()
     }
 
-    pub(in crate::hsm) fn from_note(value: &str, now: Now) -> Result<(Target, Self), String> {
+    pub fn from_note(value: &str, now: Now) -> Result<(Target, Self), String> {
         let note: Note = serde_json::from_str(value).map_err(|error| error.to_string())?;
         if note.version != 1 {
             return Err(format!("version {} is not known", note.version));
@@ -245,4 +244,37 @@ impl Letter {
         };
         Ok(((letter.item.fid, kind, letter.item.archive_id), letter))
     }
+}
+
+/// A request that failed and that nobody has asked for again, or not yet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeadLetter {
+    /// The request that failed last.
+    pub key: RequestKey,
+    /// What was to be done.
+    pub action: Action,
+    /// Archive id.
+    pub archive_id: u32,
+    /// What the user passed with it.
+    pub data: Box<[u8]>,
+    /// When it failed last.
+    pub failed: Wall,
+    /// How often it failed.
+    pub failures: u32,
+    /// The last error: a positive errno.
+    pub errno: i32,
+    /// The mover on which it failed last; empty when it was given up before anybody had it.
+    pub mover: String,
+    /// When the MDT is asked for it again; `None` for one that is given up.
+    pub retry: Option<Wall>,
+    /// The MDT is being asked for it now.
+    pub asking: bool,
+    /// There is a request for it again, or soon will be.
+    pub trying: bool,
+    /// What came of asking the MDT last: a positive errno.
+    pub refused: Option<i32>,
+    /// The file is released and the archive has no copy of it: its path, or its FID.
+    pub missing: Option<String>,
+    /// The last attempts, as far as they are known, the oldest first.
+    pub attempts: Vec<Attempt>,
 }

@@ -8,14 +8,15 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use super::lustre_call::LustreCall;
-use crate::hsm::Coordinator;
-use crate::hsm::action::{Action, ActionItem, RequestKey};
-use crate::hsm::cancel::{ECANCELED, ENOENT};
-use crate::hsm::effect::{Effect, Effects};
-use crate::hsm::table::requests::{Handle, State};
-use crate::hsm::time::Mono;
+use super::{Decision, Mdt};
+use crate::hsm::action::RequestKey;
+use crate::hsm::context::Context;
+use crate::hsm::effect::Effects;
+use crate::hsm::errno::{ECANCELED, ENOENT};
+use crate::hsm::lustre_call::LustreCall;
+use crate::hsm::table::{Handle, State};
 use crate::hsm::timers::Timer;
+use crate::time::Mono;
 
 /// Entries of the slab looked at in one step.
 const LOOKED_AT: u32 = 2048;
@@ -32,9 +33,7 @@ const LOG_EVERY: Duration = Duration::from_secs(600);
 
 /// Where keepalives stand.
 #[derive(Debug, Default)]
-pub(in crate::hsm) struct KeepAlive {
-    /// `active_request_timeout` as Lustre has it.
-    told: Option<Duration>,
+pub struct KeepAlive {
     armed: bool,
     /// This round does not keep the pace but goes as fast as it may.
     hurry: bool,
@@ -68,64 +67,50 @@ impl KeepAlive {
     }
 }
 
-impl Coordinator {
-    /// `active_request_timeout`, zero when nothing is to be kept alive.
-    pub(in crate::hsm) fn request_timeout(&self) -> Duration {
-        if self.config.request_timeout.is_zero() {
-            return Duration::ZERO;
-        }
-        self.keepalive.told.unwrap_or(self.config.request_timeout)
-    }
-
-    /// How often a request is kept alive; `None` for never.
-    pub(in crate::hsm) fn keepalive_interval(&self) -> Option<Duration> {
-        let interval = self.request_timeout() / 4;
-        (!interval.is_zero()).then_some(interval)
-    }
-
-    pub(in crate::hsm) fn told_timeout(&mut self, timeout: Duration) {
-        if timeout.is_zero() || self.keepalive.told == Some(timeout) {
+impl Mdt {
+    pub fn told_timeout(&mut self, cx: &mut Context, timeout: Duration) {
+        if timeout.is_zero() || cx.lustre_timeout == Some(timeout) {
             return;
         }
         tracing::info!(seconds = timeout.as_secs_f64(), "active_request_timeout, as Lustre has it");
-        self.keepalive.told = Some(timeout);
-        self.keep_alive_soon();
+        cx.lustre_timeout = Some(timeout);
+        self.keep_alive_soon(cx);
     }
 
     /// All requests are to be kept alive as soon as possible.
-    pub(in crate::hsm) fn keep_alive_soon(&mut self) {
+    pub fn keep_alive_soon(&mut self, cx: &mut Context) {
         self.keepalive.hurry = true;
         self.keepalive.cursor = 0;
         self.keepalive.armed = false;
-        self.arm_keepalive();
+        self.arm_keepalive(cx);
     }
 
     /// There is something to be kept alive.
-    pub(in crate::hsm) fn arm_keepalive(&mut self) {
+    pub(super) fn arm_keepalive(&mut self, cx: &mut Context) {
         if self.keepalive.armed {
             return;
         }
-        let Some(interval) = self.keepalive_interval() else {
+        let Some(interval) = cx.keepalive_interval() else {
             return;
         };
         self.keepalive.armed = true;
-        if !self.timers.is_set(Timer::KeepAlive) {
-            self.begin_round(self.now.mono);
-            self.keepalive.stepped = self.now.mono;
+        if !cx.timers.is_set(&Timer::KeepAlive) {
+            self.begin_round(cx, cx.now.mono);
+            self.keepalive.stepped = cx.now.mono;
         }
         let wait = if self.keepalive.hurry { Duration::ZERO } else { interval / 64 };
-        self.timers.set(Timer::KeepAlive, self.now.mono + wait);
+        cx.timers.set(Timer::KeepAlive, cx.now.mono + wait);
     }
 
-    fn begin_round(&mut self, at: Mono) {
+    fn begin_round(&mut self, cx: &Context, at: Mono) {
         self.keepalive.began = at;
         self.keepalive.cursor = 0;
-        let oldest = self.now.mono - self.config.keepalive_running_max;
-        let sequence = self.sequence();
-        let apart = self.config.keepalive_running_max / 1024;
+        let oldest = cx.now.mono - cx.config.keepalive_running_max;
+        let sequence = cx.table.sequence();
+        let apart = cx.config.keepalive_running_max / 1024;
         let marks = &mut self.keepalive.marks;
-        if marks.back().is_none_or(|&(last, _)| self.now.mono.since(last) >= apart) {
-            marks.push_back((self.now.mono, sequence));
+        if marks.back().is_none_or(|&(last, _)| cx.now.mono.since(last) >= apart) {
+            marks.push_back((cx.now.mono, sequence));
         }
         while let Some(&(_, sequence)) = marks.front().filter(|&&(at, _)| at < oldest) {
             self.keepalive.too_old = sequence;
@@ -134,23 +119,28 @@ impl Coordinator {
     }
 
     /// A request was forgotten: when it was the last, nobody needs to be woken.
-    pub(in crate::hsm) fn disarm_keepalive(&mut self) {
-        if self.keepalive.armed && self.requests.slab.len() == 0 {
+    pub(super) fn disarm_keepalive(&mut self, cx: &mut Context) {
+        if self.keepalive.armed && cx.table.len() == 0 {
             self.keepalive.armed = false;
-            self.timers.clear(Timer::KeepAlive);
+            cx.timers.clear(&Timer::KeepAlive);
         }
     }
 
     /// Keeps the next requests alive.
-    pub(in crate::hsm) fn keepalive_step(&mut self, effects: &mut Effects) {
+    pub fn keepalive_step(
+        &mut self,
+        cx: &mut Context,
+        mover_lives: impl Fn(u32) -> bool,
+        effects: &mut Effects,
+    ) {
         self.keepalive.armed = false;
-        let Some(interval) = self.keepalive_interval().filter(|_| self.requests.slab.len() > 0) else {
+        let Some(interval) = cx.keepalive_interval().filter(|_| cx.table.len() > 0) else {
             self.keepalive.hurry = false;
             return;
         };
-        let now = self.now.mono;
-        let capacity = self.requests.slab.capacity();
-        let cost = 1_000_000_000u64.checked_div(u64::from(self.config.keepalive_rate)).unwrap_or(0);
+        let now = cx.now.mono;
+        let capacity = cx.table.capacity();
+        let cost = 1_000_000_000u64.checked_div(u64::from(cx.config.keepalive_rate)).unwrap_or(0);
         let gained = now.since(self.keepalive.stepped).min(Duration::from_nanos(BURST)).as_nanos() as u64;
         // At least one, however short the time was.
         let mut spare = (self.keepalive.spare + gained).min(BURST).max(cost);
@@ -171,14 +161,14 @@ impl Coordinator {
                 break;
             }
             looked_at += 1;
-            if self.keep_one_alive(self.keepalive.cursor, effects) {
+            if self.keep_one_alive(cx, self.keepalive.cursor, &mover_lives, effects) {
                 spare -= cost;
             }
             self.keepalive.cursor += 1;
         }
         self.keepalive.spare = spare;
         let next = if full {
-            self.log_slow_round(passed, interval);
+            self.log_slow_round(cx, passed, interval);
             now + PAUSE
         } else if self.keepalive.cursor < target {
             Mono(now.0 + 1)
@@ -187,24 +177,30 @@ impl Coordinator {
                 let due = self.keepalive.began + interval;
                 let late = self.keepalive.hurry || due + interval < now;
                 self.keepalive.hurry = false;
-                self.begin_round(if late { now } else { due.min(now) });
+                self.begin_round(cx, if late { now } else { due.min(now) });
             }
             let share = interval.as_nanos() * 128 / u128::from(capacity.max(1));
             let share = Duration::from_nanos(u64::try_from(share).unwrap_or(u64::MAX));
             now + share.clamp(Duration::from_millis(1).min(interval / 64), interval / 64)
         };
         self.keepalive.armed = true;
-        self.timers.set(Timer::KeepAlive, next);
+        cx.timers.set(Timer::KeepAlive, next);
     }
 
     /// Returns whether a keepalive was sent.
-    fn keep_one_alive(&mut self, handle: Handle, effects: &mut Effects) -> bool {
-        let request = self.requests.at(handle);
+    fn keep_one_alive(
+        &mut self,
+        cx: &mut Context,
+        handle: Handle,
+        mover_lives: impl Fn(u32) -> bool,
+        effects: &mut Effects,
+    ) -> bool {
+        let request = cx.table.at(handle);
         match request.state {
             // What is in doubt is asked about at its own pace.
             State::Free | State::Loose | State::Doubtful | State::Bound => return false,
             State::Running => {
-                if request.linked <= self.keepalive.too_old || !self.mover_lives(request.owner) {
+                if request.linked <= self.keepalive.too_old || !mover_lives(request.owner) {
                     return false;
                 }
             }
@@ -225,81 +221,63 @@ impl Coordinator {
         }
         *of_sequence += 1;
         self.keepalive.asked.insert(key);
-        self.counts.keepalives += 1;
-        let number = self.next_sequence();
-        effects.visible.push(Effect::AskLustre(LustreCall::KeepAlive { key, number }));
+        cx.counts.keepalives += 1;
+        let number = cx.table.next_sequence();
+        effects.ask(LustreCall::KeepAlive { key, number });
         true
     }
 
-    /// Whether what a mover runs is to be kept alive: while its lease holds, or it is connected and knows no leases, or it is
-    /// away for less than its grace, since its work is given to others after that.
-    fn mover_lives(&self, mover: u32) -> bool {
-        let mover = self.movers.at(mover);
-        mover.conn.is_none() || mover.lease_until.is_none_or(|until| until > self.now.mono)
-    }
-
     /// The MDT's answer to a keepalive, whoever asked.
-    pub(super) fn kept_alive(&mut self, key: RequestKey, number: u64, errno: i32, effects: &mut Effects) {
+    pub(super) fn kept_alive(
+        &mut self,
+        cx: &mut Context,
+        key: RequestKey,
+        number: u64,
+        errno: i32,
+        effects: &mut Effects,
+    ) -> Decision {
         self.keepalive.answered(key);
-        if !self.reconcile_answered(key, number, errno, effects) {
-            return;
+        if let Some(decision) = self.reconcile_answered(cx, key, number, errno) {
+            return decision;
         }
-        let Some(handle) = self.requests.find(key) else {
-            return;
+        let Some(handle) = cx.table.find(key) else {
+            return Decision::Wait;
         };
         // It was somewhere else when this was asked, or was not here: what it says was true of that. A cancel stays true.
-        if number < self.requests.at(handle).linked && errno != ECANCELED {
-            return;
+        if number < cx.table.at(handle).linked && errno != ECANCELED {
+            return Decision::Wait;
         }
         match errno {
-            0 => self.alive_at_mdt(handle, number, effects),
-            ECANCELED => self.cancelled_at_mdt(handle, effects),
-            ENOENT => self.unknown_at_mdt(handle, number, effects),
+            0 => self.alive_at_mdt(cx, handle, number, effects),
+            ECANCELED => Decision::Cancel(handle),
+            ENOENT => self.unknown_at_mdt(cx, handle, number, effects),
             _ => {
-                self.counts.unanswered += 1;
-                self.log_unanswered(key, errno);
-                self.doubt_stays(handle, number);
+                cx.counts.unanswered += 1;
+                self.log_unanswered(cx, key, errno);
+                self.doubt_stays(cx, handle, number);
+                Decision::Wait
             }
         }
     }
 
-    /// A user has cancelled it, and the cancel has not come yet: it may be stuck behind `max_requests`.
-    pub(super) fn cancelled_at_mdt(&mut self, handle: Handle, effects: &mut Effects) {
-        if self.cancels.contains_key(&handle) {
-            return;
-        }
-        self.counts.found_cancelled += 1;
-        let item = self.item(handle, true);
-        let cancel = ActionItem {
-            action: Action::Cancel,
-            dfid: item.fid,
-            extent_offset: 0,
-            extent_length: u64::MAX,
-            data: Box::default(),
-            extra: Box::default(),
-            ..item
-        };
-        self.cancel(cancel, effects);
-    }
-
-    fn log_unanswered(&mut self, key: RequestKey, errno: i32) {
-        if self.may_log() {
+    fn log_unanswered(&mut self, cx: &Context, key: RequestKey, errno: i32) {
+        if self.may_log(cx) {
             tracing::warn!(%key, errno, "an MDT does not answer keepalives: requests there may be timed out");
         }
     }
 
-    fn log_slow_round(&mut self, passed: Duration, interval: Duration) {
-        if passed > interval * 3 / 2 && self.may_log() {
+    fn log_slow_round(&mut self, cx: &Context, passed: Duration, interval: Duration) {
+        if passed > interval * 3 / 2 && self.may_log(cx) {
             tracing::warn!(
-                requests = self.requests.slab.len(),
+                requests = cx.table.len(),
                 seconds = passed.as_secs(),
                 "keepalives take longer than a quarter of active_request_timeout: raise keepalive_rate, or the timeout"
             );
         }
     }
 
-    fn may_log(&mut self) -> bool {
-        let now = self.now.mono;
+    fn may_log(&mut self, cx: &Context) -> bool {
+        let now = cx.now.mono;
         let may = self.keepalive.logged.is_none_or(|at| now.since(at) >= LOG_EVERY);
         if may {
             self.keepalive.logged = Some(now);

@@ -1,14 +1,16 @@
 //! Requests of which the MDT may know nothing: what is done about each, and when.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use lustreapi_sys::Fid;
 use rustc_hash::FxHashMap;
 
-use crate::hsm::movers::error_window::Window;
-use crate::hsm::table::requests::{Handle, Kind};
-use crate::hsm::time::Mono;
+use super::questions::Questions;
+use crate::hsm::action::Kind;
+use crate::hsm::collections::{Deadlines, Window};
+use crate::hsm::table::Handle;
+use crate::time::Mono;
 
 /// Requests in doubt at a time; more of them stay where they are until the next keepalive.
 const MOST: usize = 16_384;
@@ -19,7 +21,7 @@ const MOST_LOOKED_INTO: usize = 65_536;
 
 /// What is done about a request in doubt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::hsm) enum Stage {
+pub enum Stage {
     /// The MDT did not know it: is there anything left to do for the file?
     First,
     /// It came from a list, and the MDT did not know it: is it at least in the MDT's log?
@@ -43,31 +45,35 @@ pub(in crate::hsm) enum Stage {
 /// Those in which the MDT is asked whether it knows the request.
 pub(super) const ASKED_ALIVE: [Stage; 3] = [Stage::Confirm, Stage::Redelivery, Stage::Heard];
 
+/// What is being found out about a request.
 #[derive(Debug)]
-pub(in crate::hsm) struct Doubt {
-    pub(in crate::hsm) stage: Stage,
-    pub(in crate::hsm) since: Mono,
-    pub(in crate::hsm) due: Mono,
-    pub(in crate::hsm) tries: u32,
-    /// Asked and not answered: the number of the question.
-    pub(in crate::hsm) asked: Option<u64>,
+pub struct Doubt {
+    pub(super) stage: Stage,
+    pub(super) since: Mono,
+    pub(super) tries: u32,
     /// It came again while the MDT was asked to take it again, or its file was looked at; or the MDT has said once that it heard
     /// of its end.
-    pub(in crate::hsm) back: bool,
+    pub(super) back: bool,
     /// With what error its mover ended it.
-    pub(in crate::hsm) status: i32,
+    pub(super) status: i32,
     /// Its end was refused before: when the MDT still has it, it is ended there.
-    pub(in crate::hsm) last: bool,
+    pub(super) last: bool,
+}
+
+impl Doubt {
+    pub(super) fn new(stage: Stage) -> Self {
+        Self { stage, since: Mono(0), tries: 0, back: false, status: 0, last: false }
+    }
 }
 
 /// Requests in doubt.
 #[derive(Debug, Default)]
-pub(in crate::hsm) struct Doubts {
-    pub(in crate::hsm) of: BTreeMap<Handle, Doubt>,
-    pub(in crate::hsm) due: BTreeSet<(Mono, Handle)>,
-    pub(in crate::hsm) asked: u32,
+pub struct Doubts {
+    pub(super) of: BTreeMap<Handle, Doubt>,
+    pub(super) due: Deadlines<Handle>,
+    pub(super) asked: Questions<Handle>,
     pub(super) looked_into: LookedInto,
-    pub(in crate::hsm) elsewhere: Elsewhere,
+    pub(super) elsewhere: Elsewhere,
 }
 
 /// Requests that movers ended with an error of an MDT: of which file and kind, and whether it was cut off (else: unknown there).
@@ -75,14 +81,14 @@ type Looked = (Fid, Kind, bool);
 
 /// What was looked into lately: the next such end is final, or a copytool that always says so would be asked for ever.
 #[derive(Debug, Default)]
-pub(in crate::hsm) struct LookedInto {
+pub struct LookedInto {
     ring: VecDeque<(Looked, Mono)>,
     last: FxHashMap<Looked, Mono>,
 }
 
 impl LookedInto {
     /// Whether this was looked into not long ago. If not, it is now.
-    pub(in crate::hsm) fn again(&mut self, what: Looked, now: Mono) -> bool {
+    pub fn again(&mut self, what: Looked, now: Mono) -> bool {
         const LONG_AGO: Duration = Duration::from_secs(86_400);
         if self.last.get(&what).is_some_and(|&at| now.since(at) < LONG_AGO) {
             return true;
@@ -102,7 +108,7 @@ impl LookedInto {
 /// Requests that were done when a mover of ours came to begin or end them. Lustre gives all copytools of a mount all requests,
 /// and tells nobody of the others (obdclass/kernelcomm.c `libcfs_kkuc_group_put`).
 #[derive(Debug, Default)]
-pub(in crate::hsm) struct Elsewhere {
+pub struct Elsewhere {
     lately: Window,
     told: Option<Mono>,
 }
@@ -124,11 +130,7 @@ impl Elsewhere {
 }
 
 impl Doubts {
-    pub(in crate::hsm) fn len(&self) -> usize {
-        self.of.len()
-    }
-
-    pub(in crate::hsm) fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         self.of.len() >= MOST
     }
 
@@ -137,48 +139,23 @@ impl Doubts {
         self.of.get(&handle).is_some_and(|doubt| now.since(doubt.since) < GIVE_UP_AFTER)
     }
 
-    pub(in crate::hsm) fn contains(&self, handle: Handle) -> bool {
-        self.of.contains_key(&handle)
+    pub fn remove(&mut self, handle: Handle) {
+        self.of.remove(&handle);
+        self.due.clear(&handle);
+        self.asked.withdraw(&handle);
     }
 
-    pub(in crate::hsm) fn plan(&mut self, handle: Handle, at: Mono) {
-        if let Some(doubt) = self.of.get_mut(&handle) {
-            self.due.remove(&(doubt.due, handle));
-            doubt.due = at;
-            self.due.insert((at, handle));
-        }
-    }
-
-    pub(in crate::hsm) fn remove(&mut self, handle: Handle) {
-        if let Some(doubt) = self.of.remove(&handle) {
-            self.due.remove(&(doubt.due, handle));
-            self.asked -= u32::from(doubt.asked.is_some());
-        }
-    }
-
-    /// Notes the answer to a question asked in one of these stages. Returns the stage; `None` when somebody else asked, or it
+    /// Takes the answer to a question asked in one of these stages. Returns the stage; `None` when somebody else asked, or it
     /// is older than the question.
-    pub(in crate::hsm) fn answered(
-        &mut self,
-        handle: Handle,
-        number: u64,
-        stages: &[Stage],
-    ) -> Option<Stage> {
-        let is_asked = |doubt: &&mut Doubt| doubt.asked.is_some_and(|asked| number >= asked);
-        let doubt =
-            self.of.get_mut(&handle).filter(|doubt| stages.contains(&doubt.stage)).filter(is_asked)?;
-        self.asked -= 1;
-        doubt.asked = None;
-        Some(doubt.stage)
+    pub fn answered(&mut self, handle: Handle, number: u64, stages: &[Stage]) -> Option<Stage> {
+        let stage = self.of.get(&handle).map(|doubt| doubt.stage).filter(|stage| stages.contains(stage))?;
+        self.asked.take(&handle, number).map(|()| stage)
     }
 
-    /// Invariants, for tests and simulations.
-    pub(in crate::hsm) fn check(&self) {
-        let due: BTreeSet<_> =
-            self.of.iter().filter(|(_, d)| d.asked.is_none()).map(|(&h, d)| (d.due, h)).collect();
-        assert_eq!(due, self.due, "what is in doubt and not asked about has its time");
-        let asked = self.of.values().filter(|doubt| doubt.asked.is_some()).count();
-        assert_eq!(asked as u32, self.asked, "questions under way");
+    pub fn check(&self) {
+        let is_followed = |handle| self.due.is_set(handle) != self.asked.get(handle).is_some();
+        assert!(self.of.keys().all(is_followed), "what is not asked about has its time");
+        assert_eq!(self.of.len(), self.due.len() + self.asked.len(), "questions under way");
     }
 }
 

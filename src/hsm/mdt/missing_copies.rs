@@ -4,12 +4,13 @@
 //! is gone, and so does an MDT that has forgotten the request. So the file is looked at: when it is there and still released, the
 //! failed request is kept until the file is restored or an operator forgets it, whatever else fails.
 
-use super::lustre_call::LustreCall;
-use crate::hsm::Coordinator;
-use crate::hsm::action::RequestKey;
-use crate::hsm::cancel::ENOENT;
-use crate::hsm::effect::{Effect, Effects};
-use crate::hsm::table::requests::{Handle, Kind};
+use super::Mdt;
+use crate::hsm::action::{Kind, RequestKey};
+use crate::hsm::context::Context;
+use crate::hsm::effect::Effects;
+use crate::hsm::errno::ENOENT;
+use crate::hsm::lustre_call::LustreCall;
+use crate::hsm::table::Handle;
 
 /// Files that are told by name.
 const MOST_NAMED: usize = 3;
@@ -23,33 +24,31 @@ pub struct MissingCopies {
     pub files: Vec<String>,
 }
 
-impl Coordinator {
+impl Mdt {
     /// A request has ended for good with this status: was there no copy to restore?
-    pub(in crate::hsm) fn look_for_copy(&mut self, handle: Handle, status: i32, effects: &mut Effects) {
-        let request = self.requests.at(handle);
+    pub fn look_for_copy(&mut self, cx: &mut Context, handle: Handle, status: i32, effects: &mut Effects) {
+        let request = cx.table.at(handle);
         let (key, kind) = (request.key(), request.kind);
-        if kind != Kind::Restore || status != ENOENT || !self.config.ask_lustre {
+        if kind != Kind::Restore || status != ENOENT || !cx.config.ask_lustre {
             return;
         }
-        if self.note_no_copy(handle, effects) {
-            let number = self.next_sequence();
-            self.letters.sought.insert(key, (number, self.target(handle)));
-            effects.visible.push(Effect::AskLustre(LustreCall::Released { key, number }));
+        if self.note_no_copy(cx, handle, effects) {
+            let target = cx.table.target(handle);
+            let number = self.letters.sought.ask(&mut cx.table, key, target);
+            effects.ask(LustreCall::Released { key, number });
         }
     }
 
     /// Whether a file is released, and where it is.
     pub(super) fn copy_looked_for(
         &mut self,
+        cx: &Context,
         key: RequestKey,
         number: u64,
         released: Result<Option<String>, i32>,
         effects: &mut Effects,
     ) {
-        let Some(&(_, target)) = self.letters.sought.get(&key).filter(|(asked, _)| number >= *asked) else {
-            return;
-        };
-        self.letters.sought.remove(&key);
+        let Some(target) = self.letters.sought.take(&key, number) else { return };
         match released {
             Ok(Some(path)) => {
                 let path = if path.is_empty() { key.fid.to_string() } else { path };
@@ -58,7 +57,7 @@ impl Coordinator {
                     "DATA LOST: this file is released, and the archive has no copy of it. Look for the copy elsewhere; `lfs \
                      hsm_set --lost` makes readers fail at once"
                 );
-                self.note_missing_copy(target, path, effects);
+                self.note_missing_copy(cx, target, path, effects);
             }
             Ok(None) | Err(ENOENT) => self.note_settled(target, effects),
             Err(errno) => {
@@ -67,7 +66,6 @@ impl Coordinator {
         }
     }
 
-    /// Released files whose copies are missing, as far as restores have shown it. Costs the number of failed requests.
     pub fn missing_copies(&self) -> MissingCopies {
         let mut missing = MissingCopies::default();
         for path in self.letters.all.values().filter_map(|letter| letter.missing.as_ref()) {

@@ -1,16 +1,197 @@
 //! All that is asked of, told to and owed to MDTs.
+//!
+//! It knows no mover and no queue: where an answer moves or ends a request, it returns a [`Decision`].
 
-pub(super) mod bound_restores;
-pub(super) mod dispatch_checks;
-pub(super) mod dispatch_rules;
+mod bound_restores;
+mod dispatch_checks;
+mod dispatch_rules;
 mod failed_request;
-pub(super) mod keepalive;
-pub(super) mod lost_requests;
-pub mod lustre_call;
-pub mod missing_copies;
-pub(super) mod pending_ends;
-pub mod reconcile;
-pub(super) mod removed_copies;
+mod keepalive;
+mod lost_requests;
+mod missing_copies;
+mod pending_ends;
+mod questions;
+mod reconcile;
+mod removed_copies;
 mod restarts;
-pub(super) mod retries;
+mod retries;
 mod unacknowledged_ends;
+
+use std::collections::BTreeMap;
+
+use crate::hsm::action::{Action, ActionItem, Kind, RequestKey};
+use crate::hsm::collections::Recent;
+use crate::hsm::context::Context;
+use crate::hsm::counters::Counters;
+use crate::hsm::effect::Effects;
+use crate::hsm::lustre_call::LustreAnswer;
+use crate::hsm::outcome::Outcome;
+use crate::hsm::table::{ENDED_BEFORE, Handle, State};
+use bound_restores::BoundRestores;
+use dispatch_checks::{LateArchives, Vetting};
+use keepalive::KeepAlive;
+use lost_requests::Doubts;
+use pending_ends::Endings;
+use removed_copies::Removed;
+use retries::Letters;
+
+pub(super) use dispatch_checks::AHEAD;
+pub use failed_request::DeadLetter;
+pub(super) use lost_requests::Doubt;
+pub use missing_copies::MissingCopies;
+
+/// What is known of the MDTs' side of requests.
+#[derive(Debug, Default)]
+pub(super) struct Mdt {
+    vetting: Vetting,
+    late_archives: LateArchives,
+    doubts: Doubts,
+    bound: BoundRestores,
+    removed: Removed,
+    endings: Endings,
+    keepalive: KeepAlive,
+    letters: Letters,
+    reconciling: Option<Box<reconcile::Run>>,
+    waiting_at_mdts: BTreeMap<(u64, Action), u64>,
+    /// Keys of the requests that ended last: a mover that still claims one must not bring it back to life.
+    tombstones: Recent<RequestKey, ()>,
+}
+
+/// What is to be done with a request.
+#[derive(Debug)]
+#[must_use]
+pub enum Decision {
+    /// Nothing.
+    Wait,
+    /// It may be sent: if it was set aside for the check, it goes back near the head of its queue.
+    Send(Handle),
+    /// The check found that the MDT does not know it. As for `Send`; [`Mdt::lost_before_dispatch`] decides the rest.
+    Lost(Handle),
+    /// The MDT knows it after all: it goes to the head of its queue.
+    Requeue(Handle),
+    /// The MDT has let go of a binding: any mover may have it.
+    RunAgain(Handle),
+    /// It leaves its queue, and is given to [`Mdt::doubt`].
+    LookInto(Handle, Doubt),
+    /// A user has cancelled it, and the cancel has not come yet: it may be stuck behind `max_requests`.
+    Cancel(Handle),
+    /// The MDT runs it, and it is not known here.
+    Adopt { item: Box<ActionItem>, cancelled: bool },
+    /// It is not the MDT's any more, or not under this name.
+    Drop(Handle),
+    /// The same, and this came of it.
+    Ended(Handle, Outcome, i32),
+    /// The error that its mover told stands.
+    Failed(Handle, i32),
+    /// It must not be done: it ends with this errno, here and at the MDT.
+    End(Handle, i32),
+}
+
+impl Mdt {
+    pub fn admitted(&mut self, cx: &mut Context, handle: Handle) {
+        if self.tombstones.remove(&cx.table.at(handle).key()) {
+            cx.table.set(handle, ENDED_BEFORE, true);
+        }
+        self.arm_keepalive(cx);
+    }
+
+    /// A request that was set aside here is loose.
+    pub fn take_out(&mut self, cx: &mut Context, handle: Handle) {
+        match cx.table.at(handle).state {
+            State::Doubtful => self.doubts.remove(handle),
+            State::Bound => self.bound.remove(handle),
+            _ => {
+                self.vetting.aside.remove(&handle);
+            }
+        }
+        cx.table.leave(handle);
+    }
+
+    /// A mover has it from now on.
+    pub fn started(&mut self, cx: &Context, handle: Handle, effects: &mut Effects) {
+        self.forget_check(handle);
+        let request = cx.table.at(handle);
+        if request.kind == Kind::Archive {
+            self.forget_removed(request.fid, effects);
+        }
+    }
+
+    /// It has left its mover.
+    pub fn stopped(&mut self, cx: &Context, handle: Handle) {
+        let request = cx.table.at(handle);
+        if request.kind == Kind::Archive {
+            self.late_archives.note(request.fid, cx.now.mono);
+        }
+    }
+
+    /// It has left the table.
+    pub fn removed(&mut self, cx: &mut Context, handle: Handle, key: RequestKey) {
+        self.forget_check(handle);
+        self.tombstones.add(key, ());
+        self.disarm_keepalive(cx);
+    }
+
+    /// Whether it is among those that ended last.
+    pub fn has_ended(&self, key: RequestKey) -> bool {
+        self.tombstones.get(&key).is_some()
+    }
+
+    /// Takes up a record of an earlier run. Returns whether it was one of this part.
+    pub fn recover(&mut self, cx: &mut Context, name: &str, value: &str) -> bool {
+        self.recovered_letter(cx, name, value)
+            || self.recovered_removed(name, value)
+            || self.recovered_owed(cx, name, value)
+    }
+
+    /// An answer goes to whoever has asked that question.
+    pub fn lustre_answered(
+        &mut self,
+        cx: &mut Context,
+        answer: LustreAnswer,
+        effects: &mut Effects,
+    ) -> Decision {
+        match answer {
+            LustreAnswer::KeptAlive { key, number, errno } => {
+                self.kept_alive(cx, key, number, errno, effects)
+            }
+            LustreAnswer::State { key, number, state } => self.doubt_looked(cx, key, number, state, effects),
+            LustreAnswer::Logged { key, number, logged } => self.doubt_logged(cx, key, number, logged),
+            LustreAnswer::Released { key, number, released } => {
+                self.copy_looked_for(cx, key, number, released, effects);
+                Decision::Wait
+            }
+            LustreAnswer::Requested { key, number, errno } => {
+                match self.bound_requested(cx, key, number, errno) {
+                    Some(decision) => decision,
+                    None if self.retry_answered(cx, key, number, errno, effects) => Decision::Wait,
+                    None => self.doubt_requested(cx, key, number, errno, effects),
+                }
+            }
+        }
+    }
+
+    /// Fills in the gauges of this part.
+    pub fn count(&self, counts: &mut Counters) {
+        counts.ending = self.endings.len() as u64;
+        counts.asking = self.vetting.len() as u64;
+        counts.doubtful = self.doubts.of.len() as u64;
+        counts.letters = self.letters.all.len() as u64;
+        counts.letters_unlisted = self.letters.unlisted;
+    }
+
+    /// # Panics
+    /// When an invariant is broken.
+    pub fn check(&self, cx: &Context) {
+        self.vetting.check(&cx.table);
+        self.bound.check();
+        self.removed.check();
+        self.endings.check();
+        self.doubts.check();
+        for handle in cx.table.handles() {
+            let state = cx.table.at(handle).state;
+            assert_eq!(state == State::Doubtful, self.doubts.of.contains_key(&handle));
+            assert_eq!(state == State::Vetting, self.vetting.aside.contains(&handle));
+            assert_eq!(state == State::Bound, self.bound.contains(handle));
+        }
+    }
+}

@@ -17,12 +17,12 @@ use std::time::Duration;
 
 use lustreapi_sys::Fid;
 
-use super::dispatch_rules::EALREADY;
-use crate::hsm::Coordinator;
-use crate::hsm::action::{Action, ActionItem, RequestKey};
-use crate::hsm::cancel::{ECANCELED, ENOENT, LATER};
-use crate::hsm::coordinator::SLICE;
+use super::{Decision, Mdt};
+use crate::hsm::action::{Action, ActionItem, Kind, RequestKey};
+use crate::hsm::context::{Context, SLICE};
 use crate::hsm::effect::{Effect, Effects, StoreOp};
+use crate::hsm::errno::{EALREADY, ECANCELED, ENOENT, ENOSYS, LATER};
+use crate::hsm::table::Handle;
 use crate::hsm::timers::Timer;
 
 /// When an MDT that could not take an end is told again.
@@ -48,7 +48,7 @@ struct Ending {
 
 /// All of them.
 #[derive(Debug, Default)]
-pub(in crate::hsm) struct Endings {
+pub struct Endings {
     of: BTreeMap<RequestKey, Ending>,
     /// Those that failed, or of which an earlier run told us, and that are to be given again.
     again: BTreeSet<RequestKey>,
@@ -66,11 +66,11 @@ impl Ending {
 }
 
 impl Endings {
-    pub(in crate::hsm) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.of.len()
     }
 
-    pub(in crate::hsm) fn contains(&self, key: &RequestKey) -> bool {
+    pub fn contains(&self, key: &RequestKey) -> bool {
         self.of.contains_key(key)
     }
 
@@ -100,16 +100,9 @@ impl Endings {
         Some(ending)
     }
 
-    /// Counts the end as that of a cancel.
-    pub(in crate::hsm) fn count_as_cancel(&mut self, key: &RequestKey) {
-        if let Some(ending) = self.of.get_mut(key) {
-            ending.cancelled = true;
-        }
-    }
-
     /// # Panics
     /// When an invariant is broken.
-    pub(in crate::hsm) fn check(&self) {
+    pub fn check(&self) {
         assert!(self.again.iter().all(|key| self.of.contains_key(key)), "what is to be ended again is known");
         let mut harmful = BTreeMap::new();
         for (key, _) in self.of.iter().filter(|(_, ending)| ending.is_harmful()) {
@@ -147,24 +140,54 @@ fn key_of(name: &str) -> Option<RequestKey> {
     Some(RequestKey { cookie, fid: fid.parse().ok()? })
 }
 
-impl Coordinator {
+impl Mdt {
+    /// Ends a request at its MDT with an error. To be called before the request is forgotten.
+    pub fn end(&mut self, cx: &Context, item: ActionItem, errno: i32, effects: &mut Effects) {
+        self.owe(cx, &item, errno, effects);
+        self.end_at_lustre(cx, item, errno, true, effects);
+    }
+
+    /// The same for one that was cancelled, with the error of [`Self::cancel_error`].
+    pub fn end_cancelled(&mut self, cx: &Context, item: ActionItem, errno: i32, effects: &mut Effects) {
+        let key = item.key();
+        self.end(cx, item, errno, effects);
+        if let Some(ending) = self.endings.of.get_mut(&key) {
+            ending.cancelled = true;
+        }
+    }
+
+    /// With which error a cancelled request is ended. Where a user has cancelled it, the MDT has a record of that, which
+    /// ECANCELED completes. Without such a record ECANCELED would make the request itself a success in `hsm/actions`, though
+    /// nothing was done; ENOSYS makes it FAILED, and ECANCELED for the readers of the changelog. An ARCHIVE gets the one error
+    /// that never makes a file dirty (Lustre `hsm_cdt_request_completed`).
+    pub fn cancel_error(&self, cx: &Context, handle: Handle, by_operator: bool) -> i32 {
+        if !by_operator {
+            self.harmless_error(cx, handle, ECANCELED)
+        } else if cx.table.at(handle).kind == Kind::Archive {
+            EALREADY
+        } else {
+            ENOSYS
+        }
+    }
+
     /// Notes that an MDT is owed the end of a request. To be called before the request is forgotten. A full store takes the end
     /// of a request, and nothing new.
-    pub(in crate::hsm) fn owe(&self, item: &ActionItem, errno: i32, effects: &mut Effects) {
-        if self.store_full {
+    pub(super) fn owe(&self, cx: &Context, item: &ActionItem, errno: i32, effects: &mut Effects) {
+        if cx.store_full {
             return;
         }
         let name = note_name(item.key());
-        effects.store.push(StoreOp::Note { name, value: Some(to_note(item, errno)) });
+        effects.record(name, Some(to_note(item, errno)));
     }
 
     /// Tells the MDT that a request has ended, and how, and goes on until it knows. `noted`: [`Self::owe`] was called.
     ///
     /// # Panics
     /// For a success: only who has done a request may say so. A restore ended that way would be taken for the data. (That a
-    /// mover has removed a copy is said elsewhere: [`Self::end_removed`].)
-    pub(in crate::hsm) fn end_at_lustre(
+    /// mover has removed a copy is said elsewhere: [`super::removed_copies`].)
+    pub(super) fn end_at_lustre(
         &mut self,
+        cx: &Context,
         item: ActionItem,
         errno: i32,
         noted: bool,
@@ -172,7 +195,7 @@ impl Coordinator {
     ) {
         assert!(errno > 0, "the coordinator ends no request with success");
         let key = item.key();
-        let noted = noted && !self.store_full;
+        let noted = noted && !cx.store_full;
         if let Some(ending) = self.endings.of.get_mut(&key) {
             ending.noted |= noted;
             return;
@@ -183,36 +206,41 @@ impl Coordinator {
     }
 
     /// The MDT's answer.
-    pub(in crate::hsm) fn lustre_ended(&mut self, key: RequestKey, errno: i32, effects: &mut Effects) {
+    pub fn lustre_ended(
+        &mut self,
+        cx: &mut Context,
+        key: RequestKey,
+        errno: i32,
+        effects: &mut Effects,
+    ) -> Decision {
         let Some(ending) = self.endings.of.get(&key) else {
-            self.removal_ended(key, errno, effects);
-            return;
+            return self.removal_ended(cx, key, errno, effects);
         };
         if LATER.contains(&errno) && ending.tries < MOST_TRIES {
             self.endings.again.insert(key);
-            if !self.timers.is_set(Timer::Ending) {
-                self.timers.set(Timer::Ending, self.now.mono + RETRY_AFTER);
+            if !cx.timers.is_set(&Timer::Ending) {
+                cx.timers.set(Timer::Ending, cx.now.mono + RETRY_AFTER);
             }
-            return;
+            return Decision::Wait;
         }
         let cancelled = ending.cancelled || ending.item.action == Action::Cancel;
         self.no_longer_owed(key, effects);
         match errno {
-            0 => self.counts.done_cancel += u64::from(cancelled),
+            0 => cx.counts.done_cancel += u64::from(cancelled),
             ENOENT => tracing::info!(%key, "the MDT had forgotten the request that was ended"),
             _ => tracing::error!(%key, errno, "the MDT did not take the end of a request"),
         }
-        self.bound_ended(key, errno, effects);
+        self.bound_ended(cx, key, errno, effects)
     }
 
     fn no_longer_owed(&mut self, key: RequestKey, effects: &mut Effects) {
         if self.endings.remove(&key).is_some_and(|ending| ending.noted) {
-            effects.store.push(StoreOp::Note { name: note_name(key), value: None });
+            effects.record(note_name(key), None);
         }
     }
 
     /// Gives ends once more.
-    pub(in crate::hsm) fn retry_endings(&mut self, effects: &mut Effects) {
+    pub fn retry_endings(&mut self, cx: &mut Context, effects: &mut Effects) {
         let forget = |key| StoreOp::Note { name: note_name(key), value: None };
         effects.store.extend(self.endings.void.drain(..).map(forget));
         for _ in 0..SLICE {
@@ -223,12 +251,12 @@ impl Coordinator {
             effects.visible.push(Effect::EndAtLustre { item, errno: ending.errno });
         }
         if !self.endings.again.is_empty() {
-            self.timers.set(Timer::Ending, self.now.mono);
+            cx.timers.set(Timer::Ending, cx.now.mono);
         }
     }
 
     /// Takes up a note of an earlier run; returns whether it was one of these. The end is given as soon as the store was read.
-    pub(in crate::hsm) fn recovered_owed(&mut self, name: &str, value: &str) -> bool {
+    pub(super) fn recovered_owed(&mut self, cx: &mut Context, name: &str, value: &str) -> bool {
         let Some(name) = name.strip_prefix(NOTE).and_then(|rest| rest.strip_prefix('/')) else {
             return false;
         };
@@ -237,15 +265,15 @@ impl Coordinator {
             tracing::error!(name, value, "this note of an end that is owed to an MDT cannot be read");
             return true;
         };
-        self.timers.set(Timer::Ending, self.now.mono);
-        if self.requests.find(key).is_some() {
+        cx.timers.set(Timer::Ending, cx.now.mono);
+        if cx.table.find(key).is_some() {
             // A crash came before it was forgotten, so nobody saw that it was to end.
             self.endings.void.push(key);
             return true;
         }
         // What happened to the file meanwhile is not known, nor what a cancel was about: no other error leaves an archived
         // file as it is.
-        let harmless = matches!(item.action, Action::Archive | Action::Cancel) && self.config.ask_lustre;
+        let harmless = matches!(item.action, Action::Archive | Action::Cancel) && cx.config.ask_lustre;
         let errno = if harmless { EALREADY } else { errno };
         // A mover that comes back with it is told that it has ended.
         self.tombstones.add(key, ());

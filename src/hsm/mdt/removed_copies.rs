@@ -14,13 +14,14 @@ use std::time::Duration;
 
 use lustreapi_sys::Fid;
 
-use super::lost_requests::Stage;
-use crate::hsm::Coordinator;
-use crate::hsm::action::RequestKey;
-use crate::hsm::cancel::{ENOENT, ENOSYS, LATER};
-use crate::hsm::effect::{Effects, StoreOp};
-use crate::hsm::table::requests::{Handle, Kind};
-use crate::hsm::views::Outcome;
+use super::lost_requests::{Doubt, Stage};
+use super::{Decision, Mdt};
+use crate::hsm::action::{Kind, RequestKey};
+use crate::hsm::context::Context;
+use crate::hsm::effect::Effects;
+use crate::hsm::errno::{ENOENT, ENOSYS, LATER};
+use crate::hsm::outcome::Outcome;
+use crate::hsm::table::Handle;
 
 /// Files remembered; beyond that the oldest are forgotten. No more than what movers remove during the restart of an MDT.
 const MOST: usize = 65_536;
@@ -38,7 +39,7 @@ struct Gone {
 
 /// Files whose copy is gone.
 #[derive(Debug, Default)]
-pub(in crate::hsm) struct Removed {
+pub struct Removed {
     of: BTreeMap<Fid, Gone>,
     by_age: BTreeSet<(i64, Fid)>,
 }
@@ -58,7 +59,7 @@ impl Removed {
 
     /// # Panics
     /// When an invariant is broken.
-    pub(in crate::hsm) fn check(&self) {
+    pub fn check(&self) {
         let ages: BTreeSet<_> = self.of.iter().map(|(&fid, gone)| (gone.since, fid)).collect();
         assert_eq!(ages, self.by_age, "copies that are gone, by age");
         assert!(self.of.len() <= MOST);
@@ -69,15 +70,15 @@ fn note_name(fid: Fid) -> String {
     format!("{NOTE}/{fid}")
 }
 
-impl Coordinator {
+impl Mdt {
     /// A copytool has removed the copy of this request's file, and the MDT does not know.
-    pub(in crate::hsm) fn note_removed(&mut self, handle: Handle, effects: &mut Effects) {
-        let (fid, _, archive_id) = self.target(handle);
-        let gone = Gone { archive_id, since: self.now.wall.0 };
+    fn note_removed(&mut self, cx: &Context, handle: Handle, effects: &mut Effects) {
+        let (fid, _, archive_id) = cx.table.target(handle);
+        let gone = Gone { archive_id, since: cx.now.wall.0 };
         self.removed.insert(fid, gone);
         let value = format!("{archive_id} {}", gone.since);
-        effects.store.push(StoreOp::Note { name: note_name(fid), value: Some(value) });
-        let oldest = self.now.wall.0.saturating_sub(KEPT.as_nanos() as i64);
+        effects.record(note_name(fid), Some(value));
+        let oldest = cx.now.wall.0.saturating_sub(KEPT.as_nanos() as i64);
         while let Some(&(since, fid)) = self.removed.by_age.first()
             && (since < oldest || self.removed.of.len() > MOST)
         {
@@ -87,24 +88,24 @@ impl Coordinator {
     }
 
     /// The MDT knows it, or there may be a copy again.
-    pub(in crate::hsm) fn forget_removed(&mut self, fid: Fid, effects: &mut Effects) {
+    pub(super) fn forget_removed(&mut self, fid: Fid, effects: &mut Effects) {
         if self.removed.remove(fid) {
-            effects.store.push(StoreOp::Note { name: note_name(fid), value: None });
+            effects.record(note_name(fid), None);
         }
     }
 
     /// Whether a REMOVE has nothing left to remove.
-    pub(in crate::hsm) fn is_removed(&self, handle: Handle) -> bool {
-        if self.removed.of.is_empty() || self.requests.at(handle).kind != Kind::Remove {
+    pub fn is_removed(&self, cx: &Context, handle: Handle) -> bool {
+        if self.removed.of.is_empty() || cx.table.at(handle).kind != Kind::Remove {
             return false;
         }
-        let (fid, _, archive_id) = self.target(handle);
-        let oldest = self.now.wall.0.saturating_sub(KEPT.as_nanos() as i64);
+        let (fid, _, archive_id) = cx.table.target(handle);
+        let oldest = cx.now.wall.0.saturating_sub(KEPT.as_nanos() as i64);
         self.removed.of.get(&fid).is_some_and(|gone| gone.archive_id == archive_id && gone.since >= oldest)
     }
 
     /// Takes up a note of an earlier run; returns whether it was one of these.
-    pub(in crate::hsm) fn recovered_removed(&mut self, name: &str, value: &str) -> bool {
+    pub(super) fn recovered_removed(&mut self, name: &str, value: &str) -> bool {
         let Some(fid) = name.strip_prefix(NOTE).and_then(|rest| rest.strip_prefix('/')) else {
             return false;
         };
@@ -123,64 +124,51 @@ impl Coordinator {
     }
 
     /// A mover has removed the copy, and the MDT answered its end with this errno: it is told once more, or asked for the
-    /// request again when it does not know it.
-    pub(in crate::hsm) fn tell_removed(
+    /// request again when it does not know it. `None` if too many are being looked into.
+    pub fn tell_removed(
         &mut self,
+        cx: &Context,
         handle: Handle,
-        mover: u32,
         errno: i32,
         effects: &mut Effects,
-    ) {
-        if self.doubts.is_full() {
-            // When its turn comes it is found to be done.
-            return self.requeue(handle, effects);
-        }
-        let stage = if errno == ENOENT { Stage::Look } else { Stage::End };
-        self.doubt_ended(handle, mover, stage, effects);
+    ) -> Option<Doubt> {
+        self.note_settled(cx.table.target(handle), effects);
+        self.note_removed(cx, handle, effects);
+        (!self.doubts.is_full()).then(|| Doubt::new(if errno == ENOENT { Stage::Look } else { Stage::End }))
     }
 
-    /// A REMOVE that waits has nothing left to remove: the MDT is told that it succeeded.
-    pub(super) fn end_removed(&mut self, handle: Handle) {
-        let request = self.requests.at(handle);
-        let (key, class) = (request.key(), request.class);
-        tracing::info!(%key, "REMOVE of a copy that is gone already: ended with success");
-        self.unqueue(handle);
-        let let_go = self.clear_released(handle);
-        self.refresh_class(class);
-        self.doubt(handle, Stage::End, Duration::ZERO);
-        if let_go {
-            self.release_held(key.fid);
-        }
-    }
-
-    /// The MDT's answer to the success of a REMOVE. Returns whether it was that.
-    pub(super) fn removal_ended(&mut self, key: RequestKey, errno: i32, effects: &mut Effects) -> bool {
-        let Some(handle) = self.requests.find(key) else { return false };
+    /// The MDT's answer to the success of a REMOVE.
+    pub(super) fn removal_ended(
+        &mut self,
+        cx: &mut Context,
+        key: RequestKey,
+        errno: i32,
+        effects: &mut Effects,
+    ) -> Decision {
+        let Some(handle) = cx.table.find(key) else { return Decision::Wait };
         if self.doubts.answered(handle, u64::MAX, &[Stage::End]).is_none() {
-            return false;
+            return Decision::Wait;
         }
         let later = LATER.contains(&errno) || errno == ENOSYS;
         match errno {
             0 => {
-                self.counts.removes_told += 1;
-                self.note_fate(handle, Outcome::Done, 0);
-                self.note_settled(self.target(handle), effects);
+                cx.counts.removes_told += 1;
+                self.note_settled(cx.table.target(handle), effects);
                 self.forget_removed(key.fid, effects);
-                self.drop_waiting(handle, effects);
+                return Decision::Ended(handle, Outcome::Done, 0);
             }
-            ENOENT => self.doubt_now(handle, Stage::Look),
-            _ if later && self.doubts.is_young(handle, self.now.mono) => {
-                self.counts.unanswered += 1;
-                self.doubt_later(handle);
+            ENOENT => self.doubt_now(cx, handle, Stage::Look),
+            _ if later && self.doubts.is_young(handle, cx.now.mono) => {
+                cx.counts.unanswered += 1;
+                self.doubt_later(cx, handle);
             }
             _ => {
                 tracing::error!(%key, errno, "the MDT does not take the end of a REMOVE whose copy is gone: dropped");
-                self.counts.given_up += 1;
-                self.note_fate(handle, Outcome::Dropped, errno);
-                self.note_given_up(handle, errno, effects);
-                self.drop_waiting(handle, effects);
+                cx.counts.given_up += 1;
+                self.note_given_up(cx, handle, errno, effects);
+                return Decision::Ended(handle, Outcome::Dropped, errno);
             }
         }
-        true
+        Decision::Wait
     }
 }

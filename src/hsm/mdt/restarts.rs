@@ -11,21 +11,23 @@
 
 use std::time::Duration;
 
+use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_RELEASED};
 
 use super::lost_requests::{ASKED_ALIVE, Doubt, Stage};
-use super::lustre_call::{FileState, LustreCall};
-use crate::hsm::Coordinator;
-use crate::hsm::action::{Action, RequestKey};
-use crate::hsm::cancel::{ENOENT, ENOSYS, LATER};
+use super::{Decision, Mdt};
+use crate::hsm::action::{Action, Kind, RequestKey};
+use crate::hsm::context::Context;
 use crate::hsm::effect::{Effect, Effects};
-use crate::hsm::table::requests::{ENDED_BEFORE, FORGOTTEN, Handle, Kind, LISTED, State};
-use crate::hsm::time::Mono;
+use crate::hsm::errno::{ENOENT, ENOSYS, LATER};
+use crate::hsm::lustre_call::{FileState, LustreCall};
+use crate::hsm::outcome::Outcome;
+use crate::hsm::table::{ENDED_BEFORE, FORGOTTEN, Handle, LISTED, State};
 use crate::hsm::timers::Timer;
-use crate::hsm::views::Outcome;
+use crate::time::Mono;
 
 /// Questions about them that the MDTs have not answered yet.
-const MOST_ASKED: u32 = 128;
+const MOST_ASKED: usize = 128;
 /// How long after the first "unknown" the second question is asked: a list that the MDT could not deliver is unknown until
 /// it is sent again.
 const CONFIRM_AFTER: Duration = Duration::from_secs(30);
@@ -33,29 +35,27 @@ const FIRST_RETRY: Duration = Duration::from_secs(1);
 /// Requests of one file that are looked at.
 const MOST_OF_FILE: usize = 64;
 
-impl Coordinator {
+impl Mdt {
     /// A loose request is not handed out until it is known whether the MDT still has it.
-    pub(super) fn doubt(&mut self, handle: Handle, stage: Stage, after: Duration) {
-        let now = self.now.mono;
-        self.vetting.forget(handle);
-        let linked = self.next_sequence();
-        let request = self.requests.at_mut(handle);
-        request.state = State::Doubtful;
-        request.linked = linked;
-        let due = now + after;
-        let doubt =
-            Doubt { stage, since: now, due, tries: 0, asked: None, back: false, status: 0, last: false };
-        self.doubts.of.insert(handle, doubt);
-        self.doubts.due.insert((due, handle));
-        self.arm_doubts();
+    pub fn doubt(&mut self, cx: &mut Context, handle: Handle, doubt: Doubt) {
+        self.forget_check(handle);
+        cx.table.enter(handle, State::Doubtful);
+        self.doubts.of.insert(handle, Doubt { since: cx.now.mono, ..doubt });
+        self.doubts.due.set(handle, cx.now.mono);
+        self.arm_doubts(cx);
+    }
+
+    /// Whether an MDT can be asked about one more request that it may have lost.
+    pub fn can_look_into(&self, cx: &Context) -> bool {
+        cx.keepalive_interval().is_some() && !self.doubts.is_full()
     }
 
     /// A loose request that the MDT did not know while it ran: most likely its end was lost with its mover. Looks at the
     /// file before anything else is done to it; `false` if too many are in doubt.
-    pub(in crate::hsm) fn doubt_first(&mut self, handle: Handle) -> bool {
+    pub fn doubt_first(&mut self, cx: &mut Context, handle: Handle) -> bool {
         let room = !self.doubts.is_full();
         if room {
-            self.doubt(handle, Stage::First, Duration::ZERO);
+            self.doubt(cx, handle, Doubt::new(Stage::First));
         }
         room
     }
@@ -63,134 +63,119 @@ impl Coordinator {
     /// A file's copy was removed. Of the archives of it that wait, those that were asked for before the remove have come again
     /// through the pipe: what the MDT does not know of them has ended, and is not asked for again. (A file's MDT counts its
     /// cookies up, and a mover may say that it is done long after its MDT has taken other requests.)
-    pub(in crate::hsm) fn copy_removed(&mut self, remove: RequestKey) {
-        for handle in self.requests.of_file(remove.fid, MOST_OF_FILE) {
-            let request = self.requests.at_mut(handle);
+    pub fn copy_removed(&mut self, cx: &mut Context, remove: RequestKey) {
+        for handle in cx.table.of_file(remove.fid, MOST_OF_FILE) {
+            let request = cx.table.at(handle);
             let older = request.cookie < remove.cookie;
             if older && request.kind == Kind::Archive && request.state != State::Running {
-                request.set(ENDED_BEFORE, true);
+                cx.table.set(handle, ENDED_BEFORE, true);
             }
         }
     }
 
-    pub(super) fn arm_doubts(&mut self) {
-        if let Some(&(at, _)) = self.doubts.due.first().filter(|_| self.doubts.asked < MOST_ASKED) {
+    /// Goes on asking, if a request that has left makes room for another question.
+    pub fn arm_doubts(&mut self, cx: &mut Context) {
+        if let Some(at) = self.doubts.due.next().filter(|_| self.doubts.asked.len() < MOST_ASKED) {
             // Later than now: what is due is looked at in a step of its own.
-            self.timers.set(Timer::Doubt, at.max(Mono(self.now.mono.0 + 1)));
+            cx.timers.set(Timer::Doubt, at.max(Mono(cx.now.mono.0 + 1)));
         }
     }
 
     /// The next step comes after a while, twice as long each time.
-    pub(super) fn doubt_later(&mut self, handle: Handle) {
-        let longest = self.keepalive_interval().unwrap_or(CONFIRM_AFTER).max(FIRST_RETRY);
+    pub(super) fn doubt_later(&mut self, cx: &mut Context, handle: Handle) {
+        let longest = cx.keepalive_interval().unwrap_or(CONFIRM_AFTER).max(FIRST_RETRY);
         if let Some(doubt) = self.doubts.of.get_mut(&handle) {
             let wait = FIRST_RETRY.saturating_mul(1 << doubt.tries.min(16)).min(longest);
             doubt.tries += 1;
-            self.doubts.plan(handle, self.now.mono + wait);
+            self.doubts.due.set(handle, cx.now.mono + wait);
         }
-        self.arm_doubts();
+        self.arm_doubts(cx);
     }
 
-    pub(super) fn doubt_now(&mut self, handle: Handle, stage: Stage) {
+    pub(super) fn doubt_now(&mut self, cx: &mut Context, handle: Handle, stage: Stage) {
         if let Some(doubt) = self.doubts.of.get_mut(&handle) {
             doubt.stage = stage;
             doubt.tries = 0;
-            self.doubts.plan(handle, self.now.mono);
+            self.doubts.due.set(handle, cx.now.mono);
         }
-        self.arm_doubts();
+        self.arm_doubts(cx);
     }
 
     /// Asks what is due.
-    pub(in crate::hsm) fn doubt_step(&mut self, effects: &mut Effects) {
-        while self.doubts.asked < MOST_ASKED {
-            let Some(&(at, handle)) = self.doubts.due.first().filter(|&&(at, _)| at <= self.now.mono) else {
-                break;
-            };
-            self.doubts.due.remove(&(at, handle));
-            let number = self.next_sequence();
-            let Some(doubt) = self.doubts.of.get_mut(&handle) else {
-                continue;
-            };
-            doubt.asked = Some(number);
-            self.doubts.asked += 1;
-            let key = self.requests.at(handle).key();
+    pub fn doubt_step(&mut self, cx: &mut Context, effects: &mut Effects) {
+        while self.doubts.asked.len() < MOST_ASKED {
+            let Some(handle) = self.doubts.due.pop(cx.now.mono) else { break };
+            let Some(doubt) = self.doubts.of.get(&handle) else { continue };
+            let number = self.doubts.asked.ask(&mut cx.table, handle, ());
+            let key = cx.table.at(handle).key();
             let call = match doubt.stage {
                 Stage::End => {
-                    let item = Box::new(self.item(handle, true));
+                    let item = Box::new(cx.table.item(handle, true));
                     effects.visible.push(Effect::EndAtLustre { item, errno: 0 });
                     continue;
                 }
                 Stage::Confirm | Stage::Redelivery | Stage::Heard => LustreCall::KeepAlive { key, number },
                 Stage::First | Stage::Wanted | Stage::Look => LustreCall::State { key, number },
                 Stage::Logged => LustreCall::Logged { key, number },
-                Stage::Request => LustreCall::Request { item: Box::new(self.item(handle, true)), number },
+                Stage::Request => LustreCall::Request { item: Box::new(cx.table.item(handle, true)), number },
             };
-            effects.visible.push(Effect::AskLustre(call));
+            effects.ask(call);
         }
-        self.arm_doubts();
-    }
-
-    /// The doubt is over: the request goes back to where it waits.
-    fn no_doubt(&mut self, handle: Handle, effects: &mut Effects) {
-        self.unqueue(handle);
-        self.queue_again(handle, true, effects);
-        self.arm_doubts();
-    }
-
-    /// A request that waits is not the MDT's any more, or not under this name.
-    pub(in crate::hsm) fn drop_waiting(&mut self, handle: Handle, effects: &mut Effects) {
-        let class = self.requests.at(handle).class;
-        self.unqueue(handle);
-        self.refresh_class(class);
-        self.note_unknown_at_mdt(handle);
-        self.forget(handle, effects);
-        self.arm_doubts();
+        self.arm_doubts(cx);
     }
 
     /// The MDT knows it: it says so, or has sent it again.
-    pub(in crate::hsm) fn known_at_mdt(&mut self, handle: Handle, effects: &mut Effects) {
-        let request = self.requests.at_mut(handle);
-        request.set(LISTED, false);
-        match request.state {
-            State::Running => request.set(FORGOTTEN, false),
+    pub(super) fn known_at_mdt(&mut self, cx: &mut Context, handle: Handle) -> Decision {
+        cx.table.set(handle, LISTED, false);
+        match cx.table.at(handle).state {
+            State::Running => cx.table.set(handle, FORGOTTEN, false),
             State::Doubtful => match self.doubts.of.get_mut(&handle) {
                 // The MDT may be about to take it a second time: wait for what it says.
-                Some(doubt) if doubt.stage == Stage::Request && doubt.asked.is_some() => doubt.back = true,
+                Some(doubt) if doubt.stage == Stage::Request && self.doubts.asked.get(&handle).is_some() => {
+                    doubt.back = true
+                }
                 // A mover has ended it: that it was known before does not matter, but it may have been sent since.
                 Some(doubt) if matches!(doubt.stage, Stage::Look | Stage::End) => doubt.back = true,
-                _ => self.no_doubt(handle, effects),
+                _ => return Decision::Requeue(handle),
             },
             _ => {}
         }
+        Decision::Wait
     }
 
     /// The MDT does not know it.
-    pub(super) fn unknown_at_mdt(&mut self, handle: Handle, number: u64, effects: &mut Effects) {
-        let request = self.requests.at_mut(handle);
-        let (key, kind, class, state) = (request.key(), request.kind, request.class, request.state);
+    pub(super) fn unknown_at_mdt(
+        &mut self,
+        cx: &mut Context,
+        handle: Handle,
+        number: u64,
+        effects: &mut Effects,
+    ) -> Decision {
+        let request = cx.table.at(handle);
+        let (key, kind, state) = (request.key(), request.kind, request.state);
         match state {
             State::Running => {
                 if !request.has(FORGOTTEN) {
-                    request.set(FORGOTTEN, true);
+                    cx.table.set(handle, FORGOTTEN, true);
                     tracing::info!(%key, "the MDT has forgotten a request that runs");
                 }
             }
             State::Doubtful => match self.doubts.answered(handle, number, &ASKED_ALIVE) {
-                Some(Stage::Heard) => self.end_heard(handle, effects),
+                Some(Stage::Heard) => return self.end_heard(cx, handle, effects),
                 Some(Stage::Confirm) => {
-                    self.counts.forgotten_at_mdt += 1;
+                    cx.counts.forgotten_at_mdt += 1;
                     tracing::info!(%key, "the MDT does not know this request");
-                    self.doubt_now(handle, Stage::Wanted);
+                    self.doubt_now(cx, handle, Stage::Wanted);
                 }
                 Some(_) => {
-                    let since = self.doubts.of.get(&handle).map_or(self.now.mono, |doubt| doubt.since);
-                    if self.now.mono.since(since) < self.patience() {
-                        self.doubt_later(handle);
-                        return;
+                    let since = self.doubts.of.get(&handle).map_or(cx.now.mono, |doubt| doubt.since);
+                    if cx.now.mono.since(since) < patience(cx) {
+                        self.doubt_later(cx, handle);
+                        return Decision::Wait;
                     }
                     tracing::warn!(%key, "the MDT has given this restore up: dropped");
-                    self.counts.given_up += 1;
-                    self.drop_waiting(handle, effects);
+                    cx.counts.given_up += 1;
+                    return Decision::Drop(handle);
                 }
                 None => {}
             },
@@ -198,74 +183,63 @@ impl Coordinator {
             State::Queued | State::Parked | State::Held | State::Settling | State::Limited
                 if request.has(ENDED_BEFORE) && kind != Kind::Restore =>
             {
-                self.drop_late(handle, effects);
+                return self.drop_late(cx, handle);
             }
             State::Queued | State::Parked | State::Held | State::Settling | State::Limited => {
-                if self.doubts.is_full() {
-                    return;
-                }
-                self.unqueue(handle);
-                let let_go = self.clear_released(handle);
-                self.refresh_class(class);
-                self.doubt(handle, Stage::First, Duration::ZERO);
-                if let_go {
-                    self.release_held(key.fid);
+                if !self.doubts.is_full() {
+                    return Decision::LookInto(handle, Doubt::new(Stage::First));
                 }
             }
             // Its own questions are under way.
             State::Vetting | State::Bound => {}
             State::Free | State::Loose => {}
         }
+        Decision::Wait
     }
 
     /// The MDT should send it again, as it does after its restart.
-    fn await_redelivery(&mut self, handle: Handle) {
+    fn await_redelivery(&mut self, cx: &mut Context, handle: Handle) {
         if let Some(doubt) = self.doubts.of.get_mut(&handle) {
             doubt.stage = Stage::Redelivery;
         }
-        self.doubt_later(handle);
-    }
-
-    /// How long a restore that the MDT does not know waits to come again.
-    fn patience(&self) -> Duration {
-        let timeout = self.request_timeout();
-        if timeout.is_zero() { Duration::from_secs(3600) } else { timeout }
+        self.doubt_later(cx, handle);
     }
 
     /// The MDT could not say whether it knows the request: the question is asked again.
-    pub(super) fn doubt_stays(&mut self, handle: Handle, number: u64) {
+    pub(super) fn doubt_stays(&mut self, cx: &mut Context, handle: Handle, number: u64) {
         if self.doubts.answered(handle, number, &ASKED_ALIVE).is_some() {
-            self.doubt_later(handle);
+            self.doubt_later(cx, handle);
         }
     }
 
     /// The MDT is asked once more, after a while.
-    fn confirm(&mut self, handle: Handle) {
-        let after = self.keepalive_interval().map_or(CONFIRM_AFTER, |at| at.min(CONFIRM_AFTER));
+    fn confirm(&mut self, cx: &mut Context, handle: Handle) {
+        let after = cx.keepalive_interval().map_or(CONFIRM_AFTER, |at| at.min(CONFIRM_AFTER));
         if let Some(doubt) = self.doubts.of.get_mut(&handle) {
             doubt.stage = Stage::Confirm;
-            self.doubts.plan(handle, self.now.mono + after);
+            self.doubts.due.set(handle, cx.now.mono + after);
         }
-        self.arm_doubts();
+        self.arm_doubts(cx);
     }
 
     /// The state of a file whose request was ended with ENOENT, or is not known to its MDT.
     pub(super) fn doubt_looked(
         &mut self,
+        cx: &mut Context,
         key: RequestKey,
         number: u64,
         state: Result<FileState, i32>,
         effects: &mut Effects,
-    ) {
-        let Some(handle) = self.requests.find(key) else {
-            return;
+    ) -> Decision {
+        let Some(handle) = cx.table.find(key) else {
+            return Decision::Wait;
         };
         let asked = self.doubts.answered(handle, number, &[Stage::First, Stage::Wanted, Stage::Look]);
         let Some(stage) = asked else {
-            return;
+            return Decision::Wait;
         };
-        let kind = self.requests.at(handle).kind;
-        let removed = self.is_removed(handle);
+        let kind = cx.table.at(handle).kind;
+        let removed = self.is_removed(cx, handle);
         let wanted = match state {
             Ok(state) if removed && state.is_released() => {
                 tracing::error!(%key, "this file was released after a mover had removed its copy: its data is lost");
@@ -278,11 +252,11 @@ impl Coordinator {
             // As long as nothing says that it is done, it is not.
             Err(_) if stage != Stage::Look => true,
             Err(errno) => {
-                self.counts.unanswered += 1;
-                let since = self.doubts.of.get(&handle).map_or(self.now.mono, |doubt| doubt.since);
-                if errno != ENOSYS && self.now.mono.since(since) < self.patience() {
-                    self.doubt_later(handle);
-                    return;
+                cx.counts.unanswered += 1;
+                let since = self.doubts.of.get(&handle).map_or(cx.now.mono, |doubt| doubt.since);
+                if errno != ENOSYS && cx.now.mono.since(since) < patience(cx) {
+                    self.doubt_later(cx, handle);
+                    return Decision::Wait;
                 }
                 tracing::warn!(%key, errno, "cannot find out why this request was ended with ENOENT: it stays ended");
                 false
@@ -292,7 +266,7 @@ impl Coordinator {
             && !wanted
             && !removed
             && state.is_ok()
-            && self.doubts.elsewhere.is_suspicious(self.now.mono)
+            && self.doubts.elsewhere.is_suspicious(cx.now.mono)
         {
             tracing::error!(
                 "requests are done by somebody else when movers come to them: is another copytool registered through this \
@@ -300,106 +274,123 @@ impl Coordinator {
             );
         }
         // Restores are sent again by the MDT, never asked for again.
-        let over = kind != Kind::Restore && self.requests.at(handle).has(ENDED_BEFORE);
+        let over = kind != Kind::Restore && cx.table.at(handle).has(ENDED_BEFORE);
         match stage {
             _ if !wanted || over => {
                 if removed {
                     self.forget_removed(key.fid, effects);
                 }
-                self.drop_waiting(handle, effects);
+                return Decision::Drop(handle);
             }
-            Stage::First if self.requests.at(handle).has(LISTED) => self.doubt_now(handle, Stage::Logged),
-            Stage::First => self.confirm(handle),
+            Stage::First if cx.table.at(handle).has(LISTED) => self.doubt_now(cx, handle, Stage::Logged),
+            Stage::First => self.confirm(cx, handle),
             Stage::Wanted if kind == Kind::Restore => {
                 tracing::info!(%key, "the MDT should send this restore again");
-                self.await_redelivery(handle);
+                self.await_redelivery(cx, handle);
             }
             Stage::Wanted => {
                 tracing::info!(%key, "the MDT has forgotten this request: it is requested again");
-                self.doubt_now(handle, Stage::Request);
+                self.doubt_now(cx, handle, Stage::Request);
             }
             _ if self.doubts.of.get_mut(&handle).is_some_and(|doubt| std::mem::take(&mut doubt.back)) => {
                 tracing::info!(%key, "not done, and the MDT may have sent it again: it is asked");
-                self.doubt_now(handle, Stage::Confirm);
+                self.doubt_now(cx, handle, Stage::Confirm);
             }
             _ => {
-                self.counts.forgotten_at_mdt += 1;
+                cx.counts.forgotten_at_mdt += 1;
                 tracing::info!(%key, "not done, and unknown to the MDT: it is requested again");
-                self.doubt_now(handle, Stage::Request);
+                self.doubt_now(cx, handle, Stage::Request);
             }
         }
+        Decision::Wait
     }
 
     /// What the MDT's log has to do for the file of a request that came from a list. An MDT that has restarted has forgotten it
     /// and keeps its record; of what is old, or another file system's, there is none.
     pub(super) fn doubt_logged(
         &mut self,
+        cx: &mut Context,
         key: RequestKey,
         number: u64,
         logged: Result<Option<Action>, i32>,
-        effects: &mut Effects,
-    ) {
-        let Some(handle) = self.requests.find(key) else { return };
+    ) -> Decision {
+        let Some(handle) = cx.table.find(key) else { return Decision::Wait };
         if self.doubts.answered(handle, number, &[Stage::Logged]).is_none() {
-            return;
+            return Decision::Wait;
         }
-        let action = self.requests.at(handle).kind.action();
+        let action = cx.table.at(handle).kind.action();
         match logged {
             Ok(Some(logged)) if logged == action => {
-                self.requests.at_mut(handle).set(LISTED, false);
-                self.confirm(handle);
+                cx.table.set(handle, LISTED, false);
+                self.confirm(cx, handle);
             }
-            Err(errno) if LATER.contains(&errno) => self.doubt_later(handle),
+            Err(errno) if LATER.contains(&errno) => self.doubt_later(cx, handle),
             _ => {
                 tracing::warn!(%key, %action, "queued from a list, but its MDT does not know it: dropped");
-                self.counts.late_deliveries += 1;
-                self.drop_waiting(handle, effects);
+                cx.counts.late_deliveries += 1;
+                return Decision::Drop(handle);
             }
         }
+        Decision::Wait
     }
 
     /// Whether the MDT has taken a request again.
     pub(super) fn doubt_requested(
         &mut self,
+        cx: &mut Context,
         key: RequestKey,
         number: u64,
         errno: i32,
         effects: &mut Effects,
-    ) {
-        let Some(handle) = self.requests.find(key) else {
-            return;
+    ) -> Decision {
+        let Some(handle) = cx.table.find(key) else {
+            return Decision::Wait;
         };
         if self.doubts.answered(handle, number, &[Stage::Request]).is_none() {
-            return;
+            return Decision::Wait;
         }
         let back = self.doubts.of.get(&handle).is_some_and(|doubt| doubt.back);
         let later = LATER.contains(&errno) || errno == ENOSYS;
         match errno {
             _ if back => {
                 tracing::info!(%key, "the MDT knows this request after all");
-                self.no_doubt(handle, effects);
+                Decision::Requeue(handle)
             }
             0 => {
                 tracing::info!(%key, "requested again");
-                self.counts.requested_again += 1;
-                self.drop_waiting(handle, effects);
+                cx.counts.requested_again += 1;
+                Decision::Drop(handle)
             }
-            _ if later && self.doubts.is_young(handle, self.now.mono) => {
-                self.counts.unanswered += 1;
-                self.doubt_later(handle);
+            _ if later && self.doubts.is_young(handle, cx.now.mono) => {
+                cx.counts.unanswered += 1;
+                self.doubt_later(cx, handle);
+                Decision::Wait
             }
             ENOENT => {
                 tracing::info!(%key, "the file of a forgotten request is gone: dropped");
-                self.counts.given_up += 1;
-                self.drop_waiting(handle, effects);
+                cx.counts.given_up += 1;
+                Decision::Drop(handle)
             }
             _ => {
                 tracing::error!(%key, errno, "the MDT does not take a request again that it had forgotten: dropped");
-                self.counts.given_up += 1;
-                self.note_fate(handle, Outcome::Dropped, errno);
-                self.note_given_up(handle, errno, effects);
-                self.drop_waiting(handle, effects);
+                cx.counts.given_up += 1;
+                self.note_given_up(cx, handle, errno, effects);
+                Decision::Ended(handle, Outcome::Dropped, errno)
             }
+        }
+    }
+
+    /// The MDT sent a request again that is here, with this data FID.
+    pub fn redelivered(
+        &mut self,
+        cx: &mut Context,
+        handle: Handle,
+        dfid: Fid,
+        effects: &mut Effects,
+    ) -> Decision {
+        match self.known_at_mdt(cx, handle) {
+            Decision::Wait => self.bound_came_back(cx, handle, dfid, effects),
+            decision => decision,
         }
     }
 }
@@ -413,4 +404,10 @@ fn is_wanted(kind: Kind, state: FileState) -> bool {
         Kind::Remove => !has(HS_RELEASED) && (has(HS_ARCHIVED) || has(HS_EXISTS)),
         Kind::Restore => has(HS_RELEASED),
     }
+}
+
+/// How long a restore that the MDT does not know waits to come again.
+fn patience(cx: &Context) -> Duration {
+    let timeout = cx.request_timeout();
+    if timeout.is_zero() { Duration::from_secs(3600) } else { timeout }
 }

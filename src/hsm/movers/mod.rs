@@ -1,11 +1,165 @@
-//! Movers: their sessions, leases and absence, and what they may be given.
+//! Movers: their sessions, leases and absence, what they run, and what they may be given.
+//!
+//! It knows no queue and no MDT: where a mover may be given more or less from now on, that is returned. Others may read a
+//! [`Mover`]; it is changed only here.
 
 mod absence;
-mod done;
-pub(super) mod error_window;
-pub(super) mod policy;
+mod cancels;
+mod hosts;
+mod leases;
+mod paused_archives;
+mod policy;
 mod policy_records;
-pub mod quarantine;
-pub mod refused;
-pub(super) mod registry;
-pub(super) mod sessions;
+mod quarantine;
+mod refused;
+mod registry;
+mod sessions;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use rustc_hash::FxHashMap;
+
+use crate::hsm::action::Kind;
+use crate::hsm::collections::{Interned, NIL, PACE, Slab};
+use crate::hsm::context::Context;
+use crate::hsm::effect::Effects;
+use crate::hsm::event::{ConnId, Ehlo};
+use crate::hsm::table::{Handle, State};
+use cancels::Cancel;
+use hosts::Host;
+use paused_archives::Pauses;
+use policy::Duties;
+use refused::Refused;
+
+pub(super) use absence::Retired;
+pub(super) use paused_archives::ArchiveHealth;
+pub use paused_archives::PausedArchive;
+pub(super) use policy::Duty;
+pub(super) use quarantine::Quarantine;
+pub use refused::RefusedMover;
+pub(super) use registry::Mover;
+pub use registry::MoverChange;
+pub(super) use sessions::{Hello, SMALLEST_BUFFER};
+
+/// All peers and movers.
+#[derive(Debug, Default)]
+pub(super) struct Movers {
+    entries: Slab<Mover>,
+    /// Connections, by the order in which they came.
+    connected: BTreeMap<u64, u32>,
+    /// Movers that are away, by the order in which they left.
+    disconnected: BTreeMap<u64, u32>,
+    conns: FxHashMap<ConnId, u32>,
+    hosts: Interned<Box<str>, Host>,
+    /// Second connections that claim the name of a host, and what they said.
+    claims: BTreeMap<u32, (ConnId, Ehlo)>,
+    refused: Refused,
+    /// Movers with our library, by name: what they run may be given to others.
+    movable: BTreeSet<Arc<str>>,
+    /// Movers with requests that go back to the queue, slice by slice.
+    retiring: BTreeSet<u32>,
+    cancels: FxHashMap<Handle, Cancel>,
+    duties: Duties,
+    pauses: Pauses,
+}
+
+impl Movers {
+    pub fn at(&self, mover: u32) -> &Mover {
+        self.entries.at(mover)
+    }
+
+    pub fn of_connection(&self, conn: ConnId) -> Option<u32> {
+        self.conns.get(&conn).copied()
+    }
+
+    /// Those that are connected, by the order in which they came.
+    pub fn connections(&self) -> &BTreeMap<u64, u32> {
+        &self.connected
+    }
+
+    pub fn connected_movers(&self) -> impl Iterator<Item = u32> {
+        self.connected.values().copied()
+    }
+
+    /// Those that are away, by the order in which they left.
+    pub fn absent(&self) -> &BTreeMap<u64, u32> {
+        &self.disconnected
+    }
+
+    /// All records: connected ones, then the others.
+    pub fn everyone(&self) -> Vec<u32> {
+        self.connected.values().chain(self.disconnected.values()).copied().collect()
+    }
+
+    /// A mover has a request from now on.
+    pub fn started(&mut self, cx: &mut Context, handle: Handle, mover: u32) {
+        let entry = self.entries.at_mut(mover);
+        cx.table.link(&mut entry.active, NIL, handle);
+        entry.running[cx.table.at(handle).kind.at()] += 1;
+    }
+
+    /// It has the request no longer.
+    pub fn stopped(&mut self, cx: &mut Context, handle: Handle, mover: u32) {
+        let entry = self.entries.at_mut(mover);
+        cx.table.unlink(&mut entry.active, handle);
+        entry.running[cx.table.at(handle).kind.at()] -= 1;
+        self.abort_try(cx, handle);
+    }
+
+    /// It has sent a `done`, whatever comes of that.
+    pub fn count_end(&mut self, cx: &Context, mover: u32, good: bool) {
+        self.entries.at_mut(mover).pace.add(PACE, cx.now.mono, good);
+    }
+
+    /// It has ended a request that was not cancelled.
+    pub fn count_done(&mut self, cx: &mut Context, mover: u32, kind: Kind) {
+        cx.counts.done[kind.at()] += 1;
+        self.entries.at_mut(mover).done[kind.at()] += 1;
+    }
+
+    /// Takes up a record of an earlier run that is no policy. Returns whether it was one of this part.
+    pub fn recover(&mut self, cx: &mut Context, name: &str, value: &str) -> bool {
+        self.recovered_pause(cx, name, value) || self.recovered_movable(name)
+    }
+
+    /// Writes the records of what has changed in this step.
+    pub fn persist(&mut self, cx: &Context, effects: &mut Effects) {
+        self.note_quarantines(cx, effects);
+        self.note_pauses(cx, effects);
+    }
+
+    /// # Panics
+    /// When an invariant is broken.
+    pub fn check(&self, cx: &Context) {
+        let mut active = BTreeSet::new();
+        for mover in self.everyone() {
+            let entry = self.entries.at(mover);
+            let mut running = [0; 3];
+            cx.table.walk(entry.active, |handle| {
+                let request = cx.table.at(handle);
+                assert_eq!((request.state, request.owner), (State::Running, mover));
+                active.insert(handle);
+                running[request.kind.at()] += 1;
+            });
+            assert_eq!(running, entry.running, "running counts of {}", entry.id);
+            match entry.conn {
+                Some(conn) => assert_eq!(self.conns.get(&conn), Some(&mover)),
+                None => assert!(entry.waiting.is_none(), "who is away does not wait"),
+            }
+            if entry.host != NIL {
+                assert_eq!(self.hosts.at(entry.host).mover, mover);
+            }
+            for handle in &entry.cancels {
+                assert!(self.cancels.contains_key(handle), "a cancel to be sent is known");
+            }
+        }
+        assert_eq!(self.conns.len(), self.connected.len());
+        let unsent: u64 =
+            self.everyone().iter().map(|&mover| self.entries.at(mover).cancels.len() as u64).sum();
+        assert_eq!(cx.counts.pending_cancel, unsent, "cancels to be sent");
+        for handle in cx.table.handles() {
+            assert_eq!(cx.table.at(handle).state == State::Running, active.contains(&handle));
+        }
+    }
+}

@@ -4,13 +4,13 @@
 
 use std::time::Duration;
 
+use super::Movers;
 use super::policy::MOST_NAMED;
 use super::quarantine::Quarantine;
-use crate::hsm::Coordinator;
-use crate::hsm::effect::{Effects, StoreOp};
-use crate::hsm::table::index::NIL;
-use crate::hsm::time::{Mono, Wall};
-use crate::hsm::views::feed::MoverChange;
+use crate::hsm::collections::NIL;
+use crate::hsm::context::Context;
+use crate::hsm::effect::Effects;
+use crate::time::{Mono, Wall};
 
 const QUARANTINE: &str = "quarantine/";
 const LIMIT: &str = "limit/";
@@ -37,19 +37,19 @@ fn from_note(value: &str) -> Option<(Option<Wall>, u32)> {
     Some((until, times.parse().ok()?))
 }
 
-impl Coordinator {
+impl Movers {
     /// Notes what has become of quarantines in this step.
-    pub(in crate::hsm) fn note_quarantines(&mut self, effects: &mut Effects) {
+    pub(super) fn note_quarantines(&mut self, cx: &Context, effects: &mut Effects) {
         for name in std::mem::take(&mut self.duties.changed) {
             let duty = self.duties.get(&name);
-            let wall = |at| self.now.wall_at(at);
+            let wall = |at| cx.now.wall_at(at);
             let value = duty.and_then(|duty| Some(to_note(duty.quarantine?, duty.times, wall)));
-            effects.store.push(StoreOp::Note { name: format!("{QUARANTINE}{name}"), value });
+            effects.record(format!("{QUARANTINE}{name}"), value);
         }
     }
 
     /// A note of an earlier run. Returns whether it was about a quarantine.
-    pub(in crate::hsm) fn recovered_quarantine(&mut self, note: &str, value: &str) -> bool {
+    fn recovered_quarantine(&mut self, cx: &mut Context, note: &str, value: &str) -> bool {
         let Some(name) = note.strip_prefix(QUARANTINE).filter(|name| !name.is_empty()) else {
             return false;
         };
@@ -57,16 +57,15 @@ impl Coordinator {
             tracing::error!(note, value, "cannot read a note on a quarantine");
             return true;
         };
-        if self.config.quarantine.errors == 0 {
+        if cx.config.quarantine.errors == 0 {
             tracing::info!(mover = name, "there are no quarantines any more: this one is over");
             self.duties.changed.insert(name.into());
             return true;
         }
-        let left =
-            until.map_or(0, |until| u64::try_from(until.0.saturating_sub(self.now.wall.0)).unwrap_or(0));
+        let left = until.map_or(0, |until| u64::try_from(until.0.saturating_sub(cx.now.wall.0)).unwrap_or(0));
         // A clock that was wrong must not keep a mover out for longer than any quarantine lasts.
-        let left = Duration::from_nanos(left).min(self.longest_quarantine());
-        let (until, now) = (self.now.mono + left, self.now.mono);
+        let left = Duration::from_nanos(left).min(self.longest_quarantine(cx));
+        let (until, now) = (cx.now.mono + left, cx.now.mono);
         let duty = self.duties.get_mut(name);
         duty.times = times;
         duty.quarantine =
@@ -78,52 +77,50 @@ impl Coordinator {
         );
         self.duties.quarantined.insert(name.into());
         if !left.is_zero() {
-            self.wake_mover_at(until, name);
+            self.wake_mover_at(cx, until, name);
         }
         self.duties.review_at = Some(now + COMING_BACK);
-        self.wake_mover_at(now + COMING_BACK, name);
-        if let Some(mover) = self.mover_named(name) {
-            self.review_mover(mover);
-        }
+        self.wake_mover_at(cx, now + COMING_BACK, name);
         true
     }
 
-    /// Movers have had time to come back: a quarantine that leaves nobody to do the work ends.
-    pub(super) fn review_recovered(&mut self) {
-        if self.duties.review_at.is_some_and(|at| at <= self.now.mono) {
-            self.duties.review_at = None;
-            self.review_quarantines();
-        }
+    /// Whether movers have just had their time to come back after a restart.
+    pub fn review_recovered(&mut self, cx: &Context) -> bool {
+        self.duties.review_at.take_if(|at| *at <= cx.now.mono).is_some()
     }
 
-    /// An operator limits how many requests a mover runs at the same time, or ends that. Returns why not.
-    pub(in crate::hsm) fn limit_by_order(
+    /// Takes up a record of an earlier run. Returns the mover, if it was about the policy for one.
+    pub fn recover_policy<'a>(&mut self, cx: &mut Context, record: &'a str, value: &str) -> Option<&'a str> {
+        let known = self.recovered_drain(record)
+            || self.recovered_quarantine(cx, record, value)
+            || self.recovered_limit(record, value);
+        record.split_once('/').filter(|_| known).map(|(_, mover)| mover)
+    }
+
+    /// An operator limits how many requests a mover runs at the same time, or ends that. Returns whether that is a change, or why not.
+    pub fn limit_by_order(
         &mut self,
         name: &str,
         most: Option<u32>,
         effects: &mut Effects,
-    ) -> Result<(), String> {
+    ) -> Result<bool, String> {
         if name.is_empty() {
             return Err("a mover without an id cannot be limited".to_owned());
         }
         if self.duties.get(name).and_then(|duty| duty.most) == most {
-            return Ok(());
+            return Ok(false);
         }
         if most.is_some() && self.duties.named() >= MOST_NAMED {
             return Err(format!("{MOST_NAMED} movers are drained or limited already"));
         }
         self.duties.get_mut(name).most = most;
-        self.tell_mover(name, MoverChange::Limited(most));
         let value = most.map(|most| format!("max={most}"));
-        effects.store.push(StoreOp::Note { name: format!("{LIMIT}{name}"), value });
-        if let Some(mover) = self.mover_named(name) {
-            self.review_mover(mover);
-        }
-        Ok(())
+        effects.record(format!("{LIMIT}{name}"), value);
+        Ok(true)
     }
 
     /// A note of an earlier run. Returns whether it was about a limit of an operator.
-    pub(in crate::hsm) fn recovered_limit(&mut self, note: &str, value: &str) -> bool {
+    fn recovered_limit(&mut self, note: &str, value: &str) -> bool {
         let Some(name) = note.strip_prefix(LIMIT).filter(|name| !name.is_empty()) else {
             return false;
         };
@@ -133,9 +130,6 @@ impl Coordinator {
         };
         tracing::warn!(mover = name, most, "an operator limited what this mover runs at the same time");
         self.duties.get_mut(name).most = Some(most);
-        if let Some(mover) = self.mover_named(name) {
-            self.review_mover(mover);
-        }
         true
     }
 }

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::hsm::Coordinator;
+use super::Movers;
+use crate::hsm::context::Context;
 use crate::hsm::event::{ConnId, Ehlo};
-use crate::hsm::time::{Mono, Now};
+use crate::time::{Mono, Now};
 
 /// For how long one is told of after it was refused last: the library tries again sooner.
 const TOLD: Duration = Duration::from_secs(300);
@@ -24,14 +25,14 @@ pub struct RefusedMover {
 }
 
 /// Those that were refused, by id, and when.
-pub(in crate::hsm) type Refused = BTreeMap<String, (RefusedMover, Mono)>;
+pub type Refused = BTreeMap<String, (RefusedMover, Mono)>;
 
-impl Coordinator {
-    pub(super) fn note_refused(&mut self, conn: ConnId, ehlo: &Ehlo) {
+impl Movers {
+    pub(super) fn note_refused(&mut self, cx: &Context, conn: ConnId, ehlo: &Ehlo) {
         let (Some(id), Some(&mover)) = (&ehlo.id, self.conns.get(&conn)) else { return };
-        let now = self.now.mono;
+        let now = cx.now.mono;
         self.refused.retain(|_, (_, at)| now.since(*at) < TOLD);
-        let peer = self.movers.at(mover).id.to_string();
+        let peer = self.entries.at(mover).id.to_string();
         if !self.refused.contains_key(id) {
             tracing::warn!(
                 mover = %id, peer,
@@ -44,7 +45,6 @@ impl Coordinator {
         }
     }
 
-    /// Copytools that were refused lately.
     pub fn refused_movers(&self, now: Now) -> Vec<RefusedMover> {
         let lately = self.refused.values().filter(|(_, at)| now.mono.since(*at) < TOLD);
         lately.map(|(refused, _)| refused.clone()).collect()

@@ -8,27 +8,24 @@ use std::collections::BTreeMap;
 
 use lustreapi_sys::Fid;
 
-use super::index::{Index, Near};
-use super::requests::{Handle, Slab};
+use super::request::Handle;
+use super::slab::RequestSlab;
+use crate::hsm::collections::{Index, Near};
 
 /// The index.
-#[derive(Debug)]
-pub(in crate::hsm) struct ByFile {
+#[derive(Debug, Default)]
+pub(super) struct ByFile {
     first: Index,
     others: BTreeMap<(Fid, u64), Handle>,
 }
 
 impl ByFile {
-    pub(in crate::hsm) fn new() -> Self {
-        Self { first: Index::new(), others: BTreeMap::new() }
-    }
-
-    fn first(&self, slab: &Slab, fid: Fid) -> Option<Handle> {
+    fn first(&self, slab: &RequestSlab, fid: Fid) -> Option<Handle> {
         self.first.find(fid.near(), |at| slab.at(at).fid == fid)
     }
 
     /// The request with this identity.
-    pub(in crate::hsm) fn find(&self, slab: &Slab, fid: Fid, cookie: u64) -> Option<Handle> {
+    pub fn find(&self, slab: &RequestSlab, fid: Fid, cookie: u64) -> Option<Handle> {
         let first = self.first(slab, fid)?;
         if slab.at(first).cookie == cookie {
             return Some(first);
@@ -37,7 +34,7 @@ impl ByFile {
     }
 
     /// Adds a request that is not there.
-    pub(in crate::hsm) fn insert(&mut self, slab: &Slab, handle: Handle) {
+    pub fn insert(&mut self, slab: &RequestSlab, handle: Handle) {
         let request = slab.at(handle);
         if self.first(slab, request.fid).is_some() {
             self.others.insert((request.fid, request.cookie), handle);
@@ -47,7 +44,7 @@ impl ByFile {
     }
 
     /// Removes a request that is there.
-    pub(in crate::hsm) fn remove(&mut self, slab: &Slab, handle: Handle) {
+    pub fn remove(&mut self, slab: &RequestSlab, handle: Handle) {
         let (fid, cookie) = (slab.at(handle).fid, slab.at(handle).cookie);
         if !self.first.remove(fid.near(), handle) {
             self.others.remove(&(fid, cookie));
@@ -61,14 +58,14 @@ impl ByFile {
     }
 
     /// Requests of a file, at most so many.
-    pub(in crate::hsm) fn all(&self, slab: &Slab, fid: Fid, most: usize) -> Vec<Handle> {
+    pub fn all(&self, slab: &RequestSlab, fid: Fid, most: usize) -> Vec<Handle> {
         let others = self.others.range((fid, 0)..=(fid, u64::MAX)).map(|(_, &handle)| handle);
         self.first(slab, fid).into_iter().chain(others).take(most).collect()
     }
 
     /// Whether nothing is left in it beside the index.
     #[cfg(test)]
-    pub(in crate::hsm) fn others(&self) -> usize {
+    pub fn others(&self) -> usize {
         self.others.len()
     }
 }
@@ -76,7 +73,8 @@ impl ByFile {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hsm::table::requests::{Kind, Requests};
+    use crate::hsm::action::Kind;
+    use crate::hsm::table::Table;
     use crate::hsm::time::Mono;
     use crate::hsm::{Action, ActionItem};
 
@@ -87,11 +85,12 @@ mod tests {
 
     #[test]
     fn a_file_has_all_its_requests_and_no_others() {
-        let mut requests = Requests::new();
+        let mut requests = Table::default();
         let mut known = Vec::new();
         for oid in 1..=50 {
             for cookie in 0..u64::from(oid % 4) {
-                let handle = requests.add(&item(oid, cookie), Kind::Archive, Mono(0), 0, 0);
+                let data = requests.intern(b"", false);
+                let handle = requests.add(&item(oid, cookie), Kind::Archive, Mono(0), 0, data);
                 known.push((oid, handle));
             }
         }

@@ -2,36 +2,51 @@
 
 use smallvec::SmallVec;
 
-use super::index::{Index, NIL, near};
-use crate::hsm::dispatch::queues::Place;
-use crate::hsm::views::reporting::NO_REPORT;
+use super::Table;
+use super::hints::without_nuls;
+use super::request::Handle;
+use crate::hsm::collections::{Index, NIL, near};
 
 /// Entries in one piece of memory.
 const CHUNK: usize = 4096;
 
+/// No reporting file.
+pub const NO_REPORT: u64 = u64::MAX;
+
+/// Which movers may take a request, archive ids aside.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Place {
+    /// Any.
+    Any,
+    /// The mover with this id (an index of hosts).
+    Host(u32),
+    /// The movers of a host mapping (an index of sets).
+    Set(u32),
+}
+
 /// Data that at least one request carries.
 #[derive(Debug)]
-pub(in crate::hsm) struct Data {
+pub struct Data {
     /// Little as a rule, and then without memory of its own.
-    pub(in crate::hsm) bytes: SmallVec<[u8; 16]>,
+    pub bytes: SmallVec<[u8; 16]>,
     /// Only the beginning of what the user gave is known.
-    pub(in crate::hsm) truncated: bool,
+    pub truncated: bool,
     refs: u32,
     /// The configuration for which the following was worked out; 0 for none.
-    pub(in crate::hsm) planned: u32,
+    pub planned: u32,
     /// Where archives with this data go.
-    pub(in crate::hsm) place: Place,
+    pub place: Place,
     /// What movers see, when it is not `bytes`: interned.
-    pub(in crate::hsm) sent: u32,
+    pub sent: u32,
     /// What movers see without NULs at the end, the tag of a batch, when that is not `bytes`: interned.
-    pub(in crate::hsm) label: u32,
+    pub label: u32,
     /// The reporting file.
-    pub(in crate::hsm) report: u64,
+    pub report: u64,
 }
 
 /// All data.
-#[derive(Debug)]
-pub(in crate::hsm) struct DataTable {
+#[derive(Debug, Default)]
+pub(super) struct DataTable {
     entries: Entries,
     index: Index,
     free: Vec<u32>,
@@ -73,20 +88,16 @@ fn hash_data(bytes: &[u8], truncated: bool) -> u64 {
 }
 
 impl DataTable {
-    pub(in crate::hsm) fn new() -> Self {
-        Self { entries: Entries::default(), index: Index::new(), free: Vec::new() }
-    }
-
-    pub(in crate::hsm) fn at(&self, id: u32) -> &Data {
+    pub fn at(&self, id: u32) -> &Data {
         self.entries.at(id)
     }
 
-    pub(in crate::hsm) fn at_mut(&mut self, id: u32) -> &mut Data {
+    pub fn at_mut(&mut self, id: u32) -> &mut Data {
         self.entries.at_mut(id)
     }
 
     /// Takes a reference to the entry for these bytes.
-    pub(in crate::hsm) fn intern(&mut self, bytes: &[u8], truncated: bool) -> u32 {
+    pub fn intern(&mut self, bytes: &[u8], truncated: bool) -> u32 {
         let hash = hash_data(bytes, truncated);
         let entries = &self.entries;
         let found = self.index.find(hash, |at| {
@@ -124,12 +135,12 @@ impl DataTable {
     }
 
     /// Takes another reference.
-    pub(in crate::hsm) fn hold(&mut self, id: u32) {
+    pub fn hold(&mut self, id: u32) {
         self.at_mut(id).refs += 1;
     }
 
     /// Gives a reference back.
-    pub(in crate::hsm) fn release(&mut self, id: u32) {
+    pub fn release(&mut self, id: u32) {
         let data = self.at_mut(id);
         data.refs -= 1;
         if data.refs > 0 {
@@ -149,20 +160,76 @@ impl DataTable {
     }
 
     /// What movers see of this data.
-    pub(in crate::hsm) fn sent(&self, id: u32) -> &[u8] {
+    pub fn sent(&self, id: u32) -> &[u8] {
         let data = self.at(id);
         if data.sent == NIL { &data.bytes } else { &self.at(data.sent).bytes }
     }
 
+    /// How many entries are in use.
+    pub fn len(&self) -> usize {
+        self.entries.len - self.free.len()
+    }
+}
+
+impl Table {
+    pub fn data(&self, id: u32) -> &Data {
+        self.data.at(id)
+    }
+
+    /// What movers see of a request's data.
+    pub fn sent_data(&self, handle: Handle) -> &[u8] {
+        self.data.sent(self.at(handle).data)
+    }
+
     /// The entry for what movers see of this data, without NULs at the end.
-    pub(in crate::hsm) fn label(&self, id: u32) -> u32 {
-        let data = self.at(id);
+    pub fn label(&self, id: u32) -> u32 {
+        let data = self.data(id);
         if data.label == NIL { id } else { data.label }
     }
 
-    /// How many entries are in use.
-    pub(in crate::hsm) fn len(&self) -> usize {
-        self.entries.len - self.free.len()
+    /// Takes a reference to the entry for these bytes, which [`Self::add`] hands on to a request.
+    pub fn intern(&mut self, bytes: &[u8], truncated: bool) -> u32 {
+        self.data.intern(bytes, truncated)
+    }
+
+    pub fn hold_data(&mut self, id: u32) {
+        self.data.hold(id);
+    }
+
+    pub fn release_data(&mut self, id: u32) {
+        self.data.release(id);
+    }
+
+    pub fn set_report(&mut self, id: u32, report: u64) {
+        self.data.at_mut(id).report = report;
+    }
+
+    /// Remembers what a configuration makes of this data: where it goes, and what movers see instead of it.
+    pub fn plan(&mut self, data: u32, version: u32, place: Place, sent: Option<Box<[u8]>>) {
+        let sent = sent.map_or(NIL, |sent| self.data.intern(&sent, false));
+        let seen = if sent == NIL { data } else { sent };
+        let label = without_nuls(&self.data.at(seen).bytes);
+        let label = if label.len() == self.data.at(seen).bytes.len() {
+            // An entry never holds itself.
+            if sent != NIL {
+                self.data.hold(sent);
+            }
+            sent
+        } else {
+            let label = label.to_vec();
+            self.data.intern(&label, false)
+        };
+        let entry = self.data.at_mut(data);
+        let old = [entry.sent, entry.label];
+        entry.planned = version;
+        entry.place = place;
+        entry.sent = sent;
+        entry.label = label;
+        for id in old {
+            if id != NIL {
+                self.data.release(id);
+            }
+        }
     }
 }
 
@@ -172,7 +239,7 @@ mod tests {
 
     #[test]
     fn equal_data_is_kept_once_and_forgotten_with_its_last_user() {
-        let mut table = DataTable::new();
+        let mut table = DataTable::default();
         let a = table.intern(b"tag=a", false);
         assert_eq!(table.intern(b"tag=a", false), a);
         assert_ne!(table.intern(b"tag=a", true), a);

@@ -8,7 +8,7 @@ pub(super) fn djb2(bytes: &[u8]) -> u64 {
 }
 
 /// Data without the NULs at its end: robinhood sends one, C's client pads with them.
-pub(in crate::hsm) fn without_nuls(data: &[u8]) -> &[u8] {
+pub fn without_nuls(data: &[u8]) -> &[u8] {
     let end = data.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
     &data[..end]
 }
@@ -19,7 +19,7 @@ fn is_word(byte: u8) -> bool {
 
 /// Where `tag` stands in `data` as a hint of its own: the characters next to it belong to no word, and a tag that ends
 /// in `=` may be followed by anything. C 0.4 takes any match, so that `tag=n0` also finds `xtag=n0`.
-pub(in crate::hsm) fn find_tag(data: &[u8], tag: &[u8]) -> Option<usize> {
+pub fn find_tag(data: &[u8], tag: &[u8]) -> Option<usize> {
     if tag.is_empty() {
         return None;
     }
@@ -31,7 +31,7 @@ pub(in crate::hsm) fn find_tag(data: &[u8], tag: &[u8]) -> Option<usize> {
 }
 
 /// The value of the hint `prefix` (`cr=`): at the start of the data or after a comma, up to the next comma.
-pub(in crate::hsm) fn hint_value<'a>(data: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> {
+pub fn hint_value<'a>(data: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> {
     let at = memchr::memmem::find_iter(data, prefix).find(|&at| at == 0 || data[at - 1] == b',')?;
     let value = &data[at + prefix.len()..];
     Some(&value[..memchr::memchr(b',', value).unwrap_or(value.len())])
@@ -39,7 +39,7 @@ pub(in crate::hsm) fn hint_value<'a>(data: &'a [u8], prefix: &[u8]) -> Option<&'
 
 /// The name of the reporting file: a hint value of 1 to 64 characters of `[A-Za-z0-9_-]`. None if it may be the beginning of
 /// a longer one, since the data is known to be cut short (`truncated`).
-pub(in crate::hsm) fn report_name<'a>(data: &'a [u8], prefix: &str, truncated: bool) -> Option<&'a str> {
+pub fn report_name<'a>(data: &'a [u8], prefix: &str, truncated: bool) -> Option<&'a str> {
     let text = without_nuls(data);
     let value = hint_value(text, prefix.as_bytes())?;
     if truncated && value.as_ptr_range().end == text.as_ptr_range().end {
@@ -53,7 +53,7 @@ pub(in crate::hsm) fn report_name<'a>(data: &'a [u8], prefix: &str, truncated: b
 
 /// What a mapping makes of the data of an archive.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::hsm) enum Mapped {
+pub enum Mapped {
     /// No mapping is for it.
     No,
     /// Any host of this mapping, by its index.
@@ -64,7 +64,7 @@ pub(in crate::hsm) enum Mapped {
 
 /// Applies `mappings`, the last first. Nothing is hashed or rewritten when the data is known to be cut short
 /// (`truncated`): the hash of half a value would send it to the wrong host.
-pub(in crate::hsm) fn map_hosts(mappings: &[HostMapping], data: &[u8], truncated: bool) -> Mapped {
+pub fn map_hosts(mappings: &[HostMapping], data: &[u8], truncated: bool) -> Mapped {
     let text = without_nuls(data);
     for (index, mapping) in mappings.iter().enumerate().rev() {
         if mapping.hosts.is_empty() {
@@ -102,6 +102,11 @@ pub(in crate::hsm) fn map_hosts(mappings: &[HostMapping], data: &[u8], truncated
         }
     }
     Mapped::No
+}
+
+/// Whether data has this hint: a whole one, or one up to its `=`.
+pub fn fits_data(data: &[u8], hint: &str) -> bool {
+    find_tag(without_nuls(data), hint.as_bytes()).is_some()
 }
 
 #[cfg(test)]

@@ -154,7 +154,8 @@ fn users_are_looked_up_and_never_waited_for() {
     assert_eq!(take(&mut s, 1), [1]);
     let found = vec![(key(1), owned(7)), (key(2), owned(7)), (key(3), owned(8))];
     s.event(Event::LookedUp(found));
-    assert_eq!(s.core.user_of(s.core.requests.find(key(2)).unwrap()), Some(7));
+    let select = Select { fids: vec![key(2).fid], user: Some(7), ..Select::default() };
+    assert_eq!(s.core.list_requests(Default::default(), &select, 9).requests.len(), 1);
     // User 7 had its turn already, before anybody knew.
     assert_eq!(take(&mut s, 2), [3, 2]);
 }
@@ -170,7 +171,7 @@ fn unknown_owners_are_one_share() {
     let given = take(&mut s, 10);
     let first: Vec<bool> = given.iter().take(6).map(|&cookie| cookie <= 5).collect();
     assert_eq!(first.iter().filter(|&&unknown| unknown).count(), 3, "{given:?}");
-    assert_eq!(s.core.shares.len(), 2, "the unknown and the one user");
+    assert_eq!(s.core.counters().shares, 2, "the unknown and the one user");
 }
 
 /// Lookups are bounded, and one who comes after a crowd is found before the crowd is through.

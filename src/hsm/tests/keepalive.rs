@@ -1,7 +1,7 @@
 //! Keepalives, and what their answers say.
 
 use super::*;
-use crate::hsm::mdt::lustre_call::{LustreAnswer, LustreCall};
+use crate::hsm::lustre_call::{LustreAnswer, LustreCall};
 
 const ENOENT: i32 = 2;
 const EAGAIN: i32 = 11;

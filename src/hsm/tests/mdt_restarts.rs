@@ -2,7 +2,7 @@
 
 use super::keepalive::{kept, looked, requested, watched};
 use super::*;
-use crate::hsm::mdt::lustre_call::{FileState, LustreAnswer, LustreCall};
+use crate::hsm::lustre_call::{FileState, LustreAnswer, LustreCall};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_RELEASED};
 
 const EPERM: i32 = 1;

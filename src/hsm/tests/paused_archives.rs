@@ -1,7 +1,7 @@
 //! Archives to which movers cannot write.
 
 use super::*;
-use crate::hsm::dispatch::paused_archives::PausedArchive;
+use crate::hsm::paused::PausedArchive;
 
 const ENOSPC: i32 = 28;
 const EACCES: i32 = 13;

@@ -2,7 +2,7 @@
 
 use super::keepalive::{kept, watched};
 use super::*;
-use crate::hsm::mdt::reconcile::{Adopt, Listed, ListedStatus, Listing, Reconcile, Reconciled};
+use crate::hsm::reconcile::{Adopt, Listed, ListedStatus, Listing, Reconcile, Reconciled};
 use ListedStatus::{Cancelled, Cancelling, Ended, Started, Waiting};
 
 const ENOENT: i32 = 2;

@@ -322,7 +322,7 @@ fn tapes_are_forgotten_and_cancels_find_what_is_on_them() {
         s.lustre(vec![item(Action::Cancel, oid, oid.into(), "")]);
     }
     assert_eq!(s.core.counters().pending, [0; 3]);
-    assert_eq!(s.core.tapes.len(), 0);
+    assert_eq!(s.core.counters().tapes, 0);
     for oid in 10..20 {
         restores(&mut s, &format!("T{oid}"), &[oid]);
         s.pass(6);
@@ -330,7 +330,7 @@ fn tapes_are_forgotten_and_cancels_find_what_is_on_them() {
         finish(&mut s, 1, &given);
         s.pass(6);
     }
-    assert_eq!(s.core.tapes.len(), 0);
+    assert_eq!(s.core.counters().tapes, 0);
 }
 
 /// A request that is too large for the mover of its tape goes to another mover.

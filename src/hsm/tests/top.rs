@@ -2,7 +2,7 @@
 
 use super::super::Attributes;
 use super::super::config::BatchConfig;
-use super::super::dispatch::fair_share::ShareBy;
+use super::super::config::ShareBy;
 use super::super::views::mover_views::OwnerLoad;
 use super::super::views::top::{LOOK, LOOK_MOVERS};
 use super::*;

@@ -1,16 +1,16 @@
 //! Why a request is where it is: asked of the same state and by the same rules by which work is handed out.
 
+use super::Inspector;
 use super::reason::Reason;
-use super::requests::{Attempt, Explanation, Find, Position};
-use crate::hsm::Coordinator;
-use crate::hsm::dispatch::queues::{ClassKey, Place};
-use crate::hsm::dispatch::tapes::{PENDING, TapeState};
+use super::requests::{Explanation, Find, Position};
+use crate::hsm::action::Kind;
+use crate::hsm::collections::NIL;
+use crate::hsm::dispatch::{ClassKey, PENDING, TapeState};
 use crate::hsm::event::Lock;
-use crate::hsm::movers::quarantine::Quarantine;
-use crate::hsm::table::index::NIL;
-use crate::hsm::table::requests::{CANCELLING, Handle, Kind, REDELIVERED, STORED, State};
-use crate::hsm::time::Wall;
+use crate::hsm::movers::Quarantine;
+use crate::hsm::table::{CANCELLING, Handle, Place, REDELIVERED, STORED, State};
 use crate::hsm::timers::Timer;
+use crate::time::Wall;
 
 /// How many requests of a file, and movers or slots in a reason, are shown at most.
 const MOST: usize = 64;
@@ -18,19 +18,18 @@ const MOST: usize = 64;
 /// How far a queue is counted from the request to its ends.
 const COUNTED: u64 = 4096;
 
-impl Coordinator {
-    /// Why these requests are where they are; empty when there are none. Costs the number of movers, not of requests.
+impl Inspector<'_> {
     pub fn explain(&self, find: &Find) -> Vec<Explanation> {
         let handles = match *find {
-            Find::File(fid) => self.requests.of_file(fid, MOST),
-            Find::Request(key) => self.requests.find_any(key.cookie, key.fid).into_iter().collect(),
+            Find::File(fid) => self.cx.table.of_file(fid, MOST),
+            Find::Request(key) => self.cx.table.find_any(key.cookie, key.fid).into_iter().collect(),
         };
         handles.into_iter().map(|handle| self.explain_one(handle)).collect()
     }
 
     fn explain_one(&self, handle: Handle) -> Explanation {
-        let request = self.requests.at(handle);
-        let tag = self.classes.at(request.class).key.tag;
+        let request = self.cx.table.at(handle);
+        let tag = self.dispatch.classes().at(request.class).key.tag;
         let position = (request.state == State::Queued).then(|| self.position(handle));
         let mut reasons = Vec::new();
         self.reasons(handle, &mut reasons);
@@ -43,26 +42,21 @@ impl Coordinator {
         Explanation {
             request: self.request_view(handle),
             position,
-            tag: (tag != NIL).then(|| self.data.at(self.tags.at(tag).key.label).bytes[..].into()),
+            tag: (tag != NIL)
+                .then(|| self.cx.table.data(self.dispatch.tags().at(tag).key.label).bytes[..].into()),
             reasons,
             cancel: request
                 .has(CANCELLING)
-                .then(|| self.cancels.get(&handle).is_some_and(|cancel| cancel.sent)),
+                .then(|| self.movers.cancel_of(handle).is_some_and(|cancel| cancel.sent)),
             durable: request.has(STORED),
             redelivered: request.has(REDELIVERED),
-            attempts: self.attempts(handle),
+            attempts: self.mdt.attempts(self.cx, handle),
         }
-    }
-
-    /// Attempts at what this request does that failed.
-    fn attempts(&self, handle: Handle) -> Vec<Attempt> {
-        let letter = self.letters.all.get(&self.target(handle));
-        letter.map_or_else(Vec::new, |letter| letter.attempts.iter().cloned().collect())
     }
 
     /// The place of a queued request in its queue.
     fn position(&self, handle: Handle) -> Position {
-        let list = self.classes.at(self.requests.at(handle).class).list;
+        let list = self.dispatch.classes().at(self.cx.table.at(handle).class).list;
         let of = u64::from(list.len);
         let steps = |next: &dyn Fn(Handle) -> Handle| {
             let (mut at, mut steps) = (next(handle), 0);
@@ -72,14 +66,14 @@ impl Coordinator {
             }
             (at == NIL).then_some(steps)
         };
-        if let Some(ahead) = steps(&|at| self.requests.at(at).prev) {
+        if let Some(ahead) = steps(&|at| self.cx.table.at(at).prev) {
             return Position { ahead, of, exact: true };
         }
-        if let Some(behind) = steps(&|at| self.requests.at(at).next) {
+        if let Some(behind) = steps(&|at| self.cx.table.at(at).next) {
             return Position { ahead: of - behind - 1, of, exact: true };
         }
         // What is queued later has a larger number, but for the few that were put at the front.
-        let number = |at: Handle| self.requests.at(at).linked;
+        let number = |at: Handle| self.cx.table.at(at).linked;
         let (first, last, own) = (number(list.head), number(list.tail), number(handle));
         let span = last.saturating_sub(first).max(1);
         let ahead = u128::from(of) * u128::from(own.saturating_sub(first).min(span)) / u128::from(span);
@@ -92,16 +86,17 @@ impl Coordinator {
     }
 
     fn reasons(&self, handle: Handle, reasons: &mut Vec<Reason>) {
-        let request = self.requests.at(handle);
+        let request = self.cx.table.at(handle);
         let (state, fid, kind, class) = (request.state, request.fid, request.kind, request.class);
         if state == State::Running {
             return reasons.push(self.why_running(handle));
         }
-        if self.lock != Lock::Unlocked {
-            reasons.push(Reason::Locked { quitting: self.lock == Lock::LockedQuit });
+        if self.cx.lock != Lock::Unlocked {
+            reasons.push(Reason::Locked { quitting: self.cx.lock == Lock::LockedQuit });
         }
         if state == State::Settling {
-            let until = self.timers.at(Timer::Settle).map_or(self.now.wall, |at| self.wall(at));
+            let until =
+                self.cx.timers.at(&Timer::Settle).map_or(self.cx.now.wall, |at| self.cx.now.wall_at(at));
             return reasons.push(Reason::Settling { until });
         }
         if state == State::Doubtful {
@@ -114,37 +109,27 @@ impl Coordinator {
             reasons.push(Reason::Asking);
         }
         self.why_file(handle, reasons);
-        match state {
-            State::Held => {
-                if let Some(&other) = self.released.get(&(fid, class)) {
-                    reasons.push(Reason::FileTurn { key: self.requests.at(other).key() });
-                }
-                return;
+        if state == State::Held {
+            if let Some(other) = self.cx.table.next_of_file(fid, class) {
+                reasons.push(Reason::FileTurn { key: self.cx.table.at(other).key() });
             }
-            State::Limited => {
-                if let Some(reached) = self.limited_by(handle) {
-                    let until = reached.until.map(|at| self.wall(at));
-                    reasons.push(Reason::Limit {
-                        name: reached.group.name(),
-                        running: reached.running,
-                        until,
-                    });
-                }
-                return;
-            }
-            _ => {}
+            return;
         }
-        if let Some(reached) = self.limit_reached(handle) {
-            let until = reached.until.map(|at| self.wall(at));
+        if let Some(reached) =
+            self.dispatch.limited_by(self.cx, handle).or_else(|| self.dispatch.limit_reached(self.cx, handle))
+        {
+            let until = reached.until.map(|at| self.cx.now.wall_at(at));
             reasons.push(Reason::Limit { name: reached.group.name(), running: reached.running, until });
         }
-        self.why_no_mover(handle, self.classes.at(class).key, kind, reasons);
+        if state != State::Limited {
+            self.why_no_mover(handle, self.dispatch.classes().at(class).key, kind, reasons);
+        }
     }
 
     fn why_running(&self, handle: Handle) -> Reason {
-        let request = self.requests.at(handle);
+        let request = self.cx.table.at(handle);
         let entry = self.movers.at(request.owner);
-        if entry.conn.is_none() {
+        if !entry.is_connected() {
             return self.away(request.owner);
         }
         let waited = i64::from(request.waited_ms).saturating_mul(1_000_000);
@@ -153,18 +138,18 @@ impl Coordinator {
 
     fn away(&self, mover: u32) -> Reason {
         let entry = self.movers.at(mover);
-        let until = self.timers.at(Timer::Grace(mover)).map_or(self.now.wall, |at| self.wall(at));
+        let until =
+            self.cx.timers.at(&Timer::Grace(mover)).map_or(self.cx.now.wall, |at| self.cx.now.wall_at(at));
         Reason::MoverAway { mover: entry.id.to_string(), since: entry.disconnected_at, until }
     }
 
     /// What runs for the file and keeps the request.
     fn why_file(&self, handle: Handle, reasons: &mut Vec<Reason>) {
-        let request = self.requests.at(handle);
-        if !self.is_kept_by_file(request.fid, request.kind) {
+        let request = self.cx.table.at(handle);
+        if !self.cx.table.is_kept_by_file(request.fid, request.kind) {
             return;
         }
-        for &other in self.busy.get(&request.fid).into_iter().flatten().take(MOST) {
-            let other = self.requests.at(other);
+        for other in self.cx.table.running_for(request.fid).take(MOST) {
             if request.kind == Kind::Restore && other.kind == Kind::Archive {
                 continue;
             }
@@ -176,7 +161,7 @@ impl Coordinator {
     /// No connected mover serves the archive; one that is refused may.
     fn why_nobody_serves(&self, archive_id: u32, reasons: &mut Vec<Reason>) {
         reasons.push(Reason::NoMover { archive_id });
-        let refused = self.refused_movers(self.now).into_iter();
+        let refused = self.movers.refused_movers(self.cx.now).into_iter();
         let serves = |ids: &[u32]| ids.is_empty() || ids.contains(&archive_id);
         let refused = refused.filter(|refused| serves(&refused.archive_ids));
         reasons.extend(
@@ -184,31 +169,21 @@ impl Coordinator {
         );
     }
 
-    /// Whether a mover may be given work of this archive.
-    fn may_serve(&self, mover: u32, archive_id: u32) -> bool {
-        let ids = &self.movers.at(mover).archive_ids;
-        let unknown = archive_id == 0 && self.crews.all.connected == 0;
-        ids.is_empty() || ids.contains(&archive_id) || unknown
-    }
-
     /// Why each mover that could take the request does not.
     fn why_no_mover(&self, handle: Handle, key: ClassKey, kind: Kind, reasons: &mut Vec<Reason>) {
-        let present = |mover: &u32| {
-            *mover != NIL && self.movers.at(*mover).conn.is_some() && self.movers.at(*mover).is_mover
-        };
+        let present = |mover: &u32| self.movers.at(*mover).is_present();
         let by_place: Vec<u32> = match key.place {
-            Place::Any => self.movers.connected.values().copied().filter(present).collect(),
-            Place::Host(host) => Some(self.hosts.at(host).mover).into_iter().filter(present).collect(),
-            Place::Set(set) => {
-                let hosts = &self.hosts.sets[set as usize].hosts;
-                hosts.iter().map(|&host| self.hosts.at(host).mover).filter(present).collect()
-            }
+            Place::Any => self.movers.connected_movers().filter(present).collect(),
+            _ => self.movers.connected_of(self.dispatch.hosts_at(&key.place)).collect(),
         };
         if by_place.is_empty() {
             return reasons.push(self.nobody(key));
         }
-        let serving: Vec<u32> =
-            by_place.iter().copied().filter(|&mover| self.may_serve(mover, key.archive_id)).collect();
+        let serving: Vec<u32> = by_place
+            .iter()
+            .copied()
+            .filter(|&mover| self.dispatch.serves_archive(self.movers.at(mover), key.archive_id))
+            .collect();
         if serving.is_empty() {
             match key.place {
                 Place::Any => self.why_nobody_serves(key.archive_id, reasons),
@@ -222,33 +197,35 @@ impl Coordinator {
             return;
         }
         let (kept, serving): (Vec<u32>, Vec<u32>) =
-            serving.into_iter().partition(|&mover| self.is_kept_from(mover, kind, key.archive_id));
+            serving.into_iter().partition(|&mover| self.movers.is_kept_from(mover, kind, key.archive_id));
         if !kept.is_empty() {
-            let paused =
-                self.paused_archives().into_iter().find(|paused| paused.archive_id == key.archive_id);
+            let paused = self
+                .movers
+                .paused_archives(self.cx)
+                .into_iter()
+                .find(|paused| paused.archive_id == key.archive_id);
             reasons.extend(paused.map(Reason::ArchivePaused));
         }
         if serving.is_empty() {
             return;
         }
-        let serving = match self.why_tape(key, serving, reasons) {
-            Some(movers) => movers,
-            None => return,
-        };
+        let Some(serving) = self.why_tape(key, serving, reasons) else { return };
         let candidates = match key.tag {
             NIL => serving,
-            tag if self.tags.at(tag).slots.is_empty() => return self.why_no_slot(&serving, reasons),
-            tag => self.tags.at(tag).slots.keys().copied().filter(present).collect(),
+            tag if self.dispatch.tags().at(tag).slots.is_empty() => {
+                return self.why_no_slot(&serving, reasons);
+            }
+            tag => self.dispatch.tags().at(tag).slots.keys().copied().filter(present).collect(),
         };
         if candidates.is_empty() && key.tag == NIL {
             return;
         }
         if candidates.is_empty() {
             // Whoever has the batch's slot is away, and keeps it for a while.
-            let away = self.tags.at(key.tag).slots.keys().take(MOST);
+            let away = self.dispatch.tags().at(key.tag).slots.keys().take(MOST);
             return reasons.extend(away.map(|&mover| self.away(mover)));
         }
-        let cost = self.cost(handle);
+        let cost = self.cx.table.cost(handle);
         let buffers = candidates.iter().filter_map(|&mover| self.movers.at(mover).recv);
         let largest = buffers.map(|recv| recv.max_bytes).max();
         if let Some(largest) = largest.filter(|&largest| largest < cost) {
@@ -271,11 +248,11 @@ impl Coordinator {
             reasons.push(Reason::Locating);
             return None;
         }
-        let entry = self.tapes.at(key.tape);
+        let entry = self.dispatch.tape(key.tape);
         let tape = entry.name.to_string();
         match entry.state {
             TapeState::Idle | TapeState::Gathering => {
-                let until = self.timers.at(Timer::Tape(key.tape)).map(|at| self.wall(at));
+                let until = self.cx.timers.at(&Timer::Tape(key.tape)).map(|at| self.cx.now.wall_at(at));
                 reasons.push(Reason::TapeGathers { tape, until });
                 None
             }
@@ -289,7 +266,7 @@ impl Coordinator {
             }
             TapeState::Ready => {
                 let (free, busy): (Vec<u32>, Vec<u32>) =
-                    serving.into_iter().partition(|&mover| self.has_room_for_tape(mover));
+                    serving.into_iter().partition(|&mover| self.dispatch.has_room_for_tape(self.cx, mover));
                 let busy = busy.into_iter().take(MOST);
                 reasons.extend(busy.map(|mover| Reason::TapesBusy { mover: self.name(mover) }));
                 (!free.is_empty()).then_some(free)
@@ -301,13 +278,13 @@ impl Coordinator {
         match key.place {
             Place::Any => Reason::NoMover { archive_id: key.archive_id },
             Place::Host(host) => {
-                let entry = self.hosts.at(host);
+                let entry = self.movers.host(host);
                 let since = (entry.mover != NIL).then(|| self.movers.at(entry.mover).disconnected_at);
                 Reason::HostAbsent { mover: entry.name.to_string(), since: since.filter(|at| at.0 > 0) }
             }
             Place::Set(set) => {
-                let hosts = self.hosts.sets[set as usize].hosts.iter().take(MOST);
-                let movers = hosts.map(|&host| self.hosts.at(host).name.to_string()).collect();
+                let hosts = self.dispatch.sets()[set as usize].hosts.iter().take(MOST);
+                let movers = hosts.map(|&host| self.movers.host(host).name.to_string()).collect();
                 Reason::HostsAbsent { movers }
             }
         }
@@ -317,11 +294,11 @@ impl Coordinator {
     fn obstacle(&self, mover: u32, key: ClassKey, kind: Kind, cost: u64) -> Option<Reason> {
         let entry = self.movers.at(mover);
         let name = || entry.id.to_string();
-        if let Some(duty) = self.duty(mover) {
+        if let Some(duty) = self.movers.duty(mover) {
             match duty.quarantine {
                 _ if duty.drained => return Some(Reason::Draining { mover: name() }),
                 Some(Quarantine::Until(at)) => {
-                    return Some(Reason::Quarantined { mover: name(), until: self.wall(at) });
+                    return Some(Reason::Quarantined { mover: name(), until: self.cx.now.wall_at(at) });
                 }
                 Some(Quarantine::Trial(given)) if given != NIL => {
                     return Some(Reason::OnTrial { mover: name() });
@@ -340,13 +317,17 @@ impl Coordinator {
                 None => Reason::MoverLimit {
                     mover: name(),
                     running: u32::try_from(entry.load()).unwrap_or(u32::MAX),
-                    until: self.mover_opens(mover).map(|at| self.wall(at)),
+                    until: self.movers.mover_opens(self.cx, mover).map(|at| self.cx.now.wall_at(at)),
                 },
             });
         }
-        let of_tag = entry.tag_running.get(&key.tag).copied().unwrap_or(0);
-        if key.tag != NIL && of_tag >= self.slot_limit(mover) {
-            return Some(Reason::BatchFull { mover: name(), running: of_tag, most: self.slot_limit(mover) });
+        let of_tag = self.dispatch.capacity(mover).running_of(key.tag);
+        if key.tag != NIL && of_tag >= self.dispatch.slot_limit(self.movers, mover) {
+            return Some(Reason::BatchFull {
+                mover: name(),
+                running: of_tag,
+                most: self.dispatch.slot_limit(self.movers, mover),
+            });
         }
         if recv.max_bytes < cost {
             return Some(Reason::TooLarge { bytes: cost, largest: recv.max_bytes });
@@ -358,9 +339,9 @@ impl Coordinator {
     fn why_no_slot(&self, serving: &[u32], reasons: &mut Vec<Reason>) {
         let before = reasons.len();
         for &mover in serving {
-            if let Some(duty) = self.duty(mover).filter(|_| self.is_barred(mover)) {
+            if let Some(duty) = self.movers.duty(mover).filter(|_| self.movers.is_barred(mover)) {
                 let until = match duty.quarantine {
-                    Some(Quarantine::Until(at)) if !duty.drained => Some(self.wall(at)),
+                    Some(Quarantine::Until(at)) if !duty.drained => Some(self.cx.now.wall_at(at)),
                     _ => None,
                 };
                 let name = self.name(mover);
@@ -369,14 +350,16 @@ impl Coordinator {
                     None => Reason::Draining { mover: name },
                 });
             }
-            for slot in self.movers.at(mover).slots.iter().filter(|slot| slot.tag != NIL && !slot.lapsed) {
-                let tag = self.tags.at(slot.tag);
+            for slot in
+                self.dispatch.capacity(mover).slots.iter().filter(|slot| slot.tag != NIL && !slot.lapsed)
+            {
+                let tag = self.dispatch.tags().at(slot.tag);
                 let idle = tag.queued == 0 && tag.running == 0;
                 let until = if idle { Some(slot.idle_at) } else { slot.max_at };
                 reasons.push(Reason::SlotHeld {
                     mover: self.name(mover),
-                    tag: self.data.at(tag.key.label).bytes[..].into(),
-                    until: until.map(|at| self.wall(at)),
+                    tag: self.cx.table.data(tag.key.label).bytes[..].into(),
+                    until: until.map(|at| self.cx.now.wall_at(at)),
                 });
             }
             if reasons.len() - before >= MOST {

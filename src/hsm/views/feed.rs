@@ -4,12 +4,17 @@
 
 use std::sync::Arc;
 
-use super::requests::Outcome;
-use crate::hsm::Coordinator;
+use super::Views;
+use super::request_log::{log_admitted, log_sent};
 use crate::hsm::action::{Action, RequestKey};
-use crate::hsm::table::index::NIL;
-use crate::hsm::table::requests::Handle;
-use crate::hsm::time::Wall;
+use crate::hsm::collections::NIL;
+use crate::hsm::context::Context;
+use crate::hsm::movers::Movers;
+use crate::hsm::outcome::Outcome;
+use crate::hsm::table::Handle;
+use crate::time::Wall;
+
+pub use crate::hsm::movers::MoverChange;
 
 /// What happened to a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,27 +34,6 @@ pub enum RequestChange {
         /// 0 or a positive errno.
         status: i32,
     },
-}
-
-/// What happened to a mover.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum MoverChange {
-    /// It came, for the first time or again.
-    Connected,
-    /// Its connection is gone; what it runs is still its own.
-    Away,
-    /// It is forgotten: it did not come back in time, or had nothing left.
-    Gone,
-    /// An operator lets it have nothing new (`true`), or lets it work again.
-    Drained(bool),
-    /// An operator limits what it runs at the same time, or ends that.
-    Limited(Option<u32>),
-    /// It failed too often and gets nothing until then.
-    Quarantined(Wall),
-    /// After a quarantine it gets one request, which decides.
-    Trial,
-    /// Its quarantine is over.
-    Released,
 }
 
 /// To whom it happened.
@@ -88,13 +72,12 @@ pub struct Happening {
 
 /// What happened in this step.
 #[derive(Debug, Default)]
-pub(in crate::hsm) struct Feed {
+pub(super) struct Feed {
     on: bool,
     happened: Vec<Happening>,
 }
 
-impl Coordinator {
-    /// Whether what happens is to be collected; [`Self::take_happened`] must follow each event then.
+impl Views {
     pub fn watch(&mut self, on: bool) {
         self.feed.on = on;
         if !on {
@@ -102,38 +85,45 @@ impl Coordinator {
         }
     }
 
-    /// What has happened since this was last asked.
     pub fn take_happened(&mut self) -> std::vec::Drain<'_, Happening> {
         self.feed.happened.drain(..)
     }
 
     /// Something happened to a request.
-    pub(in crate::hsm) fn tell_request(
+    pub fn tell_request(
         &mut self,
+        cx: &Context,
+        movers: &Movers,
         handle: Handle,
         mover: Option<&Arc<str>>,
         change: RequestChange,
     ) {
+        match change {
+            RequestChange::Admitted => log_admitted(cx, handle),
+            RequestChange::Sent => log_sent(cx, movers, handle),
+            _ => {}
+        }
+
         if !self.feed.on {
             return;
         }
-        let request = self.requests.at(handle);
-        let owner = (request.owner != NIL).then(|| self.movers.at(request.owner).id.clone());
+        let request = cx.table.at(handle);
+        let owner = (request.owner != NIL).then(|| movers.at(request.owner).id.clone());
         let subject = Subject::Request {
             key: request.key(),
             action: request.kind.action(),
-            archive_id: self.classes.at(request.class).key.archive_id,
+            archive_id: cx.table.archive_id(handle),
             mover: mover.cloned().or(owner),
             change,
         };
-        self.feed.happened.push(Happening { at: self.now.wall, subject });
+        self.feed.happened.push(Happening { at: cx.now.wall, subject });
     }
 
     /// Something happened to a mover.
-    pub(in crate::hsm) fn tell_mover(&mut self, id: &str, change: MoverChange) {
+    pub fn tell_mover(&mut self, cx: &Context, id: &str, change: MoverChange) {
         if self.feed.on {
             let subject = Subject::Mover { id: id.into(), change };
-            self.feed.happened.push(Happening { at: self.now.wall, subject });
+            self.feed.happened.push(Happening { at: cx.now.wall, subject });
         }
     }
 }

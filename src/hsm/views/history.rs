@@ -6,19 +6,21 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
+use super::Views;
 use super::feed::RequestChange;
 use super::mover_views::Flow;
-use super::request_log::End;
-use super::requests::{Ended, HistoryQuery, Outcome};
-use super::top::PACE;
-use crate::hsm::Coordinator;
-use crate::hsm::action::Action;
-use crate::hsm::cancel::ENOENT;
-use crate::hsm::dispatch::fair_share::Owner;
-use crate::hsm::movers::error_window::Window;
-use crate::hsm::table::index::NIL;
-use crate::hsm::table::requests::{Handle, Kind};
-use crate::hsm::time::Wall;
+use super::request_log::{End, log_ended};
+use super::requests::{Ended, HistoryQuery};
+use crate::hsm::action::{Action, Kind};
+use crate::hsm::collections::{NIL, PACE, Window};
+use crate::hsm::context::Context;
+use crate::hsm::dispatch::{Dispatch, Owner};
+use crate::hsm::errno::ENOENT;
+use crate::hsm::mdt::Mdt;
+use crate::hsm::movers::Movers;
+use crate::hsm::outcome::Outcome;
+use crate::hsm::table::Handle;
+use crate::time::Wall;
 
 /// How much of a request's data is remembered.
 const MOST_DATA: usize = 128;
@@ -28,7 +30,7 @@ const MOST_KINDS: usize = 4096;
 
 /// What is known of the end of a request that is about to be forgotten.
 #[derive(Debug)]
-pub(in crate::hsm) struct Fate {
+pub struct Fate {
     handle: Handle,
     /// The mover that had it last, when it was sent there and for how long.
     ran: Option<(Arc<str>, Duration)>,
@@ -44,26 +46,26 @@ impl Default for Fate {
 
 /// What ended.
 #[derive(Debug, Default)]
-pub(in crate::hsm) struct History {
+pub struct History {
     ring: VecDeque<Ended>,
     /// For the record, if there is one.
     unrecorded: Option<Vec<Ended>>,
-    pub(in crate::hsm) fate: Fate,
+    pub fate: Fate,
     /// By action and archive id.
-    pub(in crate::hsm) flows: BTreeMap<(Kind, u32), Flow>,
+    pub flows: BTreeMap<(Kind, u32), Flow>,
     /// Ends of the last minute, likewise.
     pub(super) paces: BTreeMap<(Kind, u32), Window>,
     errors: BTreeMap<i32, u64>,
     /// What ended of whom, where there are shares.
-    pub(in crate::hsm) owners: BTreeMap<Owner, Tally>,
+    pub owners: BTreeMap<Owner, Tally>,
 }
 
 /// What ended of one owner's.
 #[derive(Debug, Default)]
-pub(in crate::hsm) struct Tally {
-    pub(in crate::hsm) done: u64,
-    pub(in crate::hsm) failed: u64,
-    pub(in crate::hsm) pace: Window,
+pub struct Tally {
+    pub done: u64,
+    pub failed: u64,
+    pub pace: Window,
 }
 
 impl History {
@@ -74,44 +76,45 @@ impl History {
     }
 }
 
-impl Coordinator {
-    fn flow(&mut self, handle: Handle) -> &mut Flow {
-        let request = self.requests.at(handle);
-        let archive_id = self.classes.at(request.class).key.archive_id;
+impl Views {
+    fn flow(&mut self, cx: &Context, handle: Handle) -> &mut Flow {
+        let request = cx.table.at(handle);
+        let archive_id = cx.table.archive_id(handle);
         let at = self.history.flow_key(request.kind, archive_id);
         self.history.flows.entry(at).or_default()
     }
 
     /// A request has come.
-    pub(in crate::hsm) fn note_new(&mut self, handle: Handle) {
-        self.flow(handle).waiting += 1;
+    pub fn note_new(&mut self, cx: &mut Context, handle: Handle) {
+        self.report_join(cx, handle);
+        self.flow(cx, handle).waiting += 1;
     }
 
     /// A request is being sent to a mover.
-    pub(in crate::hsm) fn note_start(&mut self, handle: Handle) {
-        let flow = self.flow(handle);
+    pub fn note_start(&mut self, cx: &Context, handle: Handle) {
+        let flow = self.flow(cx, handle);
         flow.waiting = flow.waiting.saturating_sub(1);
         flow.running += 1;
     }
 
     /// A request is being taken from its mover; if it is forgotten in the same step, that is who had it.
-    pub(in crate::hsm) fn note_stop(&mut self, handle: Handle) {
-        let request = self.requests.at(handle);
+    pub fn note_stop(&mut self, cx: &Context, movers: &Movers, handle: Handle) {
+        let request = cx.table.at(handle);
         let since = request.queued + Duration::from_millis(u64::from(request.waited_ms));
-        let ran = Duration::from_nanos(self.now.mono.0.saturating_sub(since.0));
-        let mover = self.movers.at(request.owner).id.clone();
+        let ran = Duration::from_nanos(cx.now.mono.0.saturating_sub(since.0));
+        let mover = movers.at(request.owner).id.clone();
         let fate = &mut self.history.fate;
         if fate.handle != handle {
             *fate = Fate { handle, ..Fate::default() };
         }
         fate.ran = Some((mover, ran));
-        let flow = self.flow(handle);
+        let flow = self.flow(cx, handle);
         flow.running = flow.running.saturating_sub(1);
         flow.waiting += 1;
     }
 
     /// Says how a request ends that is about to be forgotten. Whoever does not say so drops it.
-    pub(in crate::hsm) fn note_fate(&mut self, handle: Handle, outcome: Outcome, status: i32) {
+    pub fn note_fate(&mut self, handle: Handle, outcome: Outcome, status: i32) {
         let fate = &mut self.history.fate;
         if fate.handle != handle {
             *fate = Fate { handle, ..Fate::default() };
@@ -121,35 +124,43 @@ impl Coordinator {
     }
 
     /// A request is dropped because the MDT no longer has it, unless somebody said otherwise.
-    pub(in crate::hsm) fn note_unknown_at_mdt(&mut self, handle: Handle) {
+    pub fn note_unknown_at_mdt(&mut self, handle: Handle) {
         if self.history.fate.handle != handle {
             self.note_fate(handle, Outcome::Dropped, ENOENT);
         }
     }
 
     /// A request is being forgotten.
-    pub(in crate::hsm) fn note_ended(&mut self, handle: Handle) {
+    pub fn note_ended(
+        &mut self,
+        cx: &mut Context,
+        movers: &Movers,
+        dispatch: &Dispatch,
+        mdt: &Mdt,
+        handle: Handle,
+    ) {
+        self.report_ended(cx, handle);
         let fate = std::mem::take(&mut self.history.fate);
         let fate = if fate.handle == handle { fate } else { Fate::default() };
         let ran_ms = fate.ran.as_ref().map(|(_, ran)| u64::try_from(ran.as_millis()).unwrap_or(u64::MAX));
         let mover = fate.ran.as_ref().map(|(mover, _)| mover);
         let end = End { mover: mover.map(|id| &**id), outcome: fate.outcome, errno: fate.status, ran_ms };
-        self.log_ended(handle, end);
+        log_ended(cx, handle, end);
         let change = RequestChange::Ended { outcome: fate.outcome, status: fate.status };
-        self.tell_request(handle, mover, change);
-        let request = self.requests.at(handle);
+        self.tell_request(cx, movers, handle, mover, change);
+        let request = cx.table.at(handle);
         let (key, kind) = (request.key(), request.kind);
         let (queued, waited_ms, data) = (Wall(request.timestamp), request.waited_ms, request.data);
-        let archive_id = self.classes.at(request.class).key.archive_id;
-        self.count_ended(kind, archive_id, waited_ms, &fate);
-        self.count_owner(handle, &fate);
-        if self.config.history_size == 0 {
+        let archive_id = cx.table.archive_id(handle);
+        self.count_ended(cx, kind, archive_id, waited_ms, &fate);
+        self.count_owner(cx, dispatch, handle, &fate);
+        if cx.config.history_size == 0 {
             self.history.ring.clear();
             if self.history.unrecorded.is_none() {
                 return;
             }
         }
-        let data = &self.data.at(data).bytes;
+        let data = &cx.table.data(data).bytes;
         let sent = Duration::from_millis(u64::from(waited_ms));
         let ended = Ended {
             key,
@@ -159,29 +170,29 @@ impl Coordinator {
             sent: fate.ran.is_some().then(|| Wall(queued.0.saturating_add(sent.as_nanos() as i64))),
             mover: fate.ran.map(|(mover, _)| mover),
             queued,
-            ended: self.now.wall,
+            ended: cx.now.wall,
             outcome: fate.outcome,
             status: fate.status,
-            failed_before: self.failed_before(key.fid, kind, archive_id),
-            user: self.user_of(handle),
-            size: self.size_of(handle),
+            failed_before: mdt.failed_before(key.fid, kind, archive_id),
+            user: dispatch.user_of(cx, handle),
+            size: dispatch.size_of(cx, handle),
         };
         if let Some(unrecorded) = &mut self.history.unrecorded {
             unrecorded.push(ended.clone());
         }
-        if self.config.history_size == 0 {
+        if cx.config.history_size == 0 {
             return;
         }
-        while self.history.ring.len() >= self.config.history_size {
+        while self.history.ring.len() >= cx.config.history_size {
             self.history.ring.pop_front();
         }
         self.history.ring.push_back(ended);
     }
 
-    fn count_ended(&mut self, kind: Kind, archive_id: u32, waited_ms: u32, fate: &Fate) {
+    fn count_ended(&mut self, cx: &Context, kind: Kind, archive_id: u32, waited_ms: u32, fate: &Fate) {
         let at = self.history.flow_key(kind, archive_id);
         let good = (fate.outcome, fate.status) == (Outcome::Done, 0);
-        self.history.paces.entry(at).or_default().add(PACE, self.now.mono, good);
+        self.history.paces.entry(at).or_default().add(PACE, cx.now.mono, good);
         let flow = self.history.flows.entry(at).or_default();
         flow.waiting = flow.waiting.saturating_sub(1);
         match (fate.outcome, fate.status) {
@@ -201,12 +212,12 @@ impl Coordinator {
         }
     }
 
-    fn count_owner(&mut self, handle: Handle, fate: &Fate) {
-        let share = self.classes.at(self.requests.at(handle).class).key.share;
+    fn count_owner(&mut self, cx: &Context, dispatch: &Dispatch, handle: Handle, fate: &Fate) {
+        let share = dispatch.key_of(cx, handle).share;
         if share == NIL || fate.outcome != Outcome::Done {
             return;
         }
-        let (owners, owner) = (&mut self.history.owners, &self.shares.at(share).owner);
+        let (owners, owner) = (&mut self.history.owners, dispatch.owner(share));
         if !owners.contains_key(owner) {
             if owners.len() >= MOST_KINDS {
                 return;
@@ -214,21 +225,18 @@ impl Coordinator {
             owners.insert(owner.clone(), Tally::default());
         }
         let Some(tally) = owners.get_mut(owner) else { return };
-        tally.pace.add(PACE, self.now.mono, fate.status == 0);
+        tally.pace.add(PACE, cx.now.mono, fate.status == 0);
         if fate.status == 0 { tally.done += 1 } else { tally.failed += 1 }
     }
 
-    /// Has each end kept for a record; [`Self::unrecorded`] must be emptied after each event then.
     pub fn record_ends(&mut self) {
         self.history.unrecorded.get_or_insert_default();
     }
 
-    /// What has ended since this was last emptied, where there is a record.
     pub fn unrecorded(&mut self) -> Option<&mut Vec<Ended>> {
         self.history.unrecorded.as_mut()
     }
 
-    /// Requests that ended, the last first. Costs the length of the history.
     pub fn history(&self, query: &HistoryQuery) -> Vec<Ended> {
         let fits = |ended: &&Ended| {
             query.fid.is_none_or(|fid| ended.key.fid == fid)
@@ -240,18 +248,25 @@ impl Coordinator {
         self.history.ring.iter().rev().filter(fits).take(most).cloned().collect()
     }
 
-    /// How many ended requests are remembered, and how many at most.
-    pub fn history_kept(&self) -> (usize, usize) {
-        (self.history.ring.len(), self.config.history_size)
+    pub fn history_kept(&self, cx: &Context) -> (usize, usize) {
+        (self.history.ring.len(), cx.config.history_size)
     }
 
-    /// What went through, by action and archive id (`u32::MAX` for those beyond 4096).
     pub fn flows(&self) -> Vec<(Action, u32, Flow)> {
         self.history.flows.iter().map(|(&(kind, id), flow)| (kind.action(), id, flow.clone())).collect()
     }
 
-    /// Requests that failed on movers, by errno.
     pub fn errors(&self) -> Vec<(i32, u64)> {
         self.history.errors.iter().map(|(&errno, &count)| (errno, count)).collect()
+    }
+
+    /// How many requests wait and run, by kind; used by the check of invariants.
+    pub fn flow_totals(&self) -> ([u64; 3], [u64; 3]) {
+        let mut totals = ([0; 3], [0; 3]);
+        for ((kind, _), flow) in &self.history.flows {
+            totals.0[kind.at()] += flow.waiting;
+            totals.1[kind.at()] += flow.running;
+        }
+        totals
     }
 }

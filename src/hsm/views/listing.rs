@@ -1,18 +1,16 @@
 //! All requests, part by part, for whoever wants to see them.
-//!
-//! A request keeps its place in the slab from admission to its end, so a walk over the places shows each request at most
-//! once, and every one that is there all the time. Nothing is kept here between two parts.
+//! Nothing is kept here between two parts.
 
 use std::collections::BTreeMap;
 
-use super::requests::{RequestState, RequestView, Select};
-use crate::hsm::Coordinator;
+use super::Inspector;
 use crate::hsm::action::Action;
-use crate::hsm::table::requests::{Handle, State};
+use crate::hsm::selection::{RequestState, RequestView, Select};
+use crate::hsm::table::Cursor;
 
 /// Where a walk over all requests stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct ListCursor(Handle);
+pub struct ListCursor(Cursor);
 
 /// A part of a walk.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,35 +25,30 @@ pub struct ListPart {
 pub type BySequence = BTreeMap<(u64, Action), BTreeMap<RequestState, u64>>;
 
 /// Places looked at for one part.
-const LOOK: u32 = 8192;
+const LOOK: usize = 8192;
 
-impl Coordinator {
-    /// Adds the next part of all requests to these counts. Returns where the part after it begins.
+impl Inspector<'_> {
     pub fn count_by_sequence(&self, from: ListCursor, counts: &mut BySequence) -> Option<ListCursor> {
-        let end = self.requests.slab.capacity();
-        let stop = end.min(from.0.saturating_add(LOOK));
-        for request in (from.0..stop).map(|at| self.requests.at(at)) {
-            if request.state != State::Free {
-                let of_sequence = counts.entry((request.fid.seq, request.kind.action())).or_default();
-                *of_sequence.entry(request.state.view()).or_insert(0) += 1;
-            }
+        let (mut cursor, mut left) = (from.0, LOOK);
+        while let Some(handle) = cursor.next(&self.cx.table, &mut left) {
+            let request = self.cx.table.at(handle);
+            let of_sequence = counts.entry((request.fid.seq, request.kind.action())).or_default();
+            *of_sequence.entry(request.state.view()).or_insert(0) += 1;
         }
-        (stop < end).then_some(ListCursor(stop))
+        cursor.rest(&self.cx.table).map(ListCursor)
     }
 
-    /// The next part of all requests that are selected: at most `most` of them.
     pub fn list_requests(&self, from: ListCursor, select: &Select, most: usize) -> ListPart {
-        let end = self.requests.slab.capacity();
-        let stop = end.min(from.0.saturating_add(LOOK));
+        let (mut cursor, mut left) = (from.0, LOOK);
         let mut requests = Vec::new();
-        let mut at = from.0;
-        while at < stop && requests.len() < most {
-            if self.requests.at(at).state != State::Free && self.selected(at, select) {
+        while requests.len() < most
+            && let Some(at) = cursor.next(&self.cx.table, &mut left)
+        {
+            if self.selected(at, select) {
                 requests.push(self.request_view(at));
             }
-            at += 1;
         }
-        ListPart { requests, next: (at < end).then_some(ListCursor(at)) }
+        ListPart { requests, next: cursor.rest(&self.cx.table).map(ListCursor) }
     }
 }
 

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use super::requests::Attempt;
-use crate::hsm::action::{Action, RequestKey};
-use crate::hsm::time::Wall;
+use crate::hsm::action::Action;
+use crate::time::Wall;
+
+pub use crate::hsm::mdt::DeadLetter;
 
 /// A mover, connected or awaited.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -55,39 +56,6 @@ pub struct MoverView {
     pub limit: Option<u32>,
     /// When its lease ends, for movers that have one.
     pub lease_until: Option<Wall>,
-}
-
-/// A request that failed and that nobody has asked for again, or not yet.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DeadLetter {
-    /// The request that failed last.
-    pub key: RequestKey,
-    /// What was to be done.
-    pub action: Action,
-    /// Archive id.
-    pub archive_id: u32,
-    /// What the user passed with it.
-    pub data: Box<[u8]>,
-    /// When it failed last.
-    pub failed: Wall,
-    /// How often it failed.
-    pub failures: u32,
-    /// The last error: a positive errno.
-    pub errno: i32,
-    /// The mover on which it failed last; empty when it was given up before anybody had it.
-    pub mover: String,
-    /// When the MDT is asked for it again; `None` for one that is given up.
-    pub retry: Option<Wall>,
-    /// The MDT is being asked for it now.
-    pub asking: bool,
-    /// There is a request for it again, or soon will be.
-    pub trying: bool,
-    /// What came of asking the MDT last: a positive errno.
-    pub refused: Option<i32>,
-    /// The file is released and the archive has no copy of it: its path, or its FID.
-    pub missing: Option<String>,
-    /// The last attempts, as far as they are known, the oldest first.
-    pub attempts: Vec<Attempt>,
 }
 
 /// One line of `top`: what has something in common.

@@ -1,8 +1,6 @@
 //! The state as a whole, for status and metrics.
 
-use crate::hsm::Coordinator;
 use crate::hsm::event::Lock;
-use crate::hsm::time::Now;
 
 /// The state as a whole.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -15,16 +13,4 @@ pub struct Overview {
     pub store_full: bool,
     /// How often a configuration was loaded.
     pub configurations: u32,
-}
-
-impl Coordinator {
-    /// The state as a whole.
-    pub fn overview(&self, now: Now) -> Overview {
-        Overview {
-            now: now.wall.0,
-            lock: self.lock,
-            store_full: self.store_full,
-            configurations: self.config_version,
-        }
-    }
 }

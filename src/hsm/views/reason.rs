@@ -4,8 +4,8 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::hsm::action::{Action, RequestKey};
-use crate::hsm::dispatch::paused_archives::PausedArchive;
-use crate::hsm::time::Wall;
+use crate::hsm::movers::PausedArchive;
+use crate::time::Wall;
 
 /// What keeps a request where it is.
 #[derive(Debug, Clone, PartialEq, Eq)]

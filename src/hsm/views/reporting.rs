@@ -2,13 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::hsm::Coordinator;
-use crate::hsm::dispatch::queues::Place;
+use lustreapi_sys::Fid;
+
+use super::Views;
+use crate::hsm::action::Kind;
+use crate::hsm::collections::{Interned, NIL};
+use crate::hsm::context::Context;
+use crate::hsm::dispatch::Dispatch;
 use crate::hsm::effect::{Effect, Effects};
-use crate::hsm::event::Done;
-use crate::hsm::table::hints::report_name;
-use crate::hsm::table::index::NIL;
-use crate::hsm::table::requests::{BOOKMARKED, Handle, Kind, REPORTED};
+use crate::hsm::movers::Movers;
+use crate::hsm::table::{Bookmark, Handle, NO_REPORT, Place, REPORTED, report_name};
 use crate::hsm::timers::Timer;
 
 /// A reporting file in use.
@@ -28,7 +31,7 @@ struct Walk {
     /// Queues still to come: class and the name to give.
     classes: VecDeque<(u32, String)>,
     name: String,
-    at: Handle,
+    at: Option<Bookmark>,
     position: u64,
     totals: BTreeMap<String, u64>,
     /// Requests that came later are left out.
@@ -38,10 +41,8 @@ struct Walk {
 
 /// All reporting files.
 #[derive(Debug, Default)]
-pub(in crate::hsm) struct Reports {
-    files: Vec<File>,
-    free: Vec<u32>,
-    names: BTreeMap<String, u32>,
+pub struct Reports {
+    files: Interned<String, File>,
     /// Files that no request reports to.
     ended: BTreeSet<u32>,
     /// Files that some do.
@@ -50,31 +51,16 @@ pub(in crate::hsm) struct Reports {
     walk: Option<Walk>,
 }
 
-/// No reporting file.
-pub(in crate::hsm) const NO_REPORT: u64 = u64::MAX;
-
 impl Reports {
     fn intern(&mut self, name: &str) -> u64 {
-        let id = match self.names.get(name) {
-            Some(&id) => id,
-            None => {
-                self.serial = self.serial.wrapping_add(1);
-                let file = File { name: name.to_owned(), serial: self.serial, ..File::default() };
-                let id = match self.free.pop() {
-                    Some(id) => {
-                        self.files[id as usize] = file;
-                        id
-                    }
-                    None => {
-                        self.files.push(file);
-                        self.files.len() as u32 - 1
-                    }
-                };
-                self.names.insert(name.to_owned(), id);
-                id
-            }
-        };
-        u64::from(id) << 32 | u64::from(self.files[id as usize].serial)
+        let id = self.files.find(name).unwrap_or_else(|| {
+            self.serial = self.serial.wrapping_add(1);
+            self.files.insert(
+                name.to_owned(),
+                File { name: name.to_owned(), serial: self.serial, ..File::default() },
+            )
+        });
+        u64::from(id) << 32 | u64::from(self.files.at(id).serial)
     }
 
     fn get(&mut self, report: u64) -> Option<(u32, &mut File)> {
@@ -82,45 +68,33 @@ impl Reports {
             return None;
         }
         let id = (report >> 32) as u32;
-        let file = self.files.get_mut(id as usize)?;
+        let file = self.files.at_mut(id);
         (file.serial == report as u32).then_some((id, file))
     }
 
     fn forget(&mut self, id: u32) -> String {
-        let file = std::mem::take(&mut self.files[id as usize]);
-        self.names.remove(&file.name);
+        let file = std::mem::take(self.files.at_mut(id));
+        self.files.remove(&file.name);
         self.ended.remove(&id);
-        self.free.push(id);
         file.name
-    }
-
-    /// The request under the walk's cursor leaves its list. Returns whether the cursor went on to `next`.
-    pub(in crate::hsm) fn move_bookmark(&mut self, handle: Handle, next: Handle) -> bool {
-        match &mut self.walk {
-            Some(walk) if walk.at == handle => {
-                walk.at = next;
-                true
-            }
-            _ => false,
-        }
     }
 }
 
-impl Coordinator {
+impl Views {
     /// Counts a new request in its reporting file, if it has one.
-    pub(in crate::hsm) fn report_join(&mut self, handle: Handle) {
-        let Some(prefix) = &self.config.reporting_hint else {
+    pub(super) fn report_join(&mut self, cx: &mut Context, handle: Handle) {
+        let Some(prefix) = &cx.config.reporting_hint else {
             return;
         };
-        let data = self.requests.at(handle).data;
-        let mut report = self.data.at(data).report;
+        let data = cx.table.at(handle).data;
+        let mut report = cx.table.data(data).report;
         if self.reports.get(report).is_none() {
-            let known = self.data.at(data);
+            let known = cx.table.data(data);
             let Some(name) = report_name(&known.bytes, prefix, known.truncated) else {
                 return;
             };
             report = self.reports.intern(name);
-            self.data.at_mut(data).report = report;
+            cx.table.set_report(data, report);
         }
         let Some((id, file)) = self.reports.get(report) else {
             return;
@@ -130,22 +104,26 @@ impl Coordinator {
             self.reports.in_use += 1;
             self.reports.ended.remove(&id);
         }
-        self.requests.at_mut(handle).set(REPORTED, true);
-        self.arm_report();
+        cx.table.set(handle, REPORTED, true);
+        self.arm_report(cx);
     }
 
-    fn arm_report(&mut self) {
-        if !self.config.reporting_interval.is_zero()
-            && !self.timers.is_set(Timer::Report)
+    fn arm_report(&mut self, cx: &mut Context) {
+        if !cx.config.reporting_interval.is_zero()
+            && !cx.timers.is_set(&Timer::Report)
             && self.reports.walk.is_none()
         {
-            self.timers.set(Timer::Report, self.now.mono + self.config.reporting_interval);
+            cx.timers.set(Timer::Report, cx.now.mono + cx.config.reporting_interval);
         }
     }
 
-    /// A request with this data has ended.
-    pub(in crate::hsm) fn report_ended(&mut self, data: u32) {
-        let report = self.data.at(data).report;
+    /// A request has ended.
+    pub(super) fn report_ended(&mut self, cx: &mut Context, handle: Handle) {
+        let request = cx.table.at(handle);
+        if !request.has(REPORTED) {
+            return;
+        }
+        let report = cx.table.data(request.data).report;
         let Some((id, file)) = self.reports.get(report) else {
             return;
         };
@@ -155,85 +133,114 @@ impl Coordinator {
         }
         file.left = 2;
         self.reports.in_use -= 1;
-        if self.config.reporting_interval.is_zero() {
+        if cx.config.reporting_interval.is_zero() {
             self.reports.forget(id);
         } else {
             self.reports.ended.insert(id);
-            self.arm_report();
+            self.arm_report(cx);
         }
     }
 
-    fn report(&mut self, handle: Handle, line: impl FnOnce(&Self) -> String, effects: &mut Effects) {
-        if !self.requests.at(handle).has(REPORTED) {
+    fn report(
+        &mut self,
+        cx: &Context,
+        handle: Handle,
+        line: impl FnOnce(Fid) -> String,
+        effects: &mut Effects,
+    ) {
+        if !cx.table.at(handle).has(REPORTED) {
             return;
         }
-        let report = self.data.at(self.requests.at(handle).data).report;
-        let line = line(self);
+        let report = cx.table.data(cx.table.at(handle).data).report;
+        let line = line(cx.table.dfid(handle));
         if let Some((_, file)) = self.reports.get(report) {
             effects.visible.push(Effect::Report { name: file.name.clone(), line });
         }
     }
 
-    pub(in crate::hsm) fn report_new(&mut self, handle: Handle, effects: &mut Effects) {
-        self.report(handle, |core| format!("new {}", core.requests.dfid(handle)), effects);
+    pub fn report_new(&mut self, cx: &Context, handle: Handle, effects: &mut Effects) {
+        self.report(cx, handle, |dfid| format!("new {dfid}"), effects);
     }
 
     /// `assign`: placed in the queue of one mover.
-    pub(in crate::hsm) fn report_assign(&mut self, handle: Handle, effects: &mut Effects) {
-        let class = self.requests.at(handle).class;
-        if let Place::Host(host) = self.classes.at(class).key.place {
-            let line =
-                |core: &Self| format!("assign {} {}", core.requests.dfid(handle), core.hosts.at(host).name);
-            self.report(handle, line, effects);
+    pub fn report_assign(
+        &mut self,
+        cx: &Context,
+        movers: &Movers,
+        dispatch: &Dispatch,
+        handle: Handle,
+        effects: &mut Effects,
+    ) {
+        let class = cx.table.at(handle).class;
+        if let Place::Host(host) = dispatch.classes().at(class).key.place {
+            let line = |dfid| format!("assign {dfid} {}", movers.host(host).name);
+            self.report(cx, handle, line, effects);
         }
     }
 
     /// `sent`, after `assign` for what any mover of a mapping could have taken.
-    pub(in crate::hsm) fn report_sent(&mut self, handle: Handle, mover: u32, effects: &mut Effects) {
-        let class = self.requests.at(handle).class;
-        if let Place::Set(_) = self.classes.at(class).key.place {
-            let line =
-                |core: &Self| format!("assign {} {}", core.requests.dfid(handle), core.movers.at(mover).id);
-            self.report(handle, line, effects);
+    pub fn report_sent(
+        &mut self,
+        cx: &Context,
+        movers: &Movers,
+        dispatch: &Dispatch,
+        handle: Handle,
+        mover: u32,
+        effects: &mut Effects,
+    ) {
+        let class = cx.table.at(handle).class;
+        if let Place::Set(_) = dispatch.classes().at(class).key.place {
+            let line = |dfid| format!("assign {dfid} {}", movers.at(mover).id);
+            self.report(cx, handle, line, effects);
         }
-        let line = |core: &Self| format!("sent {} {}", core.requests.dfid(handle), core.movers.at(mover).id);
-        self.report(handle, line, effects);
+        let line = |dfid| format!("sent {dfid} {}", movers.at(mover).id);
+        self.report(cx, handle, line, effects);
     }
 
-    pub(in crate::hsm) fn report_done(&mut self, handle: Handle, done: &Done, effects: &mut Effects) {
-        self.report(handle, |_| format!("done {} {}", done.dfid, done.status), effects);
+    pub fn report_done(
+        &mut self,
+        cx: &Context,
+        handle: Handle,
+        dfid: Fid,
+        status: i32,
+        effects: &mut Effects,
+    ) {
+        self.report(cx, handle, |_| format!("done {dfid} {status}"), effects);
     }
 
-    pub(in crate::hsm) fn report_cancel(&mut self, handle: Handle, effects: &mut Effects) {
-        self.report(handle, |core| format!("cancel {}", core.requests.dfid(handle)), effects);
+    pub fn report_cancel(&mut self, cx: &Context, handle: Handle, effects: &mut Effects) {
+        self.report(cx, handle, |dfid| format!("cancel {dfid}"), effects);
     }
 
     /// An interval is over: reports on the restores that wait and removes files without requests.
-    pub(in crate::hsm) fn report_interval(&mut self, effects: &mut Effects) {
+    pub fn report_interval(
+        &mut self,
+        cx: &Context,
+        movers: &Movers,
+        dispatch: &Dispatch,
+        effects: &mut Effects,
+    ) {
         for id in self.reports.ended.clone() {
-            let file = &mut self.reports.files[id as usize];
+            let file = self.reports.files.at_mut(id);
             file.left -= 1;
             if file.left == 0 {
                 let name = self.reports.forget(id);
                 effects.visible.push(Effect::RemoveReport { name });
             }
         }
-        let mut walk = Walk {
-            at: NIL,
-            up_to: self.sequence(),
-            found: !self.reports.ended.is_empty(),
-            ..Walk::default()
-        };
+        let mut walk =
+            Walk { up_to: cx.table.sequence(), found: !self.reports.ended.is_empty(), ..Walk::default() };
         if self.reports.in_use > 0 {
-            for &(place, kind, class) in &self.shown {
+            for &(place, kind, class) in dispatch.shown() {
                 if kind != Kind::Restore as u8 {
                     continue;
                 }
                 let name = match place {
-                    Place::Host(host) => self.hosts.at(host).name.to_string(),
+                    Place::Host(host) => movers.host(host).name.to_string(),
                     Place::Any | Place::Set(_) => "global_queue".to_owned(),
                 };
-                *walk.totals.entry(name.clone()).or_insert(0) += u64::from(self.classes.at(class).list.len);
+                *walk.totals.entry(name.clone()).or_insert(0) +=
+                    u64::from(dispatch.classes().at(class).list.len);
                 walk.classes.push_back((class, name));
             }
         }
@@ -241,15 +248,22 @@ impl Coordinator {
     }
 
     /// Goes on reporting progress.
-    pub(in crate::hsm) fn report_slice(&mut self, left: &mut usize, effects: &mut Effects) {
+    pub fn report_slice(
+        &mut self,
+        cx: &mut Context,
+        dispatch: &Dispatch,
+        left: &mut usize,
+        effects: &mut Effects,
+    ) {
         let Some(mut walk) = self.reports.walk.take() else {
             return;
         };
+        let mut at = walk.at.take().map_or(NIL, |bookmark| cx.table.resume(bookmark));
         while *left > 0 {
-            if walk.at == NIL {
+            if at == NIL {
                 let Some((class, name)) = walk.classes.pop_front() else {
                     if walk.found {
-                        self.arm_report();
+                        self.arm_report(cx);
                     }
                     return;
                 };
@@ -257,15 +271,16 @@ impl Coordinator {
                     walk.position = 0;
                     walk.name = name;
                 }
-                if self.classes.in_use(class) && self.classes.at(class).key.kind == Kind::Restore {
-                    walk.at = self.classes.at(class).list.head;
+                if dispatch.classes().in_use(class) && dispatch.classes().at(class).key.kind == Kind::Restore
+                {
+                    at = dispatch.classes().at(class).list.head;
                 }
                 continue;
             }
             *left -= 1;
-            let handle = walk.at;
-            let request = self.requests.at(handle);
-            walk.at = request.next;
+            let handle = at;
+            let request = cx.table.at(handle);
+            at = request.next;
             if request.linked > walk.up_to {
                 continue;
             }
@@ -274,15 +289,11 @@ impl Coordinator {
                 walk.found = true;
                 let total = walk.totals.get(&walk.name).copied().unwrap_or(0);
                 let (name, position) = (walk.name.clone(), walk.position);
-                let line = |core: &Self| {
-                    format!("progress {} {name} {position}/{total}", core.requests.dfid(handle))
-                };
-                self.report(handle, line, effects);
+                let line = |dfid| format!("progress {dfid} {name} {position}/{total}");
+                self.report(cx, handle, line, effects);
             }
         }
-        if walk.at != NIL {
-            self.requests.at_mut(walk.at).set(BOOKMARKED, true);
-        }
+        walk.at = (at != NIL).then(|| cx.table.bookmark(at));
         self.reports.walk = Some(walk);
     }
 }

@@ -3,141 +3,40 @@
 //! A request is shown at most once, and one that stays where it is is shown: an answer leaves out what entered its present
 //! list after the answer began.
 
-use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
 use lustreapi_sys::Fid;
 
-use crate::hsm::action::ActionItem;
-use crate::hsm::dispatch::queues::{Parked, Place};
-use crate::hsm::effect::{Effect, Effects};
-use crate::hsm::event::{ConnId, Lock};
-use crate::hsm::table::index::NIL;
-use crate::hsm::table::requests::{BOOKMARKED, Handle, KINDS, Kind, State};
-use crate::hsm::time::Now;
-use crate::hsm::{Coordinator, StatusCursor};
-
-/// From this level on every request is shown (C 0.4: `LLAPI_MSG_DEBUG`).
-const EVERY_REQUEST: i64 = 6;
+use super::Inspector;
+use super::status_runs::{StatusRun, Step};
+use crate::hsm::action::{ActionItem, KINDS, Kind};
+use crate::hsm::collections::NIL;
+use crate::hsm::dispatch::Parked;
+use crate::hsm::event::Lock;
+use crate::hsm::table::{Handle, Place, State};
+use crate::time::Now;
+use crate::wire::text::{ObjectWriter, push_string};
 
 /// The most requests looked at in one slice, shown or not.
 const LOOK: usize = 8192;
 
-/// What is still to be written.
-#[derive(Debug)]
-enum Step {
-    Text(&'static str),
-    Header,
-    /// A client: mover and serial.
-    Client(u32, u64),
-    /// The batch slots and what follows them.
-    ClientEnd(u32, u64),
-    Slot(u32, u64, usize),
-    Cancels(u32, u64),
-    Array(&'static str),
-    EndArray,
-    /// The requests of a list, from this one on.
-    List(Handle),
-    Class(u32),
-    /// The classes of a place after this one.
-    Classes(Place, Kind, Option<u32>),
-    ParkedAt(Place, Kind, Option<(u64, u64, Handle)>),
-    ParkedOf(u32, Option<(u64, u64, Handle)>),
-    /// What is queued for a tag.
-    Tag(u32),
-    /// Tags of a place without a slot, after this one.
-    Tags(Place, Option<(u64, u32)>),
-    /// What waits for its file, after this one.
-    Held(Kind, Option<(Fid, u32, i64, Handle)>),
-    Settling(Kind, Option<Handle>),
-    Vetting(Kind, Option<Handle>),
-    Bound(Kind),
-}
-
-/// An answer in the making.
-#[derive(Debug)]
-struct Run {
-    verbose: bool,
-    /// What came into its list later is not shown.
-    up_to: u64,
-    steps: VecDeque<Step>,
-    /// Whether the next entry of the present array is its first.
-    first: bool,
-    /// The request at which the list on top goes on, if the answer rests inside a list.
-    bookmark: Handle,
-    resting: bool,
-}
-
-/// All answers in the making.
-#[derive(Debug, Default)]
-pub(in crate::hsm) struct StatusRuns {
-    runs: BTreeMap<u64, Run>,
-    next: u64,
-}
-
-impl StatusRuns {
-    /// A request leaves its list. Returns whether a cursor went on to `next`.
-    pub(in crate::hsm) fn move_bookmarks(&mut self, handle: Handle, next: Handle) -> bool {
-        let mut moved = false;
-        for run in self.runs.values_mut().filter(|run| run.bookmark == handle) {
-            run.bookmark = next;
-            moved = true;
-        }
-        moved
-    }
-}
-
-impl Coordinator {
-    pub(in crate::hsm) fn start_status(&mut self, conn: ConnId, verbose: i64, effects: &mut Effects) {
-        self.status.next += 1;
-        let number = self.status.next;
-        let run = Run {
-            verbose: verbose >= EVERY_REQUEST,
-            up_to: self.sequence(),
-            steps: VecDeque::from([Step::Header]),
-            first: true,
-            bookmark: NIL,
-            resting: false,
-        };
-        self.status.runs.insert(number, run);
-        effects.visible.push(Effect::Status { conn, cursor: StatusCursor(number) });
-    }
-
-    /// Forgets a running answer whose reader is gone.
-    pub fn status_drop(&mut self, cursor: StatusCursor) {
-        self.status.runs.remove(&cursor.0);
-    }
-
-    /// Appends the next part of a running answer to `status`, about `limit` bytes of it. Returns whether the answer is
-    /// complete; the cursor is gone then.
-    pub fn status_chunk(&mut self, now: Now, cursor: StatusCursor, limit: usize, out: &mut Vec<u8>) -> bool {
-        let Some(mut run) = self.status.runs.remove(&cursor.0) else {
-            return true;
-        };
+impl Inspector<'_> {
+    /// Appends about `limit` bytes of an answer.
+    pub fn write_status(&self, now: Now, run: &mut StatusRun, limit: usize, out: &mut Vec<u8>) {
         let end = out.len().saturating_add(limit.max(1));
         let mut look = LOOK;
-        while let Some(step) = run.steps.pop_front() {
-            self.status_step(now, &mut run, step, end, &mut look, out);
-            if out.len() >= end || look == 0 {
-                break;
-            }
+        while out.len() < end
+            && look > 0
+            && let Some(step) = run.steps.pop_front()
+        {
+            self.status_step(now, run, step, end, &mut look, out);
         }
-        if run.steps.is_empty() {
-            return true;
-        }
-        if let Some(&Step::List(at)) = run.steps.front() {
-            run.bookmark = at;
-            run.resting = true;
-            self.requests.at_mut(at).set(BOOKMARKED, true);
-        }
-        self.status.runs.insert(cursor.0, run);
-        false
     }
 
     fn status_step(
         &self,
         now: Now,
-        run: &mut Run,
+        run: &mut StatusRun,
         step: Step,
         end: usize,
         look: &mut usize,
@@ -156,7 +55,7 @@ impl Coordinator {
             Step::Cancels(mover, serial) => {
                 if self.movers.at(mover).serial == serial {
                     for handle in &self.movers.at(mover).cancels {
-                        if let Some(cancel) = self.cancels.get(handle) {
+                        if let Some(cancel) = self.movers.cancel_of(*handle) {
                             write_entry(run, &cancel.item, out);
                         }
                     }
@@ -171,24 +70,20 @@ impl Coordinator {
                 out.push(b']');
                 run.first = false;
             }
-            Step::List(at) => {
-                // While the answer rested the request may have left; the bookmark knows.
-                let mut at = if run.resting { run.bookmark } else { at };
-                run.resting = false;
-                run.bookmark = NIL;
-                while at != NIL {
+            Step::List(first) => {
+                for at in self.cx.table.list_from(first) {
                     if out.len() >= end || *look == 0 {
                         then.push(Step::List(at));
                         break;
                     }
                     *look -= 1;
                     self.status_entry(run, at, out);
-                    at = self.requests.at(at).next;
                 }
             }
             Step::Class(class) => {
-                if self.classes.in_use(class) && !self.classes.at(class).list.is_empty() {
-                    then.push(Step::List(self.classes.at(class).list.head));
+                if self.dispatch.classes().in_use(class) && !self.dispatch.classes().at(class).list.is_empty()
+                {
+                    then.push(Step::List(self.dispatch.classes().at(class).list.head));
                 }
             }
             Step::Classes(place, kind, after) => {
@@ -196,46 +91,43 @@ impl Coordinator {
                     Bound::Excluded((place, kind as u8, after))
                 });
                 let to = Bound::Included((place, kind as u8, u32::MAX));
-                if let Some(&(_, _, class)) = self.shown.range((from, to)).next() {
+                if let Some(&(_, _, class)) = self.dispatch.shown().range((from, to)).next() {
                     *look -= 1;
                     then.push(Step::Class(class));
                     then.push(Step::Classes(place, kind, Some(class)));
                 }
             }
             Step::ParkedAt(place, kind, after) => {
-                let pool = match place {
-                    Place::Any => &self.global,
-                    Place::Host(host) => &self.hosts.at(host).pool,
-                    Place::Set(set) => &self.hosts.sets[set as usize].pool,
-                };
-                if let Some(after) =
-                    self.status_parked(run, &pool.all.parked[kind.at()], after, end, look, out)
-                {
+                if let Some(after) = self.status_parked(
+                    run,
+                    &self.dispatch.shelf_at(place).parked[kind.at()],
+                    after,
+                    end,
+                    look,
+                    out,
+                ) {
                     then.push(Step::ParkedAt(place, kind, Some(after)));
                 }
             }
             Step::ParkedOf(tag, after) => {
-                let parked = &self.tags.at(tag).shelf.parked[Kind::Archive.at()];
+                let parked = &self.dispatch.tags().at(tag).shelf.parked[Kind::Archive.at()];
                 if let Some(after) = self.status_parked(run, parked, after, end, look, out) {
                     then.push(Step::ParkedOf(tag, Some(after)));
                 }
             }
             Step::Tag(tag) => {
-                if self.tags.at(tag).moved <= run.up_to {
-                    then.extend(self.tags.at(tag).classes.iter().map(|&class| Step::Class(class)));
+                if self.dispatch.tags().at(tag).moved <= run.up_to {
+                    then.extend(self.dispatch.tags().at(tag).classes.iter().map(|&class| Step::Class(class)));
                     then.push(Step::ParkedOf(tag, None));
                 }
             }
             Step::Tags(place, after) => {
-                let pool = match place {
-                    Place::Any => &self.global,
-                    Place::Host(host) => &self.hosts.at(host).pool,
-                    Place::Set(set) => &self.hosts.sets[set as usize].pool,
-                };
                 let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-                if let Some(&(since, tag)) = pool.all.tags.range((from, Bound::Unbounded)).next() {
+                if let Some(&(since, tag)) =
+                    self.dispatch.shelf_at(place).tags.range((from, Bound::Unbounded)).next()
+                {
                     *look -= 1;
-                    if self.tags.at(tag).slots.is_empty() {
+                    if self.dispatch.tags().at(tag).slots.is_empty() {
                         then.push(Step::Tag(tag));
                     }
                     then.push(Step::Tags(place, Some((since, tag))));
@@ -243,9 +135,9 @@ impl Coordinator {
             }
             Step::Held(kind, after) => {
                 let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-                for &entry in self.held.range((from, Bound::Unbounded)) {
+                for entry in self.cx.table.held_from(from) {
                     *look -= 1;
-                    if self.requests.at(entry.3).kind == kind {
+                    if self.cx.table.at(entry.3).kind == kind {
                         self.status_entry(run, entry.3, out);
                     }
                     if out.len() >= end || *look == 0 {
@@ -256,15 +148,17 @@ impl Coordinator {
             }
             // Few and short-lived: shown in one go.
             Step::Bound(kind) => {
-                for handle in self.bound.handles().filter(|&handle| self.requests.at(handle).kind == kind) {
+                for handle in
+                    self.mdt.bound_restores().filter(|&handle| self.cx.table.at(handle).kind == kind)
+                {
                     self.status_entry(run, handle, out);
                 }
             }
             Step::Vetting(kind, after) => {
                 let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-                for &handle in self.vetting.aside.range((from, Bound::Unbounded)) {
+                for handle in self.mdt.checked_from(from) {
                     *look -= 1;
-                    if self.requests.at(handle).kind == kind {
+                    if self.cx.table.at(handle).kind == kind {
                         self.status_entry(run, handle, out);
                     }
                     if out.len() >= end || *look == 0 {
@@ -273,14 +167,10 @@ impl Coordinator {
                     }
                 }
             }
-            Step::Settling(kind, at) => {
-                let mut at = at.unwrap_or(self.settling.head);
-                // Short-lived: shown in one go.
-                while at != NIL {
-                    if self.requests.at(at).kind == kind {
-                        self.status_entry(run, at, out);
-                    }
-                    at = self.requests.at(at).next;
+            Step::Settling(kind) => {
+                let all = self.cx.table.list_from(self.cx.table.settling().head);
+                for handle in all.filter(|&handle| self.cx.table.at(handle).kind == kind) {
+                    self.status_entry(run, handle, out);
                 }
             }
         }
@@ -291,7 +181,7 @@ impl Coordinator {
 
     fn status_parked(
         &self,
-        run: &mut Run,
+        run: &mut StatusRun,
         parked: &Parked,
         after: Option<(u64, u64, Handle)>,
         end: usize,
@@ -309,53 +199,41 @@ impl Coordinator {
         None
     }
 
-    fn status_header(&self, run: &Run, then: &mut Vec<Step>, out: &mut Vec<u8>) {
-        out.extend_from_slice(b"{\"command\": \"status\"");
-        let order = [Kind::Restore, Kind::Archive, Kind::Remove];
-        let mut count = |name: &str, value: u64| {
-            if value > 0 {
-                out.extend_from_slice(format!(", \"{name}\": {value}").as_bytes());
-            }
-        };
-        let names = ["restore", "archive", "remove"];
-        for (kind, name) in order.iter().zip(names) {
-            count(&format!("running_{name}"), self.counts.running[kind.at()]);
-        }
-        for (kind, name) in order.iter().zip(names) {
-            count(&format!("pending_{name}"), self.counts.pending[kind.at()]);
-        }
-        count("pending_cancel", self.counts.pending_cancel);
-        for (kind, name) in order.iter().zip(names) {
-            count(&format!("done_{name}"), self.counts.done[kind.at()]);
-        }
-        count("done_cancel", self.counts.done_cancel);
-        count("clients_connected", self.conns.len() as u64);
-        let locked = match self.lock {
+    fn status_header(&self, run: &StatusRun, then: &mut Vec<Step>, out: &mut Vec<u8>) {
+        let mut object = ObjectWriter::new(out, true);
+        object.string("command", b"status");
+        write_counts(&mut object, "running", self.cx.counts.running);
+        write_counts(&mut object, "pending", self.cx.counts.pending);
+        object.int_or_nothing("pending_cancel", self.cx.counts.pending_cancel as i64);
+        write_counts(&mut object, "done", self.cx.counts.done);
+        object.int_or_nothing("done_cancel", self.cx.counts.done_cancel as i64);
+        object.int_or_nothing("clients_connected", self.movers.connections().len() as i64);
+        let locked = match self.cx.lock {
             Lock::Unlocked => 0,
             Lock::Locked => 1,
             Lock::LockedQuit => 2,
         };
-        count("locked", locked);
+        object.int_or_nothing("locked", locked);
         // Not known to C, and only until the store was read.
-        if let Some(requests) = self.read_so_far() {
-            out.extend_from_slice(format!(", \"recovering\": {requests}").as_bytes());
+        if let Some(requests) = self.read_so_far {
+            object.int("recovering", requests as i64);
         }
         then.push(Step::Array(", \"clients\""));
-        let connected = self.movers.connected.values().rev();
-        let clients = connected.chain(self.movers.disconnected.values().rev());
+        let connected = self.movers.connections().values().rev();
+        let clients = connected.chain(self.movers.absent().values().rev());
         then.extend(clients.map(|&mover| Step::Client(mover, self.movers.at(mover).serial)));
         then.push(Step::EndArray);
         if run.verbose {
             for (kind, key) in waiting_keys() {
                 then.push(Step::Array(key));
                 self.status_place(Place::Any, kind, then);
-                for (set, entry) in self.hosts.sets.iter().enumerate() {
+                for (set, entry) in self.dispatch.sets().iter().enumerate() {
                     if entry.shown_at == NIL && entry.moved <= run.up_to {
                         self.status_place(Place::Set(set as u32), kind, then);
                     }
                 }
                 then.push(Step::Held(kind, None));
-                then.push(Step::Settling(kind, None));
+                then.push(Step::Settling(kind));
                 then.push(Step::Vetting(kind, None));
                 then.push(Step::Bound(kind));
                 then.push(Step::EndArray);
@@ -373,37 +251,35 @@ impl Coordinator {
         }
     }
 
-    fn status_client(&self, run: &mut Run, mover: u32, serial: u64, then: &mut Vec<Step>, out: &mut Vec<u8>) {
+    fn status_client(
+        &self,
+        run: &mut StatusRun,
+        mover: u32,
+        serial: u64,
+        then: &mut Vec<Step>,
+        out: &mut Vec<u8>,
+    ) {
         let entry = self.movers.at(mover);
         if entry.serial != serial {
             return;
         }
         out.extend_from_slice(if run.first { b"{\"client_id\": " } else { b", {\"client_id\": " });
         run.first = false;
-        write_string(entry.id.as_bytes(), out);
-        let order = [Kind::Restore, Kind::Archive, Kind::Remove];
-        let names = ["restore", "archive", "remove"];
-        let mut count = |name: String, value: u64| {
-            if value > 0 {
-                out.extend_from_slice(format!(", \"{name}\": {value}").as_bytes());
-            }
-        };
-        for (kind, name) in order.iter().zip(names) {
-            count(format!("current_{name}"), u64::from(entry.running[kind.at()]));
-        }
-        for (kind, name) in order.iter().zip(names) {
-            count(format!("done_{name}"), entry.done[kind.at()]);
-        }
-        let status = match (entry.conn, entry.waiting) {
-            (None, _) => "disconnected",
-            (Some(_), Some(_)) => "waiting",
-            (Some(_), None) if entry.said_ehlo && (entry.host != NIL || !self.is_claiming_mover(mover)) => {
+        push_string(out, entry.id.as_bytes());
+        let mut object = ObjectWriter::inside(out, true);
+        write_counts(&mut object, "current", entry.running.map(u64::from));
+        write_counts(&mut object, "done", entry.done);
+        let status = match (entry.is_connected(), entry.waiting) {
+            (false, _) => "disconnected",
+            (true, Some(_)) => "waiting",
+            (true, None)
+                if entry.said_ehlo && (entry.host != NIL || !self.movers.is_claiming_mover(mover)) =>
+            {
                 "ready"
             }
-            (Some(_), None) => "init",
+            (true, None) => "init",
         };
-        out.extend_from_slice(b", \"status\": ");
-        write_string(status.as_bytes(), out);
+        object.string("status", status.as_bytes());
         if run.verbose {
             then.push(Step::Array(", \"active_requests\""));
             if entry.active.head != NIL {
@@ -414,8 +290,8 @@ impl Coordinator {
                 then.push(Step::Array(key));
                 if entry.host != NIL {
                     self.status_place(Place::Host(entry.host), kind, then);
-                    for &set in &self.hosts.at(entry.host).sets {
-                        let of = &self.hosts.sets[set as usize];
+                    for &set in &self.dispatch.host_queue(entry.host).sets {
+                        let of = &self.dispatch.sets()[set as usize];
                         if of.shown_at == entry.host && of.moved <= run.up_to {
                             self.status_place(Place::Set(set), kind, then);
                         }
@@ -428,14 +304,16 @@ impl Coordinator {
             then.push(Step::EndArray);
         }
         then.push(Step::Text(", \"batches\": ["));
-        then.extend((0..entry.slots.len()).map(|slot| Step::Slot(mover, serial, slot)));
+        then.extend(
+            (0..self.dispatch.capacity(mover).slots.len()).map(|slot| Step::Slot(mover, serial, slot)),
+        );
         then.push(Step::ClientEnd(mover, serial));
     }
 
     fn status_client_end(&self, mover: u32, serial: u64, out: &mut Vec<u8>) {
         out.push(b']');
         let entry = self.movers.at(mover);
-        if entry.serial == serial && entry.conn.is_none() && entry.disconnected_at.0 != 0 {
+        if entry.serial == serial && !entry.is_connected() && entry.disconnected_at.0 != 0 {
             out.extend_from_slice(
                 format!(", \"disconnected_timestamp\": {}", entry.disconnected_at.0).as_bytes(),
             );
@@ -446,7 +324,7 @@ impl Coordinator {
     fn status_slot(
         &self,
         now: Now,
-        run: &Run,
+        run: &StatusRun,
         which: (u32, u64, usize),
         then: &mut Vec<Step>,
         out: &mut Vec<u8>,
@@ -457,15 +335,20 @@ impl Coordinator {
         }
         out.push(b'{');
         let entry = self.movers.at(mover);
-        let slot = entry.slots.get(slot).filter(|slot| entry.serial == serial && slot.tag != NIL);
+        let slot = self
+            .dispatch
+            .capacity(mover)
+            .slots
+            .get(slot)
+            .filter(|slot| entry.serial == serial && slot.tag != NIL);
         let mut separator = "";
         let mut tag = NIL;
         if let Some(slot) = slot {
             tag = slot.tag;
-            let label = &self.data.at(self.tags.at(tag).key.label).bytes;
+            let label = &self.cx.table.data(self.dispatch.tags().at(tag).key.label).bytes;
             if !label.is_empty() {
                 out.extend_from_slice(b"\"hint\": ");
-                write_string(until_nul(label), out);
+                push_string(out, until_nul(label));
                 separator = ", ";
             }
             let mut count = |name: &str, value: i64| {
@@ -474,7 +357,7 @@ impl Coordinator {
                     separator = ", ";
                 }
             };
-            count("current_count", i64::from(entry.tag_running.get(&tag).copied().unwrap_or(0)));
+            count("current_count", i64::from(self.dispatch.capacity(mover).running_of(tag)));
             count("expire_idle_s", now.wall_at(slot.idle_at).seconds());
             count("expire_max_s", slot.max_at.map_or(0, |max| now.wall_at(max).seconds()));
         }
@@ -485,7 +368,7 @@ impl Coordinator {
                 ", \"waiting_archive\""
             }));
             // A tag with several slots is shown in the first.
-            if tag != NIL && self.tags.at(tag).slots.keys().next() == Some(&mover) {
+            if tag != NIL && self.dispatch.tags().at(tag).slots.keys().next() == Some(&mover) {
                 then.push(Step::Tag(tag));
             }
             then.push(Step::EndArray);
@@ -493,13 +376,13 @@ impl Coordinator {
         then.push(Step::Text("}"));
     }
 
-    fn status_entry(&self, run: &mut Run, handle: Handle, out: &mut Vec<u8>) {
-        let request = self.requests.at(handle);
+    fn status_entry(&self, run: &mut StatusRun, handle: Handle, out: &mut Vec<u8>) {
+        let request = self.cx.table.at(handle);
         if request.linked > run.up_to || request.state == State::Free {
             return;
         }
-        let sent = self.data.sent(request.data);
-        write_fields(run, self.requests.dfid(handle), request.cookie, sent, out);
+        let sent = self.cx.table.sent_data(handle);
+        write_fields(run, self.cx.table.dfid(handle), request.cookie, sent, out);
     }
 }
 
@@ -507,11 +390,11 @@ fn waiting_keys() -> impl Iterator<Item = (Kind, &'static str)> {
     KINDS.into_iter().zip([", \"waiting_restore\"", ", \"waiting_remove\"", ", \"waiting_archive\""])
 }
 
-fn write_entry(run: &mut Run, item: &ActionItem, out: &mut Vec<u8>) {
+fn write_entry(run: &mut StatusRun, item: &ActionItem, out: &mut Vec<u8>) {
     write_fields(run, item.dfid, item.cookie, &item.data, out);
 }
 
-fn write_fields(run: &mut Run, dfid: Fid, cookie: u64, data: &[u8], out: &mut Vec<u8>) {
+fn write_fields(run: &mut StatusRun, dfid: Fid, cookie: u64, data: &[u8], out: &mut Vec<u8>) {
     if !run.first {
         out.extend_from_slice(b", ");
     }
@@ -522,7 +405,7 @@ fn write_fields(run: &mut Run, dfid: Fid, cookie: u64, data: &[u8], out: &mut Ve
         dfid.seq as i64, dfid.oid as i32, dfid.ver as i32, cookie as i64
     );
     out.extend_from_slice(text.as_bytes());
-    write_string(until_nul(data), out);
+    push_string(out, until_nul(data));
     out.push(b'}');
 }
 
@@ -530,43 +413,9 @@ fn until_nul(data: &[u8]) -> &[u8] {
     &data[..memchr::memchr(0, data).unwrap_or(data.len())]
 }
 
-/// A JSON string as jansson writes it; what is not UTF-8 is replaced.
-fn write_string(text: &[u8], out: &mut Vec<u8>) {
-    out.push(b'"');
-    for character in String::from_utf8_lossy(text).chars() {
-        match character {
-            '"' => out.extend_from_slice(b"\\\""),
-            '\\' => out.extend_from_slice(b"\\\\"),
-            '\u{8}' => out.extend_from_slice(b"\\b"),
-            '\u{c}' => out.extend_from_slice(b"\\f"),
-            '\n' => out.extend_from_slice(b"\\n"),
-            '\r' => out.extend_from_slice(b"\\r"),
-            '\t' => out.extend_from_slice(b"\\t"),
-            other if (other as u32) < 0x20 => {
-                out.extend_from_slice(format!("\\u{:04X}", other as u32).as_bytes())
-            }
-            other => out.extend_from_slice(other.encode_utf8(&mut [0; 4]).as_bytes()),
-        }
-    }
-    out.push(b'"');
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn strings_are_escaped_as_jansson_does() {
-        let cases: [(&[u8], &str); 4] = [
-            (b"tag=a", "\"tag=a\""),
-            (b"a\"b\\c\n\x01/\x7f", "\"a\\\"b\\\\c\\n\\u0001/\x7f\""),
-            ("é".as_bytes(), "\"é\""),
-            (b"\xff\xfe", "\"\u{fffd}\u{fffd}\""),
-        ];
-        for (text, want) in cases {
-            let mut out = Vec::new();
-            write_string(text, &mut out);
-            assert_eq!(String::from_utf8(out).unwrap(), want);
-        }
+/// Counts by kind, in the order of C 0.4, which leaves zeros out.
+fn write_counts(object: &mut ObjectWriter<'_>, what: &str, counts: [u64; 3]) {
+    for (kind, name) in [(Kind::Restore, "restore"), (Kind::Archive, "archive"), (Kind::Remove, "remove")] {
+        object.int_or_nothing(&format!("{what}_{name}"), counts[kind.at()] as i64);
     }
 }

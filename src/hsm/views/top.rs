@@ -5,25 +5,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
+use super::Inspector;
 use super::mover_views::{Load, MoverView, OwnerLoad, TagLoad, Top};
-use crate::hsm::dispatch::batches::TagKey;
-use crate::hsm::dispatch::fair_share::Owner;
-use crate::hsm::dispatch::queues::Place;
-use crate::hsm::movers::error_window::Window;
-use crate::hsm::movers::policy::Duty;
-use crate::hsm::movers::quarantine::Quarantine;
-use crate::hsm::table::index::NIL;
-use crate::hsm::table::requests::{Handle, Kind};
+use crate::hsm::action::Kind;
+use crate::hsm::collections::{NIL, PACE, Window};
+use crate::hsm::dispatch::{Owner, TagKey};
+use crate::hsm::movers::{Duty, Quarantine};
+use crate::hsm::table::{Handle, Place};
 use crate::hsm::timers::Timer;
-use crate::hsm::{Coordinator, Now};
-
-/// Over what time ends per second are counted.
-pub(in crate::hsm) const PACE: Duration = Duration::from_secs(60);
+use crate::time::Now;
 
 /// Queues or batches looked at in one step.
-pub(in crate::hsm) const LOOK: u32 = 4096;
+pub const LOOK: u32 = 4096;
 /// Movers looked at in one step: each is copied.
-pub(in crate::hsm) const LOOK_MOVERS: usize = 256;
+pub const LOOK_MOVERS: usize = 256;
 
 fn rate(pace: Window, now: Now) -> f64 {
     let (failed, done) = pace.counts(PACE, now.mono);
@@ -54,7 +49,7 @@ struct Having {
     oldest: Option<Duration>,
 }
 
-/// A walk over queues, batches and movers, carried on by [`Coordinator::top_step`]. What is found belongs to the moment
+/// A walk over queues, batches and movers, carried on by [`crate::hsm::Coordinator::top_step`]. What is found belongs to the moment
 /// of its step: a request that moves meanwhile may be seen twice or not at all.
 #[derive(Debug)]
 pub struct TopWalk {
@@ -116,13 +111,12 @@ impl TopWalk {
     }
 }
 
-impl Coordinator {
+impl Inspector<'_> {
     fn age(&self, handle: Handle, now: Now) -> Option<Duration> {
-        let age = |handle| now.mono.0.saturating_sub(self.requests.at(handle).queued.0);
+        let age = |handle| now.mono.0.saturating_sub(self.cx.table.at(handle).queued.0);
         (handle != NIL).then(|| Duration::from_nanos(age(handle)))
     }
 
-    /// Goes on with a walk. Returns whether it is over.
     pub fn top_step(&self, walk: &mut TopWalk, now: Now) -> bool {
         let Some(stage) = walk.stage.take() else {
             return true;
@@ -143,12 +137,12 @@ impl Coordinator {
     }
 
     fn walk_tags(&self, walk: &mut TopWalk, from: u32) -> Stage {
-        let end = self.tags.capacity();
+        let end = self.dispatch.tags().capacity();
         let stop = end.min(from.saturating_add(LOOK));
         for id in from..stop {
-            let entry = self.tags.at(id);
+            let entry = self.dispatch.tags().at(id);
             let work = entry.queued + entry.running;
-            if work == 0 || !self.tags.in_use(id) {
+            if work == 0 || !self.dispatch.tags().in_use(id) {
                 continue;
             }
             walk.with_work += 1;
@@ -162,12 +156,12 @@ impl Coordinator {
         }
         for &(_, Reverse(id)) in &walk.picked {
             // One that went in an earlier step of ours has nothing any more.
-            if !self.tags.in_use(id) {
+            if !self.dispatch.tags().in_use(id) {
                 continue;
             }
-            let entry = self.tags.at(id);
+            let entry = self.dispatch.tags().at(id);
             let load = TagLoad {
-                tag: self.data.at(entry.key.label).bytes[..].into(),
+                tag: self.cx.table.data(entry.key.label).bytes[..].into(),
                 archive_id: entry.key.archive_id,
                 waiting: entry.queued,
                 running: entry.running,
@@ -180,10 +174,10 @@ impl Coordinator {
     }
 
     fn walk_classes(&self, walk: &mut TopWalk, from: u32, now: Now) -> Stage {
-        let end = self.classes.capacity();
+        let end = self.dispatch.classes().capacity();
         let stop = end.min(from.saturating_add(LOOK));
-        for id in (from..stop).filter(|&id| self.classes.in_use(id)) {
-            let class = self.classes.at(id);
+        for id in (from..stop).filter(|&id| self.dispatch.classes().in_use(id)) {
+            let class = self.dispatch.classes().at(id);
             let (key, age) = (class.key, self.age(class.list.head, now));
             let oldest = walk.oldest.entry((key.kind, key.archive_id)).or_default();
             *oldest = age.max(*oldest);
@@ -193,12 +187,12 @@ impl Coordinator {
             }
             // The id of a batch that is gone may be another's by now.
             if let Some((of, load)) = walk.tags.get_mut(&key.tag)
-                && *of == self.tags.at(key.tag).key
+                && *of == self.dispatch.tags().at(key.tag).key
             {
                 load.oldest = age.max(load.oldest);
             }
             if key.share != NIL {
-                let owner = &self.shares.at(key.share).owner;
+                let owner = self.dispatch.owner(key.share);
                 if !walk.owners.contains_key(owner) {
                     walk.owners.insert(owner.clone(), Having::default());
                 }
@@ -213,7 +207,7 @@ impl Coordinator {
     }
 
     fn walk_movers(&self, walk: &mut TopWalk, connected: bool, after: Bound<u64>, now: Now) -> Stage {
-        let movers = if connected { &self.movers.connected } else { &self.movers.disconnected };
+        let movers = if connected { self.movers.connections() } else { self.movers.absent() };
         let mut last = None;
         for (&order, &mover) in movers.range((after, Bound::Unbounded)).take(LOOK_MOVERS) {
             last = Some(order);
@@ -241,9 +235,9 @@ impl Coordinator {
 
     fn walk_awaited(&self, walk: &mut TopWalk, after: Option<Box<str>>, now: Now) -> Stage {
         let mut last = None;
-        for (name, duty) in self.duties.after(after.as_deref()).take(LOOK_MOVERS) {
+        for (name, duty) in self.movers.duties_after(after.as_deref()).take(LOOK_MOVERS) {
             last = Some(name.into());
-            if duty.matters() && self.mover_named(name).is_none() {
+            if duty.matters() && self.movers.mover_named(name).is_none() {
                 let nobody = MoverView { id: name.to_owned(), is_mover: true, ..MoverView::default() };
                 walk.movers.push(self.with_duty(nobody, Some(duty), now));
             }
@@ -252,14 +246,14 @@ impl Coordinator {
     }
 
     fn finish_top(&self, walk: &mut TopWalk, now: Now) {
-        let classes = self.history.flows.iter().map(|(key, flow)| {
+        let classes = self.views.history.flows.iter().map(|(key, flow)| {
             let load = Load {
                 waiting: flow.waiting,
                 running: flow.running,
                 oldest: walk.oldest.get(key).copied().flatten(),
                 done: flow.done,
                 failed: flow.failed,
-                rate: self.history.paces.get(key).map_or(0.0, |pace| rate(*pace, now)),
+                rate: self.views.history.paces.get(key).map_or(0.0, |pace| rate(*pace, now)),
             };
             (key.0.action(), key.1, load)
         });
@@ -268,7 +262,7 @@ impl Coordinator {
         let owners = std::mem::take(&mut walk.first_owners);
         let more_owners = walk.owners_with_work - owners.len();
         let owners = owners.into_iter().rev().map(|((_, Reverse(owner)), having)| {
-            let tally = self.history.owners.get(&owner);
+            let tally = self.views.history.owners.get(&owner);
             let load = Load {
                 waiting: having.waiting,
                 running: having.running,
@@ -291,25 +285,26 @@ impl Coordinator {
 
     fn mover_view(&self, mover: u32, now: Now) -> MoverView {
         let entry = self.movers.at(mover);
-        let duty = self.duty(mover);
-        let grace = self.timers.at(Timer::Grace(mover)).unwrap_or(now.mono);
-        let slot =
-            |tag: u32| (tag != NIL).then(|| self.data.at(self.tags.at(tag).key.label).bytes[..].into());
+        let duty = self.movers.duty(mover);
+        let grace = self.cx.timers.at(&Timer::Grace(mover)).unwrap_or(now.mono);
+        let slot = |tag: u32| {
+            (tag != NIL).then(|| self.cx.table.data(self.dispatch.tags().at(tag).key.label).bytes[..].into())
+        };
         let held_back = duty.is_some_and(|duty| duty.drained || duty.quarantine.is_some());
         let view = MoverView {
             id: entry.id.to_string(),
             anonymous: entry.host == NIL,
             is_mover: entry.is_mover,
-            connected: entry.conn.is_some(),
-            away: entry.conn.is_none().then(|| (entry.disconnected_at, now.wall_at(grace))),
+            connected: entry.is_connected(),
+            away: (!entry.is_connected()).then(|| (entry.disconnected_at, now.wall_at(grace))),
             waiting: entry.waiting.is_some(),
             archive_ids: entry.archive_ids.clone(),
             running: entry.running,
             most: entry.recv.map_or([None; 3], |recv| [recv.max_restore, recv.max_remove, recv.max_archive]),
             done: entry.done,
-            own_queue: if entry.host == NIL { 0 } else { self.hosts.at(entry.host).queued },
+            own_queue: self.dispatch.own_queue(self.movers, mover),
             cancels: entry.cancels.len() as u64,
-            slots: entry.slots.iter().map(|entry| slot(entry.tag)).collect(),
+            slots: self.dispatch.capacity(mover).slots.iter().map(|entry| slot(entry.tag)).collect(),
             limited: entry.allowance == Some(0) && !held_back,
             lease_until: entry.lease_until.map(|at| now.wall_at(at)),
             ..MoverView::default()
@@ -326,7 +321,7 @@ impl Coordinator {
             failed: duty.failed,
             errors: duty.errors.iter().map(|(&errno, &count)| (errno, count)).collect(),
             bytes: duty.moved.iter().map(|(&(kind, id), &bytes)| (kind.action(), id, bytes)).collect(),
-            recent: duty.window.counts(self.config.quarantine.window, now.mono),
+            recent: duty.window.counts(self.cx.config.quarantine.window, now.mono),
             drained: duty.drained,
             limit: duty.most,
             quarantined: match duty.quarantine {
@@ -336,15 +331,5 @@ impl Coordinator {
             on_probation: matches!(duty.quarantine, Some(Quarantine::Trial(_))),
             ..view
         }
-    }
-
-    /// How many requests wait and run, by kind; used by the check of invariants.
-    pub(in crate::hsm) fn flow_totals(&self) -> ([u64; 3], [u64; 3]) {
-        let mut totals = ([0; 3], [0; 3]);
-        for ((kind, _), flow) in &self.history.flows {
-            totals.0[kind.at()] += flow.waiting;
-            totals.1[kind.at()] += flow.running;
-        }
-        totals
     }
 }

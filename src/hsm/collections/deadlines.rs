@@ -1,0 +1,88 @@
+//! What is due when.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::time::Mono;
+
+/// At most one deadline for each key. Keys that are due at the same time come in their own order.
+#[derive(Debug)]
+pub struct Deadlines<K> {
+    by_time: BTreeSet<(Mono, K)>,
+    by_key: BTreeMap<K, Mono>,
+}
+
+impl<K> Default for Deadlines<K> {
+    fn default() -> Self {
+        Self { by_time: BTreeSet::new(), by_key: BTreeMap::new() }
+    }
+}
+
+impl<K: Ord + Clone> Deadlines<K> {
+    /// Sets or moves a deadline.
+    pub fn set(&mut self, key: K, at: Mono) {
+        if let Some(old) = self.by_key.insert(key.clone(), at) {
+            self.by_time.remove(&(old, key.clone()));
+        }
+        self.by_time.insert((at, key));
+    }
+
+    /// Sets a deadline, or clears it for `None`: one timer follows the [`Self::next`] of many deadlines.
+    pub fn arm(&mut self, key: K, at: Option<Mono>) {
+        if let Some(at) = at {
+            self.set(key, at);
+        } else {
+            self.clear(&key);
+        }
+    }
+
+    /// Returns whether there was one.
+    pub fn clear(&mut self, key: &K) -> bool {
+        self.by_key.remove_entry(key).is_some_and(|(key, at)| self.by_time.remove(&(at, key)))
+    }
+
+    pub fn is_set(&self, key: &K) -> bool {
+        self.by_key.contains_key(key)
+    }
+
+    pub fn at(&self, key: &K) -> Option<Mono> {
+        self.by_key.get(key).copied()
+    }
+
+    pub fn len(&self) -> usize {
+        self.by_key.len()
+    }
+
+    /// The first deadline.
+    pub fn next(&self) -> Option<Mono> {
+        self.by_time.first().map(|(at, _)| *at)
+    }
+
+    /// Takes a key that is due.
+    pub fn pop(&mut self, now: Mono) -> Option<K> {
+        self.next().filter(|&at| at <= now)?;
+        let (_, key) = self.by_time.pop_first()?;
+        self.by_key.remove(&key);
+        Some(key)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timers_come_in_order_and_once() {
+        let mut timers = Deadlines::default();
+        timers.set("grace", Mono(30));
+        timers.set("report", Mono(20));
+        timers.set("settle", Mono(25));
+        timers.set("grace", Mono(10));
+        timers.clear(&"settle");
+        assert_eq!(timers.next(), Some(Mono(10)));
+        assert_eq!(timers.pop(Mono(9)), None);
+        assert_eq!(timers.pop(Mono(50)), Some("grace"));
+        assert_eq!(timers.pop(Mono(50)), Some("report"));
+        assert_eq!(timers.pop(Mono(50)), None);
+        assert_eq!(timers.next(), None);
+    }
+}

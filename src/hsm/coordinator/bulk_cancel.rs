@@ -1,0 +1,161 @@
+//! Cancels by operators: a walk over all requests, in slices.
+
+use super::Coordinator;
+use crate::hsm::action::{Action, ActionItem};
+use crate::hsm::effect::{Effect, Effects};
+use crate::hsm::operator::{AskId, CancelReport, OperatorReply};
+use crate::hsm::selection::Select;
+use crate::hsm::table::{CANCELLING, Cursor, Handle, State};
+
+/// How many cancels may go on at the same time, and examples that one may show.
+const MOST_SWEEPS: usize = 16;
+const MOST_EXAMPLES: usize = 1000;
+
+/// Requests looked at count for that many of a slice's steps that change something.
+const LOOKS: usize = 8;
+
+/// A cancel that goes on.
+#[derive(Debug)]
+pub(super) struct Sweep {
+    select: Select,
+    examples: usize,
+    /// What came later is not meant.
+    up_to: i64,
+    at: Cursor,
+    report: CancelReport,
+}
+
+impl Coordinator {
+    /// Begins a cancel. The answer follows, at once or later.
+    pub(super) fn start_sweep(
+        &mut self,
+        ask: AskId,
+        select: Select,
+        preview: bool,
+        examples: usize,
+        effects: &mut Effects,
+    ) -> Option<OperatorReply> {
+        if let Some(problem) = select.problem() {
+            return Some(OperatorReply::Refused(problem.to_owned()));
+        }
+        if select.user.is_some() && !self.cx.config.knows_users() {
+            return Some(OperatorReply::Refused(
+                "whose files requests are about is not known here".to_owned(),
+            ));
+        }
+        if self.sweeps.len() >= MOST_SWEEPS {
+            let text = format!("{MOST_SWEEPS} cancels are going on already: wait for one to end");
+            return Some(OperatorReply::Refused(text));
+        }
+        let mut sweep = Sweep {
+            examples: examples.min(MOST_EXAMPLES),
+            up_to: self.cx.last_timestamp(),
+            at: Cursor::default(),
+            report: CancelReport { preview, ..CancelReport::default() },
+            select,
+        };
+        if sweep.select.fids.is_empty() {
+            self.sweeps.insert(ask, sweep);
+            self.cx.slice_later();
+            return None;
+        }
+        // Files are found without a walk.
+        let mut fids = sweep.select.fids.clone();
+        fids.sort_unstable();
+        fids.dedup();
+        for fid in fids {
+            for handle in self.cx.table.of_file(fid, usize::MAX) {
+                self.sweep_one(handle, &mut sweep, effects);
+            }
+        }
+        sweep.report.progress = 1000;
+        Some(OperatorReply::Cancel(sweep.report))
+    }
+
+    /// Goes on with the cancels of operators.
+    pub(super) fn sweep_slice(&mut self, left: &mut usize, effects: &mut Effects) {
+        while *left > 0 {
+            let Some((ask, mut sweep)) = self.sweeps.pop_first() else {
+                return;
+            };
+            let mut looks = *left * LOOKS;
+            while let Some(handle) = sweep.at.next(&self.cx.table, &mut looks) {
+                self.sweep_one(handle, &mut sweep, effects);
+            }
+            *left = looks / LOOKS;
+            if sweep.at.rest(&self.cx.table).is_some() {
+                sweep.report.progress =
+                    (u64::from(sweep.at.0) * 1000 / u64::from(self.cx.table.capacity())) as u32;
+                self.sweeps.insert(ask, sweep);
+                continue;
+            }
+            sweep.report.progress = 1000;
+            let report = &sweep.report;
+            tracing::info!(
+                selected = report.selected,
+                waiting = report.waiting,
+                running = report.running,
+                preview = report.preview,
+                "an operator's cancel is through"
+            );
+            effects.visible.push(Effect::Operator { ask, reply: OperatorReply::Cancel(sweep.report) });
+        }
+    }
+
+    fn sweep_one(&mut self, handle: Handle, sweep: &mut Sweep, effects: &mut Effects) {
+        let request = self.cx.table.at(handle);
+        if request.timestamp > sweep.up_to || !self.inspect().selected(handle, &sweep.select) {
+            return;
+        }
+        let running = request.state == State::Running;
+        let report = &mut sweep.report;
+        report.selected += 1;
+        if report.examples.len() < sweep.examples {
+            report.examples.push(self.inspect().request_view(handle));
+        }
+        if running {
+            report.running += 1;
+            report.cancelling += u64::from(self.cx.table.at(handle).has(CANCELLING));
+        } else {
+            report.waiting += 1;
+        }
+        if report.preview {
+            return;
+        }
+        if running {
+            self.cancel_running(handle);
+        } else {
+            self.cancel_waiting(handle, effects);
+        }
+    }
+
+    /// An operator cancels what a mover runs: nobody else gets it, and the mover is told.
+    fn cancel_running(&mut self, handle: Handle) {
+        if self.cx.table.at(handle).has(CANCELLING) {
+            return;
+        }
+        let item = ActionItem {
+            action: Action::Cancel,
+            data: Box::default(),
+            extra: Box::default(),
+            ..self.cx.table.item(handle, true)
+        };
+        let owner = self.cx.table.at(handle).owner;
+        tracing::info!(key = %item.key(), mover = %self.movers.at(owner).id, "an operator's cancel goes to the mover");
+        self.movers.cancel(&mut self.cx, handle, item, true);
+        self.dispatch.wake_mover(owner);
+    }
+
+    /// An operator cancels what waits: the MDT is told at once.
+    fn cancel_waiting(&mut self, handle: Handle, effects: &mut Effects) {
+        let item = self.cx.table.item(handle, true);
+        tracing::info!(key = %item.key(), "an operator cancelled it while it waited");
+        self.views.report_cancel(&self.cx, handle, effects);
+        self.end_waiting(handle, item, true, effects);
+    }
+
+    /// Cancels that are going on, and how far they are.
+    pub fn orders(&self) -> Vec<(AskId, CancelReport)> {
+        self.sweeps.iter().map(|(&ask, sweep)| (ask, sweep.report.clone())).collect()
+    }
+}

@@ -1,0 +1,118 @@
+//! Answers of the MDTs, and what is done about them.
+
+use super::Coordinator;
+use crate::hsm::context::SLICE;
+use crate::hsm::effect::Effects;
+use crate::hsm::errno::ECANCELED;
+use crate::hsm::lustre_call::LustreAnswer;
+use crate::hsm::mdt::{AHEAD, Decision};
+use crate::hsm::outcome::Outcome;
+use crate::hsm::table::{Handle, State};
+
+impl Coordinator {
+    /// Two may have the same question about one request at the same time: the check before dispatch hears an answer first.
+    pub(super) fn answered(&mut self, answer: LustreAnswer, effects: &mut Effects) {
+        tracing::debug!(?answer, "the MDT has answered");
+        if let Some(checked) = self.mdt.check_answered(&mut self.cx, &answer) {
+            let class = self.cx.table.at(checked.handle).class;
+            self.carry_out(checked.decision, effects);
+            // A mover that was not given this one may have the next.
+            self.dispatch.wake_class(class);
+            if checked.has_room_again {
+                self.dispatch.wake_everyone(&self.movers);
+            }
+        }
+        let decision = self.mdt.lustre_answered(&mut self.cx, answer, effects);
+        self.carry_out(decision, effects);
+    }
+
+    pub(super) fn carry_out(&mut self, decision: Decision, effects: &mut Effects) {
+        match decision {
+            Decision::Wait => {}
+            Decision::Send(handle) => self.back_from_check(handle),
+            Decision::Lost(handle) => {
+                self.back_from_check(handle);
+                let decision = self.mdt.lost_before_dispatch(&mut self.cx, handle, effects);
+                self.carry_out(decision, effects);
+            }
+            Decision::Requeue(handle) => {
+                self.unqueue(handle);
+                self.queue_again(handle, true, effects);
+                self.mdt.arm_doubts(&mut self.cx);
+            }
+            Decision::RunAgain(handle) => {
+                self.unqueue(handle);
+                self.dispatch.renew_class(&mut self.cx, &mut self.movers, handle);
+                self.cx.counts.requeued += 1;
+                self.unassign(handle, effects);
+                self.queue_again(handle, false, effects);
+            }
+            Decision::LookInto(handle, doubt) => {
+                let fid = self.cx.table.at(handle).fid;
+                self.withdraw(handle);
+                self.mdt.doubt(&mut self.cx, handle, doubt);
+                if self.cx.table.clear_released(handle) {
+                    self.dispatch.release_held(&mut self.cx, &mut self.movers, fid);
+                }
+            }
+            Decision::Cancel(handle) => self.cancelled_at_mdt(handle, effects),
+            Decision::Adopt { item, cancelled } => {
+                let key = item.key();
+                self.admit_older(*item, effects);
+                if let Some(handle) = self.cx.table.find(key).filter(|_| cancelled) {
+                    self.cancelled_at_mdt(handle, effects);
+                }
+            }
+            Decision::Drop(handle) => self.drop_waiting(handle, effects),
+            Decision::Ended(handle, outcome, status) => {
+                self.views.note_fate(handle, outcome, status);
+                self.drop_waiting(handle, effects);
+            }
+            Decision::Failed(handle, status) => {
+                let target = self.cx.table.target(handle);
+                self.views.note_fate(handle, Outcome::Done, status);
+                self.drop_waiting(handle, effects);
+                self.mdt.not_alive(&mut self.cx, target, effects);
+            }
+            Decision::End(handle, errno) => {
+                self.views.report_done(&self.cx, handle, self.cx.table.dfid(handle), errno, effects);
+                self.end_undone(handle, errno, effects);
+            }
+        }
+    }
+
+    fn back_from_check(&mut self, handle: Handle) {
+        if self.cx.table.at(handle).state == State::Vetting {
+            self.unqueue(handle);
+            self.dispatch.enqueue_in_order(&mut self.cx, &mut self.movers, handle, AHEAD);
+        }
+    }
+
+    /// A request that waits ends with an error, here and at its MDT.
+    pub(super) fn end_undone(&mut self, handle: Handle, errno: i32, effects: &mut Effects) {
+        self.views.note_fate(
+            handle,
+            if errno == ECANCELED { Outcome::Cancelled } else { Outcome::Dropped },
+            errno,
+        );
+        let (item, errno) =
+            (self.cx.table.item(handle, true), self.mdt.harmless_error(&self.cx, handle, errno));
+        self.mdt.end(&self.cx, item, errno, effects);
+        self.drop_waiting(handle, effects);
+    }
+
+    pub(super) fn checks_due(&mut self, effects: &mut Effects) {
+        for _ in 0..SLICE {
+            let Some(decision) = self.mdt.vet_again(&mut self.cx, effects) else { break };
+            self.carry_out(decision, effects);
+        }
+    }
+
+    /// A request that waits is not the MDT's any more, or not under this name.
+    fn drop_waiting(&mut self, handle: Handle, effects: &mut Effects) {
+        self.withdraw(handle);
+        self.views.note_unknown_at_mdt(handle);
+        self.forget(handle, effects);
+        self.mdt.arm_doubts(&mut self.cx);
+    }
+}

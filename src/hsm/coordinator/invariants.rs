@@ -1,0 +1,39 @@
+//! Invariants, checked over everything: for tests and simulations.
+
+use super::Coordinator;
+use crate::hsm::table::State;
+
+impl Coordinator {
+    /// Checks every invariant; looks at everything, so it is slow.
+    ///
+    /// # Panics
+    /// When an invariant is broken.
+    pub fn check(&self) {
+        self.check_counts();
+        self.cx.table.check();
+        self.movers.check(&self.cx);
+        self.dispatch.check(&self.cx, &self.movers);
+        self.mdt.check(&self.cx);
+    }
+
+    fn check_counts(&self) {
+        let mut pending = [0; 3];
+        let mut running = [0; 3];
+        let mut total = 0;
+        for handle in self.cx.table.handles() {
+            let request = self.cx.table.at(handle);
+            total += 1;
+            match request.state {
+                State::Running => running[request.kind.at()] += 1,
+                State::Loose | State::Free => unreachable!("{} is nowhere", request.key()),
+                _ => pending[request.kind.at()] += 1,
+            }
+        }
+        assert_eq!(total, self.cx.table.len());
+        assert_eq!(pending, self.cx.counts.pending, "pending counts");
+        assert_eq!((pending, running), self.views.flow_totals(), "counts by archive");
+        assert_eq!(running, self.cx.counts.running, "running counts");
+        let ended = self.cx.counts.admitted - self.cx.counts.ended;
+        assert_eq!(total, ended, "admitted = waiting + running + ended");
+    }
+}

@@ -1,0 +1,216 @@
+//! The state machine: who handles which event. It alone has all parts, and carries what one decides to the others.
+
+mod admission;
+mod bulk_cancel;
+mod cancel;
+mod decisions;
+mod done;
+mod invariants;
+mod lifecycle;
+mod mover_policy;
+mod orders;
+mod persistence;
+mod queries;
+mod reclassify;
+mod recovery;
+mod serving;
+mod sessions;
+mod startup;
+
+use std::collections::BTreeMap;
+
+use crate::hsm::config::HsmConfig;
+use crate::hsm::context::{Context, SLICE};
+use crate::hsm::dispatch::Dispatch;
+use crate::hsm::effect::{Effects, Reply};
+use crate::hsm::event::{ConnId, Event, Message};
+use crate::hsm::mdt::Mdt;
+use crate::hsm::movers::Movers;
+use crate::hsm::operator::AskId;
+use crate::hsm::timers::Timer;
+use crate::hsm::views::Views;
+use crate::time::{Mono, Now};
+use bulk_cancel::Sweep;
+use startup::Reading;
+
+pub use recovery::SETTLING;
+
+/// Due timers handled in one call; the rest follows in the next.
+const TIMERS_PER_CALL: usize = 4096;
+
+/// The coordinator: which request goes to which mover, and when.
+#[derive(Debug)]
+pub struct Coordinator {
+    cx: Context,
+    movers: Movers,
+    dispatch: Dispatch,
+    mdt: Mdt,
+    views: Views,
+    /// Set while the store is still being read.
+    reading: Option<Box<Reading>>,
+    /// Cancels of operators that are going on.
+    sweeps: BTreeMap<AskId, Sweep>,
+    terminated: bool,
+}
+
+impl Coordinator {
+    /// A coordinator that knows nothing yet. `seed` feeds its only randomness, the choice among equal hosts.
+    pub fn new(config: HsmConfig, seed: u64, now: Now) -> Self {
+        let (cx, mut movers) = (Context::new(config, seed, now), Movers::default());
+        movers.name_hosts(&cx);
+        let (dispatch, mdt, views, sweeps) = Default::default();
+        Self { cx, movers, dispatch, mdt, views, reading: None, sweeps, terminated: false }
+    }
+
+    /// Takes one event and appends to `effects` what follows from it.
+    pub fn handle(&mut self, now: Now, event: Event, effects: &mut Effects) {
+        self.cx.now = now;
+        let event = if self.reading.is_none() {
+            event
+        } else {
+            let Some(event) = self.while_reading(event, effects) else { return };
+            event
+        };
+        if self.cx.timers.next().is_some_and(|due| due <= now.mono) {
+            self.expire(effects);
+        }
+        // What is asked while the store is read is not carried out.
+        let may_ask = !matches!(event, Event::Recovered { .. } | Event::RecoveredNotes(_));
+        match event {
+            Event::Connected { conn, peer } => self.connected(conn, peer),
+            Event::PeerNamed { conn, peer } => self.movers.peer_named(conn, peer),
+            Event::Disconnected { conn } => self.disconnected(conn, effects),
+            Event::Message { conn, message } => self.message(conn, message, effects),
+            Event::Lustre { items } => self.lustre(items, effects),
+            Event::LustreEnded { key, errno } => {
+                let decision = self.mdt.lustre_ended(&mut self.cx, key, errno, effects);
+                self.carry_out(decision, effects);
+            }
+            Event::Recovered { requests, suspect } => self.recovered(requests, suspect, effects),
+            Event::RecoveredNotes(notes) => self.recovered_notes(notes),
+            Event::RecoveryEnded => {}
+            Event::LustreAnswered(answer) => self.answered(answer, effects),
+            Event::Operator { ask, who, order } => self.operator(ask, &who, order, effects),
+            Event::Reconcile { ask, step } => self.mdt.reconcile(&self.cx, ask, step, effects),
+            Event::RequestTimeout(timeout) => self.mdt.told_timeout(&mut self.cx, timeout),
+            Event::StoreFull(full) => self.set_store_full(full),
+            Event::LookedUp(found) => self.looked_up(found, effects),
+            Event::Located(found) => self.located(found, effects),
+            Event::SpaceUsed(percent) => self.dispatch.space_used(&self.cx, percent),
+            Event::Reconfigured(config) => self.reconfigure(*config),
+            Event::Tick => {}
+        }
+        self.work_slice(effects);
+        self.dispatch.review(&mut self.cx, &mut self.movers);
+        self.dispatch(effects);
+        // What was just given out may leave a tape without work, which lets its mover have another, or be the one request that
+        // shows whether an archive takes anything.
+        if self.dispatch.review(&mut self.cx, &mut self.movers) {
+            self.dispatch(effects);
+        }
+        if self.dispatch.has_lookups() {
+            if may_ask { self.look_up(effects) } else { self.cx.slice_later() }
+        }
+        if self.dispatch.has_reviews() {
+            self.cx.slice_later();
+        }
+        self.movers.persist(&self.cx, effects);
+        self.quit_if_idle(effects);
+    }
+
+    /// When [`Event::Tick`] is wanted at the latest; `None` when nothing is pending.
+    pub fn next_deadline(&self) -> Option<Mono> {
+        // What is due waits for the end of reading.
+        if self.reading.is_some() { None } else { self.cx.timers.next() }
+    }
+
+    fn message(&mut self, conn: ConnId, message: Message, effects: &mut Effects) {
+        let Some(mover) = self.movers.of_connection(conn) else {
+            tracing::debug!(conn = conn.0, "message from a connection that is gone");
+            return;
+        };
+        match message {
+            Message::Ehlo(ehlo) => {
+                if let Some(hello) = self.movers.ehlo(&mut self.cx, conn, mover, ehlo, effects) {
+                    self.welcome(hello, effects);
+                }
+            }
+            Message::EhloBadArchiveId => self.movers.ehlo_bad_archive_id(conn, mover, effects),
+            Message::Recv(recv) => {
+                let Some(is_new) = self.movers.recv(&mut self.cx, conn, mover, recv, effects) else { return };
+                if is_new {
+                    self.dispatch.place_mover(&mut self.cx, &mut self.movers, mover);
+                }
+                self.dispatch.wake_mover(mover);
+            }
+            Message::Done(done) => self.done(conn, mover, done, false, effects),
+            Message::Unheard(done) => self.done(conn, mover, done, true, effects),
+            Message::GoesOn => {
+                tracing::info!(mover = %self.movers.at(mover).id, "the mover cannot cancel: it goes on");
+                effects.reply(conn, Reply::Done);
+            }
+            Message::DoneIncomplete => {
+                let error = "cookie or fid not set -- old client?";
+                effects.refuse(conn, "done", 22, error);
+            }
+            Message::Queue(queue) => self.queue(conn, queue, effects),
+            Message::Lock(lock) => self.set_lock(conn, lock, effects),
+            Message::Status { verbose } => self.views.start_status(&self.cx, conn, verbose, effects),
+            Message::Lease { serial } => self.movers.renew_lease(&self.cx, conn, mover, serial, effects),
+        }
+    }
+
+    fn reconfigure(&mut self, config: HsmConfig) {
+        let old = std::mem::replace(&mut self.cx.config, config);
+        self.cx.config_version += 1;
+        if self.cx.config.reporting_hint.is_none() {
+            self.cx.timers.clear(&Timer::Report);
+        }
+        self.movers.name_hosts(&self.cx);
+        self.dispatch.reconfigure(&mut self.cx, &mut self.movers, &old);
+    }
+
+    fn expire(&mut self, effects: &mut Effects) {
+        for _ in 0..TIMERS_PER_CALL {
+            let (cx, movers) = (&mut self.cx, &mut self.movers);
+            let now = cx.now.mono;
+            let Some(timer) = cx.timers.pop(now) else { return };
+            match timer {
+                Timer::Slice => {}
+                Timer::Settle => self.settle(effects),
+                Timer::Grace(mover) => self.grace_ended(mover, effects),
+                Timer::Probe(host) => movers.probe_ended(cx, host, effects),
+                Timer::Duty => self.policies_due(),
+                Timer::Archives => movers.pauses_due(cx),
+                Timer::Ending => self.mdt.retry_endings(cx, effects),
+                Timer::Vetting => self.checks_due(effects),
+                Timer::Bound => self.mdt.request_bound(cx, effects),
+                Timer::KeepAlive => self.mdt.keepalive_step(cx, |mover| movers.lives(mover, now), effects),
+                Timer::Doubt => self.mdt.doubt_step(cx, effects),
+                Timer::Retry => self.mdt.retry_due(cx, effects),
+                Timer::Slot(mover, slot) => self.dispatch.slot_expired(cx, movers, mover, slot as usize),
+                Timer::Limits => self.dispatch.limits_due(cx, movers),
+                Timer::Tape(tape) => self.dispatch.tape_due(cx, movers, tape),
+                Timer::Stranded => self.end_stranded(effects),
+                Timer::Locations => self.locations_due(effects),
+                Timer::Report => self.views.report_interval(cx, movers, &self.dispatch, effects),
+            }
+        }
+    }
+
+    /// Does a part of what is too much for one step.
+    fn work_slice(&mut self, effects: &mut Effects) {
+        let mut left = SLICE;
+        self.retire_slice(&mut left, effects);
+        self.settle_slice(&mut left, effects);
+        self.replace_slice(&mut left, effects);
+        self.sweep_slice(&mut left, effects);
+        self.dispatch.limits_slice(&mut self.cx, &mut self.movers, &mut left);
+        self.persist_slice(&mut left, effects);
+        self.views.report_slice(&mut self.cx, &self.dispatch, &mut left, effects);
+        self.mdt.reconcile_slice(&mut self.cx, &mut left, effects);
+        if left == 0 {
+            self.cx.slice_later();
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Movers that may be given more, or less, from now on.
+
+use super::Coordinator;
+use crate::hsm::effect::Effects;
+use crate::hsm::errno::ENOENT;
+use crate::hsm::movers::{ArchiveHealth, MoverChange};
+use crate::hsm::outcome::Blame;
+use crate::hsm::table::Handle;
+
+impl Coordinator {
+    pub(super) fn policy_changed(&mut self, name: &str, change: Option<MoverChange>) {
+        if let Some(change) = change {
+            self.views.tell_mover(&self.cx, name, change);
+        }
+        if let Some(mover) = self.movers.mover_named(name) {
+            self.movers.review_pauses_later();
+            self.dispatch.replace_mover(&mut self.cx, &mut self.movers, mover);
+        }
+    }
+
+    pub(super) fn policies_due(&mut self) {
+        while let Some((name, change)) = self.movers.duty_due(&mut self.cx) {
+            self.policy_changed(&name, change);
+        }
+        if self.movers.review_recovered(&self.cx) {
+            self.review_quarantines();
+        }
+    }
+
+    /// A mover has gone or is drained: those in quarantine that are needed now come back.
+    pub(super) fn review_quarantines(&mut self) {
+        for mover in self.movers.quarantined() {
+            if self.dispatch.own_queue(&self.movers, mover) > 0 || !self.movers.can_spare(mover) {
+                let name = self.movers.at(mover).id.clone();
+                tracing::warn!(mover = %name, "no other mover is left that could do its work: its quarantine is over");
+                self.movers.end_quarantine(&name);
+                self.policy_changed(&name, Some(MoverChange::Released));
+            }
+        }
+    }
+
+    /// What the end of a request that nobody cancelled says of its mover.
+    pub(super) fn judge_mover(&mut self, mover: u32, handle: Handle, errno: i32, blame: Blame) {
+        self.movers.count_result(&self.cx, mover, handle, errno, self.dispatch.size_of(&self.cx, handle));
+        let needed = self.dispatch.own_queue(&self.movers, mover) > 0;
+        if let Some(change) = self.movers.judge_mover(&mut self.cx, mover, handle, errno, blame, needed) {
+            self.policy_changed(&self.movers.at(mover).id.clone(), Some(change));
+        }
+    }
+
+    /// What it says of the archive.
+    pub(super) fn judge_archive(
+        &mut self,
+        mover: u32,
+        handle: Handle,
+        errno: i32,
+        effects: &mut Effects,
+    ) -> Blame {
+        // Whether the file is there has been looked at before, where that can be known.
+        if errno == ENOENT && !self.mdt.can_look_into(&self.cx) {
+            return Blame::No;
+        }
+        match self.movers.judge_archive(&mut self.cx, mover, handle, errno) {
+            ArchiveHealth::Unchanged(blame) => blame,
+            ArchiveHealth::Failed(requests) => {
+                self.mdt.revive_letters(&mut self.cx, &requests, effects);
+                Blame::Yes
+            }
+            ArchiveHealth::Back(movers) => {
+                self.dispatch.replace_movers(&mut self.cx, &mut self.movers, movers);
+                Blame::No
+            }
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! What operators order.
+
+use super::Coordinator;
+use crate::hsm::effect::{Effect, Effects, Reply};
+use crate::hsm::event::{ConnId, Lock};
+use crate::hsm::movers::MoverChange;
+use crate::hsm::operator::{AskId, OperatorReply, Order};
+
+/// Name of the note that is in a store while nothing is to be handed out.
+pub(super) const LOCKED: &str = "locked";
+
+impl Coordinator {
+    pub(super) fn operator(&mut self, ask: AskId, who: &str, order: Order, effects: &mut Effects) {
+        tracing::info!(who, ?order, "order of an operator");
+        if let Some(reply) = self.obey(ask, order, effects).transpose() {
+            effects
+                .visible
+                .push(Effect::Operator { ask, reply: reply.unwrap_or_else(OperatorReply::Refused) });
+        }
+    }
+
+    /// Returns the answer unless it follows later, or why the order is refused.
+    fn obey(
+        &mut self,
+        ask: AskId,
+        order: Order,
+        effects: &mut Effects,
+    ) -> Result<Option<OperatorReply>, String> {
+        let mut reply = OperatorReply::Done;
+        match order {
+            Order::Lock(lock) => self.set_lock_to(lock, effects),
+            Order::Cancel { select, preview, examples } => {
+                return Ok(self.start_sweep(ask, select, preview, examples, effects));
+            }
+            Order::Retry { select } | Order::Forget { select } if select.running.is_some() => {
+                return Err("failed requests neither wait nor run".to_owned());
+            }
+            Order::Retry { select } | Order::Forget { select } if select.user.is_some() => {
+                return Err("users of failed requests are not kept".to_owned());
+            }
+            Order::Retry { select } => {
+                reply = OperatorReply::Letters(self.mdt.retry_letters(&mut self.cx, &select, effects))
+            }
+            Order::Forget { select } => {
+                reply = OperatorReply::Letters(self.mdt.forget_letters(&mut self.cx, &select, effects))
+            }
+            Order::Drain { mover, on } => {
+                if self.movers.drain(&self.cx, &mover, on, effects)? {
+                    self.policy_changed(&mover, Some(MoverChange::Drained(on)));
+                    self.review_quarantines();
+                }
+            }
+            Order::Limit { mover, most } => {
+                if self.movers.limit_by_order(&mover, most, effects)? {
+                    self.policy_changed(&mover, Some(MoverChange::Limited(most)));
+                }
+            }
+            Order::Release { mover } => {
+                self.movers.release(&mover)?;
+                self.policy_changed(&mover, Some(MoverChange::Released));
+            }
+            Order::Resume { archive_id } => {
+                let movers = self.movers.resume(&mut self.cx, archive_id)?;
+                self.dispatch.replace_movers(&mut self.cx, &mut self.movers, movers);
+            }
+        }
+        Ok(Some(reply))
+    }
+
+    pub(super) fn set_lock(&mut self, conn: ConnId, lock: Option<Lock>, effects: &mut Effects) {
+        let Some(lock) = lock else {
+            effects.refuse(conn, "lock", -22, "invalid locked value");
+            return;
+        };
+        effects.reply(conn, Reply::Lock);
+        self.set_lock_to(lock, effects);
+    }
+
+    /// A lock lasts until somebody ends it, whatever happens to the daemon; one that ends the daemon has then done its work.
+    fn set_lock_to(&mut self, lock: Lock, effects: &mut Effects) {
+        let (was, is) = (self.cx.lock == Lock::Locked, lock == Lock::Locked);
+        if was != is {
+            effects.record(LOCKED.to_owned(), is.then(|| "1".to_owned()));
+        }
+        self.cx.lock = lock;
+        if lock != Lock::LockedQuit {
+            self.terminated = false;
+        }
+        if lock == Lock::Unlocked {
+            self.dispatch.wake_everyone(&self.movers);
+        }
+    }
+
+    /// A note of an earlier run. Returns whether it was about a lock.
+    pub(super) fn recovered_lock(&mut self, note: &str) -> bool {
+        if note == LOCKED {
+            tracing::warn!(
+                "locked since before the restart: nothing is handed out (`coordinatool-client --unlock`)"
+            );
+            self.cx.lock = Lock::Locked;
+        }
+        note == LOCKED
+    }
+
+    /// After `lock` 2: stops as soon as nothing runs.
+    pub(super) fn quit_if_idle(&mut self, effects: &mut Effects) {
+        if self.cx.lock == Lock::LockedQuit && !self.terminated && self.cx.counts.running == [0; 3] {
+            self.terminated = true;
+            effects.visible.push(Effect::Terminate);
+        }
+    }
+}

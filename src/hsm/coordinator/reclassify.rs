@@ -1,0 +1,91 @@
+//! Requests that move to another class, wherever they wait.
+
+use super::Coordinator;
+use crate::hsm::action::RequestKey;
+use crate::hsm::context::SLICE;
+use crate::hsm::dispatch::Rank;
+use crate::hsm::effect::{Effect, Effects};
+use crate::hsm::lookup::{Attributes, Located};
+use crate::hsm::table::{Handle, Request, State};
+
+impl Coordinator {
+    /// Moves a request into the class where it belongs with this rank.
+    fn rehome(&mut self, handle: Handle, rank: Rank, effects: &mut Effects) {
+        let Some(new) = self.dispatch.other_class(&mut self.cx, handle, rank) else { return };
+        let Request { state, fid, .. } = *self.cx.table.at(handle);
+        if matches!(state, State::Doubtful | State::Bound) {
+            return self.dispatch.set_class(&mut self.cx, handle, new);
+        }
+        let moves = self.dispatch.classes().at(new).key.place != self.dispatch.key_of(&self.cx, handle).place;
+        self.withdraw(handle);
+        let let_go = self.cx.table.clear_released(handle);
+        self.dispatch.set_class(&mut self.cx, handle, new);
+        match state {
+            State::Held => {
+                self.hold(handle);
+                // What kept it may have been the one before it in its old class.
+                self.dispatch.release_held(&mut self.cx, &mut self.movers, fid);
+            }
+            State::Settling => self.cx.table.let_settle(handle),
+            State::Vetting => self.mdt.vet(&mut self.cx, handle, effects),
+            State::Limited if self.dispatch.set_aside_if_limited(&mut self.cx, handle) => {}
+            _ => {
+                self.dispatch.enqueue_by_age(&mut self.cx, &mut self.movers, handle);
+                if moves {
+                    self.views.report_assign(&self.cx, &self.movers, &self.dispatch, handle, effects);
+                }
+            }
+        }
+        if let_go {
+            self.dispatch.release_held(&mut self.cx, &mut self.movers, fid);
+        }
+    }
+
+    /// After a new configuration: puts requests that wait into the queues where they belong now.
+    pub(super) fn replace_slice(&mut self, left: &mut usize, effects: &mut Effects) {
+        while *left > 0
+            && let Some((handle, rank)) = self.dispatch.next_to_reclassify(&mut self.cx, &mut self.movers)
+        {
+            *left -= 1;
+            self.rehome(handle, rank, effects);
+        }
+    }
+
+    /// Asks for the owners and locations of some requests.
+    pub(super) fn look_up(&mut self, effects: &mut Effects) {
+        if let Some((keys, wanted)) = self.dispatch.look_up(&mut self.cx) {
+            effects.visible.push(Effect::LookUp { keys, wanted });
+        }
+        effects.visible.extend(self.dispatch.locate(&mut self.cx, &self.movers).map(Effect::Locate));
+    }
+
+    pub(super) fn looked_up(&mut self, found: Vec<(RequestKey, Option<Attributes>)>, effects: &mut Effects) {
+        tracing::debug!(files = found.len(), "owners looked up");
+        for (key, attributes) in found {
+            if let Some((handle, rank)) = self.dispatch.looked_up(&mut self.cx, &self.movers, key, attributes)
+            {
+                self.rehome(handle, rank, effects);
+            }
+        }
+    }
+
+    pub(super) fn located(&mut self, found: Vec<(RequestKey, Located)>, effects: &mut Effects) {
+        tracing::debug!(requests = found.len(), "located");
+        for (key, located) in found {
+            if let Some((handle, rank)) = self.dispatch.located(&mut self.cx, &mut self.movers, key, located)
+            {
+                self.rehome(handle, rank, effects);
+                self.dispatch.review_tape_of(rank);
+            }
+        }
+    }
+
+    pub(super) fn locations_due(&mut self, effects: &mut Effects) {
+        let mut left = SLICE;
+        while let Some((handle, rank)) =
+            self.dispatch.locations_due(&mut self.cx, &mut self.movers, &mut left)
+        {
+            self.rehome(handle, rank, effects);
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! Requests of an earlier run.
+
+use super::Coordinator;
+use super::persistence::take_from_list;
+use crate::hsm::action::{ActionItem, Kind};
+use crate::hsm::effect::{Effects, StoreOp};
+use crate::hsm::table::{ASSIGNED, CLAIMED, Handle, LISTED, RECOVERED, STORED};
+use crate::hsm::timers::Timer;
+
+/// Name of the note that is in a store while what it held is suspect: a daemon that stops before movers could claim what
+/// they have leaves it, and the next one must not take that stop for a clean one.
+pub const SETTLING: &str = "settling";
+
+impl Coordinator {
+    /// What a store held. Assigned requests belong to their mover, which has its full grace to come back; the others are
+    /// queued in the order in which they came.
+    pub(super) fn recovered(
+        &mut self,
+        requests: Vec<(ActionItem, Option<String>)>,
+        suspect: bool,
+        effects: &mut Effects,
+    ) {
+        // While nobody was here, nobody kept them alive.
+        self.mdt.keep_alive_soon(&mut self.cx);
+        let suspect = suspect && !self.cx.config.settle.is_zero();
+        if suspect && !requests.is_empty() && !self.cx.timers.is_set(&Timer::Settle) {
+            self.cx.timers.set(Timer::Settle, self.cx.now.mono + self.cx.config.settle);
+            effects.record(SETTLING.to_owned(), Some("1".to_owned()));
+        }
+        for (mut item, mover) in requests {
+            let key = item.key();
+            let Some(kind) = Kind::of(item.action) else {
+                tracing::error!(%key, "the store held a cancel: dropped");
+                effects.store.push(StoreOp::Remove { key });
+                continue;
+            };
+            if self.cx.table.find(key).is_some() {
+                tracing::warn!(%key, "recovered twice");
+                self.cx.counts.duplicates += 1;
+                continue;
+            }
+            if item.timestamp <= 0 {
+                item.timestamp = self.cx.next_timestamp();
+            }
+            self.cx.note_timestamp(item.timestamp);
+            let listed = take_from_list(&mut item);
+            let handle = self.insert(&item, kind);
+            self.cx.table.set(handle, STORED, true);
+            self.cx.table.set(handle, RECOVERED, true);
+            self.cx.table.set(handle, LISTED, listed);
+            match mover.filter(|mover| !mover.is_empty()) {
+                Some(mover) => self.recovered_running(handle, &mover),
+                None if suspect => self.cx.table.let_settle(handle),
+                None => self.queue_again(handle, false, effects),
+            }
+        }
+    }
+
+    fn recovered_running(&mut self, handle: Handle, name: &str) {
+        let host = self.movers.intern_host(name);
+        let mover = self.dispatch.await_mover(&mut self.cx, &mut self.movers, host);
+        // The store knows already.
+        let mut known = Effects::default();
+        self.start(handle, mover, &mut known);
+        self.cx.table.set(handle, ASSIGNED, true);
+        // Whatever let it run then.
+        self.cx.table.set(handle, CLAIMED, true);
+    }
+
+    /// Whether another mover than the one that a suspect store named may have it, and has not had time to say so.
+    pub(super) fn must_settle(&self, handle: Handle) -> bool {
+        self.cx.timers.is_set(&Timer::Settle) && self.cx.table.at(handle).has(RECOVERED)
+    }
+
+    /// The time for claims is over.
+    pub(super) fn settle(&mut self, effects: &mut Effects) {
+        effects.record(SETTLING.to_owned(), None);
+        self.cx.slice_later();
+    }
+
+    /// Lets recovered requests go, the newest first and each to the front, so that they are before what came since.
+    pub(super) fn settle_slice(&mut self, left: &mut usize, effects: &mut Effects) {
+        if self.cx.table.settling().is_empty() || self.cx.timers.is_set(&Timer::Settle) {
+            return;
+        }
+        while *left > 0 && !self.cx.table.settling().is_empty() {
+            *left -= 1;
+            let handle = self.cx.table.settling().tail;
+            self.unqueue(handle);
+            self.queue_again(handle, true, effects);
+        }
+    }
+
+    /// Takes up what an earlier run noted. A note that nobody knows is of a newer version: it stays in the store.
+    pub(super) fn recovered_notes(&mut self, notes: Vec<(String, String)>) {
+        for (name, value) in notes {
+            if let Some(mover) = self.movers.recover_policy(&mut self.cx, &name, &value) {
+                self.policy_changed(mover, None);
+                continue;
+            }
+            if self.mdt.recover(&mut self.cx, &name, &value)
+                || self.movers.recover(&mut self.cx, &name, &value)
+                || self.recovered_lock(&name)
+                || name == SETTLING
+            {
+                continue;
+            }
+            tracing::warn!(name, value, "this note of an earlier run means nothing to this version");
+        }
+    }
+}

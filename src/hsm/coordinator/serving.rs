@@ -1,0 +1,136 @@
+//! Answers to movers that wait for work.
+
+use super::Coordinator;
+use crate::hsm::action::{ActionItem, KINDS};
+use crate::hsm::context::Context;
+use crate::hsm::dispatch::{Blocked, Draft};
+use crate::hsm::effect::{Effect, Effects, WorkList};
+use crate::hsm::event::Lock;
+use crate::hsm::mdt::Mdt;
+use crate::hsm::table::{Handle, Request};
+use crate::hsm::views::feed::RequestChange;
+
+/// What cannot be sent, and cannot be asked about now, stays in its queue.
+fn blocked(mdt: &Mdt) -> impl Blocked {
+    |cx: &Context, handle| mdt.is_unvettable(cx, handle)
+}
+
+impl Coordinator {
+    /// Gives work to movers that wait.
+    pub(super) fn dispatch(&mut self, effects: &mut Effects) {
+        let mut round = self.dispatch.begin_round();
+        while let Some(mover) = self.dispatch.next_mover(&self.cx, &self.movers, &mut round) {
+            if !self.serve(mover, effects) {
+                round.pass(mover);
+            }
+        }
+    }
+
+    /// Answers a mover that waits, if there is anything for it. Returns whether it was answered.
+    fn serve(&mut self, mover: u32, effects: &mut Effects) -> bool {
+        // Each request that it is given would move it among those that wait.
+        let Some((conn, max_bytes, since)) = self.movers.stop_waiting(mover) else { return false };
+        self.mdt.allow_checks();
+        // A lock does not keep cancels, since they stop work. They go alone, so that nothing that is to be begun stands
+        // between them and the mover's threads.
+        let mut items = self.movers.draft_cancels(&mut self.cx, mover, max_bytes);
+        if items.is_empty() && self.cx.lock == Lock::Unlocked {
+            items = self.draft_work(mover, max_bytes, effects);
+        }
+        let Some(&ActionItem { archive_id, flags, .. }) = items.first() else {
+            self.movers.keep_waiting(mover, since);
+            self.dispatch.refresh_mover(&mut self.cx, &mut self.movers, mover);
+            return false;
+        };
+        let binary_data = self.movers.at(mover).features.binary_data;
+        if !binary_data {
+            for item in items.iter().filter(|item| std::str::from_utf8(&item.data).is_err()) {
+                tracing::warn!(
+                    key = %item.key(),
+                    mover = %self.movers.at(mover).id,
+                    "the mover's library cannot take data that is not UTF-8: it gets replacement characters"
+                );
+            }
+        }
+        self.dispatch.refresh_mover(&mut self.cx, &mut self.movers, mover);
+        let list = WorkList { archive_id, flags, items, binary_data };
+        effects.visible.push(Effect::Work { conn, list });
+        true
+    }
+
+    /// Adds what fits of one archive id and flags: the kind that is due first, then restores, removes, archives.
+    fn draft_work(&mut self, mover: u32, max_bytes: u64, effects: &mut Effects) -> Vec<ActionItem> {
+        let (mut draft, mut items) = (Draft::new(mover, max_bytes), Vec::new());
+        while items.is_empty() {
+            let before = draft.progress();
+            let Some((first, parked)) =
+                self.dispatch.first_for(&mut self.cx, &mut self.movers, &mut draft, &blocked(&self.mdt))
+            else {
+                break;
+            };
+            if let Some(handle) = parked {
+                self.take(handle, mover, &mut draft, &mut items, effects);
+            }
+            for kind in std::iter::once(first).chain(KINDS.into_iter().filter(|&kind| kind != first)) {
+                if !self.dispatch.begin_kind(&self.cx, &self.movers, &mut draft, kind) {
+                    break;
+                }
+                loop {
+                    let Some(handle) = self.dispatch.fill_kind(
+                        &mut self.cx,
+                        &mut self.movers,
+                        &mut draft,
+                        kind,
+                        &blocked(&self.mdt),
+                    ) else {
+                        break;
+                    };
+                    self.take(handle, mover, &mut draft, &mut items, effects);
+                }
+                for head in self.dispatch.end_kind(&self.cx, &self.movers, &mut draft, kind) {
+                    self.mdt.look_ahead(&mut self.cx, head, effects);
+                }
+            }
+            debug_assert!(draft.progress() > before, "what was picked first can be taken or set aside");
+            if draft.progress() == before {
+                break;
+            }
+        }
+        items
+    }
+
+    /// Gives a loose request to the mover, unless it must wait for its file, a limit or the MDT.
+    fn take(
+        &mut self,
+        handle: Handle,
+        mover: u32,
+        draft: &mut Draft,
+        items: &mut Vec<ActionItem>,
+        effects: &mut Effects,
+    ) {
+        let Request { fid, kind, .. } = *self.cx.table.at(handle);
+        if self.cx.table.is_kept_by_file(fid, kind) {
+            self.cx.table.clear_released(handle);
+            self.hold(handle);
+            return draft.set_aside();
+        }
+        if self.dispatch.set_aside_if_limited(&mut self.cx, handle) {
+            return draft.set_aside();
+        }
+        if !self.mdt.is_vetted(&self.cx, handle) {
+            self.mdt.vet(&mut self.cx, handle, effects);
+            return draft.set_aside();
+        }
+        self.dispatch.give(&self.cx, draft, handle);
+        self.views.report_sent(&self.cx, &self.movers, &self.dispatch, handle, mover, effects);
+        self.start(handle, mover, effects);
+        self.movers.try_archive(&mut self.cx, handle, mover);
+        let item = self.cx.table.item(handle, false);
+        self.views.tell_request(&self.cx, &self.movers, handle, None, RequestChange::Sent);
+        if items.is_empty() {
+            // For what it will have, as a rule.
+            items.reserve_exact(1 + self.movers.at(mover).room(kind.at()).min(15) as usize);
+        }
+        items.push(item);
+    }
+}

@@ -1,0 +1,267 @@
+//! Movers as dispatch sees them: the batch slots and tapes of each, and who is available for what.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Dispatch;
+use super::batches::Slot;
+use crate::hsm::action::KINDS;
+use crate::hsm::collections::NIL;
+use crate::hsm::context::Context;
+use crate::hsm::movers::{Mover, Movers};
+use crate::hsm::timers::Timer;
+
+/// What a mover has of batches and tapes.
+#[derive(Debug, Default)]
+pub struct Capacity {
+    pub slots: Vec<Slot>,
+    pub(super) tapes: Vec<u32>,
+    /// What it runs of each tag.
+    pub(super) tag_running: BTreeMap<u32, u32>,
+    listed: Availability,
+}
+
+impl Capacity {
+    pub fn running_of(&self, tag: u32) -> u32 {
+        self.tag_running.get(&tag).copied().unwrap_or(0)
+    }
+
+    pub fn is_available(&self) -> bool {
+        self.listed != Availability::default()
+    }
+}
+
+/// Where a mover stands in the crews; what was put there must be found again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+struct Availability {
+    connected: bool,
+    waiting: [Option<(u64, u64)>; 3],
+    free: Option<(u64, u64)>,
+}
+
+/// Movers by what they can do now. Keys are (load, since when or in which order, mover).
+#[derive(Debug, Default)]
+pub struct Crew {
+    /// How many are connected.
+    pub connected: u32,
+    /// Waiting for work, with room for that kind.
+    pub waiting: [BTreeSet<(u64, u64, u32)>; 3],
+    /// With a free batch slot, by the number of those taken.
+    pub free: BTreeSet<(u64, u64, u32)>,
+}
+
+impl Crew {
+    pub fn is_empty(&self) -> bool {
+        self.connected == 0 && self.waiting.iter().all(BTreeSet::is_empty) && self.free.is_empty()
+    }
+}
+
+/// All movers that are connected.
+#[derive(Debug, Default)]
+pub struct Crews {
+    /// Every mover.
+    pub everyone: Crew,
+    /// Those that serve all archives.
+    pub all: Crew,
+    /// Those that serve some, by archive id.
+    pub by_id: BTreeMap<u32, Crew>,
+}
+
+impl Crews {
+    /// How many connected movers serve this archive. Archive 0 is served by movers of all archives, and by everyone when
+    /// there is none: then the MDT knew only that we take any.
+    pub fn serving(&self, archive_id: u32) -> u32 {
+        if archive_id == 0 && self.all.connected == 0 {
+            return self.everyone.connected;
+        }
+        self.all.connected + self.by_id.get(&archive_id).map_or(0, |crew| crew.connected)
+    }
+
+    /// The crews whose members serve this archive.
+    pub(super) fn for_archive(&self, archive_id: u32) -> [Option<&Crew>; 2] {
+        if archive_id == 0 && self.all.connected == 0 {
+            return [Some(&self.everyone), None];
+        }
+        [Some(&self.all), self.by_id.get(&archive_id)]
+    }
+}
+
+impl Dispatch {
+    /// Whether a mover serves an archive now. Archive 0 is everybody's while nobody serves all.
+    pub fn serves_archive(&self, mover: &Mover, archive_id: u32) -> bool {
+        mover.serves(archive_id) || (archive_id == 0 && self.crews.all.connected == 0)
+    }
+
+    /// There is a new peer.
+    pub fn mover_added(&mut self, cx: &Context, mover: u32) {
+        *self.capacities.at_mut(mover) = Capacity { slots: self.new_slots(cx), ..Capacity::default() };
+    }
+
+    /// The mover of a host that has work; it is waited for if it is not known.
+    pub fn await_mover(&mut self, cx: &mut Context, movers: &mut Movers, host: u32) -> u32 {
+        if movers.host(host).mover == NIL {
+            let mover = movers.add_absent(cx, host);
+            self.mover_added(cx, mover);
+        }
+        movers.host(host).mover
+    }
+
+    /// Puts a mover where it belongs by what it serves and may be given.
+    pub fn place_mover(&mut self, cx: &mut Context, movers: &mut Movers, mover: u32) {
+        self.review_allowance(cx, movers, mover);
+        if movers.at(mover).is_present() {
+            self.give_up_slots(cx, movers, mover, true);
+            self.fill_slots(cx, movers, mover);
+        }
+    }
+
+    /// The same after a change, and lets it have what it may.
+    pub fn replace_mover(&mut self, cx: &mut Context, movers: &mut Movers, mover: u32) {
+        self.place_mover(cx, movers, mover);
+        self.review_tapes_of(mover);
+        self.wake_mover(mover);
+    }
+
+    pub fn replace_movers(&mut self, cx: &mut Context, movers: &mut Movers, changed: Vec<u32>) {
+        for mover in changed {
+            self.replace_mover(cx, movers, mover);
+        }
+    }
+
+    pub(super) fn review_allowance(&mut self, cx: &mut Context, movers: &mut Movers, mover: u32) {
+        movers.refresh_allowance(cx, mover);
+        self.review_if_exhausted(movers, mover);
+        self.refresh_mover(cx, movers, mover);
+    }
+
+    /// A mover that may be given nothing does not keep tapes from others.
+    pub(super) fn review_if_exhausted(&mut self, movers: &Movers, mover: u32) {
+        if movers.at(mover).allowance == Some(0) {
+            self.review_tapes_of(mover);
+        }
+    }
+
+    /// Its connection is gone.
+    pub fn mover_left(&mut self, cx: &mut Context, movers: &mut Movers, mover: u32) {
+        self.review_tapes_of(mover);
+        self.refresh_mover(cx, movers, mover);
+    }
+
+    /// It has been away for too long, and runs nothing. Returns whether requests still wait for it; else nothing refers to it any more.
+    pub fn mover_expired(&mut self, cx: &mut Context, movers: &mut Movers, mover: u32) -> bool {
+        let host = movers.at(mover).host;
+        let stays = self.shows_requests(host);
+        self.give_up_slots(cx, movers, mover, stays);
+        if stays {
+            if cx.config.locating.is_some() {
+                // Where its requests lie is asked again: others may be able to have them now.
+                self.reclassify_all(cx);
+            }
+            return true;
+        }
+        for slot in 0..self.capacities.at(mover).slots.len() {
+            cx.timers.clear(&Timer::Slot(mover, slot as u32));
+        }
+        self.drop_tapes(cx, movers, mover);
+        self.fresh_movers.remove(&mover);
+        self.later_movers.remove(&mover);
+        *self.capacities.at_mut(mover) = Capacity::default();
+        for set in self.sets.iter_mut().filter(|set| set.shown_at == host) {
+            set.shown_at = NIL;
+        }
+        false
+    }
+
+    /// Its rank among movers with a free slot.
+    pub(super) fn free_key(&self, movers: &Movers, mover: u32) -> (u64, u64) {
+        let used = self.capacities.at(mover).slots.iter().filter(|slot| !slot.is_free()).count();
+        (used as u64, u64::MAX - movers.at(mover).order)
+    }
+
+    /// Puts a mover where its state belongs in the crews.
+    pub fn refresh_mover(&mut self, cx: &mut Context, movers: &mut Movers, mover: u32) {
+        let entry = movers.at(mover);
+        let active = entry.is_present();
+        let mut new = Availability { connected: active, ..Availability::default() };
+        if active {
+            if let Some(since) = entry.waiting {
+                for kind in KINDS {
+                    let kind = kind.at();
+                    new.waiting[kind] = (entry.room(kind) > 0).then_some((entry.load(), since));
+                }
+            }
+            if self.has_free_slot(movers, mover) {
+                new.free = Some(self.free_key(movers, mover));
+            }
+        }
+        let old = self.capacities.at(mover).listed;
+        if old == new {
+            return;
+        }
+        let ids = &entry.archive_ids;
+        let change = |crew: &mut Crew| {
+            if old.connected != new.connected {
+                crew.connected = if new.connected { crew.connected + 1 } else { crew.connected - 1 };
+            }
+            for kind in 0..3 {
+                if old.waiting[kind] != new.waiting[kind] {
+                    if let Some((load, since)) = old.waiting[kind] {
+                        crew.waiting[kind].remove(&(load, since, mover));
+                    }
+                    if let Some((load, since)) = new.waiting[kind] {
+                        crew.waiting[kind].insert((load, since, mover));
+                    }
+                }
+            }
+            if old.free != new.free {
+                if let Some((used, order)) = old.free {
+                    crew.free.remove(&(used, order, mover));
+                }
+                if let Some((used, order)) = new.free {
+                    crew.free.insert((used, order, mover));
+                }
+            }
+        };
+        change(&mut self.crews.everyone);
+        let served_all = self.crews.all.connected > 0;
+        if ids.is_empty() {
+            change(&mut self.crews.all);
+        }
+        for &id in ids {
+            let crew = self.crews.by_id.entry(id).or_default();
+            change(crew);
+            if crew.is_empty() {
+                self.crews.by_id.remove(&id);
+            }
+        }
+        self.capacities.at_mut(mover).listed = new;
+        if served_all && self.crews.all.connected == 0 && self.global.by_id.contains_key(&0) {
+            // Requests without an archive id are everybody's now.
+            self.wake_everyone(movers);
+        }
+        if old.connected != new.connected {
+            movers.review_pauses_later();
+            self.count_in_sets(cx, movers, mover, new.connected);
+        }
+    }
+
+    fn count_in_sets(&mut self, cx: &mut Context, movers: &Movers, mover: u32, connected: bool) {
+        let host = movers.at(mover).host;
+        for set in self.hosts.at(host).sets.clone() {
+            let moved = cx.table.next_sequence();
+            let entry = &mut self.sets[set as usize];
+            if connected {
+                entry.connected += 1;
+                if entry.shown_at != NIL {
+                    entry.shown_at = NIL;
+                    entry.moved = moved;
+                }
+            } else {
+                entry.connected -= 1;
+                if entry.connected == 0 && entry.queued > 0 {
+                    entry.shown_at = host;
+                    entry.moved = moved;
+                }
+            }
+        }
+    }
+}

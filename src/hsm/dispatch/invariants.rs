@@ -1,0 +1,207 @@
+//! Invariants of the queues, checked over everything: for tests and simulations.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Dispatch;
+use super::queues::{ClassKey, Pool, Shelf};
+use super::tapes::PENDING;
+use crate::hsm::action::{KINDS, Kind};
+use crate::hsm::collections::NIL;
+use crate::hsm::context::Context;
+use crate::hsm::movers::Movers;
+use crate::hsm::table::{Place, State};
+
+impl Dispatch {
+    /// # Panics
+    /// When an invariant is broken.
+    pub fn check(&self, cx: &Context, movers: &Movers) {
+        self.check_classes(cx);
+        self.check_slots(cx, movers);
+        self.check_shelves(cx, movers);
+        self.check_shares(cx);
+        self.check_tapes(cx, movers);
+    }
+
+    fn check_shares(&self, cx: &Context) {
+        let mut queued: BTreeMap<(u32, usize), u32> = BTreeMap::new();
+        let mut restores: BTreeMap<u32, u32> = BTreeMap::new();
+        let mut groups: BTreeMap<ClassKey, u32> = BTreeMap::new();
+        for handle in cx.table.handles() {
+            let request = cx.table.at(handle);
+            let key = self.classes.at(request.class).key;
+            if key.is_plain() {
+                continue;
+            }
+            let waits = matches!(request.state, State::Queued | State::Parked);
+            if key.share != NIL {
+                *restores.entry(key.share).or_insert(0) += u32::from(request.kind == Kind::Restore);
+                *queued.entry((key.share, key.lane.at())).or_insert(0) += u32::from(waits);
+            }
+            if key.tape != NIL {
+                continue;
+            }
+            *groups.entry(key.plain()).or_insert(0) += u32::from(waits);
+        }
+        groups.retain(|_, waiting| *waiting > 0);
+        for (key, waiting) in &groups {
+            assert_eq!(self.groups.get(key).map(|group| group.queued), Some(*waiting), "work of a group");
+        }
+        let filled = self.groups.values().filter(|group| group.queued > 0).count();
+        assert_eq!(groups.len(), filled, "a group has work");
+        assert!(self.groups.values().all(|group| !group.is_empty()), "empty groups are gone");
+        self.shares.check(&queued, &restores);
+    }
+
+    /// A tape has what is queued for it, is with one mover at most, and never with one that is away and idle.
+    fn check_tapes(&self, cx: &Context, movers: &Movers) {
+        let mut queued: BTreeMap<u32, usize> = BTreeMap::new();
+        let mut running: BTreeMap<u32, u32> = BTreeMap::new();
+        for handle in cx.table.handles() {
+            let request = cx.table.at(handle);
+            let tape = self.classes.at(request.class).key.tape;
+            if tape != NIL && tape != PENDING {
+                *queued.entry(tape).or_insert(0) += usize::from(request.state == State::Queued);
+                *running.entry(tape).or_insert(0) += u32::from(request.state == State::Running);
+            }
+        }
+        let mut mounted: BTreeMap<u32, u32> = BTreeMap::new();
+        for mover in movers.everyone() {
+            for &tape in &self.capacities.at(mover).tapes {
+                assert_eq!(mounted.insert(tape, mover), None, "a tape is with one mover");
+            }
+        }
+        self.tapes.check(&queued, &running, &mounted);
+    }
+
+    fn check_classes(&self, cx: &Context) {
+        let mut queued = BTreeSet::new();
+        let mut counted: BTreeMap<u32, (u32, u32)> = BTreeMap::new();
+        for handle in cx.table.handles() {
+            let request = cx.table.at(handle);
+            let (refs, running) = counted.entry(request.class).or_default();
+            *refs += 1;
+            *running += u32::from(request.state == State::Running);
+        }
+        for id in self.classes.ids() {
+            let class = self.classes.at(id);
+            assert_eq!(self.classes.find(&class.key), Some(id));
+            let references = counted.get(&id).copied().unwrap_or_default();
+            assert_eq!((class.refs, class.running), references, "references to a class");
+            let due = class.standing.map(|standing| standing.due);
+            let head = (class.list.head != NIL).then(|| cx.table.due(class.list.head));
+            if class.key.tape == NIL {
+                assert_eq!(due, head, "a class lies where its first request is due");
+            } else {
+                assert!(due.is_none() || due >= head, "nothing on a tape is due too early");
+                let offered = head.is_some() && self.tapes.is_offered(class.key.tape);
+                assert_eq!(due.is_some(), offered, "a class is offered while its tape may be had");
+            }
+            assert_eq!(class.listed, head.is_some(), "a class with requests is listed");
+            let turn = self.shares.turn(class.key.share, class.key.lane);
+            assert!(class.standing.is_none_or(|standing| standing.turn <= turn), "turns go on only");
+            cx.table.walk(class.list, |handle| {
+                let request = cx.table.at(handle);
+                assert_eq!((request.state, request.class), (State::Queued, id));
+                queued.insert(handle);
+            });
+        }
+        for handle in cx.table.handles() {
+            let request = cx.table.at(handle);
+            assert_eq!(request.state == State::Queued, queued.contains(&handle));
+            assert_eq!(
+                self.key_of(cx, handle).pair(),
+                (request.kind, cx.table.archive_id(handle), cx.table.flags(handle))
+            );
+            self.check_limits(cx, handle);
+        }
+    }
+
+    fn check_slots(&self, cx: &Context, movers: &Movers) {
+        let mut counted: BTreeMap<u32, (u64, u64)> = BTreeMap::new();
+        for handle in cx.table.handles() {
+            let request = cx.table.at(handle);
+            let (queued, running) = counted.entry(self.classes.at(request.class).key.tag).or_default();
+            match request.state {
+                State::Queued | State::Parked => *queued += 1,
+                State::Running => *running += 1,
+                _ => {}
+            }
+        }
+        for tag in self.tags.ids() {
+            let entry = self.tags.at(tag);
+            let work = counted.get(&tag).copied().unwrap_or_default();
+            assert_eq!(work, (entry.queued, entry.running), "work of a tag");
+            assert_eq!(entry.waiting.is_some(), entry.wants_slot(), "a tag waits when it wants a slot");
+            assert!(entry.spread || entry.slots.len() <= 1, "a tag has one slot");
+            for (&mover, &slot) in &entry.slots {
+                assert_eq!(self.capacities.at(mover).slots[slot as usize].tag, tag);
+            }
+        }
+        for mover in movers.everyone() {
+            let entry = movers.at(mover);
+            let mut tags: BTreeMap<u32, u32> = BTreeMap::new();
+            for handle in cx.table.list_from(entry.active.head) {
+                *tags.entry(self.key_of(cx, handle).tag).or_insert(0) += 1;
+            }
+            tags.remove(&NIL);
+            assert_eq!(tags, self.capacities.at(mover).tag_running, "tags running on {}", entry.id);
+            for (number, slot) in self.capacities.at(mover).slots.iter().enumerate() {
+                if slot.tag != NIL {
+                    assert_eq!(self.tags.at(slot.tag).slots.get(&mover), Some(&(number as u32)));
+                }
+                let active = entry.is_present() && !movers.is_barred(mover);
+                let free = slot.is_free() && active;
+                if free && self.crews.everyone.connected < 32 {
+                    let idle = self.tags.ids().find(|&tag| {
+                        let tag = self.tags.at(tag);
+                        let serves = self.batches_for(movers, mover, tag.key.archive_id);
+                        let fits = tag.key.place == Place::Any
+                            || self.hosts_at(&tag.key.place).contains(&entry.host);
+                        tag.waiting.is_some() && serves && fits && !tag.slots.contains_key(&mover)
+                    });
+                    assert_eq!(idle, None, "a slot of {} is free while a tag waits for it", entry.id);
+                }
+            }
+        }
+    }
+
+    fn check_shelves(&self, cx: &Context, movers: &Movers) {
+        let shelf = |shelf: &Shelf| {
+            for lane in shelf.lanes.iter().chain(&shelf.tapes) {
+                for &(standing, class) in &lane.by_turn {
+                    assert_eq!(self.classes.at(class).standing, Some(standing), "a class lies on its shelf");
+                }
+            }
+            for kind in KINDS {
+                let parked = &shelf.parked[kind.at()];
+                assert_eq!(parked.by_cost.len(), parked.by_time.len());
+                for &(_, _, handle) in &parked.by_cost {
+                    assert_eq!(cx.table.at(handle).state, State::Parked);
+                }
+            }
+        };
+        let pool = |pool: &Pool| {
+            shelf(&pool.all);
+            for other in pool.by_id.values() {
+                assert!(!other.is_empty(), "empty shelves are taken down");
+                shelf(other);
+            }
+            let lanes =
+                |shelf: &Shelf, at: usize| shelf.lanes[at].by_turn.len() + shelf.tapes[at].by_turn.len();
+            for at in 0..pool.all.lanes.len() {
+                let some: usize = pool.by_id.values().map(|other| lanes(other, at)).sum();
+                assert_eq!(some, lanes(&pool.all, at), "every class lies on both of its shelves");
+            }
+        };
+        pool(&self.global);
+        for set in &self.sets {
+            pool(&set.pool);
+        }
+        for mover in movers.everyone() {
+            let host = movers.at(mover).host;
+            if host != NIL {
+                pool(&self.hosts.at(host).pool);
+            }
+        }
+    }
+}

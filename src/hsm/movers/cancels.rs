@@ -1,0 +1,90 @@
+//! Cancels on their way to the movers that run their victims.
+
+use std::collections::VecDeque;
+
+use super::Movers;
+use crate::hsm::action::ActionItem;
+use crate::hsm::context::Context;
+use crate::hsm::table::{CANCELLING, Handle, ITEM_BYTES};
+
+/// A cancel for a running request.
+#[derive(Debug)]
+pub struct Cancel {
+    /// As the mover is to see it.
+    pub item: ActionItem,
+    pub sent: bool,
+    /// No user has asked the MDT for it.
+    pub by_operator: bool,
+}
+
+impl Movers {
+    /// A running request has a cancel from now on, which goes to its mover ahead of everything else.
+    pub fn cancel(&mut self, cx: &mut Context, handle: Handle, mut item: ActionItem, by_operator: bool) {
+        item.timestamp = cx.next_timestamp();
+        cx.table.set(handle, CANCELLING, true);
+        self.cancels.insert(handle, Cancel { item, sent: false, by_operator });
+        cx.counts.pending_cancel += 1;
+        self.entries.at_mut(cx.table.at(handle).owner).cancels.push_back(handle);
+    }
+
+    pub fn cancel_of(&self, handle: Handle) -> Option<&Cancel> {
+        self.cancels.get(&handle)
+    }
+
+    /// A mover came back and still runs a request whose cancel it was sent: it is sent again.
+    pub(super) fn resend_cancel(&mut self, cx: &mut Context, handle: Handle, mover: u32) {
+        if let Some(cancel) = self.cancels.get_mut(&handle)
+            && cancel.sent
+        {
+            cancel.sent = false;
+            cx.counts.pending_cancel += 1;
+            self.entries.at_mut(mover).cancels.push_back(handle);
+        }
+    }
+
+    /// Forgets the cancel of a running request, if there is one. Returns it.
+    pub fn drop_cancel(&mut self, cx: &mut Context, handle: Handle) -> Option<Cancel> {
+        let cancel = self.cancels.remove(&handle)?;
+        let owner = cx.table.at(handle).owner;
+        cx.table.set(handle, CANCELLING, false);
+        if !cancel.sent {
+            cx.counts.pending_cancel -= 1;
+            self.entries.at_mut(owner).cancels.retain(|&other| other != handle);
+        }
+        Some(cancel)
+    }
+
+    /// Cancels for one answer: of one archive id and flags, as many as fit into the buffer.
+    pub fn draft_cancels(&mut self, cx: &mut Context, mover: u32, max_bytes: u64) -> Vec<ActionItem> {
+        let (mut items, mut used): (Vec<ActionItem>, u64) = (Vec::new(), 0);
+        let mut waiting = std::mem::take(&mut self.entries.at_mut(mover).cancels);
+        let mut others = VecDeque::new();
+        while let Some(handle) = waiting.pop_front() {
+            let Some(cancel) = self.cancels.get_mut(&handle) else {
+                continue;
+            };
+            let pair = (cancel.item.archive_id, cancel.item.flags);
+            if items.first().is_some_and(|first| (first.archive_id, first.flags) != pair) {
+                others.push_back(handle);
+                continue;
+            }
+            let mut item = cancel.item.clone();
+            if ITEM_BYTES + item.data.len() as u64 > max_bytes {
+                // The mover needs the cookie and the file, not the data.
+                item.data = Box::default();
+            }
+            let bytes = ITEM_BYTES + item.data.len() as u64;
+            if used + bytes > max_bytes {
+                others.push_back(handle);
+                break;
+            }
+            cancel.sent = true;
+            cx.counts.pending_cancel -= 1;
+            used += bytes;
+            items.push(item);
+        }
+        others.append(&mut waiting);
+        self.entries.at_mut(mover).cancels = others;
+        items
+    }
+}

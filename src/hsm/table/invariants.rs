@@ -1,0 +1,81 @@
+//! Invariants of the table, checked over everything: for tests and simulations.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Table;
+use super::request::{CLAIMED, Handle, RELEASED, State};
+use super::slab::List;
+use crate::hsm::action::Kind;
+use crate::hsm::collections::NIL;
+
+impl Table {
+    /// # Panics
+    /// When an invariant is broken.
+    pub fn check(&self) {
+        let mut settling = BTreeSet::new();
+        self.walk(self.settling, |handle| {
+            settling.insert(handle);
+        });
+        for handle in self.handles() {
+            let request = self.at(handle);
+            assert_eq!(self.find(request.key()), Some(handle), "{} is found", request.key());
+            assert_eq!(request.state == State::Settling, settling.contains(&handle));
+            let wait = (request.fid, request.class, request.timestamp, handle);
+            assert_eq!(request.state == State::Held, self.held.contains(&wait));
+        }
+        self.check_files();
+    }
+
+    /// All requests.
+    pub fn handles(&self) -> impl Iterator<Item = Handle> + '_ {
+        (0..self.slab.capacity()).filter(|&handle| self.at(handle).state != State::Free)
+    }
+
+    /// Goes along a list and checks its links.
+    pub fn walk(&self, list: List, mut see: impl FnMut(Handle)) {
+        let (mut at, mut before, mut len) = (list.head, NIL, 0);
+        while at != NIL {
+            assert_eq!(self.at(at).prev, before, "list is linked both ways");
+            see(at);
+            len += 1;
+            before = at;
+            at = self.at(at).next;
+        }
+        assert_eq!((before, len), (list.tail, list.len), "list knows its end and length");
+    }
+
+    fn check_files(&self) {
+        let mut busy: BTreeMap<_, Vec<Handle>> = BTreeMap::new();
+        for handle in self.handles() {
+            let request = self.at(handle);
+            if request.state == State::Running {
+                busy.entry(request.fid).or_default().push(handle);
+            }
+            if request.has(RELEASED) {
+                assert_eq!(self.released.get(&(request.fid, request.class)), Some(&handle));
+            }
+        }
+        assert_eq!(busy.len(), self.busy.len());
+        for (fid, running) in busy {
+            let mut known = self.busy.get(&fid).map(|known| known.to_vec()).unwrap_or_default();
+            known.sort_unstable();
+            assert_eq!(known, running, "what runs for {fid}");
+            // What a mover brought was not dispatched by us.
+            let chosen: Vec<Kind> = running
+                .iter()
+                .map(|&handle| self.at(handle))
+                .filter(|request| !request.has(CLAIMED))
+                .map(|request| request.kind)
+                .collect();
+            let others = chosen.iter().filter(|&&kind| kind != Kind::Archive).count();
+            let archives = chosen.len() - others;
+            assert!(others <= 1 && archives <= 1, "one running request for {fid}: {chosen:?}");
+            assert!(!(archives == 1 && chosen.contains(&Kind::Remove)), "no remove beside an archive: {fid}");
+        }
+        for &(fid, class, _, handle) in &self.held {
+            let kind = self.at(handle).kind;
+            let waits = self.is_kept_by_file(fid, kind) || self.released.contains_key(&(fid, class));
+            assert!(waits, "{} is held for nothing", self.at(handle).key());
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! The memory of requests, and the lists that run through it.
+
+use lustreapi_sys::Fid;
+
+use super::request::{Handle, Request, State};
+use crate::hsm::action::Kind;
+use crate::hsm::collections::NIL;
+use crate::time::Mono;
+
+const CHUNK_BITS: u32 = 12;
+
+const CHUNK: usize = 1 << CHUNK_BITS;
+
+/// A list through [`Request::next`] and [`Request::prev`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct List {
+    pub head: Handle,
+    pub tail: Handle,
+    pub len: u32,
+}
+
+impl Default for List {
+    fn default() -> Self {
+        Self::EMPTY
+    }
+}
+
+impl List {
+    pub const EMPTY: List = List { head: NIL, tail: NIL, len: 0 };
+
+    pub fn is_empty(&self) -> bool {
+        self.head == NIL
+    }
+}
+
+/// The slab.
+#[derive(Debug, Default)]
+pub struct RequestSlab {
+    /// Of a length that the compiler knows: requests are looked at some seventy times in their life.
+    chunks: Vec<Box<[Request; CHUNK]>>,
+    free: Handle,
+    live: u64,
+}
+
+impl RequestSlab {
+    pub fn at(&self, handle: Handle) -> &Request {
+        &self.chunks[(handle >> CHUNK_BITS) as usize][handle as usize & (CHUNK - 1)]
+    }
+
+    pub fn at_mut(&mut self, handle: Handle) -> &mut Request {
+        &mut self.chunks[(handle >> CHUNK_BITS) as usize][handle as usize & (CHUNK - 1)]
+    }
+
+    pub fn len(&self) -> u64 {
+        self.live
+    }
+
+    /// Handles below this were given out at some time.
+    pub fn capacity(&self) -> u32 {
+        u32::try_from(self.chunks.len() << CHUNK_BITS).unwrap_or(u32::MAX)
+    }
+
+    pub(super) fn allocate(&mut self) -> Handle {
+        if self.live == 0 && self.chunks.is_empty() {
+            self.free = NIL;
+        }
+        if self.free == NIL {
+            let base = self.capacity();
+            let last = base + CHUNK as u32;
+            assert!(last < NIL, "more than 4 billion requests");
+            let chunk: Vec<Request> = (base..last)
+                .map(|handle| Request {
+                    cookie: 0,
+                    fid: Fid::default(),
+                    timestamp: 0,
+                    queued: Mono(0),
+                    linked: 0,
+                    class: NIL,
+                    next: if handle + 1 == last { NIL } else { handle + 1 },
+                    prev: NIL,
+                    waited_ms: 0,
+                    data: NIL,
+                    owner: NIL,
+                    generation: 0,
+                    state: State::Free,
+                    kind: Kind::Archive,
+                    bits: 0,
+                })
+                .collect();
+            let Ok(chunk) = chunk.try_into() else { unreachable!("it has as many as were put into it") };
+            self.chunks.push(chunk);
+            self.free = base;
+        }
+        let handle = self.free;
+        self.free = self.at(handle).next;
+        self.live += 1;
+        handle
+    }
+
+    pub(super) fn release(&mut self, handle: Handle) {
+        let next = self.free;
+        let request = self.at_mut(handle);
+        request.generation = request.generation.wrapping_add(1);
+        request.state = State::Free;
+        request.bits = 0;
+        request.next = next;
+        self.free = handle;
+        self.live -= 1;
+    }
+
+    /// Puts an entry before another one of the list, `NIL` for the end.
+    pub(super) fn insert_before(&mut self, list: &mut List, at: Handle, handle: Handle) {
+        let prev = if at == NIL { list.tail } else { self.at(at).prev };
+        let request = self.at_mut(handle);
+        request.prev = prev;
+        request.next = at;
+        match prev {
+            NIL => list.head = handle,
+            prev => self.at_mut(prev).next = handle,
+        }
+        match at {
+            NIL => list.tail = handle,
+            at => self.at_mut(at).prev = handle,
+        }
+        list.len += 1;
+    }
+
+    pub fn unlink(&mut self, list: &mut List, handle: Handle) {
+        let (prev, next) = {
+            let request = self.at(handle);
+            (request.prev, request.next)
+        };
+        match prev {
+            NIL => list.head = next,
+            prev => self.at_mut(prev).next = next,
+        }
+        match next {
+            NIL => list.tail = prev,
+            next => self.at_mut(next).prev = prev,
+        }
+        list.len -= 1;
+    }
+}
