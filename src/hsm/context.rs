@@ -79,7 +79,7 @@ impl Context {
     }
 
     /// Notes a timestamp of an earlier run.
-    pub fn note_timestamp(&mut self, timestamp: i64) {
+    pub fn recovered_timestamp(&mut self, timestamp: i64) {
         // One from a clock that was far ahead must not stop time.
         const DAY: i64 = 86_400_000_000_000;
         let latest = self.now.wall.0.saturating_add(DAY);

@@ -70,7 +70,7 @@ pub enum StoreOp {
         /// Which request.
         key: RequestKey,
     },
-    /// A small fact that is no request and must survive a restart: a mover that is drained, a dead letter.
+    /// A small fact that is no request and must survive a restart: a mover that is drained, a failed request.
     Note {
         /// What it is about: `kind/name`, as `drain/mover0`.
         name: String,

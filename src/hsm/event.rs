@@ -63,7 +63,7 @@ pub enum Event {
         /// store does not order assignments), so that they are held back for the settling time.
         suspect: bool,
     },
-    /// Notes that a store held, by name; after all [`Event::Recovered`], before anything else.
+    /// Records that a store held, by name; after all [`Event::Recovered`], before anything else.
     RecoveredNotes(Vec<(String, String)>),
     /// The store was read, after [`super::Coordinator::read_store_first`].
     RecoveryEnded,

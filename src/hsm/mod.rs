@@ -41,7 +41,7 @@ pub use action::{Action, ActionItem, RequestKey};
 pub use config::HsmConfig;
 pub use coordinator::{Coordinator, SETTLING};
 pub use counters::Counters;
-pub use dispatch::Stranded;
+pub use dispatch::{NoEligibleMover, NoEligibleMover as Stranded};
 pub use effect::{Effect, Effects, StatusCursor};
 pub use event::{ConnId, Event};
 pub use lookup::{Attributes, Located, Location, Sought, Wanted};

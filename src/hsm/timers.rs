@@ -16,21 +16,21 @@ pub(super) enum Timer {
     /// Progress reports and the removal of old reporting files.
     Report,
     /// An end that the MDT could not take is tried again.
-    Ending,
+    PendingEnd,
     /// The MDT is asked again about requests that wait for its word.
-    Vetting,
+    Checks,
     /// An MDT is asked to take restores again that were bound to a mover.
     Bound,
     /// Requests are kept alive.
     KeepAlive,
     /// Requests that the MDT may have forgotten are looked at.
-    Doubt,
+    LostRequest,
     /// Work that no mover can take is looked for.
-    Stranded,
+    NoEligibleMover,
     /// The MDT is asked again for requests that failed.
     Retry,
     /// A mover's allowance changes by time.
-    Duty,
+    Policy,
     /// Limits of hints and users are looked at.
     Limits,
     /// Archives that took nothing are tried again.

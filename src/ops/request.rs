@@ -6,6 +6,7 @@ use super::text::{Cookie, Data, FidText};
 use crate::hsm::reason::Reason as CoreReason;
 use crate::hsm::time::Wall;
 use crate::hsm::views;
+pub use crate::hsm::views::Position;
 
 /// A request.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -76,18 +77,6 @@ impl Reason {
     }
 }
 
-/// A place in a queue.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Position {
-    /// Requests of the same queue that are before it.
-    pub ahead: u64,
-    /// Requests in that queue.
-    pub of: u64,
-    /// Whether `ahead` was counted, not estimated.
-    pub exact: bool,
-}
-
 /// An attempt that failed.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -143,7 +132,7 @@ impl Explanation {
     pub fn new(of: &views::Explanation, now: Wall) -> Self {
         Self {
             request: Request::new(&of.request, now),
-            position: of.position.map(|at| Position { ahead: at.ahead, of: at.of, exact: at.exact }),
+            position: of.position,
             tag: of.tag.as_deref().map(Data::from),
             reasons: of.reasons.iter().map(|reason| Reason::new(reason, now)).collect(),
             cancel: match of.cancel {

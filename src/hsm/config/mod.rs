@@ -11,8 +11,8 @@ mod tapes;
 
 pub use super::bucket::Rate;
 pub use limits::{Limit, Limits};
-pub(super) use priorities::{ALL_LANES, LANES};
-pub use priorities::{Lane, Priorities, ShareBy};
+pub(super) use priorities::{ALL_PRIORITIES, PRIORITIES};
+pub use priorities::{Priorities, Priority, Priority as Lane, ShareBy};
 pub use tapes::{HostRule, Locating, TapeRules};
 
 /// Configuration of the coordinator's core, already checked.
@@ -41,7 +41,7 @@ pub struct HsmConfig {
     pub settle: Duration,
     /// `priorities on`; `None` makes all restores alike.
     pub priorities: Option<Priorities>,
-    /// `fair_share`: within a lane whose requests take turns.
+    /// `fair_share`: within a priority class whose requests take turns.
     pub fair_share: Option<ShareBy>,
     /// `share_weight NAME N`: turns of a share for each turn of one that is not named.
     pub share_weights: BTreeMap<String, u32>,

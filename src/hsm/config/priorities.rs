@@ -7,7 +7,7 @@ use crate::hsm::action::Kind;
 /// How urgent a request is, the most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
-pub enum Lane {
+pub enum Priority {
     /// A restore for which a process is blocked: `HSM_REQ_BLOCKING` in `hal_flags` (Lustre 2.17).
     Blocked,
     /// Any other restore.
@@ -20,15 +20,15 @@ pub enum Lane {
     Archive,
 }
 
-/// How many lanes there are.
-pub(crate) const LANES: usize = 5;
+/// How many priority classes there are.
+pub(crate) const PRIORITIES: usize = 5;
 
-/// All lanes, the most urgent first.
-pub(crate) const ALL_LANES: [Lane; LANES] =
-    [Lane::Blocked, Lane::Restore, Lane::Bulk, Lane::Remove, Lane::Archive];
+/// All priority classes, the most urgent first.
+pub(crate) const ALL_PRIORITIES: [Priority; PRIORITIES] =
+    [Priority::Blocked, Priority::Restore, Priority::Bulk, Priority::Remove, Priority::Archive];
 
-impl Lane {
-    /// The lane of requests of which nothing more is known.
+impl Priority {
+    /// The priority class of requests of which nothing more is known.
     pub(crate) fn of(kind: Kind) -> Self {
         match kind {
             Kind::Restore => Self::Restore,
@@ -37,23 +37,23 @@ impl Lane {
         }
     }
 
-    /// The lanes of requests of one kind.
+    /// The priority classes of requests of one kind.
     pub(crate) fn all_of(kind: Kind) -> impl Iterator<Item = Self> {
-        let lanes: &[Self] = match kind {
+        let by_priority: &[Self] = match kind {
             Kind::Restore => &[Self::Blocked, Self::Restore, Self::Bulk],
             Kind::Remove => &[Self::Remove],
             Kind::Archive => &[Self::Archive],
         };
-        lanes.iter().copied()
+        by_priority.iter().copied()
     }
 
     pub(crate) fn at(self) -> usize {
         self as usize
     }
 
-    /// The lane of this name in the configuration.
+    /// The priority class of this name in the configuration.
     pub fn from_name(name: &str) -> Option<Self> {
-        ALL_LANES.into_iter().find(|lane| lane.name() == name)
+        ALL_PRIORITIES.into_iter().find(|priority| priority.name() == name)
     }
 
     /// Its name in the configuration.
@@ -82,8 +82,8 @@ pub struct Priorities {
     pub bulk_restores: u32,
     /// A restore with this hint is one of many (`bulk_hint NAME=VALUE`).
     pub bulk_hint: Option<String>,
-    /// Requests of a hundred that a lane gets at least while it has any (`priority_weight`).
-    pub weights: [u32; LANES],
+    /// Requests of a hundred that a priority class gets at least while it has any (`priority_weight`).
+    pub weights: [u32; PRIORITIES],
 }
 
 impl Default for Priorities {
@@ -94,7 +94,7 @@ impl Default for Priorities {
             blocked_without_data: false,
             bulk_restores: 0,
             bulk_hint: None,
-            weights: [0; LANES],
+            weights: [0; PRIORITIES],
         }
     }
 }

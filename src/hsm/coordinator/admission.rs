@@ -132,8 +132,8 @@ impl Coordinator {
         let request = self.cx.table.at(handle);
         // Not to be found at the head of its queue by each mover in turn.
         if self.cx.table.is_kept_by_file(request.fid, request.kind) {
-            self.hold(handle);
-        } else if !self.mdt.vet_removed(&mut self.cx, handle, effects)
+            self.wait_for_file(handle);
+        } else if !self.mdt.check_if_copy_gone(&mut self.cx, handle, effects)
             && !self.dispatch.joins_limited(&mut self.cx, handle)
         {
             self.dispatch.enqueue(&mut self.cx, &mut self.movers, handle, false);
@@ -169,7 +169,7 @@ impl Coordinator {
             return Some(Admitted::Known(handle));
         }
         if key.fid.seq == u64::MAX {
-            // Stores keep notes under such FIDs.
+            // Stores keep records under such FIDs.
             tracing::error!(%key, "no MDT gives out such a FID: refused");
             return None;
         }
@@ -185,7 +185,7 @@ impl Coordinator {
         } else {
             self.store(handle, item, effects);
         }
-        self.views.tell_request(&self.cx, &self.movers, handle, None, RequestChange::Admitted);
+        self.views.request_changed(&self.cx, &self.movers, handle, None, RequestChange::Admitted);
         Some(Admitted::New(handle))
     }
 
@@ -196,7 +196,7 @@ impl Coordinator {
         let handle = self.cx.table.add(item, kind, self.queued_at(item.timestamp), class, data);
         self.dispatch.admitted(&mut self.cx, handle);
         self.mdt.admitted(&mut self.cx, handle);
-        self.views.note_new(&mut self.cx, handle);
+        self.views.admitted(&mut self.cx, handle);
         self.cx.counts.admitted += 1;
         self.cx.counts.pending[kind.at()] += 1;
         handle

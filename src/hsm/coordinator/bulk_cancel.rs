@@ -8,7 +8,7 @@ use crate::hsm::selection::Select;
 use crate::hsm::table::{CANCELLING, Cursor, Handle, State};
 
 /// How many cancels may go on at the same time, and examples that one may show.
-const MOST_SWEEPS: usize = 16;
+const MOST_CANCELS: usize = 16;
 const MOST_EXAMPLES: usize = 1000;
 
 /// Requests looked at count for that many of a slice's steps that change something.
@@ -16,7 +16,7 @@ const LOOKS: usize = 8;
 
 /// A cancel that goes on.
 #[derive(Debug)]
-pub(super) struct Sweep {
+pub(super) struct BulkCancel {
     select: Select,
     examples: usize,
     /// What came later is not meant.
@@ -27,7 +27,7 @@ pub(super) struct Sweep {
 
 impl Coordinator {
     /// Begins a cancel. The answer follows, at once or later.
-    pub(super) fn start_sweep(
+    pub(super) fn start_bulk_cancel(
         &mut self,
         ask: AskId,
         select: Select,
@@ -43,54 +43,54 @@ impl Coordinator {
                 "whose files requests are about is not known here".to_owned(),
             ));
         }
-        if self.sweeps.len() >= MOST_SWEEPS {
-            let text = format!("{MOST_SWEEPS} cancels are going on already: wait for one to end");
+        if self.bulk_cancels.len() >= MOST_CANCELS {
+            let text = format!("{MOST_CANCELS} cancels are going on already: wait for one to end");
             return Some(OperatorReply::Refused(text));
         }
-        let mut sweep = Sweep {
+        let mut cancel = BulkCancel {
             examples: examples.min(MOST_EXAMPLES),
             up_to: self.cx.last_timestamp(),
             at: Cursor::default(),
             report: CancelReport { preview, ..CancelReport::default() },
             select,
         };
-        if sweep.select.fids.is_empty() {
-            self.sweeps.insert(ask, sweep);
+        if cancel.select.fids.is_empty() {
+            self.bulk_cancels.insert(ask, cancel);
             self.cx.slice_later();
             return None;
         }
         // Files are found without a walk.
-        let mut fids = sweep.select.fids.clone();
+        let mut fids = cancel.select.fids.clone();
         fids.sort_unstable();
         fids.dedup();
         for fid in fids {
             for handle in self.cx.table.of_file(fid, usize::MAX) {
-                self.sweep_one(handle, &mut sweep, effects);
+                self.cancel_if_selected(handle, &mut cancel, effects);
             }
         }
-        sweep.report.progress = 1000;
-        Some(OperatorReply::Cancel(sweep.report))
+        cancel.report.progress = 1000;
+        Some(OperatorReply::Cancel(cancel.report))
     }
 
     /// Goes on with the cancels of operators.
-    pub(super) fn sweep_slice(&mut self, left: &mut usize, effects: &mut Effects) {
+    pub(super) fn bulk_cancel_slice(&mut self, left: &mut usize, effects: &mut Effects) {
         while *left > 0 {
-            let Some((ask, mut sweep)) = self.sweeps.pop_first() else {
+            let Some((ask, mut cancel)) = self.bulk_cancels.pop_first() else {
                 return;
             };
             let mut looks = *left * LOOKS;
-            while let Some(handle) = sweep.at.next(&self.cx.table, &mut looks) {
-                self.sweep_one(handle, &mut sweep, effects);
+            while let Some(handle) = cancel.at.next(&self.cx.table, &mut looks) {
+                self.cancel_if_selected(handle, &mut cancel, effects);
             }
             *left = looks / LOOKS;
-            if sweep.at.rest(&self.cx.table).is_some() {
-                sweep.report.progress =
-                    (u64::from(sweep.at.0) * 1000 / u64::from(self.cx.table.capacity())) as u32;
-                self.sweeps.insert(ask, sweep);
+            if cancel.at.rest(&self.cx.table).is_some() {
+                cancel.report.progress =
+                    (u64::from(cancel.at.0) * 1000 / u64::from(self.cx.table.capacity())) as u32;
+                self.bulk_cancels.insert(ask, cancel);
                 continue;
             }
-            sweep.report.progress = 1000;
-            let report = &sweep.report;
+            cancel.report.progress = 1000;
+            let report = &cancel.report;
             tracing::info!(
                 selected = report.selected,
                 waiting = report.waiting,
@@ -98,19 +98,19 @@ impl Coordinator {
                 preview = report.preview,
                 "an operator's cancel is through"
             );
-            effects.visible.push(Effect::Operator { ask, reply: OperatorReply::Cancel(sweep.report) });
+            effects.visible.push(Effect::Operator { ask, reply: OperatorReply::Cancel(cancel.report) });
         }
     }
 
-    fn sweep_one(&mut self, handle: Handle, sweep: &mut Sweep, effects: &mut Effects) {
+    fn cancel_if_selected(&mut self, handle: Handle, cancel: &mut BulkCancel, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
-        if request.timestamp > sweep.up_to || !self.inspect().selected(handle, &sweep.select) {
+        if request.timestamp > cancel.up_to || !self.inspect().selected(handle, &cancel.select) {
             return;
         }
         let running = request.state == State::Running;
-        let report = &mut sweep.report;
+        let report = &mut cancel.report;
         report.selected += 1;
-        if report.examples.len() < sweep.examples {
+        if report.examples.len() < cancel.examples {
             report.examples.push(self.inspect().request_view(handle));
         }
         if running {
@@ -156,6 +156,6 @@ impl Coordinator {
 
     /// Cancels that are going on, and how far they are.
     pub fn orders(&self) -> Vec<(AskId, CancelReport)> {
-        self.sweeps.iter().map(|(&ask, sweep)| (ask, sweep.report.clone())).collect()
+        self.bulk_cancels.iter().map(|(&ask, cancel)| (ask, cancel.report.clone())).collect()
     }
 }

@@ -52,7 +52,7 @@ impl Coordinator {
         by_operator: bool,
         effects: &mut Effects,
     ) {
-        if self.mdt.is_removed(&self.cx, handle) {
+        if self.mdt.is_copy_gone(&self.cx, handle) {
             tracing::info!(key = %item.key(), "the cancel comes too late: the copy is gone");
             return;
         }
@@ -64,11 +64,11 @@ impl Coordinator {
     /// A loose request has ended by a cancel.
     fn end_loose(&mut self, handle: Handle, item: ActionItem, errno: i32, effects: &mut Effects) {
         let fid = self.cx.table.at(handle).fid;
-        self.views.note_fate(handle, Outcome::Cancelled, ECANCELED);
-        self.mdt.note_settled(self.cx.table.target(handle), effects);
+        self.views.set_outcome(handle, Outcome::Cancelled, ECANCELED);
+        self.mdt.clear_failure(self.cx.table.target(handle), effects);
         self.mdt.end_cancelled(&self.cx, item, errno, effects);
         self.forget(handle, effects);
-        self.dispatch.release_held(&mut self.cx, &mut self.movers, fid);
+        self.dispatch.release_file(&mut self.cx, &mut self.movers, fid);
     }
 
     /// A running request with a cancel has lost its mover: nobody else gets it.

@@ -38,7 +38,7 @@ impl Coordinator {
             Decision::Requeue(handle) => {
                 self.unqueue(handle);
                 self.queue_again(handle, true, effects);
-                self.mdt.arm_doubts(&mut self.cx);
+                self.mdt.arm_lost(&mut self.cx);
             }
             Decision::RunAgain(handle) => {
                 self.unqueue(handle);
@@ -47,12 +47,12 @@ impl Coordinator {
                 self.unassign(handle, effects);
                 self.queue_again(handle, false, effects);
             }
-            Decision::LookInto(handle, doubt) => {
+            Decision::LookInto(handle, lost) => {
                 let fid = self.cx.table.at(handle).fid;
                 self.withdraw(handle);
-                self.mdt.doubt(&mut self.cx, handle, doubt);
+                self.mdt.look_into(&mut self.cx, handle, lost);
                 if self.cx.table.clear_released(handle) {
-                    self.dispatch.release_held(&mut self.cx, &mut self.movers, fid);
+                    self.dispatch.release_file(&mut self.cx, &mut self.movers, fid);
                 }
             }
             Decision::Cancel(handle) => self.cancelled_at_mdt(handle, effects),
@@ -65,12 +65,12 @@ impl Coordinator {
             }
             Decision::Drop(handle) => self.drop_waiting(handle, effects),
             Decision::Ended(handle, outcome, status) => {
-                self.views.note_fate(handle, outcome, status);
+                self.views.set_outcome(handle, outcome, status);
                 self.drop_waiting(handle, effects);
             }
             Decision::Failed(handle, status) => {
                 let target = self.cx.table.target(handle);
-                self.views.note_fate(handle, Outcome::Done, status);
+                self.views.set_outcome(handle, Outcome::Done, status);
                 self.drop_waiting(handle, effects);
                 self.mdt.not_alive(&mut self.cx, target, effects);
             }
@@ -82,7 +82,7 @@ impl Coordinator {
     }
 
     fn back_from_check(&mut self, handle: Handle) {
-        if self.cx.table.at(handle).state == State::Vetting {
+        if self.cx.table.at(handle).state == State::Checking {
             self.unqueue(handle);
             self.dispatch.enqueue_in_order(&mut self.cx, &mut self.movers, handle, AHEAD);
         }
@@ -90,7 +90,7 @@ impl Coordinator {
 
     /// A request that waits ends with an error, here and at its MDT.
     pub(super) fn end_undone(&mut self, handle: Handle, errno: i32, effects: &mut Effects) {
-        self.views.note_fate(
+        self.views.set_outcome(
             handle,
             if errno == ECANCELED { Outcome::Cancelled } else { Outcome::Dropped },
             errno,
@@ -103,7 +103,7 @@ impl Coordinator {
 
     pub(super) fn checks_due(&mut self, effects: &mut Effects) {
         for _ in 0..SLICE {
-            let Some(decision) = self.mdt.vet_again(&mut self.cx, effects) else { break };
+            let Some(decision) = self.mdt.check_due(&mut self.cx, effects) else { break };
             self.carry_out(decision, effects);
         }
     }
@@ -111,8 +111,8 @@ impl Coordinator {
     /// A request that waits is not the MDT's any more, or not under this name.
     fn drop_waiting(&mut self, handle: Handle, effects: &mut Effects) {
         self.withdraw(handle);
-        self.views.note_unknown_at_mdt(handle);
+        self.views.set_unknown_at_mdt(handle);
         self.forget(handle, effects);
-        self.mdt.arm_doubts(&mut self.cx);
+        self.mdt.arm_lost(&mut self.cx);
     }
 }

@@ -5,25 +5,25 @@ use crate::hsm::action::Kind;
 use crate::hsm::effect::{Effects, Reply};
 use crate::hsm::errno::ENOSYS;
 use crate::hsm::event::{ConnId, Done};
-use crate::hsm::mdt::Doubt;
+use crate::hsm::mdt::LostRequest;
 use crate::hsm::outcome::{Blame, Outcome};
 use crate::hsm::table::{ENDED_BEFORE, Handle, REDELIVERED, State};
 
 impl Coordinator {
-    /// `unheard`: the copytool succeeded, but the MDT did not take its end.
+    /// `unacknowledged`: the copytool succeeded, but the MDT did not take its end.
     pub(super) fn done(
         &mut self,
         conn: ConnId,
         mover: u32,
         done: Done,
-        unheard: bool,
+        unacknowledged: bool,
         effects: &mut Effects,
     ) {
         match self.find_done(mover, &done) {
-            Some(handle) if unheard && self.keeps_removed(handle) => {
-                self.removed_unheard(handle, mover, done, effects);
+            Some(handle) if unacknowledged && self.keeps_removed(handle) => {
+                self.removed_unacknowledged(handle, mover, done, effects);
             }
-            Some(handle) => self.finished(handle, mover, done, unheard, effects),
+            Some(handle) => self.finished(handle, mover, done, unacknowledged, effects),
             None => {
                 self.cx.counts.foreign_dones += 1;
                 tracing::info!(
@@ -56,7 +56,7 @@ impl Coordinator {
     }
 
     /// The copy is gone and the MDT did not take the end: the request stays until the MDT knows. A cancel came too late.
-    fn removed_unheard(&mut self, handle: Handle, mover: u32, done: Done, effects: &mut Effects) {
+    fn removed_unacknowledged(&mut self, handle: Handle, mover: u32, done: Done, effects: &mut Effects) {
         let key = self.cx.table.at(handle).key();
         tracing::info!(
             %key, status = done.status, mover = %self.movers.at(mover).id,
@@ -67,14 +67,21 @@ impl Coordinator {
         self.movers.count_end(&self.cx, mover, true);
         self.judge_mover(mover, handle, 0, Blame::No);
         self.cx.table.set(handle, REDELIVERED, false);
-        match self.mdt.tell_removed(&self.cx, handle, done.status, effects) {
-            Some(doubt) => self.doubt_ended(handle, mover, doubt, effects),
+        match self.mdt.unacknowledged_remove(&self.cx, handle, done.status, effects) {
+            Some(lost) => self.look_into_end(handle, mover, lost, effects),
             // When its turn comes it is found to be done.
             None => self.requeue(handle, effects),
         }
     }
 
-    fn finished(&mut self, handle: Handle, mover: u32, done: Done, unheard: bool, effects: &mut Effects) {
+    fn finished(
+        &mut self,
+        handle: Handle,
+        mover: u32,
+        done: Done,
+        unacknowledged: bool,
+        effects: &mut Effects,
+    ) {
         let request = self.cx.table.at(handle);
         let (key, kind, fid, again) = (request.key(), request.kind, request.fid, request.has(REDELIVERED));
         let cancelled = self.movers.cancel_of(handle).map(|cancel| cancel.sent);
@@ -88,37 +95,42 @@ impl Coordinator {
         self.movers.count_end(&self.cx, mover, done.status == 0);
         // First: an MDT that restarted knows nothing of a request whose list came twice before that.
         let unsure = match cancelled {
-            None => self.mdt.unsure_end(
+            None => self.mdt.unacknowledged_end(
                 &self.cx,
                 handle,
                 done.status,
-                unheard,
+                unacknowledged,
                 self.movers.at(mover).features.lease,
             ),
             Some(_) => None,
         };
         let blame = match (&unsure, cancelled) {
-            (None, None) if !unheard => self.judge_archive(mover, handle, done.status, effects),
+            (None, None) if !unacknowledged => self.judge_archive(mover, handle, done.status, effects),
             _ => Blame::No,
         };
         // It is not the mover's error that it could not say that it succeeded.
-        if cancelled.is_none() && !(unheard && unsure.is_some()) {
+        if cancelled.is_none() && !(unacknowledged && unsure.is_some()) {
             self.judge_mover(mover, handle, done.status, blame);
         }
-        if let Some(doubt) = unsure {
-            return self.doubt_ended(handle, mover, doubt, effects);
+        if let Some(lost) = unsure {
+            return self.look_into_end(handle, mover, lost, effects);
         }
         match (done.status, cancelled) {
-            (0, _) | (_, Some(_)) => self.mdt.note_settled(self.cx.table.target(handle), effects),
-            (errno, None) => {
-                self.mdt.note_failure(&mut self.cx, handle, &self.movers.at(mover).id, errno, blame, effects)
-            }
+            (0, _) | (_, Some(_)) => self.mdt.clear_failure(self.cx.table.target(handle), effects),
+            (errno, None) => self.mdt.failed_on_mover(
+                &mut self.cx,
+                handle,
+                &self.movers.at(mover).id,
+                errno,
+                blame,
+                effects,
+            ),
         }
         if kind == Kind::Restore
             && cancelled.is_none()
-            && let Some(doubt) = self.mdt.ended_unheard(&mut self.cx, handle, done.status)
+            && let Some(lost) = self.mdt.unacknowledged_restore(&mut self.cx, handle, done.status)
         {
-            return self.doubt_ended(handle, mover, doubt, effects);
+            return self.look_into_end(handle, mover, lost, effects);
         }
         if done.status != 0 && again && cancelled.is_none() {
             self.cx.table.set(handle, REDELIVERED, false);
@@ -133,14 +145,14 @@ impl Coordinator {
         }
         self.stop(handle);
         if cancelled == Some(true) && done.status != 0 {
-            self.views.note_fate(handle, Outcome::Cancelled, done.status);
+            self.views.set_outcome(handle, Outcome::Cancelled, done.status);
             self.cx.counts.done_cancel += 1;
         } else {
-            self.views.note_fate(handle, Outcome::Done, done.status);
+            self.views.set_outcome(handle, Outcome::Done, done.status);
             self.movers.count_done(&mut self.cx, mover, kind);
         }
         // The MDT refused the end of what an operator wanted to be cancelled: it may wait still.
-        if unheard && cancelled.is_some() && self.cx.config.ask_lustre {
+        if unacknowledged && cancelled.is_some() && self.cx.config.ask_lustre {
             let (item, errno) =
                 (self.cx.table.item(handle, true), self.mdt.cancel_error(&self.cx, handle, true));
             self.mdt.end(&self.cx, item, errno, effects);
@@ -152,11 +164,11 @@ impl Coordinator {
         if kind == Kind::Remove && done.status == 0 {
             self.mdt.copy_removed(&mut self.cx, key);
         }
-        self.dispatch.release_held(&mut self.cx, &mut self.movers, fid);
+        self.dispatch.release_file(&mut self.cx, &mut self.movers, fid);
     }
 
     /// A mover has ended a request, and more is to be done about it.
-    fn doubt_ended(&mut self, handle: Handle, mover: u32, doubt: Doubt, effects: &mut Effects) {
+    fn look_into_end(&mut self, handle: Handle, mover: u32, lost: LostRequest, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
         let (fid, kind) = (request.fid, request.kind);
         self.cx.table.set(handle, REDELIVERED, false);
@@ -164,7 +176,7 @@ impl Coordinator {
         self.dispatch.renew_class(&mut self.cx, &mut self.movers, handle);
         self.unassign(handle, effects);
         self.movers.count_done(&mut self.cx, mover, kind);
-        self.mdt.doubt(&mut self.cx, handle, doubt);
-        self.dispatch.release_held(&mut self.cx, &mut self.movers, fid);
+        self.mdt.look_into(&mut self.cx, handle, lost);
+        self.dispatch.release_file(&mut self.cx, &mut self.movers, fid);
     }
 }

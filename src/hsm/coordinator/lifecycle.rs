@@ -2,7 +2,7 @@
 
 use super::Coordinator;
 use crate::hsm::effect::{Effects, StoreOp};
-use crate::hsm::table::{FORGOTTEN, Handle, MOVED, Request, STORED, State};
+use crate::hsm::table::{Handle, LOST_AT_MDT, MOVED, Request, STORED, State};
 use crate::hsm::views::feed::RequestChange;
 
 impl Coordinator {
@@ -13,7 +13,7 @@ impl Coordinator {
         self.movers.started(&mut self.cx, handle, mover);
         self.dispatch.started(&mut self.cx, &mut self.movers, handle, mover);
         self.mdt.started(&self.cx, handle, effects);
-        self.views.note_start(&self.cx, handle);
+        self.views.started(&self.cx, handle);
         self.cx.counts.pending[kind] -= 1;
         self.cx.counts.running[kind] += 1;
         self.assign(handle, effects);
@@ -22,7 +22,7 @@ impl Coordinator {
     /// A running request stops; it is loose then, and counted as waiting. Whoever calls this lets go what waits for the file.
     pub(super) fn stop(&mut self, handle: Handle) {
         let Request { owner, kind, .. } = *self.cx.table.at(handle);
-        self.views.note_stop(&self.cx, &self.movers, handle);
+        self.views.stopped(&self.cx, &self.movers, handle);
         self.movers.stopped(&mut self.cx, handle, owner);
         self.cx.table.stop(handle);
         self.dispatch.stopped(&mut self.cx, &mut self.movers, handle, owner);
@@ -34,27 +34,27 @@ impl Coordinator {
     /// A running request goes back to the end of its queue.
     pub(super) fn requeue(&mut self, handle: Handle, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
-        let (fid, forgotten, mover) = (request.fid, request.has(FORGOTTEN), request.owner);
+        let (fid, lost_at_mdt, mover) = (request.fid, request.has(LOST_AT_MDT), request.owner);
         let mover = self.movers.at(mover).id.clone();
         self.cx.table.set(handle, MOVED, true);
         self.stop(handle);
         self.dispatch.renew_class(&mut self.cx, &mut self.movers, handle);
         self.cx.counts.requeued += 1;
         self.unassign(handle, effects);
-        self.views.tell_request(&self.cx, &self.movers, handle, Some(&mover), RequestChange::Requeued);
+        self.views.request_changed(&self.cx, &self.movers, handle, Some(&mover), RequestChange::Requeued);
         if self.must_settle(handle) {
             self.cx.table.let_settle(handle);
-        } else if !forgotten || !self.mdt.doubt_first(&mut self.cx, handle) {
+        } else if !lost_at_mdt || !self.mdt.look_into_requeued(&mut self.cx, handle) {
             self.dispatch.enqueue(&mut self.cx, &mut self.movers, handle, false);
         }
         self.views.report_assign(&self.cx, &self.movers, &self.dispatch, handle, effects);
-        self.dispatch.release_held(&mut self.cx, &mut self.movers, fid);
+        self.dispatch.release_file(&mut self.cx, &mut self.movers, fid);
     }
 
     /// Forgets a loose request: it has ended.
     pub(super) fn forget(&mut self, handle: Handle, effects: &mut Effects) {
         let let_go = self.cx.table.clear_released(handle);
-        self.views.note_ended(&mut self.cx, &self.movers, &self.dispatch, &self.mdt, handle);
+        self.views.ended(&mut self.cx, &self.movers, &self.dispatch, &self.mdt, handle);
         let request = self.cx.table.at(handle);
         let (key, kind, class) = (request.key(), request.kind, request.class);
         if request.has(STORED) {
@@ -66,7 +66,7 @@ impl Coordinator {
         self.cx.counts.pending[kind.at()] -= 1;
         self.cx.counts.ended += 1;
         if let_go {
-            self.dispatch.release_held(&mut self.cx, &mut self.movers, key.fid);
+            self.dispatch.release_file(&mut self.cx, &mut self.movers, key.fid);
         }
     }
 
@@ -82,12 +82,12 @@ impl Coordinator {
         let mover = self.movers.at(request.owner).id.to_string();
         self.stop(handle);
         self.mdt.unbind(&mut self.cx, handle, mover, effects);
-        self.dispatch.release_held(&mut self.cx, &mut self.movers, fid);
+        self.dispatch.release_file(&mut self.cx, &mut self.movers, fid);
     }
 
     /// A loose request waits for its file.
-    pub(super) fn hold(&mut self, handle: Handle) {
-        self.cx.table.hold(handle);
+    pub(super) fn wait_for_file(&mut self, handle: Handle) {
+        self.cx.table.wait_for_file(handle);
         self.cx.counts.held += 1;
         // What it waits for may change what was said of its file.
         self.mdt.forget_check(handle);
@@ -96,10 +96,10 @@ impl Coordinator {
     /// Takes a request out of wherever it waits. It is loose then.
     pub(super) fn unqueue(&mut self, handle: Handle) {
         match self.cx.table.at(handle).state {
-            State::Queued | State::Parked | State::Limited => {
+            State::Queued | State::Oversized | State::Limited => {
                 self.dispatch.take_out(&mut self.cx, &mut self.movers, handle)
             }
-            State::Vetting | State::Doubtful | State::Bound => self.mdt.take_out(&mut self.cx, handle),
+            State::Checking | State::Lost | State::Bound => self.mdt.take_out(&mut self.cx, handle),
             _ => self.cx.table.leave(handle),
         }
     }
@@ -111,10 +111,10 @@ impl Coordinator {
     }
 
     /// Ends what no mover can take.
-    pub(super) fn end_stranded(&mut self, effects: &mut Effects) {
-        let mut scan = self.dispatch.look_for_stranded();
-        while let Some((handle, errno)) = self.dispatch.next_stranded(&mut self.cx, &self.movers, &mut scan) {
-            self.mdt.note_given_up(&mut self.cx, handle, errno, effects);
+    pub(super) fn end_unserved(&mut self, effects: &mut Effects) {
+        let mut scan = self.dispatch.scan_unserved();
+        while let Some((handle, errno)) = self.dispatch.next_unserved(&mut self.cx, &self.movers, &mut scan) {
+            self.mdt.given_up(&mut self.cx, handle, errno, effects);
             self.end_undone(handle, errno, effects);
         }
     }
@@ -127,8 +127,8 @@ impl Coordinator {
         }
         let request = self.cx.table.at(handle);
         if self.cx.table.is_kept_by_file(request.fid, request.kind) {
-            self.hold(handle);
-        } else if !self.mdt.vet_removed(&mut self.cx, handle, effects) {
+            self.wait_for_file(handle);
+        } else if !self.mdt.check_if_copy_gone(&mut self.cx, handle, effects) {
             self.dispatch.enqueue(&mut self.cx, &mut self.movers, handle, front);
         }
     }

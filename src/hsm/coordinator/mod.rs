@@ -30,7 +30,7 @@ use crate::hsm::operator::AskId;
 use crate::hsm::timers::Timer;
 use crate::hsm::views::Views;
 use crate::time::{Mono, Now};
-use bulk_cancel::Sweep;
+use bulk_cancel::BulkCancel;
 use startup::Reading;
 
 pub use recovery::SETTLING;
@@ -49,7 +49,7 @@ pub struct Coordinator {
     /// Set while the store is still being read.
     reading: Option<Box<Reading>>,
     /// Cancels of operators that are going on.
-    sweeps: BTreeMap<AskId, Sweep>,
+    bulk_cancels: BTreeMap<AskId, BulkCancel>,
     terminated: bool,
 }
 
@@ -58,8 +58,8 @@ impl Coordinator {
     pub fn new(config: HsmConfig, seed: u64, now: Now) -> Self {
         let (cx, mut movers) = (Context::new(config, seed, now), Movers::default());
         movers.name_hosts(&cx);
-        let (dispatch, mdt, views, sweeps) = Default::default();
-        Self { cx, movers, dispatch, mdt, views, reading: None, sweeps, terminated: false }
+        let (dispatch, mdt, views, bulk_cancels) = Default::default();
+        Self { cx, movers, dispatch, mdt, views, reading: None, bulk_cancels, terminated: false }
     }
 
     /// Takes one event and appends to `effects` what follows from it.
@@ -87,7 +87,7 @@ impl Coordinator {
                 self.carry_out(decision, effects);
             }
             Event::Recovered { requests, suspect } => self.recovered(requests, suspect, effects),
-            Event::RecoveredNotes(notes) => self.recovered_notes(notes),
+            Event::RecoveredNotes(records) => self.recovered_records(records),
             Event::RecoveryEnded => {}
             Event::LustreAnswered(answer) => self.answered(answer, effects),
             Event::Operator { ask, who, order } => self.operator(ask, &who, order, effects),
@@ -180,18 +180,18 @@ impl Coordinator {
                 Timer::Settle => self.settle(effects),
                 Timer::Grace(mover) => self.grace_ended(mover, effects),
                 Timer::Probe(host) => movers.probe_ended(cx, host, effects),
-                Timer::Duty => self.policies_due(),
+                Timer::Policy => self.policies_due(),
                 Timer::Archives => movers.pauses_due(cx),
-                Timer::Ending => self.mdt.retry_endings(cx, effects),
-                Timer::Vetting => self.checks_due(effects),
-                Timer::Bound => self.mdt.request_bound(cx, effects),
+                Timer::PendingEnd => self.mdt.ends_due(cx, effects),
+                Timer::Checks => self.checks_due(effects),
+                Timer::Bound => self.mdt.bound_due(cx, effects),
                 Timer::KeepAlive => self.mdt.keepalive_step(cx, |mover| movers.lives(mover, now), effects),
-                Timer::Doubt => self.mdt.doubt_step(cx, effects),
+                Timer::LostRequest => self.mdt.lost_due(cx, effects),
                 Timer::Retry => self.mdt.retry_due(cx, effects),
                 Timer::Slot(mover, slot) => self.dispatch.slot_expired(cx, movers, mover, slot as usize),
                 Timer::Limits => self.dispatch.limits_due(cx, movers),
                 Timer::Tape(tape) => self.dispatch.tape_due(cx, movers, tape),
-                Timer::Stranded => self.end_stranded(effects),
+                Timer::NoEligibleMover => self.end_unserved(effects),
                 Timer::Locations => self.locations_due(effects),
                 Timer::Report => self.views.report_interval(cx, movers, &self.dispatch, effects),
             }
@@ -203,8 +203,8 @@ impl Coordinator {
         let mut left = SLICE;
         self.retire_slice(&mut left, effects);
         self.settle_slice(&mut left, effects);
-        self.replace_slice(&mut left, effects);
-        self.sweep_slice(&mut left, effects);
+        self.reclassify_slice(&mut left, effects);
+        self.bulk_cancel_slice(&mut left, effects);
         self.dispatch.limits_slice(&mut self.cx, &mut self.movers, &mut left);
         self.persist_slice(&mut left, effects);
         self.views.report_slice(&mut self.cx, &self.dispatch, &mut left, effects);

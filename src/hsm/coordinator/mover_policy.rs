@@ -10,16 +10,16 @@ use crate::hsm::table::Handle;
 impl Coordinator {
     pub(super) fn policy_changed(&mut self, name: &str, change: Option<MoverChange>) {
         if let Some(change) = change {
-            self.views.tell_mover(&self.cx, name, change);
+            self.views.mover_changed(&self.cx, name, change);
         }
         if let Some(mover) = self.movers.mover_named(name) {
             self.movers.review_pauses_later();
-            self.dispatch.replace_mover(&mut self.cx, &mut self.movers, mover);
+            self.dispatch.capacity_changed(&mut self.cx, &mut self.movers, mover);
         }
     }
 
     pub(super) fn policies_due(&mut self) {
-        while let Some((name, change)) = self.movers.duty_due(&mut self.cx) {
+        while let Some((name, change)) = self.movers.policy_due(&mut self.cx) {
             self.policy_changed(&name, change);
         }
         if self.movers.review_recovered(&self.cx) {
@@ -63,11 +63,11 @@ impl Coordinator {
         match self.movers.judge_archive(&mut self.cx, mover, handle, errno) {
             ArchiveHealth::Unchanged(blame) => blame,
             ArchiveHealth::Failed(requests) => {
-                self.mdt.revive_letters(&mut self.cx, &requests, effects);
+                self.mdt.retry_given_up(&mut self.cx, &requests, effects);
                 Blame::Yes
             }
             ArchiveHealth::Back(movers) => {
-                self.dispatch.replace_movers(&mut self.cx, &mut self.movers, movers);
+                self.dispatch.capacities_changed(&mut self.cx, &mut self.movers, movers);
                 Blame::No
             }
         }

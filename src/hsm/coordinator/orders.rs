@@ -6,7 +6,7 @@ use crate::hsm::event::{ConnId, Lock};
 use crate::hsm::movers::MoverChange;
 use crate::hsm::operator::{AskId, OperatorReply, Order};
 
-/// Name of the note that is in a store while nothing is to be handed out.
+/// Name of the record that is in a store while nothing is to be handed out.
 pub(super) const LOCKED: &str = "locked";
 
 impl Coordinator {
@@ -30,7 +30,7 @@ impl Coordinator {
         match order {
             Order::Lock(lock) => self.set_lock_to(lock, effects),
             Order::Cancel { select, preview, examples } => {
-                return Ok(self.start_sweep(ask, select, preview, examples, effects));
+                return Ok(self.start_bulk_cancel(ask, select, preview, examples, effects));
             }
             Order::Retry { select } | Order::Forget { select } if select.running.is_some() => {
                 return Err("failed requests neither wait nor run".to_owned());
@@ -39,10 +39,10 @@ impl Coordinator {
                 return Err("users of failed requests are not kept".to_owned());
             }
             Order::Retry { select } => {
-                reply = OperatorReply::Letters(self.mdt.retry_letters(&mut self.cx, &select, effects))
+                reply = OperatorReply::Letters(self.mdt.retry_failed(&mut self.cx, &select, effects))
             }
             Order::Forget { select } => {
-                reply = OperatorReply::Letters(self.mdt.forget_letters(&mut self.cx, &select, effects))
+                reply = OperatorReply::Letters(self.mdt.forget_failed(&mut self.cx, &select, effects))
             }
             Order::Drain { mover, on } => {
                 if self.movers.drain(&self.cx, &mover, on, effects)? {
@@ -61,7 +61,7 @@ impl Coordinator {
             }
             Order::Resume { archive_id } => {
                 let movers = self.movers.resume(&mut self.cx, archive_id)?;
-                self.dispatch.replace_movers(&mut self.cx, &mut self.movers, movers);
+                self.dispatch.capacities_changed(&mut self.cx, &mut self.movers, movers);
             }
         }
         Ok(Some(reply))
@@ -91,15 +91,15 @@ impl Coordinator {
         }
     }
 
-    /// A note of an earlier run. Returns whether it was about a lock.
-    pub(super) fn recovered_lock(&mut self, note: &str) -> bool {
-        if note == LOCKED {
+    /// A record of an earlier run. Returns whether it was about a lock.
+    pub(super) fn recovered_lock(&mut self, record: &str) -> bool {
+        if record == LOCKED {
             tracing::warn!(
                 "locked since before the restart: nothing is handed out (`coordinatool-client --unlock`)"
             );
             self.cx.lock = Lock::Locked;
         }
-        note == LOCKED
+        record == LOCKED
     }
 
     /// After `lock` 2: stops as soon as nothing runs.

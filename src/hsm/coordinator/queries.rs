@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use super::Coordinator;
 use crate::hsm::action::Action;
 use crate::hsm::counters::Counters;
-use crate::hsm::dispatch::Stranded;
+use crate::hsm::dispatch::NoEligibleMover;
 use crate::hsm::effect::StatusCursor;
-use crate::hsm::mdt::{DeadLetter, MissingCopies};
+use crate::hsm::mdt::{FailedRequest, MissingCopies};
 use crate::hsm::movers::{PausedArchive, RefusedMover};
 use crate::hsm::selection::Select;
 use crate::hsm::views::feed::Happening;
@@ -54,8 +54,8 @@ impl Coordinator {
     }
 
     /// Requests that no connected mover can take, by class; those that have been so only since the last look are missing.
-    pub fn stranded(&self) -> Vec<Stranded> {
-        self.dispatch.stranded(&self.cx, &self.movers)
+    pub fn stranded(&self) -> Vec<NoEligibleMover> {
+        self.dispatch.unserved(&self.cx, &self.movers)
     }
 
     /// Requests that the MDTs had not handed over when they were compared last, by the sequence of their FIDs and action.
@@ -70,13 +70,18 @@ impl Coordinator {
 
     /// How many failed requests are given up, and how many are kept in all; those that are tried right now left out.
     pub fn letter_counts(&self) -> (u64, u64) {
-        self.mdt.letter_counts()
+        self.mdt.failed_counts()
     }
 
     /// A part of the failed requests that are selected, the oldest failure first, from behind `after` (0 for the first),
     /// and where the next part begins. With `trying` also those for which there is a request again.
-    pub fn letters_part(&self, after: u64, select: &Select, trying: bool) -> (Vec<DeadLetter>, Option<u64>) {
-        self.mdt.letters_part(&self.cx, after, select, trying)
+    pub fn letters_part(
+        &self,
+        after: u64,
+        select: &Select,
+        trying: bool,
+    ) -> (Vec<FailedRequest>, Option<u64>) {
+        self.mdt.failed_part(&self.cx, after, select, trying)
     }
 
     /// Requests that ended, the last first. Costs the length of the history.
@@ -125,10 +130,10 @@ impl Coordinator {
     }
 
     /// All requests that failed and may be asked for again, the oldest failure first. Costs their number.
-    pub fn dead_letters(&self) -> Vec<DeadLetter> {
+    pub fn dead_letters(&self) -> Vec<FailedRequest> {
         let (mut all, mut after) = (Vec::new(), Some(0));
         while let Some(from) = after {
-            let (part, next) = self.mdt.letters_part(&self.cx, from, &Select::default(), false);
+            let (part, next) = self.mdt.failed_part(&self.cx, from, &Select::default(), false);
             all.extend(part);
             after = next;
         }

@@ -10,10 +10,10 @@ use crate::hsm::table::{Handle, Request, State};
 
 impl Coordinator {
     /// Moves a request into the class where it belongs with this rank.
-    fn rehome(&mut self, handle: Handle, rank: Rank, effects: &mut Effects) {
+    fn reclassify(&mut self, handle: Handle, rank: Rank, effects: &mut Effects) {
         let Some(new) = self.dispatch.other_class(&mut self.cx, handle, rank) else { return };
         let Request { state, fid, .. } = *self.cx.table.at(handle);
-        if matches!(state, State::Doubtful | State::Bound) {
+        if matches!(state, State::Lost | State::Bound) {
             return self.dispatch.set_class(&mut self.cx, handle, new);
         }
         let moves = self.dispatch.classes().at(new).key.place != self.dispatch.key_of(&self.cx, handle).place;
@@ -21,13 +21,13 @@ impl Coordinator {
         let let_go = self.cx.table.clear_released(handle);
         self.dispatch.set_class(&mut self.cx, handle, new);
         match state {
-            State::Held => {
-                self.hold(handle);
+            State::WaitsForFile => {
+                self.wait_for_file(handle);
                 // What kept it may have been the one before it in its old class.
-                self.dispatch.release_held(&mut self.cx, &mut self.movers, fid);
+                self.dispatch.release_file(&mut self.cx, &mut self.movers, fid);
             }
             State::Settling => self.cx.table.let_settle(handle),
-            State::Vetting => self.mdt.vet(&mut self.cx, handle, effects),
+            State::Checking => self.mdt.check_first(&mut self.cx, handle, effects),
             State::Limited if self.dispatch.set_aside_if_limited(&mut self.cx, handle) => {}
             _ => {
                 self.dispatch.enqueue_by_age(&mut self.cx, &mut self.movers, handle);
@@ -37,17 +37,17 @@ impl Coordinator {
             }
         }
         if let_go {
-            self.dispatch.release_held(&mut self.cx, &mut self.movers, fid);
+            self.dispatch.release_file(&mut self.cx, &mut self.movers, fid);
         }
     }
 
     /// After a new configuration: puts requests that wait into the queues where they belong now.
-    pub(super) fn replace_slice(&mut self, left: &mut usize, effects: &mut Effects) {
+    pub(super) fn reclassify_slice(&mut self, left: &mut usize, effects: &mut Effects) {
         while *left > 0
             && let Some((handle, rank)) = self.dispatch.next_to_reclassify(&mut self.cx, &mut self.movers)
         {
             *left -= 1;
-            self.rehome(handle, rank, effects);
+            self.reclassify(handle, rank, effects);
         }
     }
 
@@ -64,7 +64,7 @@ impl Coordinator {
         for (key, attributes) in found {
             if let Some((handle, rank)) = self.dispatch.looked_up(&mut self.cx, &self.movers, key, attributes)
             {
-                self.rehome(handle, rank, effects);
+                self.reclassify(handle, rank, effects);
             }
         }
     }
@@ -74,7 +74,7 @@ impl Coordinator {
         for (key, located) in found {
             if let Some((handle, rank)) = self.dispatch.located(&mut self.cx, &mut self.movers, key, located)
             {
-                self.rehome(handle, rank, effects);
+                self.reclassify(handle, rank, effects);
                 self.dispatch.review_tape_of(rank);
             }
         }
@@ -85,7 +85,7 @@ impl Coordinator {
         while let Some((handle, rank)) =
             self.dispatch.locations_due(&mut self.cx, &mut self.movers, &mut left)
         {
-            self.rehome(handle, rank, effects);
+            self.reclassify(handle, rank, effects);
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::hsm::effect::{Effects, StoreOp};
 use crate::hsm::table::{ASSIGNED, CLAIMED, Handle, LISTED, RECOVERED, STORED};
 use crate::hsm::timers::Timer;
 
-/// Name of the note that is in a store while what it held is suspect: a daemon that stops before movers could claim what
+/// Name of the record that is in a store while what it held is suspect: a daemon that stops before movers could claim what
 /// they have leaves it, and the next one must not take that stop for a clean one.
 pub const SETTLING: &str = "settling";
 
@@ -42,7 +42,7 @@ impl Coordinator {
             if item.timestamp <= 0 {
                 item.timestamp = self.cx.next_timestamp();
             }
-            self.cx.note_timestamp(item.timestamp);
+            self.cx.recovered_timestamp(item.timestamp);
             let listed = take_from_list(&mut item);
             let handle = self.insert(&item, kind);
             self.cx.table.set(handle, STORED, true);
@@ -91,9 +91,9 @@ impl Coordinator {
         }
     }
 
-    /// Takes up what an earlier run noted. A note that nobody knows is of a newer version: it stays in the store.
-    pub(super) fn recovered_notes(&mut self, notes: Vec<(String, String)>) {
-        for (name, value) in notes {
+    /// Takes up what an earlier run recorded. A record that nobody knows is of a newer version: it stays in the store.
+    pub(super) fn recovered_records(&mut self, records: Vec<(String, String)>) {
+        for (name, value) in records {
             if let Some(mover) = self.movers.recover_policy(&mut self.cx, &name, &value) {
                 self.policy_changed(mover, None);
                 continue;
@@ -105,7 +105,7 @@ impl Coordinator {
             {
                 continue;
             }
-            tracing::warn!(name, value, "this note of an earlier run means nothing to this version");
+            tracing::warn!(name, value, "this record of an earlier run means nothing to this version");
         }
     }
 }

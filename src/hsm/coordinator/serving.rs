@@ -12,7 +12,7 @@ use crate::hsm::views::feed::RequestChange;
 
 /// What cannot be sent, and cannot be asked about now, stays in its queue.
 fn blocked(mdt: &Mdt) -> impl Blocked {
-    |cx: &Context, handle| mdt.is_unvettable(cx, handle)
+    |cx: &Context, handle| mdt.is_blocked(cx, handle)
 }
 
 impl Coordinator {
@@ -33,7 +33,7 @@ impl Coordinator {
         self.mdt.allow_checks();
         // A lock does not keep cancels, since they stop work. They go alone, so that nothing that is to be begun stands
         // between them and the mover's threads.
-        let mut items = self.movers.draft_cancels(&mut self.cx, mover, max_bytes);
+        let mut items = self.movers.take_cancels(&mut self.cx, mover, max_bytes);
         if items.is_empty() && self.cx.lock == Lock::Unlocked {
             items = self.draft_work(mover, max_bytes, effects);
         }
@@ -63,12 +63,12 @@ impl Coordinator {
         let (mut draft, mut items) = (Draft::new(mover, max_bytes), Vec::new());
         while items.is_empty() {
             let before = draft.progress();
-            let Some((first, parked)) =
+            let Some((first, oversized)) =
                 self.dispatch.first_for(&mut self.cx, &mut self.movers, &mut draft, &blocked(&self.mdt))
             else {
                 break;
             };
-            if let Some(handle) = parked {
+            if let Some(handle) = oversized {
                 self.take(handle, mover, &mut draft, &mut items, effects);
             }
             for kind in std::iter::once(first).chain(KINDS.into_iter().filter(|&kind| kind != first)) {
@@ -76,7 +76,7 @@ impl Coordinator {
                     break;
                 }
                 loop {
-                    let Some(handle) = self.dispatch.fill_kind(
+                    let Some(handle) = self.dispatch.next_for(
                         &mut self.cx,
                         &mut self.movers,
                         &mut draft,
@@ -111,14 +111,14 @@ impl Coordinator {
         let Request { fid, kind, .. } = *self.cx.table.at(handle);
         if self.cx.table.is_kept_by_file(fid, kind) {
             self.cx.table.clear_released(handle);
-            self.hold(handle);
+            self.wait_for_file(handle);
             return draft.set_aside();
         }
         if self.dispatch.set_aside_if_limited(&mut self.cx, handle) {
             return draft.set_aside();
         }
-        if !self.mdt.is_vetted(&self.cx, handle) {
-            self.mdt.vet(&mut self.cx, handle, effects);
+        if !self.mdt.may_send(&self.cx, handle) {
+            self.mdt.check_first(&mut self.cx, handle, effects);
             return draft.set_aside();
         }
         self.dispatch.give(&self.cx, draft, handle);
@@ -126,7 +126,7 @@ impl Coordinator {
         self.start(handle, mover, effects);
         self.movers.try_archive(&mut self.cx, handle, mover);
         let item = self.cx.table.item(handle, false);
-        self.views.tell_request(&self.cx, &self.movers, handle, None, RequestChange::Sent);
+        self.views.request_changed(&self.cx, &self.movers, handle, None, RequestChange::Sent);
         if items.is_empty() {
             // For what it will have, as a rule.
             items.reserve_exact(1 + self.movers.at(mover).room(kind.at()).min(15) as usize);

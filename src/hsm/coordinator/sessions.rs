@@ -22,7 +22,7 @@ impl Coordinator {
         assert!(!self.dispatch.capacity(mover).is_available(), "a mover is available only once it is known");
         let named = self.movers.at(mover).host != NIL;
         if named {
-            self.views.tell_mover(&self.cx, &self.movers.at(mover).id, MoverChange::Connected);
+            self.views.mover_changed(&self.cx, &self.movers.at(mover).id, MoverChange::Connected);
         }
         let before = self.cx.table.sequence();
         let mut refused = Vec::new();
@@ -74,7 +74,7 @@ impl Coordinator {
             self.cx.table.set(handle, CLAIMED, true);
             // It was handed out, whatever list it came from as well.
             self.cx.table.set(handle, LISTED, false);
-            self.views.tell_request(&self.cx, &self.movers, handle, None, RequestChange::Claimed);
+            self.views.request_changed(&self.cx, &self.movers, handle, None, RequestChange::Claimed);
             return true;
         }
         if self.mdt.has_ended(key) {
@@ -93,7 +93,7 @@ impl Coordinator {
             self.views.report_new(&self.cx, handle, effects);
             self.start(handle, mover, effects);
             self.cx.table.set(handle, CLAIMED, true);
-            self.views.tell_request(&self.cx, &self.movers, handle, None, RequestChange::Claimed);
+            self.views.request_changed(&self.cx, &self.movers, handle, None, RequestChange::Claimed);
         }
         true
     }
@@ -116,7 +116,7 @@ impl Coordinator {
             return self.grace_ended(mover, effects);
         }
         if self.movers.at(mover).host != NIL {
-            self.views.tell_mover(&self.cx, &self.movers.at(mover).id, MoverChange::Away);
+            self.views.mover_changed(&self.cx, &self.movers.at(mover).id, MoverChange::Away);
         }
         if let Some(hello) = self.movers.successor(&mut self.cx, mover, effects) {
             self.welcome(hello, effects);
@@ -146,7 +146,7 @@ impl Coordinator {
         }
         let host = self.movers.at(mover).host;
         if host != NIL {
-            self.views.tell_mover(&self.cx, &self.movers.at(mover).id, MoverChange::Gone);
+            self.views.mover_changed(&self.cx, &self.movers.at(mover).id, MoverChange::Gone);
         }
         self.movers.forget(&mut self.cx, mover, effects);
         if host != NIL && self.dispatch.host_queue(host).is_unused() {

@@ -94,7 +94,7 @@ impl Coordinator {
                 // Calls on the MDTs come back with their timers, and reports were written by the run before.
                 effects.visible.truncate(seen);
             }
-            Event::RecoveredNotes(notes) => self.recovered_notes(notes),
+            Event::RecoveredNotes(records) => self.recovered_records(records),
             Event::Connected { conn, peer } => self.connected(conn, peer),
             Event::PeerNamed { conn, peer } => self.movers.peer_named(conn, peer),
             Event::Disconnected { conn } => {

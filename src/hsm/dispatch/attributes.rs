@@ -107,9 +107,9 @@ impl Dispatch {
             self.shares.rest(share);
             return None;
         }
-        let lane = self.lane_of(cx, class.kind, class.flags, request.data, share);
+        let priority = self.priority_of(cx, class.kind, class.flags, request.data, share);
         let (tape, place) = self.location_again(cx, movers, &class, handle);
-        Some((handle, Rank { lane, share, tape, place }))
+        Some((handle, Rank { priority, share, tape, place }))
     }
 
     /// Whether it is worth a look whose file the request is for.

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Dispatch;
-use super::queues::Shelf;
+use super::queues::RunQueue;
 use crate::hsm::action::Kind;
 use crate::hsm::collections::NIL;
 use crate::hsm::context::Context;
@@ -34,7 +34,7 @@ pub struct TagKey {
 pub struct Tag {
     pub key: TagKey,
     /// What is queued.
-    pub shelf: Shelf,
+    pub run_queue: RunQueue,
     /// Its classes with requests.
     pub classes: BTreeSet<u32>,
     /// Classes that refer to it.
@@ -104,7 +104,7 @@ impl Dispatch {
         cx.table.hold_data(label);
         let tag = Tag {
             key,
-            shelf: Shelf::default(),
+            run_queue: RunQueue::default(),
             classes: BTreeSet::new(),
             refs: 0,
             queued: 0,
@@ -196,11 +196,11 @@ impl Dispatch {
             None => cx.table.next_sequence(),
         };
         self.tags.at_mut(tag).waiting = wants.then_some(since);
-        self.pool_mut(key.place).update(key.archive_id, |shelf| {
+        self.queues_mut(key.place).update(key.archive_id, |run_queue| {
             if wants {
-                shelf.tags.insert((since, tag))
+                run_queue.tags.insert((since, tag))
             } else {
-                shelf.tags.remove(&(since, tag))
+                run_queue.tags.remove(&(since, tag))
             };
         });
     }
@@ -230,9 +230,9 @@ impl Dispatch {
         let entry = self.tags.at(tag);
         match entry.key.place {
             Place::Any => {
-                let crews = self.crews.for_archive(entry.key.archive_id);
-                let free = crews.into_iter().flatten().filter_map(|crew| {
-                    let free = crew.free.iter().take(PASSED_OVER);
+                let available = self.available.for_archive(entry.key.archive_id);
+                let free = available.into_iter().flatten().filter_map(|set| {
+                    let free = set.free.iter().take(PASSED_OVER);
                     free.copied().find(|&(_, _, mover)| {
                         !entry.slots.contains_key(&mover)
                             && !movers.leaves_batches(mover, entry.key.archive_id)
@@ -279,7 +279,7 @@ impl Dispatch {
         entry.moved = moved;
         let classes = entry.classes.clone();
         // Oversized requests are in no class's queue, so no class wakes the mover for them.
-        if !entry.shelf.parked[Kind::Archive.at()].by_cost.is_empty() {
+        if !entry.run_queue.oversized[Kind::Archive.at()].by_cost.is_empty() {
             self.fresh_movers.insert(mover);
         }
         self.update_waiting(cx, tag);
@@ -311,12 +311,12 @@ impl Dispatch {
     fn tag_for_mover(&self, movers: &Movers, mover: u32) -> Option<u32> {
         let mut without = movers.kept_from(mover);
         without.retain(|&archive_id| movers.leaves_batches(mover, archive_id));
-        let shelves = self.shelves_but(movers, mover, &without);
-        let first = |shelf: &Shelf| {
-            let tags = shelf.tags.iter().take(PASSED_OVER);
+        let run_queues = self.run_queues_but(movers, mover, &without);
+        let first = |run_queue: &RunQueue| {
+            let tags = run_queue.tags.iter().take(PASSED_OVER);
             tags.copied().find(|&(_, tag)| !self.tags.at(tag).slots.contains_key(&mover))
         };
-        shelves.into_iter().filter_map(first).min().map(|(_, tag)| tag)
+        run_queues.into_iter().filter_map(first).min().map(|(_, tag)| tag)
     }
 
     /// Gives the free slots of a mover to tags that wait.

@@ -30,7 +30,7 @@ impl Capacity {
     }
 }
 
-/// Where a mover stands in the crews; what was put there must be found again.
+/// Where a mover stands among the available ones; what was put there must be found again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct Availability {
     connected: bool,
@@ -40,7 +40,7 @@ struct Availability {
 
 /// Movers by what they can do now. Keys are (load, since when or in which order, mover).
 #[derive(Debug, Default)]
-pub struct Crew {
+pub struct MoverSet {
     /// How many are connected.
     pub connected: u32,
     /// Waiting for work, with room for that kind.
@@ -49,7 +49,7 @@ pub struct Crew {
     pub free: BTreeSet<(u64, u64, u32)>,
 }
 
-impl Crew {
+impl MoverSet {
     pub fn is_empty(&self) -> bool {
         self.connected == 0 && self.waiting.iter().all(BTreeSet::is_empty) && self.free.is_empty()
     }
@@ -57,27 +57,27 @@ impl Crew {
 
 /// All movers that are connected.
 #[derive(Debug, Default)]
-pub struct Crews {
+pub struct AvailableMovers {
     /// Every mover.
-    pub everyone: Crew,
+    pub everyone: MoverSet,
     /// Those that serve all archives.
-    pub all: Crew,
+    pub all: MoverSet,
     /// Those that serve some, by archive id.
-    pub by_id: BTreeMap<u32, Crew>,
+    pub by_id: BTreeMap<u32, MoverSet>,
 }
 
-impl Crews {
+impl AvailableMovers {
     /// How many connected movers serve this archive. Archive 0 is served by movers of all archives, and by everyone when
     /// there is none: then the MDT knew only that we take any.
     pub fn serving(&self, archive_id: u32) -> u32 {
         if archive_id == 0 && self.all.connected == 0 {
             return self.everyone.connected;
         }
-        self.all.connected + self.by_id.get(&archive_id).map_or(0, |crew| crew.connected)
+        self.all.connected + self.by_id.get(&archive_id).map_or(0, |set| set.connected)
     }
 
-    /// The crews whose members serve this archive.
-    pub(super) fn for_archive(&self, archive_id: u32) -> [Option<&Crew>; 2] {
+    /// The sets whose members serve this archive.
+    pub(super) fn for_archive(&self, archive_id: u32) -> [Option<&MoverSet>; 2] {
         if archive_id == 0 && self.all.connected == 0 {
             return [Some(&self.everyone), None];
         }
@@ -88,7 +88,7 @@ impl Crews {
 impl Dispatch {
     /// Whether a mover serves an archive now. Archive 0 is everybody's while nobody serves all.
     pub fn serves_archive(&self, mover: &Mover, archive_id: u32) -> bool {
-        mover.serves(archive_id) || (archive_id == 0 && self.crews.all.connected == 0)
+        mover.serves(archive_id) || (archive_id == 0 && self.available.all.connected == 0)
     }
 
     /// There is a new peer.
@@ -115,15 +115,15 @@ impl Dispatch {
     }
 
     /// The same after a change, and lets it have what it may.
-    pub fn replace_mover(&mut self, cx: &mut Context, movers: &mut Movers, mover: u32) {
+    pub fn capacity_changed(&mut self, cx: &mut Context, movers: &mut Movers, mover: u32) {
         self.place_mover(cx, movers, mover);
         self.review_tapes_of(mover);
         self.wake_mover(mover);
     }
 
-    pub fn replace_movers(&mut self, cx: &mut Context, movers: &mut Movers, changed: Vec<u32>) {
+    pub fn capacities_changed(&mut self, cx: &mut Context, movers: &mut Movers, changed: Vec<u32>) {
         for mover in changed {
-            self.replace_mover(cx, movers, mover);
+            self.capacity_changed(cx, movers, mover);
         }
     }
 
@@ -146,7 +146,8 @@ impl Dispatch {
         self.refresh_mover(cx, movers, mover);
     }
 
-    /// It has been away for too long, and runs nothing. Returns whether requests still wait for it; else nothing refers to it any more.
+    /// It has been away for too long, and runs nothing. Returns whether requests still wait for it; else nothing refers to it
+    /// any more.
     pub fn mover_expired(&mut self, cx: &mut Context, movers: &mut Movers, mover: u32) -> bool {
         let host = movers.at(mover).host;
         let stays = self.shows_requests(host);
@@ -177,7 +178,7 @@ impl Dispatch {
         (used as u64, u64::MAX - movers.at(mover).order)
     }
 
-    /// Puts a mover where its state belongs in the crews.
+    /// Puts a mover where its state belongs among the available ones.
     pub fn refresh_mover(&mut self, cx: &mut Context, movers: &mut Movers, mover: u32) {
         let entry = movers.at(mover);
         let active = entry.is_present();
@@ -198,43 +199,43 @@ impl Dispatch {
             return;
         }
         let ids = &entry.archive_ids;
-        let change = |crew: &mut Crew| {
+        let change = |set: &mut MoverSet| {
             if old.connected != new.connected {
-                crew.connected = if new.connected { crew.connected + 1 } else { crew.connected - 1 };
+                set.connected = if new.connected { set.connected + 1 } else { set.connected - 1 };
             }
             for kind in 0..3 {
                 if old.waiting[kind] != new.waiting[kind] {
                     if let Some((load, since)) = old.waiting[kind] {
-                        crew.waiting[kind].remove(&(load, since, mover));
+                        set.waiting[kind].remove(&(load, since, mover));
                     }
                     if let Some((load, since)) = new.waiting[kind] {
-                        crew.waiting[kind].insert((load, since, mover));
+                        set.waiting[kind].insert((load, since, mover));
                     }
                 }
             }
             if old.free != new.free {
                 if let Some((used, order)) = old.free {
-                    crew.free.remove(&(used, order, mover));
+                    set.free.remove(&(used, order, mover));
                 }
                 if let Some((used, order)) = new.free {
-                    crew.free.insert((used, order, mover));
+                    set.free.insert((used, order, mover));
                 }
             }
         };
-        change(&mut self.crews.everyone);
-        let served_all = self.crews.all.connected > 0;
+        change(&mut self.available.everyone);
+        let served_all = self.available.all.connected > 0;
         if ids.is_empty() {
-            change(&mut self.crews.all);
+            change(&mut self.available.all);
         }
         for &id in ids {
-            let crew = self.crews.by_id.entry(id).or_default();
-            change(crew);
-            if crew.is_empty() {
-                self.crews.by_id.remove(&id);
+            let set = self.available.by_id.entry(id).or_default();
+            change(set);
+            if set.is_empty() {
+                self.available.by_id.remove(&id);
             }
         }
         self.capacities.at_mut(mover).listed = new;
-        if served_all && self.crews.all.connected == 0 && self.global.by_id.contains_key(&0) {
+        if served_all && self.available.all.connected == 0 && self.global.by_id.contains_key(&0) {
             // Requests without an archive id are everybody's now.
             self.wake_everyone(movers);
         }

@@ -1,12 +1,12 @@
 //! What goes next of all that a mover may take.
 
 use super::Dispatch;
-use super::priorities::Ballot;
-use super::queues::{ClassKey, LaneQueue, Lanes, Pool, Shelf, Standing};
+use super::priorities::Candidates;
+use super::queues::{ByPriority, ClassKey, PriorityQueue, RunQueue, RunQueues, SortKey};
 use super::tapes::TapeState;
 use crate::hsm::action::{KINDS, Kind};
 use crate::hsm::collections::NIL;
-use crate::hsm::config::{LANES, Lane};
+use crate::hsm::config::{PRIORITIES, Priority};
 use crate::hsm::context::Context;
 use crate::hsm::movers::Movers;
 use crate::hsm::table::{Handle, Place};
@@ -23,12 +23,12 @@ impl<F: Fn(&Context, Handle) -> bool> Blocked for F {}
 #[derive(Debug, Clone, Copy)]
 pub enum Pick {
     Class(u32),
-    Parked(Handle),
+    Oversized(Handle),
 }
 
 /// What there is at one place.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stock {
+pub enum SourceKind {
     /// The plain class.
     Plain(u32),
     /// The group of classes with priorities and shares.
@@ -43,38 +43,38 @@ pub enum Stock {
 pub struct Source {
     /// Of the plain class.
     pub key: ClassKey,
-    pub what: Stock,
+    pub what: SourceKind,
     /// What the mover may still have of it.
     pub left: u32,
 }
 
 impl Dispatch {
-    /// The shelves from which a mover may take requests that need no slot.
-    fn shelves(&self, movers: &Movers, mover: u32) -> Vec<&Shelf> {
-        self.shelves_but(movers, mover, &[])
+    /// The run queues from which a mover may take requests that need no slot.
+    fn run_queues(&self, movers: &Movers, mover: u32) -> Vec<&RunQueue> {
+        self.run_queues_but(movers, mover, &[])
     }
 
     /// The same without those of some archives.
-    pub(super) fn shelves_but(&self, movers: &Movers, mover: u32, without: &[u32]) -> Vec<&Shelf> {
+    pub(super) fn run_queues_but(&self, movers: &Movers, mover: u32, without: &[u32]) -> Vec<&RunQueue> {
         let entry = movers.at(mover);
-        let served = |pool, ids, unknown| served(pool, ids, unknown, without);
+        let served = |queues, ids, unknown| served(queues, ids, unknown, without);
         let connected = entry.is_connected();
-        let mut shelves = Vec::with_capacity(4);
-        let unknown = self.crews.all.connected == 0;
+        let mut run_queues = Vec::with_capacity(4);
+        let unknown = self.available.all.connected == 0;
         if connected {
-            shelves.extend(served(&self.global, &entry.archive_ids, unknown));
+            run_queues.extend(served(&self.global, &entry.archive_ids, unknown));
         }
         if entry.host != NIL {
             let host = self.hosts.at(entry.host);
-            shelves.extend(served(&host.pool, &entry.archive_ids, unknown));
+            run_queues.extend(served(&host.queues, &entry.archive_ids, unknown));
             if connected {
                 for &set in &host.sets {
-                    let pool = &self.sets[set as usize].pool;
-                    shelves.extend(served(pool, &entry.archive_ids, unknown));
+                    let queues = &self.sets[set as usize].queues;
+                    run_queues.extend(served(queues, &entry.archive_ids, unknown));
                 }
             }
         }
-        shelves
+        run_queues
     }
 
     /// The tags with a slot on this mover that may run more there.
@@ -85,74 +85,82 @@ impl Dispatch {
         entry.slots.iter().map(|slot| slot.tag).filter(open).collect()
     }
 
-    /// What goes first of all that the mover may take and has room for, and the lanes it was chosen from.
+    /// What goes first of all that the mover may take and has room for, and the priority classes it was chosen from.
     pub(super) fn first_pick(
         &self,
         cx: &Context,
         movers: &Movers,
         mover: u32,
         blocked: &impl Blocked,
-    ) -> (Option<Pick>, [bool; LANES]) {
+    ) -> (Option<Pick>, [bool; PRIORITIES]) {
         let entry = movers.at(mover);
         let max_bytes = entry.recv.map_or(0, |recv| recv.max_bytes);
-        let mut shelves = self.shelves(movers, mover);
+        let mut run_queues = self.run_queues(movers, mover);
         let tags = self.open_tags(movers, mover);
-        shelves.extend(tags.iter().map(|&tag| &self.tags.at(tag).shelf));
+        run_queues.extend(tags.iter().map(|&tag| &self.tags.at(tag).run_queue));
         let held = self.capacities.at(mover).tapes.iter().map(|&tape| self.tapes.at(tape));
         let served = held.filter(|tape| self.serves_archive(movers.at(mover), tape.archive_id));
-        let mut tapes: Vec<&Lanes> = served.map(|tape| &tape.lanes).collect();
+        let mut tapes: Vec<&ByPriority> = served.map(|tape| &tape.by_priority).collect();
         if self.has_room_for_tape(cx, mover) {
-            tapes.extend(shelves.iter().map(|shelf| &shelf.tapes));
+            tapes.extend(run_queues.iter().map(|run_queue| &run_queue.tapes));
         }
-        let mut ballot = Ballot::new();
+        let mut candidates = Candidates::new();
         let kept = movers.kept_from(mover);
         for kind in KINDS {
             if entry.room(kind.at()) == 0 {
                 continue;
             }
             if kind == Kind::Archive && !kept.is_empty() {
-                shelves = self.shelves_but(movers, mover, &kept);
+                run_queues = self.run_queues_but(movers, mover, &kept);
                 let tags = tags.iter().map(|&tag| self.tags.at(tag));
-                shelves.extend(tags.filter(|tag| !kept.contains(&tag.key.archive_id)).map(|tag| &tag.shelf));
+                run_queues
+                    .extend(tags.filter(|tag| !kept.contains(&tag.key.archive_id)).map(|tag| &tag.run_queue));
             }
-            for lanes in shelves.iter().map(|shelf| &shelf.lanes).chain(tapes.iter().copied()) {
-                for lane in Lane::all_of(kind) {
-                    let queue = &lanes[lane.at()];
-                    if let (Some((standing, class)), Some(due)) =
+            for by_priority in
+                run_queues.iter().map(|run_queue| &run_queue.by_priority).chain(tapes.iter().copied())
+            {
+                for priority in Priority::all_of(kind) {
+                    let queue = &by_priority[priority.at()];
+                    if let (Some((sort_key, class)), Some(due)) =
                         (self.first_open(cx, queue, blocked), queue.due())
                     {
-                        ballot.add(lane, due, (standing.turn, standing.due, 0), Pick::Class(class));
+                        candidates.add(priority, due, (sort_key.turn, sort_key.due, 0), Pick::Class(class));
                     }
                 }
             }
-            for shelf in &shelves {
-                let parked = &shelf.parked[kind.at()];
-                let all_fit = parked.by_cost.last().is_some_and(|&(cost, _, _)| cost <= max_bytes);
-                let parked = if all_fit {
-                    parked.by_time.first().map(|&(_, _, handle)| handle)
+            for run_queue in &run_queues {
+                let oversized = &run_queue.oversized[kind.at()];
+                let all_fit = oversized.by_cost.last().is_some_and(|&(cost, _, _)| cost <= max_bytes);
+                let oversized = if all_fit {
+                    oversized.by_time.first().map(|&(_, _, handle)| handle)
                 } else {
-                    let small = parked.by_cost.first().filter(|&&(cost, _, _)| cost <= max_bytes);
+                    let small = oversized.by_cost.first().filter(|&&(cost, _, _)| cost <= max_bytes);
                     small.map(|&(_, _, handle)| handle)
                 };
-                if let Some(handle) = parked.filter(|&handle| !blocked(cx, handle)) {
-                    let lane = self.classes.at(cx.table.at(handle).class).key.lane;
+                if let Some(handle) = oversized.filter(|&handle| !blocked(cx, handle)) {
+                    let priority = self.classes.at(cx.table.at(handle).class).key.priority;
                     let due = cx.table.due(handle);
                     // It was first once already.
-                    ballot.add(lane, due, (0, due, 0), Pick::Parked(handle));
+                    candidates.add(priority, due, (0, due, 0), Pick::Oversized(handle));
                 }
             }
         }
-        let waiting = ballot.waiting();
-        (ballot.elect(cx, self), waiting)
+        let waiting = candidates.waiting();
+        (candidates.best(cx, self), waiting)
     }
 
-    /// The first class of a lane whose next request may be sent, or asked about.
-    fn first_open(&self, cx: &Context, queue: &LaneQueue, blocked: &impl Blocked) -> Option<(Standing, u32)> {
-        let open = |&&(_, class): &&(Standing, u32)| {
+    /// The first class of a priority class whose next request may be sent, or asked about.
+    fn first_open(
+        &self,
+        cx: &Context,
+        queue: &PriorityQueue,
+        blocked: &impl Blocked,
+    ) -> Option<(SortKey, u32)> {
+        let open = |&&(_, class): &&(SortKey, u32)| {
             let entry = self.classes.at(class);
             let next = match entry.key.tape {
                 NIL => None,
-                tape => self.tapes.next(tape, entry.key.pair()),
+                tape => self.tapes.next(tape, entry.key.list_key()),
             };
             !blocked(cx, next.unwrap_or(entry.list.head))
         };
@@ -163,7 +171,7 @@ impl Dispatch {
     fn takers(&self, key: &ClassKey) -> u32 {
         let takers = match key.place {
             _ if key.tag != NIL => self.tags.at(key.tag).slots.len() as u32,
-            Place::Any => self.crews.serving(key.archive_id),
+            Place::Any => self.available.serving(key.archive_id),
             Place::Host(_) => 1,
             Place::Set(set) => self.sets[set as usize].connected,
         };
@@ -182,22 +190,22 @@ impl Dispatch {
         let entry = movers.at(mover);
         let mut sources = Vec::with_capacity(4);
         let mut add = |place, tag| {
-            let (lane, share) = (Lane::of(kind), NIL);
-            let key = ClassKey { kind, archive_id, flags, place, tag, lane, share, tape: NIL };
+            let (priority, share) = (Priority::of(kind), NIL);
+            let key = ClassKey { kind, archive_id, flags, place, tag, priority, share, tape: NIL };
             let takers = self.takers(&key);
             let class = self.classes.find(&key).filter(|&class| !self.classes.at(class).list.is_empty());
             if let Some(class) = class {
                 let left = self.classes.at(class).list.len.div_ceil(takers);
-                sources.push(Source { key, what: Stock::Plain(class), left });
+                sources.push(Source { key, what: SourceKind::Plain(class), left });
             }
             let Some(group) = self.groups.get(&key) else {
                 return;
             };
             if group.queued > 0 {
-                sources.push(Source { key, what: Stock::Group, left: group.queued.div_ceil(takers) });
+                sources.push(Source { key, what: SourceKind::Group, left: group.queued.div_ceil(takers) });
             }
             if self.has_room_for_tape(cx, mover) {
-                sources.push(Source { key, what: Stock::Ready, left: u32::MAX });
+                sources.push(Source { key, what: SourceKind::Ready, left: u32::MAX });
             }
         };
         add(Place::Any, NIL);
@@ -232,7 +240,7 @@ impl Dispatch {
         blocked: &impl Blocked,
     ) -> Option<(usize, u32)> {
         let limit = self.slot_limit(movers, mover);
-        let mut ballot = Ballot::new();
+        let mut candidates = Candidates::new();
         for (at, source) in sources.iter().enumerate() {
             let tag = source.key.tag;
             let running = self.capacities.at(mover).running_of(tag);
@@ -240,52 +248,52 @@ impl Dispatch {
                 continue;
             }
             let group = self.groups.get(&source.key);
-            let lanes = match source.what {
-                Stock::Plain(class) => {
+            let by_priority = match source.what {
+                SourceKind::Plain(class) => {
                     let head = self.classes.at(class).list.head;
                     if head != NIL && !blocked(cx, head) {
                         let due = cx.table.due(head);
                         let order = (0, due, cx.table.at(head).timestamp);
-                        ballot.add(source.key.lane, due, order, (at, class));
+                        candidates.add(source.key.priority, due, order, (at, class));
                     }
                     continue;
                 }
-                Stock::Tape(tape) => {
-                    let pair = (kind, source.key.archive_id, source.key.flags);
-                    let next = self.tapes.next(tape, pair);
+                SourceKind::Tape(tape) => {
+                    let list_key = (kind, source.key.archive_id, source.key.flags);
+                    let next = self.tapes.next(tape, list_key);
                     if let Some(next) = next.filter(|&next| !blocked(cx, next)) {
                         let class = cx.table.at(next).class;
                         let key = self.classes.at(class).key;
                         let due = cx.table.due(next).max(self.tapes.at(tape).floor);
-                        let turn = self.shares.turn(key.share, key.lane);
+                        let turn = self.shares.turn(key.share, key.priority);
                         let order = (turn, due, cx.table.at(next).timestamp);
-                        ballot.add(key.lane, due, order, (at, class));
+                        candidates.add(key.priority, due, order, (at, class));
                     }
                     continue;
                 }
-                Stock::Group => group.map(|group| &group.lanes),
-                Stock::Ready => group.map(|group| &group.tapes),
+                SourceKind::Group => group.map(|group| &group.by_priority),
+                SourceKind::Ready => group.map(|group| &group.tapes),
             };
-            let Some(lanes) = lanes else {
+            let Some(by_priority) = by_priority else {
                 continue;
             };
-            for lane in Lane::all_of(kind) {
-                let queue = &lanes[lane.at()];
-                if let (Some((standing, class)), Some(due)) =
+            for priority in Priority::all_of(kind) {
+                let queue = &by_priority[priority.at()];
+                if let (Some((sort_key, class)), Some(due)) =
                     (self.first_open(cx, queue, blocked), queue.due())
                 {
                     let head = self.classes.at(class).list.head;
-                    let order = (standing.turn, standing.due, cx.table.at(head).timestamp);
-                    ballot.add(lane, due, order, (at, class));
+                    let order = (sort_key.turn, sort_key.due, cx.table.at(head).timestamp);
+                    candidates.add(priority, due, order, (at, class));
                 }
             }
         }
-        ballot.elect(cx, self)
+        candidates.best(cx, self)
     }
 
     pub(super) fn source_of(&self, class: u32, sources: &[Source]) -> Option<(usize, u32)> {
         let key = self.classes.at(class).key;
-        let what = if key.tape == NIL { Stock::Group } else { Stock::Tape(key.tape) };
+        let what = if key.tape == NIL { SourceKind::Group } else { SourceKind::Tape(key.tape) };
         let found = |source: &Source| source.what == what && (key.tape != NIL || source.key == key.plain());
         Some((sources.iter().position(found)?, class))
     }
@@ -299,25 +307,26 @@ pub(super) fn tape_source(tape: u32, kind: Kind, archive_id: u32, flags: u64) ->
         flags,
         place: Place::Any,
         tag: NIL,
-        lane: Lane::of(kind),
+        priority: Priority::of(kind),
         share: NIL,
         tape,
     };
-    Source { key, what: Stock::Tape(tape), left: u32::MAX }
+    Source { key, what: SourceKind::Tape(tape), left: u32::MAX }
 }
 
-/// The shelves of a pool for a mover of these archive ids.
-fn served<'a>(pool: &'a Pool, ids: &[u32], unknown: bool, without: &[u32]) -> Vec<&'a Shelf> {
+/// The run queues of a place for a mover of these archive ids.
+fn served<'a>(queues: &'a RunQueues, ids: &[u32], unknown: bool, without: &[u32]) -> Vec<&'a RunQueue> {
     let open = |id: &&u32| !without.contains(id);
     if ids.is_empty() && without.is_empty() {
-        return vec![&pool.all];
+        return vec![&queues.all];
     }
     if ids.is_empty() {
-        return pool.by_id.iter().filter(|(id, _)| open(id)).map(|(_, shelf)| shelf).collect();
+        return queues.by_id.iter().filter(|(id, _)| open(id)).map(|(_, run_queue)| run_queue).collect();
     }
-    let mut shelves: Vec<&Shelf> = ids.iter().filter(open).filter_map(|id| pool.by_id.get(id)).collect();
+    let mut run_queues: Vec<&RunQueue> =
+        ids.iter().filter(open).filter_map(|id| queues.by_id.get(id)).collect();
     if unknown && !ids.contains(&0) {
-        shelves.extend(pool.by_id.get(&0));
+        run_queues.extend(queues.by_id.get(&0));
     }
-    shelves
+    run_queues
 }

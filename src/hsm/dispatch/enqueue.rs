@@ -58,7 +58,7 @@ impl Dispatch {
         }
     }
 
-    /// Takes a request out of where it waits here. It is loose then. Its class may be on its shelves under a time that has
+    /// Takes a request out of where it waits here. It is loose then. Its class may be in its run queues under a time that has
     /// passed: [`Self::refresh_class`] follows.
     pub fn take_out(&mut self, cx: &mut Context, movers: &mut Movers, handle: Handle) {
         let Request { state, class, .. } = *cx.table.at(handle);
@@ -70,14 +70,14 @@ impl Dispatch {
                 let key = self.classes.at(class).key;
                 self.tape_unqueued(cx, &key, handle);
             }
-            State::Parked => {
+            State::Oversized => {
                 let key = self.classes.at(class).key;
                 let (due, cost) = (cx.table.due(handle), cx.table.cost(handle));
                 let linked = cx.table.at(handle).linked;
-                self.update_shelves(&key, |shelf| {
-                    let parked = &mut shelf.parked[key.kind.at()];
-                    parked.by_cost.remove(&(cost, linked, handle));
-                    parked.by_time.remove(&(due, linked, handle));
+                self.update_run_queues(&key, |run_queue| {
+                    let oversized = &mut run_queue.oversized[key.kind.at()];
+                    oversized.by_cost.remove(&(cost, linked, handle));
+                    oversized.by_time.remove(&(due, linked, handle));
                 });
                 self.count_in_share(cx, class, -1);
                 self.count_queued(cx, movers, class, -1);
@@ -88,7 +88,7 @@ impl Dispatch {
     }
 
     /// Lets go what waits for a file, one request of each class.
-    pub fn release_held(&mut self, cx: &mut Context, movers: &mut Movers, fid: Fid) {
+    pub fn release_file(&mut self, cx: &mut Context, movers: &mut Movers, fid: Fid) {
         let mut class = 0;
         while let Some(handle) = cx.table.release_next(fid, class) {
             class = cx.table.at(handle).class + 1;
@@ -97,20 +97,20 @@ impl Dispatch {
     }
 
     /// A loose request is too large for the buffer of a mover that met it: it waits for another.
-    pub(super) fn park(&mut self, cx: &mut Context, movers: &mut Movers, handle: Handle) {
-        cx.table.enter(handle, State::Parked);
+    pub(super) fn set_oversized(&mut self, cx: &mut Context, movers: &mut Movers, handle: Handle) {
+        cx.table.enter(handle, State::Oversized);
         let (due, cost) = (cx.table.due(handle), cx.table.cost(handle));
         let Request { linked, class, .. } = *cx.table.at(handle);
         let key = self.classes.at(class).key;
-        self.update_shelves(&key, |shelf| {
-            let parked = &mut shelf.parked[key.kind.at()];
-            parked.by_cost.insert((cost, linked, handle));
-            parked.by_time.insert((due, linked, handle));
+        self.update_run_queues(&key, |run_queue| {
+            let oversized = &mut run_queue.oversized[key.kind.at()];
+            oversized.by_cost.insert((cost, linked, handle));
+            oversized.by_time.insert((due, linked, handle));
         });
         self.count_in_share(cx, class, 1);
         self.count_queued(cx, movers, class, 1);
         cx.counts.oversized += 1;
-        self.wake_for_parked(cx, movers, &key, cost);
+        self.wake_for_oversized(cx, movers, &key, cost);
         let key = cx.table.at(handle).key();
         tracing::warn!(%key, bytes = cost, "request is larger than a mover's buffer and waits for another mover");
     }

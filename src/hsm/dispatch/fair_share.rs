@@ -1,17 +1,17 @@
-//! Fair share: within a lane, users (or groups, projects, jobs, hints) take turns.
+//! Fair share: within a priority class, users (or groups, projects, jobs, hints) take turns.
 //!
-//! Each share has a virtual time for each lane, the time of its next turn; whoever has the lowest goes first, and a request
-//! moves its share on by one turn divided by its weight (weighted fair queueing). The clock of a lane moves on by one
-//! turn divided by the weights of all who wait: who comes back after a pause begins there, so that pausing saves
+//! Each share has a virtual time for each priority class, the time of its next turn; whoever has the lowest goes first, and a
+//! request moves its share on by one turn divided by its weight (weighted fair queueing). The clock of a priority class moves
+//! on by one turn divided by the weights of all who wait: who comes back after a pause begins there, so that pausing saves
 //! nothing up, and somebody always new cannot keep the others away.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use super::Dispatch;
-use super::queues::{ClassKey, Group, Standing};
+use super::queues::{ClassKey, Group, SortKey};
 use crate::hsm::action::Kind;
 use crate::hsm::collections::{Interned, NIL};
-use crate::hsm::config::{LANES, Lane, ShareBy};
+use crate::hsm::config::{PRIORITIES, Priority, ShareBy};
 use crate::hsm::context::Context;
 use crate::hsm::lookup::Attributes;
 use crate::hsm::table::{Handle, hint_value, without_nuls};
@@ -80,8 +80,8 @@ pub struct Share {
     refs: u32,
     /// Its restores that wait or run.
     pub restores: u32,
-    turns: [u64; LANES],
-    queued: [u32; LANES],
+    turns: [u64; PRIORITIES],
+    queued: [u32; PRIORITIES],
     /// In the list of idle shares.
     idle: bool,
 }
@@ -91,9 +91,9 @@ pub struct Share {
 pub struct Shares {
     entries: Interned<Owner, Share>,
     idle: VecDeque<u32>,
-    clock: [u64; LANES],
+    clock: [u64; PRIORITIES],
     /// Weights of all that wait.
-    active: [u64; LANES],
+    active: [u64; PRIORITIES],
 }
 
 impl Default for Shares {
@@ -101,8 +101,8 @@ impl Default for Shares {
         Self {
             entries: Interned::default(),
             idle: VecDeque::new(),
-            clock: [1 << 32; LANES],
-            active: [0; LANES],
+            clock: [1 << 32; PRIORITIES],
+            active: [0; PRIORITIES],
         }
     }
 }
@@ -121,9 +121,9 @@ impl Shares {
         self.entries.len()
     }
 
-    /// When the share's next turn in this lane is.
-    pub fn turn(&self, share: u32, lane: Lane) -> u64 {
-        if share == NIL { 0 } else { self.at(share).turns[lane.at()] }
+    /// When the share's next turn in this priority class is.
+    pub fn turn(&self, share: u32, priority: Priority) -> u64 {
+        if share == NIL { 0 } else { self.at(share).turns[priority.at()] }
     }
 
     fn intern(&mut self, owner: Owner) -> u32 {
@@ -137,7 +137,7 @@ impl Shares {
             refs: 0,
             restores: 0,
             turns: self.clock,
-            queued: [0; LANES],
+            queued: [0; PRIORITIES],
             idle: false,
         };
         self.entries.insert(owner, share)
@@ -150,34 +150,34 @@ impl Shares {
         }
         let entry = self.entries.at_mut(share);
         let weight = u64::from(weights.get(&entry.owner.name()).copied().unwrap_or(1).max(1));
-        for lane in 0..LANES {
-            if entry.queued[lane] > 0 {
-                self.active[lane] = self.active[lane] - entry.weight + weight;
+        for priority in 0..PRIORITIES {
+            if entry.queued[priority] > 0 {
+                self.active[priority] = self.active[priority] - entry.weight + weight;
             }
         }
         entry.weight = weight;
         entry.version = version;
     }
 
-    fn count(&mut self, share: u32, lane: usize, change: i64) {
+    fn count(&mut self, share: u32, priority: usize, change: i64) {
         let entry = self.entries.at_mut(share);
-        let before = entry.queued[lane];
-        entry.queued[lane] = before.wrapping_add_signed(change as i32);
+        let before = entry.queued[priority];
+        entry.queued[priority] = before.wrapping_add_signed(change as i32);
         if before == 0 && change > 0 {
-            entry.turns[lane] = entry.turns[lane].max(self.clock[lane]);
-            self.active[lane] += entry.weight;
-        } else if entry.queued[lane] == 0 && change < 0 {
-            self.active[lane] -= entry.weight;
+            entry.turns[priority] = entry.turns[priority].max(self.clock[priority]);
+            self.active[priority] += entry.weight;
+        } else if entry.queued[priority] == 0 && change < 0 {
+            self.active[priority] -= entry.weight;
         }
     }
 
     /// One of its requests is given to a mover.
-    fn charge(&mut self, share: u32, lane: usize) {
+    fn charge(&mut self, share: u32, priority: usize) {
         let entry = self.entries.at_mut(share);
-        let others = if entry.queued[lane] > 0 { 0 } else { entry.weight };
-        let floor = self.clock[lane].saturating_sub(MOST_BEHIND);
-        entry.turns[lane] = entry.turns[lane].max(floor) + TURN / entry.weight;
-        self.clock[lane] += TURN / (self.active[lane] + others).max(1);
+        let others = if entry.queued[priority] > 0 { 0 } else { entry.weight };
+        let floor = self.clock[priority].saturating_sub(MOST_BEHIND);
+        entry.turns[priority] = entry.turns[priority].max(floor) + TURN / entry.weight;
+        self.clock[priority] += TURN / (self.active[priority] + others).max(1);
     }
 
     fn hold(&mut self, share: u32) {
@@ -201,12 +201,12 @@ impl Shares {
         }
     }
 
-    /// Compares the counts with what was counted otherwise: by share and lane, and by share.
+    /// Compares the counts with what was counted otherwise: by share and priority class, and by share.
     ///
     /// # Panics
     /// When they differ.
     pub fn check(&self, queued: &BTreeMap<(u32, usize), u32>, restores: &BTreeMap<u32, u32>) {
-        let mut active = [0; LANES];
+        let mut active = [0; PRIORITIES];
         for id in self.entries.ids() {
             let share = self.at(id);
             assert_eq!(self.entries.find(&share.owner), Some(id), "every share is found");
@@ -216,9 +216,13 @@ impl Shares {
                 "restores of {:?}",
                 share.owner
             );
-            for (lane, active) in active.iter_mut().enumerate() {
-                let known = queued.get(&(id, lane)).copied().unwrap_or(0);
-                assert_eq!(known, share.queued[lane], "what waits of {:?} in lane {lane}", share.owner);
+            for (priority, active) in active.iter_mut().enumerate() {
+                let known = queued.get(&(id, priority)).copied().unwrap_or(0);
+                assert_eq!(
+                    known, share.queued[priority],
+                    "what waits of {:?} in priority class {priority}",
+                    share.owner
+                );
                 *active += if known > 0 { share.weight } else { 0 };
             }
             assert!(share.refs > 0 || share.idle, "{:?} is referred to or idle", share.owner);
@@ -332,7 +336,7 @@ impl Dispatch {
         }
         if key.share != NIL {
             self.shares.weigh(key.share, cx.config_version, &cx.config.share_weights);
-            self.shares.count(key.share, key.lane.at(), change);
+            self.shares.count(key.share, key.priority.at(), change);
         }
         if key.tape == NIL {
             self.update_group(&key, |group| group.queued = group.queued.wrapping_add_signed(change as i32));
@@ -353,24 +357,24 @@ impl Dispatch {
     }
 
     /// How a class with this first request stands; `None` while nobody may have its tape.
-    pub(super) fn standing(&self, cx: &Context, key: &ClassKey, head: Handle) -> Option<Standing> {
+    pub(super) fn sort_key(&self, cx: &Context, key: &ClassKey, head: Handle) -> Option<SortKey> {
         let floor = if key.tape == NIL { 0 } else { self.tapes.at(key.tape).floor };
-        let standing =
-            Standing { turn: self.shares.turn(key.share, key.lane), due: cx.table.due(head).max(floor) };
-        self.tapes.is_offered(key.tape).then_some(standing)
+        let sort_key =
+            SortKey { turn: self.shares.turn(key.share, key.priority), due: cx.table.due(head).max(floor) };
+        self.tapes.is_offered(key.tape).then_some(sort_key)
     }
 
-    /// Whether the share of a class has had a turn since the class was put on its shelves.
+    /// Whether the share of a class has had a turn since the class was put in its run queues.
     pub(super) fn is_stale(&self, class: u32) -> bool {
         let entry = self.classes.at(class);
-        let turn = self.shares.turn(entry.key.share, entry.key.lane);
-        entry.standing.is_some_and(|standing| standing.turn != turn)
+        let turn = self.shares.turn(entry.key.share, entry.key.priority);
+        entry.sort_key.is_some_and(|sort_key| sort_key.turn != turn)
     }
 
     /// A request of this class is given to a mover.
     pub(super) fn charge_share(&mut self, key: &ClassKey) {
         if key.share != NIL {
-            self.shares.charge(key.share, key.lane.at());
+            self.shares.charge(key.share, key.priority.at());
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Queues of hosts and of the sets of them that host mappings name, and where the data of a request sends it.
 
 use super::Dispatch;
-use super::queues::Pool;
+use super::queues::RunQueues;
 use crate::hsm::action::Kind;
 use crate::hsm::collections::NIL;
 use crate::hsm::context::Context;
@@ -14,14 +14,14 @@ pub struct HostQueue {
     /// Sets that it belongs to.
     pub sets: Vec<u32>,
     /// What only this host may take.
-    pub(super) pool: Pool,
+    pub(super) queues: RunQueues,
     /// Requests queued for this host alone, tags included.
     pub queued: u64,
 }
 
 impl HostQueue {
     pub fn is_unused(&self) -> bool {
-        self.queued == 0 && self.pool.is_empty() && self.sets.is_empty()
+        self.queued == 0 && self.queues.is_empty() && self.sets.is_empty()
     }
 }
 
@@ -30,7 +30,7 @@ impl HostQueue {
 pub struct HostSet {
     pub hosts: Vec<u32>,
     /// What any of these hosts may take.
-    pub pool: Pool,
+    pub queues: RunQueues,
     /// Requests queued for this set, tags included.
     pub queued: u64,
     /// How many of them are connected.
@@ -69,11 +69,11 @@ impl Dispatch {
         if kind == Kind::Archive { cx.table.data(data).place } else { Place::Any }
     }
 
-    pub(super) fn pool_mut(&mut self, place: Place) -> &mut Pool {
+    pub(super) fn queues_mut(&mut self, place: Place) -> &mut RunQueues {
         match place {
             Place::Any => &mut self.global,
-            Place::Host(host) => &mut self.hosts.at_mut(host).pool,
-            Place::Set(set) => &mut self.sets[set as usize].pool,
+            Place::Host(host) => &mut self.hosts.at_mut(host).queues,
+            Place::Set(set) => &mut self.sets[set as usize].queues,
         }
     }
 

@@ -7,7 +7,7 @@ use super::batches::{Tag, TagKey};
 use super::capacity::Capacity;
 use super::fair_share::Owner;
 use super::host_mapping::{HostQueue, HostSet};
-use super::queues::{Class, ClassKey, Shelf};
+use super::queues::{Class, ClassKey, RunQueue};
 use super::tapes::Tape;
 use crate::hsm::collections::Interned;
 use crate::hsm::context::Context;
@@ -55,11 +55,11 @@ impl Dispatch {
     }
 
     /// What waits at a place, for any archive.
-    pub fn shelf_at(&self, place: Place) -> &Shelf {
+    pub fn run_queue_at(&self, place: Place) -> &RunQueue {
         match place {
             Place::Any => &self.global.all,
-            Place::Host(host) => &self.hosts.at(host).pool.all,
-            Place::Set(set) => &self.sets[set as usize].pool.all,
+            Place::Host(host) => &self.hosts.at(host).queues.all,
+            Place::Set(set) => &self.sets[set as usize].queues.all,
         }
     }
 
@@ -73,6 +73,6 @@ impl Dispatch {
         counts.classes = self.classes.len() as u64;
         counts.shares = self.shares.len() as u64;
         counts.tapes = self.tapes.len() as u64;
-        counts.stranded = self.strandings.counted;
+        counts.stranded = self.unserved.counted;
     }
 }

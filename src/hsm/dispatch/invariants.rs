@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Dispatch;
-use super::queues::{ClassKey, Pool, Shelf};
+use super::queues::{ClassKey, RunQueue, RunQueues};
 use super::tapes::PENDING;
 use crate::hsm::action::{KINDS, Kind};
 use crate::hsm::collections::NIL;
@@ -17,7 +17,7 @@ impl Dispatch {
     pub fn check(&self, cx: &Context, movers: &Movers) {
         self.check_classes(cx);
         self.check_slots(cx, movers);
-        self.check_shelves(cx, movers);
+        self.check_run_queues(cx, movers);
         self.check_shares(cx);
         self.check_tapes(cx, movers);
     }
@@ -32,10 +32,10 @@ impl Dispatch {
             if key.is_plain() {
                 continue;
             }
-            let waits = matches!(request.state, State::Queued | State::Parked);
+            let waits = matches!(request.state, State::Queued | State::Oversized);
             if key.share != NIL {
                 *restores.entry(key.share).or_insert(0) += u32::from(request.kind == Kind::Restore);
-                *queued.entry((key.share, key.lane.at())).or_insert(0) += u32::from(waits);
+                *queued.entry((key.share, key.priority.at())).or_insert(0) += u32::from(waits);
             }
             if key.tape != NIL {
                 continue;
@@ -87,7 +87,7 @@ impl Dispatch {
             assert_eq!(self.classes.find(&class.key), Some(id));
             let references = counted.get(&id).copied().unwrap_or_default();
             assert_eq!((class.refs, class.running), references, "references to a class");
-            let due = class.standing.map(|standing| standing.due);
+            let due = class.sort_key.map(|sort_key| sort_key.due);
             let head = (class.list.head != NIL).then(|| cx.table.due(class.list.head));
             if class.key.tape == NIL {
                 assert_eq!(due, head, "a class lies where its first request is due");
@@ -97,8 +97,8 @@ impl Dispatch {
                 assert_eq!(due.is_some(), offered, "a class is offered while its tape may be had");
             }
             assert_eq!(class.listed, head.is_some(), "a class with requests is listed");
-            let turn = self.shares.turn(class.key.share, class.key.lane);
-            assert!(class.standing.is_none_or(|standing| standing.turn <= turn), "turns go on only");
+            let turn = self.shares.turn(class.key.share, class.key.priority);
+            assert!(class.sort_key.is_none_or(|sort_key| sort_key.turn <= turn), "turns go on only");
             cx.table.walk(class.list, |handle| {
                 let request = cx.table.at(handle);
                 assert_eq!((request.state, request.class), (State::Queued, id));
@@ -109,7 +109,7 @@ impl Dispatch {
             let request = cx.table.at(handle);
             assert_eq!(request.state == State::Queued, queued.contains(&handle));
             assert_eq!(
-                self.key_of(cx, handle).pair(),
+                self.key_of(cx, handle).list_key(),
                 (request.kind, cx.table.archive_id(handle), cx.table.flags(handle))
             );
             self.check_limits(cx, handle);
@@ -122,7 +122,7 @@ impl Dispatch {
             let request = cx.table.at(handle);
             let (queued, running) = counted.entry(self.classes.at(request.class).key.tag).or_default();
             match request.state {
-                State::Queued | State::Parked => *queued += 1,
+                State::Queued | State::Oversized => *queued += 1,
                 State::Running => *running += 1,
                 _ => {}
             }
@@ -151,7 +151,7 @@ impl Dispatch {
                 }
                 let active = entry.is_present() && !movers.is_barred(mover);
                 let free = slot.is_free() && active;
-                if free && self.crews.everyone.connected < 32 {
+                if free && self.available.everyone.connected < 32 {
                     let idle = self.tags.ids().find(|&tag| {
                         let tag = self.tags.at(tag);
                         let serves = self.batches_for(movers, mover, tag.key.archive_id);
@@ -165,42 +165,47 @@ impl Dispatch {
         }
     }
 
-    fn check_shelves(&self, cx: &Context, movers: &Movers) {
-        let shelf = |shelf: &Shelf| {
-            for lane in shelf.lanes.iter().chain(&shelf.tapes) {
-                for &(standing, class) in &lane.by_turn {
-                    assert_eq!(self.classes.at(class).standing, Some(standing), "a class lies on its shelf");
+    fn check_run_queues(&self, cx: &Context, movers: &Movers) {
+        let run_queue = |run_queue: &RunQueue| {
+            for priority in run_queue.by_priority.iter().chain(&run_queue.tapes) {
+                for &(sort_key, class) in &priority.by_turn {
+                    assert_eq!(
+                        self.classes.at(class).sort_key,
+                        Some(sort_key),
+                        "a class lies in its run queue"
+                    );
                 }
             }
             for kind in KINDS {
-                let parked = &shelf.parked[kind.at()];
-                assert_eq!(parked.by_cost.len(), parked.by_time.len());
-                for &(_, _, handle) in &parked.by_cost {
-                    assert_eq!(cx.table.at(handle).state, State::Parked);
+                let oversized = &run_queue.oversized[kind.at()];
+                assert_eq!(oversized.by_cost.len(), oversized.by_time.len());
+                for &(_, _, handle) in &oversized.by_cost {
+                    assert_eq!(cx.table.at(handle).state, State::Oversized);
                 }
             }
         };
-        let pool = |pool: &Pool| {
-            shelf(&pool.all);
-            for other in pool.by_id.values() {
-                assert!(!other.is_empty(), "empty shelves are taken down");
-                shelf(other);
+        let queues = |queues: &RunQueues| {
+            run_queue(&queues.all);
+            for other in queues.by_id.values() {
+                assert!(!other.is_empty(), "empty run queues are taken down");
+                run_queue(other);
             }
-            let lanes =
-                |shelf: &Shelf, at: usize| shelf.lanes[at].by_turn.len() + shelf.tapes[at].by_turn.len();
-            for at in 0..pool.all.lanes.len() {
-                let some: usize = pool.by_id.values().map(|other| lanes(other, at)).sum();
-                assert_eq!(some, lanes(&pool.all, at), "every class lies on both of its shelves");
+            let by_priority = |run_queue: &RunQueue, at: usize| {
+                run_queue.by_priority[at].by_turn.len() + run_queue.tapes[at].by_turn.len()
+            };
+            for at in 0..queues.all.by_priority.len() {
+                let some: usize = queues.by_id.values().map(|other| by_priority(other, at)).sum();
+                assert_eq!(some, by_priority(&queues.all, at), "every class lies in both of its run queues");
             }
         };
-        pool(&self.global);
+        queues(&self.global);
         for set in &self.sets {
-            pool(&set.pool);
+            queues(&set.queues);
         }
         for mover in movers.everyone() {
             let host = movers.at(mover).host;
             if host != NIL {
-                pool(&self.hosts.at(host).pool);
+                queues(&self.hosts.at(host).queues);
             }
         }
     }

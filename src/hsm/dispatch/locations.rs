@@ -202,7 +202,7 @@ impl Dispatch {
         }
         let position = location.position.unwrap_or(u64::MAX);
         self.locations.known.insert(handle, Where { tape, place, position });
-        Some((handle, Rank { lane: key.lane, share: key.share, tape, place }))
+        Some((handle, Rank { priority: key.priority, share: key.share, tape, place }))
     }
 
     /// The next request whose location has been waited for long enough.

@@ -35,22 +35,22 @@ use crate::hsm::movers::Movers;
 use crate::hsm::table::{Cursor, Handle, Place};
 use attributes::Lookups;
 use batches::Tag;
-use capacity::{Capacity, Crews};
+use capacity::{AvailableMovers, Capacity};
 use fair_share::Shares;
 use host_mapping::{HostQueue, HostSet};
 use limits::Limited;
 use locations::Locations;
-use no_eligible_mover::Strandings;
-use priorities::Dues;
-use queues::{Class, Pool};
+use no_eligible_mover::Unserved;
+use priorities::Deficits;
+use queues::{Class, RunQueues};
 use tapes::Tapes;
 
 pub(super) use batches::TagKey;
 pub(super) use choice::Blocked;
 pub(super) use fair_share::Owner;
-pub use no_eligible_mover::Stranded;
+pub use no_eligible_mover::NoEligibleMover;
 pub(super) use priorities::Rank;
-pub(super) use queues::{ClassKey, Parked};
+pub(super) use queues::{ClassKey, Oversized};
 pub(super) use schedule::Draft;
 pub(super) use tapes::{PENDING, TapeState};
 
@@ -61,24 +61,24 @@ pub(super) struct Dispatch {
     /// Classes that differ from a plain one in priority and share only, by the key of that one.
     groups: FxHashMap<ClassKey, queues::Group>,
     /// What any mover may take.
-    global: Pool,
+    global: RunQueues,
     hosts: SideTable<HostQueue>,
     sets: Vec<HostSet>,
     shares: Shares,
-    dues: Dues,
+    deficits: Deficits,
     lookups: Lookups,
     tapes: Tapes,
     locations: Locations,
     tags: Interned<TagKey, Tag>,
     limited: Limited,
-    strandings: Strandings,
+    unserved: Unserved,
     /// By mover.
     capacities: SideTable<Capacity>,
-    crews: Crews,
+    available: AvailableMovers,
     /// Classes with requests, by where they are shown: (place, kind, class). Those of tags are not here.
     shown: BTreeSet<(Place, u8, u32)>,
     /// Where a walk over all requests after a new configuration stands.
-    replacing: Option<Cursor>,
+    reclassifying: Option<Cursor>,
     /// Classes that got requests in this step, and movers whose own situation changed.
     fresh_classes: BTreeSet<u32>,
     fresh_movers: BTreeSet<u32>,
@@ -98,9 +98,14 @@ impl Dispatch {
     ) -> u32 {
         self.plan(cx, movers, data);
         let share = self.share_of_new(cx, data);
-        let lane = self.lane_of(cx, kind, item.flags, data, share);
+        let priority = self.priority_of(cx, kind, item.flags, data, share);
         let tape = if cx.config.locates(kind) { PENDING } else { NIL };
-        self.class_for(cx, (kind, item.archive_id, item.flags), data, Rank { lane, share, tape, place: None })
+        self.class_for(
+            cx,
+            (kind, item.archive_id, item.flags),
+            data,
+            Rank { priority, share, tape, place: None },
+        )
     }
 
     /// A request has entered the table.
@@ -111,7 +116,7 @@ impl Dispatch {
         if self.lacks_owner(cx, handle) {
             self.look_up_later(cx, handle);
         }
-        self.arm_strandings(cx);
+        self.arm_unserved(cx);
     }
 
     /// A mover has it from now on.
@@ -157,7 +162,7 @@ impl Dispatch {
         self.lookups.files.remove(&handle);
         self.forget_location(handle);
         self.release_class(cx, class);
-        self.disarm_strandings(cx);
+        self.disarm_unserved(cx);
     }
 
     /// The configuration was `old` until now.
@@ -180,7 +185,7 @@ impl Dispatch {
         else {
             return tapes;
         };
-        self.replace_movers(cx, movers, failed);
+        self.capacities_changed(cx, movers, failed);
         true
     }
 

@@ -36,7 +36,7 @@ const ETIMEDOUT: i32 = 110;
 
 /// Requests that no connected mover can take.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Stranded {
+pub struct NoEligibleMover {
     /// What they ask for.
     pub action: Action,
     /// Their archive id.
@@ -58,7 +58,7 @@ struct Entry {
 
 /// Classes without a mover.
 #[derive(Debug, Default)]
-pub struct Strandings {
+pub struct Unserved {
     of: BTreeMap<u32, Entry>,
     armed: bool,
     /// The class to be looked at next, while a look is under way.
@@ -79,11 +79,14 @@ pub struct Scan {
 }
 
 impl Dispatch {
-    pub fn stranded(&self, cx: &Context, movers: &Movers) -> Vec<Stranded> {
-        let known =
-            self.strandings.of.iter().filter(|(id, entry)| self.is_stranded(movers, **id, &entry.key));
+    pub fn unserved(&self, cx: &Context, movers: &Movers) -> Vec<NoEligibleMover> {
+        let known = self
+            .unserved
+            .of
+            .iter()
+            .filter(|(id, entry)| self.has_no_eligible_mover(movers, **id, &entry.key));
         known
-            .map(|(&id, entry)| Stranded {
+            .map(|(&id, entry)| NoEligibleMover {
                 action: entry.key.kind.action(),
                 archive_id: entry.key.archive_id,
                 hosts: self.hosts_of(movers, entry.key.place),
@@ -102,7 +105,7 @@ impl Dispatch {
     }
 
     /// Whether requests are queued in this class and nobody who is connected can take them.
-    fn is_stranded(&self, movers: &Movers, id: u32, key: &ClassKey) -> bool {
+    fn has_no_eligible_mover(&self, movers: &Movers, id: u32, key: &ClassKey) -> bool {
         self.classes.in_use(id)
             && self.classes.at(id).key == *key
             && !self.classes.at(id).list.is_empty()
@@ -112,7 +115,7 @@ impl Dispatch {
     /// Whether a mover that is connected may take requests of this class, now or when it has room.
     fn has_taker(&self, movers: &Movers, key: &ClassKey) -> bool {
         if key.place == Place::Any {
-            return self.crews.serving(key.archive_id) > 0;
+            return self.available.serving(key.archive_id) > 0;
         }
         movers
             .connected_of(self.hosts_at(&key.place))
@@ -120,33 +123,33 @@ impl Dispatch {
     }
 
     /// There is something queued: it is looked at now and then.
-    pub(super) fn arm_strandings(&mut self, cx: &mut Context) {
-        if !self.strandings.armed {
-            self.strandings.armed = true;
+    pub(super) fn arm_unserved(&mut self, cx: &mut Context) {
+        if !self.unserved.armed {
+            self.unserved.armed = true;
             let every = match cx.config.stranded_timeout {
                 Duration::ZERO => EVERY,
                 timeout => (timeout / SHARE).clamp(Duration::from_millis(100), EVERY),
             };
-            cx.timers.set(Timer::Stranded, cx.now.mono + every);
+            cx.timers.set(Timer::NoEligibleMover, cx.now.mono + every);
         }
     }
 
-    /// A request was forgotten: when it was the last, nothing can be stranded.
-    pub(super) fn disarm_strandings(&mut self, cx: &mut Context) {
+    /// A request was forgotten: when it was the last, nothing can lack a mover.
+    pub(super) fn disarm_unserved(&mut self, cx: &mut Context) {
         if cx.table.len() == 0 {
-            self.strandings = Strandings::default();
-            cx.timers.clear(&Timer::Stranded);
+            self.unserved = Unserved::default();
+            cx.timers.clear(&Timer::NoEligibleMover);
         }
     }
 
     /// Begins to look at some classes.
-    pub fn look_for_stranded(&mut self) -> Scan {
-        let (class, end) = (self.strandings.at.take().unwrap_or(0), self.classes.capacity());
+    pub fn scan_unserved(&mut self) -> Scan {
+        let (class, end) = (self.unserved.at.take().unwrap_or(0), self.classes.capacity());
         Scan { class, until: end.min(class.saturating_add(CLASSES_PER_STEP)), end, ended: 0, since: None }
     }
 
     /// The next request that is to be ended, and with what error; `None` ends the step.
-    pub fn next_stranded(
+    pub fn next_unserved(
         &mut self,
         cx: &mut Context,
         movers: &Movers,
@@ -166,19 +169,19 @@ impl Dispatch {
                 return Some((handle, errno));
             }
             if scan.since.take().is_some() {
-                self.strandings.counting += self.queued_in(scan.class);
+                self.unserved.counting += self.queued_in(scan.class);
             }
             scan.class += 1;
         }
         if scan.class < scan.end {
-            self.strandings.at = Some(scan.class);
-            cx.timers.set(Timer::Stranded, Mono(cx.now.mono.0 + 1));
+            self.unserved.at = Some(scan.class);
+            cx.timers.set(Timer::NoEligibleMover, Mono(cx.now.mono.0 + 1));
             return None;
         }
-        self.strandings.counted = std::mem::take(&mut self.strandings.counting);
-        self.strandings.armed = false;
+        self.unserved.counted = std::mem::take(&mut self.unserved.counting);
+        self.unserved.armed = false;
         if cx.table.len() > 0 {
-            self.arm_strandings(cx);
+            self.arm_unserved(cx);
         }
         None
     }
@@ -186,12 +189,12 @@ impl Dispatch {
     /// Since when no mover can take what is queued in a class, if that is so.
     fn look_at_class(&mut self, cx: &Context, movers: &Movers, id: u32) -> Option<Mono> {
         let key = self.classes.at(id).key;
-        if !self.is_stranded(movers, id, &key) {
-            self.strandings.of.remove(&id);
+        if !self.has_no_eligible_mover(movers, id, &key) {
+            self.unserved.of.remove(&id);
             return None;
         }
         let now = cx.now.mono;
-        let entry = self.strandings.of.entry(id).or_insert(Entry { key, since: now, told: None });
+        let entry = self.unserved.of.entry(id).or_insert(Entry { key, since: now, told: None });
         if entry.key != key {
             *entry = Entry { key, since: now, told: None };
         }
@@ -211,8 +214,8 @@ impl Dispatch {
         Some(since)
     }
 
-    /// The request of a stranded class that is to be ended next, and with what: one that waited too long, or the last to come
-    /// of too many.
+    /// The request of a class without a mover that is to be ended next, and with what: one that waited too long, or the last to
+    /// come of too many.
     fn to_be_ended(&self, cx: &Context, id: u32, since: Mono) -> Option<(Handle, i32)> {
         // Nobody could be told, and the requests may be nowhere else.
         cx.keepalive_interval()?;

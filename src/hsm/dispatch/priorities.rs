@@ -1,8 +1,8 @@
 //! Which requests are more urgent than others.
 //!
-//! A lane holds the requests that are equally urgent. Each lane but the first has a head start to make up: its requests are
-//! due that much later than a blocked reader's that came at the same time, so nothing starves. A lane with a weight has
-//! that many of a hundred requests to itself however late the others are.
+//! A priority class holds the requests that are equally urgent. Each but the first has a head start to make up: its requests
+//! are due that much later than a blocked reader's that came at the same time, so nothing starves. One with a weight has that
+//! many of a hundred requests to itself however late the others are.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::Dispatch;
 use super::queues::ClassKey;
 use crate::hsm::action::Kind;
 use crate::hsm::collections::NIL;
-use crate::hsm::config::{ALL_LANES, LANES, Lane};
+use crate::hsm::config::{ALL_PRIORITIES, PRIORITIES, Priority};
 use crate::hsm::context::Context;
 use crate::hsm::movers::Movers;
 use crate::hsm::table::{Handle, Place, find_tag, hint_value, without_nuls};
@@ -20,64 +20,71 @@ use crate::hsm::table::{Handle, Place, find_tag, hint_value, without_nuls};
 /// Where a request stands among others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rank {
-    pub lane: Lane,
+    pub priority: Priority,
     pub share: u32,
     pub tape: u32,
     /// Which movers may have it, if its location says so.
     pub place: Option<Place>,
 }
 
-/// What the lanes owe each other.
+/// What the priority classes owe each other.
 #[derive(Debug, Default)]
-pub struct Dues {
-    /// Hundredths of requests that each lane is behind its weight.
-    behind: [i64; LANES],
+pub struct Deficits {
+    /// Hundredths of requests that each priority class is behind its weight.
+    behind: [i64; PRIORITIES],
     /// The file system is so full that archives go first.
     pub full: bool,
 }
 
-/// A lane that is a whole request behind its weight goes first.
+/// A priority class that is a whole request behind its weight goes first.
 const WHOLE: i64 = 100;
-/// No lane is ever more than this behind or ahead.
+/// No priority class is ever more than this behind or ahead.
 const MOST_BEHIND: i64 = 100 * WHOLE;
 
 impl Dispatch {
-    /// How much later requests of a lane are due than those of the first that came at the same time, in nanoseconds.
-    fn head_start(&self, cx: &Context, lane: Lane) -> u64 {
+    /// How much later requests of a priority class are due than those of the first that came at the same time, in nanoseconds.
+    fn head_start(&self, cx: &Context, priority: Priority) -> u64 {
         let ageing = &cx.config.ageing;
-        let delay = match (lane, &cx.config.priorities) {
-            (Lane::Remove, _) => ageing.remove,
-            (Lane::Archive, _) => ageing.archive,
-            (Lane::Restore, Some(priorities)) => priorities.restore,
-            (Lane::Bulk, Some(priorities)) => priorities.bulk,
-            (Lane::Blocked | Lane::Restore | Lane::Bulk, _) => Duration::ZERO,
+        let delay = match (priority, &cx.config.priorities) {
+            (Priority::Remove, _) => ageing.remove,
+            (Priority::Archive, _) => ageing.archive,
+            (Priority::Restore, Some(priorities)) => priorities.restore,
+            (Priority::Bulk, Some(priorities)) => priorities.bulk,
+            (Priority::Blocked | Priority::Restore | Priority::Bulk, _) => Duration::ZERO,
         };
         // Archives make room for what the others bring in.
-        let delay = match (self.dues.full, lane) {
+        let delay = match (self.deficits.full, priority) {
             (false, _) => delay,
-            (true, Lane::Archive) => Duration::ZERO,
+            (true, Priority::Archive) => Duration::ZERO,
             (true, _) => delay.saturating_add(ageing.archive),
         };
         u64::try_from(delay.as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// The lane of a request with this data whose share is known.
-    pub(super) fn lane_of(&self, cx: &Context, kind: Kind, flags: u64, data: u32, share: u32) -> Lane {
+    /// The priority class of a request with this data whose share is known.
+    pub(super) fn priority_of(
+        &self,
+        cx: &Context,
+        kind: Kind,
+        flags: u64,
+        data: u32,
+        share: u32,
+    ) -> Priority {
         let Some(priorities) = cx.config.priorities.as_ref().filter(|_| kind == Kind::Restore) else {
-            return Lane::of(kind);
+            return Priority::of(kind);
         };
         let bytes = &cx.table.data(data).bytes;
         if flags & HSM_REQ_BLOCKING != 0 || (priorities.blocked_without_data && bytes.is_empty()) {
-            return Lane::Blocked;
+            return Priority::Blocked;
         }
         let hinted = priorities.bulk_hint.as_deref().is_some_and(|hint| is_hinted(bytes, hint));
         let many = priorities.bulk_restores > 0
             && share != NIL
             && self.shares.at(share).restores >= priorities.bulk_restores;
         if hinted || many || is_hinted(bytes, crate::hsm::restore_ahead::HINT) {
-            Lane::Bulk
+            Priority::Bulk
         } else {
-            Lane::Restore
+            Priority::Restore
         }
     }
 
@@ -91,31 +98,32 @@ impl Dispatch {
         data: u32,
     ) -> Rank {
         let share = self.share_again(cx, key, handle, data);
-        let lane = self.lane_of(cx, key.kind, key.flags, data, share);
+        let priority = self.priority_of(cx, key.kind, key.flags, data, share);
         // What was one of many stays it, though there may be fewer now.
-        let many = key.lane == Lane::Bulk && lane == Lane::Restore && cx.config.priorities.is_some();
+        let many =
+            key.priority == Priority::Bulk && priority == Priority::Restore && cx.config.priorities.is_some();
         let (tape, place) = self.location_again(cx, movers, key, handle);
-        Rank { lane: if many { Lane::Bulk } else { lane }, share, tape, place }
+        Rank { priority: if many { Priority::Bulk } else { priority }, share, tape, place }
     }
 
-    /// Whether the lane is behind its weight.
-    fn is_behind(&self, lane: Lane) -> bool {
-        self.dues.behind[lane.at()] >= WHOLE
+    /// Whether the priority class is behind its weight.
+    fn is_behind(&self, priority: Priority) -> bool {
+        self.deficits.behind[priority.at()] >= WHOLE
     }
 
-    /// A request of `lane` is given to a mover; `waiting` are the lanes from which it could have had one.
-    pub(super) fn pay(&mut self, cx: &Context, lane: Lane, waiting: [bool; LANES]) {
+    /// A request of `priority class` is given to a mover; `waiting` are the priority classes from which it could have had one.
+    pub(super) fn charge_priority(&mut self, cx: &Context, priority: Priority, waiting: [bool; PRIORITIES]) {
         let Some(priorities) = &cx.config.priorities else {
             return;
         };
-        for other in ALL_LANES {
+        for other in ALL_PRIORITIES {
             let weight = i64::from(priorities.weights[other.at()]);
-            let behind = &mut self.dues.behind[other.at()];
+            let behind = &mut self.deficits.behind[other.at()];
             if weight == 0 {
                 *behind = 0;
                 continue;
             }
-            if other == lane {
+            if other == priority {
                 *behind = (*behind + weight - WHOLE).max(-MOST_BEHIND);
             } else if waiting[other.at()] {
                 *behind = (*behind + weight).min(MOST_BEHIND);
@@ -128,11 +136,11 @@ impl Dispatch {
         /// It must be that much emptier before archives no longer go first.
         const HYSTERESIS: u8 = 2;
         let Some(limit) = cx.config.archives_first_when_full else {
-            self.dues.full = false;
+            self.deficits.full = false;
             return;
         };
-        let full = percent >= limit || (self.dues.full && percent.saturating_add(HYSTERESIS) > limit);
-        if full != self.dues.full {
+        let full = percent >= limit || (self.deficits.full && percent.saturating_add(HYSTERESIS) > limit);
+        if full != self.deficits.full {
             tracing::warn!(
                 percent,
                 limit,
@@ -140,7 +148,7 @@ impl Dispatch {
                 "how full the file system is decides whether archives go first"
             );
         }
-        self.dues.full = full;
+        self.deficits.full = full;
     }
 }
 
@@ -153,30 +161,30 @@ fn is_hinted(data: &[u8], hint: &str) -> bool {
     }
 }
 
-/// The first of what waits in each lane.
+/// The first of what waits in each priority class.
 #[derive(Debug)]
-pub struct Ballot<P> {
-    lanes: [Option<Candidate<P>>; LANES],
+pub struct Candidates<P> {
+    by_priority: [Option<Candidate<P>>; PRIORITIES],
 }
 
 #[derive(Debug)]
 struct Candidate<P> {
-    /// When the first of the whole lane is due.
+    /// When the first of the whole priority class is due.
     due: u64,
-    /// Standing of the one to be taken.
+    /// Sort key of the one to be taken.
     order: (u64, u64, i64),
     pick: P,
 }
 
-impl<P> Ballot<P> {
+impl<P> Candidates<P> {
     pub fn new() -> Self {
-        Self { lanes: [const { None }; LANES] }
+        Self { by_priority: [const { None }; PRIORITIES] }
     }
 
-    /// Adds what could be taken from a lane: when the first of the lane is due, and the turn, due time and timestamp of
-    /// what would be taken. Of equals the first added is kept.
-    pub fn add(&mut self, lane: Lane, due: u64, order: (u64, u64, i64), pick: P) {
-        match &mut self.lanes[lane.at()] {
+    /// Adds what could be taken from a priority class: when the first of the priority class is due, and the turn, due time and
+    /// timestamp of what would be taken. Of equals the first added is kept.
+    pub fn add(&mut self, priority: Priority, due: u64, order: (u64, u64, i64), pick: P) {
+        match &mut self.by_priority[priority.at()] {
             Some(best) => {
                 best.due = best.due.min(due);
                 if order < best.order {
@@ -188,19 +196,26 @@ impl<P> Ballot<P> {
         }
     }
 
-    /// The lanes that have something.
-    pub fn waiting(&self) -> [bool; LANES] {
-        [0, 1, 2, 3, 4].map(|lane: usize| self.lanes[lane].is_some())
+    /// The priority classes that have something.
+    pub fn waiting(&self) -> [bool; PRIORITIES] {
+        [0, 1, 2, 3, 4].map(|priority: usize| self.by_priority[priority].is_some())
     }
 
-    /// What goes first: of a lane that is behind its weight, else of the lane that is due first.
-    pub(super) fn elect(mut self, cx: &Context, dispatch: &Dispatch) -> Option<P> {
-        let due = |lane: &Lane| {
-            let due = self.lanes[lane.at()].as_ref().map_or(u64::MAX, |candidate| candidate.due);
-            (!dispatch.is_behind(*lane), due.saturating_add(dispatch.head_start(cx, *lane)), *lane)
+    /// What goes first: of a priority class that is behind its weight, else of the priority class that is due first.
+    pub(super) fn best(mut self, cx: &Context, dispatch: &Dispatch) -> Option<P> {
+        let due = |priority: &Priority| {
+            let due = self.by_priority[priority.at()].as_ref().map_or(u64::MAX, |candidate| candidate.due);
+            (
+                !dispatch.is_behind(*priority),
+                due.saturating_add(dispatch.head_start(cx, *priority)),
+                *priority,
+            )
         };
-        let first = ALL_LANES.into_iter().filter(|lane| self.lanes[lane.at()].is_some()).min_by_key(due)?;
-        self.lanes[first.at()].take().map(|candidate| candidate.pick)
+        let first = ALL_PRIORITIES
+            .into_iter()
+            .filter(|priority| self.by_priority[priority.at()].is_some())
+            .min_by_key(due)?;
+        self.by_priority[first.at()].take().map(|candidate| candidate.pick)
     }
 }
 
@@ -210,14 +225,14 @@ mod tests {
     use crate::hsm::action::KINDS;
 
     #[test]
-    fn lanes_have_names_and_kinds() {
-        for (at, lane) in ALL_LANES.into_iter().enumerate() {
-            assert_eq!(lane.at(), at);
-            assert_eq!(Lane::from_name(lane.name()), Some(lane));
+    fn priorities_have_names_and_kinds() {
+        for (at, priority) in ALL_PRIORITIES.into_iter().enumerate() {
+            assert_eq!(priority.at(), at);
+            assert_eq!(Priority::from_name(priority.name()), Some(priority));
             let kinds = KINDS.into_iter();
-            assert_eq!(kinds.filter(|&kind| Lane::all_of(kind).any(|of| of == lane)).count(), 1);
+            assert_eq!(kinds.filter(|&kind| Priority::all_of(kind).any(|of| of == priority)).count(), 1);
         }
-        assert_eq!(Lane::from_name("urgent"), None);
+        assert_eq!(Priority::from_name("urgent"), None);
     }
 
     #[test]

@@ -1,14 +1,14 @@
 //! Queues of requests and the ordered sets from which movers choose.
 //!
-//! Requests that any scheduling decision treats alike share a class, a FIFO. Classes lie on shelves, ordered by the time at
-//! which their first request is due; a mover looks at the first class of a few shelves. So choosing costs the
+//! Requests that any scheduling decision treats alike share a class, a FIFO. Classes are in run queues, ordered by the time at
+//! which their first request is due; a mover looks at the first class of a few run queues. So choosing costs the
 //! logarithm of the number of classes, however many requests are queued.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::hsm::action::Kind;
 use crate::hsm::collections::NIL;
-use crate::hsm::config::{LANES, Lane};
+use crate::hsm::config::{PRIORITIES, Priority};
 use crate::hsm::table::{Handle, List, Place};
 
 /// What the requests of a class have in common.
@@ -21,7 +21,7 @@ pub struct ClassKey {
     /// The tag whose slot it needs, `NIL` for none.
     pub tag: u32,
     /// How urgent it is.
-    pub lane: Lane,
+    pub priority: Priority,
     /// Whose requests they are, `NIL` where that does not matter.
     pub share: u32,
     /// On what tape their data lies, `NIL` for none.
@@ -29,13 +29,13 @@ pub struct ClassKey {
 }
 
 impl ClassKey {
-    pub(super) fn pair(&self) -> Pair {
+    pub(super) fn list_key(&self) -> ListKey {
         (self.kind, self.archive_id, self.flags)
     }
 
     /// The class for requests that only priorities, shares and tapes tell apart from these.
     pub fn plain(&self) -> Self {
-        Self { lane: Lane::of(self.kind), share: NIL, tape: NIL, ..*self }
+        Self { priority: Priority::of(self.kind), share: NIL, tape: NIL, ..*self }
     }
 
     /// Whether no priority, share or tape tells these requests apart from others.
@@ -46,7 +46,7 @@ impl ClassKey {
 
 /// Where a class lies among others: the lowest goes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Standing {
+pub struct SortKey {
     /// Virtual time of its share's next turn, 0 where there are no shares.
     pub turn: u64,
     /// When its first request is due.
@@ -62,121 +62,128 @@ pub struct Class {
     pub refs: u32,
     /// Of these, how many movers have.
     pub running: u32,
-    /// How it lies on its shelves.
-    pub standing: Option<Standing>,
+    /// How it lies in its run queues.
+    pub sort_key: Option<SortKey>,
     /// It has requests and is known where such classes are.
     pub listed: bool,
 }
 
 /// Requests that are larger than the buffer of a mover that met them.
 #[derive(Debug, Default)]
-pub struct Parked {
+pub struct Oversized {
     /// (bytes, sequence, request).
     pub by_cost: BTreeSet<(u64, u64, Handle)>,
     /// (due, sequence, request).
     pub by_time: BTreeSet<(u64, u64, Handle)>,
 }
 
-/// Classes of one lane.
+/// Classes of one priority class.
 #[derive(Debug, Default)]
-pub struct LaneQueue {
-    /// (standing, class): whose turn it is.
-    pub by_turn: BTreeSet<(Standing, u32)>,
-    /// (due, class) of those with shares: how late the lane is.
+pub struct PriorityQueue {
+    /// (sort key, class): whose turn it is.
+    pub by_turn: BTreeSet<(SortKey, u32)>,
+    /// (due, class) of those with shares: how late the priority class is.
     by_due: BTreeSet<(u64, u32)>,
 }
 
-impl LaneQueue {
-    fn insert(&mut self, standing: Standing, class: u32) {
-        self.by_turn.insert((standing, class));
-        if standing.turn != 0 {
-            self.by_due.insert((standing.due, class));
+impl PriorityQueue {
+    fn insert(&mut self, sort_key: SortKey, class: u32) {
+        self.by_turn.insert((sort_key, class));
+        if sort_key.turn != 0 {
+            self.by_due.insert((sort_key.due, class));
         }
     }
 
-    fn remove(&mut self, standing: Standing, class: u32) {
-        self.by_turn.remove(&(standing, class));
-        if standing.turn != 0 {
-            self.by_due.remove(&(standing.due, class));
+    fn remove(&mut self, sort_key: SortKey, class: u32) {
+        self.by_turn.remove(&(sort_key, class));
+        if sort_key.turn != 0 {
+            self.by_due.remove(&(sort_key.due, class));
         }
     }
 
     /// When the first of all requests is due.
     pub fn due(&self) -> Option<u64> {
         let plain =
-            self.by_turn.first().filter(|(standing, _)| standing.turn == 0).map(|(first, _)| first.due);
+            self.by_turn.first().filter(|(sort_key, _)| sort_key.turn == 0).map(|(first, _)| first.due);
         let shared = self.by_due.first().map(|&(due, _)| due);
         plain.into_iter().chain(shared).min()
     }
 }
 
-/// Classes by lane.
-pub type Lanes = [LaneQueue; LANES];
+/// Classes by priority class.
+pub type ByPriority = [PriorityQueue; PRIORITIES];
 
-/// Moves a class from one standing to another.
-pub(super) fn restand(lanes: &mut Lanes, lane: Lane, id: u32, old: Option<Standing>, new: Option<Standing>) {
-    let lane = &mut lanes[lane.at()];
+/// Moves a class from one sort key to another.
+pub(super) fn resort(
+    by_priority: &mut ByPriority,
+    priority: Priority,
+    id: u32,
+    old: Option<SortKey>,
+    new: Option<SortKey>,
+) {
+    let priority = &mut by_priority[priority.at()];
     if let Some(old) = old {
-        lane.remove(old, id);
+        priority.remove(old, id);
     }
     if let Some(new) = new {
-        lane.insert(new, id);
+        priority.insert(new, id);
     }
 }
 
 /// Classes that differ in priority, share and tape only; the plain one is not here.
 #[derive(Debug, Default)]
 pub struct Group {
-    pub lanes: Lanes,
+    pub by_priority: ByPriority,
     /// Those of tapes that are ready to be mounted.
-    pub tapes: Lanes,
+    pub tapes: ByPriority,
     /// Requests that wait, those on tapes apart.
     pub queued: u32,
 }
 
 impl Group {
     pub fn is_empty(&self) -> bool {
-        self.queued == 0 && self.lanes.iter().chain(&self.tapes).all(|lane| lane.by_turn.is_empty())
+        self.queued == 0
+            && self.by_priority.iter().chain(&self.tapes).all(|priority| priority.by_turn.is_empty())
     }
 }
 
 /// What lies ready for some movers.
 #[derive(Debug, Default)]
-pub struct Shelf {
+pub struct RunQueue {
     /// Classes with requests.
-    pub lanes: Lanes,
+    pub by_priority: ByPriority,
     /// Those of tapes that are ready to be mounted.
-    pub tapes: Lanes,
+    pub tapes: ByPriority,
     /// For each kind.
-    pub parked: [Parked; 3],
+    pub oversized: [Oversized; 3],
     /// Tags that want a slot: (since, tag).
     pub tags: BTreeSet<(u64, u32)>,
 }
 
-impl Shelf {
+impl RunQueue {
     pub fn is_empty(&self) -> bool {
-        self.lanes.iter().chain(&self.tapes).all(|lane| lane.by_turn.is_empty())
-            && self.parked.iter().all(|parked| parked.by_cost.is_empty())
+        self.by_priority.iter().chain(&self.tapes).all(|priority| priority.by_turn.is_empty())
+            && self.oversized.iter().all(|oversized| oversized.by_cost.is_empty())
             && self.tags.is_empty()
     }
 }
 
 /// Everything of one [`Place`].
 #[derive(Debug, Default)]
-pub struct Pool {
+pub struct RunQueues {
     /// For movers that serve all archives.
-    pub all: Shelf,
+    pub all: RunQueue,
     /// For movers that serve some.
-    pub by_id: BTreeMap<u32, Shelf>,
+    pub by_id: BTreeMap<u32, RunQueue>,
 }
 
-impl Pool {
-    /// Does something to both shelves on which work for this archive lies.
-    pub(super) fn update(&mut self, archive_id: u32, mut change: impl FnMut(&mut Shelf)) {
+impl RunQueues {
+    /// Does something to both run queues in which work for this archive lies.
+    pub(super) fn update(&mut self, archive_id: u32, mut change: impl FnMut(&mut RunQueue)) {
         change(&mut self.all);
-        let shelf = self.by_id.entry(archive_id).or_default();
-        change(shelf);
-        if shelf.is_empty() {
+        let run_queue = self.by_id.entry(archive_id).or_default();
+        change(run_queue);
+        if run_queue.is_empty() {
             self.by_id.remove(&archive_id);
         }
     }
@@ -187,4 +194,4 @@ impl Pool {
 }
 
 /// Requests that may go into one answer.
-pub(super) type Pair = (Kind, u32, u64);
+pub(super) type ListKey = (Kind, u32, u64);

@@ -15,21 +15,21 @@ impl Dispatch {
         self.forget_location(handle);
         let key = self.classes.at(old).key;
         let rank = self.rank_again(cx, movers, &key, handle, data);
-        let new = self.class_for(cx, key.pair(), data, rank);
+        let new = self.class_for(cx, key.list_key(), data, rank);
         self.set_class(cx, handle, new);
     }
 
     /// All requests are to be looked at again.
     pub(super) fn reclassify_all(&mut self, cx: &mut Context) {
-        self.replacing = Some(Cursor::default());
+        self.reclassifying = Some(Cursor::default());
         cx.slice_later();
     }
 
     /// The next of these, and where it stands now.
     pub fn next_to_reclassify(&mut self, cx: &mut Context, movers: &mut Movers) -> Option<(Handle, Rank)> {
-        let (mut cursor, mut unlimited) = (self.replacing.take()?, usize::MAX);
+        let (mut cursor, mut unlimited) = (self.reclassifying.take()?, usize::MAX);
         let handle = cursor.next(&cx.table, &mut unlimited)?;
-        self.replacing = cursor.rest(&cx.table);
+        self.reclassifying = cursor.rest(&cx.table);
         let (data, key) = (cx.table.at(handle).data, *self.key_of(cx, handle));
         self.plan(cx, movers, data);
         Some((handle, self.rank_again(cx, movers, &key, handle, data)))
@@ -38,7 +38,7 @@ impl Dispatch {
     /// The class to which a request is to move with this rank, if any: [`Self::set_class`] follows.
     pub fn other_class(&mut self, cx: &mut Context, handle: Handle, rank: Rank) -> Option<u32> {
         let Request { state, data, class, .. } = *cx.table.at(handle);
-        let new = self.class_for(cx, self.classes.at(class).key.pair(), data, rank);
+        let new = self.class_for(cx, self.classes.at(class).key.list_key(), data, rank);
         // What runs counts in its tag, so it keeps its class until it stops.
         if new == class || state == State::Running {
             self.release_class(cx, new);

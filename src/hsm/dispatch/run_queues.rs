@@ -1,10 +1,10 @@
-//! Classes of requests, and the shelves on which movers find them.
+//! Classes of requests, and the run queues in which movers find them.
 
 use std::collections::BTreeSet;
 
 use super::Dispatch;
 use super::priorities::Rank;
-use super::queues::{Class, ClassKey, Pair, Shelf, Standing, restand};
+use super::queues::{Class, ClassKey, ListKey, RunQueue, SortKey, resort};
 use super::tapes::{PENDING, TapeState};
 use crate::hsm::collections::NIL;
 use crate::hsm::context::Context;
@@ -15,14 +15,14 @@ impl Dispatch {
     pub(super) fn class_for(
         &mut self,
         cx: &mut Context,
-        (kind, archive_id, flags): Pair,
+        (kind, archive_id, flags): ListKey,
         data: u32,
         rank: Rank,
     ) -> u32 {
         let place = rank.place.unwrap_or_else(|| self.place_of(cx, kind, data));
         let tag = self.tag_for(cx, kind, archive_id, place, data);
-        let Rank { lane, share, tape, .. } = rank;
-        let key = ClassKey { kind, archive_id, flags, place, tag, lane, share, tape };
+        let Rank { priority, share, tape, .. } = rank;
+        let key = ClassKey { kind, archive_id, flags, place, tag, priority, share, tape };
         let known = self.classes.find(&key);
         self.join_share(&key, known.is_none());
         if let Some(class) = known {
@@ -34,7 +34,7 @@ impl Dispatch {
         }
         self.tapes.hold(tape);
         self.classes
-            .insert(key, Class { key, list: List::EMPTY, refs: 1, running: 0, standing: None, listed: false })
+            .insert(key, Class { key, list: List::EMPTY, refs: 1, running: 0, sort_key: None, listed: false })
     }
 
     pub(super) fn release_class(&mut self, cx: &mut Context, class: u32) {
@@ -42,8 +42,8 @@ impl Dispatch {
         entry.refs -= 1;
         let (key, last) = (entry.key, entry.refs == 0);
         assert!(
-            !last || (entry.list.is_empty() && entry.standing.is_none() && !entry.listed),
-            "an unused class is on no shelf"
+            !last || (entry.list.is_empty() && entry.sort_key.is_none() && !entry.listed),
+            "an unused class is in no run queue"
         );
         self.leave_share(&key, last);
         if !last {
@@ -57,47 +57,49 @@ impl Dispatch {
         }
     }
 
-    /// Does something to every shelf on which work of this class lies.
-    pub(super) fn update_shelves(&mut self, key: &ClassKey, mut change: impl FnMut(&mut Shelf)) {
+    /// Does something to every run queue in which work of this class lies.
+    pub(super) fn update_run_queues(&mut self, key: &ClassKey, mut change: impl FnMut(&mut RunQueue)) {
         if key.tag == NIL {
-            self.pool_mut(key.place).update(key.archive_id, change);
+            self.queues_mut(key.place).update(key.archive_id, change);
         } else {
-            change(&mut self.tags.at_mut(key.tag).shelf);
+            change(&mut self.tags.at_mut(key.tag).run_queue);
         }
     }
 
-    /// Puts a class on its shelves as its first request and its share stand now.
+    /// Puts a class in its run queues as its first request and its share stand now.
     pub fn refresh_class(&mut self, cx: &Context, id: u32) {
         let class = self.classes.at(id);
-        let (key, old, head) = (class.key, class.standing, class.list.head);
-        let new = if head == NIL { None } else { self.standing(cx, &key, head) };
+        let (key, old, head) = (class.key, class.sort_key, class.list.head);
+        let new = if head == NIL { None } else { self.sort_key(cx, &key, head) };
         if old != new {
-            self.classes.at_mut(id).standing = new;
-            self.restand_class(&key, id, old, new);
+            self.classes.at_mut(id).sort_key = new;
+            self.resort_class(&key, id, old, new);
         }
         self.list_class(&key, id, head != NIL);
     }
 
-    /// Takes a class off its shelves; [`Self::refresh_class`] puts it on others.
-    pub(super) fn unshelve(&mut self, id: u32) {
-        let old = self.classes.at_mut(id).standing.take();
+    /// Takes a class out of its run queues; [`Self::refresh_class`] puts it in others.
+    pub(super) fn leave_run_queues(&mut self, id: u32) {
+        let old = self.classes.at_mut(id).sort_key.take();
         let key = self.classes.at(id).key;
-        self.restand_class(&key, id, old, None);
+        self.resort_class(&key, id, old, None);
     }
 
-    fn restand_class(&mut self, key: &ClassKey, id: u32, old: Option<Standing>, new: Option<Standing>) {
+    fn resort_class(&mut self, key: &ClassKey, id: u32, old: Option<SortKey>, new: Option<SortKey>) {
         if old == new {
             return;
         }
-        let lane = key.lane;
+        let priority = key.priority;
         if key.tape == NIL {
-            self.update_shelves(key, |shelf| restand(&mut shelf.lanes, lane, id, old, new));
-            self.update_group(key, |group| restand(&mut group.lanes, lane, id, old, new));
+            self.update_run_queues(key, |run_queue| {
+                resort(&mut run_queue.by_priority, priority, id, old, new)
+            });
+            self.update_group(key, |group| resort(&mut group.by_priority, priority, id, old, new));
         } else if self.tapes.at(key.tape).state == TapeState::Ready {
-            self.update_shelves(key, |shelf| restand(&mut shelf.tapes, lane, id, old, new));
-            self.update_group(key, |group| restand(&mut group.tapes, lane, id, old, new));
+            self.update_run_queues(key, |run_queue| resort(&mut run_queue.tapes, priority, id, old, new));
+            self.update_group(key, |group| resort(&mut group.tapes, priority, id, old, new));
         } else {
-            restand(&mut self.tapes.at_mut(key.tape).lanes, lane, id, old, new);
+            resort(&mut self.tapes.at_mut(key.tape).by_priority, priority, id, old, new);
         }
     }
 

@@ -3,11 +3,11 @@
 //! What goes next of all that a mover may take is decided in [`super::choice`].
 
 use super::Dispatch;
-use super::choice::{Blocked, Pick, Source, Stock, tape_source};
+use super::choice::{Blocked, Pick, Source, SourceKind, tape_source};
 use super::tapes::TapeState;
 use crate::hsm::action::Kind;
 use crate::hsm::collections::NIL;
-use crate::hsm::config::LANES;
+use crate::hsm::config::PRIORITIES;
 use crate::hsm::context::Context;
 use crate::hsm::movers::{Movers, SMALLEST_BUFFER};
 use crate::hsm::table::Handle;
@@ -23,14 +23,14 @@ const MOST_SET_ASIDE: u32 = 256;
 pub struct Draft {
     mover: u32,
     /// Archive id and flags of everything in it.
-    pair: (u32, u64),
+    list_key: (u32, u64),
     bytes: u64,
     max_bytes: u64,
     given: [u32; 3],
     set_aside: u32,
     full: bool,
-    /// The lanes from which the mover could have had something.
-    waiting: [bool; LANES],
+    /// The priority classes from which the mover could have had something.
+    waiting: [bool; PRIORITIES],
     /// The class that goes before all others.
     chosen: Option<u32>,
     /// Where the present kind is taken from, each with what this mover may have of it.
@@ -69,7 +69,7 @@ impl Dispatch {
             cx.slice_later();
             return None;
         }
-        let (key, parked) = loop {
+        let (key, oversized) = loop {
             let (pick, waiting) = self.first_pick(cx, movers, draft.mover, blocked);
             draft.waiting = waiting;
             match pick? {
@@ -83,22 +83,22 @@ impl Dispatch {
                     draft.chosen = (!key.is_plain()).then_some(class);
                     break (key, None);
                 }
-                Pick::Parked(handle) => {
+                Pick::Oversized(handle) => {
                     self.keep_slot(cx, movers, draft.mover, handle);
                     self.take_out(cx, movers, handle);
                     break (*self.key_of(cx, handle), Some(handle));
                 }
             }
         };
-        draft.pair = (key.archive_id, key.flags);
-        Some((key.kind, parked))
+        draft.list_key = (key.archive_id, key.flags);
+        Some((key.kind, oversized))
     }
 
     /// Turns to a kind. `false` when nothing more goes into the draft.
     pub fn begin_kind(&self, cx: &Context, movers: &Movers, draft: &mut Draft, kind: Kind) -> bool {
-        let open = !draft.full && self.serves_archive(movers.at(draft.mover), draft.pair.0);
+        let open = !draft.full && self.serves_archive(movers.at(draft.mover), draft.list_key.0);
         if open {
-            draft.sources = self.sources(cx, movers, draft.mover, kind, draft.pair);
+            draft.sources = self.sources(cx, movers, draft.mover, kind, draft.list_key);
         }
         open
     }
@@ -112,7 +112,7 @@ impl Dispatch {
             draft.sources[source].left -= 1;
         }
         self.charge_share(&key);
-        self.pay(cx, key.lane, draft.waiting);
+        self.charge_priority(cx, key.priority, draft.waiting);
     }
 
     /// Nothing more of a kind is taken. Returns the first requests of the queues of removes that the mover will come back to.
@@ -122,7 +122,7 @@ impl Dispatch {
             && (draft.given[kind.at()] > 0 || movers.at(draft.mover).room(kind.at()) > 0);
         let mut heads = Vec::new();
         for source in &draft.sources {
-            if let Stock::Plain(class) = source.what {
+            if let SourceKind::Plain(class) = source.what {
                 self.refresh_class(cx, class);
                 if comes_back {
                     heads.push(self.classes.at(class).list.head);
@@ -133,7 +133,7 @@ impl Dispatch {
     }
 
     /// The next request of a kind for the mover. It is loose: it is given ([`Self::give`]) or set aside before the next call.
-    pub fn fill_kind(
+    pub fn next_for(
         &mut self,
         cx: &mut Context,
         movers: &mut Movers,
@@ -144,7 +144,7 @@ impl Dispatch {
         if let Some((_, class)) = draft.last.take() {
             self.refresh_unless_plain(cx, class);
         }
-        let (mover, (archive_id, flags), sources) = (draft.mover, draft.pair, &mut draft.sources);
+        let (mover, (archive_id, flags), sources) = (draft.mover, draft.list_key, &mut draft.sources);
         // To a paused archive it may be one request that is let through.
         while draft.given[kind.at()] < MOST_PER_KIND
             && movers.at(mover).room(kind.at()) > 0
@@ -164,18 +164,18 @@ impl Dispatch {
                 self.refresh_class(cx, class);
                 continue;
             }
-            if sources[at].what == Stock::Ready {
+            if sources[at].what == SourceKind::Ready {
                 let tape = self.classes.at(class).key.tape;
                 self.mount(cx, movers, tape, mover);
                 sources.push(tape_source(tape, kind, archive_id, flags));
                 at = sources.len() - 1;
                 if !self.has_room_for_tape(cx, mover) {
-                    let ready = sources.iter_mut().filter(|source| source.what == Stock::Ready);
+                    let ready = sources.iter_mut().filter(|source| source.what == SourceKind::Ready);
                     ready.for_each(|source| source.left = 0);
                 }
             }
             let head = match sources[at].what {
-                Stock::Tape(tape) => self.tapes.next(tape, (kind, archive_id, flags)),
+                SourceKind::Tape(tape) => self.tapes.next(tape, (kind, archive_id, flags)),
                 _ => Some(self.classes.at(class).list.head),
             };
             let Some(head) = head else {
@@ -188,7 +188,7 @@ impl Dispatch {
                 self.take_out(cx, movers, head);
                 self.refresh_unless_plain(cx, class);
                 self.leave_tape(cx, head);
-                self.park(cx, movers, head);
+                self.set_oversized(cx, movers, head);
                 draft.set_aside += 1;
                 continue;
             }
@@ -197,7 +197,7 @@ impl Dispatch {
                 break;
             }
             self.keep_slot(cx, movers, mover, head);
-            if let Stock::Tape(tape) = sources[at].what {
+            if let SourceKind::Tape(tape) = sources[at].what {
                 self.wind_to(cx, tape, head);
             }
             self.take_out(cx, movers, head);

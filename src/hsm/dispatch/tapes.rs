@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::Dispatch;
 use super::priorities::Rank;
-use super::queues::{ClassKey, Lanes, Pair};
+use super::queues::{ByPriority, ClassKey, ListKey};
 use crate::hsm::collections::{Interned, NIL};
 use crate::hsm::context::Context;
 use crate::hsm::movers::Movers;
@@ -44,11 +44,11 @@ pub struct Tape {
     /// Which mover may have it.
     pub place: Place,
     /// What is queued, for its mover.
-    pub lanes: Lanes,
+    pub by_priority: ByPriority,
     /// Its classes with requests.
     pub classes: BTreeSet<u32>,
     /// What is queued, by place.
-    order: BTreeSet<(Pair, Spot)>,
+    order: BTreeSet<(ListKey, Spot)>,
     /// What was taken last.
     cursor: Spot,
     /// Its requests are not due before.
@@ -76,7 +76,7 @@ fn tape(archive_id: u32, name: &str, place: Place) -> Tape {
         name: name.into(),
         state: TapeState::Idle,
         place,
-        lanes: Lanes::default(),
+        by_priority: ByPriority::default(),
         classes: BTreeSet::new(),
         order: BTreeSet::new(),
         cursor: (0, i64::MIN, 0),
@@ -175,11 +175,11 @@ impl Tapes {
     }
 
     /// The request that comes next on the tape, of those that go into one answer.
-    pub fn next(&self, tape: u32, pair: Pair) -> Option<Handle> {
+    pub fn next(&self, tape: u32, list_key: ListKey) -> Option<Handle> {
         let entry = self.at(tape);
-        let first = (pair, (0, i64::MIN, 0));
-        let last = (pair, (u64::MAX, i64::MAX, u32::MAX));
-        let after = (pair, entry.cursor);
+        let first = (list_key, (0, i64::MIN, 0));
+        let last = (list_key, (u64::MAX, i64::MAX, u32::MAX));
+        let after = (list_key, entry.cursor);
         let ahead = entry.order.range(after..=last).next();
         ahead.or_else(|| entry.order.range(first..=last).next()).map(|&(_, (_, _, handle))| handle)
     }
@@ -206,7 +206,7 @@ impl Dispatch {
         let spot = self.spot(cx, handle);
         self.tapes.lingering.remove(&tape);
         let entry = self.tapes.at_mut(tape);
-        entry.order.insert((key.pair(), spot));
+        entry.order.insert((key.list_key(), spot));
         let (state, queued) = (entry.state, entry.order.len());
         let rules = cx.config.tape_rules();
         let enough = queued >= rules.wait_most as usize;
@@ -229,7 +229,7 @@ impl Dispatch {
             return;
         }
         let spot = self.spot(cx, handle);
-        self.tapes.at_mut(tape).order.remove(&(key.pair(), spot));
+        self.tapes.at_mut(tape).order.remove(&(key.list_key(), spot));
         self.tapes.review_later(tape);
     }
 
@@ -253,8 +253,8 @@ impl Dispatch {
             return;
         }
         self.forget_location(handle);
-        let rank = Rank { lane: key.lane, share: key.share, tape: NIL, place: None };
-        let new = self.class_for(cx, key.pair(), data, rank);
+        let rank = Rank { priority: key.priority, share: key.share, tape: NIL, place: None };
+        let new = self.class_for(cx, key.list_key(), data, rank);
         self.set_class(cx, handle, new);
     }
 
@@ -268,7 +268,7 @@ impl Dispatch {
         let old = self.tapes.at(tape).state;
         let classes: Vec<u32> = self.tapes.at(tape).classes.iter().copied().collect();
         for &class in &classes {
-            self.unshelve(class);
+            self.leave_run_queues(class);
         }
         self.tapes.ready -= u32::from(old == TapeState::Ready);
         self.tapes.ready += u32::from(state == TapeState::Ready);

@@ -124,9 +124,9 @@ impl Dispatch {
                 movers.connected_of(self.hosts_at(&key.place)).filter(waits).min_by_key(order)
             }
             Place::Any => {
-                let crews = self.crews.for_archive(key.archive_id);
+                let available = self.available.for_archive(key.archive_id);
                 let first = |may: &dyn Fn(u32) -> bool| {
-                    let waiting = crews.iter().flatten().map(|crew| crew.waiting[kind].iter().copied());
+                    let waiting = available.iter().flatten().map(|set| set.waiting[kind].iter().copied());
                     let first = waiting.filter_map(|mut all| all.find(|&(_, _, mover)| may(mover)));
                     first.min().map(|(_, _, mover)| mover)
                 };
@@ -136,7 +136,7 @@ impl Dispatch {
     }
 
     /// A request was set aside as too large for one mover: another may be waiting for it.
-    pub(super) fn wake_for_parked(&mut self, cx: &Context, movers: &Movers, key: &ClassKey, bytes: u64) {
+    pub(super) fn wake_for_oversized(&mut self, cx: &Context, movers: &Movers, key: &ClassKey, bytes: u64) {
         if let Some(mover) = self.waiting_mover(cx, movers, key, bytes, &[]) {
             self.fresh_movers.insert(mover);
         }

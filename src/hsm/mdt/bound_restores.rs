@@ -55,7 +55,7 @@ struct Bound {
     /// The MDT sent it again, under the same cookie, and so has let go of the binding.
     back: bool,
     /// The MDT did not know it any more.
-    forgotten: bool,
+    lost_at_mdt: bool,
     tries: u32,
 }
 
@@ -100,7 +100,7 @@ impl Mdt {
 
     fn add_bound(&mut self, cx: &mut Context, handle: Handle, stage: Stage, mover: Option<Box<str>>) {
         cx.table.enter(handle, State::Bound);
-        self.bound.of.insert(handle, Bound { stage, mover, back: false, forgotten: false, tries: 0 });
+        self.bound.of.insert(handle, Bound { stage, mover, back: false, lost_at_mdt: false, tries: 0 });
         cx.timers.arm(Timer::Bound, self.bound.due.next());
     }
 
@@ -155,7 +155,7 @@ impl Mdt {
             Stage::Waiting if free => return Decision::RunAgain(handle),
             Stage::Waiting => {}
             // What the MDT did not know when it was told is there again, and still bound.
-            Stage::Requesting if !free && bound.forgotten => {
+            Stage::Requesting if !free && bound.lost_at_mdt => {
                 bound.stage = Stage::Ending;
                 self.bound.asked.withdraw(&handle);
                 if self.bound.due.clear(&handle) {
@@ -181,7 +181,7 @@ impl Mdt {
             return Decision::Wait;
         };
         bound.stage = Stage::Requesting;
-        bound.forgotten = errno == ENOENT;
+        bound.lost_at_mdt = errno == ENOENT;
         if errno == 0 {
             // What it had sent again was ended as well.
             bound.back = false;
@@ -211,7 +211,7 @@ impl Mdt {
         let handle = cx.table.find(key)?;
         self.bound.asked.take(&handle, number)?;
         let bound = self.bound.of.get_mut(&handle)?;
-        if bound.back && bound.forgotten {
+        if bound.back && bound.lost_at_mdt {
             // The new request was taken for the one that the MDT had sent again.
             return Some(Decision::RunAgain(handle));
         }
@@ -231,7 +231,7 @@ impl Mdt {
     }
 
     /// The time has come to ask again.
-    pub fn request_bound(&mut self, cx: &mut Context, effects: &mut Effects) {
+    pub fn bound_due(&mut self, cx: &mut Context, effects: &mut Effects) {
         for _ in 0..SLICE {
             let Some(handle) = self.bound.due.pop(cx.now.mono) else { break };
             let Some(bound) = self.bound.of.get_mut(&handle) else { continue };

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use lustreapi_sys::Fid;
 
-use super::dispatch_rules::{Subject, Topics, Verdict};
-use super::lost_requests::{Doubt, Stage};
+use super::dispatch_rules::{CheckResult, Subject, Topics};
+use super::lost_requests::{LostRequest, Stage};
 use super::questions::Questions;
 use super::{Decision, Mdt};
 use crate::hsm::action::{Action, Kind};
@@ -68,7 +68,7 @@ impl<T: Copy> Question<T> {
 
 /// What is known of one request.
 #[derive(Debug)]
-struct Inquiry {
+struct Check {
     asked: Mono,
     alive: Question<i32>,
     state: Question<Result<FileState, i32>>,
@@ -76,7 +76,7 @@ struct Inquiry {
     tries: u32,
 }
 
-impl Inquiry {
+impl Check {
     fn is_answered(&self) -> bool {
         self.alive != Question::Asked && self.state != Question::Asked && self.logged != Question::Asked
     }
@@ -84,9 +84,9 @@ impl Inquiry {
 
 /// All that is asked and known.
 #[derive(Debug, Default)]
-pub struct Vetting {
-    inquiries: Questions<Handle, Inquiry>,
-    /// Requests in [`State::Vetting`].
+pub struct Checks {
+    of: Questions<Handle, Check>,
+    /// Requests in [`State::Checking`].
     pub aside: BTreeSet<Handle>,
     /// When to ask again, for each that is not fully answered.
     again: Deadlines<Handle>,
@@ -96,7 +96,7 @@ pub struct Vetting {
     allowance: u32,
 }
 
-impl Vetting {
+impl Checks {
     fn is_full(&self) -> bool {
         self.again.len() >= MOST
     }
@@ -114,21 +114,21 @@ impl Vetting {
     pub fn check(&self, table: &Table) {
         let (mut known, mut asking) = (0, 0);
         for handle in table.handles() {
-            let Some(inquiry) = self.inquiries.get(&handle) else { continue };
+            let Some(check) = self.of.get(&handle) else { continue };
             assert!(
                 matches!(
                     table.at(handle).state,
-                    State::Queued | State::Parked | State::Vetting | State::Limited
+                    State::Queued | State::Oversized | State::Checking | State::Limited
                 ),
                 "only what waits for a mover is asked about"
             );
-            assert!(self.is_asking(handle) || inquiry.is_answered(), "a lost answer is asked for again");
+            assert!(self.is_asking(handle) || check.is_answered(), "a lost answer is asked for again");
             known += 1;
             asking += usize::from(self.is_asking(handle));
         }
-        assert_eq!((known, asking), (self.inquiries.len(), self.again.len()));
+        assert_eq!((known, asking), (self.of.len(), self.again.len()));
         for &handle in &self.aside {
-            assert_eq!(table.at(handle).state, State::Vetting);
+            assert_eq!(table.at(handle).state, State::Checking);
             assert!(self.is_asking(handle), "what is set aside waits for an answer");
         }
     }
@@ -156,9 +156,9 @@ impl LateArchives {
         after < self.since || self.last(fid).is_some()
     }
 
-    pub fn note(&mut self, fid: Fid, at: Mono) {
-        if let Some(forgotten) = self.files.add(fid, at) {
-            self.since = forgotten;
+    pub fn add(&mut self, fid: Fid, at: Mono) {
+        if let Some(lost_at_mdt) = self.files.add(fid, at) {
+            self.since = lost_at_mdt;
         }
     }
 
@@ -177,13 +177,13 @@ impl Mdt {
             ended_before: request.has(ENDED_BEFORE),
             listed: request.has(LISTED),
             may_be_purged: request.has(RECOVERED)
-                && !self.is_removed(cx, handle)
-                && self.vetting.unpurged.len() < MOST_SEQUENCES
-                && !self.vetting.unpurged.contains(&request.fid.seq),
+                && !self.is_copy_gone(cx, handle)
+                && self.checks.unpurged.len() < MOST_SEQUENCES
+                && !self.checks.unpurged.contains(&request.fid.seq),
             may_be_archived: request.kind == Kind::Archive
                 && (request.has(RECOVERED) || self.late_archives.may_have(request.fid, request.queued)),
-            removed: self.is_removed(cx, handle),
-            must_wait: request.kind == Kind::Archive && self.endings.would_harm(request.fid),
+            removed: self.is_copy_gone(cx, handle),
+            must_wait: request.kind == Kind::Archive && self.pending_ends.would_harm(request.fid),
         }
     }
 
@@ -201,63 +201,63 @@ impl Mdt {
         if cx.config.ask_lustre && (subject.may_be_archived || with_mover) { EALREADY } else { errno }
     }
 
-    fn is_fresh(&self, cx: &Context, handle: Handle, inquiry: &Inquiry) -> bool {
+    fn is_fresh(&self, cx: &Context, handle: Handle, check: &Check) -> bool {
         // What another request did to the file makes old answers worthless.
         let changed = self.late_archives.last(cx.table.at(handle).fid);
-        inquiry.asked + FRESH >= cx.now.mono && changed.is_none_or(|changed| inquiry.asked >= changed)
+        check.asked + FRESH >= cx.now.mono && changed.is_none_or(|changed| check.asked >= changed)
     }
 
     /// Whether enough is known of a request to send it now.
-    pub fn is_vetted(&self, cx: &Context, handle: Handle) -> bool {
+    pub fn may_send(&self, cx: &Context, handle: Handle) -> bool {
         let questions = self.questions(cx, handle);
         if !questions.any() {
             return true;
         }
-        self.vetting.inquiries.get(&handle).is_some_and(|inquiry| {
-            inquiry.is_answered()
-                && self.is_fresh(cx, handle, inquiry)
-                && (!questions.alive || inquiry.alive.answer().is_some())
-                && (!questions.state || inquiry.state.answer().is_some())
-                && (!questions.logged || inquiry.logged.answer().is_some())
-                && self.verdict(cx, handle, inquiry) == Verdict::Send
+        self.checks.of.get(&handle).is_some_and(|check| {
+            check.is_answered()
+                && self.is_fresh(cx, handle, check)
+                && (!questions.alive || check.alive.answer().is_some())
+                && (!questions.state || check.state.answer().is_some())
+                && (!questions.logged || check.logged.answer().is_some())
+                && self.result(cx, handle, check) == CheckResult::Send
         })
     }
 
     /// Whether a request must stay where it is because nothing more may be asked now.
-    pub fn is_unvettable(&self, cx: &Context, handle: Handle) -> bool {
-        (self.vetting.allowance == 0 || self.vetting.is_full()) && !self.is_vetted(cx, handle)
+    pub fn is_blocked(&self, cx: &Context, handle: Handle) -> bool {
+        (self.checks.allowance == 0 || self.checks.is_full()) && !self.may_send(cx, handle)
     }
 
-    fn verdict(&self, cx: &Context, handle: Handle, inquiry: &Inquiry) -> Verdict {
-        match self.subject(cx, handle).judge(inquiry.alive.answer(), inquiry.state.answer()) {
+    fn result(&self, cx: &Context, handle: Handle, check: &Check) -> CheckResult {
+        match self.subject(cx, handle).judge(check.alive.answer(), check.state.answer()) {
             // The MDT goes on taking keepalives of what it has purged (Lustre `hsm_cancel_all_actions`).
-            Verdict::Send if inquiry.logged.answer() == Some(Ok(None)) => Verdict::End(ECANCELED),
-            verdict => verdict,
+            CheckResult::Send if check.logged.answer() == Some(Ok(None)) => CheckResult::End(ECANCELED),
+            result => result,
         }
     }
 
     /// A loose request waits until it is known that it may be sent.
-    pub fn vet(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) {
-        cx.table.enter(handle, State::Vetting);
-        self.vetting.aside.insert(handle);
-        self.vetting.allowance = self.vetting.allowance.saturating_sub(1);
-        if !self.vetting.is_asking(handle) {
+    pub fn check_first(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) {
+        cx.table.enter(handle, State::Checking);
+        self.checks.aside.insert(handle);
+        self.checks.allowance = self.checks.allowance.saturating_sub(1);
+        if !self.checks.is_asking(handle) {
             self.ask(cx, handle, 0, effects);
         }
     }
 
     /// A loose REMOVE of a copy that is gone needs no mover: it is looked into at once. Returns whether it is one.
-    pub fn vet_removed(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) -> bool {
-        let removed = self.is_removed(cx, handle) && !self.vetting.is_full();
+    pub fn check_if_copy_gone(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) -> bool {
+        let removed = self.is_copy_gone(cx, handle) && !self.checks.is_full();
         if removed {
-            self.vet(cx, handle, effects);
+            self.check_first(cx, handle, effects);
         }
         removed
     }
 
     fn ask(&mut self, cx: &mut Context, handle: Handle, tries: u32, effects: &mut Effects) {
         let Topics { alive, state, logged } = self.questions(cx, handle);
-        let inquiry = Inquiry {
+        let check = Check {
             asked: cx.now.mono,
             alive: Question::new(alive),
             state: Question::new(state),
@@ -265,7 +265,7 @@ impl Mdt {
             tries,
         };
         let key = cx.table.at(handle).key();
-        let number = self.vetting.inquiries.ask(&mut cx.table, handle, inquiry);
+        let number = self.checks.of.ask(&mut cx.table, handle, check);
         if alive {
             effects.ask(LustreCall::KeepAlive { key, number });
         }
@@ -275,19 +275,19 @@ impl Mdt {
         if logged {
             effects.ask(LustreCall::Logged { key, number });
         }
-        self.vetting.again.set(handle, cx.now.mono + LOST);
-        cx.timers.arm(Timer::Vetting, self.vetting.again.next());
+        self.checks.again.set(handle, cx.now.mono + LOST);
+        cx.timers.arm(Timer::Checks, self.checks.again.next());
     }
 
     /// A mover was looking for work in the queue that begins here: asks about what is next there, so that it finds it ready.
     pub fn look_ahead(&mut self, cx: &mut Context, mut at: Handle, effects: &mut Effects) {
         for _ in 0..AHEAD {
-            if at == NIL || self.vetting.allowance == 0 || self.vetting.is_full() {
+            if at == NIL || self.checks.allowance == 0 || self.checks.is_full() {
                 return;
             }
             let next = cx.table.at(at).next;
-            if !self.is_vetted(cx, at) && !self.vetting.is_asking(at) {
-                self.vetting.allowance -= 1;
+            if !self.may_send(cx, at) && !self.checks.is_asking(at) {
+                self.checks.allowance -= 1;
                 self.ask(cx, at, 0, effects);
             }
             at = next;
@@ -304,42 +304,42 @@ impl Mdt {
         };
         if let LustreAnswer::Logged { logged: Ok(Some(_)), .. } = answer {
             // A purge leaves nothing of what was there, so one request speaks for all of its sequence.
-            self.vetting.unpurged.insert(key.fid.seq);
+            self.checks.unpurged.insert(key.fid.seq);
         }
         let handle = cx.table.find(key)?;
-        let inquiry = self.vetting.inquiries.answered_by(&handle, number)?;
+        let check = self.checks.of.answered_by(&handle, number)?;
         match *answer {
-            LustreAnswer::KeptAlive { errno: 0, .. } if inquiry.alive.hear(0) => {
+            LustreAnswer::KeptAlive { errno: 0, .. } if check.alive.hear(0) => {
                 cx.table.set(handle, LISTED, false)
             }
-            LustreAnswer::KeptAlive { errno, .. } if inquiry.alive.hear(errno) => {}
-            LustreAnswer::State { state, .. } if inquiry.state.hear(state) => {}
-            LustreAnswer::Logged { logged, .. } if inquiry.logged.hear(logged) => {}
+            LustreAnswer::KeptAlive { errno, .. } if check.alive.hear(errno) => {}
+            LustreAnswer::State { state, .. } if check.state.hear(state) => {}
+            LustreAnswer::Logged { logged, .. } if check.logged.hear(logged) => {}
             _ => return None,
         }
-        let inquiry = self.vetting.inquiries.get(&handle).filter(|inquiry| inquiry.is_answered())?;
-        let (verdict, was_full) = (self.verdict(cx, handle, inquiry), self.vetting.is_full());
-        self.vetting.again.clear(&handle);
-        let decision = match verdict {
-            Verdict::Send => Decision::Send(handle),
-            Verdict::Forgotten => Decision::Lost(handle),
-            Verdict::Later => {
-                let inquiry = self.vetting.inquiries.answered_by(&handle, number)?;
-                let pause = Duration::from_secs(1 << inquiry.tries.min(5)).min(LONGEST_PAUSE);
-                inquiry.tries += 1;
+        let check = self.checks.of.get(&handle).filter(|check| check.is_answered())?;
+        let (result, was_full) = (self.result(cx, handle, check), self.checks.is_full());
+        self.checks.again.clear(&handle);
+        let decision = match result {
+            CheckResult::Send => Decision::Send(handle),
+            CheckResult::Lost => Decision::Lost(handle),
+            CheckResult::Later => {
+                let check = self.checks.of.answered_by(&handle, number)?;
+                let pause = Duration::from_secs(1 << check.tries.min(5)).min(LONGEST_PAUSE);
+                check.tries += 1;
                 tracing::debug!(%key, "asked again later");
-                self.vetting.again.set(handle, cx.now.mono + pause);
+                self.checks.again.set(handle, cx.now.mono + pause);
                 Decision::Wait
             }
-            Verdict::Removed => {
+            CheckResult::Removed => {
                 tracing::info!(%key, "REMOVE of a copy that is gone already: ended with success");
-                Decision::LookInto(handle, Doubt::new(Stage::End))
+                Decision::LookInto(handle, LostRequest::new(Stage::End))
             }
-            Verdict::End(errno) => refuse(cx, handle, errno),
-            Verdict::Ended => self.drop_late(cx, handle),
+            CheckResult::End(errno) => refuse(cx, handle, errno),
+            CheckResult::Ended => self.drop_late(cx, handle),
         };
-        cx.timers.arm(Timer::Vetting, self.vetting.again.next());
-        Some(Checked { handle, decision, has_room_again: was_full && !self.vetting.is_full() })
+        cx.timers.arm(Timer::Checks, self.checks.again.next());
+        Some(Checked { handle, decision, has_room_again: was_full && !self.checks.is_full() })
     }
 
     /// Follows [`Decision::Lost`].
@@ -363,12 +363,12 @@ impl Mdt {
     }
 
     /// Asks again about one request whose time has come; `None` when there is none.
-    pub fn vet_again(&mut self, cx: &mut Context, effects: &mut Effects) -> Option<Decision> {
-        let due = self.vetting.again.pop(cx.now.mono);
-        cx.timers.arm(Timer::Vetting, self.vetting.again.next());
+    pub fn check_due(&mut self, cx: &mut Context, effects: &mut Effects) -> Option<Decision> {
+        let due = self.checks.again.pop(cx.now.mono);
+        cx.timers.arm(Timer::Checks, self.checks.again.next());
         let handle = due?;
-        let tries = self.vetting.inquiries.withdraw(&handle).map_or(0, |inquiry| inquiry.tries);
-        if self.questions(cx, handle).any() && cx.table.at(handle).state == State::Vetting {
+        let tries = self.checks.of.withdraw(&handle).map_or(0, |check| check.tries);
+        if self.questions(cx, handle).any() && cx.table.at(handle).state == State::Checking {
             self.ask(cx, handle, tries, effects);
             return Some(Decision::Wait);
         }
@@ -378,20 +378,20 @@ impl Mdt {
 
     /// Another mover is served: so much more may be asked.
     pub fn allow_checks(&mut self) {
-        self.vetting.allowance = AHEAD;
+        self.checks.allowance = AHEAD;
     }
 
     /// Forgets what is known of a request: it was sent, or is gone, or must be asked about anew.
     pub fn forget_check(&mut self, handle: Handle) {
-        if self.vetting.inquiries.len() > 0 {
-            self.vetting.inquiries.withdraw(&handle);
-            self.vetting.again.clear(&handle);
+        if self.checks.of.len() > 0 {
+            self.checks.of.withdraw(&handle);
+            self.checks.again.clear(&handle);
         }
     }
 
     /// Requests that are set aside for their check, from here on.
     pub fn checked_from(&self, from: Bound<Handle>) -> impl Iterator<Item = Handle> {
-        self.vetting.aside.range((from, Bound::Unbounded)).copied()
+        self.checks.aside.range((from, Bound::Unbounded)).copied()
     }
 }
 

@@ -66,40 +66,38 @@ impl Subject {
     }
 
     /// What follows from the answers; what was not asked is `None`.
-    pub(super) fn judge(&self, alive: Option<i32>, state: Option<Result<FileState, i32>>) -> Verdict {
+    pub(super) fn judge(&self, alive: Option<i32>, state: Option<Result<FileState, i32>>) -> CheckResult {
         match alive {
             // ENOSYS: there is nobody who could be asked.
             None | Some(0 | ENOSYS) => {}
             // Too late: it is done, and the MDT must know that.
             Some(ECANCELED) if self.removed => {}
-            Some(ECANCELED) => return Verdict::End(ECANCELED),
-            Some(ENOENT) if !self.ended_before => return Verdict::Forgotten,
+            Some(ECANCELED) => return CheckResult::End(ECANCELED),
+            Some(ENOENT) if !self.ended_before => return CheckResult::Lost,
             Some(ENOENT) => {
                 return match state {
                     // While its MDT restarts it does not know the restores that it is going to deliver again.
-                    Some(Ok(state)) if self.kind == Kind::Restore && state.is_released() => {
-                        Verdict::Forgotten
-                    }
-                    Some(Err(errno)) if self.kind == Kind::Restore && errno != ENOENT => Verdict::Later,
-                    _ => Verdict::Ended,
+                    Some(Ok(state)) if self.kind == Kind::Restore && state.is_released() => CheckResult::Lost,
+                    Some(Err(errno)) if self.kind == Kind::Restore && errno != ENOENT => CheckResult::Later,
+                    _ => CheckResult::Ended,
                 };
             }
-            Some(_) => return Verdict::Later,
+            Some(_) => return CheckResult::Later,
         }
         if self.must_wait {
-            return Verdict::Later;
+            return CheckResult::Later;
         }
         match (self.kind, state) {
-            (_, None | Some(Err(ENOSYS))) => Verdict::Send,
+            (_, None | Some(Err(ENOSYS))) => CheckResult::Send,
             // Gone: only its copy is left, and a mover can say best what that means for the others.
-            (Kind::Remove, Some(Ok(state))) if self.removed && !state.is_released() => Verdict::Removed,
-            (Kind::Remove, Some(Err(ENOENT))) if self.removed => Verdict::Removed,
-            (_, Some(Err(ENOENT))) => Verdict::Send,
-            (Kind::Remove, Some(Ok(state))) if state.is_released() => Verdict::End(EBUSY),
-            (Kind::Archive, Some(Ok(state))) if self.is_archived(state) => Verdict::End(EALREADY),
-            (_, Some(Ok(_))) => Verdict::Send,
-            (Kind::Restore, Some(Err(_))) => Verdict::Send,
-            (_, Some(Err(_))) => Verdict::Later,
+            (Kind::Remove, Some(Ok(state))) if self.removed && !state.is_released() => CheckResult::Removed,
+            (Kind::Remove, Some(Err(ENOENT))) if self.removed => CheckResult::Removed,
+            (_, Some(Err(ENOENT))) => CheckResult::Send,
+            (Kind::Remove, Some(Ok(state))) if state.is_released() => CheckResult::End(EBUSY),
+            (Kind::Archive, Some(Ok(state))) if self.is_archived(state) => CheckResult::End(EALREADY),
+            (_, Some(Ok(_))) => CheckResult::Send,
+            (Kind::Restore, Some(Err(_))) => CheckResult::Send,
+            (_, Some(Err(_))) => CheckResult::Later,
         }
     }
 
@@ -115,7 +113,7 @@ impl Subject {
 
 /// What is to be done with a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum CheckResult {
     /// Give it to a mover.
     Send,
     /// Ask again.
@@ -127,7 +125,7 @@ pub enum Verdict {
     /// It had ended before: drop it, the MDT does not wait for it.
     Ended,
     /// The MDT has forgotten it: it may be asked for again, but this one must not be sent.
-    Forgotten,
+    Lost,
 }
 
 #[cfg(test)]
@@ -186,24 +184,24 @@ mod tests {
         let clean = file(HS_ARCHIVED);
         let released = file(HS_ARCHIVED | HS_RELEASED);
         for (alive, state, expected) in [
-            (0, clean, Verdict::Send),
-            (0, file(0), Verdict::Send),
-            (0, file(HS_ARCHIVED | HS_DIRTY), Verdict::Send),
-            (0, Some(Err(ENOENT)), Verdict::Send),
-            (0, released, Verdict::End(EBUSY)),
-            (0, file(HS_ARCHIVED | HS_RELEASED | HS_LOST), Verdict::End(EBUSY)),
-            (0, Some(Err(5)), Verdict::Later),
-            (0, Some(Err(11)), Verdict::Later),
-            (0, Some(Err(107)), Verdict::Later),
-            (ECANCELED, clean, Verdict::End(ECANCELED)),
-            (ECANCELED, released, Verdict::End(ECANCELED)),
-            (ENOENT, clean, Verdict::Forgotten),
-            (ENOENT, released, Verdict::Forgotten),
-            (11, clean, Verdict::Later),
-            (107, clean, Verdict::Later),
-            (1, clean, Verdict::Later),
-            (ENOSYS, Some(Err(ENOSYS)), Verdict::Send),
-            (ENOSYS, released, Verdict::End(EBUSY)),
+            (0, clean, CheckResult::Send),
+            (0, file(0), CheckResult::Send),
+            (0, file(HS_ARCHIVED | HS_DIRTY), CheckResult::Send),
+            (0, Some(Err(ENOENT)), CheckResult::Send),
+            (0, released, CheckResult::End(EBUSY)),
+            (0, file(HS_ARCHIVED | HS_RELEASED | HS_LOST), CheckResult::End(EBUSY)),
+            (0, Some(Err(5)), CheckResult::Later),
+            (0, Some(Err(11)), CheckResult::Later),
+            (0, Some(Err(107)), CheckResult::Later),
+            (ECANCELED, clean, CheckResult::End(ECANCELED)),
+            (ECANCELED, released, CheckResult::End(ECANCELED)),
+            (ENOENT, clean, CheckResult::Lost),
+            (ENOENT, released, CheckResult::Lost),
+            (11, clean, CheckResult::Later),
+            (107, clean, CheckResult::Later),
+            (1, clean, CheckResult::Later),
+            (ENOSYS, Some(Err(ENOSYS)), CheckResult::Send),
+            (ENOSYS, released, CheckResult::End(EBUSY)),
         ] {
             assert_eq!(subject(Kind::Remove).judge(Some(alive), state), expected, "{alive} {state:?}");
         }
@@ -213,15 +211,15 @@ mod tests {
     fn a_remove_whose_copy_is_gone_is_ended_with_success() {
         let removed = Subject { removed: true, ..subject(Kind::Remove) };
         for (alive, state, expected) in [
-            (0, file(HS_ARCHIVED), Verdict::Removed),
-            (0, file(HS_ARCHIVED | HS_DIRTY), Verdict::Removed),
-            (0, Some(Err(ENOENT)), Verdict::Removed),
+            (0, file(HS_ARCHIVED), CheckResult::Removed),
+            (0, file(HS_ARCHIVED | HS_DIRTY), CheckResult::Removed),
+            (0, Some(Err(ENOENT)), CheckResult::Removed),
             // Lost: nobody may say that this is as it should be.
-            (0, file(HS_ARCHIVED | HS_RELEASED), Verdict::End(EBUSY)),
-            (0, Some(Err(11)), Verdict::Later),
-            (11, file(HS_ARCHIVED), Verdict::Later),
-            (ENOENT, file(HS_ARCHIVED), Verdict::Forgotten),
-            (ECANCELED, file(HS_ARCHIVED), Verdict::Removed),
+            (0, file(HS_ARCHIVED | HS_RELEASED), CheckResult::End(EBUSY)),
+            (0, Some(Err(11)), CheckResult::Later),
+            (11, file(HS_ARCHIVED), CheckResult::Later),
+            (ENOENT, file(HS_ARCHIVED), CheckResult::Lost),
+            (ECANCELED, file(HS_ARCHIVED), CheckResult::Removed),
         ] {
             assert_eq!(removed.judge(Some(alive), state), expected, "{alive} {state:?}");
         }
@@ -232,9 +230,9 @@ mod tests {
         let archive = Subject { must_wait: true, ..subject(Kind::Archive) };
         assert!(archive.questions().any());
         for (alive, state) in [(None, file(0)), (Some(0), file(HS_ARCHIVED)), (None, None)] {
-            assert_eq!(archive.judge(alive, state), Verdict::Later);
+            assert_eq!(archive.judge(alive, state), CheckResult::Later);
         }
-        assert_eq!(archive.judge(Some(ENOENT), file(0)), Verdict::Forgotten);
+        assert_eq!(archive.judge(Some(ENOENT), file(0)), CheckResult::Lost);
     }
 
     #[test]
@@ -243,17 +241,17 @@ mod tests {
         let other = Subject { archive_id: 2, ..archive };
         let forced = Subject { flags: HSM_FORCE_ACTION, ..archive };
         for (archive, state, expected) in [
-            (archive, file(HS_ARCHIVED), Verdict::End(EALREADY)),
-            (archive, file(HS_ARCHIVED | HS_RELEASED), Verdict::End(EALREADY)),
-            (archive, file(HS_ARCHIVED | HS_DIRTY), Verdict::Send),
-            (archive, file(HS_ARCHIVED | HS_LOST), Verdict::Send),
-            (archive, file(0), Verdict::Send),
-            (archive, Some(Err(ENOENT)), Verdict::Send),
-            (archive, Some(Err(11)), Verdict::Later),
-            (other, file(HS_ARCHIVED), Verdict::Send),
-            (forced, file(HS_ARCHIVED), Verdict::Send),
-            (forced, file(HS_ARCHIVED | HS_RELEASED), Verdict::End(EALREADY)),
-            (other, file(HS_ARCHIVED | HS_RELEASED), Verdict::End(EALREADY)),
+            (archive, file(HS_ARCHIVED), CheckResult::End(EALREADY)),
+            (archive, file(HS_ARCHIVED | HS_RELEASED), CheckResult::End(EALREADY)),
+            (archive, file(HS_ARCHIVED | HS_DIRTY), CheckResult::Send),
+            (archive, file(HS_ARCHIVED | HS_LOST), CheckResult::Send),
+            (archive, file(0), CheckResult::Send),
+            (archive, Some(Err(ENOENT)), CheckResult::Send),
+            (archive, Some(Err(11)), CheckResult::Later),
+            (other, file(HS_ARCHIVED), CheckResult::Send),
+            (forced, file(HS_ARCHIVED), CheckResult::Send),
+            (forced, file(HS_ARCHIVED | HS_RELEASED), CheckResult::End(EALREADY)),
+            (other, file(HS_ARCHIVED | HS_RELEASED), CheckResult::End(EALREADY)),
         ] {
             assert_eq!(archive.judge(None, state), expected, "{archive:?} {state:?}");
         }
@@ -264,10 +262,10 @@ mod tests {
         for kind in [Kind::Archive, Kind::Remove, Kind::Restore] {
             let listed = Subject { listed: true, ..subject(kind) };
             for (alive, expected) in [
-                (0, Verdict::Send),
-                (ENOENT, Verdict::Forgotten),
-                (ECANCELED, Verdict::End(ECANCELED)),
-                (11, Verdict::Later),
+                (0, CheckResult::Send),
+                (ENOENT, CheckResult::Lost),
+                (ECANCELED, CheckResult::End(ECANCELED)),
+                (11, CheckResult::Later),
             ] {
                 assert_eq!(listed.judge(Some(alive), None), expected, "{kind:?} {alive}");
             }
@@ -279,17 +277,17 @@ mod tests {
         let before = |kind| Subject { ended_before: true, ..subject(kind) };
         let released = file(HS_ARCHIVED | HS_RELEASED);
         for (kind, alive, state, expected) in [
-            (Kind::Archive, 0, None, Verdict::Send),
-            (Kind::Archive, ENOENT, None, Verdict::Ended),
-            (Kind::Archive, 11, None, Verdict::Later),
-            (Kind::Remove, ENOENT, file(HS_ARCHIVED), Verdict::Ended),
-            (Kind::Remove, 0, file(HS_ARCHIVED), Verdict::Send),
-            (Kind::Restore, 0, released, Verdict::Send),
-            (Kind::Restore, 0, Some(Err(11)), Verdict::Send),
-            (Kind::Restore, ENOENT, released, Verdict::Forgotten),
-            (Kind::Restore, ENOENT, Some(Err(11)), Verdict::Later),
-            (Kind::Restore, ENOENT, Some(Err(ENOENT)), Verdict::Ended),
-            (Kind::Restore, ENOENT, file(HS_ARCHIVED), Verdict::Ended),
+            (Kind::Archive, 0, None, CheckResult::Send),
+            (Kind::Archive, ENOENT, None, CheckResult::Ended),
+            (Kind::Archive, 11, None, CheckResult::Later),
+            (Kind::Remove, ENOENT, file(HS_ARCHIVED), CheckResult::Ended),
+            (Kind::Remove, 0, file(HS_ARCHIVED), CheckResult::Send),
+            (Kind::Restore, 0, released, CheckResult::Send),
+            (Kind::Restore, 0, Some(Err(11)), CheckResult::Send),
+            (Kind::Restore, ENOENT, released, CheckResult::Lost),
+            (Kind::Restore, ENOENT, Some(Err(11)), CheckResult::Later),
+            (Kind::Restore, ENOENT, Some(Err(ENOENT)), CheckResult::Ended),
+            (Kind::Restore, ENOENT, file(HS_ARCHIVED), CheckResult::Ended),
         ] {
             assert_eq!(before(kind).judge(Some(alive), state), expected, "{kind:?} {alive} {state:?}");
         }

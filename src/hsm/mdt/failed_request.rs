@@ -30,7 +30,7 @@ pub enum Stage {
 
 /// A failed request.
 #[derive(Debug)]
-pub struct Letter {
+pub struct Failure {
     /// The last one, with its original data.
     pub item: ActionItem,
     /// Only the beginning of its data is known, so that it cannot be asked for.
@@ -51,9 +51,9 @@ pub struct Letter {
     pub order: u64,
 }
 
-/// A letter in the store.
+/// A failed request in the store.
 #[derive(Serialize, Deserialize)]
-struct Note {
+struct Record {
     version: u32,
     action: u32,
     fid: String,
@@ -80,7 +80,7 @@ struct Note {
     missing: Option<String>,
 }
 
-impl Letter {
+impl Failure {
     pub fn new(item: ActionItem, truncated: bool) -> Self {
         Self {
             item,
@@ -123,9 +123,9 @@ impl Letter {
             && select.hint.as_deref().is_none_or(|hint| fits_data(&self.item.data, hint))
     }
 
-    pub fn view(&self, now: Now) -> DeadLetter {
+    pub fn view(&self, now: Now) -> FailedRequest {
         let last = self.attempts.back();
-        DeadLetter {
+        FailedRequest {
             key: self.item.key(),
             action: self.item.action,
             archive_id: self.item.archive_id,
@@ -143,15 +143,15 @@ impl Letter {
         }
     }
 
-    pub(super) fn is_note(name: &str) -> bool {
+    pub(super) fn is_record(name: &str) -> bool {
         name.starts_with(PREFIX)
     }
 
-    pub(super) fn note_name((fid, kind, archive_id): &Target) -> String {
+    pub(super) fn record_name((fid, kind, archive_id): &Target) -> String {
         format!("{PREFIX}{fid}/{}/{archive_id}", kind.action())
     }
 
-    pub fn to_note(&self, now: Now) -> String {
+    pub fn to_record(&self, now: Now) -> String {
         let item = &self.item;
         let (stage, due) = match self.stage {
             Stage::Waiting(due) => ("waiting", now.wall_at(due).0),
@@ -164,7 +164,7 @@ impl Letter {
             let mover = attempt.mover.clone();
             (attempt.cookie, mover, attempt.errno, attempt.sent.0, attempt.failed.0)
         };
-        let note = Note {
+        let record = Record {
             version: 1,
             action: item.action.hsma(),
             fid: item.fid.to_string(),
@@ -188,67 +188,67 @@ impl Letter {
             missing: self.missing.clone(),
         };
         // Plain members of plain types: this cannot fail.
-        serde_json::to_string(&note).unwrap_or_default()
+        serde_json::to_string(&record).unwrap_or_default()
     }
 
-    pub fn from_note(value: &str, now: Now) -> Result<(Target, Self), String> {
-        let note: Note = serde_json::from_str(value).map_err(|error| error.to_string())?;
-        if note.version != 1 {
-            return Err(format!("version {} is not known", note.version));
+    pub fn from_record(value: &str, now: Now) -> Result<(Target, Self), String> {
+        let record: Record = serde_json::from_str(value).map_err(|error| error.to_string())?;
+        if record.version != 1 {
+            return Err(format!("version {} is not known", record.version));
         }
-        let action = Action::from_hsma(note.action);
+        let action = Action::from_hsma(record.action);
         let (Some(action), Some(kind)) = (action, action.and_then(Kind::of)) else {
-            return Err(format!("{} is no action", note.action));
+            return Err(format!("{} is no action", record.action));
         };
         let fid = |text: &str| text.parse().map_err(|_| format!("`{text}` is no FID"));
-        let data = BASE64.decode(&note.data).map_err(|error| format!("data: {error}"))?;
+        let data = BASE64.decode(&record.data).map_err(|error| format!("data: {error}"))?;
         let item = ActionItem {
             action,
-            fid: fid(&note.fid)?,
-            dfid: fid(&note.dfid)?,
-            extent_offset: note.offset,
-            extent_length: note.length,
-            cookie: note.cookie,
-            gid: note.gid,
-            archive_id: note.archive_id,
-            flags: note.flags,
+            fid: fid(&record.fid)?,
+            dfid: fid(&record.dfid)?,
+            extent_offset: record.offset,
+            extent_length: record.length,
+            cookie: record.cookie,
+            gid: record.gid,
+            archive_id: record.archive_id,
+            flags: record.flags,
             data: data.into(),
-            timestamp: note.timestamp,
-            extra: note.extra.into(),
+            timestamp: record.timestamp,
+            extra: record.extra.into(),
         };
-        let left = u64::try_from(note.due.saturating_sub(now.wall.0)).unwrap_or(0);
-        let stage = match note.stage.as_str() {
+        let left = u64::try_from(record.due.saturating_sub(now.wall.0)).unwrap_or(0);
+        let stage = match record.stage.as_str() {
             "waiting" => Stage::Waiting(Mono(now.mono.0.saturating_add(left))),
             "alive" => Stage::Alive,
             "dead" => Stage::Dead,
             other => return Err(format!("`{other}` is no stage")),
         };
-        let attempts = note.attempts.into_iter().map(|(cookie, mover, errno, sent, failed)| Attempt {
+        let attempts = record.attempts.into_iter().map(|(cookie, mover, errno, sent, failed)| Attempt {
             cookie,
             mover,
             errno,
             sent: Wall(sent),
             failed: Wall(failed),
         });
-        let letter = Self {
-            truncated: note.truncated,
-            missing: note.missing,
+        let failure = Self {
+            truncated: record.truncated,
+            missing: record.missing,
             attempts: attempts.take(MOST_ATTEMPTS).collect(),
-            failures: note.failures,
-            spared: note.spared.min(note.failures),
+            failures: record.failures,
+            spared: record.spared.min(record.failures),
             asks: 0,
-            refused: note.refused,
+            refused: record.refused,
             stage,
             order: 0,
             item,
         };
-        Ok(((letter.item.fid, kind, letter.item.archive_id), letter))
+        Ok(((failure.item.fid, kind, failure.item.archive_id), failure))
     }
 }
 
 /// A request that failed and that nobody has asked for again, or not yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DeadLetter {
+pub struct FailedRequest {
     /// The request that failed last.
     pub key: RequestKey,
     /// What was to be done.

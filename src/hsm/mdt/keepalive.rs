@@ -197,19 +197,19 @@ impl Mdt {
     ) -> bool {
         let request = cx.table.at(handle);
         match request.state {
-            // What is in doubt is asked about at its own pace.
-            State::Free | State::Loose | State::Doubtful | State::Bound => return false,
+            // What may be lost is asked about at its own pace.
+            State::Free | State::Loose | State::Lost | State::Bound => return false,
             State::Running => {
                 if request.linked <= self.keepalive.too_old || !mover_lives(request.owner) {
                     return false;
                 }
             }
             State::Queued
-            | State::Parked
-            | State::Held
+            | State::Oversized
+            | State::WaitsForFile
             | State::Settling
             | State::Limited
-            | State::Vetting => {}
+            | State::Checking => {}
         }
         let key = request.key();
         if self.keepalive.asked.contains(&key) {
@@ -254,7 +254,7 @@ impl Mdt {
             _ => {
                 cx.counts.unanswered += 1;
                 self.log_unanswered(cx, key, errno);
-                self.doubt_stays(cx, handle, number);
+                self.not_answered(cx, handle, number);
                 Decision::Wait
             }
         }

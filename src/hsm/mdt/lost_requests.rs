@@ -12,14 +12,14 @@ use crate::hsm::collections::{Deadlines, Window};
 use crate::hsm::table::Handle;
 use crate::time::Mono;
 
-/// Requests in doubt at a time; more of them stay where they are until the next keepalive.
+/// Requests that may be lost at a time; more of them stay where they are until the next keepalive.
 const MOST: usize = 16_384;
 /// How long the MDT may take to take a request again.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(7 * 86_400);
 /// Requests remembered that movers ended with ENOENT and that were looked into.
 const MOST_LOOKED_INTO: usize = 65_536;
 
-/// What is done about a request in doubt.
+/// What is done about a request that may be lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
     /// The MDT did not know it: is there anything left to do for the file?
@@ -35,7 +35,7 @@ pub enum Stage {
     /// Its mover ended it with ENOENT, which may be the MDT's answer: is there anything left to do for the file?
     Look,
     /// A restore that a mover ended with an error: has the MDT heard that, or did it send the restore again?
-    Heard,
+    Acknowledged,
     /// The MDT is to take it again.
     Request,
     /// A REMOVE whose copy is gone: the MDT is told that it succeeded.
@@ -43,11 +43,11 @@ pub enum Stage {
 }
 
 /// Those in which the MDT is asked whether it knows the request.
-pub(super) const ASKED_ALIVE: [Stage; 3] = [Stage::Confirm, Stage::Redelivery, Stage::Heard];
+pub(super) const ASKED_ALIVE: [Stage; 3] = [Stage::Confirm, Stage::Redelivery, Stage::Acknowledged];
 
 /// What is being found out about a request.
 #[derive(Debug)]
-pub struct Doubt {
+pub struct LostRequest {
     pub(super) stage: Stage,
     pub(super) since: Mono,
     pub(super) tries: u32,
@@ -60,16 +60,16 @@ pub struct Doubt {
     pub(super) last: bool,
 }
 
-impl Doubt {
+impl LostRequest {
     pub(super) fn new(stage: Stage) -> Self {
         Self { stage, since: Mono(0), tries: 0, back: false, status: 0, last: false }
     }
 }
 
-/// Requests in doubt.
+/// Requests that may be lost.
 #[derive(Debug, Default)]
-pub struct Doubts {
-    pub(super) of: BTreeMap<Handle, Doubt>,
+pub struct LostRequests {
+    pub(super) of: BTreeMap<Handle, LostRequest>,
     pub(super) due: Deadlines<Handle>,
     pub(super) asked: Questions<Handle>,
     pub(super) looked_into: LookedInto,
@@ -129,14 +129,14 @@ impl Elsewhere {
     }
 }
 
-impl Doubts {
+impl LostRequests {
     pub fn is_full(&self) -> bool {
         self.of.len() >= MOST
     }
 
     /// Whether the MDT may still take its time over this one.
     pub(super) fn is_young(&self, handle: Handle, now: Mono) -> bool {
-        self.of.get(&handle).is_some_and(|doubt| now.since(doubt.since) < GIVE_UP_AFTER)
+        self.of.get(&handle).is_some_and(|lost| now.since(lost.since) < GIVE_UP_AFTER)
     }
 
     pub fn remove(&mut self, handle: Handle) {
@@ -148,7 +148,7 @@ impl Doubts {
     /// Takes the answer to a question asked in one of these stages. Returns the stage; `None` when somebody else asked, or it
     /// is older than the question.
     pub fn answered(&mut self, handle: Handle, number: u64, stages: &[Stage]) -> Option<Stage> {
-        let stage = self.of.get(&handle).map(|doubt| doubt.stage).filter(|stage| stages.contains(stage))?;
+        let stage = self.of.get(&handle).map(|lost| lost.stage).filter(|stage| stages.contains(stage))?;
         self.asked.take(&handle, number).map(|()| stage)
     }
 

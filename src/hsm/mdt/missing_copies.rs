@@ -32,9 +32,9 @@ impl Mdt {
         if kind != Kind::Restore || status != ENOENT || !cx.config.ask_lustre {
             return;
         }
-        if self.note_no_copy(cx, handle, effects) {
+        if self.found_no_copy(cx, handle, effects) {
             let target = cx.table.target(handle);
-            let number = self.letters.sought.ask(&mut cx.table, key, target);
+            let number = self.failed.sought.ask(&mut cx.table, key, target);
             effects.ask(LustreCall::Released { key, number });
         }
     }
@@ -48,7 +48,7 @@ impl Mdt {
         released: Result<Option<String>, i32>,
         effects: &mut Effects,
     ) {
-        let Some(target) = self.letters.sought.take(&key, number) else { return };
+        let Some(target) = self.failed.sought.take(&key, number) else { return };
         match released {
             Ok(Some(path)) => {
                 let path = if path.is_empty() { key.fid.to_string() } else { path };
@@ -57,9 +57,9 @@ impl Mdt {
                     "DATA LOST: this file is released, and the archive has no copy of it. Look for the copy elsewhere; `lfs \
                      hsm_set --lost` makes readers fail at once"
                 );
-                self.note_missing_copy(cx, target, path, effects);
+                self.copy_is_missing(cx, target, path, effects);
             }
-            Ok(None) | Err(ENOENT) => self.note_settled(target, effects),
+            Ok(None) | Err(ENOENT) => self.clear_failure(target, effects),
             Err(errno) => {
                 tracing::warn!(%key, errno, "no copy was found, and its MDT does not say whether that matters")
             }
@@ -68,7 +68,7 @@ impl Mdt {
 
     pub fn missing_copies(&self) -> MissingCopies {
         let mut missing = MissingCopies::default();
-        for path in self.letters.all.values().filter_map(|letter| letter.missing.as_ref()) {
+        for path in self.failed.all.values().filter_map(|failure| failure.missing.as_ref()) {
             missing.count += 1;
             if missing.files.len() < MOST_NAMED {
                 missing.files.push(path.clone());

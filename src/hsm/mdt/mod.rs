@@ -28,29 +28,29 @@ use crate::hsm::lustre_call::LustreAnswer;
 use crate::hsm::outcome::Outcome;
 use crate::hsm::table::{ENDED_BEFORE, Handle, State};
 use bound_restores::BoundRestores;
-use dispatch_checks::{LateArchives, Vetting};
+use dispatch_checks::{Checks, LateArchives};
 use keepalive::KeepAlive;
-use lost_requests::Doubts;
-use pending_ends::Endings;
-use removed_copies::Removed;
-use retries::Letters;
+use lost_requests::LostRequests;
+use pending_ends::PendingEnds;
+use removed_copies::RemovedCopies;
+use retries::Failures;
 
 pub(super) use dispatch_checks::AHEAD;
-pub use failed_request::DeadLetter;
-pub(super) use lost_requests::Doubt;
+pub use failed_request::FailedRequest;
+pub(super) use lost_requests::LostRequest;
 pub use missing_copies::MissingCopies;
 
 /// What is known of the MDTs' side of requests.
 #[derive(Debug, Default)]
 pub(super) struct Mdt {
-    vetting: Vetting,
+    checks: Checks,
     late_archives: LateArchives,
-    doubts: Doubts,
+    lost: LostRequests,
     bound: BoundRestores,
-    removed: Removed,
-    endings: Endings,
+    removed: RemovedCopies,
+    pending_ends: PendingEnds,
     keepalive: KeepAlive,
-    letters: Letters,
+    failed: Failures,
     reconciling: Option<Box<reconcile::Run>>,
     waiting_at_mdts: BTreeMap<(u64, Action), u64>,
     /// Keys of the requests that ended last: a mover that still claims one must not bring it back to life.
@@ -71,8 +71,8 @@ pub enum Decision {
     Requeue(Handle),
     /// The MDT has let go of a binding: any mover may have it.
     RunAgain(Handle),
-    /// It leaves its queue, and is given to [`Mdt::doubt`].
-    LookInto(Handle, Doubt),
+    /// It leaves its queue, and is given to [`Mdt::look_into`].
+    LookInto(Handle, LostRequest),
     /// A user has cancelled it, and the cancel has not come yet: it may be stuck behind `max_requests`.
     Cancel(Handle),
     /// The MDT runs it, and it is not known here.
@@ -98,10 +98,10 @@ impl Mdt {
     /// A request that was set aside here is loose.
     pub fn take_out(&mut self, cx: &mut Context, handle: Handle) {
         match cx.table.at(handle).state {
-            State::Doubtful => self.doubts.remove(handle),
+            State::Lost => self.lost.remove(handle),
             State::Bound => self.bound.remove(handle),
             _ => {
-                self.vetting.aside.remove(&handle);
+                self.checks.aside.remove(&handle);
             }
         }
         cx.table.leave(handle);
@@ -120,7 +120,7 @@ impl Mdt {
     pub fn stopped(&mut self, cx: &Context, handle: Handle) {
         let request = cx.table.at(handle);
         if request.kind == Kind::Archive {
-            self.late_archives.note(request.fid, cx.now.mono);
+            self.late_archives.add(request.fid, cx.now.mono);
         }
     }
 
@@ -138,9 +138,9 @@ impl Mdt {
 
     /// Takes up a record of an earlier run. Returns whether it was one of this part.
     pub fn recover(&mut self, cx: &mut Context, name: &str, value: &str) -> bool {
-        self.recovered_letter(cx, name, value)
+        self.recovered_failure(cx, name, value)
             || self.recovered_removed(name, value)
-            || self.recovered_owed(cx, name, value)
+            || self.recovered_end(cx, name, value)
     }
 
     /// An answer goes to whoever has asked that question.
@@ -154,8 +154,10 @@ impl Mdt {
             LustreAnswer::KeptAlive { key, number, errno } => {
                 self.kept_alive(cx, key, number, errno, effects)
             }
-            LustreAnswer::State { key, number, state } => self.doubt_looked(cx, key, number, state, effects),
-            LustreAnswer::Logged { key, number, logged } => self.doubt_logged(cx, key, number, logged),
+            LustreAnswer::State { key, number, state } => {
+                self.state_answered(cx, key, number, state, effects)
+            }
+            LustreAnswer::Logged { key, number, logged } => self.log_answered(cx, key, number, logged),
             LustreAnswer::Released { key, number, released } => {
                 self.copy_looked_for(cx, key, number, released, effects);
                 Decision::Wait
@@ -164,7 +166,7 @@ impl Mdt {
                 match self.bound_requested(cx, key, number, errno) {
                     Some(decision) => decision,
                     None if self.retry_answered(cx, key, number, errno, effects) => Decision::Wait,
-                    None => self.doubt_requested(cx, key, number, errno, effects),
+                    None => self.request_answered(cx, key, number, errno, effects),
                 }
             }
         }
@@ -172,25 +174,25 @@ impl Mdt {
 
     /// Fills in the gauges of this part.
     pub fn count(&self, counts: &mut Counters) {
-        counts.ending = self.endings.len() as u64;
-        counts.asking = self.vetting.len() as u64;
-        counts.doubtful = self.doubts.of.len() as u64;
-        counts.letters = self.letters.all.len() as u64;
-        counts.letters_unlisted = self.letters.unlisted;
+        counts.ending = self.pending_ends.len() as u64;
+        counts.asking = self.checks.len() as u64;
+        counts.doubtful = self.lost.of.len() as u64;
+        counts.letters = self.failed.all.len() as u64;
+        counts.letters_unlisted = self.failed.unlisted;
     }
 
     /// # Panics
     /// When an invariant is broken.
     pub fn check(&self, cx: &Context) {
-        self.vetting.check(&cx.table);
+        self.checks.check(&cx.table);
         self.bound.check();
         self.removed.check();
-        self.endings.check();
-        self.doubts.check();
+        self.pending_ends.check();
+        self.lost.check();
         for handle in cx.table.handles() {
             let state = cx.table.at(handle).state;
-            assert_eq!(state == State::Doubtful, self.doubts.of.contains_key(&handle));
-            assert_eq!(state == State::Vetting, self.vetting.aside.contains(&handle));
+            assert_eq!(state == State::Lost, self.lost.of.contains_key(&handle));
+            assert_eq!(state == State::Checking, self.checks.aside.contains(&handle));
             assert_eq!(state == State::Bound, self.bound.contains(handle));
         }
     }

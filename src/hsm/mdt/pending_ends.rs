@@ -2,14 +2,14 @@
 //!
 //! What ends here without a mover (a cancel of what waits, a request that is refused or that no mover can take) is forgotten
 //! at once, and its MDT is told. An MDT that cannot be told now is told later: until it has taken the end, or has refused it
-//! for good, a note in the store says that it is owed, also over restarts. Otherwise a request that nobody has any more
+//! for good, a record in the store says that it is owed, also over restarts. Otherwise a request that nobody has any more
 //! would block its file until its MDT times it out.
 //!
 //! While the end of an archive is owed no other archive of its file is given out: where that one has succeeded, the error that
 //! comes late would make an archived file dirty, and nothing brings its data back once it is released (Lustre
 //! `hsm_cdt_request_completed`). EALREADY does no harm.
 //!
-//! The note is older than the removal of the request in the store, so that no crash comes between them. Bound restores need
+//! The record is older than the removal of the request in the store, so that no crash comes between them. Bound restores need
 //! none: the store has them until the MDT has taken the new request ([`super::bound_restores`]).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,43 +29,43 @@ use crate::hsm::timers::Timer;
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// How often it is told in one life of the daemon.
 const MOST_TRIES: u32 = 720;
-/// Kind of the notes in the store.
-const NOTE: &str = "owed";
+/// Kind of the records in the store.
+const RECORD: &str = "owed";
 /// First word of their values.
 const VERSION: &str = "1";
 
 /// An end that the MDT has not taken yet.
 #[derive(Debug)]
-struct Ending {
+struct PendingEnd {
     item: ActionItem,
     errno: i32,
     /// For a cancel.
     cancelled: bool,
-    /// The store has a note of it.
-    noted: bool,
+    /// The store has a record of it.
+    recorded: bool,
     tries: u32,
 }
 
 /// All of them.
 #[derive(Debug, Default)]
-pub struct Endings {
-    of: BTreeMap<RequestKey, Ending>,
+pub struct PendingEnds {
+    of: BTreeMap<RequestKey, PendingEnd>,
     /// Those that failed, or of which an earlier run told us, and that are to be given again.
     again: BTreeSet<RequestKey>,
-    /// Notes that mean nothing, since the store has the request as well.
+    /// Records that mean nothing, since the store has the request as well.
     void: Vec<RequestKey>,
     /// How many of these ends would harm a file that is archived before the MDT takes them.
     harmful: BTreeMap<Fid, u32>,
 }
 
-impl Ending {
+impl PendingEnd {
     /// Of a cancel nobody knows here what it ends.
     fn is_harmful(&self) -> bool {
         matches!(self.item.action, Action::Archive | Action::Cancel) && self.errno != EALREADY
     }
 }
 
-impl Endings {
+impl PendingEnds {
     pub fn len(&self) -> usize {
         self.of.len()
     }
@@ -79,17 +79,17 @@ impl Endings {
         !self.harmful.is_empty() && self.harmful.contains_key(&fid)
     }
 
-    fn insert(&mut self, key: RequestKey, ending: Ending) {
-        if ending.is_harmful() {
+    fn insert(&mut self, key: RequestKey, end: PendingEnd) {
+        if end.is_harmful() {
             *self.harmful.entry(key.fid).or_insert(0) += 1;
         }
-        self.of.insert(key, ending);
+        self.of.insert(key, end);
     }
 
-    fn remove(&mut self, key: &RequestKey) -> Option<Ending> {
+    fn remove(&mut self, key: &RequestKey) -> Option<PendingEnd> {
         self.again.remove(key);
-        let ending = self.of.remove(key)?;
-        if ending.is_harmful()
+        let end = self.of.remove(key)?;
+        if end.is_harmful()
             && let Some(count) = self.harmful.get_mut(&key.fid)
         {
             *count -= 1;
@@ -97,7 +97,7 @@ impl Endings {
                 self.harmful.remove(&key.fid);
             }
         }
-        Some(ending)
+        Some(end)
     }
 
     /// # Panics
@@ -105,24 +105,24 @@ impl Endings {
     pub fn check(&self) {
         assert!(self.again.iter().all(|key| self.of.contains_key(key)), "what is to be ended again is known");
         let mut harmful = BTreeMap::new();
-        for (key, _) in self.of.iter().filter(|(_, ending)| ending.is_harmful()) {
+        for (key, _) in self.of.iter().filter(|(_, end)| end.is_harmful()) {
             *harmful.entry(key.fid).or_insert(0) += 1;
         }
         assert_eq!(harmful, self.harmful, "ends that would harm files");
     }
 }
 
-fn note_name(key: RequestKey) -> String {
-    format!("{NOTE}/{}/{:#x}", key.fid, key.cookie)
+fn record_name(key: RequestKey) -> String {
+    format!("{RECORD}/{}/{:#x}", key.fid, key.cookie)
 }
 
-fn to_note(item: &ActionItem, errno: i32) -> String {
+fn to_record(item: &ActionItem, errno: i32) -> String {
     let action = item.action.hsma();
     format!("{VERSION} {action} {errno} {} {}", item.extent_offset, item.extent_length)
 }
 
 /// What an MDT must be told to end a request.
-fn from_note(key: RequestKey, value: &str) -> Option<(ActionItem, i32)> {
+fn from_record(key: RequestKey, value: &str) -> Option<(ActionItem, i32)> {
     let mut words = value.split(' ');
     if words.next() != Some(VERSION) {
         return None;
@@ -143,7 +143,7 @@ fn key_of(name: &str) -> Option<RequestKey> {
 impl Mdt {
     /// Ends a request at its MDT with an error. To be called before the request is forgotten.
     pub fn end(&mut self, cx: &Context, item: ActionItem, errno: i32, effects: &mut Effects) {
-        self.owe(cx, &item, errno, effects);
+        self.record_end(cx, &item, errno, effects);
         self.end_at_lustre(cx, item, errno, true, effects);
     }
 
@@ -151,8 +151,8 @@ impl Mdt {
     pub fn end_cancelled(&mut self, cx: &Context, item: ActionItem, errno: i32, effects: &mut Effects) {
         let key = item.key();
         self.end(cx, item, errno, effects);
-        if let Some(ending) = self.endings.of.get_mut(&key) {
-            ending.cancelled = true;
+        if let Some(end) = self.pending_ends.of.get_mut(&key) {
+            end.cancelled = true;
         }
     }
 
@@ -170,17 +170,17 @@ impl Mdt {
         }
     }
 
-    /// Notes that an MDT is owed the end of a request. To be called before the request is forgotten. A full store takes the end
+    /// Records that an MDT is owed the end of a request. To be called before the request is forgotten. A full store takes the end
     /// of a request, and nothing new.
-    pub(super) fn owe(&self, cx: &Context, item: &ActionItem, errno: i32, effects: &mut Effects) {
+    pub(super) fn record_end(&self, cx: &Context, item: &ActionItem, errno: i32, effects: &mut Effects) {
         if cx.store_full {
             return;
         }
-        let name = note_name(item.key());
-        effects.record(name, Some(to_note(item, errno)));
+        let name = record_name(item.key());
+        effects.record(name, Some(to_record(item, errno)));
     }
 
-    /// Tells the MDT that a request has ended, and how, and goes on until it knows. `noted`: [`Self::owe`] was called.
+    /// Tells the MDT that a request has ended, and how, and goes on until it knows. `recorded`: [`Self::record_end`] was called.
     ///
     /// # Panics
     /// For a success: only who has done a request may say so. A restore ended that way would be taken for the data. (That a
@@ -190,19 +190,19 @@ impl Mdt {
         cx: &Context,
         item: ActionItem,
         errno: i32,
-        noted: bool,
+        recorded: bool,
         effects: &mut Effects,
     ) {
         assert!(errno > 0, "the coordinator ends no request with success");
         let key = item.key();
-        let noted = noted && !cx.store_full;
-        if let Some(ending) = self.endings.of.get_mut(&key) {
-            ending.noted |= noted;
+        let recorded = recorded && !cx.store_full;
+        if let Some(end) = self.pending_ends.of.get_mut(&key) {
+            end.recorded |= recorded;
             return;
         }
         effects.visible.push(Effect::EndAtLustre { item: Box::new(item.clone()), errno });
         let cancelled = errno == ECANCELED;
-        self.endings.insert(key, Ending { item, errno, cancelled, noted, tries: 1 });
+        self.pending_ends.insert(key, PendingEnd { item, errno, cancelled, recorded, tries: 1 });
     }
 
     /// The MDT's answer.
@@ -213,18 +213,18 @@ impl Mdt {
         errno: i32,
         effects: &mut Effects,
     ) -> Decision {
-        let Some(ending) = self.endings.of.get(&key) else {
+        let Some(end) = self.pending_ends.of.get(&key) else {
             return self.removal_ended(cx, key, errno, effects);
         };
-        if LATER.contains(&errno) && ending.tries < MOST_TRIES {
-            self.endings.again.insert(key);
-            if !cx.timers.is_set(&Timer::Ending) {
-                cx.timers.set(Timer::Ending, cx.now.mono + RETRY_AFTER);
+        if LATER.contains(&errno) && end.tries < MOST_TRIES {
+            self.pending_ends.again.insert(key);
+            if !cx.timers.is_set(&Timer::PendingEnd) {
+                cx.timers.set(Timer::PendingEnd, cx.now.mono + RETRY_AFTER);
             }
             return Decision::Wait;
         }
-        let cancelled = ending.cancelled || ending.item.action == Action::Cancel;
-        self.no_longer_owed(key, effects);
+        let cancelled = end.cancelled || end.item.action == Action::Cancel;
+        self.remove_end(key, effects);
         match errno {
             0 => cx.counts.done_cancel += u64::from(cancelled),
             ENOENT => tracing::info!(%key, "the MDT had forgotten the request that was ended"),
@@ -233,42 +233,42 @@ impl Mdt {
         self.bound_ended(cx, key, errno, effects)
     }
 
-    fn no_longer_owed(&mut self, key: RequestKey, effects: &mut Effects) {
-        if self.endings.remove(&key).is_some_and(|ending| ending.noted) {
-            effects.record(note_name(key), None);
+    fn remove_end(&mut self, key: RequestKey, effects: &mut Effects) {
+        if self.pending_ends.remove(&key).is_some_and(|end| end.recorded) {
+            effects.record(record_name(key), None);
         }
     }
 
     /// Gives ends once more.
-    pub fn retry_endings(&mut self, cx: &mut Context, effects: &mut Effects) {
-        let forget = |key| StoreOp::Note { name: note_name(key), value: None };
-        effects.store.extend(self.endings.void.drain(..).map(forget));
+    pub fn ends_due(&mut self, cx: &mut Context, effects: &mut Effects) {
+        let forget = |key| StoreOp::Note { name: record_name(key), value: None };
+        effects.store.extend(self.pending_ends.void.drain(..).map(forget));
         for _ in 0..SLICE {
-            let Some(key) = self.endings.again.pop_first() else { return };
-            let Some(ending) = self.endings.of.get_mut(&key) else { continue };
-            ending.tries += 1;
-            let item = Box::new(ending.item.clone());
-            effects.visible.push(Effect::EndAtLustre { item, errno: ending.errno });
+            let Some(key) = self.pending_ends.again.pop_first() else { return };
+            let Some(end) = self.pending_ends.of.get_mut(&key) else { continue };
+            end.tries += 1;
+            let item = Box::new(end.item.clone());
+            effects.visible.push(Effect::EndAtLustre { item, errno: end.errno });
         }
-        if !self.endings.again.is_empty() {
-            cx.timers.set(Timer::Ending, cx.now.mono);
+        if !self.pending_ends.again.is_empty() {
+            cx.timers.set(Timer::PendingEnd, cx.now.mono);
         }
     }
 
-    /// Takes up a note of an earlier run; returns whether it was one of these. The end is given as soon as the store was read.
-    pub(super) fn recovered_owed(&mut self, cx: &mut Context, name: &str, value: &str) -> bool {
-        let Some(name) = name.strip_prefix(NOTE).and_then(|rest| rest.strip_prefix('/')) else {
+    /// Takes up a record of an earlier run; returns whether it was one of these. The end is given as soon as the store was read.
+    pub(super) fn recovered_end(&mut self, cx: &mut Context, name: &str, value: &str) -> bool {
+        let Some(name) = name.strip_prefix(RECORD).and_then(|rest| rest.strip_prefix('/')) else {
             return false;
         };
-        let Some((key, (item, errno))) = key_of(name).and_then(|key| Some((key, from_note(key, value)?)))
+        let Some((key, (item, errno))) = key_of(name).and_then(|key| Some((key, from_record(key, value)?)))
         else {
-            tracing::error!(name, value, "this note of an end that is owed to an MDT cannot be read");
+            tracing::error!(name, value, "this record of an end that is owed to an MDT cannot be read");
             return true;
         };
-        cx.timers.set(Timer::Ending, cx.now.mono);
+        cx.timers.set(Timer::PendingEnd, cx.now.mono);
         if cx.table.find(key).is_some() {
             // A crash came before it was forgotten, so nobody saw that it was to end.
-            self.endings.void.push(key);
+            self.pending_ends.void.push(key);
             return true;
         }
         // What happened to the file meanwhile is not known, nor what a cancel was about: no other error leaves an archived
@@ -278,8 +278,8 @@ impl Mdt {
         // A mover that comes back with it is told that it has ended.
         self.tombstones.add(key, ());
         let cancelled = errno == ECANCELED;
-        self.endings.insert(key, Ending { item, errno, cancelled, noted: true, tries: 0 });
-        self.endings.again.insert(key);
+        self.pending_ends.insert(key, PendingEnd { item, errno, cancelled, recorded: true, tries: 0 });
+        self.pending_ends.again.insert(key);
         true
     }
 }

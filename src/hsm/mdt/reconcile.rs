@@ -30,7 +30,7 @@ const MOST_EXAMPLES: usize = 20;
 enum Phase {
     Reading,
     /// Looks for what was not listed, from here on.
-    Sweeping(Cursor),
+    Comparing(Cursor),
     Asking,
 }
 
@@ -112,7 +112,7 @@ impl Mdt {
             }
             Reconcile::End => {
                 let Some(mut run) = self.reading(ask) else { return };
-                run.phase = Phase::Sweeping(Cursor::default());
+                run.phase = Phase::Comparing(Cursor::default());
                 self.reconciling = Some(run);
             }
             Reconcile::Abort(reason) => {
@@ -204,7 +204,7 @@ impl Mdt {
                 *run.waiting.entry((key.fid.seq, record.item.action)).or_insert(0) += 1;
             }
             (ListedStatus::Started | ListedStatus::Cancelling, _)
-                if self.has_ended(key) || self.endings.contains(&key) => {}
+                if self.has_ended(key) || self.pending_ends.contains(&key) => {}
             (_, Adopt::Nothing) => {
                 run.report.left += 1;
                 run.example(format_args!("{key}: {} started there, unknown here", record.item.action));
@@ -221,11 +221,11 @@ impl Mdt {
         let Some(mut run) = self.reconciling.take_if(|run| run.phase != Phase::Reading) else {
             return;
         };
-        if let Phase::Sweeping(mut at) = run.phase {
+        if let Phase::Comparing(mut at) = run.phase {
             while let Some(handle) = at.next(&cx.table, left) {
                 miss(cx, &mut run, handle);
             }
-            run.phase = at.rest(&cx.table).map_or(Phase::Asking, Phase::Sweeping);
+            run.phase = at.rest(&cx.table).map_or(Phase::Asking, Phase::Comparing);
         }
         if run.phase == Phase::Asking {
             while run.asked.len() < MOST_ASKED
@@ -332,8 +332,8 @@ fn adopted(Listed { item, truncated, .. }: Listed) -> ActionItem {
 /// Notes a request that should have been listed.
 fn miss(cx: &Context, run: &mut Run, handle: Handle) {
     let request = cx.table.at(handle);
-    // What is in doubt is being asked about already.
-    if matches!(request.state, State::Doubtful | State::Bound)
+    // What may be lost is being asked about already.
+    if matches!(request.state, State::Lost | State::Bound)
         || request.timestamp >= run.began
         || run.has_seen(handle)
     {

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use lustreapi_sys::Fid;
 
-use super::lost_requests::{Doubt, Stage};
+use super::lost_requests::{LostRequest, Stage};
 use super::{Decision, Mdt};
 use crate::hsm::action::{Kind, RequestKey};
 use crate::hsm::context::Context;
@@ -27,8 +27,8 @@ use crate::hsm::table::Handle;
 const MOST: usize = 65_536;
 /// For how long: as long as an MDT may take to take a request again.
 const KEPT: Duration = Duration::from_secs(7 * 86_400);
-/// Kind of the notes in the store.
-const NOTE: &str = "removed";
+/// Kind of the records in the store.
+const RECORD: &str = "removed";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Gone {
@@ -39,12 +39,12 @@ struct Gone {
 
 /// Files whose copy is gone.
 #[derive(Debug, Default)]
-pub struct Removed {
+pub struct RemovedCopies {
     of: BTreeMap<Fid, Gone>,
     by_age: BTreeSet<(i64, Fid)>,
 }
 
-impl Removed {
+impl RemovedCopies {
     fn insert(&mut self, fid: Fid, gone: Gone) {
         self.remove(fid);
         self.of.insert(fid, gone);
@@ -66,18 +66,18 @@ impl Removed {
     }
 }
 
-fn note_name(fid: Fid) -> String {
-    format!("{NOTE}/{fid}")
+fn record_name(fid: Fid) -> String {
+    format!("{RECORD}/{fid}")
 }
 
 impl Mdt {
     /// A copytool has removed the copy of this request's file, and the MDT does not know.
-    fn note_removed(&mut self, cx: &Context, handle: Handle, effects: &mut Effects) {
+    fn record_removed(&mut self, cx: &Context, handle: Handle, effects: &mut Effects) {
         let (fid, _, archive_id) = cx.table.target(handle);
         let gone = Gone { archive_id, since: cx.now.wall.0 };
         self.removed.insert(fid, gone);
         let value = format!("{archive_id} {}", gone.since);
-        effects.record(note_name(fid), Some(value));
+        effects.record(record_name(fid), Some(value));
         let oldest = cx.now.wall.0.saturating_sub(KEPT.as_nanos() as i64);
         while let Some(&(since, fid)) = self.removed.by_age.first()
             && (since < oldest || self.removed.of.len() > MOST)
@@ -90,12 +90,12 @@ impl Mdt {
     /// The MDT knows it, or there may be a copy again.
     pub(super) fn forget_removed(&mut self, fid: Fid, effects: &mut Effects) {
         if self.removed.remove(fid) {
-            effects.record(note_name(fid), None);
+            effects.record(record_name(fid), None);
         }
     }
 
     /// Whether a REMOVE has nothing left to remove.
-    pub fn is_removed(&self, cx: &Context, handle: Handle) -> bool {
+    pub fn is_copy_gone(&self, cx: &Context, handle: Handle) -> bool {
         if self.removed.of.is_empty() || cx.table.at(handle).kind != Kind::Remove {
             return false;
         }
@@ -104,9 +104,9 @@ impl Mdt {
         self.removed.of.get(&fid).is_some_and(|gone| gone.archive_id == archive_id && gone.since >= oldest)
     }
 
-    /// Takes up a note of an earlier run; returns whether it was one of these.
+    /// Takes up a record of an earlier run; returns whether it was one of these.
     pub(super) fn recovered_removed(&mut self, name: &str, value: &str) -> bool {
-        let Some(fid) = name.strip_prefix(NOTE).and_then(|rest| rest.strip_prefix('/')) else {
+        let Some(fid) = name.strip_prefix(RECORD).and_then(|rest| rest.strip_prefix('/')) else {
             return false;
         };
         let gone = value.split_once(' ').and_then(|(archive_id, since)| {
@@ -117,7 +117,7 @@ impl Mdt {
             _ => tracing::error!(
                 name,
                 value,
-                "this note of a copy that is gone cannot be read, or is one too many"
+                "this record of a copy that is gone cannot be read, or is one too many"
             ),
         }
         true
@@ -125,16 +125,17 @@ impl Mdt {
 
     /// A mover has removed the copy, and the MDT answered its end with this errno: it is told once more, or asked for the
     /// request again when it does not know it. `None` if too many are being looked into.
-    pub fn tell_removed(
+    pub fn unacknowledged_remove(
         &mut self,
         cx: &Context,
         handle: Handle,
         errno: i32,
         effects: &mut Effects,
-    ) -> Option<Doubt> {
-        self.note_settled(cx.table.target(handle), effects);
-        self.note_removed(cx, handle, effects);
-        (!self.doubts.is_full()).then(|| Doubt::new(if errno == ENOENT { Stage::Look } else { Stage::End }))
+    ) -> Option<LostRequest> {
+        self.clear_failure(cx.table.target(handle), effects);
+        self.record_removed(cx, handle, effects);
+        (!self.lost.is_full())
+            .then(|| LostRequest::new(if errno == ENOENT { Stage::Look } else { Stage::End }))
     }
 
     /// The MDT's answer to the success of a REMOVE.
@@ -146,26 +147,26 @@ impl Mdt {
         effects: &mut Effects,
     ) -> Decision {
         let Some(handle) = cx.table.find(key) else { return Decision::Wait };
-        if self.doubts.answered(handle, u64::MAX, &[Stage::End]).is_none() {
+        if self.lost.answered(handle, u64::MAX, &[Stage::End]).is_none() {
             return Decision::Wait;
         }
         let later = LATER.contains(&errno) || errno == ENOSYS;
         match errno {
             0 => {
                 cx.counts.removes_told += 1;
-                self.note_settled(cx.table.target(handle), effects);
+                self.clear_failure(cx.table.target(handle), effects);
                 self.forget_removed(key.fid, effects);
                 return Decision::Ended(handle, Outcome::Done, 0);
             }
-            ENOENT => self.doubt_now(cx, handle, Stage::Look),
-            _ if later && self.doubts.is_young(handle, cx.now.mono) => {
+            ENOENT => self.ask_now(cx, handle, Stage::Look),
+            _ if later && self.lost.is_young(handle, cx.now.mono) => {
                 cx.counts.unanswered += 1;
-                self.doubt_later(cx, handle);
+                self.ask_later(cx, handle);
             }
             _ => {
                 tracing::error!(%key, errno, "the MDT does not take the end of a REMOVE whose copy is gone: dropped");
                 cx.counts.given_up += 1;
-                self.note_given_up(cx, handle, errno, effects);
+                self.given_up(cx, handle, errno, effects);
                 return Decision::Ended(handle, Outcome::Dropped, errno);
             }
         }

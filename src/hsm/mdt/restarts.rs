@@ -14,7 +14,7 @@ use std::time::Duration;
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_RELEASED};
 
-use super::lost_requests::{ASKED_ALIVE, Doubt, Stage};
+use super::lost_requests::{ASKED_ALIVE, LostRequest, Stage};
 use super::{Decision, Mdt};
 use crate::hsm::action::{Action, Kind, RequestKey};
 use crate::hsm::context::Context;
@@ -22,7 +22,7 @@ use crate::hsm::effect::{Effect, Effects};
 use crate::hsm::errno::{ENOENT, ENOSYS, LATER};
 use crate::hsm::lustre_call::{FileState, LustreCall};
 use crate::hsm::outcome::Outcome;
-use crate::hsm::table::{ENDED_BEFORE, FORGOTTEN, Handle, LISTED, State};
+use crate::hsm::table::{ENDED_BEFORE, Handle, LISTED, LOST_AT_MDT, State};
 use crate::hsm::timers::Timer;
 use crate::time::Mono;
 
@@ -37,25 +37,25 @@ const MOST_OF_FILE: usize = 64;
 
 impl Mdt {
     /// A loose request is not handed out until it is known whether the MDT still has it.
-    pub fn doubt(&mut self, cx: &mut Context, handle: Handle, doubt: Doubt) {
+    pub fn look_into(&mut self, cx: &mut Context, handle: Handle, lost: LostRequest) {
         self.forget_check(handle);
-        cx.table.enter(handle, State::Doubtful);
-        self.doubts.of.insert(handle, Doubt { since: cx.now.mono, ..doubt });
-        self.doubts.due.set(handle, cx.now.mono);
-        self.arm_doubts(cx);
+        cx.table.enter(handle, State::Lost);
+        self.lost.of.insert(handle, LostRequest { since: cx.now.mono, ..lost });
+        self.lost.due.set(handle, cx.now.mono);
+        self.arm_lost(cx);
     }
 
     /// Whether an MDT can be asked about one more request that it may have lost.
     pub fn can_look_into(&self, cx: &Context) -> bool {
-        cx.keepalive_interval().is_some() && !self.doubts.is_full()
+        cx.keepalive_interval().is_some() && !self.lost.is_full()
     }
 
     /// A loose request that the MDT did not know while it ran: most likely its end was lost with its mover. Looks at the
-    /// file before anything else is done to it; `false` if too many are in doubt.
-    pub fn doubt_first(&mut self, cx: &mut Context, handle: Handle) -> bool {
-        let room = !self.doubts.is_full();
+    /// file before anything else is done to it; `false` if too many are being looked into.
+    pub fn look_into_requeued(&mut self, cx: &mut Context, handle: Handle) -> bool {
+        let room = !self.lost.is_full();
         if room {
-            self.doubt(cx, handle, Doubt::new(Stage::First));
+            self.look_into(cx, handle, LostRequest::new(Stage::First));
         }
         room
     }
@@ -74,68 +74,70 @@ impl Mdt {
     }
 
     /// Goes on asking, if a request that has left makes room for another question.
-    pub fn arm_doubts(&mut self, cx: &mut Context) {
-        if let Some(at) = self.doubts.due.next().filter(|_| self.doubts.asked.len() < MOST_ASKED) {
+    pub fn arm_lost(&mut self, cx: &mut Context) {
+        if let Some(at) = self.lost.due.next().filter(|_| self.lost.asked.len() < MOST_ASKED) {
             // Later than now: what is due is looked at in a step of its own.
-            cx.timers.set(Timer::Doubt, at.max(Mono(cx.now.mono.0 + 1)));
+            cx.timers.set(Timer::LostRequest, at.max(Mono(cx.now.mono.0 + 1)));
         }
     }
 
     /// The next step comes after a while, twice as long each time.
-    pub(super) fn doubt_later(&mut self, cx: &mut Context, handle: Handle) {
+    pub(super) fn ask_later(&mut self, cx: &mut Context, handle: Handle) {
         let longest = cx.keepalive_interval().unwrap_or(CONFIRM_AFTER).max(FIRST_RETRY);
-        if let Some(doubt) = self.doubts.of.get_mut(&handle) {
-            let wait = FIRST_RETRY.saturating_mul(1 << doubt.tries.min(16)).min(longest);
-            doubt.tries += 1;
-            self.doubts.due.set(handle, cx.now.mono + wait);
+        if let Some(lost) = self.lost.of.get_mut(&handle) {
+            let wait = FIRST_RETRY.saturating_mul(1 << lost.tries.min(16)).min(longest);
+            lost.tries += 1;
+            self.lost.due.set(handle, cx.now.mono + wait);
         }
-        self.arm_doubts(cx);
+        self.arm_lost(cx);
     }
 
-    pub(super) fn doubt_now(&mut self, cx: &mut Context, handle: Handle, stage: Stage) {
-        if let Some(doubt) = self.doubts.of.get_mut(&handle) {
-            doubt.stage = stage;
-            doubt.tries = 0;
-            self.doubts.due.set(handle, cx.now.mono);
+    pub(super) fn ask_now(&mut self, cx: &mut Context, handle: Handle, stage: Stage) {
+        if let Some(lost) = self.lost.of.get_mut(&handle) {
+            lost.stage = stage;
+            lost.tries = 0;
+            self.lost.due.set(handle, cx.now.mono);
         }
-        self.arm_doubts(cx);
+        self.arm_lost(cx);
     }
 
     /// Asks what is due.
-    pub fn doubt_step(&mut self, cx: &mut Context, effects: &mut Effects) {
-        while self.doubts.asked.len() < MOST_ASKED {
-            let Some(handle) = self.doubts.due.pop(cx.now.mono) else { break };
-            let Some(doubt) = self.doubts.of.get(&handle) else { continue };
-            let number = self.doubts.asked.ask(&mut cx.table, handle, ());
+    pub fn lost_due(&mut self, cx: &mut Context, effects: &mut Effects) {
+        while self.lost.asked.len() < MOST_ASKED {
+            let Some(handle) = self.lost.due.pop(cx.now.mono) else { break };
+            let Some(lost) = self.lost.of.get(&handle) else { continue };
+            let number = self.lost.asked.ask(&mut cx.table, handle, ());
             let key = cx.table.at(handle).key();
-            let call = match doubt.stage {
+            let call = match lost.stage {
                 Stage::End => {
                     let item = Box::new(cx.table.item(handle, true));
                     effects.visible.push(Effect::EndAtLustre { item, errno: 0 });
                     continue;
                 }
-                Stage::Confirm | Stage::Redelivery | Stage::Heard => LustreCall::KeepAlive { key, number },
+                Stage::Confirm | Stage::Redelivery | Stage::Acknowledged => {
+                    LustreCall::KeepAlive { key, number }
+                }
                 Stage::First | Stage::Wanted | Stage::Look => LustreCall::State { key, number },
                 Stage::Logged => LustreCall::Logged { key, number },
                 Stage::Request => LustreCall::Request { item: Box::new(cx.table.item(handle, true)), number },
             };
             effects.ask(call);
         }
-        self.arm_doubts(cx);
+        self.arm_lost(cx);
     }
 
     /// The MDT knows it: it says so, or has sent it again.
     pub(super) fn known_at_mdt(&mut self, cx: &mut Context, handle: Handle) -> Decision {
         cx.table.set(handle, LISTED, false);
         match cx.table.at(handle).state {
-            State::Running => cx.table.set(handle, FORGOTTEN, false),
-            State::Doubtful => match self.doubts.of.get_mut(&handle) {
+            State::Running => cx.table.set(handle, LOST_AT_MDT, false),
+            State::Lost => match self.lost.of.get_mut(&handle) {
                 // The MDT may be about to take it a second time: wait for what it says.
-                Some(doubt) if doubt.stage == Stage::Request && self.doubts.asked.get(&handle).is_some() => {
-                    doubt.back = true
+                Some(lost) if lost.stage == Stage::Request && self.lost.asked.get(&handle).is_some() => {
+                    lost.back = true
                 }
                 // A mover has ended it: that it was known before does not matter, but it may have been sent since.
-                Some(doubt) if matches!(doubt.stage, Stage::Look | Stage::End) => doubt.back = true,
+                Some(lost) if matches!(lost.stage, Stage::Look | Stage::End) => lost.back = true,
                 _ => return Decision::Requeue(handle),
             },
             _ => {}
@@ -155,22 +157,22 @@ impl Mdt {
         let (key, kind, state) = (request.key(), request.kind, request.state);
         match state {
             State::Running => {
-                if !request.has(FORGOTTEN) {
-                    cx.table.set(handle, FORGOTTEN, true);
+                if !request.has(LOST_AT_MDT) {
+                    cx.table.set(handle, LOST_AT_MDT, true);
                     tracing::info!(%key, "the MDT has forgotten a request that runs");
                 }
             }
-            State::Doubtful => match self.doubts.answered(handle, number, &ASKED_ALIVE) {
-                Some(Stage::Heard) => return self.end_heard(cx, handle, effects),
+            State::Lost => match self.lost.answered(handle, number, &ASKED_ALIVE) {
+                Some(Stage::Acknowledged) => return self.end_acknowledged(cx, handle, effects),
                 Some(Stage::Confirm) => {
                     cx.counts.forgotten_at_mdt += 1;
                     tracing::info!(%key, "the MDT does not know this request");
-                    self.doubt_now(cx, handle, Stage::Wanted);
+                    self.ask_now(cx, handle, Stage::Wanted);
                 }
                 Some(_) => {
-                    let since = self.doubts.of.get(&handle).map_or(cx.now.mono, |doubt| doubt.since);
+                    let since = self.lost.of.get(&handle).map_or(cx.now.mono, |lost| lost.since);
                     if cx.now.mono.since(since) < patience(cx) {
-                        self.doubt_later(cx, handle);
+                        self.ask_later(cx, handle);
                         return Decision::Wait;
                     }
                     tracing::warn!(%key, "the MDT has given this restore up: dropped");
@@ -180,18 +182,18 @@ impl Mdt {
                 None => {}
             },
             // It ended before it was delivered again: not to be asked for once more.
-            State::Queued | State::Parked | State::Held | State::Settling | State::Limited
+            State::Queued | State::Oversized | State::WaitsForFile | State::Settling | State::Limited
                 if request.has(ENDED_BEFORE) && kind != Kind::Restore =>
             {
                 return self.drop_late(cx, handle);
             }
-            State::Queued | State::Parked | State::Held | State::Settling | State::Limited => {
-                if !self.doubts.is_full() {
-                    return Decision::LookInto(handle, Doubt::new(Stage::First));
+            State::Queued | State::Oversized | State::WaitsForFile | State::Settling | State::Limited => {
+                if !self.lost.is_full() {
+                    return Decision::LookInto(handle, LostRequest::new(Stage::First));
                 }
             }
             // Its own questions are under way.
-            State::Vetting | State::Bound => {}
+            State::Checking | State::Bound => {}
             State::Free | State::Loose => {}
         }
         Decision::Wait
@@ -199,31 +201,31 @@ impl Mdt {
 
     /// The MDT should send it again, as it does after its restart.
     fn await_redelivery(&mut self, cx: &mut Context, handle: Handle) {
-        if let Some(doubt) = self.doubts.of.get_mut(&handle) {
-            doubt.stage = Stage::Redelivery;
+        if let Some(lost) = self.lost.of.get_mut(&handle) {
+            lost.stage = Stage::Redelivery;
         }
-        self.doubt_later(cx, handle);
+        self.ask_later(cx, handle);
     }
 
     /// The MDT could not say whether it knows the request: the question is asked again.
-    pub(super) fn doubt_stays(&mut self, cx: &mut Context, handle: Handle, number: u64) {
-        if self.doubts.answered(handle, number, &ASKED_ALIVE).is_some() {
-            self.doubt_later(cx, handle);
+    pub(super) fn not_answered(&mut self, cx: &mut Context, handle: Handle, number: u64) {
+        if self.lost.answered(handle, number, &ASKED_ALIVE).is_some() {
+            self.ask_later(cx, handle);
         }
     }
 
     /// The MDT is asked once more, after a while.
     fn confirm(&mut self, cx: &mut Context, handle: Handle) {
         let after = cx.keepalive_interval().map_or(CONFIRM_AFTER, |at| at.min(CONFIRM_AFTER));
-        if let Some(doubt) = self.doubts.of.get_mut(&handle) {
-            doubt.stage = Stage::Confirm;
-            self.doubts.due.set(handle, cx.now.mono + after);
+        if let Some(lost) = self.lost.of.get_mut(&handle) {
+            lost.stage = Stage::Confirm;
+            self.lost.due.set(handle, cx.now.mono + after);
         }
-        self.arm_doubts(cx);
+        self.arm_lost(cx);
     }
 
     /// The state of a file whose request was ended with ENOENT, or is not known to its MDT.
-    pub(super) fn doubt_looked(
+    pub(super) fn state_answered(
         &mut self,
         cx: &mut Context,
         key: RequestKey,
@@ -234,12 +236,12 @@ impl Mdt {
         let Some(handle) = cx.table.find(key) else {
             return Decision::Wait;
         };
-        let asked = self.doubts.answered(handle, number, &[Stage::First, Stage::Wanted, Stage::Look]);
+        let asked = self.lost.answered(handle, number, &[Stage::First, Stage::Wanted, Stage::Look]);
         let Some(stage) = asked else {
             return Decision::Wait;
         };
         let kind = cx.table.at(handle).kind;
-        let removed = self.is_removed(cx, handle);
+        let removed = self.is_copy_gone(cx, handle);
         let wanted = match state {
             Ok(state) if removed && state.is_released() => {
                 tracing::error!(%key, "this file was released after a mover had removed its copy: its data is lost");
@@ -253,9 +255,9 @@ impl Mdt {
             Err(_) if stage != Stage::Look => true,
             Err(errno) => {
                 cx.counts.unanswered += 1;
-                let since = self.doubts.of.get(&handle).map_or(cx.now.mono, |doubt| doubt.since);
+                let since = self.lost.of.get(&handle).map_or(cx.now.mono, |lost| lost.since);
                 if errno != ENOSYS && cx.now.mono.since(since) < patience(cx) {
-                    self.doubt_later(cx, handle);
+                    self.ask_later(cx, handle);
                     return Decision::Wait;
                 }
                 tracing::warn!(%key, errno, "cannot find out why this request was ended with ENOENT: it stays ended");
@@ -266,7 +268,7 @@ impl Mdt {
             && !wanted
             && !removed
             && state.is_ok()
-            && self.doubts.elsewhere.is_suspicious(cx.now.mono)
+            && self.lost.elsewhere.is_suspicious(cx.now.mono)
         {
             tracing::error!(
                 "requests are done by somebody else when movers come to them: is another copytool registered through this \
@@ -282,7 +284,7 @@ impl Mdt {
                 }
                 return Decision::Drop(handle);
             }
-            Stage::First if cx.table.at(handle).has(LISTED) => self.doubt_now(cx, handle, Stage::Logged),
+            Stage::First if cx.table.at(handle).has(LISTED) => self.ask_now(cx, handle, Stage::Logged),
             Stage::First => self.confirm(cx, handle),
             Stage::Wanted if kind == Kind::Restore => {
                 tracing::info!(%key, "the MDT should send this restore again");
@@ -290,16 +292,16 @@ impl Mdt {
             }
             Stage::Wanted => {
                 tracing::info!(%key, "the MDT has forgotten this request: it is requested again");
-                self.doubt_now(cx, handle, Stage::Request);
+                self.ask_now(cx, handle, Stage::Request);
             }
-            _ if self.doubts.of.get_mut(&handle).is_some_and(|doubt| std::mem::take(&mut doubt.back)) => {
+            _ if self.lost.of.get_mut(&handle).is_some_and(|lost| std::mem::take(&mut lost.back)) => {
                 tracing::info!(%key, "not done, and the MDT may have sent it again: it is asked");
-                self.doubt_now(cx, handle, Stage::Confirm);
+                self.ask_now(cx, handle, Stage::Confirm);
             }
             _ => {
                 cx.counts.forgotten_at_mdt += 1;
                 tracing::info!(%key, "not done, and unknown to the MDT: it is requested again");
-                self.doubt_now(cx, handle, Stage::Request);
+                self.ask_now(cx, handle, Stage::Request);
             }
         }
         Decision::Wait
@@ -307,7 +309,7 @@ impl Mdt {
 
     /// What the MDT's log has to do for the file of a request that came from a list. An MDT that has restarted has forgotten it
     /// and keeps its record; of what is old, or another file system's, there is none.
-    pub(super) fn doubt_logged(
+    pub(super) fn log_answered(
         &mut self,
         cx: &mut Context,
         key: RequestKey,
@@ -315,7 +317,7 @@ impl Mdt {
         logged: Result<Option<Action>, i32>,
     ) -> Decision {
         let Some(handle) = cx.table.find(key) else { return Decision::Wait };
-        if self.doubts.answered(handle, number, &[Stage::Logged]).is_none() {
+        if self.lost.answered(handle, number, &[Stage::Logged]).is_none() {
             return Decision::Wait;
         }
         let action = cx.table.at(handle).kind.action();
@@ -324,7 +326,7 @@ impl Mdt {
                 cx.table.set(handle, LISTED, false);
                 self.confirm(cx, handle);
             }
-            Err(errno) if LATER.contains(&errno) => self.doubt_later(cx, handle),
+            Err(errno) if LATER.contains(&errno) => self.ask_later(cx, handle),
             _ => {
                 tracing::warn!(%key, %action, "queued from a list, but its MDT does not know it: dropped");
                 cx.counts.late_deliveries += 1;
@@ -335,7 +337,7 @@ impl Mdt {
     }
 
     /// Whether the MDT has taken a request again.
-    pub(super) fn doubt_requested(
+    pub(super) fn request_answered(
         &mut self,
         cx: &mut Context,
         key: RequestKey,
@@ -346,10 +348,10 @@ impl Mdt {
         let Some(handle) = cx.table.find(key) else {
             return Decision::Wait;
         };
-        if self.doubts.answered(handle, number, &[Stage::Request]).is_none() {
+        if self.lost.answered(handle, number, &[Stage::Request]).is_none() {
             return Decision::Wait;
         }
-        let back = self.doubts.of.get(&handle).is_some_and(|doubt| doubt.back);
+        let back = self.lost.of.get(&handle).is_some_and(|lost| lost.back);
         let later = LATER.contains(&errno) || errno == ENOSYS;
         match errno {
             _ if back => {
@@ -361,9 +363,9 @@ impl Mdt {
                 cx.counts.requested_again += 1;
                 Decision::Drop(handle)
             }
-            _ if later && self.doubts.is_young(handle, cx.now.mono) => {
+            _ if later && self.lost.is_young(handle, cx.now.mono) => {
                 cx.counts.unanswered += 1;
-                self.doubt_later(cx, handle);
+                self.ask_later(cx, handle);
                 Decision::Wait
             }
             ENOENT => {
@@ -374,7 +376,7 @@ impl Mdt {
             _ => {
                 tracing::error!(%key, errno, "the MDT does not take a request again that it had forgotten: dropped");
                 cx.counts.given_up += 1;
-                self.note_given_up(cx, handle, errno, effects);
+                self.given_up(cx, handle, errno, effects);
                 Decision::Ended(handle, Outcome::Dropped, errno)
             }
         }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use lustreapi_sys::Fid;
 
 use super::Mdt;
-use super::failed_request::{DeadLetter, Letter, Stage};
+use super::failed_request::{FailedRequest, Failure, Stage};
 use super::questions::Questions;
 use crate::hsm::action::{Kind, RequestKey, Target};
 use crate::hsm::collections::Deadlines;
@@ -59,8 +59,8 @@ enum Then {
 
 /// All that failed.
 #[derive(Debug, Default)]
-pub struct Letters {
-    pub all: BTreeMap<Target, Letter>,
+pub struct Failures {
+    pub all: BTreeMap<Target, Failure>,
     /// By when they failed first.
     order: BTreeMap<u64, Target>,
     /// Those of them that may be dropped when there are too many: what is lost is not forgotten for what only failed.
@@ -78,8 +78,8 @@ pub struct Letters {
     pub sought: Questions<RequestKey, Target>,
 }
 
-impl Letters {
-    /// Counts a letter (`true`), or counts it no more, by its stage.
+impl Failures {
+    /// Counts a failed request (`true`), or counts it no more, by its stage.
     fn count(&mut self, stage: Stage, on: bool) {
         let count = match stage {
             Stage::Dead => &mut self.dead,
@@ -89,37 +89,37 @@ impl Letters {
         *count = if on { *count + 1 } else { *count - 1 };
     }
 
-    fn remove(&mut self, target: &Target) -> Option<Letter> {
-        let letter = self.all.remove(target)?;
-        self.count(letter.stage, false);
-        self.order.remove(&letter.order);
-        self.expendable.remove(&letter.order);
+    fn remove(&mut self, target: &Target) -> Option<Failure> {
+        let failure = self.all.remove(target)?;
+        self.count(failure.stage, false);
+        self.order.remove(&failure.order);
+        self.expendable.remove(&failure.order);
         self.due.clear(target);
         self.asking.retain(|other| other != target);
-        Some(letter)
+        Some(failure)
     }
 
-    /// Moves a letter on.
+    /// Moves a failed request on.
     fn set_stage(&mut self, target: Target, stage: Stage) {
-        let Some(letter) = self.all.get_mut(&target) else {
+        let Some(failure) = self.all.get_mut(&target) else {
             return;
         };
         self.due.arm(target, if let Stage::Waiting(due) = stage { Some(due) } else { None });
-        let old = std::mem::replace(&mut letter.stage, stage);
+        let old = std::mem::replace(&mut failure.stage, stage);
         self.count(old, false);
         self.count(stage, true);
     }
 
-    fn add(&mut self, target: Target, mut letter: Letter) {
+    fn add(&mut self, target: Target, mut failure: Failure) {
         self.next += 1;
-        letter.order = self.next;
+        failure.order = self.next;
         self.order.insert(self.next, target);
-        if letter.missing.is_none() {
+        if failure.missing.is_none() {
             self.expendable.insert(self.next);
         }
-        let stage = letter.stage;
-        letter.stage = Stage::Dead;
-        self.all.insert(target, letter);
+        let stage = failure.stage;
+        failure.stage = Stage::Dead;
+        self.all.insert(target, failure);
         self.count(Stage::Dead, true);
         self.set_stage(target, stage);
     }
@@ -128,11 +128,11 @@ impl Letters {
 impl Mdt {
     /// How many attempts at this action failed for the file, as far as is known.
     pub fn failed_before(&self, fid: Fid, kind: Kind, archive_id: u32) -> u32 {
-        self.letters.all.get(&(fid, kind, archive_id)).map_or(0, |letter| letter.failures)
+        self.failed.all.get(&(fid, kind, archive_id)).map_or(0, |failure| failure.failures)
     }
 
     /// A mover said that a request failed. What the MDT has sent once more goes back to the queue.
-    pub fn note_failure(
+    pub fn failed_on_mover(
         &mut self,
         cx: &mut Context,
         handle: Handle,
@@ -147,36 +147,36 @@ impl Mdt {
             Blame::Perhaps => Then::Suspect,
             Blame::Yes => Then::Resume,
         };
-        self.keep_letter(cx, handle, mover, errno, then, effects);
+        self.keep_failed(cx, handle, mover, errno, then, effects);
     }
 
     /// A request is given up that no mover has failed: an operator may want it tried again.
-    pub fn note_given_up(&mut self, cx: &mut Context, handle: Handle, errno: i32, effects: &mut Effects) {
-        self.keep_letter(cx, handle, "", errno, Then::GiveUp, effects);
+    pub fn given_up(&mut self, cx: &mut Context, handle: Handle, errno: i32, effects: &mut Effects) {
+        self.keep_failed(cx, handle, "", errno, Then::GiveUp, effects);
     }
 
     /// A restore has found no copy. Returns whether that is kept.
-    pub(super) fn note_no_copy(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) -> bool {
-        self.keep_letter(cx, handle, "", ENOENT, Then::NoCopy, effects);
-        self.letters.all.contains_key(&cx.table.target(handle))
+    pub(super) fn found_no_copy(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) -> bool {
+        self.keep_failed(cx, handle, "", ENOENT, Then::NoCopy, effects);
+        self.failed.all.contains_key(&cx.table.target(handle))
     }
 
     /// The file of a failed restore is released, and its copy is nowhere.
-    pub(super) fn note_missing_copy(
+    pub(super) fn copy_is_missing(
         &mut self,
         cx: &Context,
         target: Target,
         path: String,
         effects: &mut Effects,
     ) {
-        if let Some(letter) = self.letters.all.get_mut(&target) {
-            letter.missing = Some(path);
-            self.letters.expendable.remove(&letter.order);
-            self.store_letter(cx, &target, effects);
+        if let Some(failure) = self.failed.all.get_mut(&target) {
+            failure.missing = Some(path);
+            self.failed.expendable.remove(&failure.order);
+            self.store_failure(cx, &target, effects);
         }
     }
 
-    fn keep_letter(
+    fn keep_failed(
         &mut self,
         cx: &mut Context,
         handle: Handle,
@@ -188,7 +188,7 @@ impl Mdt {
         let target = cx.table.target(handle);
         let is_gone = errno == ENOENT && ![Then::NoCopy, Then::Suspect, Then::Resume].contains(&then);
         if errno == ECANCELED || is_gone || cx.config.dead_letters == 0 {
-            return self.note_settled(target, effects);
+            return self.clear_failure(target, effects);
         }
         let request = cx.table.at(handle);
         let truncated = cx.table.data(request.data).truncated;
@@ -201,19 +201,19 @@ impl Mdt {
             failed: cx.now.wall,
         };
         let item = cx.table.item(handle, true);
-        if !self.letters.all.contains_key(&target) {
-            self.letters.add(target, Letter::new(item.clone(), truncated));
-            self.drop_oldest_letters(cx, effects);
+        if !self.failed.all.contains_key(&target) {
+            self.failed.add(target, Failure::new(item.clone(), truncated));
+            self.drop_oldest_failed(cx, effects);
         }
         let (limit, backoff) = (cx.config.retry_limit, cx.config.retry_backoff);
-        let Some(letter) = self.letters.all.get_mut(&target) else {
+        let Some(failure) = self.failed.all.get_mut(&target) else {
             return;
         };
-        letter.failed(item, truncated, attempt);
+        failure.failed(item, truncated, attempt);
         if then == Then::Resume {
-            letter.spared += 1;
+            failure.spared += 1;
         }
-        let tried = letter.failures - letter.spared;
+        let tried = failure.failures - failure.spared;
         let wanted = match then {
             Then::Retry | Then::Suspect => tried <= limit,
             Then::Resume => true,
@@ -221,7 +221,7 @@ impl Mdt {
         };
         let stage = if then == Then::Again {
             Stage::Alive
-        } else if wanted && !letter.truncated {
+        } else if wanted && !failure.truncated {
             let doubled = backoff.saturating_mul(1 << tried.saturating_sub(1).min(20));
             Stage::Waiting(cx.now.mono + doubled.min(LONGEST_BACKOFF.max(backoff)))
         } else {
@@ -229,25 +229,25 @@ impl Mdt {
         };
         match stage {
             Stage::Dead => {
-                tracing::warn!(key = %letter.item.key(), errno, failures = letter.failures, "given up");
+                tracing::warn!(key = %failure.item.key(), errno, failures = failure.failures, "given up");
             }
             Stage::Waiting(_) => cx.counts.retries_planned += 1,
             _ => {}
         }
-        self.letters.set_stage(target, stage);
-        self.store_letter(cx, &target, effects);
+        self.failed.set_stage(target, stage);
+        self.store_failure(cx, &target, effects);
         self.arm_retries(cx);
     }
 
     /// It was their archive that failed: the MDT is asked for them again.
-    pub fn revive_letters(&mut self, cx: &mut Context, targets: &[Target], effects: &mut Effects) {
+    pub fn retry_given_up(&mut self, cx: &mut Context, targets: &[Target], effects: &mut Effects) {
         let due = cx.now.mono + cx.config.retry_backoff;
         for target in targets {
-            let given_up = |letter: &&mut Letter| letter.stage == Stage::Dead && !letter.truncated;
-            if let Some(letter) = self.letters.all.get_mut(target).filter(given_up) {
-                letter.spared = letter.failures;
-                self.letters.set_stage(*target, Stage::Waiting(due));
-                self.store_letter(cx, target, effects);
+            let given_up = |failure: &&mut Failure| failure.stage == Stage::Dead && !failure.truncated;
+            if let Some(failure) = self.failed.all.get_mut(target).filter(given_up) {
+                failure.spared = failure.failures;
+                self.failed.set_stage(*target, Stage::Waiting(due));
+                self.store_failure(cx, target, effects);
             }
         }
         self.arm_retries(cx);
@@ -256,85 +256,86 @@ impl Mdt {
     /// The request that was taken for another attempt at this one was the failed one itself, and has ended now.
     pub fn not_alive(&mut self, cx: &mut Context, target: Target, effects: &mut Effects) {
         let limit = cx.config.retry_limit;
-        let Some(letter) = self.letters.all.get(&target).filter(|letter| letter.stage == Stage::Alive) else {
+        let Some(failure) = self.failed.all.get(&target).filter(|failure| failure.stage == Stage::Alive)
+        else {
             return;
         };
-        let again = letter.failures - letter.spared <= limit && !letter.truncated;
+        let again = failure.failures - failure.spared <= limit && !failure.truncated;
         let stage = if again { Stage::Waiting(cx.now.mono) } else { Stage::Dead };
-        self.letters.set_stage(target, stage);
-        self.store_letter(cx, &target, effects);
+        self.failed.set_stage(target, stage);
+        self.store_failure(cx, &target, effects);
         self.arm_retries(cx);
     }
 
     /// The action has succeeded for the file, or nobody wants it any more.
-    pub fn note_settled(&mut self, target: Target, effects: &mut Effects) {
-        if self.letters.remove(&target).is_some() {
-            effects.record(Letter::note_name(&target), None);
+    pub fn clear_failure(&mut self, target: Target, effects: &mut Effects) {
+        if self.failed.remove(&target).is_some() {
+            effects.record(Failure::record_name(&target), None);
         }
     }
 
-    fn drop_oldest_letters(&mut self, cx: &mut Context, effects: &mut Effects) {
-        while self.letters.all.len() > cx.config.dead_letters {
-            let oldest = self.letters.expendable.first().or_else(|| self.letters.order.keys().next());
-            let Some(&oldest) = oldest.and_then(|number| self.letters.order.get(number)) else {
+    fn drop_oldest_failed(&mut self, cx: &mut Context, effects: &mut Effects) {
+        while self.failed.all.len() > cx.config.dead_letters {
+            let oldest = self.failed.expendable.first().or_else(|| self.failed.order.keys().next());
+            let Some(&oldest) = oldest.and_then(|number| self.failed.order.get(number)) else {
                 return;
             };
-            let stage = self.letters.all.get(&oldest).map(|letter| letter.stage);
+            let stage = self.failed.all.get(&oldest).map(|failure| failure.stage);
             // One that waited for its retry is given up by this.
-            self.letters.unlisted += u64::from(matches!(stage, Some(Stage::Dead | Stage::Waiting(_))));
+            self.failed.unlisted += u64::from(matches!(stage, Some(Stage::Dead | Stage::Waiting(_))));
             tracing::warn!(fid = %oldest.0, "too many failed requests: the oldest is no longer known");
             cx.counts.letters_dropped += 1;
-            self.note_settled(oldest, effects);
+            self.clear_failure(oldest, effects);
         }
     }
 
-    fn store_letter(&self, cx: &Context, target: &Target, effects: &mut Effects) {
-        if let Some(letter) = self.letters.all.get(target) {
-            let value = letter.to_note(cx.now);
-            effects.record(Letter::note_name(target), Some(value));
+    fn store_failure(&self, cx: &Context, target: &Target, effects: &mut Effects) {
+        if let Some(failure) = self.failed.all.get(target) {
+            let value = failure.to_record(cx.now);
+            effects.record(Failure::record_name(target), Some(value));
         }
     }
 
-    /// A note of an earlier run. Returns whether it was a letter.
-    pub(super) fn recovered_letter(&mut self, cx: &mut Context, name: &str, value: &str) -> bool {
-        if !Letter::is_note(name) {
+    /// A record of an earlier run. Returns whether it was a failed request.
+    pub(super) fn recovered_failure(&mut self, cx: &mut Context, name: &str, value: &str) -> bool {
+        if !Failure::is_record(name) {
             return false;
         }
-        match Letter::from_note(value, cx.now) {
-            Ok((target, letter)) if Letter::note_name(&target) == name => {
-                if self.letters.all.len() < cx.config.dead_letters {
-                    self.letters.remove(&target);
-                    self.letters.add(target, letter);
+        match Failure::from_record(value, cx.now) {
+            Ok((target, failure)) if Failure::record_name(&target) == name => {
+                if self.failed.all.len() < cx.config.dead_letters {
+                    self.failed.remove(&target);
+                    self.failed.add(target, failure);
                     self.arm_retries(cx);
                 }
             }
-            Ok(_) => tracing::error!(name, value, "a note on a failed request has another's name"),
-            Err(error) => tracing::error!(name, value, error, "cannot read a note on a failed request"),
+            Ok(_) => tracing::error!(name, value, "a record on a failed request has another's name"),
+            Err(error) => tracing::error!(name, value, error, "cannot read a record on a failed request"),
         }
         true
     }
 
     fn arm_retries(&mut self, cx: &mut Context) {
-        let due = self.letters.due.next().filter(|_| self.letters.asking.len() < MOST_ASKED);
+        let due = self.failed.due.next().filter(|_| self.failed.asking.len() < MOST_ASKED);
         cx.timers.arm(Timer::Retry, due.map(|due| due.max(cx.now.mono)));
     }
 
     /// Asks the MDT for what is due.
     pub fn retry_due(&mut self, cx: &mut Context, effects: &mut Effects) {
-        while self.letters.asking.len() < MOST_ASKED {
-            let Some(target) = self.letters.due.pop(cx.now.mono) else { break };
+        while self.failed.asking.len() < MOST_ASKED {
+            let Some(target) = self.failed.due.pop(cx.now.mono) else { break };
             // Somebody else has asked for it meanwhile.
             let there = cx.table.of_file(target.0, 64);
             if there.into_iter().any(|handle| cx.table.target(handle) == target) {
-                self.letters.set_stage(target, Stage::Alive);
+                self.failed.set_stage(target, Stage::Alive);
                 continue;
             }
-            self.letters.set_stage(target, Stage::Asking);
-            if let Some(letter) = self.letters.all.get_mut(&target) {
-                letter.asks += 1;
-                let number = self.letters.asking.ask(&mut cx.table, letter.item.key(), target);
-                tracing::info!(key = %letter.item.key(), failures = letter.failures, "asking the MDT for it again");
-                let item = Box::new(letter.item.clone());
+            self.failed.set_stage(target, Stage::Asking);
+            if let Some(failure) = self.failed.all.get_mut(&target) {
+                failure.asks += 1;
+                let number = self.failed.asking.ask(&mut cx.table, failure.item.key(), target);
+                tracing::info!(key = %failure.item.key(), failures = failure.failures, "asking the MDT for it again");
+                let item = Box::new(failure.item.clone());
                 effects.ask(LustreCall::Request { item, number });
             }
         }
@@ -351,94 +352,96 @@ impl Mdt {
         effects: &mut Effects,
     ) -> bool {
         // Others may ask for the same request meanwhile: each answer belongs to one question.
-        let Some(target) = self.letters.asking.take_own(&key, number) else { return false };
-        let Some(letter) = self.letters.all.get_mut(&target) else {
+        let Some(target) = self.failed.asking.take_own(&key, number) else { return false };
+        let Some(failure) = self.failed.all.get_mut(&target) else {
             return true;
         };
-        letter.refused = (errno != 0).then_some(errno);
+        failure.refused = (errno != 0).then_some(errno);
         let stage = match errno {
             0 => {
-                letter.asks = 0;
+                failure.asks = 0;
                 cx.counts.retried += 1;
                 Stage::Alive
             }
-            _ if LATER.contains(&errno) && letter.asks < MOST_ASKS => Stage::Waiting(cx.now.mono + ASK_AGAIN),
+            _ if LATER.contains(&errno) && failure.asks < MOST_ASKS => {
+                Stage::Waiting(cx.now.mono + ASK_AGAIN)
+            }
             _ => Stage::Dead,
         };
         if errno == ENOENT {
             tracing::info!(%key, "its file is gone: not tried again");
-            self.note_settled(target, effects);
+            self.clear_failure(target, effects);
         } else {
             if stage == Stage::Dead {
                 tracing::warn!(%key, errno, "the MDT does not take the request again");
             }
-            self.letters.set_stage(target, stage);
-            self.store_letter(cx, &target, effects);
+            self.failed.set_stage(target, stage);
+            self.store_failure(cx, &target, effects);
         }
         self.arm_retries(cx);
         true
     }
 
     /// Failed requests that fit, except those that are tried again right now.
-    fn letters_selected(&self, select: &Select) -> Vec<Target> {
-        let all = self.letters.all.iter();
-        all.filter(|(target, letter)| letter.stage != Stage::Alive && letter.fits(target, select))
+    fn failed_selected(&self, select: &Select) -> Vec<Target> {
+        let all = self.failed.all.iter();
+        all.filter(|(target, failure)| failure.stage != Stage::Alive && failure.fits(target, select))
             .map(|(target, _)| *target)
             .collect()
     }
 
     /// An operator wants failed requests to be tried again. Returns how many.
-    pub fn retry_letters(&mut self, cx: &mut Context, select: &Select, effects: &mut Effects) -> u64 {
+    pub fn retry_failed(&mut self, cx: &mut Context, select: &Select, effects: &mut Effects) -> u64 {
         let mut count = 0;
-        for target in self.letters_selected(select) {
-            let Some(letter) = self.letters.all.get_mut(&target) else { continue };
+        for target in self.failed_selected(select) {
+            let Some(failure) = self.failed.all.get_mut(&target) else { continue };
             count += 1;
             // The automatic attempts begin anew after this one.
-            letter.spared = letter.failures;
-            letter.asks = 0;
-            if letter.stage != Stage::Asking {
-                self.letters.set_stage(target, Stage::Waiting(cx.now.mono));
+            failure.spared = failure.failures;
+            failure.asks = 0;
+            if failure.stage != Stage::Asking {
+                self.failed.set_stage(target, Stage::Waiting(cx.now.mono));
             }
-            self.store_letter(cx, &target, effects);
+            self.store_failure(cx, &target, effects);
         }
         self.retry_due(cx, effects);
         count
     }
 
     /// An operator wants failed requests to be forgotten. Returns how many.
-    pub fn forget_letters(&mut self, cx: &mut Context, select: &Select, effects: &mut Effects) -> u64 {
-        let targets = self.letters_selected(select);
+    pub fn forget_failed(&mut self, cx: &mut Context, select: &Select, effects: &mut Effects) -> u64 {
+        let targets = self.failed_selected(select);
         let count = targets.len() as u64;
         if *select == Select::default() {
-            self.letters.unlisted = 0;
+            self.failed.unlisted = 0;
         }
         for target in targets {
-            self.note_settled(target, effects);
+            self.clear_failure(target, effects);
         }
         self.arm_retries(cx);
         count
     }
 
-    pub fn letter_counts(&self) -> (u64, u64) {
-        (self.letters.dead as u64, (self.letters.all.len() - self.letters.alive) as u64)
+    pub fn failed_counts(&self) -> (u64, u64) {
+        (self.failed.dead as u64, (self.failed.all.len() - self.failed.alive) as u64)
     }
 
-    pub fn letters_part(
+    pub fn failed_part(
         &self,
         cx: &Context,
         after: u64,
         select: &Select,
         trying: bool,
-    ) -> (Vec<DeadLetter>, Option<u64>) {
+    ) -> (Vec<FailedRequest>, Option<u64>) {
         let mut last = None;
         let mut found = Vec::new();
-        for (&number, target) in self.letters.order.range(after.saturating_add(1)..).take(LOOK) {
+        for (&number, target) in self.failed.order.range(after.saturating_add(1)..).take(LOOK) {
             last = Some(number);
-            if let Some(letter) = self.letters.all.get(target)
-                && (trying || letter.stage != Stage::Alive)
-                && letter.fits(target, select)
+            if let Some(failure) = self.failed.all.get(target)
+                && (trying || failure.stage != Stage::Alive)
+                && failure.fits(target, select)
             {
-                found.push(letter.view(cx.now));
+                found.push(failure.view(cx.now));
             }
         }
         (found, last)
@@ -446,7 +449,7 @@ impl Mdt {
 
     /// Attempts at what this request does that failed.
     pub fn attempts(&self, cx: &Context, handle: Handle) -> Vec<Attempt> {
-        let letter = self.letters.all.get(&cx.table.target(handle));
-        letter.map_or_else(Vec::new, |letter| letter.attempts.iter().cloned().collect())
+        let failure = self.failed.all.get(&cx.table.target(handle));
+        failure.map_or_else(Vec::new, |failure| failure.attempts.iter().cloned().collect())
     }
 }

@@ -1,12 +1,12 @@
 //! Ends of which the MDT may not have heard: it had restarted, or the mover was at the wrong one.
 
-use super::lost_requests::{Doubt, Stage};
+use super::lost_requests::{LostRequest, Stage};
 use super::{Decision, Mdt};
 use crate::hsm::action::Kind;
 use crate::hsm::context::Context;
 use crate::hsm::effect::Effects;
 use crate::hsm::errno::{ECANCELED, ENOENT};
-use crate::hsm::table::{CLAIMED, FORGOTTEN, Handle, RECOVERED, REDELIVERED, REJOINED, UNHEARD};
+use crate::hsm::table::{CLAIMED, Handle, LOST_AT_MDT, RECOVERED, REDELIVERED, REJOINED, UNACKNOWLEDGED};
 
 /// What operations end with that a restarting MDT has cut off: EIO, ENOTCONN, ESHUTDOWN. It evicts clients that do not
 /// recover in time, and always those on its own node that are mounted without `localrecov` (Lustre ptlrpc/client.c
@@ -17,29 +17,30 @@ impl Mdt {
     /// What is to be asked when a mover has ended an archive or a remove with an error that may be the MDT's own: ENOENT, one
     /// of an MDT that restarts, or any after the MDT had forgotten the request. `told`: it was the MDT that refused the end of
     /// a copytool that succeeded. `says`: the mover has our library, which tells of such refusals.
-    pub fn unsure_end(
+    pub fn unacknowledged_end(
         &mut self,
         cx: &Context,
         handle: Handle,
         status: i32,
         told: bool,
         says: bool,
-    ) -> Option<Doubt> {
+    ) -> Option<LostRequest> {
         let request = cx.table.at(handle);
-        let (key, kind, forgotten) = (request.key(), request.kind, request.has(FORGOTTEN));
+        let (key, kind, lost_at_mdt) = (request.key(), request.kind, request.has(LOST_AT_MDT));
         let cut_off = CUT_OFF.contains(&status) && (told || !says);
         // A copytool's own error never reaches an MDT that has forgotten the request.
-        let unheard = status == ENOENT || cut_off || (forgotten && ![0, ECANCELED].contains(&status));
-        if kind == Kind::Restore || !unheard || !self.can_look_into(cx) {
+        let unacknowledged =
+            status == ENOENT || cut_off || (lost_at_mdt && ![0, ECANCELED].contains(&status));
+        if kind == Kind::Restore || !unacknowledged || !self.can_look_into(cx) {
             return None;
         }
-        let again = self.doubts.looked_into.again((key.fid, kind, cut_off), cx.now.mono);
-        if again && !forgotten && !told {
+        let again = self.lost.looked_into.again((key.fid, kind, cut_off), cx.now.mono);
+        if again && !lost_at_mdt && !told {
             return None;
         }
-        tracing::info!(%key, status, forgotten, "ended with an error: has the MDT heard that?");
+        tracing::info!(%key, status, lost_at_mdt, "ended with an error: has the MDT heard that?");
         // An MDT that was only away for a moment still has it.
-        Some(Doubt::new(if cut_off && !forgotten { Stage::Confirm } else { Stage::Look }))
+        Some(LostRequest::new(if cut_off && !lost_at_mdt { Stage::Confirm } else { Stage::Look }))
     }
 
     /// A mover ended a restore with an error, and the MDT may still wait for it: what is to be asked then.
@@ -51,7 +52,12 @@ impl Mdt {
     ///
     /// A restore that the MDT still has is run again, once. When the MDT goes on waiting after that as well, it is told the error,
     /// so that readers need not wait for its timeout.
-    pub fn ended_unheard(&mut self, cx: &mut Context, handle: Handle, status: i32) -> Option<Doubt> {
+    pub fn unacknowledged_restore(
+        &mut self,
+        cx: &mut Context,
+        handle: Handle,
+        status: i32,
+    ) -> Option<LostRequest> {
         if !self.can_look_into(cx) {
             return None;
         }
@@ -60,17 +66,17 @@ impl Mdt {
         let old = request.has(RECOVERED) || request.has(CLAIMED) || request.has(REJOINED);
         // What was sent again is run again without a question.
         let fresh = !bound && !request.has(REDELIVERED);
-        let last = !old && request.has(UNHEARD);
+        let last = !old && request.has(UNACKNOWLEDGED);
         if !(old || fresh) || [0, ECANCELED].contains(&status) {
             return None;
         }
         cx.table.set(handle, RECOVERED, false);
         if !old {
-            cx.table.set(handle, UNHEARD, true);
+            cx.table.set(handle, UNACKNOWLEDGED, true);
         }
         let key = cx.table.at(handle).key();
         tracing::info!(%key, status, "ended with an error: has the MDT heard that?");
-        Some(Doubt { status, last, ..Doubt::new(Stage::Heard) })
+        Some(LostRequest { status, last, ..LostRequest::new(Stage::Acknowledged) })
     }
 
     /// The MDT says that it knows a request.
@@ -81,30 +87,35 @@ impl Mdt {
         number: u64,
         effects: &mut Effects,
     ) -> Decision {
-        let last = |doubt: &Doubt| doubt.stage == Stage::Heard && doubt.last;
-        if !self.doubts.of.get(&handle).is_some_and(last)
-            || self.doubts.answered(handle, number, &[Stage::Heard]).is_none()
+        let last = |lost: &LostRequest| lost.stage == Stage::Acknowledged && lost.last;
+        if !self.lost.of.get(&handle).is_some_and(last)
+            || self.lost.answered(handle, number, &[Stage::Acknowledged]).is_none()
         {
             return self.known_at_mdt(cx, handle);
         }
-        let status = self.doubts.of.get(&handle).map_or(ENOENT, |doubt| doubt.status);
+        let status = self.lost.of.get(&handle).map_or(ENOENT, |lost| lost.status);
         let item = cx.table.item(handle, true);
         tracing::warn!(key = %item.key(), status, "the MDT waits for a restore whose end it has refused twice: it is told an error");
-        self.owe(cx, &item, status, effects);
+        self.record_end(cx, &item, status, effects);
         self.look_for_copy(cx, handle, status, effects);
         self.end_at_lustre(cx, item, status, true, effects);
         Decision::Failed(handle, status)
     }
 
     /// The MDT has heard of the end of a restore.
-    pub(super) fn end_heard(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) -> Decision {
-        if let Some(doubt) = self.doubts.of.get_mut(&handle).filter(|doubt| !doubt.back) {
+    pub(super) fn end_acknowledged(
+        &mut self,
+        cx: &mut Context,
+        handle: Handle,
+        effects: &mut Effects,
+    ) -> Decision {
+        if let Some(lost) = self.lost.of.get_mut(&handle).filter(|lost| !lost.back) {
             // This may be the answer to a question of before the MDT sent it again.
-            doubt.back = true;
-            self.doubt_later(cx, handle);
+            lost.back = true;
+            self.ask_later(cx, handle);
             return Decision::Wait;
         }
-        let status = self.doubts.of.get(&handle).map_or(ENOENT, |doubt| doubt.status);
+        let status = self.lost.of.get(&handle).map_or(ENOENT, |lost| lost.status);
         self.look_for_copy(cx, handle, status, effects);
         Decision::Failed(handle, status)
     }

@@ -99,7 +99,7 @@ impl Movers {
         let entry = self.entries.at(mover);
         let (id, host) = (entry.id.clone(), entry.host);
         self.disconnected.remove(&entry.order);
-        self.forget_duty(&id);
+        self.forget_policy(&id);
         self.forget_suspect(&id);
         self.remove(mover);
         if host != NIL {

@@ -55,7 +55,7 @@ impl Movers {
     }
 
     /// Cancels for one answer: of one archive id and flags, as many as fit into the buffer.
-    pub fn draft_cancels(&mut self, cx: &mut Context, mover: u32, max_bytes: u64) -> Vec<ActionItem> {
+    pub fn take_cancels(&mut self, cx: &mut Context, mover: u32, max_bytes: u64) -> Vec<ActionItem> {
         let (mut items, mut used): (Vec<ActionItem>, u64) = (Vec::new(), 0);
         let mut waiting = std::mem::take(&mut self.entries.at_mut(mover).cancels);
         let mut others = VecDeque::new();
@@ -63,8 +63,8 @@ impl Movers {
             let Some(cancel) = self.cancels.get_mut(&handle) else {
                 continue;
             };
-            let pair = (cancel.item.archive_id, cancel.item.flags);
-            if items.first().is_some_and(|first| (first.archive_id, first.flags) != pair) {
+            let list_key = (cancel.item.archive_id, cancel.item.flags);
+            if items.first().is_some_and(|first| (first.archive_id, first.flags) != list_key) {
                 others.push_back(handle);
                 continue;
             }

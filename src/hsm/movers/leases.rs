@@ -14,8 +14,8 @@ use crate::time::Mono;
 /// Added to a lease before its work is given to others.
 const LEASE_MARGIN: Duration = Duration::from_secs(1);
 
-/// Kind of the notes that remember movers whose restores may move.
-const NOTE: &str = "movable";
+/// Kind of the records that remember movers whose restores may move.
+const RECORD: &str = "movable";
 
 impl Movers {
     /// Grants or renews a lease. Returns it in milliseconds, 0 for movers that know none.
@@ -48,7 +48,7 @@ impl Movers {
     }
 
     /// A mover said who it is: whether what it runs may be given to others is remembered over restarts.
-    pub(super) fn note_movable(&mut self, cx: &Context, mover: u32, effects: &mut Effects) {
+    pub(super) fn record_movable(&mut self, cx: &Context, mover: u32, effects: &mut Effects) {
         let entry = self.entries.at(mover);
         if !cx.config.ask_lustre
             || entry.host == NIL
@@ -57,7 +57,7 @@ impl Movers {
             return;
         }
         let (id, movable) = (entry.id.clone(), entry.features.lease);
-        let name = format!("{NOTE}/{id}");
+        let name = format!("{RECORD}/{id}");
         effects.record(name, movable.then(|| "1".to_owned()));
         if movable {
             self.movable.insert(id);
@@ -66,17 +66,17 @@ impl Movers {
         }
     }
 
-    /// A mover is forgotten, and with it what was noted of it.
+    /// A mover is forgotten, and with it what was recorded of it.
     pub(super) fn forget_movable(&mut self, mover: u32, effects: &mut Effects) {
         let id = &self.entries.at(mover).id;
         if self.movable.remove(id) {
-            effects.record(format!("{NOTE}/{id}"), None);
+            effects.record(format!("{RECORD}/{id}"), None);
         }
     }
 
-    /// Takes up a note of an earlier run; returns whether it was one of these.
+    /// Takes up a record of an earlier run; returns whether it was one of these.
     pub(super) fn recovered_movable(&mut self, name: &str) -> bool {
-        let Some(id) = name.strip_prefix(NOTE).and_then(|rest| rest.strip_prefix('/')) else {
+        let Some(id) = name.strip_prefix(RECORD).and_then(|rest| rest.strip_prefix('/')) else {
             return false;
         };
         self.movable.insert(id.into());

@@ -29,13 +29,13 @@ use crate::hsm::table::{Handle, State};
 use cancels::Cancel;
 use hosts::Host;
 use paused_archives::Pauses;
-use policy::Duties;
+use policy::Policies;
 use refused::Refused;
 
 pub(super) use absence::Retired;
 pub(super) use paused_archives::ArchiveHealth;
 pub use paused_archives::PausedArchive;
-pub(super) use policy::Duty;
+pub(super) use policy::Policy;
 pub(super) use quarantine::Quarantine;
 pub use refused::RefusedMover;
 pub(super) use registry::Mover;
@@ -60,7 +60,7 @@ pub(super) struct Movers {
     /// Movers with requests that go back to the queue, slice by slice.
     retiring: BTreeSet<u32>,
     cancels: FxHashMap<Handle, Cancel>,
-    duties: Duties,
+    policies: Policies,
     pauses: Pauses,
 }
 
@@ -125,8 +125,8 @@ impl Movers {
 
     /// Writes the records of what has changed in this step.
     pub fn persist(&mut self, cx: &Context, effects: &mut Effects) {
-        self.note_quarantines(cx, effects);
-        self.note_pauses(cx, effects);
+        self.record_quarantines(cx, effects);
+        self.record_pauses(cx, effects);
     }
 
     /// # Panics

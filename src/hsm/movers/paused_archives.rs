@@ -40,7 +40,7 @@ const LONGEST: Duration = Duration::from_secs(3600);
 const TURN: Duration = Duration::from_secs(10);
 /// After a restart movers have so much time to come before somebody is let try.
 const COMING_BACK: Duration = Duration::from_secs(60);
-const NOTE: &str = "paused/";
+const RECORD: &str = "paused/";
 
 /// An archive to which movers cannot write.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -122,7 +122,7 @@ impl Pause {
 
 /// A pause in the store.
 #[derive(Serialize, Deserialize)]
-struct Note {
+struct Record {
     version: u32,
     errno: i32,
     since: i64,
@@ -137,7 +137,7 @@ pub struct Pauses {
     of: BTreeMap<u32, Pause>,
     /// What failed in a row on a mover and may be an archive's matter.
     suspects: BTreeMap<(Box<str>, u32), Vec<Target>>,
-    /// Those to be noted in the store.
+    /// Those to be recorded in the store.
     changed: BTreeSet<u32>,
     /// Who may write, or who is there, has changed.
     pub review: bool,
@@ -384,10 +384,10 @@ impl Movers {
         self.pauses.of.iter().map(view).collect()
     }
 
-    /// Notes what has become of pauses in this step.
-    pub(super) fn note_pauses(&mut self, cx: &Context, effects: &mut Effects) {
+    /// Records what has become of pauses in this step.
+    pub(super) fn record_pauses(&mut self, cx: &Context, effects: &mut Effects) {
         for archive_id in std::mem::take(&mut self.pauses.changed) {
-            let note = |pause: &Pause| Note {
+            let record = |pause: &Pause| Record {
                 version: 1,
                 errno: pause.errno,
                 since: pause.since.0,
@@ -397,20 +397,20 @@ impl Movers {
             };
             // Plain members of plain types: this cannot fail.
             let value = self.pauses.of.get(&archive_id);
-            let value = value.map(|pause| serde_json::to_string(&note(pause)).unwrap_or_default());
-            effects.record(format!("{NOTE}{archive_id}"), value);
+            let value = value.map(|pause| serde_json::to_string(&record(pause)).unwrap_or_default());
+            effects.record(format!("{RECORD}{archive_id}"), value);
         }
     }
 
-    /// A note of an earlier run. Returns whether it was about a paused archive.
+    /// A record of an earlier run. Returns whether it was about a paused archive.
     pub(super) fn recovered_pause(&mut self, cx: &mut Context, name: &str, value: &str) -> bool {
-        let Some(archive_id) = name.strip_prefix(NOTE).and_then(|id| id.parse().ok()) else {
+        let Some(archive_id) = name.strip_prefix(RECORD).and_then(|id| id.parse().ok()) else {
             return false;
         };
-        let note = match serde_json::from_str::<Note>(value) {
-            Ok(note) if note.version == 1 => note,
+        let record = match serde_json::from_str::<Record>(value) {
+            Ok(record) if record.version == 1 => record,
             _ => {
-                tracing::error!(name, value, "cannot read a note on a paused archive");
+                tracing::error!(name, value, "cannot read a record on a paused archive");
                 return true;
             }
         };
@@ -418,18 +418,18 @@ impl Movers {
             self.pauses.changed.insert(archive_id);
             return true;
         }
-        tracing::warn!(archive_id, errno = note.errno, "this archive is paused since before the restart");
-        let left = u64::try_from(note.until.saturating_sub(cx.now.wall.0)).unwrap_or(0);
+        tracing::warn!(archive_id, errno = record.errno, "this archive is paused since before the restart");
+        let left = u64::try_from(record.until.saturating_sub(cx.now.wall.0)).unwrap_or(0);
         let longest = LONGEST.max(cx.config.archive_pause).max(COMING_BACK);
         let left = Duration::from_nanos(left).clamp(COMING_BACK, longest);
         let pause = Pause {
-            errno: note.errno,
-            since: Wall(note.since),
+            errno: record.errno,
+            since: Wall(record.since),
             began: 0,
-            times: note.times,
+            times: record.times,
             due: Some(cx.now.mono + left),
             trial: NIL,
-            movers: note.movers.into_iter().map(|mover| (mover.into(), Failed::default())).collect(),
+            movers: record.movers.into_iter().map(|mover| (mover.into(), Failed::default())).collect(),
             others: false,
         };
         self.pauses.of.insert(archive_id, pause);

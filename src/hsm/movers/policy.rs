@@ -1,5 +1,5 @@
-//! What movers may be given, beyond what they ask for: an operator drains or limits them, too many errors put them in quarantine, the
-//! configuration limits them.
+//! What movers may be given, beyond what they ask for: an operator drains or limits them, too many errors put them in
+//! quarantine, the configuration limits them.
 //!
 //! All of it comes down to one number for each mover, its allowance: how many more requests it may be given now. Room for
 //! work of each kind is never more than that, so no other rule needs to know why.
@@ -30,7 +30,7 @@ pub const MOST_NAMED: usize = 4096;
 
 /// What is known of a mover by its name, also while it is away.
 #[derive(Debug, Default)]
-pub struct Duty {
+pub struct Policy {
     pub drained: bool,
     /// The most requests that it may run, by an operator's order.
     pub most: Option<u32>,
@@ -51,7 +51,7 @@ pub struct Duty {
 /// Errors, and archives, that are counted each on its own for one mover.
 const MOST_KINDS: usize = 64;
 
-impl Duty {
+impl Policy {
     /// Counts an error that the mover told. Beyond so many different ones they are somebody's invention.
     pub(super) fn count_error(&mut self, errno: i32) {
         let known = self.errors.contains_key(&errno) || self.errors.len() < MOST_KINDS;
@@ -74,28 +74,28 @@ impl Duty {
 
 /// All of them, by the movers' names.
 #[derive(Debug, Default)]
-pub struct Duties {
+pub struct Policies {
     /// Looked at several times for each request.
-    by_name: HashMap<Box<str>, Duty, FxBuildHasher>,
+    by_name: HashMap<Box<str>, Policy, FxBuildHasher>,
     /// Their names in order.
     names: BTreeSet<Box<str>>,
     /// When a mover's allowance changes by time alone: it may do so several times.
     wakes: Deadlines<(Box<str>, Mono)>,
     /// Those in quarantine.
     pub quarantined: BTreeSet<Box<str>>,
-    /// Those whose quarantine is to be noted in the store.
+    /// Those whose quarantine is to be recorded in the store.
     pub changed: BTreeSet<Box<str>>,
     /// When quarantines of before a restart are looked at again.
     pub(super) review_at: Option<Mono>,
 }
 
-impl Duties {
-    pub fn get(&self, name: &str) -> Option<&Duty> {
+impl Policies {
+    pub fn get(&self, name: &str) -> Option<&Policy> {
         self.by_name.get(name)
     }
 
     /// Those whose names come after this one.
-    pub fn after(&self, name: Option<&str>) -> impl Iterator<Item = (&str, &Duty)> {
+    pub fn after(&self, name: Option<&str>) -> impl Iterator<Item = (&str, &Policy)> {
         let from = name.map_or(Bound::Unbounded, Bound::Excluded);
         let names = self.names.range::<str, _>((from, Bound::Unbounded));
         names.filter_map(|name| Some((&**name, self.by_name.get(name)?)))
@@ -103,15 +103,15 @@ impl Duties {
 
     /// For how many names operators have decided something.
     pub fn named(&self) -> usize {
-        self.after(None).filter(|(_, duty)| duty.drained || duty.most.is_some()).count()
+        self.after(None).filter(|(_, policy)| policy.drained || policy.most.is_some()).count()
     }
 
-    pub fn get_mut(&mut self, name: &str) -> &mut Duty {
+    pub fn get_mut(&mut self, name: &str) -> &mut Policy {
         match self.by_name.entry_ref(name) {
             EntryRef::Occupied(there) => there.into_mut(),
             EntryRef::Vacant(new) => {
                 self.names.insert(name.into());
-                new.insert_with_key(name.into(), Duty::default())
+                new.insert_with_key(name.into(), Policy::default())
             }
         }
     }
@@ -123,30 +123,30 @@ impl Duties {
 }
 
 impl Movers {
-    pub fn duty(&self, mover: u32) -> Option<&Duty> {
-        self.duties.get(&self.entries.at(mover).id)
+    pub fn policy(&self, mover: u32) -> Option<&Policy> {
+        self.policies.get(&self.entries.at(mover).id)
     }
 
     /// Whether a mover is kept from work for a long time, so that batches should not wait for it either.
     pub fn is_barred(&self, mover: u32) -> bool {
-        self.duty(mover)
-            .is_some_and(|duty| duty.drained || matches!(duty.quarantine, Some(Quarantine::Until(_))))
+        self.policy(mover)
+            .is_some_and(|policy| policy.drained || matches!(policy.quarantine, Some(Quarantine::Until(_))))
     }
 
     /// How many more requests a mover may be given; `None` for any number.
     fn allowance(&self, cx: &Context, mover: u32) -> Option<u32> {
         let entry = self.entries.at(mover);
         let limit = cx.config.limits.of_mover(&entry.id);
-        let duty = self.duties.get(&entry.id);
+        let policy = self.policies.get(&entry.id);
         let mut allowance = None;
         let mut at_most = |most: u32| allowance = Some(allowance.unwrap_or(u32::MAX).min(most));
         let load = u32::try_from(entry.load()).unwrap_or(u32::MAX);
-        if let Some(duty) = duty {
-            if let Some(most) = duty.most {
+        if let Some(policy) = policy {
+            if let Some(most) = policy.most {
                 at_most(most.saturating_sub(load));
             }
-            match duty.quarantine {
-                _ if duty.drained => at_most(0),
+            match policy.quarantine {
+                _ if policy.drained => at_most(0),
                 Some(Quarantine::Until(_)) => at_most(0),
                 Some(Quarantine::Trial(given)) => at_most(u32::from(given == NIL)),
                 None => {}
@@ -157,13 +157,13 @@ impl Movers {
                 at_most(max.saturating_sub(load));
             }
             if let Some(bytes) = limit.bytes
-                && duty.is_some_and(|duty| duty.bytes >= bytes)
+                && policy.is_some_and(|policy| policy.bytes >= bytes)
                 && load > 0
             {
                 at_most(0);
             }
             if let Some(rate) = limit.rate {
-                let bucket = duty.map_or_else(Bucket::default, |duty| duty.bucket);
+                let bucket = policy.map_or_else(Bucket::default, |policy| policy.bucket);
                 at_most(bucket.room(rate, cx.now.mono));
             }
         }
@@ -173,7 +173,7 @@ impl Movers {
     /// When the rate of a mover lets it have one more, if that is what it waits for.
     pub fn mover_opens(&self, cx: &Context, mover: u32) -> Option<Mono> {
         let rate = cx.config.limits.of_mover(&self.entries.at(mover).id)?.rate?;
-        let bucket = self.duty(mover).map_or_else(Bucket::default, |duty| duty.bucket);
+        let bucket = self.policy(mover).map_or_else(Bucket::default, |policy| policy.bucket);
         (bucket.room(rate, cx.now.mono) == 0).then(|| bucket.open_at(rate))
     }
 
@@ -202,10 +202,10 @@ impl Movers {
         let rate = cx.config.limits.of_mover(&name).and_then(|limit| limit.rate);
         let now = cx.now.mono;
         if rate.is_some() || bytes > 0 {
-            let duty = self.duties.get_mut(&name);
-            duty.bytes += bytes;
+            let policy = self.policies.get_mut(&name);
+            policy.bytes += bytes;
             if let Some(rate) = rate {
-                duty.bucket.take(rate, now);
+                policy.bucket.take(rate, now);
             }
         }
         self.begin_trial(handle, &name);
@@ -219,8 +219,8 @@ impl Movers {
         }
         let name = self.entries.at(mover).id.clone();
         if bytes > 0 {
-            let duty = self.duties.get_mut(&name);
-            duty.bytes = duty.bytes.saturating_sub(bytes);
+            let policy = self.policies.get_mut(&name);
+            policy.bytes = policy.bytes.saturating_sub(bytes);
         }
         self.abort_trial(handle, &name);
         self.refresh_allowance(cx, mover);
@@ -228,22 +228,22 @@ impl Movers {
 
     /// A mover is looked at again then.
     pub(super) fn wake_mover_at(&mut self, cx: &mut Context, at: Mono, name: &str) {
-        self.duties.wakes.set((name.into(), at), at);
-        cx.timers.arm(Timer::Duty, self.duties.wakes.next());
+        self.policies.wakes.set((name.into(), at), at);
+        cx.timers.arm(Timer::Policy, self.policies.wakes.next());
     }
 
     /// The next mover whose time has come, and what that has changed besides its allowance.
-    pub fn duty_due(&mut self, cx: &mut Context) -> Option<(Box<str>, Option<MoverChange>)> {
-        let due = self.duties.wakes.pop(cx.now.mono);
-        cx.timers.arm(Timer::Duty, self.duties.wakes.next());
+    pub fn policy_due(&mut self, cx: &mut Context) -> Option<(Box<str>, Option<MoverChange>)> {
+        let due = self.policies.wakes.pop(cx.now.mono);
+        cx.timers.arm(Timer::Policy, self.policies.wakes.next());
         let (name, _) = due?;
         let change = self.quarantine_over(cx, &name);
         Some((name, change))
     }
 
     /// The policies of the names that come after this one.
-    pub fn duties_after(&self, name: Option<&str>) -> impl Iterator<Item = (&str, &Duty)> {
-        self.duties.after(name)
+    pub fn policies_after(&self, name: Option<&str>) -> impl Iterator<Item = (&str, &Policy)> {
+        self.policies.after(name)
     }
 
     /// An operator drains a mover, or gives it work again. Returns whether that is a change, or why not.
@@ -257,38 +257,38 @@ impl Movers {
         if name.is_empty() {
             return Err("a mover without an id cannot be drained".to_owned());
         }
-        let drained = self.duties.get(name).is_some_and(|duty| duty.drained);
+        let drained = self.policies.get(name).is_some_and(|policy| policy.drained);
         if drained == on {
             return Ok(false);
         }
-        if on && self.duties.named() >= MOST_NAMED {
+        if on && self.policies.named() >= MOST_NAMED {
             return Err(format!("{MOST_NAMED} movers are drained or limited already"));
         }
-        self.duties.get_mut(name).drained = on;
+        self.policies.get_mut(name).drained = on;
         let value = on.then(|| format!("since={}", cx.now.wall.0));
         effects.record(format!("{DRAIN}{name}"), value);
         Ok(true)
     }
 
-    /// A note of an earlier run. Returns whether it was about a drained mover.
+    /// A record of an earlier run. Returns whether it was about a drained mover.
     pub(super) fn recovered_drain(&mut self, name: &str) -> bool {
         let Some(name) = name.strip_prefix(DRAIN).filter(|name| !name.is_empty()) else {
             return false;
         };
         tracing::warn!(mover = name, "this mover is drained: it gets nothing until an operator lets it");
-        self.duties.get_mut(name).drained = true;
+        self.policies.get_mut(name).drained = true;
         true
     }
 
     pub fn drained(&self) -> Vec<String> {
-        let drained = self.duties.after(None).filter(|(_, duty)| duty.drained);
+        let drained = self.policies.after(None).filter(|(_, policy)| policy.drained);
         drained.map(|(name, _)| name.to_string()).collect()
     }
 
     /// A mover is forgotten: what is known of it as well, unless that was somebody's decision or still matters.
-    pub(super) fn forget_duty(&mut self, name: &str) {
-        if self.duties.get(name).is_some_and(|duty| !duty.matters()) {
-            self.duties.remove(name);
+    pub(super) fn forget_policy(&mut self, name: &str) {
+        if self.policies.get(name).is_some_and(|policy| !policy.matters()) {
+            self.policies.remove(name);
         }
     }
 }

@@ -1,6 +1,6 @@
-//! What of movers' duties survives a restart besides drains: quarantines, and limits that operators set.
+//! What of movers' policies survives a restart besides drains: quarantines, and limits that operators set.
 //!
-//! A quarantine is kept by wall clock, with how many there were in a row. Its note is written in the step that changes it.
+//! A quarantine is kept by wall clock, with how many there were in a row. Its record is written in the step that changes it.
 
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ const LIMIT: &str = "limit/";
 /// After a restart, movers have so much time to come before one in quarantine is let go because nobody else is there.
 const COMING_BACK: Duration = Duration::from_secs(60);
 
-/// A quarantine as it is noted: `until=NANOSECONDS times=N`, or `trial times=N`.
-fn to_note(quarantine: Quarantine, times: u32, wall: impl Fn(Mono) -> Wall) -> String {
+/// A quarantine as it is recorded: `until=NANOSECONDS times=N`, or `trial times=N`.
+fn to_record(quarantine: Quarantine, times: u32, wall: impl Fn(Mono) -> Wall) -> String {
     match quarantine {
         Quarantine::Until(at) => format!("until={} times={times}", wall(at).0),
         Quarantine::Trial(_) => format!("trial times={times}"),
@@ -27,7 +27,7 @@ fn to_note(quarantine: Quarantine, times: u32, wall: impl Fn(Mono) -> Wall) -> S
 }
 
 /// When it ends (`None` for one that is over but for the trial), and how many there were in a row.
-fn from_note(value: &str) -> Option<(Option<Wall>, u32)> {
+fn from_record(value: &str) -> Option<(Option<Wall>, u32)> {
     let (state, times) = value.split_once(" times=")?;
     let until = match state.strip_prefix("until=") {
         Some(until) => Some(Wall(until.parse().ok()?)),
@@ -38,55 +38,55 @@ fn from_note(value: &str) -> Option<(Option<Wall>, u32)> {
 }
 
 impl Movers {
-    /// Notes what has become of quarantines in this step.
-    pub(super) fn note_quarantines(&mut self, cx: &Context, effects: &mut Effects) {
-        for name in std::mem::take(&mut self.duties.changed) {
-            let duty = self.duties.get(&name);
+    /// Records what has become of quarantines in this step.
+    pub(super) fn record_quarantines(&mut self, cx: &Context, effects: &mut Effects) {
+        for name in std::mem::take(&mut self.policies.changed) {
+            let policy = self.policies.get(&name);
             let wall = |at| cx.now.wall_at(at);
-            let value = duty.and_then(|duty| Some(to_note(duty.quarantine?, duty.times, wall)));
+            let value = policy.and_then(|policy| Some(to_record(policy.quarantine?, policy.times, wall)));
             effects.record(format!("{QUARANTINE}{name}"), value);
         }
     }
 
-    /// A note of an earlier run. Returns whether it was about a quarantine.
-    fn recovered_quarantine(&mut self, cx: &mut Context, note: &str, value: &str) -> bool {
-        let Some(name) = note.strip_prefix(QUARANTINE).filter(|name| !name.is_empty()) else {
+    /// A record of an earlier run. Returns whether it was about a quarantine.
+    fn recovered_quarantine(&mut self, cx: &mut Context, record: &str, value: &str) -> bool {
+        let Some(name) = record.strip_prefix(QUARANTINE).filter(|name| !name.is_empty()) else {
             return false;
         };
-        let Some((until, times)) = from_note(value) else {
-            tracing::error!(note, value, "cannot read a note on a quarantine");
+        let Some((until, times)) = from_record(value) else {
+            tracing::error!(record, value, "cannot read a record on a quarantine");
             return true;
         };
         if cx.config.quarantine.errors == 0 {
             tracing::info!(mover = name, "there are no quarantines any more: this one is over");
-            self.duties.changed.insert(name.into());
+            self.policies.changed.insert(name.into());
             return true;
         }
         let left = until.map_or(0, |until| u64::try_from(until.0.saturating_sub(cx.now.wall.0)).unwrap_or(0));
         // A clock that was wrong must not keep a mover out for longer than any quarantine lasts.
         let left = Duration::from_nanos(left).min(self.longest_quarantine(cx));
         let (until, now) = (cx.now.mono + left, cx.now.mono);
-        let duty = self.duties.get_mut(name);
-        duty.times = times;
-        duty.quarantine =
+        let policy = self.policies.get_mut(name);
+        policy.times = times;
+        policy.quarantine =
             Some(if left.is_zero() { Quarantine::Trial(NIL) } else { Quarantine::Until(until) });
         tracing::warn!(
             mover = name,
             seconds = left.as_secs(),
             "this mover is in quarantine since before the restart"
         );
-        self.duties.quarantined.insert(name.into());
+        self.policies.quarantined.insert(name.into());
         if !left.is_zero() {
             self.wake_mover_at(cx, until, name);
         }
-        self.duties.review_at = Some(now + COMING_BACK);
+        self.policies.review_at = Some(now + COMING_BACK);
         self.wake_mover_at(cx, now + COMING_BACK, name);
         true
     }
 
     /// Whether movers have just had their time to come back after a restart.
     pub fn review_recovered(&mut self, cx: &Context) -> bool {
-        self.duties.review_at.take_if(|at| *at <= cx.now.mono).is_some()
+        self.policies.review_at.take_if(|at| *at <= cx.now.mono).is_some()
     }
 
     /// Takes up a record of an earlier run. Returns the mover, if it was about the policy for one.
@@ -97,7 +97,8 @@ impl Movers {
         record.split_once('/').filter(|_| known).map(|(_, mover)| mover)
     }
 
-    /// An operator limits how many requests a mover runs at the same time, or ends that. Returns whether that is a change, or why not.
+    /// An operator limits how many requests a mover runs at the same time, or ends that. Returns whether that is a change, or
+    /// why not.
     pub fn limit_by_order(
         &mut self,
         name: &str,
@@ -107,29 +108,29 @@ impl Movers {
         if name.is_empty() {
             return Err("a mover without an id cannot be limited".to_owned());
         }
-        if self.duties.get(name).and_then(|duty| duty.most) == most {
+        if self.policies.get(name).and_then(|policy| policy.most) == most {
             return Ok(false);
         }
-        if most.is_some() && self.duties.named() >= MOST_NAMED {
+        if most.is_some() && self.policies.named() >= MOST_NAMED {
             return Err(format!("{MOST_NAMED} movers are drained or limited already"));
         }
-        self.duties.get_mut(name).most = most;
+        self.policies.get_mut(name).most = most;
         let value = most.map(|most| format!("max={most}"));
         effects.record(format!("{LIMIT}{name}"), value);
         Ok(true)
     }
 
-    /// A note of an earlier run. Returns whether it was about a limit of an operator.
-    fn recovered_limit(&mut self, note: &str, value: &str) -> bool {
-        let Some(name) = note.strip_prefix(LIMIT).filter(|name| !name.is_empty()) else {
+    /// A record of an earlier run. Returns whether it was about a limit of an operator.
+    fn recovered_limit(&mut self, record: &str, value: &str) -> bool {
+        let Some(name) = record.strip_prefix(LIMIT).filter(|name| !name.is_empty()) else {
             return false;
         };
         let Some(most) = value.strip_prefix("max=").and_then(|most| most.parse().ok()) else {
-            tracing::error!(note, value, "cannot read a note on a limit");
+            tracing::error!(record, value, "cannot read a record on a limit");
             return true;
         };
         tracing::warn!(mover = name, most, "an operator limited what this mover runs at the same time");
-        self.duties.get_mut(name).most = Some(most);
+        self.policies.get_mut(name).most = Some(most);
         true
     }
 }
@@ -139,14 +140,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn notes_are_read_as_they_were_written() {
+    fn records_are_read_as_they_were_written() {
         let wall = |at: Mono| Wall(at.0 as i64 + 5);
-        let until = to_note(Quarantine::Until(Mono(10)), 3, wall);
-        assert_eq!((&*until, from_note(&until)), ("until=15 times=3", Some((Some(Wall(15)), 3))));
-        let trial = to_note(Quarantine::Trial(7), 1, wall);
-        assert_eq!((&*trial, from_note(&trial)), ("trial times=1", Some((None, 1))));
+        let until = to_record(Quarantine::Until(Mono(10)), 3, wall);
+        assert_eq!((&*until, from_record(&until)), ("until=15 times=3", Some((Some(Wall(15)), 3))));
+        let trial = to_record(Quarantine::Trial(7), 1, wall);
+        assert_eq!((&*trial, from_record(&trial)), ("trial times=1", Some((None, 1))));
         for wrong in ["", "until= times=1", "until=1", "trial", "trial times=x", "other times=1"] {
-            assert_eq!(from_note(wrong), None, "{wrong}");
+            assert_eq!(from_record(wrong), None, "{wrong}");
         }
     }
 }

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use super::Movers;
-use super::policy::Duty;
+use super::policy::Policy;
 use super::registry::MoverChange;
 use crate::hsm::action::Kind;
 use crate::hsm::collections::NIL;
@@ -45,19 +45,19 @@ impl Movers {
     ) -> Option<MoverChange> {
         if errno != 0 && errno != ECANCELED {
             // Whoever's fault it is: a mover whose archive is not mounted fails with ENOENT.
-            self.duties.get_mut(&self.entries.at(mover).id).failed += 1;
+            self.policies.get_mut(&self.entries.at(mover).id).failed += 1;
         }
         if blame == Blame::Yes || [ECANCELED, ENOENT, ENOSYS, EBUSY].contains(&errno) {
             return None;
         }
         let (length, now) = (cx.config.quarantine.window, cx.now.mono);
-        let duty = self.duties.get_mut(&self.entries.at(mover).id);
-        duty.window.add(length, now, errno == 0);
-        if errno == 0 && duty.quarantine.is_none() {
+        let policy = self.policies.get_mut(&self.entries.at(mover).id);
+        policy.window.add(length, now, errno == 0);
+        if errno == 0 && policy.quarantine.is_none() {
             return None;
         }
         let name = self.entries.at(mover).id.clone();
-        if duty.quarantine == Some(Quarantine::Trial(handle)) {
+        if policy.quarantine == Some(Quarantine::Trial(handle)) {
             if errno == 0 {
                 tracing::info!(mover = %name, "the mover has worked again: its quarantine is over");
                 self.end_quarantine(&name);
@@ -65,10 +65,10 @@ impl Movers {
             }
             return Some(self.begin_quarantine(cx, &name));
         }
-        if errno == 0 || duty.quarantine.is_some() || cx.config.quarantine.errors == 0 {
+        if errno == 0 || policy.quarantine.is_some() || cx.config.quarantine.errors == 0 {
             return None;
         }
-        let (errors, successes) = duty.window.counts(length, now);
+        let (errors, successes) = policy.window.counts(length, now);
         let fails = errors >= cx.config.quarantine.errors && errors > successes;
         (fails && !needed && self.can_spare(mover)).then(|| self.begin_quarantine(cx, &name))
     }
@@ -78,11 +78,11 @@ impl Movers {
         let name = &self.entries.at(mover).id;
         let (_, kind, archive_id) = cx.table.target(handle);
         if errno != 0 {
-            self.duties.get_mut(name).count_error(errno);
+            self.policies.get_mut(name).count_error(errno);
         } else if kind != Kind::Remove
             && let Some(bytes) = size
         {
-            self.duties.get_mut(name).count_bytes(kind, archive_id, bytes);
+            self.policies.get_mut(name).count_bytes(kind, archive_id, bytes);
         }
     }
 
@@ -94,10 +94,10 @@ impl Movers {
         }
         let healthy = |other: &&u32| {
             let peer = self.entries.at(**other);
-            let duty = self.duty(**other);
+            let policy = self.policy(**other);
             **other != mover
                 && peer.is_mover
-                && duty.is_none_or(|duty| !duty.drained && duty.quarantine.is_none())
+                && policy.is_none_or(|policy| !policy.drained && policy.quarantine.is_none())
         };
         let others: Vec<u32> = self.connected.values().filter(healthy).copied().collect();
         let serves = |id: u32| others.iter().any(|&other| self.entries.at(other).serves(id));
@@ -109,16 +109,16 @@ impl Movers {
     }
 
     fn begin_quarantine(&mut self, cx: &mut Context, name: &str) -> MoverChange {
-        let duty = self.duties.get_mut(name);
-        let factor = 1u32.checked_shl(duty.times).unwrap_or(LONGEST).min(LONGEST);
-        duty.times = duty.times.saturating_add(1);
+        let policy = self.policies.get_mut(name);
+        let factor = 1u32.checked_shl(policy.times).unwrap_or(LONGEST).min(LONGEST);
+        policy.times = policy.times.saturating_add(1);
         let time = cx.config.quarantine.time.saturating_mul(factor);
         let until = cx.now.mono + time;
-        duty.quarantine = Some(Quarantine::Until(until));
+        policy.quarantine = Some(Quarantine::Until(until));
         cx.counts.quarantines += 1;
         tracing::error!(mover = name, seconds = time.as_secs(), "the mover fails too often: it gets nothing");
-        self.duties.quarantined.insert(name.into());
-        self.duties.changed.insert(name.into());
+        self.policies.quarantined.insert(name.into());
+        self.policies.changed.insert(name.into());
         self.wake_mover_at(cx, until, name);
         MoverChange::Quarantined(cx.now.wall_at(until))
     }
@@ -129,42 +129,43 @@ impl Movers {
     }
 
     pub fn end_quarantine(&mut self, name: &str) {
-        let duty = self.duties.get_mut(name);
-        duty.quarantine = None;
-        duty.times = 0;
-        duty.window = Default::default();
-        self.duties.quarantined.remove(name);
-        self.duties.changed.insert(name.into());
+        let policy = self.policies.get_mut(name);
+        policy.quarantine = None;
+        policy.times = 0;
+        policy.window = Default::default();
+        self.policies.quarantined.remove(name);
+        self.policies.changed.insert(name.into());
     }
 
     /// The time of a quarantine is over: the next request is a trial.
     pub(super) fn quarantine_over(&mut self, cx: &Context, name: &str) -> Option<MoverChange> {
         let now = cx.now.mono;
-        let over = |duty: &Duty| matches!(duty.quarantine, Some(Quarantine::Until(at)) if at <= now);
-        self.duties.get(name).filter(|duty| over(duty))?;
+        let over = |policy: &Policy| matches!(policy.quarantine, Some(Quarantine::Until(at)) if at <= now);
+        self.policies.get(name).filter(|policy| over(policy))?;
         tracing::info!(mover = name, "the mover is tried again");
-        self.duties.changed.insert(name.into());
-        self.duties.get_mut(name).quarantine = Some(Quarantine::Trial(NIL));
+        self.policies.changed.insert(name.into());
+        self.policies.get_mut(name).quarantine = Some(Quarantine::Trial(NIL));
         Some(MoverChange::Trial)
     }
 
     /// A mover on trial is given its request.
     pub(super) fn begin_trial(&mut self, handle: Handle, name: &str) {
-        if self.duties.get(name).is_some_and(|duty| duty.quarantine == Some(Quarantine::Trial(NIL))) {
-            self.duties.get_mut(name).quarantine = Some(Quarantine::Trial(handle));
+        if self.policies.get(name).is_some_and(|policy| policy.quarantine == Some(Quarantine::Trial(NIL))) {
+            self.policies.get_mut(name).quarantine = Some(Quarantine::Trial(handle));
         }
     }
 
     /// A request has left its mover, and nothing was decided by it: another is to decide.
     pub(super) fn abort_trial(&mut self, handle: Handle, name: &str) {
-        if self.duties.get(name).is_some_and(|duty| duty.quarantine == Some(Quarantine::Trial(handle))) {
-            self.duties.get_mut(name).quarantine = Some(Quarantine::Trial(NIL));
+        if self.policies.get(name).is_some_and(|policy| policy.quarantine == Some(Quarantine::Trial(handle)))
+        {
+            self.policies.get_mut(name).quarantine = Some(Quarantine::Trial(NIL));
         }
     }
 
     /// An operator ends a quarantine. Returns why not.
     pub fn release(&mut self, name: &str) -> Result<(), String> {
-        if self.duties.get(name).is_none_or(|duty| duty.quarantine.is_none()) {
+        if self.policies.get(name).is_none_or(|policy| policy.quarantine.is_none()) {
             return Err(format!("mover {name} is not in quarantine"));
         }
         self.end_quarantine(name);
@@ -173,7 +174,7 @@ impl Movers {
 
     /// Connected movers that are in quarantine.
     pub fn quarantined(&self) -> Vec<u32> {
-        let known = self.duties.quarantined.iter().filter_map(|name| self.mover_named(name));
+        let known = self.policies.quarantined.iter().filter_map(|name| self.mover_named(name));
         known.filter(|&mover| self.entries.at(mover).is_connected()).collect()
     }
 }

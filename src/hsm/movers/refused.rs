@@ -28,7 +28,7 @@ pub struct RefusedMover {
 pub type Refused = BTreeMap<String, (RefusedMover, Mono)>;
 
 impl Movers {
-    pub(super) fn note_refused(&mut self, cx: &Context, conn: ConnId, ehlo: &Ehlo) {
+    pub(super) fn remember_refused(&mut self, cx: &Context, conn: ConnId, ehlo: &Ehlo) {
         let (Some(id), Some(&mover)) = (&ehlo.id, self.conns.get(&conn)) else { return };
         let now = cx.now.mono;
         self.refused.retain(|_, (_, at)| now.since(*at) < TOLD);

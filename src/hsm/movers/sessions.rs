@@ -58,7 +58,7 @@ impl Movers {
             return Some(self.adopt(cx, conn, mover, host, ehlo, effects));
         };
         if self.claims.contains_key(&host) {
-            self.note_refused(cx, conn, &ehlo);
+            self.remember_refused(cx, conn, &ehlo);
             effects.refuse(conn, "ehlo", 17, "id already used by another client");
             return None;
         }
@@ -75,7 +75,7 @@ impl Movers {
         let Some((conn, ehlo)) = self.claims.remove(&host) else {
             return;
         };
-        self.note_refused(cx, conn, &ehlo);
+        self.remember_refused(cx, conn, &ehlo);
         if let Some(&mover) = self.conns.get(&conn) {
             self.entries.at_mut(mover).said_ehlo = false;
             effects.refuse(conn, "ehlo", 17, "id already used by another client");
@@ -130,7 +130,7 @@ impl Movers {
         entry.host = host;
         entry.is_mover = true;
         let hello = self.introduce(conn, mover, ehlo);
-        self.note_movable(cx, mover, effects);
+        self.record_movable(cx, mover, effects);
         hello
     }
 

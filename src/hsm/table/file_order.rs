@@ -28,22 +28,22 @@ impl Table {
     }
 
     /// A loose request waits for its file.
-    pub fn hold(&mut self, handle: Handle) {
-        self.enter(handle, State::Held);
+    pub fn wait_for_file(&mut self, handle: Handle) {
+        self.enter(handle, State::WaitsForFile);
         let request = self.at(handle);
-        self.held.insert((request.fid, request.class, request.timestamp, handle));
+        self.file_waits.insert((request.fid, request.class, request.timestamp, handle));
     }
 
     /// What waits for its file, from here on.
-    pub fn held_from(&self, from: Bound<FileWait>) -> impl Iterator<Item = FileWait> {
-        self.held.range((from, Bound::Unbounded)).copied()
+    pub fn file_waits_from(&self, from: Bound<FileWait>) -> impl Iterator<Item = FileWait> {
+        self.file_waits.range((from, Bound::Unbounded)).copied()
     }
 
     /// Lets the first request go that waits for a file and may, of this class or a later one. It is loose then.
     pub fn release_next(&mut self, fid: Fid, mut class: u32) -> Option<Handle> {
         loop {
             let &(_, of, _, handle) =
-                self.held.range((fid, class, i64::MIN, 0)..=(fid, NIL, i64::MAX, NIL)).next()?;
+                self.file_waits.range((fid, class, i64::MIN, 0)..=(fid, NIL, i64::MAX, NIL)).next()?;
             if self.next_of_file(fid, of).is_none() && !self.is_kept_by_file(fid, self.at(handle).kind) {
                 self.leave(handle);
                 self.released.insert((fid, of), handle);

@@ -21,7 +21,7 @@ impl Table {
             assert_eq!(self.find(request.key()), Some(handle), "{} is found", request.key());
             assert_eq!(request.state == State::Settling, settling.contains(&handle));
             let wait = (request.fid, request.class, request.timestamp, handle);
-            assert_eq!(request.state == State::Held, self.held.contains(&wait));
+            assert_eq!(request.state == State::WaitsForFile, self.file_waits.contains(&wait));
         }
         self.check_files();
     }
@@ -72,7 +72,7 @@ impl Table {
             assert!(others <= 1 && archives <= 1, "one running request for {fid}: {chosen:?}");
             assert!(!(archives == 1 && chosen.contains(&Kind::Remove)), "no remove beside an archive: {fid}");
         }
-        for &(fid, class, _, handle) in &self.held {
+        for &(fid, class, _, handle) in &self.file_waits {
             let kind = self.at(handle).kind;
             let waits = self.is_kept_by_file(fid, kind) || self.released.contains_key(&(fid, class));
             assert!(waits, "{} is held for nothing", self.at(handle).key());

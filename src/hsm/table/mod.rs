@@ -29,8 +29,8 @@ pub(super) use data::{NO_REPORT, Place};
 pub(super) use file_order::FileWait;
 pub(super) use hints::{Mapped, find_tag, fits_data, hint_value, map_hosts, report_name, without_nuls};
 pub(super) use request::{
-    ASSIGNED, CANCELLING, CLAIMED, ENDED_BEFORE, FORGOTTEN, Handle, LISTED, MOVED, RECOVERED, REDELIVERED,
-    REJOINED, REPORTED, Request, STORED, State, UNHEARD,
+    ASSIGNED, CANCELLING, CLAIMED, ENDED_BEFORE, Handle, LISTED, LOST_AT_MDT, MOVED, RECOVERED, REDELIVERED,
+    REJOINED, REPORTED, Request, STORED, State, UNACKNOWLEDGED,
 };
 pub(super) use slab::List;
 pub(super) use walks::{Bookmark, Cursor};
@@ -53,7 +53,7 @@ pub(super) struct Table {
     data: DataTable,
     /// What runs for each file.
     busy: FxHashMap<Fid, Few>,
-    held: BTreeSet<FileWait>,
+    file_waits: BTreeSet<FileWait>,
     /// The request of each file and class that may go next.
     released: FxHashMap<(Fid, u32), Handle>,
     settling: List,
@@ -88,7 +88,7 @@ impl Table {
         (request.fid, request.kind, self.archive_id(handle))
     }
 
-    /// By what time requests of one lane are ordered.
+    /// By what time requests of one priority class are ordered.
     pub fn due(&self, handle: Handle) -> u64 {
         self.at(handle).queued.0
     }
@@ -155,8 +155,8 @@ impl Table {
     pub fn leave(&mut self, handle: Handle) {
         let request = self.slab.at_mut(handle);
         match std::mem::replace(&mut request.state, State::Loose) {
-            State::Held => {
-                self.held.remove(&(request.fid, request.class, request.timestamp, handle));
+            State::WaitsForFile => {
+                self.file_waits.remove(&(request.fid, request.class, request.timestamp, handle));
             }
             State::Settling => {
                 self.move_bookmarks(handle);
@@ -194,7 +194,7 @@ impl Table {
 
     /// Fills in the gauges of the table.
     pub fn count(&self, counts: &mut Counters) {
-        counts.waiting_for_file = self.held.len() as u64;
+        counts.waiting_for_file = self.file_waits.len() as u64;
         counts.different_data = self.data.len() as u64;
         counts.unpersisted = self.unpersisted.len() as u64;
     }

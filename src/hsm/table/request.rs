@@ -24,17 +24,17 @@ pub enum State {
     /// In its class's queue.
     Queued,
     /// Too large for a mover that met it: set aside for one with a larger buffer.
-    Parked,
+    Oversized,
     /// Waits until another request for the same file has ended.
-    Held,
+    WaitsForFile,
     /// Recovered without a mover, waits for one to claim it.
     Settling,
     /// Set aside until the MDT has said whether it may be sent.
-    Vetting,
+    Checking,
     /// Bound to a mover that is gone: ended at its MDT, and requested again.
     Bound,
     /// The MDT may have forgotten it: handed out only once that is known.
-    Doubtful,
+    Lost,
     /// Waits until a limit has room.
     Limited,
     /// With a mover.
@@ -70,9 +70,9 @@ pub const RECOVERED: u16 = 0x2000;
 /// It was with another mover before.
 pub const MOVED: u16 = 0x1000;
 /// A restore that a mover has failed, and that was run again since its MDT still had it.
-pub const UNHEARD: u16 = 0x800;
+pub const UNACKNOWLEDGED: u16 = 0x800;
 /// It runs, and the MDT has said that it knows nothing of it.
-pub const FORGOTTEN: u16 = 512;
+pub const LOST_AT_MDT: u16 = 512;
 
 /// What is known of every request.
 #[derive(Debug, Clone)]
@@ -135,12 +135,12 @@ impl State {
     /// As operators see it.
     pub fn view(self) -> RequestState {
         match self {
-            Self::Parked => RequestState::Oversized,
-            Self::Held => RequestState::Held,
+            Self::Oversized => RequestState::Oversized,
+            Self::WaitsForFile => RequestState::Held,
             Self::Settling => RequestState::Settling,
             Self::Limited => RequestState::Limited,
-            Self::Doubtful => RequestState::Doubtful,
-            Self::Vetting => RequestState::Asking,
+            Self::Lost => RequestState::Doubtful,
+            Self::Checking => RequestState::Asking,
             Self::Bound => RequestState::Bound,
             Self::Running => RequestState::Running,
             Self::Queued | Self::Loose | Self::Free => RequestState::Queued,

@@ -5,7 +5,7 @@ use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 
 use super::Table;
-use super::request::{CLAIMED, FORGOTTEN, Few, Handle, RARE, REJOINED, Rare, Request, STORED, State};
+use super::request::{CLAIMED, Few, Handle, LOST_AT_MDT, RARE, REJOINED, Rare, Request, STORED, State};
 use crate::hsm::action::{ActionItem, Kind, RequestKey};
 use crate::hsm::collections::NIL;
 use crate::time::Mono;
@@ -158,7 +158,7 @@ impl Table {
         let request = self.slab.at_mut(handle);
         request.owner = NIL;
         request.state = State::Loose;
-        request.set(CLAIMED | REJOINED | FORGOTTEN, false);
+        request.set(CLAIMED | REJOINED | LOST_AT_MDT, false);
         remove_from(&mut self.busy, request.fid, handle);
     }
 

@@ -4,12 +4,6 @@ use lustreapi_sys::abi::HSM_REQ_BLOCKING;
 
 use super::*;
 use crate::hsm::event::Features;
-use crate::hsm::{LustreAnswer, LustreCall};
-
-const ENOENT: i32 = 2;
-const EAGAIN: i32 = 11;
-const EINVAL: i32 = 22;
-const ETIMEDOUT: i32 = 110;
 
 fn asking() -> Session {
     Session::new(HsmConfig { ask_lustre: true, client_grace: Duration::from_secs(30), ..config() })

@@ -3,8 +3,6 @@
 use super::super::Attributes;
 use super::*;
 
-const EIO: i32 = 5;
-
 fn retrying(limit: u32) -> Session {
     let backoff = Duration::from_secs(60);
     Session::new(HsmConfig { retry_limit: limit, retry_backoff: backoff, ..config() })

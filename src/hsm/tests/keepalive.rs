@@ -1,11 +1,6 @@
 //! Keepalives, and what their answers say.
 
 use super::*;
-use crate::hsm::lustre_call::{LustreAnswer, LustreCall};
-
-const ENOENT: i32 = 2;
-const EAGAIN: i32 = 11;
-const ECANCELED: i32 = 125;
 
 /// A timeout of 400 s: every request is kept alive each 100 s.
 pub(super) fn watched() -> HsmConfig {

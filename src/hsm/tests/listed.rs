@@ -6,8 +6,6 @@ use super::keepalive::watched;
 use super::*;
 use crate::hsm::FileState;
 
-const ENOENT: i32 = 2;
-
 fn asking() -> Session {
     let mut s = Session::new(HsmConfig { ask_lustre: true, ..watched() });
     s.connect(9);

@@ -12,6 +12,7 @@ mod following;
 mod golden;
 mod hosts;
 mod keepalive;
+mod layers;
 mod limits;
 mod listed;
 mod mdt_restarts;
@@ -26,13 +27,16 @@ mod reconcile;
 mod recovery;
 mod removed_copies;
 mod reporting;
+mod second_archives;
 mod startup;
 mod status;
 mod tapes;
 mod top;
+mod unacknowledged_ends;
 
 use std::time::Duration;
 
+use libc::{EACCES, EAGAIN, EALREADY, EBUSY, ECANCELED, EINVAL, EIO, ENOENT, ENOSPC, EPERM, ETIMEDOUT};
 use lustreapi_sys::Fid;
 
 use super::action::{Action, ActionItem, RequestKey};
@@ -42,7 +46,7 @@ use super::event::{ConnId, Done, Ehlo, Event, Lock, Message, Queue, Recv};
 use super::operator::{AskId, CancelReport, OperatorReply, Order};
 use super::time::{Mono, Now, Wall};
 use super::views::{Find, HistoryQuery, Outcome, Select};
-use super::{Coordinator, LustreAnswer, LustreCall, StatusCursor, TopWalk};
+use super::{Coordinator, FileState, LustreAnswer, LustreCall, StatusCursor, TopWalk};
 
 pub(super) const SECOND: u64 = 1_000_000_000;
 

@@ -3,8 +3,6 @@
 use super::*;
 use crate::hsm::config::{Limit, Limits, QuarantineConfig, Rate};
 
-const EIO: i32 = 5;
-
 fn drain(s: &mut Session, mover: &str, on: bool) -> Vec<Effect> {
     let (reply, effects) = s.order(Order::Drain { mover: mover.into(), on });
     assert_eq!(reply, OperatorReply::Done);

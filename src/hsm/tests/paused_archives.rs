@@ -3,8 +3,6 @@
 use super::*;
 use crate::hsm::paused::PausedArchive;
 
-const ENOSPC: i32 = 28;
-const EACCES: i32 = 13;
 const MINUTE: u64 = 60;
 
 fn session(change: impl FnOnce(&mut HsmConfig)) -> Session {

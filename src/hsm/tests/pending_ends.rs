@@ -6,9 +6,6 @@ use super::keepalive::watched;
 use super::*;
 use crate::hsm::FileState;
 
-const EAGAIN: i32 = 11;
-const EBUSY: i32 = 16;
-
 fn asking() -> HsmConfig {
     HsmConfig { ask_lustre: true, ..watched() }
 }

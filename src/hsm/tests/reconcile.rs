@@ -5,9 +5,6 @@ use super::*;
 use crate::hsm::reconcile::{Adopt, Listed, ListedStatus, Listing, Reconcile, Reconciled};
 use ListedStatus::{Cancelled, Cancelling, Ended, Started, Waiting};
 
-const ENOENT: i32 = 2;
-const ECANCELED: i32 = 125;
-
 fn listed(item: ActionItem, status: ListedStatus) -> Listed {
     Listed { item, truncated: false, status, agent: Box::default() }
 }

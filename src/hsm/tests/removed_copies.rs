@@ -6,10 +6,6 @@ use super::keepalive::{looked, requested, watched};
 use super::*;
 use crate::hsm::FileState;
 
-const ENOENT: i32 = 2;
-const EAGAIN: i32 = 11;
-const EBUSY: i32 = 16;
-const ECANCELED: i32 = 125;
 const ARCHIVED: u32 = HS_EXISTS | HS_ARCHIVED;
 
 fn asking() -> HsmConfig {

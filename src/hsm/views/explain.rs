@@ -99,17 +99,17 @@ impl Inspector<'_> {
                 self.cx.timers.at(&Timer::Settle).map_or(self.cx.now.wall, |at| self.cx.now.wall_at(at));
             return reasons.push(Reason::Settling { until });
         }
-        if state == State::Doubtful {
+        if state == State::Lost {
             return reasons.push(Reason::Doubtful);
         }
         if state == State::Bound {
             return reasons.push(Reason::Bound);
         }
-        if state == State::Vetting {
+        if state == State::Checking {
             reasons.push(Reason::Asking);
         }
         self.why_file(handle, reasons);
-        if state == State::Held {
+        if state == State::WaitsForFile {
             if let Some(other) = self.cx.table.next_of_file(fid, class) {
                 reasons.push(Reason::FileTurn { key: self.cx.table.at(other).key() });
             }
@@ -294,9 +294,9 @@ impl Inspector<'_> {
     fn obstacle(&self, mover: u32, key: ClassKey, kind: Kind, cost: u64) -> Option<Reason> {
         let entry = self.movers.at(mover);
         let name = || entry.id.to_string();
-        if let Some(duty) = self.movers.duty(mover) {
-            match duty.quarantine {
-                _ if duty.drained => return Some(Reason::Draining { mover: name() }),
+        if let Some(policy) = self.movers.policy(mover) {
+            match policy.quarantine {
+                _ if policy.drained => return Some(Reason::Draining { mover: name() }),
                 Some(Quarantine::Until(at)) => {
                     return Some(Reason::Quarantined { mover: name(), until: self.cx.now.wall_at(at) });
                 }
@@ -339,9 +339,9 @@ impl Inspector<'_> {
     fn why_no_slot(&self, serving: &[u32], reasons: &mut Vec<Reason>) {
         let before = reasons.len();
         for &mover in serving {
-            if let Some(duty) = self.movers.duty(mover).filter(|_| self.movers.is_barred(mover)) {
-                let until = match duty.quarantine {
-                    Some(Quarantine::Until(at)) if !duty.drained => Some(self.cx.now.wall_at(at)),
+            if let Some(policy) = self.movers.policy(mover).filter(|_| self.movers.is_barred(mover)) {
+                let until = match policy.quarantine {
+                    Some(Quarantine::Until(at)) if !policy.drained => Some(self.cx.now.wall_at(at)),
                     _ => None,
                 };
                 let name = self.name(mover);

@@ -90,7 +90,7 @@ impl Views {
     }
 
     /// Something happened to a request.
-    pub fn tell_request(
+    pub fn request_changed(
         &mut self,
         cx: &Context,
         movers: &Movers,
@@ -120,7 +120,7 @@ impl Views {
     }
 
     /// Something happened to a mover.
-    pub fn tell_mover(&mut self, cx: &Context, id: &str, change: MoverChange) {
+    pub fn mover_changed(&mut self, cx: &Context, id: &str, change: MoverChange) {
         if self.feed.on {
             let subject = Subject::Mover { id: id.into(), change };
             self.feed.happened.push(Happening { at: cx.now.wall, subject });

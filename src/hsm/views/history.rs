@@ -30,7 +30,7 @@ const MOST_KINDS: usize = 4096;
 
 /// What is known of the end of a request that is about to be forgotten.
 #[derive(Debug)]
-pub struct Fate {
+pub struct NextEnd {
     handle: Handle,
     /// The mover that had it last, when it was sent there and for how long.
     ran: Option<(Arc<str>, Duration)>,
@@ -38,7 +38,7 @@ pub struct Fate {
     status: i32,
 }
 
-impl Default for Fate {
+impl Default for NextEnd {
     fn default() -> Self {
         Self { handle: NIL, ran: None, outcome: Outcome::Dropped, status: 0 }
     }
@@ -50,7 +50,7 @@ pub struct History {
     ring: VecDeque<Ended>,
     /// For the record, if there is one.
     unrecorded: Option<Vec<Ended>>,
-    pub fate: Fate,
+    pub next_end: NextEnd,
     /// By action and archive id.
     pub flows: BTreeMap<(Kind, u32), Flow>,
     /// Ends of the last minute, likewise.
@@ -85,53 +85,53 @@ impl Views {
     }
 
     /// A request has come.
-    pub fn note_new(&mut self, cx: &mut Context, handle: Handle) {
+    pub fn admitted(&mut self, cx: &mut Context, handle: Handle) {
         self.report_join(cx, handle);
         self.flow(cx, handle).waiting += 1;
     }
 
     /// A request is being sent to a mover.
-    pub fn note_start(&mut self, cx: &Context, handle: Handle) {
+    pub fn started(&mut self, cx: &Context, handle: Handle) {
         let flow = self.flow(cx, handle);
         flow.waiting = flow.waiting.saturating_sub(1);
         flow.running += 1;
     }
 
     /// A request is being taken from its mover; if it is forgotten in the same step, that is who had it.
-    pub fn note_stop(&mut self, cx: &Context, movers: &Movers, handle: Handle) {
+    pub fn stopped(&mut self, cx: &Context, movers: &Movers, handle: Handle) {
         let request = cx.table.at(handle);
         let since = request.queued + Duration::from_millis(u64::from(request.waited_ms));
         let ran = Duration::from_nanos(cx.now.mono.0.saturating_sub(since.0));
         let mover = movers.at(request.owner).id.clone();
-        let fate = &mut self.history.fate;
-        if fate.handle != handle {
-            *fate = Fate { handle, ..Fate::default() };
+        let next_end = &mut self.history.next_end;
+        if next_end.handle != handle {
+            *next_end = NextEnd { handle, ..NextEnd::default() };
         }
-        fate.ran = Some((mover, ran));
+        next_end.ran = Some((mover, ran));
         let flow = self.flow(cx, handle);
         flow.running = flow.running.saturating_sub(1);
         flow.waiting += 1;
     }
 
     /// Says how a request ends that is about to be forgotten. Whoever does not say so drops it.
-    pub fn note_fate(&mut self, handle: Handle, outcome: Outcome, status: i32) {
-        let fate = &mut self.history.fate;
-        if fate.handle != handle {
-            *fate = Fate { handle, ..Fate::default() };
+    pub fn set_outcome(&mut self, handle: Handle, outcome: Outcome, status: i32) {
+        let next_end = &mut self.history.next_end;
+        if next_end.handle != handle {
+            *next_end = NextEnd { handle, ..NextEnd::default() };
         }
-        fate.outcome = outcome;
-        fate.status = status;
+        next_end.outcome = outcome;
+        next_end.status = status;
     }
 
     /// A request is dropped because the MDT no longer has it, unless somebody said otherwise.
-    pub fn note_unknown_at_mdt(&mut self, handle: Handle) {
-        if self.history.fate.handle != handle {
-            self.note_fate(handle, Outcome::Dropped, ENOENT);
+    pub fn set_unknown_at_mdt(&mut self, handle: Handle) {
+        if self.history.next_end.handle != handle {
+            self.set_outcome(handle, Outcome::Dropped, ENOENT);
         }
     }
 
     /// A request is being forgotten.
-    pub fn note_ended(
+    pub fn ended(
         &mut self,
         cx: &mut Context,
         movers: &Movers,
@@ -140,20 +140,21 @@ impl Views {
         handle: Handle,
     ) {
         self.report_ended(cx, handle);
-        let fate = std::mem::take(&mut self.history.fate);
-        let fate = if fate.handle == handle { fate } else { Fate::default() };
-        let ran_ms = fate.ran.as_ref().map(|(_, ran)| u64::try_from(ran.as_millis()).unwrap_or(u64::MAX));
-        let mover = fate.ran.as_ref().map(|(mover, _)| mover);
-        let end = End { mover: mover.map(|id| &**id), outcome: fate.outcome, errno: fate.status, ran_ms };
+        let next_end = std::mem::take(&mut self.history.next_end);
+        let next_end = if next_end.handle == handle { next_end } else { NextEnd::default() };
+        let ran_ms = next_end.ran.as_ref().map(|(_, ran)| u64::try_from(ran.as_millis()).unwrap_or(u64::MAX));
+        let mover = next_end.ran.as_ref().map(|(mover, _)| mover);
+        let end =
+            End { mover: mover.map(|id| &**id), outcome: next_end.outcome, errno: next_end.status, ran_ms };
         log_ended(cx, handle, end);
-        let change = RequestChange::Ended { outcome: fate.outcome, status: fate.status };
-        self.tell_request(cx, movers, handle, mover, change);
+        let change = RequestChange::Ended { outcome: next_end.outcome, status: next_end.status };
+        self.request_changed(cx, movers, handle, mover, change);
         let request = cx.table.at(handle);
         let (key, kind) = (request.key(), request.kind);
         let (queued, waited_ms, data) = (Wall(request.timestamp), request.waited_ms, request.data);
         let archive_id = cx.table.archive_id(handle);
-        self.count_ended(cx, kind, archive_id, waited_ms, &fate);
-        self.count_owner(cx, dispatch, handle, &fate);
+        self.count_ended(cx, kind, archive_id, waited_ms, &next_end);
+        self.count_owner(cx, dispatch, handle, &next_end);
         if cx.config.history_size == 0 {
             self.history.ring.clear();
             if self.history.unrecorded.is_none() {
@@ -167,12 +168,12 @@ impl Views {
             action: kind.action(),
             archive_id,
             data: SmallVec::from_slice(&data[..data.len().min(MOST_DATA)]),
-            sent: fate.ran.is_some().then(|| Wall(queued.0.saturating_add(sent.as_nanos() as i64))),
-            mover: fate.ran.map(|(mover, _)| mover),
+            sent: next_end.ran.is_some().then(|| Wall(queued.0.saturating_add(sent.as_nanos() as i64))),
+            mover: next_end.ran.map(|(mover, _)| mover),
             queued,
             ended: cx.now.wall,
-            outcome: fate.outcome,
-            status: fate.status,
+            outcome: next_end.outcome,
+            status: next_end.status,
             failed_before: mdt.failed_before(key.fid, kind, archive_id),
             user: dispatch.user_of(cx, handle),
             size: dispatch.size_of(cx, handle),
@@ -189,32 +190,32 @@ impl Views {
         self.history.ring.push_back(ended);
     }
 
-    fn count_ended(&mut self, cx: &Context, kind: Kind, archive_id: u32, waited_ms: u32, fate: &Fate) {
+    fn count_ended(&mut self, cx: &Context, kind: Kind, archive_id: u32, waited_ms: u32, next_end: &NextEnd) {
         let at = self.history.flow_key(kind, archive_id);
-        let good = (fate.outcome, fate.status) == (Outcome::Done, 0);
+        let good = (next_end.outcome, next_end.status) == (Outcome::Done, 0);
         self.history.paces.entry(at).or_default().add(PACE, cx.now.mono, good);
         let flow = self.history.flows.entry(at).or_default();
         flow.waiting = flow.waiting.saturating_sub(1);
-        match (fate.outcome, fate.status) {
+        match (next_end.outcome, next_end.status) {
             (Outcome::Done, 0) => flow.done += 1,
             (Outcome::Done, _) => flow.failed += 1,
             (Outcome::Cancelled, _) => flow.cancelled += 1,
             (Outcome::Dropped, _) => flow.dropped += 1,
         }
-        if let Some((_, ran)) = &fate.ran {
+        if let Some((_, ran)) = &next_end.ran {
             flow.waited.add(Duration::from_millis(u64::from(waited_ms)));
             flow.ran.add(*ran);
         }
-        if fate.outcome == Outcome::Done && fate.status != 0 {
+        if next_end.outcome == Outcome::Done && next_end.status != 0 {
             let errors = &mut self.history.errors;
-            let known = errors.contains_key(&fate.status) || errors.len() < MOST_KINDS;
-            *errors.entry(if known { fate.status } else { i32::MAX }).or_insert(0) += 1;
+            let known = errors.contains_key(&next_end.status) || errors.len() < MOST_KINDS;
+            *errors.entry(if known { next_end.status } else { i32::MAX }).or_insert(0) += 1;
         }
     }
 
-    fn count_owner(&mut self, cx: &Context, dispatch: &Dispatch, handle: Handle, fate: &Fate) {
+    fn count_owner(&mut self, cx: &Context, dispatch: &Dispatch, handle: Handle, next_end: &NextEnd) {
         let share = dispatch.key_of(cx, handle).share;
-        if share == NIL || fate.outcome != Outcome::Done {
+        if share == NIL || next_end.outcome != Outcome::Done {
             return;
         }
         let (owners, owner) = (&mut self.history.owners, dispatch.owner(share));
@@ -225,8 +226,8 @@ impl Views {
             owners.insert(owner.clone(), Tally::default());
         }
         let Some(tally) = owners.get_mut(owner) else { return };
-        tally.pace.add(PACE, cx.now.mono, fate.status == 0);
-        if fate.status == 0 { tally.done += 1 } else { tally.failed += 1 }
+        tally.pace.add(PACE, cx.now.mono, next_end.status == 0);
+        if next_end.status == 0 { tally.done += 1 } else { tally.failed += 1 }
     }
 
     pub fn record_ends(&mut self) {

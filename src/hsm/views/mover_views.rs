@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::hsm::action::Action;
 use crate::time::Wall;
 
-pub use crate::hsm::mdt::DeadLetter;
+pub use crate::hsm::mdt::{FailedRequest, FailedRequest as DeadLetter};
 
 /// A mover, connected or awaited.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -1,6 +1,7 @@
 //! What operators are shown: plain data, made on demand from the coordinator's state.
 
 use lustreapi_sys::Fid;
+use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use super::reason::Reason;
@@ -40,7 +41,8 @@ pub struct Explanation {
 }
 
 /// A place in a queue.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Position {
     /// Requests of the same queue that are before it.
     pub ahead: u64,

@@ -11,7 +11,7 @@ use super::Inspector;
 use super::status_runs::{StatusRun, Step};
 use crate::hsm::action::{ActionItem, KINDS, Kind};
 use crate::hsm::collections::NIL;
-use crate::hsm::dispatch::Parked;
+use crate::hsm::dispatch::Oversized;
 use crate::hsm::event::Lock;
 use crate::hsm::table::{Handle, Place, State};
 use crate::time::Now;
@@ -97,34 +97,34 @@ impl Inspector<'_> {
                     then.push(Step::Classes(place, kind, Some(class)));
                 }
             }
-            Step::ParkedAt(place, kind, after) => {
-                if let Some(after) = self.status_parked(
+            Step::OversizedAt(place, kind, after) => {
+                if let Some(after) = self.status_oversized(
                     run,
-                    &self.dispatch.shelf_at(place).parked[kind.at()],
+                    &self.dispatch.run_queue_at(place).oversized[kind.at()],
                     after,
                     end,
                     look,
                     out,
                 ) {
-                    then.push(Step::ParkedAt(place, kind, Some(after)));
+                    then.push(Step::OversizedAt(place, kind, Some(after)));
                 }
             }
-            Step::ParkedOf(tag, after) => {
-                let parked = &self.dispatch.tags().at(tag).shelf.parked[Kind::Archive.at()];
-                if let Some(after) = self.status_parked(run, parked, after, end, look, out) {
-                    then.push(Step::ParkedOf(tag, Some(after)));
+            Step::OversizedOf(tag, after) => {
+                let oversized = &self.dispatch.tags().at(tag).run_queue.oversized[Kind::Archive.at()];
+                if let Some(after) = self.status_oversized(run, oversized, after, end, look, out) {
+                    then.push(Step::OversizedOf(tag, Some(after)));
                 }
             }
             Step::Tag(tag) => {
                 if self.dispatch.tags().at(tag).moved <= run.up_to {
                     then.extend(self.dispatch.tags().at(tag).classes.iter().map(|&class| Step::Class(class)));
-                    then.push(Step::ParkedOf(tag, None));
+                    then.push(Step::OversizedOf(tag, None));
                 }
             }
             Step::Tags(place, after) => {
                 let from = after.map_or(Bound::Unbounded, Bound::Excluded);
                 if let Some(&(since, tag)) =
-                    self.dispatch.shelf_at(place).tags.range((from, Bound::Unbounded)).next()
+                    self.dispatch.run_queue_at(place).tags.range((from, Bound::Unbounded)).next()
                 {
                     *look -= 1;
                     if self.dispatch.tags().at(tag).slots.is_empty() {
@@ -133,15 +133,15 @@ impl Inspector<'_> {
                     then.push(Step::Tags(place, Some((since, tag))));
                 }
             }
-            Step::Held(kind, after) => {
+            Step::WaitsForFile(kind, after) => {
                 let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-                for entry in self.cx.table.held_from(from) {
+                for entry in self.cx.table.file_waits_from(from) {
                     *look -= 1;
                     if self.cx.table.at(entry.3).kind == kind {
                         self.status_entry(run, entry.3, out);
                     }
                     if out.len() >= end || *look == 0 {
-                        then.push(Step::Held(kind, Some(entry)));
+                        then.push(Step::WaitsForFile(kind, Some(entry)));
                         break;
                     }
                 }
@@ -154,7 +154,7 @@ impl Inspector<'_> {
                     self.status_entry(run, handle, out);
                 }
             }
-            Step::Vetting(kind, after) => {
+            Step::Checks(kind, after) => {
                 let from = after.map_or(Bound::Unbounded, Bound::Excluded);
                 for handle in self.mdt.checked_from(from) {
                     *look -= 1;
@@ -162,7 +162,7 @@ impl Inspector<'_> {
                         self.status_entry(run, handle, out);
                     }
                     if out.len() >= end || *look == 0 {
-                        then.push(Step::Vetting(kind, Some(handle)));
+                        then.push(Step::Checks(kind, Some(handle)));
                         break;
                     }
                 }
@@ -179,17 +179,17 @@ impl Inspector<'_> {
         }
     }
 
-    fn status_parked(
+    fn status_oversized(
         &self,
         run: &mut StatusRun,
-        parked: &Parked,
+        oversized: &Oversized,
         after: Option<(u64, u64, Handle)>,
         end: usize,
         look: &mut usize,
         out: &mut Vec<u8>,
     ) -> Option<(u64, u64, Handle)> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        for &entry in parked.by_time.range((from, Bound::Unbounded)) {
+        for &entry in oversized.by_time.range((from, Bound::Unbounded)) {
             *look -= 1;
             self.status_entry(run, entry.2, out);
             if out.len() >= end || *look == 0 {
@@ -232,9 +232,9 @@ impl Inspector<'_> {
                         self.status_place(Place::Set(set as u32), kind, then);
                     }
                 }
-                then.push(Step::Held(kind, None));
+                then.push(Step::WaitsForFile(kind, None));
                 then.push(Step::Settling(kind));
-                then.push(Step::Vetting(kind, None));
+                then.push(Step::Checks(kind, None));
                 then.push(Step::Bound(kind));
                 then.push(Step::EndArray);
             }
@@ -245,7 +245,7 @@ impl Inspector<'_> {
     /// Everything that waits at a place without a slot.
     fn status_place(&self, place: Place, kind: Kind, then: &mut Vec<Step>) {
         then.push(Step::Classes(place, kind, None));
-        then.push(Step::ParkedAt(place, kind, None));
+        then.push(Step::OversizedAt(place, kind, None));
         if kind == Kind::Archive {
             then.push(Step::Tags(place, None));
         }

@@ -30,16 +30,16 @@ pub(super) enum Step {
     Class(u32),
     /// The classes of a place after this one.
     Classes(Place, Kind, Option<u32>),
-    ParkedAt(Place, Kind, Option<(u64, u64, Handle)>),
-    ParkedOf(u32, Option<(u64, u64, Handle)>),
+    OversizedAt(Place, Kind, Option<(u64, u64, Handle)>),
+    OversizedOf(u32, Option<(u64, u64, Handle)>),
     /// What is queued for a tag.
     Tag(u32),
     /// Tags of a place without a slot, after this one.
     Tags(Place, Option<(u64, u32)>),
     /// What waits for its file, after this one.
-    Held(Kind, Option<FileWait>),
+    WaitsForFile(Kind, Option<FileWait>),
     Settling(Kind),
-    Vetting(Kind, Option<Handle>),
+    Checks(Kind, Option<Handle>),
     Bound(Kind),
 }
 

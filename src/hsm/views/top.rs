@@ -10,7 +10,7 @@ use super::mover_views::{Load, MoverView, OwnerLoad, TagLoad, Top};
 use crate::hsm::action::Kind;
 use crate::hsm::collections::{NIL, PACE, Window};
 use crate::hsm::dispatch::{Owner, TagKey};
-use crate::hsm::movers::{Duty, Quarantine};
+use crate::hsm::movers::{Policy, Quarantine};
 use crate::hsm::table::{Handle, Place};
 use crate::hsm::timers::Timer;
 use crate::time::Now;
@@ -235,11 +235,11 @@ impl Inspector<'_> {
 
     fn walk_awaited(&self, walk: &mut TopWalk, after: Option<Box<str>>, now: Now) -> Stage {
         let mut last = None;
-        for (name, duty) in self.movers.duties_after(after.as_deref()).take(LOOK_MOVERS) {
+        for (name, policy) in self.movers.policies_after(after.as_deref()).take(LOOK_MOVERS) {
             last = Some(name.into());
-            if duty.matters() && self.movers.mover_named(name).is_none() {
+            if policy.matters() && self.movers.mover_named(name).is_none() {
                 let nobody = MoverView { id: name.to_owned(), is_mover: true, ..MoverView::default() };
-                walk.movers.push(self.with_duty(nobody, Some(duty), now));
+                walk.movers.push(self.with_policy(nobody, Some(policy), now));
             }
         }
         if last.is_some() { Stage::Awaited(last) } else { Stage::Done }
@@ -285,12 +285,12 @@ impl Inspector<'_> {
 
     fn mover_view(&self, mover: u32, now: Now) -> MoverView {
         let entry = self.movers.at(mover);
-        let duty = self.movers.duty(mover);
+        let policy = self.movers.policy(mover);
         let grace = self.cx.timers.at(&Timer::Grace(mover)).unwrap_or(now.mono);
         let slot = |tag: u32| {
             (tag != NIL).then(|| self.cx.table.data(self.dispatch.tags().at(tag).key.label).bytes[..].into())
         };
-        let held_back = duty.is_some_and(|duty| duty.drained || duty.quarantine.is_some());
+        let held_back = policy.is_some_and(|policy| policy.drained || policy.quarantine.is_some());
         let view = MoverView {
             id: entry.id.to_string(),
             anonymous: entry.host == NIL,
@@ -309,26 +309,26 @@ impl Inspector<'_> {
             lease_until: entry.lease_until.map(|at| now.wall_at(at)),
             ..MoverView::default()
         };
-        self.with_duty(view, duty, now)
+        self.with_policy(view, policy, now)
     }
 
     /// A view with what is known by the mover's name alone.
-    fn with_duty(&self, view: MoverView, duty: Option<&Duty>, now: Now) -> MoverView {
-        let Some(duty) = duty else {
+    fn with_policy(&self, view: MoverView, policy: Option<&Policy>, now: Now) -> MoverView {
+        let Some(policy) = policy else {
             return view;
         };
         MoverView {
-            failed: duty.failed,
-            errors: duty.errors.iter().map(|(&errno, &count)| (errno, count)).collect(),
-            bytes: duty.moved.iter().map(|(&(kind, id), &bytes)| (kind.action(), id, bytes)).collect(),
-            recent: duty.window.counts(self.cx.config.quarantine.window, now.mono),
-            drained: duty.drained,
-            limit: duty.most,
-            quarantined: match duty.quarantine {
+            failed: policy.failed,
+            errors: policy.errors.iter().map(|(&errno, &count)| (errno, count)).collect(),
+            bytes: policy.moved.iter().map(|(&(kind, id), &bytes)| (kind.action(), id, bytes)).collect(),
+            recent: policy.window.counts(self.cx.config.quarantine.window, now.mono),
+            drained: policy.drained,
+            limit: policy.most,
+            quarantined: match policy.quarantine {
                 Some(Quarantine::Until(at)) => Some(now.wall_at(at)),
                 _ => None,
             },
-            on_probation: matches!(duty.quarantine, Some(Quarantine::Trial(_))),
+            on_probation: matches!(policy.quarantine, Some(Quarantine::Trial(_))),
             ..view
         }
     }

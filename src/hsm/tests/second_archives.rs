@@ -1,0 +1,158 @@
+//! Archives of files that may be archived already: neither they nor their errors do harm.
+
+use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_RELEASED, HSM_FORCE_ACTION};
+
+use super::dispatch_checks::{alive, asked, asking, state};
+use super::*;
+
+fn duplicate() -> (Session, ActionItem) {
+    let mut s = asking();
+    s.mover(1, "m0");
+    let second = ActionItem { cookie: 100, ..archive(1, "") };
+    s.lustre(vec![archive(1, ""), second.clone()]);
+    assert_eq!(s.work(1, ANY), [1]);
+    s.recv(1, ANY);
+    (s, second)
+}
+
+fn state_of_second(s: &mut Session, states: u32, archive_id: u32) -> Vec<Effect> {
+    let key = RequestKey { cookie: 100, fid: fid(1) };
+    let state = Ok(FileState { states: states | HS_EXISTS, archive_id });
+    s.event(Event::LustreAnswered(LustreAnswer::State { key, number: u64::MAX, state }))
+}
+
+#[test]
+fn a_held_archive_is_sent_only_when_there_is_something_to_archive() {
+    for (states, archive_id, status, sent) in [
+        (HS_ARCHIVED, 1, 0, false),
+        (HS_ARCHIVED, 1, 5, false),
+        (HS_ARCHIVED | HS_DIRTY, 1, 0, true),
+        (HS_ARCHIVED, 2, 0, true),
+        (0, 0, 16, true),
+    ] {
+        let (mut s, _) = duplicate();
+        let effects = s.done(1, 1, 1, status);
+        assert_eq!(asked(&effects), [("state", 100)]);
+        assert_eq!(cookies(&effects, 1), [0; 0]);
+        let effects = state_of_second(&mut s, states, archive_id);
+        assert_eq!(cookies(&effects, 1), if sent { vec![100] } else { vec![] }, "{states:#x} {archive_id}");
+        assert_eq!(endings(&effects), if sent { vec![] } else { vec![(100, EALREADY)] });
+    }
+}
+
+#[test]
+fn a_forced_archive_is_sent() {
+    let mut s = asking();
+    s.mover(1, "m0");
+    let second = ActionItem { cookie: 100, flags: HSM_FORCE_ACTION, ..archive(1, "") };
+    s.lustre(vec![archive(1, ""), second]);
+    assert_eq!(s.work(1, ANY), [1]);
+    s.recv(1, ANY);
+    assert_eq!(asked(&s.done(1, 1, 1, 0)), [("state", 100)]);
+    assert_eq!(cookies(&state_of_second(&mut s, HS_ARCHIVED, 1), 1), [100]);
+}
+
+/// Another may have archived the file before the restart.
+#[test]
+fn a_recovered_archive_is_asked_about() {
+    let mut s = asking();
+    s.event(Event::Recovered {
+        requests: vec![(archive(1, ""), None), (archive(2, ""), None)],
+        suspect: false,
+    });
+    s.mover(1, "m0");
+    assert_eq!(asked(&s.recv(1, ANY)), [("alive", 1), ("state", 1), ("alive", 2), ("state", 2)]);
+    s.still_there(1);
+    s.still_there(2);
+    assert_eq!(endings(&state(&mut s, 1, HS_ARCHIVED | HS_RELEASED)), [(1, EALREADY)]);
+    assert_eq!(cookies(&state(&mut s, 2, 0), 1), [2]);
+}
+
+/// Its mover died after the MDT had taken its end, before we heard of it.
+#[test]
+fn an_archive_that_lost_its_mover_is_not_repeated_when_it_was_done() {
+    let mut s = asking();
+    s.mover(1, "m0");
+    s.mover(2, "m1");
+    s.lustre(vec![archive(1, "")]);
+    assert_eq!(s.work(1, ANY), [1]);
+    s.recv(2, ANY);
+    s.disconnect(1);
+    assert_eq!(asked(&s.pass(601)), [("state", 1)]);
+    assert_eq!(endings(&state(&mut s, 1, HS_ARCHIVED)), [(1, EALREADY)]);
+}
+
+/// The error of an ARCHIVE makes an archived file dirty, and a released one unreadable.
+#[test]
+fn a_cancel_of_what_may_be_archived_does_not_make_the_file_dirty() {
+    let (mut s, second) = duplicate();
+    s.done(1, 1, 1, 0);
+    let cancel = |item: &ActionItem| ActionItem { action: Action::Cancel, ..item.clone() };
+    assert_eq!(endings(&s.lustre(vec![cancel(&second)])), [(100, EALREADY)]);
+    let other = archive(2, "");
+    s.lock(1, Lock::Locked);
+    s.lustre(vec![other.clone()]);
+    assert_eq!(endings(&s.lustre(vec![cancel(&other)])), [(2, ECANCELED)]);
+}
+
+/// Found by the simulator: an operator queued an archive that the MDT had handed to who we were before; the file had been
+/// archived and released since, and the end of its cancel locked the data away.
+#[test]
+fn the_cancel_of_a_queued_archive_is_harmless() {
+    for queued in [true, false] {
+        let mut s = Session::new(HsmConfig { ask_lustre: true, ..config() });
+        s.connect(1);
+        if queued {
+            s.queue(1, vec![archive(1, "")]);
+        } else {
+            s.lustre(vec![archive(1, "")]);
+        }
+        let effects = s.lustre(vec![ActionItem { action: Action::Cancel, ..archive(1, "") }]);
+        let ends = effects.iter().filter_map(|effect| match effect {
+            Effect::EndAtLustre { errno, .. } => Some(*errno),
+            _ => None,
+        });
+        // EALREADY leaves the file as it is.
+        assert_eq!(ends.collect::<Vec<_>>(), [if queued { 114 } else { 125 }]);
+    }
+}
+
+/// Found by the simulator: the mover that had an earlier archive had ended it, and was cut off before it could say so.
+#[test]
+fn the_cancel_of_an_archive_is_harmless_while_a_mover_has_another_one() {
+    for (other, errno) in [(Action::Archive, 114), (Action::Remove, 125)] {
+        let mut s = Session::new(HsmConfig { ask_lustre: true, ..config() });
+        s.mover(1, "m0");
+        s.lustre(vec![item(other, 1, 1, "")]);
+        s.work(1, ANY);
+        if other == Action::Remove {
+            alive(&mut s, 1, 0);
+            state(&mut s, 1, HS_ARCHIVED);
+        }
+        assert_eq!(s.core.counters().running.iter().sum::<u64>(), 1);
+        s.lustre(vec![item(Action::Archive, 1, 2, "")]);
+        assert_eq!(endings(&s.lustre(vec![item(Action::Cancel, 1, 2, "")])), [(2, errno)]);
+    }
+}
+
+/// What another request did to the file makes earlier answers worthless.
+#[test]
+fn an_archive_that_stopped_since_makes_answers_old() {
+    let mut s = asking();
+    s.mover(1, "m0");
+    let again = ActionItem { fid: fid(2), dfid: fid(2), ..archive(3, "") };
+    s.lustre(vec![remove(1, ""), remove(2, "")]);
+    s.recv(1, limits(1, 0, 1));
+    for oid in [1, 2] {
+        alive(&mut s, oid, 0);
+        state(&mut s, oid, 0);
+    }
+    s.lustre(vec![again]);
+    assert_eq!(s.work(1, limits(1, 0, 1)), [3], "the archive of the file of 2 is first");
+    s.pass(1);
+    s.done(1, 3, 2, 0);
+    s.done(1, 1, 1, 0);
+    let effects = s.recv(1, limits(1, 0, 1));
+    assert_eq!(cookies(&effects, 1), [0; 0]);
+    assert_eq!(asked(&effects), [("alive", 2), ("state", 2)]);
+}
