@@ -8,15 +8,6 @@ use crate::hsm::table::{Handle, LISTED, RECOVERED, REDELIVERED, State};
 use crate::hsm::views::feed::RequestChange;
 use crate::time::Mono;
 
-/// What came of a request that was handed in.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Admitted {
-    /// It is new, and loose.
-    New(Handle),
-    /// It was known.
-    Known(Handle),
-}
-
 /// Whether the client that read a request from `active_requests` saw only the first bytes of its data.
 fn is_truncated(item: &ActionItem) -> bool {
     const MARK: &str = "\"hai_data_truncated\"";
@@ -38,7 +29,7 @@ impl Coordinator {
                 continue;
             }
             item.timestamp = 0;
-            self.admit_and_queue(item, effects);
+            self.admit_and_queue(item, 0, effects);
         }
     }
 
@@ -67,10 +58,8 @@ impl Coordinator {
             }
             item.timestamp = 0;
             // Without a Lustre, what clients queue is what an MDT would have sent.
-            let new = match self.cx.config.ask_lustre {
-                true => self.admit_listed(item, effects),
-                false => self.admit_older(item, effects),
-            };
+            let marks = if self.cx.config.ask_lustre { RECOVERED | LISTED } else { RECOVERED };
+            let new = self.admit_and_queue(item, marks, effects);
             *(if new { &mut enqueued } else { &mut skipped }) += 1;
         }
         let (status, error) = if bad > 0 { (-22, "Error while parsing hsm action items") } else { (0, "") };
@@ -78,53 +67,27 @@ impl Coordinator {
         effects.reply(conn, reply);
     }
 
-    /// Takes a request of a list that somebody has saved: it may be old, or cut, or another file system's. So it is not done
-    /// before its MDT has said that it still has it, and tells nothing of a request that is here.
-    fn admit_listed(&mut self, item: ActionItem, effects: &mut Effects) -> bool {
-        let dfid = item.dfid;
-        match self.admit_as(item, RECOVERED | LISTED, effects) {
-            Some(Admitted::New(handle)) => {
-                self.enqueue_admitted(handle, effects);
-                true
-            }
-            Some(Admitted::Known(handle)) => {
-                self.cx.counts.duplicates += 1;
-                self.cx.table.add_alias(handle, dfid);
-                tracing::info!(key = %self.cx.table.at(handle).key(), "duplicate: listed, and known here");
-                false
-            }
-            None => false,
+    /// Returns whether the request is new. `marks` say where it comes from: none for one that the MDT handed over just now,
+    /// [`RECOVERED`] for one that may be from before we started. [`LISTED`] is for a list that somebody has saved, which may be
+    /// old, or cut, or another file system's: it tells nothing of a request that is here.
+    pub(super) fn admit_and_queue(&mut self, item: ActionItem, marks: u16, effects: &mut Effects) -> bool {
+        let Some(known) = self.cx.table.find(item.key()) else {
+            let Some(new) = self.admit(item, marks, effects) else { return false };
+            self.enqueue_admitted(new, effects);
+            return true;
+        };
+        self.cx.counts.duplicates += 1;
+        self.cx.table.add_alias(known, item.dfid);
+        if marks & LISTED == 0 {
+            self.delivered_again(known, item.dfid, effects);
+        } else {
+            tracing::info!(key = %item.key(), "duplicate: listed, and known here");
         }
-    }
-
-    /// Takes a request that the MDT handed over just now. Returns whether it is new.
-    fn admit_and_queue(&mut self, item: ActionItem, effects: &mut Effects) -> bool {
-        self.admit_with(item, 0, effects)
-    }
-
-    /// The same for one that the MDT handed over at any time, possibly before we started.
-    pub(super) fn admit_older(&mut self, item: ActionItem, effects: &mut Effects) -> bool {
-        self.admit_with(item, RECOVERED, effects)
-    }
-
-    fn admit_with(&mut self, item: ActionItem, flags: u16, effects: &mut Effects) -> bool {
-        let dfid = item.dfid;
-        match self.admit_as(item, flags, effects) {
-            Some(Admitted::New(handle)) => {
-                self.enqueue_admitted(handle, effects);
-                true
-            }
-            Some(Admitted::Known(handle)) => {
-                self.delivered_again(handle, dfid, effects);
-                false
-            }
-            None => false,
-        }
+        false
     }
 
     /// A new request enters its queue.
     fn enqueue_admitted(&mut self, handle: Handle, effects: &mut Effects) {
-        self.views.report_new(&self.cx, handle, effects);
         self.views.report_assign(&self.cx, &self.movers, &self.dispatch, handle, effects);
         if self.mdt.came_bound(&mut self.cx, handle) {
             return;
@@ -141,8 +104,6 @@ impl Coordinator {
     }
 
     fn delivered_again(&mut self, handle: Handle, dfid: lustreapi_sys::Fid, effects: &mut Effects) {
-        self.cx.counts.duplicates += 1;
-        self.cx.table.add_alias(handle, dfid);
         let request = self.cx.table.at(handle);
         let key = request.key();
         if request.state == State::Running {
@@ -157,17 +118,15 @@ impl Coordinator {
         self.carry_out(decision, effects);
     }
 
-    /// Takes a request, if it is not known. Its timestamp is kept when it has one.
-    pub(super) fn admit(&mut self, item: ActionItem, effects: &mut Effects) -> Option<Admitted> {
-        self.admit_as(item, 0, effects)
-    }
-
-    fn admit_as(&mut self, mut item: ActionItem, flags: u16, effects: &mut Effects) -> Option<Admitted> {
+    /// Takes a request that is not known; it is loose. Its timestamp is kept when it has one.
+    pub(super) fn admit(
+        &mut self,
+        mut item: ActionItem,
+        marks: u16,
+        effects: &mut Effects,
+    ) -> Option<Handle> {
         let kind = Kind::of(item.action)?;
         let key = item.key();
-        if let Some(handle) = self.cx.table.find(key) {
-            return Some(Admitted::Known(handle));
-        }
         if key.fid.seq == u64::MAX {
             // Stores keep records under such FIDs.
             tracing::error!(%key, "no MDT gives out such a FID: refused");
@@ -177,7 +136,7 @@ impl Coordinator {
             item.timestamp = self.cx.next_timestamp();
         }
         let handle = self.insert(&item, kind);
-        self.cx.table.set(handle, flags, true);
+        self.cx.table.set(handle, marks, true);
         if self.cx.store_full {
             self.cx.table.persist_later(handle);
             // The shell has said once that it is full, and status counts them.
@@ -186,7 +145,8 @@ impl Coordinator {
             self.store(handle, item, effects);
         }
         self.views.request_changed(&self.cx, &self.movers, handle, None, RequestChange::Admitted);
-        Some(Admitted::New(handle))
+        self.views.report_new(&self.cx, handle, effects);
+        Some(handle)
     }
 
     /// Adds a request that is not there; it is loose.

@@ -14,11 +14,8 @@ impl Coordinator {
     /// A cancel in a KUC list. Its cookie and FID are those of its victim.
     pub(super) fn cancel(&mut self, item: ActionItem, effects: &mut Effects) {
         let key = item.key();
-        let known = self
-            .cx
-            .table
-            .find_any(key.cookie, key.fid)
-            .or_else(|| self.cx.table.find_alias(key.cookie, item.dfid));
+        let table = &self.cx.table;
+        let known = table.find_any(key.cookie, key.fid).or_else(|| table.find_alias(key.cookie, item.dfid));
         let Some(handle) = known else {
             tracing::info!(%key, "cancel of a request that is not here");
             self.cx.counts.unknown_cancels += 1;

@@ -7,7 +7,7 @@ use crate::hsm::errno::ECANCELED;
 use crate::hsm::lustre_call::LustreAnswer;
 use crate::hsm::mdt::{AHEAD, Decision};
 use crate::hsm::outcome::Outcome;
-use crate::hsm::table::{Handle, State};
+use crate::hsm::table::{Handle, RECOVERED, State};
 
 impl Coordinator {
     /// Two may have the same question about one request at the same time: the check before dispatch hears an answer first.
@@ -58,7 +58,7 @@ impl Coordinator {
             Decision::Cancel(handle) => self.cancelled_at_mdt(handle, effects),
             Decision::Adopt { item, cancelled } => {
                 let key = item.key();
-                self.admit_older(*item, effects);
+                self.admit_and_queue(*item, RECOVERED, effects);
                 if let Some(handle) = self.cx.table.find(key).filter(|_| cancelled) {
                     self.cancelled_at_mdt(handle, effects);
                 }
@@ -90,14 +90,10 @@ impl Coordinator {
 
     /// A request that waits ends with an error, here and at its MDT.
     pub(super) fn end_undone(&mut self, handle: Handle, errno: i32, effects: &mut Effects) {
-        self.views.set_outcome(
-            handle,
-            if errno == ECANCELED { Outcome::Cancelled } else { Outcome::Dropped },
-            errno,
-        );
-        let (item, errno) =
-            (self.cx.table.item(handle, true), self.mdt.harmless_error(&self.cx, handle, errno));
-        self.mdt.end(&self.cx, item, errno, effects);
+        let outcome = if errno == ECANCELED { Outcome::Cancelled } else { Outcome::Dropped };
+        self.views.set_outcome(handle, outcome, errno);
+        let errno = self.mdt.harmless_error(&self.cx, handle, errno);
+        self.mdt.end(&self.cx, self.cx.table.item(handle, true), errno, effects);
         self.drop_waiting(handle, effects);
     }
 

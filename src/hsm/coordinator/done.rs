@@ -5,9 +5,9 @@ use crate::hsm::action::Kind;
 use crate::hsm::effect::{Effects, Reply};
 use crate::hsm::errno::ENOSYS;
 use crate::hsm::event::{ConnId, Done};
-use crate::hsm::mdt::LostRequest;
+use crate::hsm::mdt::{AfterEnd, LostRequest};
 use crate::hsm::outcome::{Blame, Outcome};
-use crate::hsm::table::{ENDED_BEFORE, Handle, REDELIVERED, State};
+use crate::hsm::table::{Handle, REDELIVERED, State};
 
 impl Coordinator {
     /// `unacknowledged`: the copytool succeeded, but the MDT did not take its end.
@@ -83,7 +83,7 @@ impl Coordinator {
         effects: &mut Effects,
     ) {
         let request = self.cx.table.at(handle);
-        let (key, kind, fid, again) = (request.key(), request.kind, request.fid, request.has(REDELIVERED));
+        let (key, kind) = (request.key(), request.kind);
         let cancelled = self.movers.cancel_of(handle).map(|cancel| cancel.sent);
         if cancelled == Some(true) && done.status == ENOSYS {
             tracing::info!(%key, mover = %self.movers.at(mover).id, "the mover cannot cancel: it goes on");
@@ -93,54 +93,9 @@ impl Coordinator {
         self.views.report_done(&self.cx, handle, done.dfid, done.status, effects);
         self.movers.drop_cancel(&mut self.cx, handle);
         self.movers.count_end(&self.cx, mover, done.status == 0);
-        // First: an MDT that restarted knows nothing of a request whose list came twice before that.
-        let unsure = match cancelled {
-            None => self.mdt.unacknowledged_end(
-                &self.cx,
-                handle,
-                done.status,
-                unacknowledged,
-                self.movers.at(mover).features.lease,
-            ),
-            Some(_) => None,
-        };
-        let blame = match (&unsure, cancelled) {
-            (None, None) if !unacknowledged => self.judge_archive(mover, handle, done.status, effects),
-            _ => Blame::No,
-        };
-        // It is not the mover's error that it could not say that it succeeded.
-        if cancelled.is_none() && !(unacknowledged && unsure.is_some()) {
-            self.judge_mover(mover, handle, done.status, blame);
-        }
-        if let Some(lost) = unsure {
-            return self.look_into_end(handle, mover, lost, effects);
-        }
-        match (done.status, cancelled) {
-            (0, _) | (_, Some(_)) => self.mdt.clear_failure(self.cx.table.target(handle), effects),
-            (errno, None) => self.mdt.failed_on_mover(
-                &mut self.cx,
-                handle,
-                &self.movers.at(mover).id,
-                errno,
-                blame,
-                effects,
-            ),
-        }
-        if kind == Kind::Restore
-            && cancelled.is_none()
-            && let Some(lost) = self.mdt.unacknowledged_restore(&mut self.cx, handle, done.status)
-        {
-            return self.look_into_end(handle, mover, lost, effects);
-        }
-        if done.status != 0 && again && cancelled.is_none() {
-            self.cx.table.set(handle, REDELIVERED, false);
-            // A list may come twice though it is wanted once; restores are sent again after a restart of their MDT.
-            self.cx.table.set(handle, ENDED_BEFORE, kind != Kind::Restore);
-            self.requeue(handle, effects);
-            return;
-        }
-        if cancelled.is_none() && self.mdt.was_refused_as_bound(&self.cx, handle, done.status) {
-            self.unbind(handle, effects);
+        if cancelled.is_some() {
+            self.mdt.clear_failure(self.cx.table.target(handle), effects);
+        } else if !self.is_final(handle, done.status, unacknowledged, effects) {
             return;
         }
         self.stop(handle);
@@ -153,9 +108,8 @@ impl Coordinator {
         }
         // The MDT refused the end of what an operator wanted to be cancelled: it may wait still.
         if unacknowledged && cancelled.is_some() && self.cx.config.ask_lustre {
-            let (item, errno) =
-                (self.cx.table.item(handle, true), self.mdt.cancel_error(&self.cx, handle, true));
-            self.mdt.end(&self.cx, item, errno, effects);
+            let errno = self.mdt.cancel_error(&self.cx, handle, true);
+            self.mdt.end(&self.cx, self.cx.table.item(handle, true), errno, effects);
         }
         if cancelled.is_none() {
             self.mdt.look_for_copy(&mut self.cx, handle, done.status, effects);
@@ -164,7 +118,33 @@ impl Coordinator {
         if kind == Kind::Remove && done.status == 0 {
             self.mdt.copy_removed(&mut self.cx, key);
         }
-        self.dispatch.release_file(&mut self.cx, &mut self.movers, fid);
+        self.dispatch.release_file(&mut self.cx, &mut self.movers, key.fid);
+    }
+
+    /// Judges the end of a request that nobody cancelled. Where that is not final, the request has left its mover.
+    fn is_final(&mut self, handle: Handle, status: i32, unacknowledged: bool, effects: &mut Effects) -> bool {
+        let mover = self.cx.table.at(handle).owner;
+        let ours = self.movers.at(mover).features.lease;
+        // First: an MDT that restarted knows nothing of a request whose list came twice before that.
+        if let Some(lost) = self.mdt.unacknowledged_end(&self.cx, handle, status, unacknowledged, ours) {
+            // It is not the mover's error that it could not say that it succeeded.
+            if !unacknowledged {
+                self.judge_mover(mover, handle, status, Blame::No);
+            }
+            self.look_into_end(handle, mover, lost, effects);
+            return false;
+        }
+        let blame =
+            if unacknowledged { Blame::No } else { self.judge_archive(mover, handle, status, effects) };
+        self.judge_mover(mover, handle, status, blame);
+        let name = &self.movers.at(mover).id;
+        match self.mdt.ended_by_mover(&mut self.cx, handle, name, status, blame, effects) {
+            AfterEnd::Final => return true,
+            AfterEnd::LookInto(lost) => self.look_into_end(handle, mover, lost, effects),
+            AfterEnd::Requeue => self.requeue(handle, effects),
+            AfterEnd::Unbind => self.unbind(handle, effects),
+        }
+        false
     }
 
     /// A mover has ended a request, and more is to be done about it.

@@ -126,7 +126,7 @@ impl Coordinator {
 
     /// Forgets a running answer whose reader is gone.
     pub fn status_drop(&mut self, cursor: StatusCursor) {
-        self.views.status_drop(&mut self.cx, cursor)
+        self.views.resume_status(&mut self.cx, cursor);
     }
 
     /// All requests that failed and may be asked for again, the oldest failure first. Costs their number.

@@ -76,15 +76,9 @@ impl Coordinator {
                     break;
                 }
                 loop {
-                    let Some(handle) = self.dispatch.next_for(
-                        &mut self.cx,
-                        &mut self.movers,
-                        &mut draft,
-                        kind,
-                        &blocked(&self.mdt),
-                    ) else {
-                        break;
-                    };
+                    let (cx, movers) = (&mut self.cx, &mut self.movers);
+                    let next = self.dispatch.next_for(cx, movers, &mut draft, kind, &blocked(&self.mdt));
+                    let Some(handle) = next else { break };
                     self.take(handle, mover, &mut draft, &mut items, effects);
                 }
                 for head in self.dispatch.end_kind(&self.cx, &self.movers, &mut draft, kind) {

@@ -1,14 +1,13 @@
 //! Movers that come, claim what they still run, and go.
 
 use super::Coordinator;
-use super::admission::Admitted;
 use crate::hsm::action::{Action, ActionItem, Kind, RequestKey};
 use crate::hsm::collections::NIL;
 use crate::hsm::context::SLICE;
 use crate::hsm::effect::Effects;
 use crate::hsm::event::ConnId;
 use crate::hsm::movers::{Hello, MoverChange, Retired};
-use crate::hsm::table::{CANCELLING, CLAIMED, Handle, LISTED, Request, State};
+use crate::hsm::table::{CANCELLING, CLAIMED, Handle, LISTED, RECOVERED, Request, State};
 use crate::hsm::views::feed::RequestChange;
 
 impl Coordinator {
@@ -86,11 +85,10 @@ impl Coordinator {
             return true;
         }
         if Kind::of(item.action).is_some_and(|kind| self.must_wait_for_file(mover, key, kind)) {
-            self.admit_older(item, effects);
+            self.admit_and_queue(item, RECOVERED, effects);
             return false;
         }
-        if let Some(Admitted::New(handle)) = self.admit(item, effects) {
-            self.views.report_new(&self.cx, handle, effects);
+        if let Some(handle) = self.admit(item, 0, effects) {
             self.start(handle, mover, effects);
             self.cx.table.set(handle, CLAIMED, true);
             self.views.request_changed(&self.cx, &self.movers, handle, None, RequestChange::Claimed);

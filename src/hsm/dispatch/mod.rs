@@ -50,7 +50,7 @@ pub(super) use choice::Blocked;
 pub(super) use fair_share::Owner;
 pub use no_eligible_mover::NoEligibleMover;
 pub(super) use priorities::Rank;
-pub(super) use queues::{ClassKey, Oversized};
+pub(super) use queues::ClassKey;
 pub(super) use schedule::Draft;
 pub(super) use tapes::{PENDING, TapeState};
 

@@ -33,8 +33,10 @@ impl Dispatch {
             self.tags.at_mut(tag).refs += 1;
         }
         self.tapes.hold(tape);
-        self.classes
-            .insert(key, Class { key, list: List::EMPTY, refs: 1, running: 0, sort_key: None, listed: false })
+        self.classes.insert(
+            key,
+            Class { key, list: List::default(), refs: 1, running: 0, sort_key: None, listed: false },
+        )
     }
 
     pub(super) fn release_class(&mut self, cx: &mut Context, class: u32) {

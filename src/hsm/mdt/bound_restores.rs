@@ -88,7 +88,7 @@ impl BoundRestores {
 
 impl Mdt {
     /// Whether the mover's error means that the MDT refused its end because the restore is another's, who had it before.
-    pub fn was_refused_as_bound(&self, cx: &Context, handle: Handle, status: i32) -> bool {
+    pub(super) fn was_refused_as_bound(&self, cx: &Context, handle: Handle, status: i32) -> bool {
         let request = cx.table.at(handle);
         cx.config.ask_lustre && status == EINVAL && request.kind == Kind::Restore && request.has(MOVED)
     }

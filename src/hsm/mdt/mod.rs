@@ -39,6 +39,7 @@ pub(super) use dispatch_checks::AHEAD;
 pub use failed_request::FailedRequest;
 pub(super) use lost_requests::LostRequest;
 pub use missing_copies::MissingCopies;
+pub(super) use unacknowledged_ends::AfterEnd;
 
 /// What is known of the MDTs' side of requests.
 #[derive(Debug, Default)]
@@ -88,6 +89,7 @@ pub enum Decision {
 }
 
 impl Mdt {
+    /// A request has entered the table.
     pub fn admitted(&mut self, cx: &mut Context, handle: Handle) {
         if self.tombstones.remove(&cx.table.at(handle).key()) {
             cx.table.set(handle, ENDED_BEFORE, true);

@@ -54,8 +54,8 @@ pub struct PendingEnds {
     again: BTreeSet<RequestKey>,
     /// Records that mean nothing, since the store has the request as well.
     void: Vec<RequestKey>,
-    /// How many of these ends would harm a file that is archived before the MDT takes them.
-    harmful: BTreeMap<Fid, u32>,
+    /// (file, cookie) of those that would harm a file that is archived before the MDT takes them.
+    harmful: BTreeSet<(Fid, u64)>,
 }
 
 impl PendingEnd {
@@ -76,38 +76,28 @@ impl PendingEnds {
 
     /// Whether an end is owed that would harm this file if it was archived before.
     pub(super) fn would_harm(&self, fid: Fid) -> bool {
-        !self.harmful.is_empty() && self.harmful.contains_key(&fid)
+        !self.harmful.is_empty() && self.harmful.range((fid, 0)..=(fid, u64::MAX)).next().is_some()
     }
 
     fn insert(&mut self, key: RequestKey, end: PendingEnd) {
         if end.is_harmful() {
-            *self.harmful.entry(key.fid).or_insert(0) += 1;
+            self.harmful.insert((key.fid, key.cookie));
         }
         self.of.insert(key, end);
     }
 
     fn remove(&mut self, key: &RequestKey) -> Option<PendingEnd> {
         self.again.remove(key);
-        let end = self.of.remove(key)?;
-        if end.is_harmful()
-            && let Some(count) = self.harmful.get_mut(&key.fid)
-        {
-            *count -= 1;
-            if *count == 0 {
-                self.harmful.remove(&key.fid);
-            }
-        }
-        Some(end)
+        self.harmful.remove(&(key.fid, key.cookie));
+        self.of.remove(key)
     }
 
     /// # Panics
     /// When an invariant is broken.
     pub fn check(&self) {
         assert!(self.again.iter().all(|key| self.of.contains_key(key)), "what is to be ended again is known");
-        let mut harmful = BTreeMap::new();
-        for (key, _) in self.of.iter().filter(|(_, end)| end.is_harmful()) {
-            *harmful.entry(key.fid).or_insert(0) += 1;
-        }
+        let harmful = self.of.iter().filter(|(_, end)| end.is_harmful());
+        let harmful: BTreeSet<_> = harmful.map(|(key, _)| (key.fid, key.cookie)).collect();
         assert_eq!(harmful, self.harmful, "ends that would harm files");
     }
 }

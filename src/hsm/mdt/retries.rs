@@ -18,9 +18,9 @@ use crate::hsm::context::Context;
 use crate::hsm::effect::Effects;
 use crate::hsm::errno::{ECANCELED, ENOENT, LATER};
 use crate::hsm::lustre_call::LustreCall;
-use crate::hsm::outcome::{Attempt, Blame};
+use crate::hsm::outcome::Attempt;
 use crate::hsm::selection::Select;
-use crate::hsm::table::{Handle, REDELIVERED};
+use crate::hsm::table::Handle;
 use crate::hsm::timers::Timer;
 use crate::time::Wall;
 
@@ -42,7 +42,7 @@ const MOST_ASKS: u32 = 1440;
 
 /// What becomes of a request that failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Then {
+pub(super) enum Then {
     /// It is run again without the MDT being asked.
     Again,
     /// The MDT is asked again, within limits.
@@ -131,25 +131,6 @@ impl Mdt {
         self.failed.all.get(&(fid, kind, archive_id)).map_or(0, |failure| failure.failures)
     }
 
-    /// A mover said that a request failed. What the MDT has sent once more goes back to the queue.
-    pub fn failed_on_mover(
-        &mut self,
-        cx: &mut Context,
-        handle: Handle,
-        mover: &str,
-        errno: i32,
-        blame: Blame,
-        effects: &mut Effects,
-    ) {
-        let then = match blame {
-            _ if cx.table.at(handle).has(REDELIVERED) => Then::Again,
-            Blame::No => Then::Retry,
-            Blame::Perhaps => Then::Suspect,
-            Blame::Yes => Then::Resume,
-        };
-        self.keep_failed(cx, handle, mover, errno, then, effects);
-    }
-
     /// A request is given up that no mover has failed: an operator may want it tried again.
     pub fn given_up(&mut self, cx: &mut Context, handle: Handle, errno: i32, effects: &mut Effects) {
         self.keep_failed(cx, handle, "", errno, Then::GiveUp, effects);
@@ -176,7 +157,7 @@ impl Mdt {
         }
     }
 
-    fn keep_failed(
+    pub(super) fn keep_failed(
         &mut self,
         cx: &mut Context,
         handle: Handle,

@@ -1,19 +1,72 @@
 //! Ends of which the MDT may not have heard: it had restarted, or the mover was at the wrong one.
 
 use super::lost_requests::{LostRequest, Stage};
+use super::retries::Then;
 use super::{Decision, Mdt};
 use crate::hsm::action::Kind;
 use crate::hsm::context::Context;
 use crate::hsm::effect::Effects;
 use crate::hsm::errno::{ECANCELED, ENOENT};
-use crate::hsm::table::{CLAIMED, Handle, LOST_AT_MDT, RECOVERED, REDELIVERED, REJOINED, UNACKNOWLEDGED};
+use crate::hsm::outcome::Blame;
+use crate::hsm::table::{
+    CLAIMED, ENDED_BEFORE, Handle, LOST_AT_MDT, RECOVERED, REDELIVERED, REJOINED, UNACKNOWLEDGED,
+};
 
 /// What operations end with that a restarting MDT has cut off: EIO, ENOTCONN, ESHUTDOWN. It evicts clients that do not
 /// recover in time, and always those on its own node that are mounted without `localrecov` (Lustre ptlrpc/client.c
 /// `ptlrpc_import_delay_req`).
 const CUT_OFF: [i32; 3] = [5, 107, 108];
 
+/// What becomes of a request that a mover has ended.
+pub enum AfterEnd {
+    /// It is over.
+    Final,
+    /// The MDT may still wait for it.
+    LookInto(LostRequest),
+    /// The MDT has sent it once more meanwhile.
+    Requeue,
+    /// The MDT takes its end from an earlier mover only.
+    Unbind,
+}
+
 impl Mdt {
+    /// A mover has ended a request that nobody cancelled, with 0 or an errno.
+    pub fn ended_by_mover(
+        &mut self,
+        cx: &mut Context,
+        handle: Handle,
+        mover: &str,
+        status: i32,
+        blame: Blame,
+        effects: &mut Effects,
+    ) -> AfterEnd {
+        if status == 0 {
+            self.clear_failure(cx.table.target(handle), effects);
+            return AfterEnd::Final;
+        }
+        let request = cx.table.at(handle);
+        let (kind, again) = (request.kind, request.has(REDELIVERED));
+        let then = match blame {
+            _ if again => Then::Again,
+            Blame::No => Then::Retry,
+            Blame::Perhaps => Then::Suspect,
+            Blame::Yes => Then::Resume,
+        };
+        self.keep_failed(cx, handle, mover, status, then, effects);
+        if kind == Kind::Restore
+            && let Some(lost) = self.unacknowledged_restore(cx, handle, status)
+        {
+            return AfterEnd::LookInto(lost);
+        }
+        if again {
+            cx.table.set(handle, REDELIVERED, false);
+            // A list may come twice though it is wanted once; restores are sent again after a restart of their MDT.
+            cx.table.set(handle, ENDED_BEFORE, kind != Kind::Restore);
+            return AfterEnd::Requeue;
+        }
+        if self.was_refused_as_bound(cx, handle, status) { AfterEnd::Unbind } else { AfterEnd::Final }
+    }
+
     /// What is to be asked when a mover has ended an archive or a remove with an error that may be the MDT's own: ENOENT, one
     /// of an MDT that restarts, or any after the MDT had forgotten the request. `told`: it was the MDT that refused the end of
     /// a copytool that succeeded. `says`: the mover has our library, which tells of such refusals.
@@ -52,7 +105,7 @@ impl Mdt {
     ///
     /// A restore that the MDT still has is run again, once. When the MDT goes on waiting after that as well, it is told the error,
     /// so that readers need not wait for its timeout.
-    pub fn unacknowledged_restore(
+    fn unacknowledged_restore(
         &mut self,
         cx: &mut Context,
         handle: Handle,

@@ -243,7 +243,7 @@ mod tests {
         let handles: Vec<_> = (1..=4)
             .map(|n| requests.add(&item(n, n as u32, n as u32), Kind::Restore, Mono(0), 0, 0))
             .collect();
-        let mut list = List::EMPTY;
+        let mut list = List::default();
         requests.link(&mut list, NIL, handles[1]);
         requests.link(&mut list, NIL, handles[2]);
         requests.link(&mut list, handles[1], handles[0]);
@@ -265,6 +265,6 @@ mod tests {
         for handle in seen {
             requests.slab.unlink(&mut list, handle);
         }
-        assert_eq!(list, List::EMPTY);
+        assert_eq!(list, List::default());
     }
 }

@@ -21,13 +21,11 @@ pub struct List {
 
 impl Default for List {
     fn default() -> Self {
-        Self::EMPTY
+        Self { head: NIL, tail: NIL, len: 0 }
     }
 }
 
 impl List {
-    pub const EMPTY: List = List { head: NIL, tail: NIL, len: 0 };
-
     pub fn is_empty(&self) -> bool {
         self.head == NIL
     }

@@ -98,3 +98,19 @@ fn data_is_shown_as_c_shows_it() {
                 \"hai_data\": \"a\\\"\u{fffd}\\tb\"}";
     assert!(s.status(1, 6).contains(want));
 }
+
+#[test]
+fn what_a_mover_runs_is_shown_though_its_first_request_ends_meanwhile() {
+    for stop in (1..600).step_by(10) {
+        let mut s = Session::new(config());
+        s.mover(1, "m0");
+        s.lustre(vec![archive(1, ""), archive(2, "")]);
+        s.work(1, ANY);
+        let cursor = status_cursor(&s.message(1, Message::Status { verbose: 6 }));
+        let mut out = Vec::new();
+        chunks(&mut s, cursor, stop, &mut out);
+        s.message(1, Message::Done(Done { cookie: 1, dfid: fid(1), status: 0 }));
+        while !chunks(&mut s, cursor, 500, &mut out) {}
+        assert_eq!(String::from_utf8(out).unwrap().matches("\"hai_cookie\": 2, ").count(), 1, "{stop}");
+    }
+}

@@ -42,8 +42,7 @@ impl Inspector<'_> {
         Explanation {
             request: self.request_view(handle),
             position,
-            tag: (tag != NIL)
-                .then(|| self.cx.table.data(self.dispatch.tags().at(tag).key.label).bytes[..].into()),
+            tag: (tag != NIL).then(|| self.label(tag).into()),
             reasons,
             cancel: request
                 .has(CANCELLING)

@@ -48,3 +48,10 @@ pub(super) struct Inspector<'a> {
     /// How many requests the store handed over so far, while it is being read.
     pub read_so_far: Option<u64>,
 }
+
+impl Inspector<'_> {
+    /// What the requests of a batch have in common.
+    fn label(&self, tag: u32) -> &[u8] {
+        &self.cx.table.data(self.dispatch.tags().at(tag).key.label).bytes
+    }
+}

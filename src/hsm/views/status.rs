@@ -3,203 +3,180 @@
 //! A request is shown at most once, and one that stays where it is is shown: an answer leaves out what entered its present
 //! list after the answer began.
 
-use std::ops::Bound;
+use std::ops::Bound::{Excluded, Unbounded};
 
 use lustreapi_sys::Fid;
 
 use super::Inspector;
 use super::status_runs::{StatusRun, Step};
-use crate::hsm::action::{ActionItem, KINDS, Kind};
+use crate::hsm::action::{KINDS, Kind};
 use crate::hsm::collections::NIL;
-use crate::hsm::dispatch::Oversized;
 use crate::hsm::event::Lock;
-use crate::hsm::table::{Handle, Place, State};
+use crate::hsm::table::{Handle, Place};
 use crate::time::Now;
 use crate::wire::text::{ObjectWriter, push_string};
 
 /// The most requests looked at in one slice, shown or not.
 const LOOK: usize = 8192;
 
+/// One part of an answer.
+struct Part<'a> {
+    run: &'a mut StatusRun,
+    out: &'a mut Vec<u8>,
+    /// The length of `out` at which it ends, and how many more requests may be looked at.
+    end: usize,
+    look: usize,
+    /// What follows from the present step, before all the rest.
+    then: Vec<Step>,
+}
+
+impl Part<'_> {
+    fn is_full(&self) -> bool {
+        self.out.len() >= self.end || self.look == 0
+    }
+
+    fn request(&mut self, dfid: Fid, cookie: u64, data: &[u8]) {
+        if !std::mem::take(&mut self.run.first) {
+            self.out.extend_from_slice(b", ");
+        }
+        let mut object = ObjectWriter::new(self.out, true);
+        let mut fid = ObjectWriter::new(object.key("hai_fid"), true);
+        // C packs them as signed numbers, the two small ones as `int`.
+        let (oid, ver) = (dfid.oid as i32, dfid.ver as i32);
+        fid.int("f_seq", dfid.seq as i64).int("f_oid", oid.into()).int("f_ver", ver.into()).end();
+        object.int("hai_cookie", cookie as i64).string("hai_data", until_nul(data)).end();
+    }
+}
+
 impl Inspector<'_> {
     /// Appends about `limit` bytes of an answer.
     pub fn write_status(&self, now: Now, run: &mut StatusRun, limit: usize, out: &mut Vec<u8>) {
         let end = out.len().saturating_add(limit.max(1));
-        let mut look = LOOK;
-        while out.len() < end
-            && look > 0
-            && let Some(step) = run.steps.pop_front()
+        let mut part = Part { run, out, end, look: LOOK, then: Vec::new() };
+        while !part.is_full()
+            && let Some(step) = part.run.steps.pop_front()
         {
-            self.status_step(now, run, step, end, &mut look, out);
+            self.status_step(now, &mut part, step);
+            while let Some(next) = part.then.pop() {
+                part.run.steps.push_front(next);
+            }
         }
     }
 
-    fn status_step(
-        &self,
-        now: Now,
-        run: &mut StatusRun,
-        step: Step,
-        end: usize,
-        look: &mut usize,
-        out: &mut Vec<u8>,
-    ) {
-        // Whatever comes next comes before the rest.
-        let mut then: Vec<Step> = Vec::new();
+    fn status_step(&self, now: Now, part: &mut Part<'_>, step: Step) {
+        let (table, dispatch) = (&self.cx.table, self.dispatch);
+        // The record of a client that has left may be another's by now.
+        let client = |mover, serial| Some(self.movers.at(mover)).filter(|entry| entry.serial == serial);
+        let list = |head| (head != NIL).then_some(Step::List(head));
         match step {
-            Step::Text(text) => out.extend_from_slice(text.as_bytes()),
-            Step::Header => self.status_header(run, &mut then, out),
-            Step::Client(mover, serial) => self.status_client(run, mover, serial, &mut then, out),
-            Step::ClientEnd(mover, serial) => self.status_client_end(mover, serial, out),
-            Step::Slot(mover, serial, slot) => {
-                self.status_slot(now, run, (mover, serial, slot), &mut then, out)
+            Step::Text(text) => part.out.extend_from_slice(text.as_bytes()),
+            Step::Header => self.status_header(part),
+            Step::Client(mover, serial) => self.status_client(part, mover, serial),
+            Step::Active(mover, serial) => {
+                part.then.extend(client(mover, serial).and_then(|entry| list(entry.active.head)))
             }
             Step::Cancels(mover, serial) => {
-                if self.movers.at(mover).serial == serial {
-                    for handle in &self.movers.at(mover).cancels {
-                        if let Some(cancel) = self.movers.cancel_of(*handle) {
-                            write_entry(run, &cancel.item, out);
-                        }
-                    }
+                let handles = client(mover, serial).into_iter().flat_map(|entry| &entry.cancels);
+                for cancel in handles.filter_map(|&handle| self.movers.cancel_of(handle)) {
+                    part.request(cancel.item.dfid, cancel.item.cookie, &cancel.item.data);
                 }
+            }
+            Step::Slot(mover, serial, slot) => self.status_slot(now, part, mover, serial, slot),
+            Step::ClientEnd(mover, serial) => {
+                part.out.push(b']');
+                let away = client(mover, serial).filter(|entry| !entry.is_connected());
+                let since = away.map_or(0, |entry| entry.disconnected_at.0);
+                ObjectWriter::inside(part.out, true).int_or_nothing("disconnected_timestamp", since).end();
             }
             Step::Array(key) => {
-                out.extend_from_slice(key.as_bytes());
-                out.extend_from_slice(b": [");
-                run.first = true;
+                part.out.extend_from_slice(key.as_bytes());
+                part.out.extend_from_slice(b": [");
+                part.run.first = true;
             }
             Step::EndArray => {
-                out.push(b']');
-                run.first = false;
+                part.out.push(b']');
+                part.run.first = false;
             }
             Step::List(first) => {
-                for at in self.cx.table.list_from(first) {
-                    if out.len() >= end || *look == 0 {
-                        then.push(Step::List(at));
-                        break;
+                for at in table.list_from(first) {
+                    if part.is_full() {
+                        return part.then.push(Step::List(at));
                     }
-                    *look -= 1;
-                    self.status_entry(run, at, out);
+                    part.look -= 1;
+                    self.status_entry(part, table.at(at).kind, at);
                 }
             }
-            Step::Class(class) => {
-                if self.dispatch.classes().in_use(class) && !self.dispatch.classes().at(class).list.is_empty()
-                {
-                    then.push(Step::List(self.dispatch.classes().at(class).list.head));
-                }
-            }
-            Step::Classes(place, kind, after) => {
-                let from = after.map_or(Bound::Included((place, kind as u8, 0)), |after| {
-                    Bound::Excluded((place, kind as u8, after))
-                });
-                let to = Bound::Included((place, kind as u8, u32::MAX));
-                if let Some(&(_, _, class)) = self.dispatch.shown().range((from, to)).next() {
-                    *look -= 1;
-                    then.push(Step::Class(class));
-                    then.push(Step::Classes(place, kind, Some(class)));
-                }
-            }
-            Step::OversizedAt(place, kind, after) => {
-                if let Some(after) = self.status_oversized(
-                    run,
-                    &self.dispatch.run_queue_at(place).oversized[kind.at()],
-                    after,
-                    end,
-                    look,
-                    out,
-                ) {
-                    then.push(Step::OversizedAt(place, kind, Some(after)));
-                }
-            }
-            Step::OversizedOf(tag, after) => {
-                let oversized = &self.dispatch.tags().at(tag).run_queue.oversized[Kind::Archive.at()];
-                if let Some(after) = self.status_oversized(run, oversized, after, end, look, out) {
-                    then.push(Step::OversizedOf(tag, Some(after)));
+            Step::Class(class) => part.then.extend(list(dispatch.classes().at(class).list.head)),
+            Step::Classes(place, kind, from) => {
+                let range = (place, kind as u8, from)..=(place, kind as u8, u32::MAX);
+                if let Some(&(_, _, class)) = dispatch.shown().range(range).next() {
+                    part.look -= 1;
+                    part.then.extend([Step::Class(class), Step::Classes(place, kind, class + 1)]);
                 }
             }
             Step::Tag(tag) => {
-                if self.dispatch.tags().at(tag).moved <= run.up_to {
-                    then.extend(self.dispatch.tags().at(tag).classes.iter().map(|&class| Step::Class(class)));
-                    then.push(Step::OversizedOf(tag, None));
+                let entry = dispatch.tags().at(tag);
+                if entry.moved <= part.run.up_to {
+                    part.then.extend(entry.classes.iter().map(|&class| Step::Class(class)));
+                    part.then.push(Step::OversizedOf(tag, Unbounded));
                 }
             }
-            Step::Tags(place, after) => {
-                let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-                if let Some(&(since, tag)) =
-                    self.dispatch.run_queue_at(place).tags.range((from, Bound::Unbounded)).next()
-                {
-                    *look -= 1;
-                    if self.dispatch.tags().at(tag).slots.is_empty() {
-                        then.push(Step::Tag(tag));
-                    }
-                    then.push(Step::Tags(place, Some((since, tag))));
+            Step::Tags(place, from) => {
+                if let Some(&at) = dispatch.run_queue_at(place).tags.range((from, Unbounded)).next() {
+                    part.look -= 1;
+                    part.then.extend(dispatch.tags().at(at.1).slots.is_empty().then_some(Step::Tag(at.1)));
+                    part.then.push(Step::Tags(place, Excluded(at)));
                 }
             }
-            Step::WaitsForFile(kind, after) => {
-                let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-                for entry in self.cx.table.file_waits_from(from) {
-                    *look -= 1;
-                    if self.cx.table.at(entry.3).kind == kind {
-                        self.status_entry(run, entry.3, out);
-                    }
-                    if out.len() >= end || *look == 0 {
-                        then.push(Step::WaitsForFile(kind, Some(entry)));
-                        break;
-                    }
-                }
+            Step::OversizedAt(place, kind, from) => {
+                let all = dispatch.run_queue_at(place).oversized[kind.at()].by_time.range((from, Unbounded));
+                self.status_set(
+                    part,
+                    kind,
+                    all.map(|&at| (at.2, Step::OversizedAt(place, kind, Excluded(at)))),
+                );
             }
-            // Few and short-lived: shown in one go.
-            Step::Bound(kind) => {
-                for handle in
-                    self.mdt.bound_restores().filter(|&handle| self.cx.table.at(handle).kind == kind)
-                {
-                    self.status_entry(run, handle, out);
-                }
+            Step::OversizedOf(tag, from) => {
+                let kind = Kind::Archive;
+                let all =
+                    dispatch.tags().at(tag).run_queue.oversized[kind.at()].by_time.range((from, Unbounded));
+                self.status_set(part, kind, all.map(|&at| (at.2, Step::OversizedOf(tag, Excluded(at)))));
             }
-            Step::Checks(kind, after) => {
-                let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-                for handle in self.mdt.checked_from(from) {
-                    *look -= 1;
-                    if self.cx.table.at(handle).kind == kind {
-                        self.status_entry(run, handle, out);
-                    }
-                    if out.len() >= end || *look == 0 {
-                        then.push(Step::Checks(kind, Some(handle)));
-                        break;
-                    }
-                }
+            Step::WaitsForFile(kind, from) => {
+                let all = table.file_waits_from(from);
+                self.status_set(part, kind, all.map(|at| (at.3, Step::WaitsForFile(kind, Excluded(at)))));
             }
+            Step::Checks(kind, from) => {
+                let all = self.mdt.checked_from(from);
+                self.status_set(part, kind, all.map(|at| (at, Step::Checks(kind, Excluded(at)))));
+            }
+            // Short-lived: shown in one go.
+            Step::Bound(kind) => self.mdt.bound_restores().for_each(|at| self.status_entry(part, kind, at)),
             Step::Settling(kind) => {
-                let all = self.cx.table.list_from(self.cx.table.settling().head);
-                for handle in all.filter(|&handle| self.cx.table.at(handle).kind == kind) {
-                    self.status_entry(run, handle, out);
-                }
+                table.list_from(table.settling().head).for_each(|at| self.status_entry(part, kind, at))
             }
-        }
-        for step in then.into_iter().rev() {
-            run.steps.push_front(step);
         }
     }
 
-    fn status_oversized(
-        &self,
-        run: &mut StatusRun,
-        oversized: &Oversized,
-        after: Option<(u64, u64, Handle)>,
-        end: usize,
-        look: &mut usize,
-        out: &mut Vec<u8>,
-    ) -> Option<(u64, u64, Handle)> {
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        for &entry in oversized.by_time.range((from, Bound::Unbounded)) {
-            *look -= 1;
-            self.status_entry(run, entry.2, out);
-            if out.len() >= end || *look == 0 {
-                return Some(entry);
+    /// Requests of an ordered set, each with the step that goes on behind it.
+    fn status_set(&self, part: &mut Part<'_>, kind: Kind, set: impl Iterator<Item = (Handle, Step)>) {
+        for (handle, rest) in set {
+            part.look -= 1;
+            self.status_entry(part, kind, handle);
+            if part.is_full() {
+                return part.then.push(rest);
             }
         }
-        None
     }
 
-    fn status_header(&self, run: &StatusRun, then: &mut Vec<Step>, out: &mut Vec<u8>) {
+    fn status_entry(&self, part: &mut Part<'_>, kind: Kind, handle: Handle) {
+        let request = self.cx.table.at(handle);
+        if request.kind == kind && request.linked <= part.run.up_to {
+            part.request(self.cx.table.dfid(handle), request.cookie, self.cx.table.sent_data(handle));
+        }
+    }
+
+    fn status_header(&self, Part { run, then, out, .. }: &mut Part<'_>) {
         let mut object = ObjectWriter::new(out, true);
         object.string("command", b"status");
         write_counts(&mut object, "running", self.cx.counts.running);
@@ -232,9 +209,9 @@ impl Inspector<'_> {
                         self.status_place(Place::Set(set as u32), kind, then);
                     }
                 }
-                then.push(Step::WaitsForFile(kind, None));
+                then.push(Step::WaitsForFile(kind, Unbounded));
                 then.push(Step::Settling(kind));
-                then.push(Step::Checks(kind, None));
+                then.push(Step::Checks(kind, Unbounded));
                 then.push(Step::Bound(kind));
                 then.push(Step::EndArray);
             }
@@ -244,21 +221,14 @@ impl Inspector<'_> {
 
     /// Everything that waits at a place without a slot.
     fn status_place(&self, place: Place, kind: Kind, then: &mut Vec<Step>) {
-        then.push(Step::Classes(place, kind, None));
-        then.push(Step::OversizedAt(place, kind, None));
+        then.push(Step::Classes(place, kind, 0));
+        then.push(Step::OversizedAt(place, kind, Unbounded));
         if kind == Kind::Archive {
-            then.push(Step::Tags(place, None));
+            then.push(Step::Tags(place, Unbounded));
         }
     }
 
-    fn status_client(
-        &self,
-        run: &mut StatusRun,
-        mover: u32,
-        serial: u64,
-        then: &mut Vec<Step>,
-        out: &mut Vec<u8>,
-    ) {
+    fn status_client(&self, Part { run, then, out, .. }: &mut Part<'_>, mover: u32, serial: u64) {
         let entry = self.movers.at(mover);
         if entry.serial != serial {
             return;
@@ -282,9 +252,7 @@ impl Inspector<'_> {
         object.string("status", status.as_bytes());
         if run.verbose {
             then.push(Step::Array(", \"active_requests\""));
-            if entry.active.head != NIL {
-                then.push(Step::List(entry.active.head));
-            }
+            then.push(Step::Active(mover, serial));
             then.push(Step::EndArray);
             for (kind, key) in waiting_keys() {
                 then.push(Step::Array(key));
@@ -310,103 +278,36 @@ impl Inspector<'_> {
         then.push(Step::ClientEnd(mover, serial));
     }
 
-    fn status_client_end(&self, mover: u32, serial: u64, out: &mut Vec<u8>) {
-        out.push(b']');
-        let entry = self.movers.at(mover);
-        if entry.serial == serial && !entry.is_connected() && entry.disconnected_at.0 != 0 {
-            out.extend_from_slice(
-                format!(", \"disconnected_timestamp\": {}", entry.disconnected_at.0).as_bytes(),
-            );
-        }
-        out.push(b'}');
-    }
-
-    fn status_slot(
-        &self,
-        now: Now,
-        run: &StatusRun,
-        which: (u32, u64, usize),
-        then: &mut Vec<Step>,
-        out: &mut Vec<u8>,
-    ) {
-        let (mover, serial, slot) = which;
+    fn status_slot(&self, now: Now, part: &mut Part<'_>, mover: u32, serial: u64, slot: usize) {
         if slot > 0 {
-            out.extend_from_slice(b", ");
+            part.out.extend_from_slice(b", ");
         }
-        out.push(b'{');
-        let entry = self.movers.at(mover);
-        let slot = self
-            .dispatch
-            .capacity(mover)
-            .slots
-            .get(slot)
-            .filter(|slot| entry.serial == serial && slot.tag != NIL);
-        let mut separator = "";
-        let mut tag = NIL;
+        let mut object = ObjectWriter::new(part.out, true);
+        let (capacity, same) = (self.dispatch.capacity(mover), self.movers.at(mover).serial == serial);
+        let slot = capacity.slots.get(slot).filter(|slot| same && slot.tag != NIL);
         if let Some(slot) = slot {
-            tag = slot.tag;
-            let label = &self.cx.table.data(self.dispatch.tags().at(tag).key.label).bytes;
+            let label = self.label(slot.tag);
             if !label.is_empty() {
-                out.extend_from_slice(b"\"hint\": ");
-                push_string(out, until_nul(label));
-                separator = ", ";
+                object.string("hint", until_nul(label));
             }
-            let mut count = |name: &str, value: i64| {
-                if value != 0 {
-                    out.extend_from_slice(format!("{separator}\"{name}\": {value}").as_bytes());
-                    separator = ", ";
-                }
-            };
-            count("current_count", i64::from(self.dispatch.capacity(mover).running_of(tag)));
-            count("expire_idle_s", now.wall_at(slot.idle_at).seconds());
-            count("expire_max_s", slot.max_at.map_or(0, |max| now.wall_at(max).seconds()));
+            object.int_or_nothing("current_count", capacity.running_of(slot.tag).into());
+            object.int_or_nothing("expire_idle_s", now.wall_at(slot.idle_at).seconds());
+            object.int_or_nothing("expire_max_s", slot.max_at.map_or(0, |max| now.wall_at(max).seconds()));
         }
-        if run.verbose {
-            then.push(Step::Array(if separator.is_empty() {
-                "\"waiting_archive\""
-            } else {
-                ", \"waiting_archive\""
-            }));
+        if part.run.verbose {
+            object.separate();
+            part.then.push(Step::Array("\"waiting_archive\""));
             // A tag with several slots is shown in the first.
-            if tag != NIL && self.dispatch.tags().at(tag).slots.keys().next() == Some(&mover) {
-                then.push(Step::Tag(tag));
-            }
-            then.push(Step::EndArray);
+            let is_first = |tag: &u32| self.dispatch.tags().at(*tag).slots.keys().next() == Some(&mover);
+            part.then.extend(slot.map(|slot| slot.tag).filter(is_first).map(Step::Tag));
+            part.then.push(Step::EndArray);
         }
-        then.push(Step::Text("}"));
-    }
-
-    fn status_entry(&self, run: &mut StatusRun, handle: Handle, out: &mut Vec<u8>) {
-        let request = self.cx.table.at(handle);
-        if request.linked > run.up_to || request.state == State::Free {
-            return;
-        }
-        let sent = self.cx.table.sent_data(handle);
-        write_fields(run, self.cx.table.dfid(handle), request.cookie, sent, out);
+        part.then.push(Step::Text("}"));
     }
 }
 
 fn waiting_keys() -> impl Iterator<Item = (Kind, &'static str)> {
     KINDS.into_iter().zip([", \"waiting_restore\"", ", \"waiting_remove\"", ", \"waiting_archive\""])
-}
-
-fn write_entry(run: &mut StatusRun, item: &ActionItem, out: &mut Vec<u8>) {
-    write_fields(run, item.dfid, item.cookie, &item.data, out);
-}
-
-fn write_fields(run: &mut StatusRun, dfid: Fid, cookie: u64, data: &[u8], out: &mut Vec<u8>) {
-    if !run.first {
-        out.extend_from_slice(b", ");
-    }
-    run.first = false;
-    // C packs them as signed numbers, the two small ones as `int`.
-    let text = format!(
-        "{{\"hai_fid\": {{\"f_seq\": {}, \"f_oid\": {}, \"f_ver\": {}}}, \"hai_cookie\": {}, \"hai_data\": ",
-        dfid.seq as i64, dfid.oid as i32, dfid.ver as i32, cookie as i64
-    );
-    out.extend_from_slice(text.as_bytes());
-    push_string(out, until_nul(data));
-    out.push(b'}');
 }
 
 fn until_nul(data: &[u8]) -> &[u8] {

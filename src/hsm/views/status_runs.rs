@@ -1,6 +1,7 @@
 //! Answers to `status` that are being read: where each one stands.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound;
 
 use super::Views;
 use crate::hsm::action::Kind;
@@ -22,24 +23,25 @@ pub(super) enum Step {
     /// The batch slots and what follows them.
     ClientEnd(u32, u64),
     Slot(u32, u64, usize),
+    Active(u32, u64),
     Cancels(u32, u64),
     Array(&'static str),
     EndArray,
-    /// The requests of a list, from this one on.
+    /// The requests of a list, from this one on. Only ever the next step, where a bookmark can follow it.
     List(Handle),
     Class(u32),
-    /// The classes of a place after this one.
-    Classes(Place, Kind, Option<u32>),
-    OversizedAt(Place, Kind, Option<(u64, u64, Handle)>),
-    OversizedOf(u32, Option<(u64, u64, Handle)>),
+    /// The classes of a place, from this one on.
+    Classes(Place, Kind, u32),
+    OversizedAt(Place, Kind, Bound<(u64, u64, Handle)>),
+    OversizedOf(u32, Bound<(u64, u64, Handle)>),
     /// What is queued for a tag.
     Tag(u32),
     /// Tags of a place without a slot, after this one.
-    Tags(Place, Option<(u64, u32)>),
+    Tags(Place, Bound<(u64, u32)>),
     /// What waits for its file, after this one.
-    WaitsForFile(Kind, Option<FileWait>),
+    WaitsForFile(Kind, Bound<FileWait>),
     Settling(Kind),
-    Checks(Kind, Option<Handle>),
+    Checks(Kind, Bound<Handle>),
     Bound(Kind),
 }
 
@@ -76,10 +78,6 @@ impl Views {
         };
         self.status.runs.insert(number, run);
         effects.visible.push(Effect::Status { conn, cursor: StatusCursor(number) });
-    }
-
-    pub fn status_drop(&mut self, cx: &mut Context, cursor: StatusCursor) {
-        self.resume_status(cx, cursor);
     }
 
     /// Takes an answer out to go on with it.

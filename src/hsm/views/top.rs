@@ -51,7 +51,7 @@ struct Having {
 
 /// A walk over queues, batches and movers, carried on by [`crate::hsm::Coordinator::top_step`]. What is found belongs to the moment
 /// of its step: a request that moves meanwhile may be seen twice or not at all.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct TopWalk {
     most: usize,
     stage: Option<Stage>,
@@ -75,21 +75,7 @@ pub struct TopWalk {
 impl TopWalk {
     /// One that shows at most so many batches, and as many owners.
     pub fn new(most: usize) -> Self {
-        Self {
-            most,
-            stage: Some(Stage::Tags(0)),
-            picked: BTreeSet::new(),
-            with_work: 0,
-            tags: BTreeMap::new(),
-            oldest: BTreeMap::new(),
-            own: BTreeMap::new(),
-            owners: BTreeMap::new(),
-            first_owners: BTreeMap::new(),
-            owners_with_work: 0,
-            movers: Vec::new(),
-            loads: Vec::new(),
-            top: Top::default(),
-        }
+        Self { most, stage: Some(Stage::Tags(0)), ..Self::default() }
     }
 
     fn pick_owners(&mut self) -> Stage {
@@ -287,9 +273,7 @@ impl Inspector<'_> {
         let entry = self.movers.at(mover);
         let policy = self.movers.policy(mover);
         let grace = self.cx.timers.at(&Timer::Grace(mover)).unwrap_or(now.mono);
-        let slot = |tag: u32| {
-            (tag != NIL).then(|| self.cx.table.data(self.dispatch.tags().at(tag).key.label).bytes[..].into())
-        };
+        let slot = |tag: u32| (tag != NIL).then(|| self.label(tag).into());
         let held_back = policy.is_some_and(|policy| policy.drained || policy.quarantine.is_some());
         let view = MoverView {
             id: entry.id.to_string(),
