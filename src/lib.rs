@@ -13,6 +13,8 @@
 //! Without default features there is what the `LD_PRELOAD` library shares with the daemon: [`wire`], [`shim`] and the
 //! types of [`hsm`].
 
+#[cfg(feature = "ha")]
+pub mod commit;
 pub mod config;
 pub mod hsm;
 pub mod shim;

@@ -9,6 +9,7 @@ mod candidates;
 mod check;
 mod clones;
 mod commands;
+mod commit_gate;
 mod consequences;
 mod departures;
 mod devices;
@@ -40,5 +41,6 @@ mod wishes;
 #[cfg(test)]
 mod tests;
 
+pub use commit_gate::{CommitGate, Released};
 pub use event::{ConnectError, Effect, Effects, Event, LATE, LostState, Start};
 pub use machine::Engine;

@@ -1,10 +1,9 @@
 //! The loop around [`crate::ha::engine::Engine`]: events in; records to the journal, and once they are durable, effects out.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc as threads;
-use std::time::Duration;
 
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
@@ -13,7 +12,7 @@ use super::handle::{Ask, EventFilter, Manager, Order, Snapshot};
 use super::journal::Report;
 use super::links::{Call, Link};
 use crate::ha::command::{Accepted, Denied, DeniedKind, Request};
-use crate::ha::engine::{ConnectError, Effect, Effects, Engine, Event, LATE, Start};
+use crate::ha::engine::{CommitGate, ConnectError, Effect, Effects, Engine, Event, Released, Start};
 use crate::ha::fencing::DeviceAction;
 use crate::ha::ids::{LinkId, ReplyToken};
 use crate::ha::protocol::{ToAgent, frame};
@@ -21,7 +20,7 @@ use crate::ha::state::{Event as Happened, Record};
 use crate::ha::status::{Alert, Severity, Status};
 use crate::system::clock::Clock;
 use crate::system::fence_path::AgentPath;
-use crate::time::{Mono, Now};
+use crate::time::Mono;
 use crate::tls::Endpoint;
 
 /// How many fence devices are checked at the same time. Each is a process or more; what is needed now must not wait for them.
@@ -44,16 +43,7 @@ pub struct Shell {
     checks: Rc<Semaphore>,
     events: mpsc::Sender<Event>,
     journal: threads::Sender<(u64, Vec<Record>)>,
-    /// The number of the last batch of records.
-    batch: u64,
-    /// The last batch that is durable.
-    durable: u64,
-    /// What waits for batches to be durable, in order, and since when.
-    waiting: VecDeque<(u64, Mono, Vec<Effect>)>,
-    /// Since when the disk has owed an answer.
-    asked: Option<Now>,
-    /// Why nothing can be stored, and since when.
-    failing: Option<(String, i64)>,
+    gate: CommitGate,
     replies: BTreeMap<ReplyToken, oneshot::Sender<Result<Accepted, Denied>>>,
     last_token: u64,
     /// Events that were recorded since this began.
@@ -104,11 +94,7 @@ impl Shell {
             checks: Rc::new(Semaphore::new(CHECKS_AT_ONCE)),
             events,
             journal: parts.journal,
-            batch: 0,
-            durable: 0,
-            waiting: VecDeque::new(),
-            asked: None,
-            failing: None,
+            gate: CommitGate::default(),
             replies: BTreeMap::new(),
             last_token: 0,
             recorded: 0,
@@ -134,7 +120,7 @@ impl Shell {
                     None => std::future::pending().await,
                 }
             };
-            if self.waiting.len() > MOST_WAITING {
+            if self.gate.held() > MOST_WAITING {
                 tracing::error!("{MOST_WAITING} decisions wait for the disk: giving up");
                 return;
             }
@@ -169,71 +155,47 @@ impl Shell {
                 log(event);
             }
         }
+        let now = self.clock.now();
         if !records.is_empty() {
-            self.batch += 1;
             // The thread only ends with the process.
-            let _ = self.journal.send((self.batch, records));
-            self.asked.get_or_insert_with(|| self.clock.now());
+            let _ = self.journal.send((self.gate.begin(now), records));
             self.changes.send_modify(|count| *count += 1);
         }
-        let mut later = Vec::new();
-        for effect in effects {
-            if matches!(&effect, Effect::Send { message: ToAgent::Acknowledge { .. }, .. }) {
-                // A slow disk must not make agents believe that they are cut off.
-                self.carry_out(effect, Duration::ZERO);
-            } else {
-                later.push(effect);
-            }
-        }
-        if self.batch == self.durable {
-            later.into_iter().for_each(|effect| self.carry_out(effect, Duration::ZERO));
-        } else if !later.is_empty() {
-            self.waiting.push_back((self.batch, self.clock.now().mono, later));
+        for effect in self.gate.submit(now, effects) {
+            self.carry_out(effect);
         }
     }
 
     fn reported(&mut self, report: Report) {
         match report {
-            Report::Durable(batch) => {
-                if self.failing.take().is_some() {
-                    tracing::warn!("the state can be stored again");
-                }
-                self.durable = batch;
-                self.asked = (batch < self.batch).then(|| self.clock.now());
-                while self.waiting.front().is_some_and(|(batch, ..)| *batch <= self.durable) {
-                    let Some((_, since, effects)) = self.waiting.pop_front() else { return };
-                    let waited = self.clock.now().mono.since(since);
-                    effects.into_iter().for_each(|effect| self.carry_out(effect, waited));
-                }
-            }
-            Report::Failing(why) => {
-                if self.failing.is_none() {
-                    tracing::error!("the state cannot be stored, so nothing is done until it can: {why}");
-                    self.failing = Some((why, self.clock.now().wall.0));
+            Report::Durable(commit) => self.gate.stored(self.clock.now(), commit),
+            Report::Failing(why) => self.gate.failed(self.clock.now(), why),
+        }
+        while let Some(step) = self.gate.release(self.clock.now()) {
+            for released in step {
+                match released {
+                    Released::InTime(effect) => self.carry_out(effect),
+                    Released::TooLate(effect, instead) => self.leave_undone(&effect, instead),
                 }
             }
         }
     }
 
-    /// Carries out what was decided so long ago.
-    fn carry_out(&mut self, effect: Effect, waited: Duration) {
-        if let Some(instead) = effect.too_late(waited) {
-            let undone = match &effect {
-                Effect::CallDevice { host, device, .. } => {
-                    format!("{} is not called for {host}", device.name)
-                }
-                _ => "an order is not given".to_owned(),
-            };
-            tracing::warn!("{undone}: the state was stored too late");
-            let is_open = match &instead {
-                Event::Disconnected { link, .. } => self.links.remove(link).is_some(),
-                _ => true,
-            };
-            if is_open {
-                self.later(instead);
-            }
+    fn leave_undone(&mut self, effect: &Effect, instead: Event) {
+        let undone = match effect {
+            Effect::CallDevice { host, device, .. } => format!("{} is not called for {host}", device.name),
+            _ => "an order is not given".to_owned(),
+        };
+        tracing::warn!("{undone}: the state was stored too late");
+        if let Event::Disconnected { link, .. } = &instead
+            && self.links.remove(link).is_none()
+        {
             return;
         }
+        self.later(instead);
+    }
+
+    fn carry_out(&mut self, effect: Effect) {
         match effect {
             Effect::Connect { link, host, address, port, timeout } => {
                 let call = Call { link, host, address, port, timeout };
@@ -247,8 +209,6 @@ impl Shell {
                 let (agents, events) = (Rc::clone(&self.agents), self.events.clone());
                 let checks = matches!(action, DeviceAction::Monitor | DeviceAction::Identify);
                 let turns = checks.then(|| Rc::clone(&self.checks));
-                // What is recorded says until when it may go on.
-                let timeout = timeout.saturating_sub(waited);
                 tokio::task::spawn_local(async move {
                     let _turn = match &turns {
                         Some(turns) => turns.acquire().await.ok(),
@@ -290,17 +250,6 @@ impl Shell {
         });
     }
 
-    /// Why nothing can be stored, and since when, if so.
-    fn not_stored(&self) -> Option<(String, i64)> {
-        let hangs = || {
-            let asked = self.asked?;
-            let waited = self.clock.now().mono.since(asked.mono);
-            let why = || format!("the disk has not answered for {} s", waited.as_secs());
-            (waited > LATE).then(|| (why(), asked.wall.0))
-        };
-        self.failing.clone().or_else(hangs)
-    }
-
     fn answer_all(&mut self, asked: &mut Vec<Ask>) {
         // What they all see, until something is done.
         let mut now: Option<Arc<Snapshot>> = None;
@@ -329,8 +278,7 @@ impl Shell {
                 let _ = reply.send(Box::new(self.engine.config().clone()));
             }
             Ask::Do(Order { command, by, reason, dry_run }, reply) => {
-                if let Some((why, _)) = self.not_stored() {
-                    let message = format!("the state cannot be stored, so nothing is done: {why}");
+                if let Some(Alert { text: message, .. }) = self.gate.alert(self.clock.now()) {
                     let _ = reply.send(Err(Denied { kind: DeniedKind::Conflict, message }));
                     return;
                 }
@@ -345,17 +293,8 @@ impl Shell {
 
     fn status(&self) -> Status {
         let mut status = self.engine.status(self.clock.now());
-        if let Some((why, since)) = self.not_stored() {
-            status.alerts.insert(
-                0,
-                Alert {
-                    severity: Severity::Critical,
-                    object: "cluster".to_owned(),
-                    text: format!("the state cannot be stored, so nothing is done: {why}"),
-                    command: None,
-                    since,
-                },
-            );
+        if let Some(alert) = self.gate.alert(self.clock.now()) {
+            status.alerts.insert(0, alert);
         }
         for warning in self.endpoint.iter().flat_map(Endpoint::warnings) {
             status.alerts.push(Alert {
@@ -406,6 +345,8 @@ fn log(event: &Happened) {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::ha::config::{self, FenceDevice};
     use crate::ha::engine::LostState;
@@ -434,9 +375,7 @@ resource_groups:
         let (events, told) = mpsc::channel(16);
         let (_, reports) = mpsc::unbounded_channel();
         let agents = AgentPath::new("".as_ref(), "".as_ref());
-        let mut shell = Shell::new(Parts { start, endpoint: None, agents, journal, reports }, events).0;
-        shell.batch = 7;
-        (shell, told)
+        (Shell::new(Parts { start, endpoint: None, agents, journal, reports }, events).0, told)
     }
 
     fn call(call: u64, timeout: u64) -> Effect {
@@ -486,15 +425,15 @@ resource_groups:
                 }
             };
             // The first has waited for a minute, the second for no time.
-            let now = shell.clock.now().mono;
-            shell.clock = Clock::starting(Duration::from_secs(60));
-            shell.waiting.push_back((6, now, vec![connect(1), call(1, 60), order(1)]));
-            shell.waiting.push_back((7, shell.clock.now().mono, vec![connect(2), call(2, 60), order(2)]));
-            shell.asked = Some(Now { mono: now, ..shell.clock.now() });
+            for number in [1, 2] {
+                shell.clock = Clock::starting(Duration::from_secs(60 * (number - 1)));
+                shell.gate.begin(shell.clock.now());
+                shell.gate.submit(shell.clock.now(), vec![connect(number), call(number, 60), order(number)]);
+            }
             assert!(
                 shell.status().alerts.iter().any(|alert| alert.text.contains("the disk has not answered"))
             );
-            shell.reported(Report::Durable(7));
+            shell.reported(Report::Durable(2));
             let mut answers = BTreeMap::new();
             while answers.len() < 2 {
                 match told.recv().await.unwrap() {
@@ -506,7 +445,7 @@ resource_groups:
             assert_eq!(answers[&1], DeviceAnswer::TimedOut);
             assert!(matches!(&answers[&2], DeviceAnswer::Failed(why) if why.contains("not installed")));
             assert!(!shell.links.contains_key(&LinkId(1)) && shell.links.contains_key(&LinkId(2)));
-            assert_eq!(shell.not_stored(), None);
+            assert_eq!(shell.gate.alert(shell.clock.now()), None);
         };
         local.run_until(work).await;
     }

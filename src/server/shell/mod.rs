@@ -22,6 +22,7 @@ use super::outbox::SLICE;
 use super::record::Record;
 use super::reporting::Reporting;
 use super::security::Policy;
+use crate::commit::Gate;
 use crate::hsm::effect::Reply;
 use crate::hsm::event::Message;
 use crate::hsm::feed::Happening;
@@ -87,23 +88,20 @@ struct Inner {
     fsname: String,
     connections: BTreeMap<ConnId, Rc<Connection>>,
     committer: Option<Committer>,
-    last_commit: u64,
-    durable: u64,
+    /// Commits, and effects on others than connections.
+    gate: Gate<Effect>,
     /// Operations of commits that are not durable, by commit.
     unstored: VecDeque<(u64, usize)>,
     unstored_ops: usize,
     /// Connections that have something to send once a commit is durable, by commit.
     waiting: BTreeMap<u64, Vec<ConnId>>,
-    /// Effects on others than connections, in order.
-    deferred: VecDeque<(u64, Effect)>,
-    lustre: Option<Rc<dyn LustreCalls>>,
-    files: Option<Rc<dyn FileCalls>>,
+    /// `None` until the mount is ready.
+    mount: Option<(Rc<dyn LustreCalls>, Rc<dyn FileCalls>)>,
     /// Who waits for what became of an order.
     operators: BTreeMap<AskId, oneshot::Sender<OperatorReply>>,
     asks: u64,
     reporting: Option<Reporting>,
     record: Option<Record>,
-    terminate: bool,
     /// The snapshot that the store wants, and where its next part begins.
     snapshot: Option<(u64, u32)>,
     store_health: Health,
@@ -133,19 +131,15 @@ impl Shell {
             fsname,
             connections: BTreeMap::new(),
             committer,
-            last_commit: 0,
-            durable: 0,
+            gate: Gate::default(),
             unstored: VecDeque::new(),
             unstored_ops: 0,
             waiting: BTreeMap::new(),
-            deferred: VecDeque::new(),
-            lustre: None,
-            files: None,
+            mount: None,
             operators: BTreeMap::new(),
             asks: 0,
             reporting,
             record: None,
-            terminate: false,
             snapshot: None,
             store_health: Health::default(),
             followers: None,
@@ -165,11 +159,7 @@ impl Shell {
 
     /// From now on requests can be ended at Lustre and files looked at; what had to wait is done.
     pub fn connect_lustre(&self, lustre: Rc<dyn LustreCalls>, files: Rc<dyn FileCalls>) {
-        {
-            let mut inner = self.inner.borrow_mut();
-            inner.lustre = Some(lustre);
-            inner.files = Some(files);
-        }
+        self.inner.borrow_mut().mount = Some((lustre, files));
         self.release();
     }
 
@@ -187,22 +177,24 @@ impl Shell {
 
     /// Gives the core an event and carries out what follows; nothing after [`Shell::take_outputs`].
     pub fn handle(&self, event: Event) {
-        if self.closed.get() {
-            return;
+        if !self.closed.get() {
+            self.step(None, |inner, now| inner.core.handle(now, event, &mut inner.effects));
         }
-        let now = self.clock.now();
-        {
-            let mut inner = self.inner.borrow_mut();
-            let before = inner.core.next_deadline();
-            let Inner { core, effects, .. } = &mut *inner;
-            core.handle(now, event, effects);
-            inner.tell_followers();
-            inner.dispatch(self.max_client_buffer, None);
-            if inner.core.next_deadline() != before {
-                self.timer.notify_one();
-            }
+    }
+
+    /// Has `feed` give events to the core, and carries out what follows. The task of `asker` sends its part itself.
+    fn step<R>(&self, asker: Option<ConnId>, feed: impl FnOnce(&mut Inner, Now) -> R) -> R {
+        let mut inner = self.inner.borrow_mut();
+        let before = inner.core.next_deadline();
+        let result = feed(&mut inner, self.clock.now());
+        inner.tell_followers();
+        inner.dispatch(self.max_client_buffer, asker);
+        if inner.core.next_deadline() != before {
+            self.timer.notify_one();
         }
+        drop(inner);
         self.release();
+        result
     }
 
     /// Gives the core what a peer says, until `next` has no more. Returns a message that has to wait until the store was
@@ -215,19 +207,7 @@ impl Shell {
             if self.closed.get() {
                 continue;
             }
-            let now = self.clock.now();
-            let held = {
-                let mut inner = self.inner.borrow_mut();
-                let before = inner.core.next_deadline();
-                let held = inner.hear_bunch(now, conn, said, &mut next);
-                inner.tell_followers();
-                inner.dispatch(self.max_client_buffer, Some(conn));
-                if inner.core.next_deadline() != before {
-                    self.timer.notify_one();
-                }
-                held
-            };
-            self.release();
+            let held = self.step(Some(conn), |inner, now| inner.hear_bunch(now, conn, said, &mut next));
             if held.is_some() {
                 return held;
             }

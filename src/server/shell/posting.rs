@@ -1,30 +1,33 @@
 //! What follows from a step of the core, sorted to whom it concerns: the store, peers, others.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::Inner;
-use crate::hsm::effect::Reply;
-use crate::hsm::{ConnId, Effect};
+use crate::commit::hsm::Peers;
+use crate::hsm::ConnId;
 use crate::server::connection::Connection;
 use crate::server::outbox::Outbox;
-use crate::wire::{write_reply, write_work};
 
 /// Peers that are sent their part within the step that it follows from; the tasks of the others do it, in turn.
 pub(super) const SENT_AT_ONCE: usize = 16;
 
 /// Where effects on connections go.
-struct Posting {
+struct Posting<'a> {
+    connections: &'a BTreeMap<ConnId, Rc<Connection>>,
+    waiting: &'a mut BTreeMap<u64, Vec<ConnId>>,
+    durable: u64,
     /// Whose message this all follows from.
     asker: Option<ConnId>,
     max_client_buffer: usize,
     /// How many more peers are sent their part in this step.
     at_once: usize,
     /// Whom the last effect went to.
-    to: Option<Addressee>,
+    to: Option<Addressee<'a>>,
 }
 
-struct Addressee {
-    connection: Rc<Connection>,
+struct Addressee<'a> {
+    connection: &'a Connection,
     /// The last commit that something waits for.
     last: u64,
     /// Something waits for no commit.
@@ -39,50 +42,21 @@ impl Inner {
             return;
         }
         let commit = self.begin_commit();
-        let mut visible = std::mem::take(&mut self.effects.visible);
-        let mut posting = Posting { asker, max_client_buffer, at_once: SENT_AT_ONCE, to: None };
-        for effect in visible.drain(..) {
-            match effect {
-                // Also where nothing is to be stored: what a `queue` skips because another has just sent it must be durable
-                // before it is acknowledged.
-                Effect::Reply { conn, reply: reply @ Reply::Queue { .. } } => {
-                    let commit = if self.last_commit > self.durable { self.last_commit } else { commit };
-                    self.post(&mut posting, conn, commit, |outbox| outbox.push_queue(commit, reply));
-                }
-                Effect::Reply { conn, reply } => {
-                    self.post(&mut posting, conn, commit, |outbox| {
-                        outbox.push(commit, |out| write_reply(&reply, out));
-                    });
-                }
-                Effect::Work { conn, list } => {
-                    let fsname = std::mem::take(&mut self.fsname);
-                    self.post(&mut posting, conn, commit, |outbox| {
-                        outbox.push(commit, |out| write_work(&list, &fsname, out));
-                    });
-                    self.fsname = fsname;
-                }
-                Effect::Status { conn, cursor } => {
-                    let there = self.post(&mut posting, conn, commit, |outbox| {
-                        outbox.push_status(commit, cursor);
-                    });
-                    if !there {
-                        self.core.status_drop(cursor);
-                    }
-                }
-                Effect::Close { conn, reason } => {
-                    self.post(&mut posting, conn, commit, |outbox| outbox.push_close(commit, reason));
-                }
-                Effect::Probe { conn } => {
-                    if let Some(connection) = self.connections.get(&conn) {
-                        connection.probe();
-                    }
-                }
-                other => self.deferred.push_back((commit, other)),
+        let mut peers = Posting {
+            connections: &self.connections,
+            waiting: &mut self.waiting,
+            durable: self.gate.durable(),
+            asker,
+            max_client_buffer,
+            at_once: SENT_AT_ONCE,
+            to: None,
+        };
+        for effect in self.effects.visible.drain(..) {
+            if let Some(unread) = self.gate.route(commit, effect, &self.fsname, &mut peers) {
+                self.core.status_drop(unread);
             }
         }
-        self.finish_post(&mut posting);
-        // Keep the memory.
-        self.effects.visible = visible;
+        peers.finish();
     }
 
     /// Returns the number that effects have to wait for, 0 for none.
@@ -96,46 +70,48 @@ impl Inner {
             return 0;
         };
         let ops = std::mem::take(&mut self.effects.store);
-        self.last_commit += 1;
-        self.unstored.push_back((self.last_commit, ops.len()));
+        let commit = self.gate.begin();
+        self.unstored.push_back((commit, ops.len()));
         self.unstored_ops += ops.len();
-        committer.commit(self.last_commit, ops);
-        self.last_commit
+        committer.commit(commit, ops);
+        commit
     }
+}
 
-    /// Adds something to what a peer is sent. Returns whether the peer is there.
-    fn post(
-        &mut self,
-        posting: &mut Posting,
-        conn: ConnId,
-        commit: u64,
-        push: impl FnOnce(&mut Outbox),
-    ) -> bool {
-        if posting.to.as_ref().is_none_or(|to| to.connection.id != conn) {
-            self.finish_post(posting);
+impl Peers for Posting<'_> {
+    fn post(&mut self, conn: ConnId, commit: u64, push: impl FnOnce(&mut Outbox)) -> bool {
+        if self.to.as_ref().is_none_or(|to| to.connection.id != conn) {
+            self.finish();
             let Some(connection) = self.connections.get(&conn) else { return false };
-            let connection = Rc::clone(connection);
-            posting.to = Some(Addressee { connection, last: 0, some_ready: false });
+            self.to = Some(Addressee { connection, last: 0, some_ready: false });
         }
-        let Some(to) = &mut posting.to else { return false };
+        let Some(to) = &mut self.to else { return false };
         push(&mut to.connection.outbox.borrow_mut());
         to.last = to.last.max(commit);
         to.some_ready |= commit <= self.durable;
         true
     }
 
+    fn probe(&mut self, conn: ConnId) {
+        if let Some(connection) = self.connections.get(&conn) {
+            connection.probe();
+        }
+    }
+}
+
+impl Posting<'_> {
     /// Everything for a peer was added that follows each other.
-    fn finish_post(&mut self, posting: &mut Posting) {
-        let Some(Addressee { connection, last, some_ready }) = posting.to.take() else { return };
+    fn finish(&mut self) {
+        let Some(Addressee { connection, last, some_ready }) = self.to.take() else { return };
         let bytes = connection.outbox.borrow().bytes();
-        if bytes > posting.max_client_buffer {
-            connection.overflow(bytes, posting.max_client_buffer);
+        if bytes > self.max_client_buffer {
+            connection.overflow(bytes, self.max_client_buffer);
         }
         if last > self.durable {
             self.waiting.entry(last).or_default().push(connection.id);
         }
-        if some_ready && posting.asker != Some(connection.id) {
-            connection.send_soon(self.durable, &mut posting.at_once);
+        if some_ready && self.asker != Some(connection.id) {
+            connection.send_soon(self.durable, &mut self.at_once);
         }
     }
 }

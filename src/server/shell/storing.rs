@@ -24,7 +24,7 @@ pub struct StoreState {
 impl Shell {
     /// The last commit that is durable, or given up on.
     pub fn durable(&self) -> u64 {
-        self.inner.borrow().durable
+        self.inner.borrow().gate.durable()
     }
 
     /// Whether so much waits for the store that peers should not be read.
@@ -39,8 +39,7 @@ impl Shell {
 
     /// Whether all that was to be stored is, or was given up on.
     pub fn all_stored(&self) -> bool {
-        let inner = self.inner.borrow();
-        inner.durable == inner.last_commit
+        self.inner.borrow().gate.all_stored()
     }
 
     /// Takes what the store's thread reports.
@@ -48,7 +47,7 @@ impl Shell {
         match report {
             committer::Report::Done { upto, failed } => {
                 let mut inner = self.inner.borrow_mut();
-                inner.durable = inner.durable.max(upto);
+                inner.gate.stored(upto);
                 while inner.unstored.front().is_some_and(|(commit, _)| *commit <= upto) {
                     let ops = inner.unstored.pop_front().map_or(0, |(_, ops)| ops);
                     inner.unstored_ops -= ops;
@@ -64,7 +63,7 @@ impl Shell {
                         if let Some(errno) = errno {
                             connection.outbox.borrow_mut().fail(commit, errno);
                         }
-                        connection.send_soon(inner.durable, &mut at_once);
+                        connection.send_soon(inner.gate.durable(), &mut at_once);
                     }
                 }
                 drop(inner);
@@ -105,51 +104,10 @@ impl Shell {
     pub(super) fn release(&self) {
         loop {
             let mut inner = self.inner.borrow_mut();
-            let durable = inner.durable;
-            match inner.deferred.front() {
-                Some((commit, _)) if *commit <= durable => {}
-                _ => break,
-            }
             // A request that was recovered may have to be ended before the mount is ready.
-            if matches!(
-                inner.deferred.front(),
-                Some((
-                    _,
-                    Effect::EndAtLustre { .. }
-                        | Effect::AskLustre(_)
-                        | Effect::LookUp { .. }
-                        | Effect::Locate(_)
-                ))
-            ) && inner.lustre.is_none()
-            {
-                break;
-            }
-            let Some((_, effect)) = inner.deferred.pop_front() else { break };
+            let mounted = inner.mount.is_some();
+            let Some(effect) = inner.gate.release(|effect| mounted || !needs_mount(effect)) else { break };
             match effect {
-                Effect::EndAtLustre { item, errno } => {
-                    if let Some(lustre) = inner.lustre.clone() {
-                        drop(inner);
-                        lustre.end(*item, errno);
-                    }
-                }
-                Effect::AskLustre(call) => {
-                    if let Some(lustre) = inner.lustre.clone() {
-                        drop(inner);
-                        lustre.ask(call);
-                    }
-                }
-                Effect::Locate(sought) => {
-                    if let Some(files) = inner.files.clone() {
-                        drop(inner);
-                        files.locate(sought);
-                    }
-                }
-                Effect::LookUp { keys, wanted } => {
-                    if let Some(files) = inner.files.clone() {
-                        drop(inner);
-                        files.look_up(keys, wanted);
-                    }
-                }
                 Effect::Operator { ask, reply } => {
                     // Whoever asked may have gone away meanwhile.
                     if let Some(waiting) = inner.operators.remove(&ask) {
@@ -166,17 +124,26 @@ impl Shell {
                         reporting.remove(name);
                     }
                 }
-                Effect::Terminate => {
-                    inner.terminate = true;
-                    self.terminate.notify_one();
+                Effect::Terminate => self.terminate.notify_one(),
+                call => {
+                    let Some((lustre, files)) = inner.mount.clone() else { continue };
+                    drop(inner);
+                    match call {
+                        Effect::EndAtLustre { item, errno } => lustre.end(*item, errno),
+                        Effect::AskLustre(call) => lustre.ask(call),
+                        Effect::Locate(sought) => files.locate(sought),
+                        Effect::LookUp { keys, wanted } => files.look_up(keys, wanted),
+                        other => unreachable!("{other:?} goes to a connection"),
+                    }
                 }
-                // The others go to connections.
-                Effect::Reply { .. }
-                | Effect::Work { .. }
-                | Effect::Status { .. }
-                | Effect::Close { .. }
-                | Effect::Probe { .. } => {}
             }
         }
     }
+}
+
+fn needs_mount(effect: &Effect) -> bool {
+    matches!(
+        effect,
+        Effect::EndAtLustre { .. } | Effect::AskLustre(_) | Effect::LookUp { .. } | Effect::Locate(_)
+    )
 }

@@ -57,11 +57,6 @@ impl File {
         self.durable = self.durable.max(length.min(self.bytes.len()));
     }
 
-    /// How much of it is certain.
-    pub fn durable(&self) -> usize {
-        self.durable
-    }
-
     /// The writer died: of what was not synced, a part is there, and the last bytes of that may be wrong. True if anything
     /// was lost.
     pub fn crash(&mut self, rng: &mut Rng) -> bool {

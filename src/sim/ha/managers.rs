@@ -1,6 +1,6 @@
 //! Managers' processes: what surrounds the engine.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::clock::{Clock, MILLI, SECOND};
@@ -10,7 +10,9 @@ use super::network::Side;
 use super::scenario::{Scenario, number_of};
 use super::world::{ManagerTask, Task, World};
 use crate::ha::config::Config;
-use crate::ha::engine::{ConnectError, Effect, Effects, Engine, Event, LostState, Start};
+use crate::ha::engine::{
+    CommitGate, ConnectError, Effect, Effects, Engine, Event, LostState, Released, Start,
+};
 use crate::ha::ids::{CallId, LinkId, ManagerId, ManagerRun};
 use crate::ha::protocol::frame;
 use crate::ha::protocol::{FromAgent, ToAgent};
@@ -55,20 +57,19 @@ pub(super) struct Process {
     stopped_at: u64,
     inbox: Vec<ManagerInput>,
     /// A sync ended while it was stopped.
-    synced: Option<usize>,
+    synced: Option<(usize, u64)>,
     wake: Option<u64>,
     links: BTreeMap<LinkId, u64>,
     /// Connections that are being made.
     dialling: BTreeSet<LinkId>,
-    /// Effects that wait for the journal: up to which length, and since when.
-    waiting: VecDeque<(usize, u64, Vec<Effect>)>,
+    gate: CommitGate,
     syncing: bool,
 }
 
 impl Process {
     /// Whether something waits for the journal.
     pub(super) fn is_waiting(&self) -> bool {
-        !self.waiting.is_empty()
+        self.gate.unstored().is_some()
     }
 
     pub(super) fn is_stopped(&self) -> bool {
@@ -131,7 +132,7 @@ impl World {
             wake: None,
             links: BTreeMap::new(),
             dialling: BTreeSet::new(),
-            waiting: VecDeque::new(),
+            gate: CommitGate::default(),
             syncing: false,
         });
         self.tell(format_args!("manager {number}: starts, state lost: {lost:?}"));
@@ -181,8 +182,10 @@ impl World {
                     self.manager_event(number, Event::Tick);
                 }
             }
-            ManagerTask::Synced { length } if process.stopped => process.synced = Some(length),
-            ManagerTask::Synced { length } => self.journal_synced(number, length),
+            ManagerTask::Synced { length, commit } if process.stopped => {
+                process.synced = Some((length, commit))
+            }
+            ManagerTask::Synced { length, commit } => self.journal_synced(number, length, commit),
             ManagerTask::Continue => self.continue_manager(number),
         }
     }
@@ -197,8 +200,8 @@ impl World {
         let synced = process.synced.take();
         self.judge_pause(number, paused);
         self.tell(format_args!("manager {number}: goes on, {} inputs wait", inbox.len()));
-        if let Some(length) = synced {
-            self.journal_synced(number, length);
+        if let Some((length, commit)) = synced {
+            self.journal_synced(number, length, commit);
         }
         if tick_first {
             self.manager_event(number, Event::Tick);
@@ -279,19 +282,15 @@ impl World {
                 Err(why) => self.fail(format!("manager {number}: {why}")),
             }
         }
-        let length = self.managers[number].file.length();
-        let must_wait = self.managers[number].file.durable() < length;
-        let mut late = Vec::new();
-        for effect in effects.effects {
-            // An acknowledgement may overtake: nothing depends on it.
-            let overtakes = matches!(&effect, Effect::Send { message: ToAgent::Acknowledge { .. }, .. });
-            if must_wait && !overtakes { late.push(effect) } else { self.manager_effect(number, effect) }
-        }
+        let clock = self.managers[number].clock.now(now);
         let Some(process) = &mut self.managers[number].process else { return };
-        if must_wait {
-            process.waiting.push_back((length, now, late));
-            self.begin_sync(number);
+        if !effects.records.is_empty() {
+            process.gate.begin(clock);
         }
+        for effect in process.gate.submit(clock, effects.effects) {
+            self.manager_effect(number, effect);
+        }
+        self.begin_sync(number);
         let manager = &mut self.managers[number];
         let Some(process) = &mut manager.process else { return };
         let deadline = process.engine.next_deadline();
@@ -305,37 +304,29 @@ impl World {
     fn begin_sync(&mut self, number: usize) {
         let longest = self.scenario.sync_delay;
         let length = self.managers[number].file.length();
-        let Some(process) = self.managers[number].process.as_mut().filter(|process| !process.syncing) else {
-            return;
-        };
+        let Some(process) = &mut self.managers[number].process else { return };
+        let Some(commit) = process.gate.unstored().filter(|_| !process.syncing) else { return };
         process.syncing = true;
         let rng = &mut self.rng.disks;
         let delay = if rng.one_in(100) { rng.below(5 * SECOND) } else { rng.below(longest) };
-        self.on_manager(number, delay, ManagerTask::Synced { length });
+        self.on_manager(number, delay, ManagerTask::Synced { length, commit });
     }
 
-    fn journal_synced(&mut self, number: usize, length: usize) {
+    fn journal_synced(&mut self, number: usize, length: usize, commit: u64) {
+        let now = self.managers[number].clock.now(self.now);
         self.managers[number].file.synced(length);
         self.judge_synced(number, length);
         let Some(process) = &mut self.managers[number].process else { return };
         process.syncing = false;
-        let mut ready = Vec::new();
-        while process.waiting.front().is_some_and(|(needs, ..)| *needs <= length) {
-            ready.extend(process.waiting.pop_front());
-        }
-        let more = !process.waiting.is_empty();
-        for (_, since, effects) in ready {
-            let waited = Duration::from_nanos(self.now - since);
-            for effect in effects {
-                match effect.too_late(waited) {
-                    Some(instead) => self.do_instead(number, instead),
-                    None => self.manager_effect(number, effect),
-                }
+        process.gate.stored(now, commit);
+        let ready: Vec<_> = std::iter::from_fn(|| process.gate.release(now)).flatten().collect();
+        for released in ready {
+            match released {
+                Released::InTime(effect) => self.manager_effect(number, effect),
+                Released::TooLate(_, instead) => self.do_instead(number, instead),
             }
         }
-        if more {
-            self.begin_sync(number);
-        }
+        self.begin_sync(number);
     }
 
     /// It was decided too long ago.

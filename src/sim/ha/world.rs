@@ -82,7 +82,7 @@ pub(super) enum ManagerTask {
     /// It goes on.
     Continue,
     /// Its journal was synced up to here.
-    Synced { length: usize },
+    Synced { length: usize, commit: u64 },
 }
 
 /// Streams of randomness.

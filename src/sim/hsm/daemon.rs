@@ -6,18 +6,18 @@ use lustreapi_sys::hal::ActionList;
 use lustreapi_sys::kuc::{self, Frame};
 
 use super::redis::{Keeper, Left, Redis};
-use crate::hsm::effect::{Reply, StoreOp};
+use crate::commit::Gate;
+use crate::commit::hsm::Peers;
+use crate::hsm::effect::StoreOp;
 use crate::hsm::event::Message;
 use crate::hsm::reconcile::Reconcile;
 use crate::hsm::{
-    Action, ActionItem, AskId, Attributes, ConnId, Coordinator, Effect, Effects, Event, HsmConfig, Located,
-    LustreAnswer, LustreCall, Now, OperatorReply, Order, RequestKey, Sought, Wanted,
+    Action, ActionItem, AskId, ConnId, Coordinator, Effect, Effects, Event, HsmConfig, Now, Order, RequestKey,
 };
 use crate::sim::network::LinkId;
 use crate::store::{Snapshot, Store};
 use crate::wire::decoder::{Decoder, Limits};
 use crate::wire::outbox::{Next, Outbox};
-use crate::wire::reply::{write_reply, write_work};
 use crate::wire::request::parse_message;
 
 #[derive(Debug)]
@@ -33,20 +33,21 @@ pub enum Wish {
     Send(LinkId, Vec<u8>),
     /// Close a connection.
     Close(LinkId),
-    /// Find out whether the peer of a connection still answers.
-    Probe(LinkId),
-    /// `HSM_COPY_END`.
-    EndAtLustre(Box<ActionItem>, i32),
-    /// Any other call on an MDT.
-    AskLustre(LustreCall),
-    /// Find out whose files these are.
-    LookUp(Vec<RequestKey>, Wanted),
-    /// Find out where these lie.
-    Locate(Vec<Sought>),
-    /// Tell an operator what came of an order.
-    Answer(OperatorReply),
-    /// Exit.
-    Terminate,
+    /// Anything that is not sent to a peer.
+    Effect(Effect),
+}
+
+/// The connections, and where probes of them go.
+struct Sockets<'a>(&'a mut BTreeMap<LinkId, Conn>, &'a mut VecDeque<Wish>);
+
+impl Peers for Sockets<'_> {
+    fn post(&mut self, conn: ConnId, _commit: u64, push: impl FnOnce(&mut Outbox)) -> bool {
+        self.0.get_mut(&LinkId(conn.0)).map(|conn| push(&mut conn.outbox)).is_some()
+    }
+
+    fn probe(&mut self, conn: ConnId) {
+        self.1.push_back(Wish::Effect(Effect::Probe { conn }));
+    }
 }
 
 /// A running daemon.
@@ -61,11 +62,7 @@ pub struct Daemon {
     store: Option<Keeper>,
     /// Where the snapshot that the store wants goes on.
     snapshot: Option<(u64, u32)>,
-    /// Commits handed to the store, and those that are durable.
-    commits: u64,
-    durable: u64,
-    /// Effects that belong to no connection, with their commit.
-    others: VecDeque<(u64, Effect)>,
+    gate: Gate<Effect>,
     /// Requests that the store was given, and in which commit.
     put: BTreeMap<RequestKey, u64>,
     /// What peers queued, and the commit in which the store was given what was there of it then.
@@ -133,9 +130,7 @@ impl Daemon {
             effects,
             store,
             snapshot: None,
-            commits: 0,
-            durable: 0,
-            others: VecDeque::new(),
+            gate: Gate::default(),
             put,
             queued: BTreeMap::new(),
             pipe: Vec::new(),
@@ -153,7 +148,7 @@ impl Daemon {
 
     /// Whether changes wait for the disk.
     pub fn unsynced(&self) -> bool {
-        self.durable < self.commits
+        !self.gate.all_stored()
     }
 
     /// The disk has everything that was handed over so far.
@@ -161,7 +156,7 @@ impl Daemon {
         if let Some(store) = self.store.as_mut().map(Keeper::store) {
             store.sync().map_err(|error| format!("sync failed: {error}"))?;
         }
-        self.durable = self.commits;
+        self.gate.stored(self.gate.last());
         self.flush(now)
     }
 
@@ -270,35 +265,6 @@ impl Daemon {
         Ok(())
     }
 
-    /// The MDT answered an end of ours.
-    pub fn ended_at_lustre(&mut self, now: Now, key: RequestKey, errno: i32) -> Result<(), String> {
-        self.feed(now, Event::LustreEnded { key, errno })
-    }
-
-    /// An MDT answered a call of ours.
-    pub fn lustre_answered(&mut self, now: Now, answer: LustreAnswer) -> Result<(), String> {
-        self.feed(now, Event::LustreAnswered(answer))
-    }
-
-    /// Whose files they are.
-    pub fn looked_up(
-        &mut self,
-        now: Now,
-        found: Vec<(RequestKey, Option<Attributes>)>,
-    ) -> Result<(), String> {
-        self.feed(now, Event::LookedUp(found))
-    }
-
-    /// Where they lie.
-    pub fn located(&mut self, now: Now, found: Vec<(RequestKey, Located)>) -> Result<(), String> {
-        self.feed(now, Event::Located(found))
-    }
-
-    /// How full the file system is.
-    pub fn space_used(&mut self, now: Now, percent: u8) -> Result<(), String> {
-        self.feed(now, Event::SpaceUsed(percent))
-    }
-
     /// An operator gives an order.
     pub fn order(&mut self, now: Now, order: Order) -> Result<(), String> {
         self.asks += 1;
@@ -316,12 +282,8 @@ impl Daemon {
         Ok(())
     }
 
-    /// A deadline has come.
-    pub fn tick(&mut self, now: Now) -> Result<(), String> {
-        self.feed(now, Event::Tick)
-    }
-
-    fn feed(&mut self, now: Now, event: Event) -> Result<(), String> {
+    /// Gives the coordinator an event, and lets out what may be seen.
+    pub fn feed(&mut self, now: Now, event: Event) -> Result<(), String> {
         self.core.handle(now, event, &mut self.effects);
         // The check looks at everything, so not every time.
         self.fed += 1;
@@ -333,13 +295,12 @@ impl Daemon {
 
     /// Hands changes to the store, and queues what may be seen once they are durable.
     fn settle(&mut self, now: Now) -> Result<(), String> {
-        let commit = if self.effects.store.is_empty() { 0 } else { self.commits + 1 };
+        let commit = if self.effects.store.is_empty() { 0 } else { self.gate.begin() };
         if commit > 0 {
-            self.commits = commit;
             if let Some(store) = self.store.as_mut().map(Keeper::store) {
                 store.append(&self.effects.store).map_err(|error| format!("append failed: {error}"))?;
             } else {
-                self.durable = commit;
+                self.gate.stored(commit);
             }
             for op in self.effects.store.drain(..) {
                 match op {
@@ -352,51 +313,27 @@ impl Daemon {
                 }
             }
         }
-        let effects: Vec<Effect> = self.effects.visible.drain(..).collect();
-        for effect in effects {
-            self.take_effect(commit, effect)?;
-        }
-        self.flush(now)
-    }
-
-    /// Puts an effect where it waits until `commit` is durable, as `server::shell` does.
-    fn take_effect(&mut self, commit: u64, effect: Effect) -> Result<(), String> {
-        let (conn, effect) = match effect {
-            Effect::Reply { conn, .. }
-            | Effect::Work { conn, .. }
-            | Effect::Status { conn, .. }
-            | Effect::Close { conn, .. } => (self.conns.get_mut(&LinkId(conn.0)), effect),
-            other => {
-                self.others.push_back((commit, other));
-                return Ok(());
-            }
-        };
-        let Some(Conn { outbox, .. }) = conn else {
-            if let Effect::Status { cursor, .. } = effect {
-                self.core.status_drop(cursor);
-            }
-            return Ok(());
-        };
-        match effect {
-            Effect::Reply { reply: reply @ Reply::Queue { .. }, .. } => {
-                let commit = if self.commits > self.durable { self.commits } else { commit };
-                outbox.push_queue(commit, reply);
-            }
-            Effect::Reply { reply, .. } => outbox.push(commit, |out| write_reply(&reply, out)),
-            Effect::Work { list, .. } => {
+        for effect in self.effects.visible.drain(..) {
+            if let Effect::Work { conn, list } = &effect
+                && self.conns.contains_key(&LinkId(conn.0))
+            {
                 for item in list.items.iter().filter(|item| item.action != Action::Cancel) {
                     if !self.put.contains_key(&item.key()) {
                         return Err(format!("{} is sent but was never stored", item.key()));
                     }
                     self.given.push(item.clone());
                 }
-                outbox.push(commit, |out| write_work(&list, &self.fsname, out));
             }
-            Effect::Status { cursor, .. } => outbox.push_status(commit, cursor),
-            Effect::Close { reason, .. } => outbox.push_close(commit, reason),
-            _ => {}
+            if matches!(effect, Effect::Probe { .. }) {
+                self.gate.hold(commit, effect);
+                continue;
+            }
+            let mut peers = Sockets(&mut self.conns, &mut self.wishes);
+            if let Some(unread) = self.gate.route(commit, effect, &self.fsname, &mut peers) {
+                self.core.status_drop(unread);
+            }
         }
-        Ok(())
+        self.flush(now)
     }
 
     /// Whether the store was given a request that has not ended.
@@ -406,7 +343,7 @@ impl Daemon {
 
     /// Requests that a crash now might lose.
     pub fn not_durable(&self) -> Vec<RequestKey> {
-        let late = |(_, commit): &(&RequestKey, &u64)| **commit > self.durable;
+        let late = |(_, commit): &(&RequestKey, &u64)| **commit > self.gate.durable();
         self.put.iter().filter(late).map(|(key, _)| *key).collect()
     }
 
@@ -428,7 +365,7 @@ impl Daemon {
 
     /// Whether a crash now would leave what was stored with this commit.
     pub fn has_synced(&self, commit: u64) -> bool {
-        self.store.is_none() || commit <= self.durable
+        self.store.is_none() || commit <= self.gate.durable()
     }
 
     /// Whether the request is there since this commit.
@@ -438,14 +375,14 @@ impl Daemon {
 
     /// Whether a crash now would leave the request, or it has ended.
     pub fn is_durable(&self, key: &RequestKey) -> bool {
-        self.store.is_none() || self.put.get(key).is_none_or(|commit| *commit <= self.durable)
+        self.store.is_none() || self.put.get(key).is_none_or(|commit| *commit <= self.gate.durable())
     }
 
     /// Lets out what may be seen.
     fn flush(&mut self, now: Now) -> Result<(), String> {
         for (link, conn) in &mut self.conns {
             loop {
-                match conn.outbox.next(self.durable) {
+                match conn.outbox.next(self.gate.durable()) {
                     Next::Write(bytes) => {
                         let bytes = bytes.to_vec();
                         conn.outbox.wrote(bytes.len());
@@ -462,17 +399,8 @@ impl Daemon {
                 }
             }
         }
-        while self.others.front().is_some_and(|(commit, _)| *commit <= self.durable) {
-            let Some((_, effect)) = self.others.pop_front() else { break };
+        while let Some(effect) = self.gate.release(|_| true) {
             match effect {
-                Effect::Probe { conn } => self.wishes.push_back(Wish::Probe(LinkId(conn.0))),
-                Effect::EndAtLustre { item, errno } => {
-                    self.wishes.push_back(Wish::EndAtLustre(item, errno));
-                }
-                Effect::AskLustre(call) => self.wishes.push_back(Wish::AskLustre(call)),
-                Effect::LookUp { keys, wanted } => self.wishes.push_back(Wish::LookUp(keys, wanted)),
-                Effect::Locate(sought) => self.wishes.push_back(Wish::Locate(sought)),
-                Effect::Operator { reply, .. } => self.wishes.push_back(Wish::Answer(reply)),
                 Effect::Report { name, .. } => {
                     self.reports.insert(name);
                 }
@@ -481,10 +409,7 @@ impl Daemon {
                         return Err(format!("report {name} is removed but does not exist"));
                     }
                 }
-                Effect::Terminate => self.wishes.push_back(Wish::Terminate),
-                // The others go to connections.
-                Effect::Reply { .. } | Effect::Work { .. } | Effect::Status { .. } | Effect::Close { .. } => {
-                }
+                other => self.wishes.push_back(Wish::Effect(other)),
             }
         }
         Ok(())

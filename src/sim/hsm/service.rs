@@ -7,7 +7,7 @@ use super::daemon::{Daemon, Wish};
 use super::redis::{Keeper, Redis};
 use super::scenario::SECOND;
 use super::world::{DAEMON, Task, Then, World};
-use crate::hsm::{Action, FileState, LustreAnswer, LustreCall};
+use crate::hsm::{Action, Effect, Event, FileState, LustreAnswer, LustreCall};
 use crate::sim::network::{End, LinkId};
 use crate::store::embedded::EmbeddedStore;
 use crate::store::journal::JournalOptions;
@@ -67,7 +67,14 @@ pub(super) fn answer_of(call: &LustreCall, result: Result<mdt::Answer, mdt::Errn
 }
 
 impl World {
+    /// Gives an event to the daemon, if it is still in this life.
+    pub(super) fn tell_daemon(&mut self, boot: u64, event: Event) -> Result<(), String> {
+        let clock = self.clock();
+        self.daemon.as_mut().filter(|d| d.boot == boot).map_or(Ok(()), |daemon| daemon.feed(clock, event))
+    }
+
     pub(super) fn daemon_wish(&mut self, wish: Wish) -> Result<(), String> {
+        let boot = self.boots;
         match wish {
             Wish::Send(link, bytes) => self.net.send(self.now, link, End::Daemon, &bytes),
             Wish::Close(link) => {
@@ -77,14 +84,11 @@ impl World {
                     daemon.gone(clock, link)?;
                 }
             }
-            Wish::Probe(link) => {
-                if let Some(boot) = self.daemon.as_ref().map(|d| d.boot) {
-                    let delay = self.rng.below(3 * SECOND);
-                    self.after(delay, Task::Probed { boot, link });
-                }
+            Wish::Effect(Effect::Probe { conn }) => {
+                let delay = self.rng.below(3 * SECOND);
+                self.after(delay, Task::Probed { boot, link: LinkId(conn.0) });
             }
-            Wish::EndAtLustre(item, errno) => {
-                let Some(boot) = self.daemon.as_ref().map(|d| d.boot) else { return Ok(()) };
+            Wish::Effect(Effect::EndAtLustre { item, errno }) => {
                 self.may_end(&item, errno)?;
                 // Cancelled by whomever; EALREADY where an error would harm the file, ENOSYS where the MDT would take a cancel
                 // that it knows nothing of for a success.
@@ -100,20 +104,13 @@ impl World {
                 let then = Then::DaemonEnd { boot, key: item.key() };
                 self.after(delay, Task::Call { client: DAEMON, call: Call::CopyEnd(end), then });
             }
-            Wish::AskLustre(call) => {
-                let Some(boot) = self.daemon.as_ref().map(|d| d.boot) else { return Ok(()) };
+            Wish::Effect(Effect::AskLustre(call)) => {
                 self.call(DAEMON, mdt_call(&call), Then::DaemonAsk { boot, call });
             }
-            Wish::LookUp(keys, wanted) => {
-                let Some(boot) = self.daemon.as_ref().map(|d| d.boot) else { return Ok(()) };
-                self.look_up(boot, keys, wanted);
-            }
-            Wish::Locate(sought) => {
-                let Some(boot) = self.daemon.as_ref().map(|d| d.boot) else { return Ok(()) };
-                self.locate(boot, sought);
-            }
-            Wish::Answer(reply) => self.order_answered(&reply),
-            Wish::Terminate => return Err("the daemon terminates without having been asked to".to_owned()),
+            Wish::Effect(Effect::LookUp { keys, wanted }) => self.look_up(boot, keys, wanted),
+            Wish::Effect(Effect::Locate(sought)) => self.locate(boot, sought),
+            Wish::Effect(Effect::Operator { reply, .. }) => self.order_answered(&reply),
+            Wish::Effect(other) => return Err(format!("the daemon was not asked for {other:?}")),
         }
         Ok(())
     }

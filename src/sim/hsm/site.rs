@@ -9,7 +9,7 @@ use lustreapi_sys::Fid;
 use super::scenario::{MILLI, SECOND, Scenario};
 use super::world::{Task, World};
 use crate::hsm::config::{HostRule, Locating, Priorities, ShareBy, TapeRules};
-use crate::hsm::{Attributes, Located, Location, RequestKey, Sought, Wanted};
+use crate::hsm::{Attributes, Event, Located, Location, RequestKey, Sought, Wanted};
 use crate::sim::rng::Rng;
 
 /// Draws this part of a run.
@@ -75,7 +75,7 @@ impl World {
             });
             self.report.looked_up += u64::from(found.is_some());
             let delay = self.site_delay(2 * SECOND);
-            self.after(delay, Task::LookedUp { boot, found: (key, found) });
+            self.after(delay, Task::Found { boot, event: Event::LookedUp(vec![(key, found)]) });
         }
     }
 
@@ -97,7 +97,7 @@ impl World {
                 })
             };
             let delay = self.site_delay(30 * SECOND);
-            self.after(delay, Task::Located { boot, found: (key, located) });
+            self.after(delay, Task::Found { boot, event: Event::Located(vec![(key, located)]) });
         }
     }
 
@@ -114,7 +114,7 @@ impl World {
         let percent = if self.calm { 50 } else { self.site_rng.between(80, 100) as u8 };
         let clock = self.clock();
         if let Some(daemon) = &mut self.daemon {
-            daemon.space_used(clock, percent)?;
+            daemon.feed(clock, Event::SpaceUsed(percent))?;
             self.note(format_args!("daemon: the file system is {percent} % full"));
         }
         if !self.calm {

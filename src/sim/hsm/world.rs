@@ -17,7 +17,7 @@ use super::redis::{Loss, Redis};
 use super::report::Report;
 use super::scenario::{SECOND, Scenario};
 use super::users::UserFile;
-use crate::hsm::{ActionItem, Attributes, Located, LustreCall, Mono, Now, RequestKey, Wall};
+use crate::hsm::{ActionItem, Event, LustreCall, Mono, Now, RequestKey, Wall};
 use crate::sim::network::{Arrival, End, LinkId, Network};
 use crate::sim::rng::Rng;
 use crate::store::memory_disk::MemoryDisk;
@@ -84,10 +84,8 @@ pub(super) enum Task {
     RedisBack { loss: Loss },
     /// The store on the redis server is looked after.
     Tend,
-    /// The daemon learns whose file it is.
-    LookedUp { boot: u64, found: (RequestKey, Option<Attributes>) },
-    /// The daemon learns where something lies.
-    Located { boot: u64, found: (RequestKey, Located) },
+    /// The daemon learns whose file it is, or where it lies.
+    Found { boot: u64, event: Event },
     /// The daemon learns how full the file system is.
     Space,
     /// An archive is full from now on.
@@ -426,7 +424,7 @@ impl World {
         if let Some(daemon) = &mut self.daemon
             && daemon.core.next_deadline().is_some_and(|at| at <= clock.mono)
         {
-            daemon.tick(clock)?;
+            daemon.feed(clock, Event::Tick)?;
             if daemon.core.next_deadline().is_some_and(|at| at <= clock.mono) {
                 // A slice of longer work: the clock moves on a little.
                 self.now += 1000;
@@ -562,18 +560,7 @@ impl World {
                 let notice = self.habit_rng.below(SECOND / 10);
                 self.report.late_pieces += self.net.cut(self.now, link, notice, notice);
             }
-            Task::LookedUp { boot, found } => {
-                let clock = self.clock();
-                if let Some(daemon) = self.daemon.as_mut().filter(|d| d.boot == boot) {
-                    daemon.looked_up(clock, vec![found])?;
-                }
-            }
-            Task::Located { boot, found } => {
-                let clock = self.clock();
-                if let Some(daemon) = self.daemon.as_mut().filter(|d| d.boot == boot) {
-                    daemon.located(clock, vec![found])?;
-                }
-            }
+            Task::Found { boot, event } => return self.tell_daemon(boot, event),
             Task::RedisBack { loss } => self.redis_back(loss),
             Task::Tend => return self.tend_redis(),
             Task::Space => return self.measure_space(),
@@ -597,22 +584,14 @@ impl World {
     fn answer(&mut self, then: Then, result: Result<mdt::Answer, mdt::Errno>) -> Result<(), String> {
         let errno = result.as_ref().err().map_or(0, |errno| i32::from(errno.0));
         match then {
-            Then::DaemonEnd { boot, key } => {
-                let clock = self.clock();
-                if let Some(daemon) = self.daemon.as_mut().filter(|d| d.boot == boot) {
-                    daemon.ended_at_lustre(clock, key, errno)?;
-                }
-            }
+            Then::DaemonEnd { boot, key } => self.tell_daemon(boot, Event::LustreEnded { key, errno })?,
             Then::DaemonAsk { boot, call } => {
                 if let (LustreCall::Request { item, .. }, Err(_)) = (&call, &result) {
                     // Whether the MDT takes it again is not the daemon's decision.
                     self.given_up.insert(item.key());
                 }
                 let answer = super::service::answer_of(&call, result);
-                let clock = self.clock();
-                if let Some(daemon) = self.daemon.as_mut().filter(|d| d.boot == boot) {
-                    daemon.lustre_answered(clock, answer)?;
-                }
+                self.tell_daemon(boot, Event::LustreAnswered(answer))?;
             }
             // No MDT was up, or the old registration was still there: the daemon tries again.
             Then::Registered { boot } if errno != 0 => {
