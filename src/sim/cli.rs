@@ -68,15 +68,9 @@ impl Which {
 #[derive(Debug, Subcommand)]
 enum What {
     /// The HSM coordinator: daemon, movers, MDTs, store.
-    Hsm {
-        #[command(flatten)]
-        which: Which,
-    },
+    Hsm(Which),
     /// High availability: manager, agents, hosts, fence devices, operators.
-    Ha {
-        #[command(flatten)]
-        which: Which,
-    },
+    Ha(Which),
 }
 
 fn default_jobs() -> u64 {
@@ -86,7 +80,7 @@ fn default_jobs() -> u64 {
 /// Runs the program.
 pub fn main() -> ExitCode {
     match Args::parse().what {
-        What::Hsm { which } => {
+        What::Hsm(which) => {
             let trace = which.trace;
             if trace {
                 show_logs();
@@ -99,7 +93,7 @@ pub fn main() -> ExitCode {
                 (total.to_string(), total.faults_without_effect())
             })
         }
-        What::Ha { which } => {
+        What::Ha(which) => {
             let trace = which.trace;
             let run = which.seeds();
             let results = run.run(|seed| check_ha_seed(seed, trace, which.is_run_once(seed)));
@@ -153,21 +147,7 @@ fn conclude<R>(
 /// # Errors
 /// What the judge found, or that the second run differed from the first.
 pub fn check_ha_seed(seed: u64, trace: bool, once: bool) -> Result<ha::Report, String> {
-    let run = |trace| {
-        std::panic::catch_unwind(|| ha::run(seed, trace))
-            .unwrap_or_else(|_| Err("a machine's assertion failed: see above".to_owned()))
-    };
-    let report = run(trace)?;
-    if !once {
-        let again = run(false)?;
-        if again.fingerprint != report.fingerprint {
-            return Err(format!(
-                "not deterministic: {:#x} the first time, {:#x} the second",
-                report.fingerprint, again.fingerprint
-            ));
-        }
-    }
-    Ok(report)
+    check(trace, once, |trace| ha::run(seed, trace), |report| report.fingerprint)
 }
 
 /// Runs one seed, twice unless told otherwise.
@@ -175,21 +155,23 @@ pub fn check_ha_seed(seed: u64, trace: bool, once: bool) -> Result<ha::Report, S
 /// # Errors
 /// What the oracle found, or that the second run differed from the first.
 pub fn check_seed(seed: u64, trace: bool, once: bool) -> Result<Report, String> {
-    let report = run(seed, Options { trace })?;
-    if !once {
-        let again = run(seed, Options { trace: false })?;
-        if again.fingerprint != report.fingerprint {
-            return Err(format!(
-                "not deterministic: {:#x} the first time, {:#x} the second",
-                report.fingerprint, again.fingerprint
-            ));
-        }
-    }
-    Ok(report)
+    check(trace, once, |trace| hsm::run(seed, Options { trace }), |report| report.fingerprint)
 }
 
-/// A machine's own assertion counts as a finding as well.
-fn run(seed: u64, options: Options) -> Result<Report, String> {
-    std::panic::catch_unwind(|| hsm::run(seed, options))
-        .unwrap_or_else(|_| Err("a machine's assertion failed: see above".to_owned()))
+fn check<R>(
+    trace: bool,
+    once: bool,
+    run: impl Fn(bool) -> Result<R, String> + std::panic::RefUnwindSafe,
+    fingerprint: fn(&R) -> u64,
+) -> Result<R, String> {
+    // A machine's own assertion counts as a finding as well.
+    let failed = |_| "a machine's assertion failed: see above".to_owned();
+    let run = |trace| std::panic::catch_unwind(|| run(trace)).map_err(failed)?;
+    let report = run(trace)?;
+    let first = fingerprint(&report);
+    let second = if once { first } else { fingerprint(&run(false)?) };
+    if first != second {
+        return Err(format!("not deterministic: {first:#x} the first time, {second:#x} the second"));
+    }
+    Ok(report)
 }

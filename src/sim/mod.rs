@@ -8,5 +8,6 @@ pub mod cli;
 pub mod ha;
 pub mod hsm;
 pub mod network;
+mod report;
 pub mod rng;
 pub mod seeds;

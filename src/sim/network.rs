@@ -1,4 +1,7 @@
 //! TCP as the machines see it: two ordered byte streams that are cut up anywhere, delayed, and break.
+//!
+//! The HSM world asks what has arrived, and cuts single connections. The HA world plans each delivery as a task, since
+//! its paths and hosts may hold a stream up.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,9 +14,9 @@ pub struct LinkId(pub u64);
 /// Which end of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum End {
-    /// The mover or client that connected.
+    /// The mover, client or manager that connected.
     Peer,
-    /// The daemon that accepted.
+    /// The daemon or agent that accepted.
     Daemon,
 }
 
@@ -36,65 +39,107 @@ pub enum Arrival {
     Broken,
 }
 
-#[derive(Debug, Default)]
-struct Stream {
-    /// When each chunk arrives (ns); never earlier than the one before.
-    chunks: VecDeque<(u64, Vec<u8>)>,
-    /// When this end learns that the connection broke.
-    broken_at: Option<u64>,
+/// What travels.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Piece {
+    Bytes(Vec<u8>),
+    /// The other end closed, or the connection broke.
+    End,
+    /// The other end knows of no such connection.
+    Reset,
 }
 
+/// One direction of a connection.
 #[derive(Debug, Default)]
-struct Link {
-    /// Towards the peer and towards the daemon.
-    to_peer: Stream,
-    to_daemon: Stream,
-    /// Nothing passes any more, whoever knows it.
-    cut: bool,
+pub(super) struct Stream {
+    /// With the time at which each is due (ns). None overtakes another.
+    pub pieces: VecDeque<(u64, Piece)>,
+    /// The end that it leads to sends nothing any more.
+    shut: bool,
 }
 
-impl Link {
-    fn towards(&mut self, end: End) -> &mut Stream {
-        match end {
-            End::Peer => &mut self.to_peer,
-            End::Daemon => &mut self.to_daemon,
-        }
+impl Stream {
+    /// When the next piece is due.
+    pub fn due(&self) -> Option<u64> {
+        self.pieces.front().map(|(at, _)| *at)
+    }
+
+    /// The first moment from `at` on that is behind all that is under way.
+    pub fn behind(&self, at: u64) -> u64 {
+        self.pieces.back().map_or(at, |(last, _)| at.max(*last))
+    }
+
+    /// Takes back an end that is under way, and says when it was due.
+    fn recall_end(&mut self) -> Option<u64> {
+        self.pieces.back().filter(|(_, piece)| *piece == Piece::End)?;
+        self.pieces.pop_back().map(|(at, _)| at)
     }
 }
 
-/// All connections.
+/// A connection.
 #[derive(Debug)]
-pub struct Network {
-    links: BTreeMap<LinkId, Link>,
-    next: u64,
-    rng: Rng,
-    /// Longest delay of a chunk, in nanoseconds.
-    max_delay: u64,
+pub(super) struct Link<T> {
+    /// What the world knows of its ends.
+    pub ends: T,
+    streams: [Stream; 2],
+}
+
+impl<T> Link<T> {
+    pub fn towards(&mut self, end: End) -> &mut Stream {
+        &mut self.streams[end as usize]
+    }
+
+    pub fn is_open(&self, end: End) -> bool {
+        !self.streams[end as usize].shut
+    }
+
+    pub fn shut(&mut self, end: End) {
+        self.towards(end).shut = true;
+    }
+
+    /// Shuts an end and drops what is on its way there.
+    pub fn hang_up(&mut self, end: End) {
+        self.shut(end);
+        self.towards(end).pieces.clear();
+    }
+}
+
+/// All connections, each with a `T` that says who its ends are.
+#[derive(Debug)]
+pub struct Network<T = ()> {
+    pub(super) links: BTreeMap<u64, Link<T>>,
+    last: u64,
+    pub(super) rng: Rng,
+    /// Longest usual delay of a piece, in nanoseconds.
+    pub(super) max_delay: u64,
+}
+
+impl<T> Network<T> {
+    /// A network without connections.
+    pub fn new(rng: Rng, max_delay: u64) -> Self {
+        Self { links: BTreeMap::new(), last: 0, rng, max_delay }
+    }
+
+    /// A new connection between these ends: its number.
+    pub(super) fn open(&mut self, ends: T) -> u64 {
+        self.last += 1;
+        self.links.insert(self.last, Link { ends, streams: Default::default() });
+        self.last
+    }
 }
 
 impl Network {
-    /// A network without connections.
-    pub fn new(rng: Rng, max_delay: u64) -> Self {
-        Self { links: BTreeMap::new(), next: 1, rng, max_delay }
-    }
-
     /// A new connection.
     pub fn connect(&mut self) -> LinkId {
-        let id = LinkId(self.next);
-        self.next += 1;
-        self.links.insert(id, Link::default());
-        id
+        LinkId(self.open(()))
     }
 
     /// Sends bytes from one end: they arrive at the other in order, in pieces cut anywhere. Nothing happens on a
     /// connection that is cut or gone, as with a socket that has not noticed yet.
     pub fn send(&mut self, now: u64, link: LinkId, from: End, bytes: &[u8]) {
-        let Some(state) = self.links.get_mut(&link) else { return };
-        if state.cut {
-            return;
-        }
+        let Some(state) = self.links.get_mut(&link.0).filter(|state| state.is_open(from)) else { return };
         let stream = state.towards(from.other());
-        let mut at = stream.chunks.back().map_or(now, |(at, _)| *at).max(now);
+        let mut at = stream.behind(now);
         let mut rest = bytes;
         while !rest.is_empty() {
             // Mostly whole messages, now and then single bytes.
@@ -105,7 +150,7 @@ impl Network {
             };
             let (chunk, tail) = rest.split_at((len as usize).min(rest.len()));
             at += self.rng.below(self.max_delay);
-            stream.chunks.push_back((at, chunk.to_vec()));
+            stream.pieces.push_back((at, Piece::Bytes(chunk.to_vec())));
             rest = tail;
         }
     }
@@ -114,78 +159,56 @@ impl Network {
     ///
     /// What does arrive may arrive late, after what was said on a later connection. Returns how many pieces do.
     pub fn cut(&mut self, now: u64, link: LinkId, peer_learns_after: u64, daemon_learns_after: u64) -> u64 {
-        let Some(state) = self.links.get_mut(&link) else { return 0 };
-        state.cut = true;
+        let Some(state) = self.links.get_mut(&link.0) else { return 0 };
         let mut late = 0;
         for (end, after) in [(End::Peer, peer_learns_after), (End::Daemon, daemon_learns_after)] {
             let lose = self.rng.one_in(2);
+            state.shut(end);
             let stream = state.towards(end);
+            stream.recall_end();
             if lose {
-                stream.chunks.clear();
+                stream.pieces.clear();
             } else if self.rng.one_in(2) {
                 let delay = self.rng.below(after.max(1));
-                stream.chunks.iter_mut().for_each(|(at, _)| *at += delay);
-                late += stream.chunks.len() as u64;
+                stream.pieces.iter_mut().for_each(|(at, _)| *at += delay);
+                late += stream.pieces.len() as u64;
             }
-            stream.broken_at = Some(now + after);
+            stream.pieces.push_back((now + after, Piece::End));
         }
         late
     }
 
     /// One end closes: what it had sent still arrives, then the other end learns of it.
     pub fn close(&mut self, now: u64, link: LinkId, closer: End) {
-        let Some(state) = self.links.get_mut(&link) else { return };
-        state.cut = true;
-        let stream = state.towards(closer);
-        stream.chunks.clear();
-        stream.broken_at = None;
+        let Some(state) = self.links.get_mut(&link.0) else { return };
+        state.hang_up(closer);
+        state.shut(closer.other());
         let other = state.towards(closer.other());
-        let last = other.chunks.back().map_or(now, |(at, _)| *at).max(now);
-        other.broken_at = Some(other.broken_at.map_or(last, |at| at.min(last)));
+        let at = other.recall_end().unwrap_or(u64::MAX).min(other.behind(now));
+        other.pieces.push_back((at, Piece::End));
     }
 
     /// Whether nothing passes on a connection any more, known to its ends or not.
     pub fn is_cut(&self, link: LinkId) -> bool {
-        self.links.get(&link).is_none_or(|state| state.cut)
+        self.links.get(&link.0).is_none_or(|state| !state.is_open(End::Peer))
     }
 
     /// When something arrives next at an end, if anything does.
     pub fn next_arrival(&self) -> Option<u64> {
-        let due = |s: &Stream| s.chunks.front().map(|(at, _)| *at).or(s.broken_at);
-        self.links.values().flat_map(|l| [due(&l.to_peer), due(&l.to_daemon)]).flatten().min()
+        self.links.values().flat_map(|link| &link.streams).filter_map(Stream::due).min()
     }
 
     /// Takes what has arrived by `now`, one thing at a time.
     pub fn take(&mut self, now: u64) -> Option<(LinkId, End, Arrival)> {
-        let mut found = None;
-        for (id, link) in &mut self.links {
-            for end in [End::Daemon, End::Peer] {
-                let stream = link.towards(end);
-                if stream.chunks.front().is_some_and(|(at, _)| *at <= now)
-                    && let Some((_, bytes)) = stream.chunks.pop_front()
-                {
-                    return Some((*id, end, Arrival::Bytes(bytes)));
-                }
-                if stream.chunks.is_empty() && stream.broken_at.is_some_and(|at| at <= now) {
-                    stream.broken_at = None;
-                    found = Some((*id, end));
-                    break;
-                }
-            }
-            if found.is_some() {
-                break;
-            }
+        let (id, end, link) = self.links.iter_mut().find_map(|(id, link)| {
+            let is_due = |end: &End| link.towards(*end).due().is_some_and(|at| at <= now);
+            Some((LinkId(*id), [End::Daemon, End::Peer].into_iter().find(is_due)?, link))
+        })?;
+        if let (_, Piece::Bytes(bytes)) = link.towards(end).pieces.pop_front()? {
+            return Some((id, end, Arrival::Bytes(bytes)));
         }
-        let (id, end) = found?;
-        let done = self.links.get(&id).is_some_and(|l| {
-            l.cut
-                && l.to_peer.broken_at.is_none()
-                && l.to_daemon.broken_at.is_none()
-                && l.to_peer.chunks.is_empty()
-                && l.to_daemon.chunks.is_empty()
-        });
-        if done {
-            self.links.remove(&id);
+        if link.towards(end.other()).pieces.is_empty() {
+            self.links.remove(&id.0);
         }
         Some((id, end, Arrival::Broken))
     }

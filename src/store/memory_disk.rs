@@ -23,14 +23,38 @@ pub enum Crash {
     Torn(u64),
 }
 
+/// A file as reads see it, and as a crash would leave it. The HA simulator's files are of this kind too.
 #[derive(Debug, Clone, Default)]
-struct File {
+pub(crate) struct File {
     /// What a read sees.
-    current: Vec<u8>,
+    pub current: Vec<u8>,
     /// What is certain.
-    durable: Vec<u8>,
-    /// Sectors in which the two may differ.
+    pub durable: Vec<u8>,
+    /// Sectors of a segment in which the two may differ.
     dirty: BTreeSet<usize>,
+}
+
+impl File {
+    /// With these bytes, all of them certain.
+    pub fn new(bytes: Vec<u8>) -> Self {
+        Self { current: bytes.clone(), durable: bytes, dirty: BTreeSet::new() }
+    }
+
+    /// Makes a part certain, as far as the file has it.
+    pub fn write_back(&mut self, start: usize, end: usize) {
+        let end = end.min(self.current.len());
+        let Some(part) = self.current.get(start..end) else { return };
+        self.durable.resize(end.max(self.durable.len()), 0);
+        self.durable[start..end].copy_from_slice(part);
+    }
+
+    /// Changes a certain byte. Returns whether there is one.
+    pub fn flip(&mut self, offset: usize, mask: u8) -> bool {
+        let Some(byte) = self.durable.get_mut(offset) else { return false };
+        self.current[offset] ^= mask;
+        *byte = self.current[offset];
+        true
+    }
 }
 
 /// The disk.
@@ -107,11 +131,7 @@ impl MemoryDisk {
 
     /// Changes a stored byte behind everyone's back. Returns whether there is such a byte.
     pub fn flip(&mut self, id: u32, offset: usize, mask: u8) -> bool {
-        let Some(file) = self.files.get_mut(&id) else { return false };
-        let Some(byte) = file.current.get_mut(offset) else { return false };
-        *byte ^= mask;
-        file.durable[offset] = *byte;
-        true
+        self.files.get_mut(&id).is_some_and(|file| file.flip(offset, mask))
     }
 
     /// Sizes of all segments, by number.
@@ -140,8 +160,7 @@ impl MemoryDisk {
                         _ => next(&mut random) as usize % (end - start + 1),
                     },
                 };
-                let (durable, current) = (&mut file.durable, &file.current);
-                durable[start..start + keep].copy_from_slice(&current[start..start + keep]);
+                file.write_back(start, start + keep);
             }
             file.current.clone_from(&file.durable);
         }
@@ -193,8 +212,7 @@ impl Segments for MemoryDisk {
         }
         let mut bytes = head.to_vec();
         bytes.resize((size as usize).max(head.len()), 0);
-        let file = File { current: bytes.clone(), durable: bytes, dirty: BTreeSet::new() };
-        match self.files.insert(id, file) {
+        match self.files.insert(id, File::new(bytes)) {
             None => Ok(()),
             Some(_) => Err(io::ErrorKind::AlreadyExists.into()),
         }
@@ -240,9 +258,7 @@ impl Segments for MemoryDisk {
         }
         let file = self.file(id)?;
         for sector in std::mem::take(&mut file.dirty) {
-            let start = sector * SECTOR;
-            let end = (start + SECTOR).min(file.current.len());
-            file.durable[start..end].copy_from_slice(&file.current[start..end]);
+            file.write_back(sector * SECTOR, (sector + 1) * SECTOR);
         }
         Ok(())
     }

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use super::clock::{MILLI, SECOND};
+use super::links::{AGENT, MANAGER};
 use super::machines::Kernel;
-use super::network::Side;
 use super::world::{HostTask, Task, World};
 use crate::ha::agent::{Agent, Effect, Event, Identity, IntentRecord};
 use crate::ha::ids::{Epoch, LinkId, ManagerId, ManagerRun};
-use crate::ha::protocol::frame::{self, Decoder};
+use crate::ha::protocol::frame;
 use crate::ha::protocol::{FromAgent, Isolation, ToAgent};
 use crate::time::Mono;
 
@@ -61,7 +61,7 @@ impl World {
             watchdog_ms: machine.watchdog.map(|time| time / MILLI),
         };
         let found = machine.file.read::<IntentRecord>();
-        if found.damaged.is_some() {
+        if !found.damaged.is_empty() {
             self.fail("the simulated disk damaged what was synced".to_owned());
         }
         let alive = self.hosts[host].cgroups.keys().copied().collect();
@@ -95,7 +95,7 @@ impl World {
             self.report.agent_with_script += 1;
         }
         for key in agent.links {
-            self.close_link(key, Side::Agent);
+            self.close_link(key, AGENT);
         }
         // What it had not written yet was never written.
         if self.hosts[host].file.crash(&mut self.rng.disks) {
@@ -151,24 +151,6 @@ impl World {
         if self.hosts[host].boot == boot {
             let input = AgentInput::Event(Event::Disconnected { link });
             self.on_host(host, 0, HostTask::Agent { life, input });
-        }
-    }
-
-    /// Bytes arrive: they are put together even if the process is stopped, which changes nothing.
-    pub(super) fn agent_bytes(&mut self, host: usize, key: u64, bytes: &[u8]) {
-        let Some(link) = self.net.links.get_mut(&key) else { return };
-        let (life, decoder): (u64, &mut Decoder) = (link.agent_life, &mut link.towards(Side::Agent).decoder);
-        decoder.push(bytes);
-        let mut messages = Vec::new();
-        loop {
-            match decoder.pop::<ToAgent>() {
-                Ok(Some(message)) => messages.push(message),
-                Ok(None) => break,
-                Err(error) => return self.fail(format!("h{host}: a broken stream: {error}")),
-            }
-        }
-        for message in messages {
-            self.agent_input(host, life, AgentInput::Message { link: key, message });
         }
     }
 
@@ -249,7 +231,7 @@ impl World {
                 }
                 self.judge_from_agent(host, &message);
                 match frame::encode(&message) {
-                    Ok(bytes) => self.send_bytes(link.0, Side::Manager, bytes),
+                    Ok(bytes) => self.send_bytes(link.0, MANAGER, bytes),
                     Err(error) => self.fail(format!("h{host}: {error}")),
                 }
             }
@@ -257,7 +239,7 @@ impl World {
                 if let Some(agent) = &mut self.hosts[host].agent {
                     agent.links.remove(&link.0);
                 }
-                self.close_link(link.0, Side::Agent);
+                self.close_link(link.0, AGENT);
             }
             Effect::Run { order, operation } => self.run_script(host, order, operation),
             Effect::Kill { order } => self.kill_cgroup(host, order),

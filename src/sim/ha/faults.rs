@@ -2,13 +2,13 @@
 
 use super::clock::{MILLI, SECOND};
 use super::devices::{DeviceStep, MOODS};
-use super::disk::File;
 use super::machines::{Cause, Kernel};
 use super::managers::{MANAGERS, Manager};
 use super::world::{HostTask, Task, World};
 use crate::ha::agent::Event;
 use crate::ha::ids::{Epoch, ManagerId};
 use crate::ha::state::{State, log};
+use crate::store::memory_disk::File;
 
 impl World {
     /// Something goes wrong.
@@ -177,9 +177,9 @@ impl World {
                 host.touched = self.now;
             }
         }
-        self.net.blocked.insert((from, to));
+        self.blocked.insert((from, to));
         if both {
-            self.net.blocked.insert((to, from));
+            self.blocked.insert((to, from));
             self.report.partitions += 1;
         } else {
             self.report.one_way += 1;
@@ -290,7 +290,7 @@ impl World {
                 let manager = Some(ManagerId(self.rng.faults.next_u64()));
                 let state =
                     State { manager, epoch: Epoch(self.rng.faults.between(1, 40)), ..State::default() };
-                other.file.replace(log::file(&state).unwrap_or_default());
+                other.file = File::new(log::file(&state).unwrap_or_default());
             }
         }
         self.managers[1] = other;

@@ -222,7 +222,7 @@ impl World {
     }
 
     /// A manager tells an agent something.
-    pub(super) fn judge_to_agent(&mut self, manager: usize, _key: u64, message: &ToAgent) {
+    pub(super) fn judge_to_agent(&mut self, manager: usize, message: &ToAgent) {
         let ToAgent::Order(order) = message else { return };
         let changes = matches!(order.operation.action, Action::Start | Action::Stop);
         if changes && !self.managers[manager].manage {

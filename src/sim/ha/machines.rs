@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::agents::AgentProcess;
 use super::clock::{Clock, MILLI, SECOND};
 use super::devices::Device;
-use super::disk::File;
-use super::network::Side;
+use super::links::AGENT;
 use super::scenario::{Scenario, host_id};
 use super::scripts::Cgroup;
 use super::world::{HostTask, Task, World};
 use crate::ha::ids::{AgentRun, HostId, OrderId};
+use crate::store::memory_disk::File;
 
 /// A device of the world, as it is: the `target` of a resource.
 pub(super) type Thing = String;
@@ -183,9 +183,9 @@ impl World {
     /// Everything that lived in its memory is gone.
     fn kernel_gone(&mut self, host: usize) {
         let keys: Vec<u64> =
-            self.net.links.iter().filter(|(_, link)| link.host == host).map(|(key, _)| *key).collect();
+            self.net.links.iter().filter(|(_, link)| link.ends.host == host).map(|(key, _)| *key).collect();
         for key in keys {
-            self.abandon_link(key, Side::Agent);
+            self.abandon_link(key, AGENT);
         }
         let machine = &mut self.hosts[host];
         if machine.cgroups.values().any(|cgroup| cgroup.main) {

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use super::clock::{Clock, MILLI, SECOND};
 use super::devices::Call;
-use super::disk::File;
-use super::network::Side;
+use super::links::{AGENT, MANAGER};
 use super::scenario::{Scenario, number_of};
 use super::world::{ManagerTask, Task, World};
 use crate::ha::config::Config;
@@ -17,6 +16,7 @@ use crate::ha::ids::{CallId, LinkId, ManagerId, ManagerRun};
 use crate::ha::protocol::frame;
 use crate::ha::protocol::{FromAgent, ToAgent};
 use crate::ha::state::{State, log};
+use crate::store::memory_disk::File;
 
 /// The managers that there may be: the site's own, and a rival.
 pub(super) const MANAGERS: usize = 2;
@@ -104,13 +104,13 @@ impl World {
         manager.life += 1;
         let absent = manager.file.length() == 0;
         // As the shell does: what is found is written anew.
-        let (state, lost) = match log::recover(manager.file.bytes()) {
+        let (state, lost) = match log::recover(&manager.file.current) {
             _ if absent => (State::default(), LostState::Absent),
             Ok(found) => (found.state, found.damage.map_or(LostState::No, LostState::Damaged)),
             Err(why) => return self.fail(format!("manager {number}: {why}")),
         };
         match log::file(&state) {
-            Ok(bytes) => manager.file.replace(bytes),
+            Ok(bytes) => manager.file = File::new(bytes),
             Err(why) => return self.fail(format!("manager {number}: {why}")),
         }
         let start = Start {
@@ -145,7 +145,7 @@ impl World {
         let Some(process) = self.managers[number].process.take() else { return };
         self.tell(format_args!("manager {number}: dies"));
         for key in process.links.into_values() {
-            self.close_link(key, Side::Manager);
+            self.close_link(key, MANAGER);
         }
         // Fence agents die with it, but what they have asked a device for may still happen.
         self.managers[number].calls.clear();
@@ -244,25 +244,6 @@ impl World {
         }
     }
 
-    pub(super) fn manager_bytes(&mut self, number: usize, key: u64, bytes: &[u8]) {
-        let Some(link) = self.net.links.get_mut(&key) else { return };
-        let (id, decoder) = (link.manager_link, &mut link.towards(Side::Manager).decoder);
-        decoder.push(bytes);
-        let mut messages = Vec::new();
-        loop {
-            match decoder.pop::<FromAgent>() {
-                Ok(Some(message)) => messages.push(message),
-                Ok(None) => break,
-                Err(error) => return self.fail(format!("manager {number}: a broken stream: {error}")),
-            }
-        }
-        let host = self.net.links.get(&key).map_or(0, |link| link.host);
-        for message in messages {
-            self.judge_heard(number, host, matches!(message, FromAgent::Heartbeat { .. }));
-            self.manager_input(number, ManagerInput::Message { link: id, message });
-        }
-    }
-
     /// The engine takes an event, and what it wants is done.
     pub(super) fn manager_event(&mut self, number: usize, event: Event) {
         let now = self.managers[number].clock.now(self.now);
@@ -278,7 +259,7 @@ impl World {
         for record in &effects.records {
             self.judge_record(number, record);
             match log::lines(std::slice::from_ref(record)) {
-                Ok(lines) => self.managers[number].file.append_bytes(&lines),
+                Ok(lines) => self.managers[number].file.current.extend(lines),
                 Err(why) => self.fail(format!("manager {number}: {why}")),
             }
         }
@@ -334,7 +315,7 @@ impl World {
         if let Event::Disconnected { link, .. } = &event {
             let process = self.managers[number].process.as_mut();
             let Some(key) = process.and_then(|process| process.links.remove(link)) else { return };
-            self.close_link(key, Side::Manager);
+            self.close_link(key, MANAGER);
         }
         self.on_manager(number, 0, ManagerTask::Input(ManagerInput::Event(event)));
     }
@@ -356,16 +337,16 @@ impl World {
                 if self.trace && !matches!(message, ToAgent::Acknowledge { .. }) {
                     self.tell(format_args!("manager {number} -> {key}: {message:?}"));
                 }
-                self.judge_to_agent(number, key, &message);
+                self.judge_to_agent(number, &message);
                 match frame::encode(&message) {
-                    Ok(bytes) => self.send_bytes(key, Side::Agent, bytes),
+                    Ok(bytes) => self.send_bytes(key, AGENT, bytes),
                     Err(error) => self.fail(format!("manager {number}: {error}")),
                 }
             }
             Effect::Close { link } => {
                 process.dialling.remove(&link);
                 if let Some(key) = process.links.remove(&link) {
-                    self.close_link(key, Side::Manager);
+                    self.close_link(key, MANAGER);
                 }
             }
             Effect::CallDevice { call, host, device, action, .. } => {
@@ -389,11 +370,11 @@ impl World {
             return;
         }
         let node = MANAGERS + host;
-        let passes = !self.net.is_blocked(number, node) && !self.net.is_blocked(node, number);
+        let passes = !self.blocked.contains(&(number, node)) && !self.blocked.contains(&(node, number));
         let answers = self.hosts.get(host).is_some_and(|machine| machine.answers());
         if !passes || !answers {
             if self.now >= give_up {
-                let unreachable = self.rng.network.one_in(3);
+                let unreachable = self.net.rng.one_in(3);
                 let error = if unreachable {
                     ConnectError::Unreachable("no route to host".to_owned())
                 } else {

@@ -6,12 +6,12 @@
 mod agents;
 mod clock;
 mod devices;
-mod disk;
 mod faults;
+mod journals;
 mod judge;
+mod links;
 mod machines;
 mod managers;
-mod network;
 mod operator;
 mod reloads;
 mod report;

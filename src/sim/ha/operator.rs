@@ -102,7 +102,7 @@ impl World {
         self.calm = true;
         self.calm_since = self.now;
         self.tell(format_args!("calm"));
-        let paths: Vec<(usize, usize)> = self.net.blocked.iter().copied().collect();
+        let paths: Vec<(usize, usize)> = self.blocked.iter().copied().collect();
         for (one, other) in paths {
             self.heal(one, other);
         }

@@ -1,6 +1,6 @@
 //! What a run did: proof that the faults hit something.
 
-use std::fmt;
+use crate::sim::report::report;
 
 /// What script faults are called, in the order of [`Report::script_faults`].
 const SCRIPTS: [&str; 15] = [
@@ -21,38 +21,12 @@ const SCRIPTS: [&str; 15] = [
     "monitors that deny what is active",
 ];
 
-macro_rules! counts {
-    ($($(#[$doc:meta])* $name:ident: $text:literal, $must:literal;)*) => {
-        /// Counts of one run, or of many.
-        #[derive(Debug, Clone, Default)]
-        pub struct Report {
-            /// Hash of everything that happened, in order.
-            pub fingerprint: u64,
-            /// How often scripts misbehaved, by kind.
-            pub script_faults: [u64; 15],
-            $($(#[$doc])* pub $name: u64,)*
-        }
-
-        impl Report {
-            /// Name, count, and whether a zero over many seeds means that the simulator does not do its job.
-            fn rows(&self) -> Vec<(&'static str, u64, bool)> {
-                let scripts = SCRIPTS.iter().zip(self.script_faults).map(|(name, count)| (*name, count, true));
-                [$(($text, self.$name, $must)),*].into_iter().chain(scripts).collect()
-            }
-
-            /// Adds the counts of another run.
-            pub fn add(&mut self, other: &Report) {
-                self.fingerprint = self.fingerprint.rotate_left(1) ^ other.fingerprint;
-                for (sum, count) in self.script_faults.iter_mut().zip(other.script_faults) {
-                    *sum += count;
-                }
-                $(self.$name += other.$name;)*
-            }
-        }
-    };
-}
-
-counts! {
+report! {
+    width 44;
+    arrays {
+        /// How often scripts misbehaved, by kind.
+        script_faults: SCRIPTS;
+    }
     /// Events handled by all machines.
     events: "events", true;
     /// Virtual seconds.
@@ -145,21 +119,7 @@ impl Report {
         self.fingerprint = (self.fingerprint ^ value).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(23);
     }
 
-    /// Rows that stayed at zero although many runs should have moved them.
-    pub fn faults_without_effect(&self) -> Vec<&'static str> {
-        self.rows()
-            .into_iter()
-            .filter(|(_, count, must)| *must && *count == 0)
-            .map(|(name, ..)| name)
-            .collect()
-    }
-}
-
-impl fmt::Display for Report {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (name, count, _) in self.rows() {
-            writeln!(f, "{name:<44}{count:>14}")?;
-        }
-        writeln!(f, "{:<44}{:>#14x}", "fingerprint", self.fingerprint)
+    fn fingerprint_with(&self, other: &Self) -> u64 {
+        self.fingerprint.rotate_left(1) ^ other.fingerprint
     }
 }

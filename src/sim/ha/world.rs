@@ -1,18 +1,19 @@
 //! The world of one run: time, and everything that is in it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::agents::AgentInput;
 use super::clock::SECOND;
 use super::devices::DeviceStep;
 use super::judge::Judge;
+use super::links::Ends;
 use super::machines::Machine;
 use super::managers::{Manager, ManagerInput};
-use super::network::{Network, Side};
 use super::report::Report;
 use super::scenario::Scenario;
 use super::scripts::ScriptStep;
 use crate::ha::ids::{CallId, LinkId, OrderId};
+use crate::sim::network::{End, Network};
 use crate::sim::rng::Rng;
 
 /// How long after the last fault everything must be well again, in nanoseconds.
@@ -22,7 +23,7 @@ const RECOVERY: u64 = 1800 * SECOND;
 #[derive(Debug)]
 pub(super) enum Task {
     /// The next piece of a stream is due at its end.
-    Deliver { link: u64, to: Side },
+    Deliver { link: u64, to: End },
     /// A connection is tried, or given up.
     Connect { manager: usize, life: u64, link: LinkId, host: usize, give_up: u64 },
     /// Something happens on a host: only in this boot, and not while it hangs.
@@ -88,7 +89,6 @@ pub(super) enum ManagerTask {
 /// Streams of randomness.
 #[derive(Debug)]
 pub(super) struct Streams {
-    pub(super) network: Rng,
     pub(super) scripts: Rng,
     pub(super) disks: Rng,
     pub(super) devices: Rng,
@@ -105,7 +105,9 @@ pub(super) struct World {
     pub(super) now: u64,
     agenda: BTreeMap<(u64, u64), Task>,
     tasks: u64,
-    pub(super) net: Network,
+    pub(super) net: Network<Ends>,
+    /// Directions that do not work: from node to node. Nodes are the managers, then the hosts.
+    pub(super) blocked: BTreeSet<(usize, usize)>,
     pub(super) hosts: Vec<Machine>,
     pub(super) managers: Vec<Manager>,
     pub(super) judge: Judge,
@@ -124,7 +126,6 @@ impl World {
         let scenario = Scenario::draw(seed);
         let stream = |name| Rng::stream(seed, name);
         let rng = Streams {
-            network: stream("network"),
             scripts: stream("scripts"),
             disks: stream("disks"),
             devices: stream("devices"),
@@ -137,7 +138,8 @@ impl World {
             now: SECOND,
             agenda: BTreeMap::new(),
             tasks: 0,
-            net: Network::default(),
+            net: Network::new(stream("network"), scenario.net_delay),
+            blocked: BTreeSet::new(),
             hosts: Machine::all(&scenario),
             managers: vec![Manager::new(&scenario), Manager::new(&scenario)],
             judge: Judge::new(&scenario),

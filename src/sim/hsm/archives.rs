@@ -6,13 +6,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use libc::{EACCES, ENOSPC};
+
 use super::scenario::{SECOND, Scenario};
 use super::world::{Task, World};
 use crate::hsm::{Action, ActionItem};
 use crate::sim::rng::Rng;
-
-const EACCES: i32 = 13;
-const ENOSPC: i32 = 28;
 
 /// What is wrong with the archives of a run.
 #[derive(Debug)]

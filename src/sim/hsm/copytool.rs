@@ -1,5 +1,6 @@
 //! What movers do in the world: their connections, and copies step by step.
 
+use libc::{EBUSY, ECANCELED, EIO, ENOENT, ENOSYS};
 use lustre_sim::mdt::{self, Call, CopyEnd, CopyStart, Extent, NewFile, Progress};
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::HP_FLAG_COMPLETED;
@@ -13,11 +14,10 @@ use crate::hsm::{Action, ActionItem};
 use crate::shim::{Effect, End as EndOf, Event};
 use crate::sim::network::End;
 
-const ENOENT: i32 = 2;
-const EIO: i32 = 5;
-const EBUSY: i32 = 16;
-const ENOSYS: i32 = 38;
-const ECANCELED: i32 = 125;
+fn start_of(item: &ActionItem) -> CopyStart {
+    let extent = Extent { offset: item.extent_offset, length: item.extent_length };
+    CopyStart { action: mdt_action(item.action), fid: item.fid, cookie: item.cookie, extent }
+}
 
 /// The end of an action as `llapi_hsm_action_end` sends it.
 pub(super) fn end_of(item: &ActionItem, fid: Fid, errno: i32, data_version: u64) -> CopyEnd {
@@ -259,12 +259,7 @@ impl World {
             self.shim(mover, Event::Begun { key: item.key() })?;
             match item.action {
                 Action::Archive => {
-                    let start = CopyStart {
-                        action: mdt::Action::Archive,
-                        fid: item.fid,
-                        cookie: item.cookie,
-                        extent: Extent { offset: item.extent_offset, length: item.extent_length },
-                    };
+                    let start = start_of(item);
                     self.call(client, Call::CopyStart(start), Then::Begun { mover, life, attempt: number });
                 }
                 Action::Restore => {
@@ -284,14 +279,8 @@ impl World {
             if progress && item.action != Action::Remove {
                 // Ours reports a restore under the file's own FID, so that it is not bound to this mover.
                 let fid = attempt.volatile.filter(|_| c).unwrap_or(item.fid);
-                let report = Progress {
-                    fid,
-                    cookie: item.cookie,
-                    extent: Extent { offset: attempt.steps * 10, length: 10 },
-                    flags: 0,
-                    errval: 0,
-                    data_version: 0,
-                };
+                let extent = Extent { offset: attempt.steps * 10, length: 10 };
+                let report = Progress { extent, ..Progress::keepalive(fid, item.cookie) };
                 self.call(client, Call::Progress(report), Then::Progress { mover, life, attempt: number });
             } else {
                 self.plan_step(mover, number);
@@ -349,19 +338,13 @@ impl World {
         self.after(delay, Task::Step { mover, life, attempt });
     }
 
-    pub(super) fn begun(
-        &mut self,
-        mover: usize,
-        number: u64,
-        errno: i32,
-        version: u64,
-    ) -> Result<(), String> {
-        if let Some(attempt) = self.movers.get_mut(mover).and_then(|m| m.attempts.get_mut(&number)) {
-            attempt.data_version = version;
+    /// An MDT has answered a copytool's thread, which keeps what it `learns` and goes on.
+    pub(super) fn go_on(&mut self, mover: usize, number: u64, errno: i32, learns: impl FnOnce(&mut Attempt)) {
+        if let Some(attempt) = self.movers[mover].attempts.get_mut(&number) {
             attempt.error = errno;
+            learns(attempt);
         }
         self.plan_step(mover, number);
-        Ok(())
     }
 
     pub(super) fn volatile(&mut self, mover: usize, number: u64, fid: Option<Fid>) -> Result<(), String> {
@@ -374,21 +357,8 @@ impl World {
             self.plan_step(mover, number);
             return Ok(());
         }
-        let start = CopyStart {
-            action: mdt::Action::Restore,
-            fid: attempt.item.fid,
-            cookie: attempt.item.cookie,
-            extent: Extent { offset: attempt.item.extent_offset, length: attempt.item.extent_length },
-        };
+        let start = start_of(&attempt.item);
         self.call(client, Call::CopyStart(start), Then::Begun { mover, life, attempt: number });
-        Ok(())
-    }
-
-    pub(super) fn progressed(&mut self, mover: usize, number: u64, errno: i32) -> Result<(), String> {
-        if let Some(attempt) = self.movers.get_mut(mover).and_then(|m| m.attempts.get_mut(&number)) {
-            attempt.error = errno;
-        }
-        self.plan_step(mover, number);
         Ok(())
     }
 
@@ -474,12 +444,7 @@ impl World {
         self.call(client, Call::CopyEnd(end), Then::CancelEnded { mover, life, item: Box::new(item) });
     }
 
-    pub(super) fn cancel_ended(
-        &mut self,
-        mover: usize,
-        item: &ActionItem,
-        _errno: i32,
-    ) -> Result<(), String> {
+    pub(super) fn cancel_ended(&mut self, mover: usize, item: &ActionItem) -> Result<(), String> {
         let status = match self.movers.get(mover).map(|m| m.plan.cancels) {
             Some(CancelHabit::Acknowledge) => ECANCELED,
             _ => ENOSYS,

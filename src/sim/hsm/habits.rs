@@ -76,16 +76,6 @@ impl World {
         blocked
     }
 
-    /// The file can be read, or never will be.
-    pub(super) fn readable(&mut self, mover: usize, number: u64, errno: i32) -> Result<(), String> {
-        if let Some(attempt) = self.movers.get_mut(mover).and_then(|m| m.attempts.get_mut(&number)) {
-            attempt.readable = true;
-            attempt.error = errno;
-        }
-        self.plan_step(mover, number);
-        Ok(())
-    }
-
     /// For how long the next step of a copy hangs: a drive, a server of the archive.
     pub(super) fn hangs(&mut self, mover: usize) -> u64 {
         let hangs = self.movers.get(mover).is_some_and(|m| m.plan.hangs);

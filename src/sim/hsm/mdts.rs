@@ -14,16 +14,14 @@ impl World {
     pub(super) fn mount(&mut self, name: &str) -> ClientId {
         self.clients += 1;
         let client = ClientId(self.clients);
-        let time = self.time();
         let uuid = format!("{name}-{}", self.clients);
-        self.fs.handle(time, FsEvent::Mount { client, uuid }, &mut self.fs_effects);
+        self.mdt_event(FsEvent::Mount { client, uuid });
         client
     }
 
     /// A client mount is gone.
     pub(super) fn unmount(&mut self, client: ClientId) {
-        let time = self.time();
-        self.fs.handle(time, FsEvent::Unmount { client }, &mut self.fs_effects);
+        self.mdt_event(FsEvent::Unmount { client });
     }
 
     /// Something happens to the file system itself.
@@ -58,7 +56,6 @@ impl World {
                 self.after(delay, Task::Answer { then, result });
             }
             mdt::Effect::Deliver { delivery, client, frame } => {
-                let time = self.time();
                 let boot = self.daemon.as_ref().filter(|_| client == DAEMON).map(|d| d.boot);
                 let outcome = match boot {
                     None => Outcome::Failed(mdt::Errno::PIPE),
@@ -77,7 +74,7 @@ impl World {
                     }
                 };
                 self.note(format_args!("MDT: delivery of {} bytes: {outcome:?}", frame.len()));
-                self.fs.handle(time, FsEvent::Delivered { delivery, outcome }, &mut self.fs_effects);
+                self.mdt_event(FsEvent::Delivered { delivery, outcome });
             }
             mdt::Effect::Shutdown { .. } => {}
             mdt::Effect::SwapLayouts { fid, volatile } => {

@@ -4,15 +4,14 @@
 //! A new process of the same name may be there long before that, and claims nothing: the daemon then gives the work to
 //! others. What two do at the same time is not held against anybody; what comes of it is.
 
-use lustre_sim::mdt::{self, Call, ClientId, Extent, Progress};
+use libc::EBUSY;
+use lustre_sim::mdt::{Call, ClientId, Extent, Progress};
 
 use super::copytool::end_of;
 use super::mover::Attempt;
 use super::world::{Task, Then, World};
 use crate::hsm::{Action, Mono};
 use crate::sim::rng::Rng;
-
-const EBUSY: i32 = 16;
 
 /// A child whose parent is dead.
 #[derive(Debug)]
@@ -104,13 +103,7 @@ impl World {
     }
 
     /// The MDT has answered the end of a child without a parent.
-    pub(super) fn orphan_ended(
-        &mut self,
-        key: crate::hsm::RequestKey,
-        failed: bool,
-        result: &Result<mdt::Answer, mdt::Errno>,
-    ) {
-        let errno = result.as_ref().err().map_or(0, |errno| i32::from(errno.0));
+    pub(super) fn orphan_ended(&mut self, key: crate::hsm::RequestKey, failed: bool, errno: i32) {
         self.report.orphan_ends += u64::from(errno == 0);
         if failed || errno == EBUSY {
             self.given_up.insert(key);

@@ -1,34 +1,10 @@
 //! What a run did: proof that the faults hit something.
 
-use std::fmt;
-
-/// Makes the report of fields, each with the name of its row and whether a zero over many seeds means that the simulator does
-/// not do its job.
-macro_rules! report {
-    ($($(#[$doc:meta])* $field:ident: $name:literal, $must:literal;)*) => {
-        /// Counts of one run, or of many.
-        #[derive(Debug, Clone, Default)]
-        pub struct Report {
-            /// Hash of everything that happened, in order.
-            pub fingerprint: u64,
-            $($(#[$doc])* pub $field: u64,)*
-        }
-
-        impl Report {
-            fn rows(&self) -> Vec<(&'static str, u64, bool)> {
-                vec![$(($name, self.$field, $must),)*]
-            }
-
-            /// Adds the counts of another run.
-            pub fn add(&mut self, other: &Report) {
-                self.fingerprint ^= other.fingerprint.rotate_left((self.requests % 64) as u32);
-                $(self.$field += other.$field;)*
-            }
-        }
-    };
-}
+use crate::sim::report::report;
 
 report! {
+    width 40;
+    arrays {}
     /// Events handled by all machines.
     events: "events", true;
     /// Virtual seconds.
@@ -178,21 +154,7 @@ report! {
 }
 
 impl Report {
-    /// Rows that stayed at zero although many runs should have moved them.
-    pub fn faults_without_effect(&self) -> Vec<&'static str> {
-        self.rows()
-            .into_iter()
-            .filter(|(_, n, must)| *must && *n == 0)
-            .map(|(name, ..)| name.trim())
-            .collect()
-    }
-}
-
-impl fmt::Display for Report {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (name, count, _) in self.rows() {
-            writeln!(f, "{name:<40}{count:>14}")?;
-        }
-        writeln!(f, "{:<40}{:>#14x}", "fingerprint", self.fingerprint)
+    fn fingerprint_with(&self, other: &Self) -> u64 {
+        self.fingerprint ^ other.fingerprint.rotate_left((self.requests % 64) as u32)
     }
 }

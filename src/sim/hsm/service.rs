@@ -1,5 +1,6 @@
 //! The daemon as a service in the world: it starts, registers, stops, crashes, and comes back.
 
+use libc::{EALREADY, ECANCELED, ENOSYS};
 use lustre_sim::mdt::{self, Call};
 
 use super::copytool::mdt_action;
@@ -12,10 +13,6 @@ use crate::sim::network::{End, LinkId};
 use crate::store::embedded::EmbeddedStore;
 use crate::store::journal::JournalOptions;
 use crate::store::memory_disk::Crash;
-
-const ENOSYS: i32 = 38;
-const EALREADY: i32 = 114;
-const ECANCELED: i32 = 125;
 
 /// What the daemon asks, as the MDTs understand it.
 fn mdt_call(call: &LustreCall) -> Call {

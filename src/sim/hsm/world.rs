@@ -304,8 +304,7 @@ impl World {
             println!("{:#?}", world.scenario);
         }
         for (client, uuid) in [(USERS, "users"), (DAEMON, "daemon")] {
-            let time = world.time();
-            world.fs.handle(time, FsEvent::Mount { client, uuid: uuid.to_owned() }, &mut world.fs_effects);
+            world.mdt_event(FsEvent::Mount { client, uuid: uuid.to_owned() });
         }
         world.after(0, Task::DaemonStart);
         for mover in 0..world.movers.len() {
@@ -445,8 +444,7 @@ impl World {
                 return Ok(());
             }
         }
-        let time = self.time();
-        self.fs.handle(time, FsEvent::Tick, &mut self.fs_effects);
+        self.mdt_event(FsEvent::Tick);
         Ok(())
     }
 
@@ -492,9 +490,8 @@ impl World {
                 let id = CallId(self.calls);
                 self.note(format_args!("client {}: {call:?}", client.0));
                 self.waiting.insert(id, then);
-                let time = self.time();
                 let event = FsEvent::Call { id, client, cred: Cred::root(), call };
-                self.fs.handle(time, event, &mut self.fs_effects);
+                self.mdt_event(event);
             }
             Task::Answer { then, result } => return self.answer(then, result),
             Task::Pipe { boot, bytes } => {
@@ -516,7 +513,7 @@ impl World {
                 }
             }
             Task::Crash { boot } => {
-                if self.daemon.as_ref().is_some_and(|d| d.boot == boot) {
+                if self.is_daemon(boot) {
                     return self.end_daemon(false);
                 }
             }
@@ -602,7 +599,7 @@ impl World {
                     Ok(mdt::Answer::DataVersion(version)) => version,
                     _ => 0,
                 };
-                return self.begun(mover, attempt, errno, version);
+                self.go_on(mover, attempt, errno, |attempt| attempt.data_version = version);
             }
             Then::Volatile { mover, life, attempt } if self.lives(mover, life) => {
                 let fid = match result {
@@ -612,23 +609,23 @@ impl World {
                 return self.volatile(mover, attempt, fid);
             }
             Then::Readable { mover, life, attempt } if self.lives(mover, life) => {
-                return self.readable(mover, attempt, errno);
+                self.go_on(mover, attempt, errno, |attempt| attempt.readable = true);
             }
             Then::Progress { mover, life, attempt } if self.lives(mover, life) => {
-                return self.progressed(mover, attempt, errno);
+                self.go_on(mover, attempt, errno, |_| {});
             }
             Then::Ended { mover, life, attempt } if self.lives(mover, life) => {
                 return self.ended(mover, attempt, errno);
             }
             Then::CancelEnded { mover, life, item } if self.lives(mover, life) => {
-                return self.cancel_ended(mover, &item, errno);
+                return self.cancel_ended(mover, &item);
             }
             Then::Created { file } => {
                 if let Ok(mdt::Answer::Fid(fid)) = result {
                     self.created(file, fid);
                 }
             }
-            Then::OrphanEnded { key, failed } => self.orphan_ended(key, failed, &result),
+            Then::OrphanEnded { key, failed } => self.orphan_ended(key, failed, errno),
             Then::Read { file, fid } => self.has_read(file, fid, errno)?,
             _ => {}
         }

@@ -1,54 +1,29 @@
-//! The network between managers and agents: TCP as its ends see it, over paths that work in one direction, both, or none.
+//! Connections between managers and agents, over paths that work in one direction, both, or none.
 //!
 //! Bytes that are sent while a path does not work stay in the sender's socket and arrive when it works again, even if the
 //! sender is dead by then: an order may come out of a dead manager's socket.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use serde::de::DeserializeOwned;
 
+use super::agents::AgentInput;
 use super::clock::{MILLI, SECOND};
+use super::managers::ManagerInput;
 use super::world::{Task, World};
 use crate::ha::ids::LinkId;
+use crate::ha::protocol::FromAgent;
 use crate::ha::protocol::frame::Decoder;
+use crate::sim::network::{End, Piece};
 
 /// Unacknowledged for so long, a connection breaks (TCP_USER_TIMEOUT and keepalive).
 const USER_TIMEOUT: u64 = 60 * SECOND;
 
-/// An end of a connection.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Side {
-    Manager,
-    Agent,
-}
+/// Managers dial agents.
+pub(super) const MANAGER: End = End::Peer;
+pub(super) const AGENT: End = End::Daemon;
 
-impl Side {
-    pub(super) fn other(self) -> Self {
-        match self {
-            Self::Manager => Self::Agent,
-            Self::Agent => Self::Manager,
-        }
-    }
-}
-
-/// What travels.
+/// The processes at the ends of a connection.
 #[derive(Debug)]
-pub(super) enum Piece {
-    Bytes(Vec<u8>),
-    /// The other end closed.
-    End,
-    /// The other end knows of no such connection.
-    Reset,
-}
-
-/// One direction of a connection.
-#[derive(Debug, Default)]
-pub(super) struct Stream {
-    pieces: VecDeque<(u64, Piece)>,
-    pub(super) decoder: Decoder,
-}
-
-/// A connection.
-#[derive(Debug)]
-pub(super) struct Link {
+pub(super) struct Ends {
     pub(super) manager: usize,
     pub(super) manager_life: u64,
     /// What the manager calls it.
@@ -56,97 +31,48 @@ pub(super) struct Link {
     pub(super) host: usize,
     pub(super) boot: u64,
     pub(super) agent_life: u64,
-    to_manager: Stream,
-    to_agent: Stream,
-    manager_open: bool,
-    agent_open: bool,
+    decoders: [Decoder; 2],
 }
 
-impl Link {
-    pub(super) fn towards(&mut self, side: Side) -> &mut Stream {
+impl Ends {
+    fn node(&self, side: End) -> usize {
         match side {
-            Side::Manager => &mut self.to_manager,
-            Side::Agent => &mut self.to_agent,
+            MANAGER => self.manager,
+            AGENT => super::managers::MANAGERS + self.host,
         }
-    }
-
-    pub(super) fn is_open(&self, side: Side) -> bool {
-        match side {
-            Side::Manager => self.manager_open,
-            Side::Agent => self.agent_open,
-        }
-    }
-
-    pub(super) fn shut(&mut self, side: Side) {
-        match side {
-            Side::Manager => self.manager_open = false,
-            Side::Agent => self.agent_open = false,
-        }
-    }
-
-    fn node(&self, side: Side) -> usize {
-        match side {
-            Side::Manager => self.manager,
-            Side::Agent => super::managers::MANAGERS + self.host,
-        }
-    }
-}
-
-/// All connections and paths.
-#[derive(Debug, Default)]
-pub(super) struct Network {
-    pub(super) links: BTreeMap<u64, Link>,
-    last: u64,
-    /// Directions that do not work: from node to node. Nodes are the managers, then the hosts.
-    pub(super) blocked: BTreeSet<(usize, usize)>,
-}
-
-impl Network {
-    pub(super) fn is_blocked(&self, from: usize, to: usize) -> bool {
-        self.blocked.contains(&(from, to))
     }
 }
 
 impl World {
     pub(super) fn net_delay(&mut self) -> u64 {
-        let longest = self.scenario.net_delay;
-        let rng = &mut self.rng.network;
+        let longest = self.net.max_delay;
+        let rng = &mut self.net.rng;
         if rng.one_in(50) { rng.below(longest * 8) } else { 20_000 + rng.below(longest) }
     }
 
     /// A new connection, which both kernels agree upon.
     pub(super) fn open_link(&mut self, manager: usize, manager_link: LinkId, host: usize) -> Option<u64> {
         let agent_life = self.hosts[host].agent.as_ref()?.life;
-        self.net.last += 1;
-        let key = self.net.last;
-        let link = Link {
+        Some(self.net.open(Ends {
             manager,
             manager_life: self.managers[manager].life,
             manager_link,
             host,
             boot: self.hosts[host].boot,
             agent_life,
-            to_manager: Stream::default(),
-            to_agent: Stream::default(),
-            manager_open: true,
-            agent_open: true,
-        };
-        self.net.links.insert(key, link);
-        Some(key)
+            decoders: Default::default(),
+        }))
     }
 
     /// Sends bytes towards one side.
-    pub(super) fn send_bytes(&mut self, key: u64, to: Side, bytes: Vec<u8>) {
+    pub(super) fn send_bytes(&mut self, key: u64, to: End, bytes: Vec<u8>) {
         let now = self.now;
-        let Some(link) = self.net.links.get_mut(&key) else { return };
-        if !link.is_open(to.other()) {
-            return;
-        }
-        if link.towards(to).pieces.front().is_some_and(|(at, _)| at + USER_TIMEOUT < now) {
+        let Some(link) = self.net.links.get_mut(&key).filter(|link| link.is_open(to.other())) else { return };
+        if link.towards(to).due().is_some_and(|at| at + USER_TIMEOUT < now) {
             return self.break_link(key, to.other(), "no acknowledgement of what was sent");
         }
-        if bytes.len() > 8 && self.rng.network.one_in(30) {
-            let cut = 1 + self.rng.network.below(bytes.len() as u64 - 1) as usize;
+        if bytes.len() > 8 && self.net.rng.one_in(30) {
+            let cut = 1 + self.net.rng.below(bytes.len() as u64 - 1) as usize;
             let (first, rest) = bytes.split_at(cut);
             self.push(key, to, Piece::Bytes(first.to_vec()));
             self.push(key, to, Piece::Bytes(rest.to_vec()));
@@ -155,30 +81,26 @@ impl World {
         }
     }
 
-    fn push(&mut self, key: u64, to: Side, piece: Piece) {
+    fn push(&mut self, key: u64, to: End, piece: Piece) {
         let delay = self.net_delay();
         let now = self.now;
         let Some(link) = self.net.links.get_mut(&key) else { return };
         let stream = link.towards(to);
-        let at = stream.pieces.back().map_or(now + delay, |(last, _)| (*last).max(now + delay));
+        let at = stream.behind(now + delay);
         stream.pieces.push_back((at, piece));
         self.at(at, Task::Deliver { link: key, to });
     }
 
     /// One side closes in an orderly way, or its process dies: what it sent before still arrives.
-    pub(super) fn close_link(&mut self, key: u64, by: Side) {
-        let Some(link) = self.net.links.get_mut(&key) else { return };
-        if !link.is_open(by) {
-            return;
-        }
-        link.shut(by);
-        link.towards(by).pieces.clear();
+    pub(super) fn close_link(&mut self, key: u64, by: End) {
+        let Some(link) = self.net.links.get_mut(&key).filter(|link| link.is_open(by)) else { return };
+        link.hang_up(by);
         self.push(key, by.other(), Piece::End);
     }
 
     /// One side's machine is gone: nothing more comes from it, not even an end.
-    pub(super) fn abandon_link(&mut self, key: u64, by: Side) {
-        let late = self.rng.network.one_in(2);
+    pub(super) fn abandon_link(&mut self, key: u64, by: End) {
+        let late = self.net.rng.one_in(2);
         let Some(link) = self.net.links.get_mut(&key) else { return };
         link.shut(by);
         if !late {
@@ -188,58 +110,43 @@ impl World {
     }
 
     /// One side learns that a connection broke.
-    pub(super) fn break_link(&mut self, key: u64, side: Side, why: &'static str) {
-        let Some(link) = self.net.links.get_mut(&key) else { return };
-        if !link.is_open(side) {
-            return;
-        }
-        link.shut(side);
-        link.towards(side).pieces.clear();
+    pub(super) fn break_link(&mut self, key: u64, side: End, why: &'static str) {
+        let Some(link) = self.net.links.get_mut(&key).filter(|link| link.is_open(side)) else { return };
+        link.hang_up(side);
         let gone = !link.is_open(side.other());
-        self.side_lost_link(key, side, why);
+        let Ends { manager, manager_life, manager_link, host, boot, agent_life, .. } = link.ends;
+        match side {
+            MANAGER => self.manager_lost_link(manager, manager_life, manager_link, why),
+            AGENT => self.agent_lost_link(host, boot, agent_life, LinkId(key)),
+        }
         if gone {
             self.net.links.remove(&key);
         }
     }
 
-    fn side_lost_link(&mut self, key: u64, side: Side, why: &'static str) {
-        let Some(link) = self.net.links.get(&key) else { return };
-        match side {
-            Side::Manager => {
-                let (manager, life, id) = (link.manager, link.manager_life, link.manager_link);
-                self.manager_lost_link(manager, life, id, why);
-            }
-            Side::Agent => {
-                let (host, boot, life) = (link.host, link.boot, link.agent_life);
-                self.agent_lost_link(host, boot, life, LinkId(key));
-            }
-        }
-    }
-
     /// The next piece of a stream is due.
-    pub(super) fn deliver(&mut self, key: u64, to: Side) {
+    pub(super) fn deliver(&mut self, key: u64, to: End) {
         let Some(link) = self.net.links.get_mut(&key) else { return };
-        let (from_node, to_node) = (link.node(to.other()), link.node(to));
+        let (from_node, to_node) = (link.ends.node(to.other()), link.ends.node(to));
         let now = self.now;
-        if link.towards(to).pieces.front().is_none_or(|(at, _)| *at > now) {
+        if link.towards(to).due().is_none_or(|at| at > now) {
             return;
         }
-        if self.net.blocked.contains(&(from_node, to_node)) {
+        if self.blocked.contains(&(from_node, to_node)) {
             self.report.stuck += 1;
             return;
         }
-        let (host, boot, agent_life) = (link.host, link.boot, link.agent_life);
-        let (manager, manager_life) = (link.manager, link.manager_life);
-        if to == Side::Agent && !self.hosts[host].answers() {
+        let Ends { manager, manager_life, manager_link, host, boot, agent_life, .. } = link.ends;
+        if to == AGENT && !self.hosts[host].answers() {
             // Nothing acknowledges it: it is sent again and again.
             return;
         }
         let lives = match to {
-            Side::Agent => {
+            AGENT => {
                 self.hosts[host].boot == boot
                     && self.hosts[host].agent.as_ref().is_some_and(|agent| agent.life == agent_life)
             }
-            Side::Manager => {
+            MANAGER => {
                 self.managers[manager].life == manager_life && self.managers[manager].process.is_some()
             }
         };
@@ -255,10 +162,18 @@ impl World {
                     self.net.links.remove(&key);
                 }
             }
-            Piece::Bytes(bytes) => match to {
-                Side::Agent => self.agent_bytes(host, key, &bytes),
-                Side::Manager => self.manager_bytes(manager, key, &bytes),
-            },
+            // They are put together even if the process is stopped, which changes nothing.
+            Piece::Bytes(bytes) if to == AGENT => {
+                for message in self.decode(key, to, &bytes) {
+                    self.agent_input(host, agent_life, AgentInput::Message { link: key, message });
+                }
+            }
+            Piece::Bytes(bytes) => {
+                for message in self.decode(key, to, &bytes) {
+                    self.judge_heard(manager, host, matches!(message, FromAgent::Heartbeat { .. }));
+                    self.manager_input(manager, ManagerInput::Message { link: manager_link, message });
+                }
+            }
             Piece::End | Piece::Reset => {
                 if matches!(piece, Piece::Reset) {
                     link.shut(to.other());
@@ -272,12 +187,23 @@ impl World {
         }
     }
 
+    /// The messages that these bytes complete.
+    fn decode<M: DeserializeOwned>(&mut self, key: u64, at: End, bytes: &[u8]) -> Vec<M> {
+        let Some(link) = self.net.links.get_mut(&key) else { return Vec::new() };
+        let decoder = &mut link.ends.decoders[at as usize];
+        decoder.push(bytes);
+        let messages: Result<_, _> = std::iter::from_fn(|| decoder.pop().transpose()).collect();
+        messages
+            .inspect_err(|error| self.fail(format!("connection {key}: a broken stream: {error}")))
+            .unwrap_or_default()
+    }
+
     /// What waits in sockets for a path or a host comes out.
     pub(super) fn flush(&mut self, concerns: impl Fn(usize, usize) -> bool) {
         let mut due = Vec::new();
         for (key, link) in &mut self.net.links {
-            for side in [Side::Agent, Side::Manager] {
-                let (from, to) = (link.node(side.other()), link.node(side));
+            for side in [AGENT, MANAGER] {
+                let (from, to) = (link.ends.node(side.other()), link.ends.node(side));
                 let waiting = link.towards(side).pieces.len();
                 if waiting > 0 && (concerns(from, to) || concerns(to, from)) {
                     due.push((*key, side, waiting));
@@ -286,7 +212,7 @@ impl World {
         }
         for (key, side, waiting) in due {
             // The next retransmission.
-            let delay = self.rng.network.below(3 * SECOND);
+            let delay = self.net.rng.below(3 * SECOND);
             for _ in 0..waiting {
                 self.after(delay + MILLI, Task::Deliver { link: key, to: side });
             }
@@ -295,7 +221,7 @@ impl World {
 
     /// A path works again.
     pub(super) fn heal(&mut self, one: usize, other: usize) {
-        let cut = self.net.blocked.remove(&(one, other)) | self.net.blocked.remove(&(other, one));
+        let cut = self.blocked.remove(&(one, other)) | self.blocked.remove(&(other, one));
         if cut {
             self.tell(format_args!("path {one} - {other} works again"));
             self.flush(|from, to| (from, to) == (one, other));
@@ -308,16 +234,16 @@ impl World {
             .net
             .links
             .iter()
-            .filter(|(_, link)| link.manager_open && link.agent_open)
+            .filter(|(_, link)| link.is_open(MANAGER) && link.is_open(AGENT))
             .map(|(key, _)| *key)
             .collect();
         let Some(key) = self.rng.faults.pick(&keys).copied() else { return false };
         let sides = if self.rng.faults.one_in(2) {
-            vec![Side::Manager]
+            vec![MANAGER]
         } else if self.rng.faults.one_in(2) {
-            vec![Side::Agent]
+            vec![AGENT]
         } else {
-            vec![Side::Manager, Side::Agent]
+            vec![MANAGER, AGENT]
         };
         self.tell(format_args!("connection {key} is reset for {sides:?}"));
         for side in sides {
