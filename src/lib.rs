@@ -34,7 +34,7 @@ pub mod tls;
 #[cfg(feature = "agent")]
 pub mod agent;
 #[cfg(feature = "daemon")]
-pub mod api;
+pub use server::api;
 #[cfg(any(feature = "daemon", feature = "client", feature = "sim"))]
 pub mod lustre;
 #[cfg(any(feature = "daemon", feature = "client"))]

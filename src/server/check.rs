@@ -9,8 +9,8 @@ use crate::config::Problem;
 use crate::hsm::config::{HostChoice, HostMapping};
 use crate::security::FileError;
 
-use super::api;
 use super::config::{self, Examined, Loaded, Lustre, Note, Redis, Settings, StoreKind};
+use super::local_socket;
 use super::options::Options;
 use super::security::Credentials;
 use super::surroundings::{self, Finding};
@@ -138,10 +138,10 @@ fn listens(settings: &Settings) -> String {
 
 fn api_socket(settings: &Settings) -> String {
     match &settings.api {
-        api::Place::Off => "none".to_owned(),
-        api::Place::Path(path) => path.display().to_string(),
-        api::Place::Usual => {
-            api::usual_socket(settings.fsname.as_deref().unwrap_or("FSNAME")).display().to_string()
+        local_socket::Place::Off => "none".to_owned(),
+        local_socket::Place::Path(path) => path.display().to_string(),
+        local_socket::Place::Usual => {
+            local_socket::usual_socket(settings.fsname.as_deref().unwrap_or("FSNAME")).display().to_string()
         }
     }
 }

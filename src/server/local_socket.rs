@@ -3,9 +3,9 @@
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, PermissionsExt, chown};
 use std::os::unix::net::UnixStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use nix::unistd::Gid;
+use nix::unistd::{Gid, Uid, User, getgrouplist};
 use tokio::net::UnixListener;
 
 /// The longest path of a unix socket, in bytes (`sun_path`, its NUL left out).
@@ -69,6 +69,42 @@ pub fn advice(error: &io::Error, fsname: &str, key: &str, none: &str) -> String 
         "that is another daemon for {fsname} on this host, and the one that coordinatool-client asks; stop one of the two, or \
          give this one a socket of its own with `{key} PATH` and ask it there"
     )
+}
+
+/// Where sockets are, unless told.
+pub const DIRECTORY: &str = "/run/coordinatool";
+
+/// Where the API is to be.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum Place {
+    /// `hsm-FSNAME.sock` in [`DIRECTORY`]; done without when that cannot be.
+    #[default]
+    Usual,
+    /// There.
+    Path(PathBuf),
+    /// Nowhere.
+    Off,
+}
+
+/// The usual socket of a file system.
+pub fn usual_socket(fsname: &str) -> PathBuf {
+    Path::new(DIRECTORY).join(format!("hsm-{fsname}.sock"))
+}
+
+/// The number of a group that `key` names.
+pub(super) fn group(key: &str, name: &str) -> io::Result<Gid> {
+    let unknown = || io::Error::new(io::ErrorKind::NotFound, format!("{key}: there is no group {name:?}"));
+    if let Ok(number) = name.parse() {
+        return Ok(Gid::from_raw(number));
+    }
+    nix::unistd::Group::from_name(name)?.map(|group| group.gid).ok_or_else(unknown)
+}
+
+/// Name and groups of a user.
+pub(super) fn user(uid: Uid) -> Option<(String, Vec<Gid>)> {
+    let user = User::from_uid(uid).ok().flatten()?;
+    let name = std::ffi::CString::new(user.name.clone()).ok()?;
+    Some((user.name, getgrouplist(&name, user.gid).unwrap_or_default()))
 }
 
 #[cfg(test)]

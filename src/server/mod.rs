@@ -15,6 +15,7 @@ pub mod connection;
 pub mod daemon;
 pub mod files;
 pub mod ha;
+mod handle;
 pub mod inputs;
 mod jobs;
 pub mod listener;

@@ -5,8 +5,8 @@ use std::net::{SocketAddr, ToSocketAddrs, UdpSocket};
 
 use dns_lookup::{LookupError, LookupErrorKind};
 
-use super::api;
 use super::config::{Redis, Settings, StoreKind};
+use super::local_socket;
 use super::restore_ahead::Grouping;
 use super::{listener, stores};
 use crate::config::{THIS_HOST, instead_of};
@@ -53,7 +53,7 @@ pub(super) fn look(settings: &mut Settings) -> Vec<Finding> {
         ("local_group", &settings.security.local.group),
     ];
     for (key, name) in groups {
-        if let Some(Err(error)) = name.as_deref().map(|name| api::group(key, name)) {
+        if let Some(Err(error)) = name.as_deref().map(|name| local_socket::group(key, name)) {
             found.push(wrong(key, error.to_string()));
         }
     }

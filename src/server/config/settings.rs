@@ -7,7 +7,7 @@ use crate::config::{self, Verbosity};
 use crate::hsm::HsmConfig;
 use crate::server::locator::settings::LocatorSettings;
 use crate::server::security::settings::SecuritySettings;
-use crate::server::{api, reconcile, record, restore_ahead};
+use crate::server::{local_socket, reconcile, record, restore_ahead};
 use crate::store::redis;
 
 /// Everything the daemon needs to know to start.
@@ -44,7 +44,7 @@ pub struct Settings {
     /// Who may do what, and how peers show who they are.
     pub security: SecuritySettings,
     /// Where the API for the administrator is.
-    pub api: api::Place,
+    pub api: local_socket::Place,
     /// Group that may use the API besides the daemon's user.
     pub api_group: Option<String>,
     /// Group whose members may look over the API.
@@ -165,7 +165,7 @@ impl Default for Settings {
             limits: Limits::default(),
             reconcile: reconcile::Settings::default(),
             security: SecuritySettings::default(),
-            api: api::Place::Usual,
+            api: local_socket::Place::Usual,
             api_group: None,
             api_read_group: None,
             metrics_listen: None,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{StoreKind, movers};
 use crate::config::{keys, parse_int};
 use crate::hsm::config::{HostChoice, HostMapping};
-use crate::server::{api, reconcile};
+use crate::server::{local_socket, reconcile};
 
 /// The largest `int` of C.
 pub(super) const INT_MAX: u64 = i32::MAX as u64;
@@ -44,14 +44,14 @@ pub(super) fn command(value: &str) -> Result<Vec<String>, String> {
     shlex::split(value).ok_or_else(|| format!("`{value}` has a quote that is not closed"))
 }
 
-pub(super) fn api_socket(value: &str) -> Result<api::Place, String> {
+pub(super) fn api_socket(value: &str) -> Result<local_socket::Place, String> {
     if value.eq_ignore_ascii_case("none") {
-        return Ok(api::Place::Off);
+        return Ok(local_socket::Place::Off);
     }
     if !value.starts_with('/') {
         return Err(format!("`{value}` is neither `none` nor an absolute path"));
     }
-    Ok(api::Place::Path(PathBuf::from(value)))
+    Ok(local_socket::Place::Path(PathBuf::from(value)))
 }
 
 /// `PORT` is that port of the loopback address; anybody else's must be told. `None` for `none`.

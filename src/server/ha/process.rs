@@ -12,12 +12,12 @@ use super::handle::Manager;
 use super::journal::Journal;
 use super::options::{HaOptions, Options};
 use super::{notify, reload, shell};
-use crate::api;
 use crate::config::Verbosity;
 use crate::ha::config;
 use crate::ha::engine::{LostState, Start};
 use crate::ha::ids::{ManagerId, ManagerRun};
 use crate::ha::state::Record;
+use crate::server::api;
 use crate::server::{listener, local_socket};
 use crate::system::clock::Clock;
 use crate::system::fence_path::AgentPath;
@@ -179,11 +179,7 @@ fn remote(address: &str, options: &HaOptions) -> Result<api::remote::Listener, S
 
 /// Binds where metrics are given over TCP.
 fn metrics(address: &str) -> Result<std::net::TcpListener, String> {
-    let bound = std::net::TcpListener::bind(address).and_then(|socket| {
-        socket.set_nonblocking(true)?;
-        Ok(socket)
-    });
-    bound.map_err(|error| format!("{address}: {error} (--metrics-listen)"))
+    api::bind_tcp(address).map_err(|error| format!("{address}: {error} (--metrics-listen)"))
 }
 
 /// What HALO knew, at the first start only. A host that was taken out of use there must not be used because nobody could

@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use nix::unistd::{Gid, Group, Uid, User, getgrouplist};
+use nix::unistd::{Gid, Group, Uid};
 use tokio::net::UnixListener;
 use tokio::net::unix::UCred;
 
@@ -77,9 +77,7 @@ impl Gate {
         if Gid::from_raw(peer.gid()) == group {
             return Ok(());
         }
-        let user = User::from_uid(uid).ok().flatten().ok_or_else(refused)?;
-        let name = std::ffi::CString::new(user.name).map_err(|_| refused())?;
-        let groups = getgrouplist(&name, user.gid).map_err(|_| refused())?;
+        let (_, groups) = local_socket::user(uid).ok_or_else(refused)?;
         if groups.contains(&group) { Ok(()) } else { Err(refused()) }
     }
 }

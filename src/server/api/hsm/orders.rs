@@ -1,15 +1,14 @@
 //! What changes something. Every answer comes when what was decided is durable.
 
 use axum::body::Bytes;
-use axum::extract::{ConnectInfo, Path, State};
+use axum::extract::{ConnectInfo, Path};
 use axum::http::StatusCode;
-use axum::response::Response;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::super::caller::Caller;
-use super::super::envelope::{Problem, good};
-use super::{Answer, Context, body, invalid};
+use super::super::body;
+use super::super::envelope::{Problem, good, no_such_verb};
+use super::{Answer, Operator, invalid};
 use crate::hsm::{OperatorReply, Order, Wall};
 use crate::ops::{CancelReport, Lock, Select};
 
@@ -20,7 +19,7 @@ const MOST_EXAMPLES: usize = 1000;
 const MAX_ID: usize = 255;
 
 /// Gives an order and puts what came of it into an answer.
-async fn order(context: &Context, caller: &Caller, order: Order) -> Answer {
+async fn order((context, ConnectInfo(caller)): &Operator, order: Order) -> Answer {
     let reply = context.core.order(caller.to_string(), order).await?;
     let now = context.core.look(|_, now| now.wall).await?;
     answer(reply, now)
@@ -44,13 +43,9 @@ struct LockBody {
 }
 
 /// `POST /api/v1/hsm/lock`: `{"lock": "unlocked"|"locked"|"quit"}`.
-pub async fn lock(
-    State(context): State<Context>,
-    ConnectInfo(caller): ConnectInfo<Caller>,
-    bytes: Bytes,
-) -> Answer {
+pub async fn lock(operator: Operator, bytes: Bytes) -> Answer {
     let lock = body::parse::<LockBody>(&bytes)?.lock;
-    order(&context, &caller, Order::Lock(lock.into())).await
+    order(&operator, Order::Lock(lock.into())).await
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -62,15 +57,11 @@ struct CancelBody {
 }
 
 /// `POST /api/v1/hsm/cancel`: `{"select": {...}, "preview": true, "examples": 20}`.
-pub async fn cancel(
-    State(context): State<Context>,
-    ConnectInfo(caller): ConnectInfo<Caller>,
-    bytes: Bytes,
-) -> Answer {
+pub async fn cancel(operator: Operator, bytes: Bytes) -> Answer {
     let body: CancelBody = body::parse(&bytes)?;
     let select = selection(&body.select, body.preview)?;
     let examples = body.examples.unwrap_or(USUAL_EXAMPLES).min(MOST_EXAMPLES);
-    order(&context, &caller, Order::Cancel { select, preview: body.preview, examples }).await
+    order(&operator, Order::Cancel { select, preview: body.preview, examples }).await
 }
 
 /// What is meant; everything only where that was said, or nothing is done.
@@ -94,12 +85,7 @@ struct LimitBody {
 }
 
 /// `POST /api/v1/hsm/movers/{id}/{verb}`: `drain`, `undrain`, `release`, and `limit` with `{"max": N}`.
-pub async fn mover(
-    State(context): State<Context>,
-    ConnectInfo(caller): ConnectInfo<Caller>,
-    Path((mover, verb)): Path<(String, String)>,
-    bytes: Bytes,
-) -> Answer {
+pub async fn mover(operator: Operator, Path((mover, verb)): Path<(String, String)>, bytes: Bytes) -> Answer {
     let most = if verb == "limit" {
         body::parse::<LimitBody>(&bytes)?.max
     } else {
@@ -114,23 +100,15 @@ pub async fn mover(
         "undrain" => Order::Drain { mover, on: false },
         "limit" => Order::Limit { mover, most },
         "release" => Order::Release { mover },
-        other => {
-            let error = format!("there is no {other:?} here, but drain, undrain, limit, release");
-            return Err(Problem::new(StatusCode::NOT_FOUND, error));
-        }
+        other => return Err(no_such_verb(other, "drain, undrain, limit, release")),
     };
-    order(&context, &caller, wanted).await
+    order(&operator, wanted).await
 }
 
 /// `POST /api/v1/hsm/archives/{id}/resume`
-pub async fn resume(
-    State(context): State<Context>,
-    ConnectInfo(caller): ConnectInfo<Caller>,
-    Path(archive_id): Path<u32>,
-    bytes: Bytes,
-) -> Answer {
+pub async fn resume(operator: Operator, Path(archive_id): Path<u32>, bytes: Bytes) -> Answer {
     body::nothing(&bytes)?;
-    order(&context, &caller, Order::Resume { archive_id }).await
+    order(&operator, Order::Resume { archive_id }).await
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -140,23 +118,15 @@ struct LettersBody {
 }
 
 /// `POST /api/v1/hsm/dead-letters/{verb}`: `retry`, `forget`; `{"select": {...}}`.
-pub async fn letters(
-    State(context): State<Context>,
-    ConnectInfo(caller): ConnectInfo<Caller>,
-    Path(verb): Path<String>,
-    bytes: Bytes,
-) -> Result<Response, Problem> {
+pub async fn letters(operator: Operator, Path(verb): Path<String>, bytes: Bytes) -> Answer {
     let body: LettersBody = body::parse(&bytes)?;
     let select = selection(&body.select, false)?;
     let wanted = match verb.as_str() {
         "retry" => Order::Retry { select },
         "forget" => Order::Forget { select },
-        other => {
-            let error = format!("there is no {other:?} here, but retry, forget");
-            return Err(Problem::new(StatusCode::NOT_FOUND, error));
-        }
+        other => return Err(no_such_verb(other, "retry, forget")),
     };
-    order(&context, &caller, wanted).await
+    order(&operator, wanted).await
 }
 
 #[cfg(test)]

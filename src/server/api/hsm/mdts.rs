@@ -11,7 +11,7 @@ use crate::hsm::Coordinator;
 use crate::hsm::listing::{BySequence, ListCursor};
 use crate::lustre::tunables::Remark;
 use crate::ops::MdtLoad;
-use crate::server::api::Stopping;
+use crate::server::handle::Stopping;
 
 /// How long Lustre may take to say where sequences are.
 const PATIENCE: Duration = Duration::from_secs(2);

@@ -4,7 +4,7 @@ use axum::body::Bytes;
 use axum::http::StatusCode;
 use serde::de::DeserializeOwned;
 
-use super::super::envelope::Problem;
+use super::envelope::Problem;
 
 /// Reads a body of JSON; an empty one is an object without members.
 pub fn parse<T: DeserializeOwned>(bytes: &Bytes) -> Result<T, Problem> {

@@ -18,7 +18,7 @@ use crate::ops::{
     CancelReport, Counts, Facts, History, Mover, PausedArchive, Severity, Status, Store, Stranded, Top,
     alerts, store_alerts,
 };
-use crate::server::api::Stopping;
+use crate::server::handle::Stopping;
 use crate::server::shell::{Shell, StoreState};
 use crate::store::Health;
 

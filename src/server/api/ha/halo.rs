@@ -9,9 +9,8 @@ use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::Context;
-use super::caller::Caller;
-use super::envelope::code;
+use super::super::envelope::code;
+use super::{Context, Operator};
 use crate::ha::command::{Command, Progress};
 use crate::ha::state::Event;
 use crate::ha::status::{GroupStatus, HostState, ResourceStatus, SeenState, Status};
@@ -102,12 +101,8 @@ pub struct Managed {
 }
 
 /// `PATCH /resources/{root}`
-pub async fn resource(
-    State(context): State<Context>,
-    ConnectInfo(caller): ConnectInfo<Caller>,
-    Path(root): Path<String>,
-    Json(body): Json<Managed>,
-) -> Answer {
+pub async fn resource(operator: Operator, Path(root): Path<String>, Json(body): Json<Managed>) -> Answer {
+    let (context, _) = &operator;
     let snapshot = context.manager.status().await.map_err(internal)?;
     let status = &snapshot.status;
     let groups = &status.groups;
@@ -121,7 +116,7 @@ pub async fn resource(
     }
     let group = root.as_str().into();
     let command = if body.managed { Command::Manage { group } } else { Command::Unmanage { group } };
-    order(&context, &caller, command, body.comment, false).await
+    order(&operator, command, body.comment, false).await
 }
 
 /// The body of `POST /hosts/{id}`.
@@ -133,12 +128,8 @@ pub struct HostCommand {
 }
 
 /// `POST /hosts/{id}`
-pub async fn host(
-    State(context): State<Context>,
-    ConnectInfo(caller): ConnectInfo<Caller>,
-    Path(id): Path<String>,
-    Json(body): Json<HostCommand>,
-) -> Answer {
+pub async fn host(operator: Operator, Path(id): Path<String>, Json(body): Json<HostCommand>) -> Answer {
+    let (context, _) = &operator;
     let snapshot = context.manager.status().await.map_err(internal)?;
     let status = &snapshot.status;
     if !status.hosts.iter().any(|host| host.id.as_str() == id) {
@@ -158,15 +149,12 @@ pub async fn host(
     if !status.managed {
         return Err((StatusCode::CONFLICT, OBSERVES.to_owned()));
     }
-    order(&context, &caller, command, body.comment, wait).await
+    order(&operator, command, body.comment, wait).await
 }
 
 /// `POST /clear_events`
-pub async fn clear_events(
-    State(context): State<Context>,
-    ConnectInfo(caller): ConnectInfo<Caller>,
-) -> Answer {
-    order(&context, &caller, Command::ClearEvents, None, false).await
+pub async fn clear_events(operator: Operator) -> Answer {
+    order(&operator, Command::ClearEvents, None, false).await
 }
 
 fn internal(error: impl ToString) -> (StatusCode, String) {
@@ -174,8 +162,7 @@ fn internal(error: impl ToString) -> (StatusCode, String) {
 }
 
 async fn order(
-    context: &Context,
-    caller: &Caller,
+    (context, ConnectInfo(caller)): &Operator,
     command: Command,
     reason: Option<String>,
     wait: bool,

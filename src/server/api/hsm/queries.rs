@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
-use axum::response::Response;
 use lustreapi_sys::Fid;
 use serde::Deserialize;
 
-use super::super::envelope::{Problem, good};
+use super::super::envelope::good;
 use super::{Answer, Context, invalid};
 use crate::hsm::views::{Find, HistoryQuery};
 use crate::hsm::{Coordinator, Now, RequestKey};
@@ -37,10 +36,7 @@ pub struct ExplainQuery {
 }
 
 /// `GET /api/v1/hsm/explain?fid=&cookie=`: what is there of a file and why it is where it is, and what ended.
-pub async fn explain(
-    State(context): State<Context>,
-    Query(query): Query<ExplainQuery>,
-) -> Result<Response, Problem> {
+pub async fn explain(State(context): State<Context>, Query(query): Query<ExplainQuery>) -> Answer {
     let fid: FidText = query.fid.parse().map_err(invalid)?;
     let cookie: Option<Cookie> = query.cookie.map(|cookie| cookie.parse()).transpose().map_err(invalid)?;
     let find = match cookie {

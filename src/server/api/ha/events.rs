@@ -5,8 +5,8 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use serde::Deserialize;
 
+use super::super::envelope::{Problem, good};
 use super::Context;
-use super::envelope::{Problem, good};
 use crate::ha::state::record::EVENTS;
 use crate::server::ha::handle::EventFilter;
 

@@ -8,14 +8,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::extract::{Query, State};
-use axum::response::Response;
 use serde::Deserialize;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
 
-use super::super::envelope::Problem;
 use super::super::stream::{Follower, Followers};
-use super::{Context, invalid, status};
+use super::{Answer, Context, invalid, status};
 use crate::ops::{Alert, Event, EventKind, FidText};
 
 /// How often alerts are looked for while somebody follows.
@@ -108,10 +106,7 @@ impl Known {
 }
 
 /// `GET /api/v1/hsm/events?kind=&fid=&mover=&failed=`: what happens from now on; the alerts that there are come first.
-pub async fn events(
-    State(context): State<Context>,
-    Query(wanted): Query<Wanted>,
-) -> Result<Response, Problem> {
+pub async fn events(State(context): State<Context>, Query(wanted): Query<Wanted>) -> Answer {
     let filter = wanted.filter().map_err(invalid)?;
     let happened = context.core.with(|shell| shell.follow()).await?;
     let alerts = context.follow.alerts.subscribe();

@@ -7,101 +7,18 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use nix::unistd::Gid;
 use tokio::net::UnixListener;
-use tokio::sync::mpsc;
-use tokio::sync::oneshot;
 
-use super::local_socket;
-use super::reconcile::Intake;
-use super::security::Credentials;
-use super::security::settings::SecuritySettings;
-use super::shell::Shell;
-use crate::api::caller::Groups;
-use crate::api::hsm;
-use crate::api::remote::{Listener, Rules};
-use crate::hsm::{Coordinator, Now, OperatorReply, Order};
-
-/// Pieces of work that may wait for the loop; whoever has more waits.
-const WAITING: usize = 64;
-
-/// Where sockets are, unless told.
-pub const DIRECTORY: &str = "/run/coordinatool";
-
-/// The coordinator does not answer any more: the daemon is stopping.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the daemon is stopping")]
-pub struct Stopping;
-
-type Piece = Box<dyn FnOnce(&Shell) + Send>;
-
-/// The way to the coordinator from another thread. Clones are the same way.
-#[derive(Debug, Clone)]
-pub struct Loop {
-    pieces: mpsc::Sender<Piece>,
-}
-
-impl Loop {
-    /// Does a small piece of work in the loop.
-    ///
-    /// # Errors
-    /// When the daemon is stopping; so for all of these.
-    pub async fn with<R: Send + 'static>(
-        &self,
-        work: impl FnOnce(&Shell) -> R + Send + 'static,
-    ) -> Result<R, Stopping> {
-        let (send, result) = oneshot::channel();
-        let piece: Piece = Box::new(move |shell| drop(send.send(work(shell))));
-        self.pieces.send(piece).await.map_err(|_| Stopping)?;
-        result.await.map_err(|_| Stopping)
-    }
-
-    /// Looks at the coordinator.
-    ///
-    /// # Errors
-    /// See [`Loop::with`].
-    pub async fn look<R: Send + 'static>(
-        &self,
-        look: impl FnOnce(&Coordinator, Now) -> R + Send + 'static,
-    ) -> Result<R, Stopping> {
-        self.with(|shell| shell.look(look)).await
-    }
-
-    /// Has something done; the answer comes when it is durable.
-    ///
-    /// # Errors
-    /// See [`Loop::with`].
-    pub async fn order(&self, who: String, order: Order) -> Result<OperatorReply, Stopping> {
-        let reply = self.with(move |shell| shell.operator(who, order)).await?;
-        reply.await.map_err(|_| Stopping)
-    }
-}
-
-/// Does pieces of work in the loop until nobody can want any more.
-async fn work(shell: Rc<Shell>, mut pieces: mpsc::Receiver<Piece>) {
-    while let Some(piece) = pieces.recv().await {
-        piece(&shell);
-        // Movers have their turn between two pieces.
-        tokio::task::yield_now().await;
-    }
-}
-
-/// Where the API is to be.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum Place {
-    /// `hsm-FSNAME.sock` in [`DIRECTORY`]; done without when that cannot be.
-    #[default]
-    Usual,
-    /// There.
-    Path(PathBuf),
-    /// Nowhere.
-    Off,
-}
-
-/// The usual socket of a file system.
-pub fn usual_socket(fsname: &str) -> PathBuf {
-    Path::new(DIRECTORY).join(format!("hsm-{fsname}.sock"))
-}
+use crate::server::api::bind_tcp;
+use crate::server::api::caller::Groups;
+use crate::server::api::hsm;
+use crate::server::api::remote::{Listener, Rules};
+use crate::server::handle::Loop;
+use crate::server::local_socket::{self, Place, group, usual_socket};
+use crate::server::reconcile::Intake;
+use crate::server::security::Credentials;
+use crate::server::security::settings::SecuritySettings;
+use crate::server::shell::Shell;
 
 /// The sockets, from before movers are listened to. The unix socket is removed at the end.
 #[derive(Debug)]
@@ -168,17 +85,14 @@ impl Api {
                 }
             }
         }
-        if let Some(address) = wanted.metrics {
-            let bound = std::net::TcpListener::bind(address)
-                .map_err(|error| named(&format!("metrics_listen {address}"), error))?;
-            bound.set_nonblocking(true)?;
-            api.metrics = Some(bound);
-        }
+        let bind =
+            |address| bind_tcp(address).map_err(|error| named(&format!("metrics_listen {address}"), error));
+        api.metrics = wanted.metrics.map(bind).transpose()?;
         Ok(api)
     }
 
     /// Binds `api_listen` as well, if that is set.
-    pub(super) fn listen(
+    pub(crate) fn listen(
         &mut self,
         security: &SecuritySettings,
         credentials: &Credentials,
@@ -200,10 +114,8 @@ impl Api {
         if socket.is_none() && metrics.is_none() && remote.is_none() {
             return Ok(());
         }
-        let (pieces, received) = mpsc::channel(WAITING);
-        tokio::task::spawn_local(work(Rc::clone(shell), received));
         let context = hsm::Context {
-            core: Loop { pieces },
+            core: Loop::start(Rc::clone(shell)),
             intake: parts.intake,
             fsname: Arc::from(parts.fsname),
             store: Arc::from(parts.store),
@@ -246,13 +158,4 @@ fn open(path: &Path, groups: Groups) -> io::Result<std::os::unix::net::UnixListe
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o666))?;
     }
     Ok(socket)
-}
-
-/// The number of a group that `key` names.
-pub(super) fn group(key: &str, name: &str) -> io::Result<Gid> {
-    let unknown = || io::Error::new(io::ErrorKind::NotFound, format!("{key}: there is no group {name:?}"));
-    if let Ok(number) = name.parse() {
-        return Ok(Gid::from_raw(number));
-    }
-    nix::unistd::Group::from_name(name)?.map(|group| group.gid).ok_or_else(unknown)
 }

@@ -7,10 +7,11 @@ use axum::extract::{ConnectInfo, Request};
 use axum::http::{Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use nix::unistd::{Gid, Uid, User, getgrouplist};
+use nix::unistd::{Gid, Uid};
 use tokio::net::UnixStream;
 
 use super::envelope::Problem;
+use crate::server::local_socket;
 use crate::server::security::Access;
 
 /// Time to find the name and the groups of a user, which may be asked of a server.
@@ -27,6 +28,9 @@ pub struct Groups {
     /// Its members may look.
     pub read_only: Option<Gid>,
 }
+
+/// What a handler that acts is given: its API's context, and who calls.
+pub(super) type Operator<C> = (axum::extract::State<C>, ConnectInfo<Caller>);
 
 /// The user at the other end of a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,7 +51,7 @@ impl Caller {
             return Self { name: "root (uid 0)".to_owned(), access: Some(Access::Admin) };
         }
         let primary = Gid::from_raw(peer.gid());
-        let found = tokio::task::spawn_blocking(move || known(uid));
+        let found = tokio::task::spawn_blocking(move || local_socket::user(uid));
         let (name, mut member_of) = match tokio::time::timeout(NAME, found).await {
             Ok(Ok(Some((name, groups)))) => (format!("{name} (uid {uid})"), groups),
             _ => (format!("uid {uid}"), Vec::new()),
@@ -67,13 +71,6 @@ impl Caller {
     fn with(access: Option<Access>) -> Self {
         Self { name: "somebody".to_owned(), access }
     }
-}
-
-/// Name and groups of a user.
-fn known(uid: Uid) -> Option<(String, Vec<Gid>)> {
-    let user = User::from_uid(uid).ok().flatten()?;
-    let name = std::ffi::CString::new(user.name.clone()).ok()?;
-    Some((user.name, getgrouplist(&name, user.gid).unwrap_or_default()))
 }
 
 /// What a member of these groups may do.

@@ -14,7 +14,7 @@ use tokio::net::TcpListener;
 use super::caller::{Caller, refuse};
 use super::envelope::Problem;
 use super::grant::Grant;
-use super::serve::{Door, answer};
+use super::serve::{Door, answer, bind_tcp};
 use crate::server::ha::handle::Manager;
 use crate::server::listener::Complaint;
 use crate::server::security::Credentials;
@@ -45,9 +45,7 @@ impl Listener {
     pub(crate) fn bind(address: &str, paths: Paths) -> io::Result<Self> {
         let endpoint = Endpoint::open(Role::Server, paths, Trust::default()).map_err(io::Error::other)?;
         endpoint.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
-        let socket = std::net::TcpListener::bind(address)?;
-        socket.set_nonblocking(true)?;
-        Ok(Self { socket, endpoint })
+        Ok(Self { socket: bind_tcp(address)?, endpoint })
     }
 
     /// Answers requests for as long as the process runs.

@@ -4,9 +4,9 @@ use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 
+use super::super::envelope::Problem;
+use super::super::prometheus::{Page, TYPE};
 use super::Context;
-use super::envelope::Problem;
-use super::page::{Page, TYPE};
 use crate::ha::status::{HostState, Phase, Severity, Status};
 use crate::server::ha::handle::Snapshot;
 
@@ -16,17 +16,13 @@ pub async fn metrics(State(context): State<Context>) -> Result<Response, Problem
     Ok(([(header::CONTENT_TYPE, TYPE)], render(&snapshot)).into_response())
 }
 
-fn flag(on: bool) -> f64 {
-    if on { 1.0 } else { 0.0 }
-}
-
 fn render(snapshot: &Snapshot) -> String {
     let status = &snapshot.status;
     let mut page = Page::default();
     page.family("lustre_ha_manager_info", "gauge", "The manager and its cluster.");
     page.value(&[("cluster", &status.cluster), ("version", env!("CARGO_PKG_VERSION"))], 1.0);
     let help = "Whether anything is started, stopped or fenced: 0 if it only observes.";
-    page.single("lustre_ha_managed", "gauge", help, flag(status.managed && !status.superseded));
+    page.single("lustre_ha_managed", "gauge", help, f64::from(status.managed && !status.superseded));
     page.family("lustre_ha_alerts", "gauge", "What needs an operator.");
     for (name, severity) in [("critical", Severity::Critical), ("warning", Severity::Warning)] {
         let count = status.alerts.iter().filter(|alert| alert.severity == severity).count();
@@ -53,7 +49,7 @@ fn hosts(page: &mut Page, status: &Status) {
     for (name, help, what) in families {
         page.family(name, "gauge", help);
         for host in &status.hosts {
-            page.value(&[("host", host.id.as_str())], flag(what(host)));
+            page.value(&[("host", host.id.as_str())], f64::from(what(host)));
         }
     }
 }
@@ -66,15 +62,15 @@ fn groups(page: &mut Page, status: &Status) {
     );
     for group in &status.groups {
         let host = group.location.as_ref().map(|host| host.as_str()).unwrap_or_default();
-        page.value(&[("group", group.id.as_str()), ("host", host)], flag(group.phase == Phase::Running));
+        page.value(&[("group", group.id.as_str()), ("host", host)], f64::from(group.phase == Phase::Running));
     }
     page.family("lustre_ha_group_at_home", "gauge", "Whether a group is on its home host.");
     for group in &status.groups {
-        page.value(&[("group", group.id.as_str())], flag(group.location.as_ref() == Some(&group.home)));
+        page.value(&[("group", group.id.as_str())], f64::from(group.location.as_ref() == Some(&group.home)));
     }
     page.family("lustre_ha_group_managed", "gauge", "Whether a group is managed.");
     for group in &status.groups {
-        page.value(&[("group", group.id.as_str())], flag(group.managed));
+        page.value(&[("group", group.id.as_str())], f64::from(group.managed));
     }
     page.family("lustre_ha_resource_failures", "gauge", "Failures of a resource that still count.");
     for resource in status.groups.iter().flat_map(|group| &group.resources) {

@@ -1,26 +1,10 @@
-//! The HTTP APIs of both roles, each on a unix socket for the local administrator, and over TLS (`remote`).
-//!
-//! The HSM role's is in [`hsm`], what follows is the HA role's.
-//!
-//! Ours is below `/api/v1` (`ha`): GET reads, POST acts, every answer is in an `envelope`. HALO's own paths are answered
-//! as HALO answers them (`halo`). `openapi` describes both.
+//! The HTTP API of the HA role. Ours is below `/api/v1`; HALO's own paths are answered as HALO answers them (`halo`).
 
-pub mod caller;
-mod document;
-mod envelope;
+mod commands;
 mod events;
-mod grant;
-mod ha;
 mod halo;
-pub mod hsm;
 mod metrics;
 mod openapi;
-mod page;
-pub(crate) mod remote;
-mod revision;
-mod serve;
-mod stall;
-mod stream;
 
 use std::path::PathBuf;
 
@@ -28,6 +12,8 @@ use axum::Router;
 use axum::routing::{get, patch, post};
 use tokio::net::{TcpListener, UnixListener};
 
+use super::serve::{self, with_whole_bodies};
+use super::{caller, envelope, remote, stream};
 use crate::server::ha::handle::Manager;
 
 /// What every request may need.
@@ -47,16 +33,18 @@ impl Context {
     }
 }
 
+type Operator = caller::Operator<Context>;
+
 /// All paths.
 pub fn router(context: Context) -> Router {
     let ours = Router::new()
-        .route("/ha/status", get(ha::status))
+        .route("/ha/status", get(commands::status))
         .route("/ha/events", get(events::list))
         .route("/ha/events/stream", get(events::stream))
-        .route("/ha/commands/{id}", get(ha::command))
-        .route("/ha/groups/{id}/{verb}", post(ha::group))
-        .route("/ha/hosts/{id}/{verb}", post(ha::host))
-        .route("/ha/{verb}", post(ha::cluster))
+        .route("/ha/commands/{id}", get(commands::command))
+        .route("/ha/groups/{id}/{verb}", post(commands::group))
+        .route("/ha/hosts/{id}/{verb}", post(commands::host))
+        .route("/ha/{verb}", post(commands::cluster))
         .route("/openapi.json", get(openapi::document));
     Router::new()
         .nest("/api/v1", ours)
@@ -72,17 +60,16 @@ pub fn router(context: Context) -> Router {
 /// Answers requests for as long as the manager runs.
 pub async fn serve(socket: UnixListener, context: Context) {
     // Its socket is its owner's alone.
-    serve::serve(socket, serve::with_whole_bodies(router(context)), caller::Groups::default()).await;
+    serve::serve(socket, with_whole_bodies(router(context)), caller::Groups::default()).await;
 }
 
 /// Answers over TLS, as far as each caller's certificate allows.
 pub(crate) async fn serve_remote(listener: remote::Listener, context: Context) {
     let rules = remote::Rules::Manager(context.manager.clone());
-    listener.serve(serve::with_whole_bodies(router(context)), rules).await;
+    listener.serve(with_whole_bodies(router(context)), rules).await;
 }
 
 /// Answers over TCP, where there is nothing but metrics, and nobody is asked who he is.
 pub async fn serve_metrics(socket: TcpListener, context: Context) {
-    let all = Router::new().route("/metrics", get(metrics::metrics)).fallback(envelope::no_such_path);
-    serve::serve_tcp(socket, serve::with_whole_bodies(all).with_state(context)).await;
+    serve::metrics(socket, get(metrics::metrics).with_state(context)).await;
 }

@@ -19,7 +19,7 @@ use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::caller::{self, Caller, Groups};
-use super::envelope::Problem;
+use super::envelope::{Problem, no_such_path};
 use super::stall::Stalling;
 use crate::server::listener::Complaint;
 
@@ -84,8 +84,16 @@ pub async fn serve(socket: UnixListener, router: Router, groups: Groups) {
     }
 }
 
-/// The same over TCP, without a caller.
-pub async fn serve_tcp(socket: TcpListener, router: Router) {
+/// Binds a port for a runtime that may not be there yet.
+pub fn bind_tcp(address: &str) -> io::Result<std::net::TcpListener> {
+    let socket = std::net::TcpListener::bind(address)?;
+    socket.set_nonblocking(true)?;
+    Ok(socket)
+}
+
+/// Answers over TCP, without a caller: nothing that could change anything, or tells what files are called.
+pub async fn metrics(socket: TcpListener, page: axum::routing::MethodRouter) {
+    let router = with_whole_bodies(Router::new().route("/metrics", page).fallback(no_such_path));
     let door = Door::new();
     while let Some((stream, slot)) = door.next(|| socket.accept()).await {
         let router = router.clone();

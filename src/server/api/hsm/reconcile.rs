@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use axum::body::{Body, Bytes};
+use axum::body::Body;
 use axum::extract::{ConnectInfo, Query, State};
 use axum::http::StatusCode;
 use serde::Deserialize;
@@ -12,8 +12,8 @@ use super::super::caller::Caller;
 use super::super::envelope::Problem;
 use super::{Answer, Context, invalid, orders};
 use crate::hsm::reconcile::{Listing, Reconcile};
-use crate::hsm::{AskId, Event, OperatorReply, Wall};
-use crate::server::api::{Loop, Stopping};
+use crate::hsm::{Event, OperatorReply, Wall};
+use crate::server::handle::{Loop, Stopping};
 use crate::server::reconcile::{Feed, Intake, Whose};
 
 /// How long nothing may come of a listing.
@@ -79,46 +79,32 @@ async fn feed(
     let (ask, reply) = core.with(move |shell| shell.reconcile(listing)).await?;
     let mut stream = body.into_data_stream();
     let mut length: u64 = 0;
-    loop {
-        let part: Bytes = match tokio::time::timeout(PATIENCE, stream.next()).await {
-            Ok(None) => break,
+    let step = |step| core.with(move |shell| shell.reconcile_step(ask, step));
+    let broken = loop {
+        let part = match tokio::time::timeout(PATIENCE, stream.next()).await {
+            Ok(None) => break None,
             Ok(Some(Ok(part))) => part,
-            Ok(Some(Err(error))) => {
-                return abort(core, ask, format!("the listing is broken off: {error}"), reply).await;
-            }
-            Err(_) => {
-                let why = format!("nothing of the listing came for {} s", PATIENCE.as_secs());
-                return abort(core, ask, why, reply).await;
-            }
+            Ok(Some(Err(error))) => break Some(format!("the listing is broken off: {error}")),
+            Err(_) => break Some(format!("nothing of the listing came for {} s", PATIENCE.as_secs())),
         };
         length += part.len() as u64;
         if length > MOST {
-            return abort(core, ask, format!("the listing is longer than {MOST} bytes"), reply).await;
+            break Some(format!("the listing is longer than {MOST} bytes"));
         }
         for next in feed.push(&part) {
-            step(core, ask, next).await?;
+            step(next).await?;
+        }
+    };
+    if let Some(why) = broken {
+        step(Reconcile::Abort(why)).await?;
+    } else {
+        let (last, summary) = feed.finish();
+        if let Some(timeout) = intake.learn(&summary.tunables) {
+            core.with(move |shell| shell.handle(Event::RequestTimeout(timeout))).await?;
+        }
+        for next in last {
+            step(next).await?;
         }
     }
-    let (last, summary) = feed.finish();
-    if let Some(timeout) = intake.learn(&summary.tunables) {
-        core.with(move |shell| shell.handle(Event::RequestTimeout(timeout))).await?;
-    }
-    for next in last {
-        step(core, ask, next).await?;
-    }
-    reply.await.map_err(|_| Stopping)
-}
-
-async fn step(core: &Loop, ask: AskId, step: Reconcile) -> Result<(), Stopping> {
-    core.with(move |shell| shell.reconcile_step(ask, step)).await
-}
-
-async fn abort(
-    core: &Loop,
-    ask: AskId,
-    why: String,
-    reply: tokio::sync::oneshot::Receiver<OperatorReply>,
-) -> Result<OperatorReply, Stopping> {
-    step(core, ask, Reconcile::Abort(why)).await?;
     reply.await.map_err(|_| Stopping)
 }

@@ -3,7 +3,7 @@
 use axum::Json;
 use serde_json::Value;
 
-use super::document::{Members, Operation, act, document as build, read};
+use super::super::document::{Members, Operation, act, document as build, read};
 
 /// What may be said with a command. All of it is optional.
 const COMMAND: Members = &[

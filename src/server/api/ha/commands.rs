@@ -8,10 +8,9 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use serde::{Deserialize, Serialize};
 
-use super::Context;
-use super::caller::Caller;
-use super::envelope::{Problem, envelope, good, written};
-use super::revision::{self, Revised};
+use super::super::envelope::{Problem, envelope, good, no_such_verb, written};
+use super::super::revision::{self, Revised};
+use super::{Context, Operator};
 use crate::ha::command::{Command, PowerCommand, Progress};
 use crate::ha::ids::CommandId;
 use crate::server::ha::handle::Order;
@@ -48,11 +47,7 @@ impl Body {
     fn parse(bytes: &Bytes) -> Result<Self, Problem> {
         let wrong =
             |error: String| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, format!("the body: {error}"));
-        let body: Self = if bytes.is_empty() {
-            Self::default()
-        } else {
-            serde_json::from_slice(bytes).map_err(|error| wrong(error.to_string()))?
-        };
+        let body: Self = super::super::body::parse(bytes)?;
         if body.reason.as_ref().is_some_and(|reason| reason.len() > MAX_REASON) {
             return Err(wrong(format!("reason: more than {MAX_REASON} bytes")));
         }
@@ -73,11 +68,7 @@ impl Body {
     }
 }
 
-fn no_such_verb(verb: &str, known: &str) -> Problem {
-    Problem::new(StatusCode::NOT_FOUND, format!("there is no {verb:?} here, but {known}"))
-}
-
-async fn order(context: &Context, caller: &Caller, body: Body, command: Command) -> Answer {
+async fn order((context, ConnectInfo(caller)): &Operator, body: Body, command: Command) -> Answer {
     let Body { reason, dry_run, .. } = body;
     let order = Order { command, by: caller.to_string(), reason, dry_run };
     let accepted = context.manager.order(order).await??;
@@ -127,12 +118,7 @@ pub async fn command(
 }
 
 /// `POST /api/v1/ha/groups/{id}/{verb}`
-pub async fn group(
-    State(context): State<Context>,
-    ConnectInfo(caller): ConnectInfo<Caller>,
-    Path((id, verb)): Path<(String, String)>,
-    bytes: Bytes,
-) -> Answer {
+pub async fn group(operator: Operator, Path((id, verb)): Path<(String, String)>, bytes: Bytes) -> Answer {
     let body = Body::parse(&bytes)?;
     let group = id.as_str().into();
     let command = match verb.as_str() {
@@ -145,16 +131,11 @@ pub async fn group(
         "maintenance" => Command::Maintenance { target: Some(id), time: body.time()? },
         other => return Err(no_such_verb(other, "manage, unmanage, move, start, stop, clear, maintenance")),
     };
-    order(&context, &caller, body, command).await
+    order(&operator, body, command).await
 }
 
 /// `POST /api/v1/ha/hosts/{id}/{verb}`
-pub async fn host(
-    State(context): State<Context>,
-    ConnectInfo(caller): ConnectInfo<Caller>,
-    Path((id, verb)): Path<(String, String)>,
-    bytes: Bytes,
-) -> Answer {
+pub async fn host(operator: Operator, Path((id, verb)): Path<(String, String)>, bytes: Bytes) -> Answer {
     let body = Body::parse(&bytes)?;
     let host = id.as_str().into();
     let command = match verb.as_str() {
@@ -176,16 +157,11 @@ pub async fn host(
             return Err(no_such_verb(other, known));
         }
     };
-    order(&context, &caller, body, command).await
+    order(&operator, body, command).await
 }
 
 /// `POST /api/v1/ha/{verb}`
-pub async fn cluster(
-    State(context): State<Context>,
-    ConnectInfo(caller): ConnectInfo<Caller>,
-    Path(verb): Path<String>,
-    bytes: Bytes,
-) -> Answer {
+pub async fn cluster(operator: Operator, Path(verb): Path<String>, bytes: Bytes) -> Answer {
     let body = Body::parse(&bytes)?;
     let command = match verb.as_str() {
         "start" => Command::Start { target: body.target("start")? },
@@ -194,16 +170,16 @@ pub async fn cluster(
         "maintenance" => Command::Maintenance { target: body.target.clone(), time: body.time()? },
         "takeover" => Command::Takeover,
         "clear_events" => Command::ClearEvents,
-        "reload" => return load_again(&context, &caller, body).await,
+        "reload" => return load_again(&operator, body).await,
         other => {
             let known = "start, stop, clear, maintenance, takeover, clear_events, reload";
             return Err(no_such_verb(other, known));
         }
     };
-    order(&context, &caller, body, command).await
+    order(&operator, body, command).await
 }
 
-async fn load_again(context: &Context, caller: &Caller, body: Body) -> Answer {
+async fn load_again((context, ConnectInfo(caller)): &Operator, body: Body) -> Answer {
     let Body { reason, dry_run, .. } = body;
     let (manager, file) = (&context.manager, &context.config_file);
     match reload::reload(manager, file, caller.to_string(), reason, dry_run).await {

@@ -90,3 +90,8 @@ pub async fn no_such_path(uri: Uri) -> Problem {
         format!("there is no {} (GET /api/v1/openapi.json lists what there is)", uri.path()),
     )
 }
+
+/// For a verb that a path does not know.
+pub fn no_such_verb(verb: &str, known: &str) -> Problem {
+    Problem::new(StatusCode::NOT_FOUND, format!("there is no {verb:?} here, but {known}"))
+}

@@ -1,17 +1,17 @@
 //! The HTTP API of the HSM role: `/api/v1/hsm` and `/metrics`.
 //!
 //! It runs on a thread of its own and asks the daemon's loop for small pieces of work ([`Loop`]), so that no client of it
-//! can delay a mover. `status` and `questions` show, `orders` act, `metrics` is for Prometheus.
+//! can delay a mover. `status` and `queries` show, `orders` act, `metrics` is for Prometheus.
 
-mod body;
 pub mod events;
 mod mdts;
 mod metrics;
 mod openapi;
 mod orders;
-mod questions;
+mod queries;
 mod reconcile;
 mod requests;
+pub(super) mod sockets;
 mod status;
 
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use super::caller::Groups;
 use super::envelope::{self, Problem};
 use super::serve;
 use crate::hsm::{Coordinator, TopWalk};
-use crate::server::api::{Loop, Stopping};
+use crate::server::handle::{Loop, Stopping};
 use crate::server::reconcile::Intake;
 
 /// What every request may need.
@@ -45,6 +45,7 @@ pub struct Context {
     pub follow: Arc<events::Follow>,
 }
 
+type Operator = super::caller::Operator<Context>;
 type Answer = Result<Response, Problem>;
 
 /// What was asked for cannot be.
@@ -81,11 +82,11 @@ pub(crate) fn router(context: Context) -> Router {
     let ours = Router::new()
         .route("/hsm/status", get(status::status))
         .route("/hsm/requests", get(requests::requests))
-        .route("/hsm/explain", get(questions::explain))
-        .route("/hsm/history", get(questions::history))
-        .route("/hsm/top", get(questions::top))
-        .route("/hsm/movers", get(questions::movers))
-        .route("/hsm/dead-letters", get(questions::dead_letters))
+        .route("/hsm/explain", get(queries::explain))
+        .route("/hsm/history", get(queries::history))
+        .route("/hsm/top", get(queries::top))
+        .route("/hsm/movers", get(queries::movers))
+        .route("/hsm/dead-letters", get(queries::dead_letters))
         .route("/hsm/events", get(events::events))
         .route("/hsm/lock", post(orders::lock))
         .route("/hsm/cancel", post(orders::cancel))
@@ -102,12 +103,6 @@ pub(crate) fn router(context: Context) -> Router {
         .fallback(envelope::no_such_path)
         .method_not_allowed_fallback(envelope::no_such_method);
     serve::with_whole_bodies(all).merge(streamed).with_state(context)
-}
-
-/// What is there over TCP: nothing that could change anything, or tells what files are called.
-fn metrics_router(context: Context) -> Router {
-    let all = Router::new().route("/metrics", get(metrics::metrics)).fallback(envelope::no_such_path);
-    serve::with_whole_bodies(all).with_state(context)
 }
 
 /// Answers requests for as long as the daemon runs.
@@ -128,7 +123,7 @@ pub async fn run(
     let far = async {
         let Some(socket) = metrics else { return };
         match tokio::net::TcpListener::from_std(socket) {
-            Ok(socket) => serve::serve_tcp(socket, metrics_router(context.clone())).await,
+            Ok(socket) => serve::metrics(socket, get(metrics::metrics).with_state(context.clone())).await,
             Err(error) => tracing::error!("metrics cannot be served: {error}"),
         }
     };

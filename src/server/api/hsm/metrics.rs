@@ -5,12 +5,12 @@ use axum::http::header;
 use axum::response::IntoResponse;
 
 use super::{Answer, Context};
-use crate::api::page::{Page, TYPE};
 use crate::hsm::event::Lock;
 use crate::hsm::mover_views::{Flow, Histogram, MoverView, Top};
 use crate::hsm::overview::Overview;
 use crate::hsm::paused::PausedArchive;
 use crate::hsm::{Action, Counters, TopWalk};
+use crate::server::api::prometheus::{Page, TYPE};
 use crate::server::shell::{Shell, StoreState};
 use crate::store::Health;
 
@@ -74,15 +74,14 @@ fn state(page: &mut Page, moment: &Moment) {
         Lock::LockedQuit => 2.0,
     };
     page.single("lustre_hsm_locked", "gauge", help, lock);
-    let flag = |on: bool| if on { 1.0 } else { 0.0 };
-    let full = flag(moment.overview.store_full);
+    let full = f64::from(moment.overview.store_full);
     page.single("lustre_hsm_store_full", "gauge", "Whether the store takes no more.", full);
     let help = "Whether so much waits for the store that movers are not read.";
-    page.single("lustre_hsm_store_behind", "gauge", help, flag(moment.store.behind));
+    page.single("lustre_hsm_store_behind", "gauge", help, f64::from(moment.store.behind));
     let help = "Changes that the store has not made durable yet.";
     page.single("lustre_hsm_store_backlog", "gauge", help, moment.store.unstored as f64);
     let help = "Whether redis lacks requests, which wait on this node's disk.";
-    page.single("lustre_hsm_store_trouble", "gauge", help, flag(moment.health.trouble.is_some()));
+    page.single("lustre_hsm_store_trouble", "gauge", help, f64::from(moment.health.trouble.is_some()));
     let help = "Bytes that wait on this node's disk until redis has everything again.";
     page.single("lustre_hsm_store_spilled_bytes", "gauge", help, moment.health.spilled_bytes as f64);
     let help = "Requests in redis that the C version would not see.";
@@ -95,7 +94,7 @@ fn state(page: &mut Page, moment: &Moment) {
     page.family("lustre_hsm_archive_paused", "gauge", help);
     for paused in &moment.paused {
         let (archive, errno) = (paused.archive_id.to_string(), paused.errno.to_string());
-        page.value(&[("archive", &archive), ("errno", &errno)], flag(paused.whole));
+        page.value(&[("archive", &archive), ("errno", &errno)], f64::from(paused.whole));
     }
     let help = "Requests that failed and may be asked for again.";
     page.single("lustre_hsm_dead_letters", "gauge", help, moment.counters.letters as f64);
@@ -156,7 +155,7 @@ fn movers(page: &mut Page, movers: &[MoverView]) {
             ("quarantined", mover.quarantined.is_some()),
         ];
         for (state, on) in states {
-            page.value(&[("mover", &mover.id), ("state", state)], if on { 1.0 } else { 0.0 });
+            page.value(&[("mover", &mover.id), ("state", state)], f64::from(on));
         }
     }
     page.family("lustre_hsm_mover_inflight", "gauge", "Requests that a mover runs, by action.");
