@@ -31,21 +31,17 @@ use std::rc::Rc;
 
 use clap::Parser;
 use tokio::net::TcpListener;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
-use crate::config::Verbosity;
 use crate::ha::agent::{Agent, Identity};
 use crate::ha::ids::AgentRun;
-use crate::system::logging::{self, Logging};
+use crate::system::logging;
+use crate::system::service::{self, Failure};
 use crate::system::supervisor;
 use crate::tls::{Endpoint, Paths, Role, Trust};
 
 use isolation::Isolation;
 use options::Options;
-
-/// `EX_USAGE`: what the user has to change.
-const EXIT_USAGE: u8 = 64;
 
 /// The program.
 pub fn main() -> ExitCode {
@@ -53,45 +49,12 @@ pub fn main() -> ExitCode {
     if arguments.nth(1).is_some_and(|first| first == "exec-in") {
         return exec_in::main(arguments);
     }
-    let options = match Options::try_parse() {
-        Ok(options) => options,
-        Err(error) => {
-            let _ = error.print();
-            return if error.use_stderr() { ExitCode::from(EXIT_USAGE) } else { ExitCode::SUCCESS };
-        }
-    };
-    let _flush = logging::Flush;
-    let _logging = Logging::start(match options.verbose {
-        0 => Verbosity::Normal,
-        1 => Verbosity::Info,
-        _ => Verbosity::Debug,
-    });
-    logging::exit_on_panic();
-    match run(&options) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(Failure { text, code }) => {
-            eprintln!("coordinatool-agent: {text}");
-            code
-        }
-    }
-}
-
-/// Why the agent cannot run.
-struct Failure {
-    text: String,
-    code: ExitCode,
-}
-
-/// What the user has to change. The service manager does not try again.
-impl From<String> for Failure {
-    fn from(text: String) -> Self {
-        Self { text, code: ExitCode::from(EXIT_USAGE) }
-    }
+    service::main("coordinatool-agent", Options::try_parse(), |options| options.verbose, run)
 }
 
 /// What may be better the next time: an address that is not there yet, a disk that is full.
 fn for_now(error: impl ToString) -> Failure {
-    Failure { text: error.to_string(), code: ExitCode::FAILURE }
+    Failure::System(error.to_string())
 }
 
 fn endpoint(options: &Options, host: &str, listening: &[SocketAddr]) -> Result<Option<Endpoint>, String> {
@@ -210,7 +173,7 @@ fn run(options: &Options) -> Result<(), Failure> {
             if let Some(endpoint) = endpoint {
                 tokio::task::spawn_local(look_at_certificates(endpoint));
             }
-            let stop = stop()?;
+            let stop = service::stop()?;
             announce(options, &host, &listening)?;
             shell.run(received, events, stop).await;
             supervisor::stopping();
@@ -232,17 +195,6 @@ fn announce(options: &Options, host: &str, listening: &[SocketAddr]) -> std::io:
     tracing::info!(target: logging::NOTICE, "agent of {host} listens on {shown}");
     supervisor::ready(&format!("agent of {host} on {shown}"));
     Ok(())
-}
-
-fn stop() -> std::io::Result<impl Future<Output = &'static str>> {
-    let mut term = signal(SignalKind::terminate())?;
-    let mut int = signal(SignalKind::interrupt())?;
-    Ok(async move {
-        tokio::select! {
-            _ = term.recv() => "SIGTERM",
-            _ = int.recv() => "SIGINT",
-        }
-    })
 }
 
 async fn look_at_certificates(endpoint: Endpoint) {

@@ -95,13 +95,8 @@ impl Shell {
         tokio::pin!(stop);
         let mut stopped = false;
         while !self.over {
-            let deadline = self.deadline();
-            let wait = async {
-                match deadline {
-                    Some(at) => tokio::time::sleep_until(at.into()).await,
-                    None => std::future::pending().await,
-                }
-            };
+            let watchdog = self.watchdog.as_ref().map_or(Mono::MAX, Watchdog::next);
+            let wait = self.clock.sleep_until(self.agent.next_deadline().min(watchdog));
             tokio::select! {
                 biased;
                 signal = &mut stop, if !stopped => {
@@ -118,12 +113,6 @@ impl Shell {
                 Some(input) = messages.recv() => self.take(input),
             }
         }
-    }
-
-    fn deadline(&self) -> Option<std::time::Instant> {
-        let watchdog = self.watchdog.as_ref().map_or(Mono::MAX, Watchdog::next);
-        let at = self.agent.next_deadline().min(watchdog);
-        (at != Mono::MAX).then(|| self.clock.instant(at)).flatten()
     }
 
     fn take(&mut self, input: Input) {

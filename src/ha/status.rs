@@ -64,10 +64,11 @@ pub struct HostStatus {
 }
 
 /// How a host looks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
 #[serde(rename_all = "snake_case")]
 pub enum HostState {
     /// This manager has not seen it yet.
+    #[default]
     Unseen,
     /// Sealed, and its heartbeats arrive.
     Connected,

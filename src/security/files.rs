@@ -53,15 +53,20 @@ fn read_open(path: &Path, file: File) -> Result<String, FileError> {
 /// # Errors
 /// Names the file.
 pub fn read_key(path: &Path) -> Result<String, FileError> {
+    read_open(path, open_private(path, 0o037)?.0)
+}
+
+/// Opens a file whose mode has none of the `forbidden` bits.
+fn open_private(path: &Path, forbidden: u32) -> Result<(File, std::fs::Metadata), FileError> {
     // What is checked is what is read, even if the name is given to another file meanwhile.
     let file = File::open(path).map_err(|error| FileError::new(path, error))?;
     let found = file.metadata().map_err(|error| FileError::new(path, error))?;
     let mode = found.mode() & 0o7777;
-    if mode & 0o037 != 0 {
+    if mode & forbidden != 0 {
         let what = format!("others may use this key (mode {mode:04o}); chmod 600 {}", path.display());
         return Err(FileError::new(path, what));
     }
-    read_open(path, file)
+    Ok((file, found))
 }
 
 /// Reads a secret that nobody but root, or whoever runs this, may read or have written.
@@ -69,13 +74,7 @@ pub fn read_key(path: &Path) -> Result<String, FileError> {
 /// # Errors
 /// Names the file.
 pub fn read_secret(path: &Path) -> Result<String, FileError> {
-    let file = File::open(path).map_err(|error| FileError::new(path, error))?;
-    let found = file.metadata().map_err(|error| FileError::new(path, error))?;
-    let mode = found.mode() & 0o7777;
-    if mode & 0o077 != 0 {
-        let what = format!("others may use this key (mode {mode:04o}); chmod 600 {}", path.display());
-        return Err(FileError::new(path, what));
-    }
+    let (file, found) = open_private(path, 0o077)?;
     let us = effective_user();
     if found.uid() != 0 && us.is_some_and(|us| us != found.uid()) {
         let what =

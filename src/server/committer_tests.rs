@@ -12,6 +12,12 @@ use crate::store::Recovery;
 
 #[derive(Debug, Default)]
 struct Disk {
+    /// How often it wants to be tended.
+    tend: Option<Duration>,
+    /// The snapshot that it wants.
+    wants: Option<u64>,
+    /// What it was given, in order.
+    steps: Vec<String>,
     durable: Vec<StoreOp>,
     appended: Vec<StoreOp>,
     full: bool,
@@ -31,69 +37,17 @@ fn full() -> StoreError {
     StoreError::Full { store: "fake".into(), source: io::Error::from_raw_os_error(libc::ENOSPC) }
 }
 
-/// Wants a snapshot once, and keeps in order what it is given.
-#[derive(Debug, Default, Clone)]
-struct LostStore(Arc<Mutex<(Option<u64>, Vec<String>)>>);
-
-impl Store for LostStore {
-    fn recover(&mut self, _: &mut dyn FnMut(ActionItem, Option<String>)) -> Result<Recovery, StoreError> {
-        Ok(Recovery::default())
-    }
-
-    fn append(&mut self, ops: &[StoreOp]) -> Result<(), StoreError> {
-        self.0.lock().1.push(format!("{} ops", ops.len()));
-        Ok(())
-    }
-
-    fn sync(&mut self) -> Result<(), StoreError> {
-        self.0.lock().1.push("sync".into());
-        Ok(())
-    }
-
-    fn has_room(&mut self) -> bool {
-        true
-    }
-
-    fn tend(&mut self) -> Option<Duration> {
-        Some(Duration::from_millis(5))
-    }
-
-    fn wants_snapshot(&self) -> Option<u64> {
-        self.0.lock().0
-    }
-
-    fn snapshot(&mut self, part: &Snapshot) -> Result<(), StoreError> {
-        let mut state = self.0.lock();
-        state.1.push(format!("part {} of {}", part.requests.len(), part.number));
-        if part.last {
-            state.0 = None;
-        }
-        Ok(())
-    }
-
-    fn health(&self) -> Health {
-        Health { trouble: self.0.lock().0.map(|_| "lost".into()), ..Health::default() }
-    }
-
-    fn close(&mut self) -> Result<(), StoreError> {
-        Ok(())
-    }
-
-    fn describe(&self) -> String {
-        "lost".into()
-    }
-}
-
 /// A part says how things are after the commits before it: these must have been appended, and none of those behind it.
 #[test]
 fn a_snapshot_stands_between_the_commits_where_it_was_taken() {
-    let store = LostStore::default();
+    let store = FakeStore(Arc::default());
+    store.0.lock().tend = Some(Duration::from_millis(5));
     let state = Arc::clone(&store.0);
     let (send, reports) = mpsc::channel();
     let committer = Committer::start(Box::new(store), move |report| send.send(report).unwrap()).unwrap();
     committer.commit(1, vec![put(1)]);
     assert_eq!(reports.recv().unwrap(), Report::Done { upto: 1, failed: vec![] });
-    state.lock().0 = Some(7);
+    state.lock().wants = Some(7);
     assert_eq!(reports.recv().unwrap(), Report::WantsSnapshot(7));
     assert!(matches!(reports.recv().unwrap(), Report::Health(Health { trouble: Some(_), .. })));
     committer.commit(2, vec![put(2), put(3)]);
@@ -106,9 +60,7 @@ fn a_snapshot_stands_between_the_commits_where_it_was_taken() {
     let asked = rest.iter().filter(|report| matches!(report, Report::WantsSnapshot(_))).count();
     assert_eq!((taken, asked), (2, 0), "{rest:?}");
     assert!(rest.contains(&Report::Health(Health::default())), "{rest:?}");
-    let mut steps = state.lock().1.clone();
-    steps.retain(|step| step != "sync");
-    assert_eq!(steps, ["1 ops", "2 ops", "part 1 of 7", "3 ops", "part 0 of 7"]);
+    assert_eq!(state.lock().steps, ["1 ops", "2 ops", "part 1 of 7", "3 ops", "part 0 of 7"]);
 }
 
 impl Store for FakeStore {
@@ -137,7 +89,27 @@ impl Store for FakeStore {
             };
         }
         disk.appended.extend_from_slice(ops);
+        disk.steps.push(format!("{} ops", ops.len()));
         Ok(())
+    }
+
+    fn tend(&mut self) -> Option<Duration> {
+        self.0.lock().tend
+    }
+
+    fn wants_snapshot(&self) -> Option<u64> {
+        self.0.lock().wants
+    }
+
+    fn snapshot(&mut self, part: &Snapshot) -> Result<(), StoreError> {
+        let mut disk = self.0.lock();
+        disk.steps.push(format!("part {} of {}", part.requests.len(), part.number));
+        disk.wants.take_if(|_| part.last);
+        Ok(())
+    }
+
+    fn health(&self) -> Health {
+        Health { trouble: self.0.lock().wants.map(|_| "lost".into()), ..Health::default() }
     }
 
     fn may_hold(&self, key: &RequestKey) -> bool {

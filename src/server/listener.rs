@@ -301,16 +301,10 @@ impl Hall {
     pub async fn arrivals(&self, mut arrivals: Receiver<Arrival>) {
         let complaint = Complaint::default();
         while let Some(Arrival { stream, session, address, principal }) = arrivals.recv().await {
-            let stream = match TcpStream::from_std(stream) {
-                Ok(stream) => stream,
-                Err(error) => {
-                    complaint.log(format_args!("Clients: {address} refused: {error}"));
-                    continue;
-                }
-            };
             tracing::debug!("Clients: {address} has shown itself: {principal}");
-            let transport = Transport::tls(stream, session);
-            if let Err(why) = self.begin(transport, principal, Address::Inet(address)) {
+            let begin =
+                |stream| self.begin(Transport::tls(stream, session), principal, Address::Inet(address));
+            if let Err(why) = TcpStream::from_std(stream).map_err(|error| error.to_string()).and_then(begin) {
                 complaint.log(format_args!("Clients: {address} refused: {why}"));
             }
         }

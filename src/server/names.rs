@@ -34,12 +34,6 @@ pub struct Names {
     known: Rc<RefCell<BTreeMap<IpAddr, (Instant, String)>>>,
 }
 
-impl std::fmt::Debug for Question {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Question({})", self.ip)
-    }
-}
-
 impl Names {
     /// Starts the threads.
     pub fn start() -> std::io::Result<Self> {

@@ -2,7 +2,7 @@
 //!
 //! They lie in Lustre, so writing may block for as long as an MDT is away: a thread of its own does it.
 
-use std::io;
+use std::io::{self, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::sync::Arc;
@@ -88,14 +88,7 @@ fn open_dir(mount: &Path, dir: &str) -> io::Result<OwnedFd> {
 
 fn write_all(dir_fd: &OwnedFd, dir: &str, queue: &Receiver<Job>, waiting: &AtomicUsize) {
     let mut next = None;
-    loop {
-        let job = match next.take() {
-            Some(job) => job,
-            None => match queue.recv() {
-                Ok(job) => job,
-                Err(_) => return,
-            },
-        };
+    while let Some(job) = next.take().or_else(|| queue.recv().ok()) {
         waiting.fetch_sub(1, Ordering::Relaxed);
         match job {
             Job::Line { name, mut line } => {
@@ -127,17 +120,10 @@ fn write_all(dir_fd: &OwnedFd, dir: &str, queue: &Receiver<Job>, waiting: &Atomi
     }
 }
 
-fn append(dir: &OwnedFd, name: &str, mut text: &[u8]) -> io::Result<()> {
+fn append(dir: &OwnedFd, name: &str, text: &[u8]) -> io::Result<()> {
     let flags = OFlags::WRONLY | OFlags::APPEND | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let file = rustix::fs::openat(dir, name, flags, Mode::from_raw_mode(0o644))?;
-    while !text.is_empty() {
-        match rustix::io::write(&file, text) {
-            Ok(written) => text = &text[written..],
-            Err(rustix::io::Errno::INTR) => {}
-            Err(error) => return Err(error.into()),
-        }
-    }
-    Ok(())
+    std::fs::File::from(file).write_all(text)
 }
 
 #[cfg(test)]

@@ -46,6 +46,14 @@ impl Clock {
         let wait = (self.start + Duration::from_nanos(at.0)).saturating_sub(since_boot());
         Instant::now().checked_add(wait)
     }
+
+    /// Waits until `at`; for ever if that is [`Mono::MAX`].
+    pub(crate) async fn sleep_until(self, at: Mono) {
+        match self.instant(at).filter(|_| at != Mono::MAX) {
+            Some(at) => tokio::time::sleep_until(at.into()).await,
+            None => std::future::pending().await,
+        }
+    }
 }
 
 impl Default for Clock {

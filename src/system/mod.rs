@@ -12,6 +12,8 @@ pub mod logging;
 #[cfg(any(feature = "daemon", feature = "agent"))]
 pub mod records_file;
 #[cfg(any(feature = "daemon", feature = "agent"))]
+pub(crate) mod service;
+#[cfg(any(feature = "daemon", feature = "agent"))]
 pub mod supervisor;
 
 /// A number that nobody else draws.

@@ -42,19 +42,8 @@ impl Engine {
             }
         }
         // What the state knows beyond that: other hosts, other definitions.
-        let stored: Vec<(Identity, HostId, ResourceSpec)> = self
-            .state
-            .candidates
-            .iter()
-            .flat_map(|(identity, hosts)| {
-                hosts.iter().map(move |(host, at)| (identity.clone(), host.clone(), at.spec.clone()))
-            })
-            .collect();
-        for (identity, host, spec) in stored {
-            let id = self.subject(&spec, &identity);
-            if let Some(subject) = self.subjects.get_mut(&id) {
-                subject.on.entry(host).or_insert_with(|| Known::new(true));
-            }
+        for (identity, host, CandidateHost { spec, .. }) in self.stored_candidates() {
+            self.add_former(&spec, &identity, host);
         }
         for subject in self.subjects.values_mut().filter(|subject| !subject.current) {
             subject.on.values_mut().for_each(|known| known.former = true);
@@ -73,11 +62,7 @@ impl Engine {
 
     /// An earlier version may have stored candidates under another identity: it knew the devices of fewer kinds.
     pub(super) fn identify_candidates(&mut self) {
-        let stored = self.state.candidates.iter().flat_map(|(identity, hosts)| {
-            hosts.iter().map(move |(host, at)| (identity.clone(), host.clone(), at.clone()))
-        });
-        let stored: Vec<_> = stored.collect();
-        for (old, host, CandidateHost { spec, address, port }) in stored {
+        for (old, host, CandidateHost { spec, address, port }) in self.stored_candidates() {
             let identity = Resource::identify(&spec);
             if identity == old {
                 continue;
@@ -86,6 +71,21 @@ impl Engine {
             if !self.state.candidates.get(&identity).is_some_and(|hosts| hosts.contains_key(&host)) {
                 self.record(Record::Candidate { identity, spec, host, address, port });
             }
+        }
+    }
+
+    fn stored_candidates(&self) -> Vec<(Identity, HostId, CandidateHost)> {
+        let stored = self.state.candidates.iter().flat_map(|(identity, hosts)| {
+            hosts.iter().map(move |(host, at)| (identity.clone(), host.clone(), at.clone()))
+        });
+        stored.collect()
+    }
+
+    /// A definition may be active on a host, whether the configuration says so or not.
+    fn add_former(&mut self, spec: &ResourceSpec, identity: &Identity, host: HostId) {
+        let id = self.subject(spec, identity);
+        if let Some(subject) = self.subjects.get_mut(&id) {
+            subject.on.entry(host).or_insert_with(|| Known::new(true));
         }
     }
 
@@ -180,10 +180,7 @@ impl Engine {
             }
             is_news = true;
             self.add_candidate(spec, &identity, host);
-            let id = self.subject(spec, &identity);
-            if let Some(subject) = self.subjects.get_mut(&id) {
-                subject.on.entry(host.clone()).or_insert_with(|| Known::new(true));
-            }
+            self.add_former(spec, &identity, host.clone());
         }
         if is_news {
             self.index_groups();

@@ -4,6 +4,7 @@
 
 use super::machine::Engine;
 use super::placement::Obstacle;
+use super::steps::Pass;
 use super::timers::Timer;
 use crate::ha::config::Group;
 use crate::ha::ids::{GroupId, HostId};
@@ -55,20 +56,15 @@ impl Engine {
     }
 
     /// Whether a group that could be started on a host waits for a clone to come up there. Says for which.
-    pub(super) fn awaits_clone(
-        &mut self,
-        now: Now,
-        group: &Group,
-        host: &HostId,
-        waits: &mut Vec<String>,
-    ) -> bool {
+    pub(super) fn awaits_clone(&mut self, pass: &mut Pass<'_>, host: &HostId) -> bool {
+        let Pass { now, group, .. } = *pass;
         let Some((since, instance)) = self.down_on(now, group, host) else { return false };
         let until = since + self.config.settings.leave_after;
         if now.mono >= until {
             return false;
         }
         let seconds = until.since(now.mono).as_secs_f64().ceil();
-        waits.push(format!(
+        pass.waits.push(format!(
             "{} starts after {}, which does not run yet, or in {seconds:.0} s",
             group.id, instance.id
         ));

@@ -57,7 +57,7 @@ impl Engine {
         host.departure = Some(Departure { since: now.mono, stage: Stage::Leaving });
         self.departing.insert(id.clone());
         let comment = "it is being shut down: what runs there is stopped first".to_owned();
-        self.note(now, "leaving", id.as_str(), None, "manager", Some(comment));
+        self.note(now, "leaving", id.as_str(), None, Some(comment));
         self.judge_host(now, id);
         self.touch_groups_of(id);
     }
@@ -106,7 +106,7 @@ impl Engine {
             known.left_stopped = known.was_seen_stopped(since);
         }
         let comment = "it was shut down, with nothing left there".to_owned();
-        self.note(now, "left", id.as_str(), None, "manager", Some(comment));
+        self.note(now, "left", id.as_str(), None, Some(comment));
         self.lose_link(now, id, "it was shut down");
         self.judge_host(now, id);
     }

@@ -11,13 +11,16 @@ use crate::ha::ids::HostId;
 use crate::ha::state::Record;
 use crate::time::{Mono, Now};
 
+/// Which device of a host: its level, and its number in that.
+type Place = (usize, usize);
+
 /// What the checks of a host's devices found.
 #[derive(Debug, Default)]
 pub(super) struct DeviceCheck {
-    /// What is wrong with each device (level and number in it), in words.
-    pub(super) wrong: BTreeMap<(usize, usize), String>,
+    /// What is wrong with each device, in words.
+    pub(super) wrong: BTreeMap<Place, String>,
     /// Devices that call the host off, which is connected: since when.
-    pub(super) off: BTreeMap<(usize, usize), Mono>,
+    pub(super) off: BTreeMap<Place, Mono>,
 }
 
 impl Engine {
@@ -75,7 +78,7 @@ impl Engine {
             );
             let (device, comment) = (Some(device.name.clone()), Some(why.clone()));
             self.record(Record::Distrusted { host: host.clone(), device, why: why.clone() });
-            self.note(now, "fence_device", host.as_str(), None, "manager", comment);
+            self.note(now, "fence_device", host.as_str(), None, comment);
             if self.levels(host).is_empty() {
                 self.distrust(now, host, why);
             }
@@ -105,56 +108,36 @@ impl Engine {
         }
     }
 
-    fn device_name(&self, host: &HostId, level: usize, device: usize) -> String {
+    fn device_name(&self, host: &HostId, (level, device): Place) -> String {
         let config = self.hosts.get(host).and_then(|host| host.config.as_ref());
         let device = config.and_then(|config| config.fencing.get(level)?.devices.get(device));
         device.map_or_else(|| "a fence device".to_owned(), |device| device.name.clone())
     }
 
-    pub(super) fn device_checked(
-        &mut self,
-        now: Now,
-        host: &HostId,
-        level: usize,
-        device: usize,
-        answer: &DeviceAnswer,
-    ) {
-        let name = self.device_name(host, level, device);
+    pub(super) fn device_checked(&mut self, now: Now, host: &HostId, place: Place, answer: &DeviceAnswer) {
+        let name = self.device_name(host, place);
         let lives = self.hosts.get(host).is_some_and(|host| host.is_up());
         if let Some(entry) = self.hosts.get_mut(host).filter(|_| lives && *answer == DeviceAnswer::On) {
             entry.power = Some(("on".to_owned(), now.wall));
         }
         let check = self.checks.entry(host.clone()).or_default();
         if lives && matches!(answer, DeviceAnswer::Off | DeviceAnswer::OffWithoutWord) {
-            check.off.insert((level, device), now.mono);
+            check.off.insert(place, now.mono);
         } else {
-            check.off.remove(&(level, device));
+            check.off.remove(&place);
         }
         let wrong = match answer {
             DeviceAnswer::Failed(why) => Some(format!("{name} does not work: {why}")),
             DeviceAnswer::TimedOut => Some(format!("{name} does not answer")),
             _ => None,
         };
-        let check = self.checks.entry(host.clone()).or_default();
         let was = match &wrong {
-            Some(wrong) => check.wrong.insert((level, device), wrong.clone()),
-            None => check.wrong.remove(&(level, device)),
+            Some(wrong) => check.wrong.insert(place, wrong.clone()),
+            None => check.wrong.remove(&place),
         };
-        if was.is_none()
-            && let Some(wrong) = wrong
-        {
-            self.note(now, "fence_device", host.as_str(), None, "manager", Some(wrong));
-        } else if was.is_some()
-            && self.checks.get(host).is_some_and(|check| !check.wrong.contains_key(&(level, device)))
-        {
-            self.note(
-                now,
-                "fence_device",
-                host.as_str(),
-                None,
-                "manager",
-                Some(format!("{name} works again")),
-            );
+        if was.is_some() != wrong.is_some() {
+            let text = wrong.unwrap_or_else(|| format!("{name} works again"));
+            self.note(now, "fence_device", host.as_str(), None, Some(text));
         }
     }
 
@@ -162,12 +145,11 @@ impl Engine {
         &mut self,
         now: Now,
         host: &HostId,
-        level: usize,
-        device: usize,
+        place: Place,
         answer: &DeviceAnswer,
     ) {
         let DeviceAnswer::Uuid(uuid) = answer else { return };
-        let name = self.device_name(host, level, device);
+        let name = self.device_name(host, place);
         let Some(entry) = self.hosts.get_mut(host) else { return };
         let Some(own) = entry.agent.as_ref().and_then(|agent| agent.system_uuid.as_deref()) else { return };
         if same_machine(own, uuid) == Some(false) {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::knowledge::SubjectId;
 use super::machine::Engine;
+use super::steps::Pass;
 use super::timers::Timer;
 use crate::ha::config::Group;
 use crate::ha::ids::{HostId, ResourceId};
@@ -41,7 +42,7 @@ impl Engine {
     ) {
         let Some(entry) = self.subjects.get(&subject) else { return };
         let name = entry.spec.id.clone();
-        self.note(now, "failed", name.as_str(), Some(host), "manager", Some(format!("{action}: {what}")));
+        self.note(now, "failed", name.as_str(), Some(host), Some(format!("{action}: {what}")));
         if !entry_is_managed(self, subject) {
             return;
         }
@@ -142,14 +143,8 @@ impl Engine {
     }
 
     /// A resource that failed on a host is tried there again after a pause: true while that lasts. Says so, and what failed.
-    pub(super) fn pauses(
-        &mut self,
-        now: Now,
-        group: &Group,
-        resource: &ResourceId,
-        host: &HostId,
-        waits: &mut Vec<String>,
-    ) -> bool {
+    pub(super) fn pauses(&mut self, pass: &mut Pass<'_>, resource: &ResourceId, host: &HostId) -> bool {
+        let Pass { now, group, .. } = *pass;
         let at = self.retries.get(&(resource.clone(), host.clone())).copied().filter(|at| *at > now.mono);
         let everywhere = self.has_failed_everywhere(now, group, resource);
         if at.is_none() && !everywhere {
@@ -163,7 +158,7 @@ impl Engine {
             || "is being tried again".to_owned(),
             |at| format!("is tried again in {:.0} s", at.since(now.mono).as_secs_f64().ceil()),
         );
-        waits.push(format!(
+        pass.waits.push(format!(
             "{resource} failed{place}{why} and {next}; after mending it, at once: coordinatool-client ha clear {resource}"
         ));
         if let Some(at) = at {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::knowledge::Known;
 use super::machine::Engine;
+use super::steps::Pass;
 use crate::ha::config::Group;
 use crate::ha::ids::{GroupId, HostId, ResourceId};
 use crate::ha::status::Phase;
@@ -89,7 +90,7 @@ impl Engine {
             };
             let location = self.location(&group);
             let why = (!why.is_empty()).then_some(why);
-            self.note(now, event, id.as_str(), location.as_ref(), "manager", why);
+            self.note(now, event, id.as_str(), location.as_ref(), why);
         }
     }
 
@@ -128,8 +129,8 @@ impl Engine {
             return self.phase_of_unmanaged(group, location.as_ref());
         }
         match location.or_else(|| self.location_in_error(group)) {
-            Some(location) => self.steps_at(now, group, &location, waits),
-            None => self.steps_from_nowhere(now, group, waits),
+            Some(location) => self.steps_at(&mut Pass { now, group, waits }, &location),
+            None => self.steps_from_nowhere(&mut Pass { now, group, waits }),
         }
     }
 

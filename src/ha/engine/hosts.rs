@@ -18,7 +18,7 @@ use crate::time::{Mono, Now, Wall};
 const PATIENCE: Duration = Duration::from_secs(300);
 
 /// A host, of the configuration or still a candidate of an earlier one.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct HostEntry {
     /// `None`: no longer in the configuration.
     pub(super) config: Option<Arc<Host>>,
@@ -136,36 +136,10 @@ impl HostEntry {
             config,
             address,
             port,
-            link: None,
-            redials: 0,
-            agent: None,
-            heartbeat: 0,
-            last_sign: None,
-            last_acknowledged: None,
-            lease: None,
-            seen: false,
-            refused_since: None,
-            departure: None,
-            unanswered: false,
-            well_since: None,
-            refused: None,
-            lost_at: None,
-            off: None,
-            counted_as_off: None,
-            silence: None,
-            power: None,
-            power_read: None,
-            ask_power_at: None,
-            booting: None,
-            resumed: false,
-            unfenced: None,
-            unfencing_failed: None,
             dialled: now.mono,
-            distrust: None,
-            must_fence: None,
-            state: HostState::Unseen,
             detail: "not reached yet".to_owned(),
             since: now.wall,
+            ..Self::default()
         }
     }
 
@@ -324,7 +298,7 @@ impl Engine {
             _ => None,
         };
         if let Some(event) = event {
-            self.note(now, event, id.as_str(), None, "manager", Some(detail));
+            self.note(now, event, id.as_str(), None, Some(detail));
         }
         self.touch_groups_of(id);
     }

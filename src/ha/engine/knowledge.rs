@@ -29,7 +29,7 @@ pub(super) struct Subject {
 }
 
 /// What is known on one host.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Known {
     pub(super) state: KnownState,
     /// When the order was given that told this.
@@ -78,10 +78,13 @@ pub(super) struct RefusedStop {
 }
 
 /// What a look at a resource told.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum KnownState {
+    #[default]
     Unknown,
-    Running { degraded: bool },
+    Running {
+        degraded: bool,
+    },
     Stopped,
     NotInstalled,
     Failed(Recovery),
@@ -100,26 +103,7 @@ impl From<Monitored> for KnownState {
 
 impl Known {
     pub(super) fn new(former: bool) -> Self {
-        Self {
-            state: KnownState::Unknown,
-            asked: Mono(0),
-            told: Mono(0),
-            comment: None,
-            since: Wall(0),
-            pending: None,
-            unfinished: BTreeMap::new(),
-            overdue: None,
-            left_stopped: false,
-            last_active: false,
-            unstopped: false,
-            denials: 0,
-            doubts: 0,
-            stop_refused: None,
-            stop_claimed: false,
-            failed_stops: 0,
-            advised_interval_ms: None,
-            former,
-        }
+        Self { former, ..Self::default() }
     }
 
     /// Nothing is known any more: the host is out of reach, or was switched off.

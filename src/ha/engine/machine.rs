@@ -159,14 +159,7 @@ impl Engine {
         };
         engine.reign(epoch);
         let mode = if engine.manage { "manages" } else { "observes" };
-        engine.note(
-            now,
-            "manager_started",
-            "cluster",
-            None,
-            "manager",
-            Some(format!("epoch {epoch}, {mode}")),
-        );
+        engine.note(now, "manager_started", "cluster", None, Some(format!("epoch {epoch}, {mode}")));
         engine.take_groups(now);
         engine.identify_candidates();
         engine.take_configuration(now);
@@ -248,9 +241,9 @@ impl Engine {
         };
         match caller {
             Caller::Power(host, number) => self.power_answered(now, &host, number, answer),
-            Caller::Check(host, level, device) => self.device_checked(now, &host, level, device, &answer),
+            Caller::Check(host, level, device) => self.device_checked(now, &host, (level, device), &answer),
             Caller::Identify(host, level, device) => {
-                self.machine_identified(now, &host, level, device, &answer)
+                self.machine_identified(now, &host, (level, device), &answer)
             }
         }
     }
@@ -288,8 +281,20 @@ impl Engine {
         self.out.records.push(record);
     }
 
-    /// Adds to the history.
+    /// Adds to the history what the manager did or saw.
     pub(super) fn note(
+        &mut self,
+        now: Now,
+        event: &str,
+        object: &str,
+        host: Option<&HostId>,
+        comment: Option<String>,
+    ) {
+        self.note_by(now, event, object, host, "manager", comment);
+    }
+
+    /// Adds to the history.
+    pub(super) fn note_by(
         &mut self,
         now: Now,
         event: &str,

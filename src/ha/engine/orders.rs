@@ -124,7 +124,7 @@ impl Engine {
                 let ok = finished.outcome.succeeded();
                 if ok {
                     let text = format!("took {:.1} s", finished.took_ms as f64 / 1000.0);
-                    self.note(now, "start", name.as_str(), Some(host), "manager", Some(text));
+                    self.note(now, "start", name.as_str(), Some(host), Some(text));
                     self.forget_pauses(&name);
                     self.touched.append(&mut self.held_back);
                     self.set_known(
@@ -146,7 +146,7 @@ impl Engine {
                 if !finished.outcome.succeeded() {
                     self.stop_failed(now, given.subject, host, &finished.outcome, &finished.reason);
                 } else {
-                    self.note(now, "stop", name.as_str(), Some(host), "manager", None);
+                    self.note(now, "stop", name.as_str(), Some(host), None);
                     let subject = self.subjects.get_mut(&given.subject);
                     if let Some(known) = subject.and_then(|subject| subject.on.get_mut(host)) {
                         known.stop_claimed = true;
@@ -243,7 +243,7 @@ impl Engine {
         known.state = KnownState::Running { degraded: true };
         known.comment = Some(text.as_str().into());
         let name = subject.spec.id.clone();
-        self.note(now, "doubted", name.as_str(), Some(host), "manager", Some(text));
+        self.note(now, "doubted", name.as_str(), Some(host), Some(text));
         let again = now.mono + self.config.settings.heartbeat_interval;
         self.timers.set(Timer::Monitor(given.subject, host.clone()), again);
         true
@@ -388,7 +388,7 @@ impl Engine {
         };
         if matches!(given.action, Action::Start | Action::Stop) {
             let text = format!("order refused by the agent: {reason:?}");
-            self.note(now, "refused", name.as_str(), Some(host), "manager", Some(text));
+            self.note(now, "refused", name.as_str(), Some(host), Some(text));
         }
         if let Some((why, recovery)) = refused {
             let outcome = Outcome::NotRun(why.clone());

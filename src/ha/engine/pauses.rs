@@ -15,7 +15,7 @@ impl Engine {
             return false;
         }
         let text = format!("this manager stood still for {:.1} s", late.as_secs_f64());
-        self.note(now, "paused", "cluster", None, "manager", Some(text));
+        self.note(now, "paused", "cluster", None, Some(text));
         self.pause_hosts(now, late, heartbeat);
         for subject in self.subjects.values_mut() {
             if subject.wanted_since.is_some() {

@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use super::machine::Engine;
+use super::steps::Pass;
 use super::timers::Timer;
-use crate::ha::config::Group;
 use crate::ha::ids::ResourceId;
 use crate::ha::status::Phase;
 use crate::time::{Mono, Now};
@@ -16,13 +16,8 @@ const PATIENCE: Duration = Duration::from_secs(300);
 
 impl Engine {
     /// Whether a resource that could be started waits for others. Says for which.
-    pub(super) fn awaits_predecessor(
-        &mut self,
-        now: Now,
-        group: &Group,
-        member: &ResourceId,
-        waits: &mut Vec<String>,
-    ) -> bool {
+    pub(super) fn awaits_predecessor(&mut self, pass: &mut Pass<'_>, member: &ResourceId) -> bool {
+        let Pass { now, group, .. } = *pass;
         let Some(resource) = self.config.resources.get(member).cloned() else { return false };
         let targets = resource.targets_before.iter().filter(|_| self.config.settings.lustre_order);
         let awaited = resource.after.iter().chain(targets).find_map(|before| {
@@ -31,7 +26,8 @@ impl Engine {
         });
         let Some((before, until)) = awaited else { return false };
         let seconds = until.since(now.mono).as_secs_f64().ceil();
-        waits.push(format!("{member} starts after {before}, which does not run yet, or in {seconds:.0} s"));
+        pass.waits
+            .push(format!("{member} starts after {before}, which does not run yet, or in {seconds:.0} s"));
         self.timers.by(Timer::Group(group.id.clone()), until);
         self.held_back.insert(group.id.clone());
         true

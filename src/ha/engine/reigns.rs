@@ -36,7 +36,7 @@ impl Engine {
         if self.superseded.is_none() {
             self.superseded = Some(epoch);
             let text = format!("agent of {host} obeys epoch {epoch}, this manager has {}", self.state.epoch);
-            self.note(now, "superseded", "cluster", Some(host), "manager", Some(text));
+            self.note(now, "superseded", "cluster", Some(host), Some(text));
             self.touch_all();
         }
     }

@@ -13,6 +13,14 @@ use crate::ha::protocol::Action;
 use crate::ha::status::Phase;
 use crate::time::Now;
 
+/// One look at a group.
+pub(super) struct Pass<'a> {
+    pub now: Now,
+    pub group: &'a Arc<Group>,
+    /// What it waits for, in words.
+    pub waits: &'a mut Vec<String>,
+}
+
 /// How far the proofs for a start are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Proofs {
@@ -27,23 +35,18 @@ const WORTH_TELLING: Duration = Duration::from_secs(10);
 
 impl Engine {
     /// The group is on one host: keep it complete there, or take it off.
-    pub(super) fn steps_at(
-        &mut self,
-        now: Now,
-        group: &Arc<Group>,
-        location: &HostId,
-        waits: &mut Vec<String>,
-    ) -> Phase {
+    pub(super) fn steps_at(&mut self, pass: &mut Pass<'_>, location: &HostId) -> Phase {
+        let Pass { now, group, .. } = *pass;
         if self.state.groups.get(&group.id).is_some_and(|flags| flags.stopped) {
             self.forget_place(&group.id);
-            return self.stop_all(now, group, location, waits);
+            return self.stop_all(pass, location);
         }
         if self.hosts.get(location).is_some_and(|host| host.departure.is_some()) {
-            waits.push(format!("{location} is being shut down"));
+            pass.waits.push(format!("{location} is being shut down"));
             if self.stops_last(group) {
                 return Phase::Stopping;
             }
-            return self.stop_all(now, group, location, waits);
+            return self.stop_all(pass, location);
         }
         if let Some(at) = self.returns_at(group).filter(|_| group.auto_failback && group.home != *location) {
             self.timers.by(Timer::Group(group.id.clone()), at.max(now.mono + WORTH_TELLING));
@@ -52,17 +55,18 @@ impl Engine {
         match self.wants_to_leave(now, group, location) {
             Some(Ok(destination)) => {
                 self.forget_place(&group.id);
-                waits.push(format!("moves to {destination}"));
-                return self.stop_all(now, group, location, waits);
+                pass.waits.push(format!("moves to {destination}"));
+                return self.stop_all(pass, location);
             }
-            Some(Err(why)) => waits.push(why),
+            Some(Err(why)) => pass.waits.push(why),
             None => {}
         }
-        self.bring_up(now, group, location, waits)
+        self.bring_up(pass, location)
     }
 
     /// Starts what is missing where the group is: parents first, siblings at once.
-    fn bring_up(&mut self, now: Now, group: &Arc<Group>, host: &HostId, waits: &mut Vec<String>) -> Phase {
+    fn bring_up(&mut self, pass: &mut Pass<'_>, host: &HostId) -> Phase {
+        let Pass { now, group, .. } = *pass;
         let (mut complete, mut failed, mut held, mut doubt) = (true, false, false, false);
         for member in &group.members {
             let Some((_, entry)) = self.subject_of(member) else { continue };
@@ -72,13 +76,13 @@ impl Engine {
                 complete = false;
                 if self.has_failed_everywhere(now, group, member) {
                     failed = true;
-                    self.pauses(now, group, member, host, waits);
+                    self.pauses(pass, member, host);
                 }
                 continue;
             }
             if self.is_to_be_down(member) {
                 held = true;
-                if !self.children_are_down(member, host) || !self.stop_one(now, group, member, host, waits) {
+                if !self.children_are_down(member, host) || !self.stop_one(pass, member, host) {
                     complete = false;
                 }
                 continue;
@@ -91,19 +95,19 @@ impl Engine {
                 failed = true;
                 self.timers.by(Timer::Group(group.id.clone()), until);
                 if broken {
-                    self.recover(now, group, member, host, waits);
+                    self.recover(pass, member, host);
                 }
-                waits.push(format!(
+                pass.waits.push(format!(
                     "{member} failed too often and stays stopped: after mending it, coordinatool-client ha clear {member}"
                 ));
                 continue;
             }
             failed |= self.has_failed_everywhere(now, group, member);
-            if self.pauses(now, group, member, host, waits) {
+            if self.pauses(pass, member, host) {
                 continue;
             }
             if broken {
-                self.recover(now, group, member, host, waits);
+                self.recover(pass, member, host);
                 continue;
             }
             let parent = self.config.resources.get(member).and_then(|resource| resource.parent.clone());
@@ -112,11 +116,11 @@ impl Engine {
                 self.known(parent, host)
                     .is_some_and(|known| matches!(known.pending, Some((_, Action::Start))))
             });
-            if ready && !self.awaits_predecessor(now, group, member, waits) {
-                doubt |= self.start(now, group, member, host, waits) == Proofs::InDoubt;
+            if ready && !self.awaits_predecessor(pass, member) {
+                doubt |= self.start(pass, member, host) == Proofs::InDoubt;
             } else if coming {
                 // What is seen meanwhile need not be looked for later.
-                self.gather_proofs(now, group, member, host, &mut Vec::new());
+                self.gather_proofs(&mut Pass { now, group, waits: &mut Vec::new() }, member, host);
             }
         }
         if doubt {
@@ -138,41 +142,28 @@ impl Engine {
     }
 
     /// An active resource reports an error: it is stopped, after what depends on it, and started again.
-    fn recover(
-        &mut self,
-        now: Now,
-        group: &Arc<Group>,
-        member: &ResourceId,
-        host: &HostId,
-        waits: &mut Vec<String>,
-    ) {
+    fn recover(&mut self, pass: &mut Pass<'_>, member: &ResourceId, host: &HostId) {
         let children: Vec<ResourceId> =
             self.config.resources.get(member).map(|resource| resource.children.clone()).unwrap_or_default();
         let mut down = true;
         for child in children {
-            down &= self.stop_tree(now, group, &child, host, waits);
+            down &= self.stop_tree(pass, &child, host);
         }
         if down {
-            self.stop_one(now, group, member, host, waits);
+            self.stop_one(pass, member, host);
         }
     }
 
     /// Stops everything on a host, children first. What is proven stopped stays so; then the group is nowhere.
-    fn stop_all(&mut self, now: Now, group: &Arc<Group>, host: &HostId, waits: &mut Vec<String>) -> Phase {
+    fn stop_all(&mut self, pass: &mut Pass<'_>, host: &HostId) -> Phase {
+        let Pass { group, .. } = *pass;
         let root = group.root.clone();
-        self.stop_tree(now, group, &root, host, waits);
+        self.stop_tree(pass, &root, host);
         Phase::Stopping
     }
 
     /// Stops a resource and what depends on it. True when all of it is stopped.
-    fn stop_tree(
-        &mut self,
-        now: Now,
-        group: &Arc<Group>,
-        member: &ResourceId,
-        host: &HostId,
-        waits: &mut Vec<String>,
-    ) -> bool {
+    fn stop_tree(&mut self, pass: &mut Pass<'_>, member: &ResourceId, host: &HostId) -> bool {
         // Without recursion: a tree may be as deep as the configuration allows.
         let mut order = vec![member.clone()];
         let mut next = 0;
@@ -183,7 +174,7 @@ impl Engine {
         let mut down = true;
         for member in order.iter().rev() {
             if self.children_are_down(member, host) {
-                down &= self.stop_one(now, group, member, host, waits);
+                down &= self.stop_one(pass, member, host);
             } else {
                 down = false;
             }
@@ -192,14 +183,7 @@ impl Engine {
     }
 
     /// Stops one resource. True when it is proven stopped.
-    fn stop_one(
-        &mut self,
-        now: Now,
-        group: &Arc<Group>,
-        member: &ResourceId,
-        host: &HostId,
-        waits: &mut Vec<String>,
-    ) -> bool {
+    fn stop_one(&mut self, pass: &mut Pass<'_>, member: &ResourceId, host: &HostId) -> bool {
         let Some((current, _)) = self.subject_of(member) else { return true };
         // What runs may have been started by an older definition: one after the other.
         let mut all: Vec<SubjectId> = self
@@ -208,24 +192,23 @@ impl Engine {
             .map(|(id, _)| *id)
             .collect();
         all.sort_by_key(|id| *id != current);
-        all.into_iter().all(|subject| self.stop_definition(now, group, member, subject, host, waits))
+        all.into_iter().all(|subject| self.stop_definition(pass, member, subject, host))
     }
 
     /// Stops a resource as it is, or was, defined. True when it is proven stopped.
     fn stop_definition(
         &mut self,
-        now: Now,
-        group: &Arc<Group>,
+        pass: &mut Pass<'_>,
         member: &ResourceId,
         subject: SubjectId,
         host: &HostId,
-        waits: &mut Vec<String>,
     ) -> bool {
+        let Pass { now, group, .. } = *pass;
         let Some(known) = self.subjects.get(&subject).and_then(|entry| entry.on.get(host)) else {
             return true;
         };
         if !known.is_quiet() {
-            self.watch_unfinished(now, group, subject, host, waits);
+            self.watch_unfinished(pass, subject, host);
             return false;
         }
         if known.is_stopped() {
@@ -240,17 +223,17 @@ impl Engine {
         if known.failed_stops >= if leaves { 20 } else { 2 } {
             let why = format!("{member} could not be stopped");
             self.must_fence(now, host, subject, &why);
-            waits.push(self.consider_fence(now, host, group));
+            pass.waits.push(self.consider_fence(now, host, group));
             return false;
         }
         if let Some(refused) = known.stop_refused.clone() {
             let limit = self.config.settings.unfinished_limit;
-            waits.push(format!("the agent of {host} does not stop {member}: {}", refused.why));
+            pass.waits.push(format!("the agent of {host} does not stop {member}: {}", refused.why));
             // What runs well goes on; what does not must end somehow.
             if known.is_failed() && now.mono >= refused.since + limit {
                 let why = format!("{member} could not be stopped");
                 self.must_fence(now, host, subject, &why);
-                waits.push(self.consider_fence(now, host, group));
+                pass.waits.push(self.consider_fence(now, host, group));
                 return false;
             }
             if now.mono < refused.again {
@@ -287,12 +270,8 @@ impl Engine {
     }
 
     /// The group runs nowhere for all that is known: choose a host, look everywhere, start.
-    pub(super) fn steps_from_nowhere(
-        &mut self,
-        now: Now,
-        group: &Arc<Group>,
-        waits: &mut Vec<String>,
-    ) -> Phase {
+    pub(super) fn steps_from_nowhere(&mut self, pass: &mut Pass<'_>) -> Phase {
+        let Pass { now, group, .. } = *pass;
         let stopped = self.state.groups.get(&group.id).is_some_and(|flags| flags.stopped);
         if stopped || self.is_to_be_down(&group.root) {
             return self.phase_of_unmanaged(group, None);
@@ -300,7 +279,7 @@ impl Engine {
         if let Some(until) = self.given_up_until(now, &group.root) {
             self.timers.by(Timer::Group(group.id.clone()), until);
             let root = &group.root;
-            waits.push(format!(
+            pass.waits.push(format!(
                 "{root} failed too often and stays stopped: after mending it, coordinatool-client ha clear {root}"
             ));
             return Phase::Failed;
@@ -308,7 +287,7 @@ impl Engine {
         if let Some(phase) = self.phase_without_host(group) {
             return phase;
         }
-        if self.awaits_return(now, group, waits) {
+        if self.awaits_return(now, group, pass.waits) {
             return Phase::Planned;
         }
         let destination = match self.choose_any(now, group) {
@@ -316,7 +295,7 @@ impl Engine {
             Err(reasons)
                 if group.hosts().any(|host| reasons.first() == self.is_being_let_in(host).as_ref()) =>
             {
-                waits.extend(reasons);
+                pass.waits.extend(reasons);
                 let unknown = self.phase_of_unmanaged(group, None);
                 return if unknown == Phase::Unknown { Phase::Unknown } else { Phase::Planned };
             }
@@ -324,7 +303,7 @@ impl Engine {
                 let mut obstacles = group.hosts().filter_map(|host| self.can_run_on(now, group, host).err());
                 let command = obstacles.find_map(|obstacle| obstacle.command());
                 let command = command.map_or_else(String::new, |command| format!("; {command}"));
-                waits.push(format!("no host can run it: {}{command}", reasons.join(", ")));
+                pass.waits.push(format!("no host can run it: {}{command}", reasons.join(", ")));
                 // Looking is never wrong: it may turn out to run somewhere.
                 return self.phase_of_unmanaged(group, None);
             }
@@ -332,7 +311,7 @@ impl Engine {
         // Every resource is looked for on every candidate before anything is started.
         let mut proofs = Proofs::Complete;
         for member in &group.members {
-            proofs = proofs.max(self.gather_proofs(now, group, member, &destination, waits));
+            proofs = proofs.max(self.gather_proofs(pass, member, &destination));
         }
         if proofs == Proofs::InDoubt {
             return Phase::Frozen;
@@ -343,30 +322,22 @@ impl Engine {
         }
         let root = group.root.clone();
         let failed = self.has_failed_everywhere(now, group, &root);
-        if self.pauses(now, group, &root, &destination, waits) {
+        if self.pauses(pass, &root, &destination) {
             return if failed { Phase::Failed } else { Phase::Planned };
         }
-        if self.awaits_predecessor(now, group, &root, waits)
-            || self.awaits_clone(now, group, &destination, waits)
-        {
+        if self.awaits_predecessor(pass, &root) || self.awaits_clone(pass, &destination) {
             return Phase::Planned;
         }
-        match self.start(now, group, &root, &destination, waits) {
+        match self.start(pass, &root, &destination) {
             Proofs::InDoubt => Phase::Frozen,
             _ if failed => Phase::Failed,
             _ => Phase::Starting,
         }
     }
 
-    fn start(
-        &mut self,
-        now: Now,
-        group: &Arc<Group>,
-        member: &ResourceId,
-        host: &HostId,
-        waits: &mut Vec<String>,
-    ) -> Proofs {
-        let proofs = self.gather_proofs(now, group, member, host, waits);
+    fn start(&mut self, pass: &mut Pass<'_>, member: &ResourceId, host: &HostId) -> Proofs {
+        let Pass { now, group, .. } = *pass;
+        let proofs = self.gather_proofs(pass, member, host);
         let shared = self.is_shared(group);
         if proofs == Proofs::Complete
             && let Some((subject, _)) = self.subject_of(member)
@@ -380,14 +351,8 @@ impl Engine {
     }
 
     /// Sees to every proof that a start still needs.
-    fn gather_proofs(
-        &mut self,
-        now: Now,
-        group: &Arc<Group>,
-        member: &ResourceId,
-        target: &HostId,
-        waits: &mut Vec<String>,
-    ) -> Proofs {
+    fn gather_proofs(&mut self, pass: &mut Pass<'_>, member: &ResourceId, target: &HostId) -> Proofs {
+        let Pass { now, group, .. } = *pass;
         let Some((subject, _)) = self.subject_of(member) else { return Proofs::Missing };
         if let Some(entry) = self.subjects.get_mut(&subject) {
             entry.wanted_since.get_or_insert(now.mono);
@@ -400,21 +365,21 @@ impl Engine {
                 Missing::Probe(host, subject) => self.look(now, *subject, host),
                 Missing::PowerStatus(host) => self.read_power(now, host),
                 Missing::Seal(host) => {
-                    waits.push(format!("{host} has not told since the takeover what it runs"))
+                    pass.waits.push(format!("{host} has not told since the takeover what it runs"))
                 }
-                Missing::Host(host) => waits.push(self.consider_fence(now, host, group)),
-                Missing::Busy(host, subject) => self.watch_unfinished(now, group, *subject, host, waits),
+                Missing::Host(host) => pass.waits.push(self.consider_fence(now, host, group)),
+                Missing::Busy(host, subject) => self.watch_unfinished(pass, *subject, host),
                 // Harmless where it is stopped, and needed where it is not. It may have been moved by hand.
                 Missing::Stop(_) if looks => {}
                 Missing::Stop(host) => {
-                    self.stop_tree(now, group, member, host, waits);
+                    self.stop_tree(pass, member, host);
                 }
                 Missing::Active(host, subject) => {
                     let Some(entry) = self.subjects.get(subject) else { continue };
                     let Some(known) = entry.on.get(host) else { continue };
                     let (name, comment) = (&entry.spec.id, known.comment.as_deref().unwrap_or(""));
                     proofs = Proofs::InDoubt;
-                    waits.push(if known.is_running() {
+                    pass.waits.push(if known.is_running() {
                         format!("{name} is active on {host}")
                     } else {
                         format!("{name} may be active on {host}, its agent reports: {comment}")
@@ -426,14 +391,8 @@ impl Engine {
     }
 
     /// Something is under way: it is waited for, but not for ever.
-    fn watch_unfinished(
-        &mut self,
-        now: Now,
-        group: &Arc<Group>,
-        subject: super::knowledge::SubjectId,
-        host: &HostId,
-        waits: &mut Vec<String>,
-    ) {
+    fn watch_unfinished(&mut self, pass: &mut Pass<'_>, subject: SubjectId, host: &HostId) {
+        let Pass { now, group, .. } = *pass;
         let Some(entry) = self.subjects.get(&subject) else { return };
         let Some(known) = entry.on.get(host) else { return };
         let name = entry.spec.id.clone();
@@ -441,16 +400,16 @@ impl Engine {
             // An order without a result: the next look of its monitor notices when that takes too long.
             let given = known.pending.and_then(|(order, _)| self.orders.get(&order));
             if given.is_some_and(|given| now.mono.since(given.at) >= WORTH_TELLING) {
-                waits.push(format!("an operation on {name} goes on on {host}"));
+                pass.waits.push(format!("an operation on {name} goes on on {host}"));
             }
             return;
         };
         if now.mono >= until {
             let why = format!("an operation on {name} does not end");
             self.must_fence(now, host, subject, &why);
-            waits.push(self.consider_fence(now, host, group));
+            pass.waits.push(self.consider_fence(now, host, group));
         } else {
-            waits.push(format!("an operation on {name} is unfinished on {host}"));
+            pass.waits.push(format!("an operation on {name} is unfinished on {host}"));
             self.timers.by(Timer::Group(group.id.clone()), until);
         }
     }

@@ -57,7 +57,7 @@ impl Engine {
                     }
                     self.forget_wish(&id, &host);
                     let comment = format!("a restart of the manager interrupted it, and now {why}");
-                    self.note(now, "move_given_up", id.as_str(), Some(&host), "manager", Some(comment));
+                    self.note(now, "move_given_up", id.as_str(), Some(&host), Some(comment));
                     self.wishes.insert(id, Wish::GivenUp(host, why.to_string(), now.wall.0));
                 }
                 Wish::GivenUp(host, ..) if wanted.is_some() || group.is_none() || is_there(&host) => {

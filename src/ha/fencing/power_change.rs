@@ -272,10 +272,15 @@ impl PowerChange {
                 Some(self.call(next, DeviceAction::Status))
             }
             Phase::Look { .. } => self.looked(now),
-            Phase::Delay { until } => {
-                if now < until {
-                    return Some(Step::Wait(until));
-                }
+            Phase::Delay { until: at }
+            | Phase::Spare { until: at }
+            | Phase::VerifyAgain { at, .. }
+            | Phase::LookAgain { at }
+                if now < at =>
+            {
+                Some(Step::Wait(at))
+            }
+            Phase::Delay { .. } => {
                 self.phase = Phase::Switch { next: 0, failed: false };
                 None
             }
@@ -296,19 +301,12 @@ impl PowerChange {
                 Some(self.call(index, action))
             }
             Phase::Verify { next, round } => self.verify(now, next, round),
-            Phase::VerifyAgain { at, round } => {
-                if now < at {
-                    return Some(Step::Wait(at));
-                }
+            Phase::VerifyAgain { round, .. } => {
                 self.phase = Phase::Verify { next: 0, round };
                 None
             }
-            Phase::Spare { until } if now < until => Some(Step::Wait(until)),
             Phase::Spare { .. } => self.next_level(),
-            Phase::LookAgain { at } => {
-                if now < at {
-                    return Some(Step::Wait(at));
-                }
+            Phase::LookAgain { .. } => {
                 self.phase = Phase::Look { next: 0 };
                 None
             }

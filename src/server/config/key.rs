@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::values::{
-    INT_MAX, adopt, api_socket, at_least, command, fsname, host_mapping, hosts, metrics_listen, seconds,
-    store, text,
+    INT_MAX, absolute, adopt, api_socket, at_least, command, fsname, host_mapping, hosts, metrics_listen,
+    seconds, store, text,
 };
 use super::{Loader, Lustre, Note, Redis, movers, work_limits};
 use crate::config::{parse_int, parse_port, parse_size, parse_switch};
@@ -22,7 +22,7 @@ impl Loader {
     pub(super) fn set(&mut self, key: &'static str, value: &str, place: &str) -> Result<(), String> {
         self.places.insert(key, place.to_owned());
         let settings = &mut self.settings;
-        let millis = |max| parse_int(value, 0, max).map(Duration::from_millis);
+        let millis = |min, max| parse_int(value, min, max).map(Duration::from_millis);
         match key {
             "host" => settings.host = hosts(value)?,
             "port" => settings.port = parse_port(value)?,
@@ -43,17 +43,12 @@ impl Loader {
             }
             "redis_port" => settings.redis_server.port = parse_int(value, 0, 65535)? as u16,
             "redis_user" => settings.redis_server.user = Some(text(value)?),
-            "redis_password_file" => {
-                if !value.starts_with('/') {
-                    return Err(format!("`{value}` is not an absolute path"));
-                }
-                settings.redis_server.password_file = Some(PathBuf::from(value));
-            }
+            "redis_password_file" => settings.redis_server.password_file = Some(absolute(value)?),
             "redis_namespace" => {
                 redis::check_namespace(value)?;
                 settings.redis_server.namespace = value.to_owned();
             }
-            "client_grace_ms" => settings.hsm.client_grace = millis(INT_MAX)?,
+            "client_grace_ms" => settings.hsm.client_grace = millis(0, INT_MAX)?,
             "archive_id" => {
                 for id in value.split(',') {
                     let id = parse_int(id, 1, INT_MAX)? as u32;
@@ -101,7 +96,9 @@ impl Loader {
                 }
                 settings.hsm.reporting_hint = Some(format!("{hint}="));
             }
-            "reporting_schedule_interval_ms" => settings.hsm.reporting_interval = millis(MAX_SECONDS * 1000)?,
+            "reporting_schedule_interval_ms" => {
+                settings.hsm.reporting_interval = millis(0, MAX_SECONDS * 1000)?
+            }
             "lustre" => {
                 let none = value.eq_ignore_ascii_case("none");
                 if !none && !value.starts_with('/') {
@@ -112,59 +109,39 @@ impl Loader {
             }
             "fsname" => settings.fsname = Some(fsname(value)?),
             "store" => settings.store = store(value)?,
-            "state_dir" => {
-                if !value.starts_with('/') {
-                    return Err(format!("`{value}` is not an absolute path"));
-                }
-                settings.state_dir = Some(PathBuf::from(value));
-            }
+            "state_dir" => settings.state_dir = Some(absolute(value)?),
             "api_socket" => settings.api = api_socket(value)?,
             "api_group" => settings.api_group = Some(text(value)?),
             "api_read_group" => settings.api_read_group = Some(text(value)?),
             "metrics_listen" => settings.metrics_listen = metrics_listen(value)?,
-            "lease_ms" => settings.hsm.lease = Duration::from_millis(parse_int(value, 100, INT_MAX)?),
-            "ageing_remove_ms" => settings.hsm.ageing.remove = millis(MAX_SECONDS)?,
-            "ageing_archive_ms" => settings.hsm.ageing.archive = millis(MAX_SECONDS)?,
-            "settle_ms" => settings.hsm.settle = millis(INT_MAX)?,
+            "lease_ms" => settings.hsm.lease = millis(100, INT_MAX)?,
+            "ageing_remove_ms" => settings.hsm.ageing.remove = millis(0, MAX_SECONDS)?,
+            "ageing_archive_ms" => settings.hsm.ageing.archive = millis(0, MAX_SECONDS)?,
+            "settle_ms" => settings.hsm.settle = millis(0, INT_MAX)?,
             "request_timeout_sec" => settings.hsm.request_timeout = seconds(value)?,
             "keepalive_running_max_sec" => settings.hsm.keepalive_running_max = seconds(value)?,
             "keepalive_rate" => settings.hsm.keepalive_rate = parse_int(value, 0, 1_000_000)? as u32,
             "stranded_max" => settings.hsm.stranded_max = parse_int(value, 0, INT_MAX)? as u32,
             "stranded_timeout_sec" => settings.hsm.stranded_timeout = seconds(value)?,
             "reconcile_command" => settings.reconcile.command = command(value)?,
-            "reconcile_interval_sec" => {
-                settings.reconcile.interval = Duration::from_secs(parse_int(value, 0, INT_MAX)?);
-            }
+            "reconcile_interval_sec" => settings.reconcile.interval = seconds(value)?,
             "reconcile_timeout_sec" => {
                 settings.reconcile.timeout = Duration::from_secs(parse_int(value, 1, INT_MAX)?);
             }
             "reconcile_adopt" => settings.reconcile.adopt = adopt(value)?,
             "retry_limit" => settings.hsm.retry_limit = parse_int(value, 0, 1000)? as u32,
-            "retry_backoff_ms" => {
-                settings.hsm.retry_backoff = Duration::from_millis(parse_int(value, 1, INT_MAX)?);
-            }
+            "retry_backoff_ms" => settings.hsm.retry_backoff = millis(1, INT_MAX)?,
             "dead_letters" => settings.hsm.dead_letters = parse_int(value, 0, MAX_KEPT)? as usize,
-            "archive_pause_ms" => {
-                settings.hsm.archive_pause = Duration::from_millis(parse_int(value, 0, INT_MAX)?);
-            }
+            "archive_pause_ms" => settings.hsm.archive_pause = millis(0, INT_MAX)?,
             "quarantine_errors" => settings.hsm.quarantine.errors = parse_int(value, 0, INT_MAX)? as u32,
-            "quarantine_window_ms" => {
-                settings.hsm.quarantine.window = Duration::from_millis(parse_int(value, 1000, INT_MAX)?);
-            }
-            "quarantine_ms" => {
-                settings.hsm.quarantine.time = Duration::from_millis(parse_int(value, 1, INT_MAX)?);
-            }
+            "quarantine_window_ms" => settings.hsm.quarantine.window = millis(1000, INT_MAX)?,
+            "quarantine_ms" => settings.hsm.quarantine.time = millis(1, INT_MAX)?,
             "limit_mover" => work_limits::mover(value, &mut settings.hsm.limits)?,
             "limit_hint" => work_limits::hint(value, &mut settings.hsm.limits)?,
             "limit_user" => work_limits::user(value, &mut settings.hsm.limits)?,
             "history_size" => settings.hsm.history_size = parse_int(value, 0, MAX_KEPT)? as usize,
             "count_bytes" => settings.hsm.count_bytes = parse_switch(value)?,
-            "record_dir" => {
-                if !value.starts_with('/') {
-                    return Err(format!("`{value}` is not an absolute path"));
-                }
-                self.record.directory = PathBuf::from(value);
-            }
+            "record_dir" => self.record.directory = absolute(value)?,
             "record_max_size" => {
                 self.record.size = work_limits::bytes(value)?;
                 if self.record.size < 1 << 20 {
@@ -179,7 +156,7 @@ impl Loader {
             "max_client_buffer" => settings.limits.client_buffer = at_least(parse_size(value)?, 65536)?,
             "max_input_buffers" => settings.limits.inputs = at_least(parse_size(value)?, 1 << 20)?,
             "max_connections" => settings.limits.connections = parse_int(value, 0, INT_MAX)? as usize,
-            "handshake_timeout_ms" => settings.limits.handshake = millis(INT_MAX)?,
+            "handshake_timeout_ms" => settings.limits.handshake = millis(0, INT_MAX)?,
             other => match self
                 .scheduling
                 .set(other, value)

@@ -21,6 +21,10 @@ pub(super) fn text(value: &str) -> Result<String, String> {
     if value.is_empty() { Err("must not be empty".to_owned()) } else { Ok(value.to_owned()) }
 }
 
+pub(in crate::server) fn absolute(value: &str) -> Result<PathBuf, String> {
+    if value.starts_with('/') { Ok(value.into()) } else { Err(format!("`{value}` is not an absolute path")) }
+}
+
 /// Whole seconds, at most 68 years.
 pub(super) fn seconds(value: &str) -> Result<Duration, String> {
     parse_int(value, 0, INT_MAX).map(Duration::from_secs)

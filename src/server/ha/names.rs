@@ -38,7 +38,7 @@ async fn addresses_by(
     if let Ok(address) = name.trim_start_matches('[').trim_end_matches(']').parse() {
         return Ok(with_port(vec![address]));
     }
-    let known = known().get(name).cloned();
+    let known = KNOWN.lock().get(name).cloned();
     let looking = look_up(name.to_owned(), look);
     let Some(known) = known else { return looking.await.map(with_port) };
     match tokio::time::timeout(PATIENCE, looking).await {
@@ -62,15 +62,11 @@ async fn look_up(
         let mut found = look(&name)?;
         found.dedup();
         if !found.is_empty() {
-            known().insert(name, found.clone());
+            KNOWN.lock().insert(name, found.clone());
         }
         Ok(found)
     });
     looking.await.map_err(io::Error::other)?
-}
-
-fn known() -> parking_lot::MutexGuard<'static, HashMap<String, Vec<IpAddr>>> {
-    KNOWN.lock()
 }
 
 #[cfg(test)]

@@ -12,7 +12,6 @@ use super::handle::Manager;
 use super::journal::Journal;
 use super::options::{HaOptions, Options};
 use super::{notify, reload, shell};
-use crate::config::Verbosity;
 use crate::ha::config;
 use crate::ha::engine::{LostState, Start};
 use crate::ha::ids::{ManagerId, ManagerRun};
@@ -21,27 +20,10 @@ use crate::server::api;
 use crate::server::{listener, local_socket};
 use crate::system::clock::Clock;
 use crate::system::fence_path::AgentPath;
-use crate::system::logging::{self, Logging, NOTICE};
-use crate::system::supervisor;
+use crate::system::logging::NOTICE;
+pub use crate::system::service::{EXIT_USAGE, Failure};
+use crate::system::{service, supervisor};
 use crate::tls::{Endpoint, Paths, Role, Trust};
-
-/// `EX_USAGE`: what the user has to change. The service manager does not try again.
-pub const EXIT_USAGE: u8 = 64;
-
-/// Why the role cannot run.
-#[derive(Debug)]
-pub enum Failure {
-    /// Problems of the configuration, and other things that the user has to change.
-    User(Vec<String>),
-    /// Anything else.
-    System(String),
-}
-
-impl From<String> for Failure {
-    fn from(error: String) -> Self {
-        Self::User(vec![error])
-    }
-}
 
 fn failed(error: io::Error) -> Failure {
     Failure::System(format!("cannot start: {error}"))
@@ -49,31 +31,12 @@ fn failed(error: io::Error) -> Failure {
 
 /// `coordinatool ha-manager ...`, the program's name first.
 pub fn main(arguments: impl Iterator<Item = std::ffi::OsString>) -> ExitCode {
-    let options = match Options::try_parse_from(arguments) {
-        Ok(options) => options,
-        Err(error) => {
-            let _ = error.print();
-            return if error.use_stderr() { ExitCode::from(EXIT_USAGE) } else { ExitCode::SUCCESS };
-        }
-    };
-    let _flush = logging::Flush;
-    let _logging = Logging::start(match options.verbose {
-        0 => Verbosity::Normal,
-        1 => Verbosity::Info,
-        _ => Verbosity::Debug,
-    });
-    logging::exit_on_panic();
-    match run(&options.ha) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(Failure::User(problems)) => {
-            problems.iter().for_each(|problem| eprintln!("coordinatool: {problem}"));
-            ExitCode::from(EXIT_USAGE)
-        }
-        Err(Failure::System(error)) => {
-            eprintln!("coordinatool: {error}");
-            ExitCode::FAILURE
-        }
-    }
+    service::main(
+        "coordinatool",
+        Options::try_parse_from(arguments),
+        |options| options.verbose,
+        |options| run(&options.ha),
+    )
 }
 
 /// Runs until it is told to stop.
@@ -135,8 +98,7 @@ pub fn run(options: &HaOptions) -> Result<(), Failure> {
             tokio::task::spawn_local(api::serve_metrics(metrics, context));
         }
         tokio::task::spawn_local(notify::run(manager.clone()));
-        let mut stop = signal(SignalKind::terminate()).map_err(failed)?;
-        let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
+        let stop = service::stop().map_err(failed)?;
         let hangup = signal(SignalKind::hangup()).map_err(failed)?;
         tokio::task::spawn_local(reload_on_hangup(hangup, manager, file));
         tokio::task::spawn_local(keep_alive());
@@ -144,8 +106,7 @@ pub fn run(options: &HaOptions) -> Result<(), Failure> {
         supervisor::ready("serving");
         tokio::select! {
             () = run => return Err(Failure::System("the state could not be stored for too long".to_owned())),
-            _ = stop.recv() => tracing::info!("got SIGTERM, exiting; what runs goes on"),
-            _ = interrupt.recv() => tracing::info!("got SIGINT, exiting; what runs goes on"),
+            signal = stop => tracing::info!("got {signal}, exiting; what runs goes on"),
         }
         supervisor::stopping();
         let _ = std::fs::remove_file(socket);

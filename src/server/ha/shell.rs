@@ -20,7 +20,6 @@ use crate::ha::state::{Event as Happened, Record};
 use crate::ha::status::{Alert, Severity, Status};
 use crate::system::clock::Clock;
 use crate::system::fence_path::AgentPath;
-use crate::time::Mono;
 use crate::tls::Endpoint;
 
 /// How many fence devices are checked at the same time. Each is a process or more; what is needed now must not wait for them.
@@ -112,14 +111,7 @@ impl Shell {
     ) {
         let mut asked = Vec::new();
         loop {
-            let at = self.engine.next_deadline();
-            let at = (at != Mono::MAX).then(|| self.clock.instant(at)).flatten();
-            let wait = async {
-                match at {
-                    Some(at) => tokio::time::sleep_until(at.into()).await,
-                    None => std::future::pending().await,
-                }
-            };
+            let wait = self.clock.sleep_until(self.engine.next_deadline());
             if self.gate.held() > MOST_WAITING {
                 tracing::error!("{MOST_WAITING} decisions wait for the disk: giving up");
                 return;

@@ -188,14 +188,7 @@ impl SecuritySettings {
 
 /// An absolute path; empty for none, so that a variable can take back what the file says.
 fn path(value: &str) -> Result<Option<PathBuf>, String> {
-    if value.is_empty() {
-        return Ok(None);
-    }
-    if value.starts_with('/') {
-        Ok(Some(value.into()))
-    } else {
-        Err(format!("`{value}` is not an absolute path"))
-    }
+    if value.is_empty() { Ok(None) } else { values::absolute(value).map(Some) }
 }
 
 #[cfg(test)]

@@ -122,7 +122,7 @@ impl Engine {
         for covered in ended {
             let record = self.maintenance_record(&covered, None);
             self.record(record);
-            self.note(now, "maintenance_over", &covered.to_string(), None, "manager", None);
+            self.note(now, "maintenance_over", &covered.to_string(), None, None);
             for group in self.groups_covered(&covered) {
                 self.look_anew(now, &group);
             }

@@ -46,6 +46,21 @@ struct Plan {
     goal: Goal,
 }
 
+impl Plan {
+    /// Does nothing, and is done at once.
+    fn new(event: &'static str, object: impl std::fmt::Display) -> Self {
+        Self {
+            event,
+            object: object.to_string(),
+            what: format!("{event} {object}"),
+            consequences: Vec::new(),
+            records: Vec::new(),
+            then: Then::Nothing,
+            goal: Goal::Instant,
+        }
+    }
+}
+
 /// What else happens at once.
 enum Then {
     Nothing,
@@ -75,7 +90,7 @@ impl Engine {
 
     fn carry_out(&mut self, now: Now, plan: Plan, by: String, reason: Option<String>) -> CommandId {
         let id = CommandId(self.state.last_command.0 + 1);
-        self.note(now, plan.event, &plan.object, None, &by, reason.clone());
+        self.note_by(now, plan.event, &plan.object, None, &by, reason.clone());
         for record in plan.records {
             self.record(record);
         }
@@ -210,15 +225,12 @@ impl Engine {
                 self.group(&group)?;
                 let flags = GroupFlags { unmanaged: false, ..self.group_flags(&group) };
                 Ok(Plan {
-                    event: "manage",
-                    object: group.to_string(),
-                    what: format!("manage {group}"),
                     consequences: vec![format!(
                         "look for {group} on all its hosts, then keep it running where it is, or at home"
                     )],
                     records: vec![Record::GroupFlags { group: group.clone(), flags }],
-                    then: Then::LookAnew(vec![group]),
-                    goal: Goal::Instant,
+                    then: Then::LookAnew(vec![group.clone()]),
+                    ..Plan::new("manage", group)
                 })
             }
             Command::Unmanage { group } => {
@@ -226,15 +238,11 @@ impl Engine {
                 self.group(&group)?;
                 let flags = GroupFlags { unmanaged: true, ..self.group_flags(&group) };
                 Ok(Plan {
-                    event: "unmanage",
-                    object: group.to_string(),
-                    what: format!("unmanage {group}"),
                     consequences: vec![format!(
                         "{group} is only looked at; its host is not fenced automatically"
                     )],
-                    records: vec![Record::GroupFlags { group, flags }],
-                    then: Then::Nothing,
-                    goal: Goal::Instant,
+                    records: vec![Record::GroupFlags { group: group.clone(), flags }],
+                    ..Plan::new("unmanage", group)
                 })
             }
             Command::Activate { host } => {
@@ -242,13 +250,9 @@ impl Engine {
                 self.host(&host)?;
                 let flags = HostFlags { deactivated: false, ..self.host_flags(&host) };
                 Ok(Plan {
-                    event: "activate",
-                    object: host.to_string(),
-                    what: format!("activate {host}"),
                     consequences: vec![format!("{host} may run groups again; none is moved for that")],
-                    records: vec![Record::HostFlags { host, flags }],
-                    then: Then::Nothing,
-                    goal: Goal::Instant,
+                    records: vec![Record::HostFlags { host: host.clone(), flags }],
+                    ..Plan::new("activate", host)
                 })
             }
             Command::Deactivate { host, force } => self.plan_deactivate(now, host, force),
@@ -271,47 +275,35 @@ impl Engine {
                     return conflict(format!("Could not reset '{host}': Host has not been fenced."));
                 }
                 Ok(Plan {
-                    event: "reset",
-                    object: host.to_string(),
-                    what: format!("reset {host}"),
                     consequences: vec![format!("{host} may be fenced automatically again")],
                     records: vec![Record::Reset { host: host.clone() }],
-                    then: Then::ClearHost(host),
-                    goal: Goal::Instant,
+                    then: Then::ClearHost(host.clone()),
+                    ..Plan::new("reset", host)
                 })
             }
             Command::Power { host, action } => self.plan_power(&host, action),
             Command::ConfirmOff { host } => self.plan_confirm_off(host),
             Command::Takeover => Ok(Plan {
-                event: "takeover",
-                object: "cluster".to_owned(),
                 what: "take over".to_owned(),
                 consequences: vec![
                     "every agent obeys this manager from now on, and no other".to_owned(),
                     "targets are looked for on their configured hosts: none may be active elsewhere"
                         .to_owned(),
                 ],
-                records: Vec::new(),
                 then: Then::Takeover,
-                goal: Goal::Instant,
+                ..Plan::new("takeover", "cluster")
             }),
             Command::Reload { config } => Ok(Plan {
-                event: "reload",
-                object: "cluster".to_owned(),
                 what: "reload the configuration".to_owned(),
                 consequences: self.consequences_of_reload(&config),
-                records: Vec::new(),
                 then: Then::Reload(config),
-                goal: Goal::Instant,
+                ..Plan::new("reload", "cluster")
             }),
             Command::ClearEvents => Ok(Plan {
-                event: "clear",
-                object: "events".to_owned(),
                 what: "clear the events".to_owned(),
                 consequences: vec!["events up to now are not shown any more".to_owned()],
                 records: vec![Record::EventsCleared { at: now.wall.0 }],
-                then: Then::Nothing,
-                goal: Goal::Instant,
+                ..Plan::new("clear", "events")
             }),
         }
     }

@@ -45,13 +45,10 @@ impl Engine {
         }
         let flags = HostFlags { deactivated: true, ..self.host_flags(&host) };
         Ok(Plan {
-            event: "deactivate",
-            object: host.to_string(),
-            what: format!("deactivate {host}"),
             consequences,
             records: vec![Record::HostFlags { host: host.clone(), flags }],
-            then: Then::Nothing,
-            goal: Goal::Empty(host),
+            goal: Goal::Empty(host.clone()),
+            ..Plan::new("deactivate", host)
         })
     }
 

@@ -105,13 +105,10 @@ impl Engine {
             self.groups_on(&host).into_iter().map(|group| format!("{group} may be started on another host")),
         );
         Ok(Plan {
-            event: "confirm_off",
-            object: host.to_string(),
             what: format!("confirm that {host} is off"),
             consequences,
-            records: Vec::new(),
-            then: Then::ConfirmOff(host),
-            goal: Goal::Instant,
+            then: Then::ConfirmOff(host.clone()),
+            ..Plan::new("confirm_off", host)
         })
     }
 

@@ -47,13 +47,10 @@ impl Engine {
             }
         }
         Ok(Plan {
-            event: "start",
-            object: target.to_owned(),
-            what: format!("start {target}"),
             consequences: vec![format!("{target} is started, with what it depends on")],
             records,
-            then: Then::Nothing,
             goal: Goal::Up { group, resource: resource.spec.id.clone() },
+            ..Plan::new("start", target)
         })
     }
 
@@ -79,13 +76,10 @@ impl Engine {
             format!("{target} and what depends on it is stopped and stays so until started again")
         };
         Ok(Plan {
-            event: "stop",
-            object: target.to_owned(),
-            what: format!("stop {target}"),
             consequences: vec![consequence],
             records: vec![record],
-            then: Then::Nothing,
             goal: Goal::Down { group, resource: resource.spec.id.clone() },
+            ..Plan::new("stop", target)
         })
     }
 
@@ -114,13 +108,10 @@ impl Engine {
         };
         let object = target.unwrap_or_else(|| "cluster".to_owned());
         Ok(Plan {
-            event: "clear",
             what: format!("clear the failures of {object}"),
-            object,
             consequences: vec!["failures are forgotten, and what they had stopped is tried again".to_owned()],
-            records: Vec::new(),
             then: Then::ClearFailures(resources),
-            goal: Goal::Instant,
+            ..Plan::new("clear", object)
         })
     }
 

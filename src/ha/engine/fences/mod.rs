@@ -153,7 +153,7 @@ impl Engine {
         let changes = !matches!(kind, PowerKind::Look | PowerKind::WaitOut);
         let id = changes.then(|| self.record_intent(now, host, action, automatic, format!("{by}: {why}")));
         if matches!(kind, PowerKind::Fence { .. }) {
-            self.note(now, "fencing", host.as_str(), None, by, Some(why.to_owned()));
+            self.note_by(now, "fencing", host.as_str(), None, by, Some(why.to_owned()));
         }
         self.next_power += 1;
         let run = PowerRun {
@@ -378,14 +378,14 @@ impl Engine {
 
     fn fence_failed(&mut self, now: Now, host: &HostId, run: &PowerRun, why: &str) {
         self.end_attempt(now, host, run, false, why);
-        self.note(now, "fence_failed", host.as_str(), None, "manager", Some(why.to_owned()));
+        self.note(now, "fence_failed", host.as_str(), None, Some(why.to_owned()));
     }
 
     /// Its devices say that it is off, and nothing speaks against it.
     fn fenced(&mut self, now: Now, host: &HostId, run: &mut PowerRun, acted: bool) {
         let result = if acted { "off" } else { "was off already" };
         self.end_attempt(now, host, run, true, result);
-        self.note(now, "fence", host.as_str(), None, "manager", Some(format!("{result} ({})", run.why)));
+        self.note(now, "fence", host.as_str(), None, Some(format!("{result} ({})", run.why)));
         if run.kind == (PowerKind::Fence { automatic: true }) && self.config.settings.power_on_after_fence {
             self.to_power_on.insert(host.clone());
         }
@@ -418,7 +418,7 @@ impl Engine {
         let Some(entry) = self.hosts.get_mut(host) else { return };
         if entry.must_fence.is_none() {
             entry.must_fence = Some(MustFence { subject, why: why.to_owned() });
-            self.note(now, "must_fence", host.as_str(), None, "manager", Some(why.to_owned()));
+            self.note(now, "must_fence", host.as_str(), None, Some(why.to_owned()));
             self.touch_groups_of(host);
         }
     }
@@ -428,7 +428,7 @@ impl Engine {
         let Some(entry) = self.hosts.get_mut(host) else { return };
         if let Some(cause) = entry.must_fence.take_if(|cause| cause.subject == subject) {
             let text = format!("not any more: {}", cause.why);
-            self.note(now, "must_fence", host.as_str(), None, "manager", Some(text));
+            self.note(now, "must_fence", host.as_str(), None, Some(text));
             self.touch_groups_of(host);
         }
     }
@@ -469,7 +469,7 @@ impl Engine {
         }
         entry.distrust = Some(why.clone());
         self.record(Record::Distrusted { host: host.clone(), device: None, why: why.clone() });
-        self.note(now, "fence_failed", host.as_str(), None, "manager", Some(why));
+        self.note(now, "fence_failed", host.as_str(), None, Some(why));
         self.touch_groups_of(host);
     }
 }

@@ -111,7 +111,7 @@ impl Engine {
         let Some(entry) = self.hosts.get_mut(host) else { return };
         let Some(off) = &entry.off else { return };
         let text = format!("it counted as off ({}), {what}", off.how);
-        self.note(now, "power", host.as_str(), None, "manager", Some(text));
+        self.note(now, "power", host.as_str(), None, Some(text));
         self.no_longer_off(now, host);
     }
 

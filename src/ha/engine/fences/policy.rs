@@ -19,14 +19,7 @@ impl Engine {
                     host.off =
                         Some(OffProof { read: now.mono, stands: true, how: "its own watchdog has reset it" });
                 }
-                self.note(
-                    now,
-                    "fence",
-                    id.as_str(),
-                    None,
-                    "manager",
-                    Some("its own watchdog has reset it".to_owned()),
-                );
+                self.note(now, "fence", id.as_str(), None, Some("its own watchdog has reset it".to_owned()));
                 self.host_is_off(now, id);
                 return format!("{id} was reset by its watchdog");
             }

@@ -14,7 +14,7 @@ impl Engine {
     ) {
         let success = *verdict == Verdict::On;
         self.end_attempt(now, host, run, success, said);
-        self.note(now, "power_on", host.as_str(), None, "manager", Some(said.to_owned()));
+        self.note(now, "power_on", host.as_str(), None, Some(said.to_owned()));
         if !success && let Some(entry) = self.hosts.get_mut(host) {
             // It may still be off, which somebody may need to know.
             entry.booting = None;

@@ -78,7 +78,7 @@ impl Engine {
         }
         let text = format!("an attempt of an earlier run ended: its power is {said}");
         let event = if off { "fence" } else { "fence_failed" };
-        self.note(now, event, host.as_str(), None, "manager", Some(text));
+        self.note(now, event, host.as_str(), None, Some(text));
         if off {
             self.take_off_proof(now, host, "its fence device says so", None);
         }

@@ -147,7 +147,7 @@ impl Engine {
         if acted {
             let (event, comment) =
                 if why.is_empty() { ("unfenced", None) } else { ("unfence_failed", Some(why)) };
-            self.note(now, event, host.as_str(), None, "manager", comment);
+            self.note(now, event, host.as_str(), None, comment);
         }
         self.judge_host(now, host);
         self.touch_groups_of(host);

@@ -46,8 +46,7 @@ fn follow(play: &mut Play, first: &str, second: &str) {
 
 #[test]
 fn a_server_and_its_bmc_without_power() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.device_says.insert("h1".into(), DeviceAnswer::TimedOut);
     play.crash("h1");
     play.run(Duration::from_secs(20));
@@ -58,8 +57,7 @@ fn a_server_and_its_bmc_without_power() {
 
 #[test]
 fn a_second_crash() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.crash("h1");
     play.runs_on("h0", "h0");
     play.boot("h1");
@@ -72,8 +70,7 @@ fn a_second_crash() {
 
 #[test]
 fn a_device_that_lied() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.liars.insert("h1".into());
     play.ask(Command::Fence { host: "h1".into(), force: false }).unwrap();
     play.run(Duration::from_secs(30));
@@ -83,8 +80,7 @@ fn a_device_that_lied() {
 
 #[test]
 fn the_other_server_is_deactivated() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.ask(Command::Deactivate { host: "h0".into(), force: false }).unwrap();
     play.runs_on("h1", "h1");
     play.crash("h1");

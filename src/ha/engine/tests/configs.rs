@@ -83,3 +83,15 @@ pub(super) fn add_group(config: &mut Config, number: usize, home: &str, failover
     };
     config.groups.insert(group.id.clone(), Arc::new(group));
 }
+
+/// Four hosts, each with a group that may run on the next one.
+pub(super) fn four() -> Config {
+    let mut config = Config::default();
+    for number in 0..4 {
+        add_host(&mut config, number);
+    }
+    for number in 0..4 {
+        add_group(&mut config, number, &format!("h{number}"), &[&format!("h{}", (number + 1) % 4)]);
+    }
+    config
+}

@@ -10,8 +10,7 @@ use crate::ha::fencing::DeviceAnswer;
 
 #[test]
 fn what_an_old_device_says_proves_nothing_of_the_new_one() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.device_says.insert("h1".into(), DeviceAnswer::On);
     play.host("h1").silent = true;
     play.until("h1 is being fenced", |play| play.calls.contains(&"off h1".to_owned()));

@@ -53,8 +53,7 @@ fn every_code_of_a_start() {
 #[test]
 fn every_code_of_a_monitor_of_what_runs() {
     for code in [1, 2, 3, 4, 5, 6, 7, 9, 137] {
-        let mut play = Play::new(pair());
-        play.runs_on("h0", "h1");
+        let mut play = Play::at_home(pair());
         play.host("h0").sick.insert("ost0".into(), code);
         play.until("it is noticed", |play| !play.group("pool0").resources[1].failures.is_empty());
         play.until("it runs again", |play| play.is_on("pool0", "h0") || play.is_on("pool0", "h1"));
@@ -66,8 +65,7 @@ fn every_code_of_a_monitor_of_what_runs() {
 #[test]
 fn what_runs_is_looked_at_again_before_it_is_stopped() {
     for code in [1, 7] {
-        let mut play = Play::new(pair());
-        play.runs_on("h0", "h1");
+        let mut play = Play::at_home(pair());
         play.log.clear();
         for _ in 0..5 {
             play.host("h0").codes.insert(("monitor", "pool0".into()), code);
@@ -80,8 +78,7 @@ fn what_runs_is_looked_at_again_before_it_is_stopped() {
     }
     let mut config = pair();
     config.settings.monitor_failures = 1;
-    let mut play = Play::new(config);
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(config);
     play.host("h0").codes.insert(("monitor", "pool0".into()), 1);
     play.until("it is noticed", |play| !play.group("pool0").resources[0].failures.is_empty());
     play.host("h0").codes.clear();
@@ -94,8 +91,7 @@ fn a_group_returns_to_a_host_that_stays_well() {
     let mut config = pair();
     let group = config.groups.get_mut("pool1").unwrap();
     std::sync::Arc::make_mut(group).auto_failback = true;
-    let mut play = Play::new(config);
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(config);
     play.crash("h1");
     play.runs_on("h0", "h0");
     play.boot("h1");
@@ -113,8 +109,7 @@ fn a_group_returns_to_a_host_that_stays_well() {
 #[test]
 fn every_code_of_a_stop_leads_to_fencing() {
     for code in [1, 2, 3, 4, 5, 6, 7, 8, 9, 137, 190] {
-        let mut play = Play::new(pair());
-        play.runs_on("h0", "h1");
+        let mut play = Play::at_home(pair());
         play.host("h1").codes.insert(("stop", "ost1".into()), code);
         play.ask(Command::Deactivate { host: "h1".into(), force: false }).unwrap();
         play.runs_on("h0", "h0");
@@ -124,8 +119,7 @@ fn every_code_of_a_stop_leads_to_fencing() {
 
 #[test]
 fn what_reports_errors_even_when_it_was_stopped_is_fenced() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.host("h1").codes.insert(("monitor", "ost1".into()), 1);
     play.runs_on("h0", "h0");
     assert!(play.log.iter().filter(|line| *line == "stop ost1 h1").count() == 2, "{:?}", play.log);
@@ -133,8 +127,7 @@ fn what_reports_errors_even_when_it_was_stopped_is_fenced() {
 
 #[test]
 fn a_stop_that_claims_success_is_not_believed() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     // It says 0 and does nothing.
     play.host("h1").codes.insert(("stop", "ost1".into()), 0);
     play.ask(Command::Move { group: "pool1".into(), to: Some("h0".into()) }).unwrap();
@@ -224,8 +217,7 @@ fn a_host_that_failed_is_the_last_resort() {
 
 #[test]
 fn after_a_clear_a_group_begins_at_home() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.ask(Command::Move { group: "pool0".into(), to: Some("h1".into()) }).unwrap();
     play.runs_on("h1", "h1");
     for host in ["h0", "h1"] {
@@ -245,8 +237,7 @@ fn after_a_clear_a_group_begins_at_home() {
 #[test]
 fn the_threshold_counts_failures_on_all_hosts() {
     let window = Duration::from_secs(3600);
-    let mut play = Play::new(with_policy(FailurePolicy { retries: 50, threshold: Some(3), window }));
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(with_policy(FailurePolicy { retries: 50, threshold: Some(3), window }));
     for _ in 0..3 {
         assert!(play.is_on("pool0", "h0"));
         play.host("h0").active.remove("ost0");
@@ -259,8 +250,7 @@ fn the_threshold_counts_failures_on_all_hosts() {
 #[test]
 fn a_flapping_resource_is_restarted_ever_more_slowly() {
     let window = Duration::from_secs(3600);
-    let mut play = Play::new(with_policy(FailurePolicy { retries: 50, threshold: Some(100), window }));
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(with_policy(FailurePolicy { retries: 50, threshold: Some(100), window }));
     let begin = play.now.mono;
     for _ in 0..12 {
         play.host("h0").active.remove("ost0");
@@ -275,8 +265,7 @@ fn a_flapping_resource_is_restarted_ever_more_slowly() {
 #[test]
 fn old_failures_make_room_for_new_ones() {
     let window = Duration::from_secs(30);
-    let mut play = Play::new(with_policy(FailurePolicy { retries: 3, threshold: Some(4), window }));
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(with_policy(FailurePolicy { retries: 3, threshold: Some(4), window }));
     for _ in 0..120 {
         play.host("h0").active.remove("ost0");
         play.run(Duration::from_secs(40));
@@ -293,8 +282,7 @@ fn old_failures_make_room_for_new_ones() {
 #[test]
 fn a_failed_group_still_moves_when_its_host_dies() {
     let window = Duration::from_secs(3600);
-    let mut play = Play::new(with_policy(FailurePolicy { retries: 1, threshold: Some(2), window }));
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(with_policy(FailurePolicy { retries: 1, threshold: Some(2), window }));
     play.host("h1").codes.insert(("start", "ost1".into()), 1);
     play.host("h1").active.remove("ost1");
     play.until("it gives up", |play| play.group("pool1").phase == Phase::Failed);
@@ -308,8 +296,7 @@ fn a_failed_group_still_moves_when_its_host_dies() {
 
 #[test]
 fn failback_and_moves_onto_what_is_dead_are_refused() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.crash("h1");
     play.runs_on("h0", "h0");
     let commands = || {
@@ -335,8 +322,7 @@ fn failback_and_moves_onto_what_is_dead_are_refused() {
 
 #[test]
 fn a_target_that_dies_while_a_group_moves_to_it() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.host("h1").hung.insert(("stop", "ost1".into()));
     play.ask(Command::Move { group: "pool1".into(), to: Some("h0".into()) }).unwrap();
     play.run(Duration::from_secs(3));
@@ -350,8 +336,7 @@ fn a_target_that_dies_while_a_group_moves_to_it() {
 
 #[test]
 fn an_agent_that_cannot_store_its_intents_is_not_fenced_for_it() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.host("h1").full = true;
     play.ask(Command::Move { group: "pool1".into(), to: Some("h0".into()) }).unwrap();
     play.run(Duration::from_secs(300));
@@ -388,8 +373,7 @@ fn a_start_that_cannot_be_stored_is_tried_elsewhere_and_forgiven() {
 
 #[test]
 fn what_crashes_altogether_is_restarted_where_it_was() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.ask(Command::Move { group: "pool1".into(), to: Some("h0".into()) }).unwrap();
     play.runs_on("h0", "h0");
     play.log.clear();
@@ -403,8 +387,7 @@ fn what_crashes_altogether_is_restarted_where_it_was() {
 /// `heartbeat/ZFS` says so of a pool that is imported and faulted: whatever it says, it is stopped before it starts anywhere.
 #[test]
 fn what_does_not_run_by_its_agents_word_is_stopped_first() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.log.clear();
     play.host("h1").codes.insert(("monitor", "pool1".into()), 7);
     play.runs_on("h0", "h0");
@@ -412,8 +395,7 @@ fn what_does_not_run_by_its_agents_word_is_stopped_first() {
     assert!(at("stop pool1 h1") > at("start pool1 h1"), "{:?}", play.log);
     assert!(at("start pool1 h0") > at("stop pool1 h1"), "{:?}", play.log);
     // It cannot be stopped: only without power is it not active there.
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.host("h1").codes.insert(("monitor", "pool1".into()), 7);
     play.host("h1").codes.insert(("stop", "pool1".into()), 1);
     play.runs_on("h0", "h0");

@@ -15,8 +15,7 @@ fn offs(play: &Play) -> usize {
 
 #[test]
 fn a_manager_killed_while_a_failover_starts_the_group() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.host("h0").hung.insert(("start", "ost1".into()));
     play.crash("h1");
     play.until("the start hangs", |play| {
@@ -31,8 +30,7 @@ fn a_manager_killed_while_a_failover_starts_the_group() {
 
 #[test]
 fn a_fencing_that_fails_is_repeated_then_left_to_an_operator() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.device_says.insert("h1".into(), DeviceAnswer::Failed("no route".to_owned()));
     play.crash("h1");
     play.run(Duration::from_secs(600));
@@ -46,8 +44,7 @@ fn a_fencing_that_fails_is_repeated_then_left_to_an_operator() {
 
 #[test]
 fn a_fencing_that_hangs_ends_and_a_forced_one_moves_the_group() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.device_says.insert("h1".into(), DeviceAnswer::TimedOut);
     play.host("h1").silent = true;
     play.run(Duration::from_secs(900));
@@ -59,8 +56,7 @@ fn a_fencing_that_hangs_ends_and_a_forced_one_moves_the_group() {
 
 #[test]
 fn one_host_is_off_and_the_other_dies() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.crash("h1");
     play.runs_on("h0", "h0");
     let before = offs(&play);
@@ -75,8 +71,7 @@ fn one_host_is_off_and_the_other_dies() {
 
 #[test]
 fn both_agents_are_killed() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     for host in ["h0", "h1"] {
         play.host(host).refuses = true;
         play.cut(host);
@@ -92,8 +87,7 @@ fn both_agents_are_killed() {
 
 #[test]
 fn an_agent_returns_while_an_operator_fences_its_host() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.host("h1").refuses = true;
     play.cut("h1");
     play.run(Duration::from_secs(3));
@@ -126,8 +120,7 @@ fn a_group_that_is_active_on_both_from_the_beginning_is_frozen() {
 
 #[test]
 fn only_the_root_of_an_unmanaged_group_is_moved_by_hand() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.ask(Command::Unmanage { group: "pool1".into() }).unwrap();
     play.host("h1").active.remove("pool1");
     play.host("h0").active.insert("pool1".into());
@@ -141,8 +134,7 @@ fn only_the_root_of_an_unmanaged_group_is_moved_by_hand() {
 
 #[test]
 fn a_group_that_was_mounted_by_hand_while_its_host_rebooted() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.ask(Command::Maintenance { target: Some("pool1".to_owned()), time: Duration::from_secs(30) })
         .unwrap();
     play.crash("h1");
@@ -156,8 +148,7 @@ fn a_group_that_was_mounted_by_hand_while_its_host_rebooted() {
 
 #[test]
 fn a_reset_and_a_restart_while_failed_over_then_the_other_host_dies() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.crash("h1");
     play.runs_on("h0", "h0");
     play.ask(Command::Reset { host: "h1".into() }).unwrap();
@@ -172,8 +163,7 @@ fn a_reset_and_a_restart_while_failed_over_then_the_other_host_dies() {
 
 #[test]
 fn the_idle_partner_is_watched_as_well() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.ask(Command::Deactivate { host: "h1".into(), force: false }).unwrap();
     play.runs_on("h0", "h0");
     play.ask(Command::Activate { host: "h1".into() }).unwrap();

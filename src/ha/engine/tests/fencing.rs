@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use super::play::{Play, add_group, add_host, pair};
+use super::configs::four;
+use super::play::{Play, pair};
 use crate::ha::command::{Command, PowerCommand, Progress};
 use crate::ha::config::{Config, FenceAttempts};
 use crate::ha::engine::LostState;
@@ -19,22 +20,9 @@ fn powered_on_again() -> Config {
     config
 }
 
-/// Four hosts, each with a group that may run on the next one.
-fn four() -> Config {
-    let mut config = Config::default();
-    for number in 0..4 {
-        add_host(&mut config, number);
-    }
-    for number in 0..4 {
-        add_group(&mut config, number, &format!("h{number}"), &[&format!("h{}", (number + 1) % 4)]);
-    }
-    config
-}
-
 #[test]
 fn a_fenced_host_is_powered_on_once_its_groups_run_elsewhere() {
-    let mut play = Play::new(powered_on_again());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(powered_on_again());
     play.host("h1").silent = true;
     play.until("h1 is powered on", |play| count(play, "on h1") == 1);
     assert!(play.is_on("pool1", "h0"), "not before its group is safe: {:?}", play.log);
@@ -47,8 +35,7 @@ fn a_fenced_host_is_powered_on_once_its_groups_run_elsewhere() {
 
 #[test]
 fn what_an_operator_fences_stays_off() {
-    let mut play = Play::new(powered_on_again());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(powered_on_again());
     play.ask(Command::Fence { host: "h1".into(), force: false }).unwrap();
     play.runs_on("h0", "h0");
     play.run(Duration::from_secs(60));
@@ -57,8 +44,7 @@ fn what_an_operator_fences_stays_off() {
 
 #[test]
 fn a_restarted_manager_powers_on_what_the_last_one_had_fenced() {
-    let mut play = Play::new(powered_on_again());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(powered_on_again());
     play.hold.insert(DeviceAction::On);
     play.crash("h1");
     play.until("it is fenced", |play| count(play, "status h1") > 0);
@@ -73,8 +59,7 @@ fn a_restarted_manager_powers_on_what_the_last_one_had_fenced() {
 
 #[test]
 fn powering_on_ends_every_proof_that_it_is_off() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.crash("h1");
     play.runs_on("h0", "h0");
     play.run(Duration::from_secs(20));
@@ -101,8 +86,7 @@ fn powering_on_ends_every_proof_that_it_is_off() {
 fn a_confirmation_ends_when_it_is_powered_on() {
     let mut config = pair();
     config.settings.fence_attempts = FenceAttempts::Within { count: 1, window: Duration::from_secs(3600) };
-    let mut play = Play::new(config);
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(config);
     play.device_says.insert("h1".into(), DeviceAnswer::Failed("broken".to_owned()));
     play.crash("h1");
     play.run(Duration::from_secs(300));
@@ -120,8 +104,7 @@ fn a_confirmation_ends_when_it_is_powered_on() {
 
 #[test]
 fn a_host_that_came_back_is_not_fenced_by_the_next_attempt() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.device_says.insert("h1".into(), DeviceAnswer::Failed("broken".to_owned()));
     play.host("h1").silent = true;
     play.until("it is tried again", |play| {
@@ -138,8 +121,7 @@ fn a_host_that_came_back_is_not_fenced_by_the_next_attempt() {
 
 #[test]
 fn an_operator_need_not_wait_for_the_next_attempt() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.device_says.insert("h1".into(), DeviceAnswer::Failed("broken".to_owned()));
     play.crash("h1");
     play.until("it is tried again", |play| {
@@ -193,8 +175,7 @@ fn two_hosts_that_die_at_once_are_no_evidence_of_a_wrong_plug() {
 
 #[test]
 fn an_attempt_that_a_restart_interrupted_is_taken_up_again() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.hold.insert(DeviceAction::Off);
     play.host("h1").silent = true;
     play.until("the call is out", |play| !play.held.is_empty());
@@ -207,8 +188,7 @@ fn an_attempt_that_a_restart_interrupted_is_taken_up_again() {
 
 #[test]
 fn a_host_that_died_while_the_manager_was_down_is_found_off() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.crash("h1");
     play.restart(play.engine.state().clone(), LostState::No);
     play.runs_on("h0", "h0");
@@ -218,8 +198,7 @@ fn a_host_that_died_while_the_manager_was_down_is_found_off() {
 
 #[test]
 fn a_silent_host_of_an_earlier_run_is_given_time_to_boot_then_fenced() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.host("h1").silent = true;
     play.restart(play.engine.state().clone(), LostState::No);
     play.run(Duration::from_secs(240));
@@ -233,8 +212,7 @@ fn a_silent_host_of_an_earlier_run_is_given_time_to_boot_then_fenced() {
 fn the_fence_limit_of_a_window() {
     let mut config = pair();
     config.settings.fence_attempts = FenceAttempts::Within { count: 2, window: Duration::from_secs(3600) };
-    let mut play = Play::new(config);
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(config);
     for death in 1..=3 {
         play.host("h1").silent = true;
         if death < 3 {
@@ -255,8 +233,7 @@ fn the_fence_limit_of_a_window() {
 
 #[test]
 fn a_command_to_fence_a_host_that_lives_on_fails() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.liars.insert("h1".into());
     play.ask(Command::Fence { host: "h1".into(), force: false }).unwrap();
     play.run(Duration::from_secs(10));
@@ -274,8 +251,7 @@ fn a_command_to_fence_a_host_that_lives_on_fails() {
 
 #[test]
 fn who_answers_at_its_address_is_not_off() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.crash("h1");
     play.until("it counts as off", |play| play.host_status("h1").state == HostState::Off);
     play.host("h1").refuses = true;
@@ -286,8 +262,7 @@ fn who_answers_at_its_address_is_not_off() {
 #[test]
 fn who_was_called_off_and_comes_back_in_the_same_boot_was_never_off() {
     for rebooted in [false, true] {
-        let mut play = Play::new(pair());
-        play.runs_on("h0", "h1");
+        let mut play = Play::at_home(pair());
         play.crash("h1");
         play.until("it counts as off", |play| play.host_status("h1").state == HostState::Off);
         play.host("h1").refuses = true;
@@ -307,8 +282,7 @@ fn who_was_called_off_and_comes_back_in_the_same_boot_was_never_off() {
 /// An operator who has mended it asks it, and looks at the alerts.
 #[test]
 fn a_device_that_answers_an_operator_is_checked_again_at_once() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.device_says.insert("h1".into(), DeviceAnswer::Failed("no password".to_owned()));
     let wrong = |play: &Play| play.status().alerts.iter().any(|alert| alert.text.contains("does not work"));
     play.until("it was found out", wrong);
@@ -320,8 +294,7 @@ fn a_device_that_answers_an_operator_is_checked_again_at_once() {
 
 #[test]
 fn a_device_that_cannot_be_asked_leaves_what_it_said_but_it_is_no_proof() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.crash("h1");
     play.runs_on("h0", "h0");
     play.run(Duration::from_secs(60));

@@ -116,8 +116,7 @@ fn what_a_host_had_to_be_fenced_for_may_end_by_itself() {
 
 #[test]
 fn answers_from_before_a_pause_prove_nothing() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.ask(Command::Stop { target: "pool1".to_owned() }).unwrap();
     play.until("stopped", |play| play.group("pool1").phase == Phase::Stopped);
     play.run(Duration::from_secs(60));
@@ -139,8 +138,7 @@ fn answers_from_before_a_pause_prove_nothing() {
 
 #[test]
 fn a_manager_that_stood_still_takes_nobody_for_lost() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     for _ in 0..5 {
         play.pause(Duration::from_secs(3600));
         play.run(Duration::from_secs(20));
@@ -153,8 +151,7 @@ fn a_manager_that_stood_still_takes_nobody_for_lost() {
 
 #[test]
 fn a_pause_is_not_the_silence_of_a_host() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.liars.insert("h1".into());
     play.ask(Command::Fence { host: "h1".into(), force: false }).unwrap();
     play.pause(Duration::from_secs(60));
@@ -165,8 +162,7 @@ fn a_pause_is_not_the_silence_of_a_host() {
 
 #[test]
 fn who_accepts_connections_and_says_nothing_is_lost_and_dialled_again() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.device_says.insert("h1".into(), DeviceAnswer::TimedOut);
     play.host("h1").mute = true;
     play.until("h1 lost", |play| {
@@ -181,8 +177,7 @@ fn who_accepts_connections_and_says_nothing_is_lost_and_dialled_again() {
 
 #[test]
 fn a_damaged_state_begins_above_every_seal() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     let manager = play.engine.state().manager;
     play.host("h1").sealed = Epoch(40);
     let state = State { manager, epoch: Epoch(7), ..State::default() };
@@ -194,8 +189,7 @@ fn a_damaged_state_begins_above_every_seal() {
 
 #[test]
 fn a_manager_without_its_state_waits_for_a_takeover() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.host("h1").sealed = Epoch(40);
     play.restart(State::default(), LostState::Absent);
     play.run(Duration::from_secs(60));
@@ -214,8 +208,7 @@ fn a_manager_without_its_state_waits_for_a_takeover() {
 /// Epochs go up by one for each start of a manager: an agent that claims more would use them up for everybody.
 #[test]
 fn an_epoch_that_nobody_can_have_reached_is_not_believed() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     let manager = play.engine.state().manager;
     for claimed in [u64::MAX, u64::MAX - 1, 1 << 40] {
         play.host("h1").sealed = Epoch(claimed);
@@ -229,8 +222,7 @@ fn an_epoch_that_nobody_can_have_reached_is_not_believed() {
 
 #[test]
 fn who_was_replaced_stops_acting_and_does_not_fight() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.ask(Command::Takeover).unwrap();
     play.run(Duration::from_secs(10));
     play.hold.insert(DeviceAction::Off);

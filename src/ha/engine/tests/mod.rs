@@ -27,8 +27,7 @@ use crate::ha::status::{HostState, Phase};
 
 #[test]
 fn groups_start_at_home_parents_first() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let play = Play::at_home(pair());
     for (first, then) in [("start pool0 h0", "start ost0 h0"), ("start pool1 h1", "start ost1 h1")] {
         let at = |line: &str| play.log.iter().position(|logged| logged == line).unwrap();
         assert!(at(first) < at(then), "{:?}", play.log);
@@ -70,8 +69,7 @@ fn what_would_run_on_a_host_that_is_off_from_the_beginning_starts_elsewhere() {
 
 #[test]
 fn a_silent_host_is_fenced_and_its_group_runs_elsewhere() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.host("h1").silent = true;
     let before = play.now.mono;
     play.runs_on("h0", "h0");
@@ -89,8 +87,7 @@ fn a_silent_host_is_fenced_and_its_group_runs_elsewhere() {
 
 #[test]
 fn a_second_death_waits_for_a_reset() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.crash("h1");
     play.runs_on("h0", "h0");
     play.boot("h1");
@@ -107,8 +104,7 @@ fn a_second_death_waits_for_a_reset() {
 
 #[test]
 fn a_host_that_lives_although_its_device_says_off_proves_nothing() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.liars.insert("h1".into());
     play.ask(Command::Fence { host: "h1".into(), force: false }).unwrap();
     play.run(Duration::from_secs(30));
@@ -118,8 +114,7 @@ fn a_host_that_lives_although_its_device_says_off_proves_nothing() {
 
 #[test]
 fn deactivate_moves_groups_and_refuses_an_outage() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.ask(Command::Deactivate { host: "h0".into(), force: false }).unwrap();
     play.runs_on("h1", "h1");
     let denied = play.ask(Command::Deactivate { host: "h1".into(), force: false }).unwrap_err();
@@ -138,8 +133,7 @@ fn deactivate_moves_groups_and_refuses_an_outage() {
 
 #[test]
 fn a_crashed_resource_is_restarted_then_moved() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     for _ in 0..3 {
         play.host("h1").active.remove("ost1");
         play.until("restarted", |play| play.hosts["h1"].active.contains("ost1") && play.is_on("pool1", "h1"));
@@ -151,8 +145,7 @@ fn a_crashed_resource_is_restarted_then_moved() {
 
 #[test]
 fn a_group_on_two_hosts_freezes_with_an_alert() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.log.push("by hand".to_owned());
     play.host("h0").active.insert("ost1".into());
     play.until("frozen", |play| play.group("pool1").phase == Phase::Frozen);
@@ -195,8 +188,7 @@ fn observing_touches_nothing() {
 
 #[test]
 fn a_restarted_manager_changes_nothing_that_runs() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.crash("h1");
     play.runs_on("h0", "h0");
     let (starts, state) = (play.log.len(), play.engine.state().clone());
@@ -209,8 +201,7 @@ fn a_restarted_manager_changes_nothing_that_runs() {
 
 #[test]
 fn both_hosts_lost_at_once_are_not_fenced() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.host("h0").silent = true;
     play.host("h1").silent = true;
     play.run(Duration::from_secs(120));

@@ -23,8 +23,7 @@ fn done(play: &mut Play) {
 
 #[test]
 fn a_stopped_child_leaves_its_group_partial() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.ask(stop("ost0")).unwrap();
     done(&mut play);
     play.run(Duration::from_secs(20));
@@ -42,8 +41,7 @@ fn a_stopped_child_leaves_its_group_partial() {
 
 #[test]
 fn stopping_a_root_stops_its_children_first() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.log.clear();
     play.ask(stop("pool0")).unwrap();
     done(&mut play);
@@ -61,8 +59,7 @@ fn stopping_a_root_stops_its_children_first() {
 
 #[test]
 fn starting_one_resource_of_a_stopped_group_starts_only_what_it_needs() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.ask(stop("pool0")).unwrap();
     done(&mut play);
     play.ask(start("pool0")).unwrap();
@@ -78,8 +75,7 @@ fn starting_one_resource_of_a_stopped_group_starts_only_what_it_needs() {
 
 #[test]
 fn a_stop_that_does_not_succeed_ends_in_fencing() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.host("h0").codes.insert(("stop", "ost0".into()), 1);
     play.ask(stop("ost0")).unwrap();
     play.until("h0 is fenced", |play| play.calls.contains(&"off h0".to_owned()));
@@ -90,8 +86,7 @@ fn a_stop_that_does_not_succeed_ends_in_fencing() {
 
 #[test]
 fn what_is_said_of_a_command_is_what_it_does() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     for (command, expected) in [
         (Command::Move { group: "pool0".into(), to: Some("h0".into()) }, "pool0 is on h0 already"),
         (
@@ -135,8 +130,7 @@ fn a_host_that_a_group_is_about_to_come_to_is_not_deactivated_as_its_last_one() 
 /// back later.
 #[test]
 fn the_wish_of_an_interrupted_move_ends_when_it_is_fulfilled() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     let mut state = play.engine.state().clone();
     state.groups.entry("pool0".into()).or_default().wanted_on = Some("h1".into());
     play.restart(state, LostState::No);
@@ -153,8 +147,7 @@ fn the_wish_of_an_interrupted_move_ends_when_it_is_fulfilled() {
 /// host comes back.
 #[test]
 fn the_wish_of_an_interrupted_move_ends_when_its_host_is_down() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.host("h1").silent = true;
     play.runs_on("h0", "h0");
     let mut state = play.engine.state().clone();
@@ -183,8 +176,7 @@ fn the_wish_of_an_interrupted_move_ends_when_its_host_is_down() {
 
 #[test]
 fn what_is_not_managed_is_neither_started_nor_stopped() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.ask(Command::Unmanage { group: "pool0".into() }).unwrap();
     play.ask(Command::Maintenance { target: Some("pool1".to_owned()), time: Duration::from_secs(60) })
         .unwrap();
@@ -198,8 +190,7 @@ fn what_is_not_managed_is_neither_started_nor_stopped() {
 #[test]
 fn maintenance_ends_by_itself_then_it_is_looked_at_anew() {
     for target in [Some("pool0"), Some("h0"), None] {
-        let mut play = Play::new(pair());
-        play.runs_on("h0", "h1");
+        let mut play = Play::at_home(pair());
         let time = Duration::from_secs(600);
         play.ask(Command::Maintenance { target: target.map(str::to_owned), time }).unwrap();
         // Somebody moves it by hand, and a clock is set.
@@ -220,8 +211,7 @@ fn maintenance_ends_by_itself_then_it_is_looked_at_anew() {
 
 #[test]
 fn maintenance_ended_by_hand_acts_at_once() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.ask(Command::Maintenance { target: None, time: Duration::from_secs(6000) }).unwrap();
     play.host("h0").active.clear();
     play.run(Duration::from_secs(60));

@@ -34,8 +34,7 @@ fn a_group_waits_for_its_predecessor_on_another_host() {
 
 #[test]
 fn a_predecessor_that_runs_elsewhere_holds_up_no_failover() {
-    let mut play = Play::new(ordered());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(ordered());
     play.crash("h1");
     let before = play.now.mono;
     play.runs_on("h0", "h0");

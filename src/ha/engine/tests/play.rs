@@ -50,6 +50,13 @@ impl Play {
         Self::with(config, true, State::default(), LostState::Absent)
     }
 
+    /// Once both groups of a pair run on their home hosts.
+    pub(super) fn at_home(config: Config) -> Self {
+        let mut play = Self::new(config);
+        play.runs_on("h0", "h1");
+        play
+    }
+
     pub(super) fn with(config: Config, manage: bool, state: State, lost: LostState) -> Self {
         let now = Now { mono: Mono(1_000_000_000), wall: Wall(1_700_000_000_000_000_000) };
         let hosts = config.hosts.keys().map(|id| (id.clone(), Played::new())).collect();

@@ -2,21 +2,11 @@
 
 use std::time::Duration;
 
+use super::configs::four;
 use super::play::{Play, add_group, add_host, pair};
 use crate::ha::command::Command;
 use crate::ha::config::Config;
 use crate::ha::status::{HostState, Phase, SeenState};
-
-fn four() -> Config {
-    let mut config = Config::default();
-    for number in 0..4 {
-        add_host(&mut config, number);
-    }
-    for number in 0..4 {
-        add_group(&mut config, number, &format!("h{number}"), &[&format!("h{}", (number + 1) % 4)]);
-    }
-    config
-}
 
 fn all_run(play: &Play) -> bool {
     (0..4).all(|number| play.is_on(&format!("pool{number}"), &format!("h{number}")))
@@ -59,8 +49,7 @@ fn every_code_of_a_probe_on_the_other_candidate() {
 #[test]
 fn promoted_and_degraded_run() {
     for (code, seen) in [(8, SeenState::Running), (190, SeenState::Degraded), (191, SeenState::Degraded)] {
-        let mut play = Play::new(pair());
-        play.runs_on("h0", "h1");
+        let mut play = Play::at_home(pair());
         play.host("h0").codes.insert(("monitor", "ost0".into()), code);
         play.run(Duration::from_secs(60));
         assert!(play.is_on("pool0", "h0") && play.log.len() == 4, "{code}: {:?}", play.log);
@@ -98,8 +87,7 @@ fn both_groups_of_a_host_go_where_each_may() {
 fn a_group_that_may_run_nowhere_else_does_not_have_its_host_fenced() {
     let mut config = pair();
     add_group(&mut config, 2, "h1", &[]);
-    let mut play = Play::new(config);
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(config);
     play.ask(Command::Unmanage { group: "pool1".into() }).unwrap();
     play.ask(Command::Manage { group: "pool1".into() }).unwrap();
     play.ask(Command::Deactivate { host: "h0".into(), force: true }).unwrap();
@@ -164,8 +152,7 @@ fn all_hosts_lost_is_our_own_loss() {
 
 #[test]
 fn a_dead_agent_on_a_living_host_gets_its_grace() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.host("h1").refuses = true;
     play.cut("h1");
     play.run(Duration::from_secs(25));
@@ -184,8 +171,7 @@ fn a_dead_agent_on_a_living_host_gets_its_grace() {
 fn an_unmanaged_group_protects_its_host_from_fencing() {
     let mut config = pair();
     add_group(&mut config, 2, "h1", &["h0"]);
-    let mut play = Play::new(config);
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(config);
     play.ask(Command::Unmanage { group: "pool2".into() }).unwrap();
     play.host("h1").silent = true;
     play.run(Duration::from_secs(120));
@@ -199,8 +185,7 @@ fn a_host_without_a_device_needs_an_operator() {
     let mut config = pair();
     let h1 = config.hosts["h1"].clone();
     config.hosts.insert("h1".into(), crate::ha::config::Host { fencing: Vec::new(), ..(*h1).clone() }.into());
-    let mut play = Play::new(config);
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(config);
     play.crash("h1");
     play.run(Duration::from_secs(120));
     assert!(play.group("pool1").waits_for[0].contains("confirm-off h1"), "{:?}", play.group("pool1"));
@@ -222,8 +207,7 @@ fn a_watchdog_is_believed_after_its_time() {
     let host = crate::ha::config::Host { fencing: Vec::new(), self_protection: lease, ..(*h1).clone() };
     config.hosts.insert("h1".into(), host.into());
     for watchdog_ms in [None, Some(15_000)] {
-        let mut play = Play::new(config.clone());
-        play.runs_on("h0", "h1");
+        let mut play = Play::at_home(config.clone());
         play.host("h1").watchdog_ms = watchdog_ms;
         play.cut("h1");
         play.runs_on("h0", "h1");

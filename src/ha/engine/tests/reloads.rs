@@ -64,8 +64,7 @@ fn moves_after_its_old_name_has_stopped(play: &mut Play) {
 /// One device is one resource, whatever its agent, its name and its other parameters.
 #[test]
 fn a_device_under_another_name_and_directory_starts_nothing_twice() {
-    let mut play = Play::new(with_dataset(pair(), "ost1", "/a"));
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(with_dataset(pair(), "ost1", "/a"));
     play.host("h1").active.insert("data1".into());
     reload(&mut play, with_dataset(renamed(), "data1", "/b"));
     play.until("it is found under its new name", |play| play.is_on("pool1", "h1"));
@@ -88,8 +87,7 @@ fn what_an_earlier_version_stored_is_known_by_its_device() {
 
 #[test]
 fn the_same_again_changes_nothing() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     let (log, seen) = (play.log.len(), play.engine.state().clone());
     reload(&mut play, pair());
     play.run(Duration::from_secs(60));
@@ -100,8 +98,7 @@ fn the_same_again_changes_nothing() {
 
 #[test]
 fn what_is_defined_anew_waits_for_its_old_self() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     // What is active is one thing to the host, whatever the parameters say; here the new one would be a second.
     play.host("h1").hung.insert(("monitor", "ost1".into()));
     reload(&mut play, with_device("other"));
@@ -112,8 +109,7 @@ fn what_is_defined_anew_waits_for_its_old_self() {
 
 #[test]
 fn a_rename_starts_nothing_twice() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     // The agent looks at the device, so the new name is active where the old one is.
     play.host("h1").active.insert("data1".into());
     reload(&mut play, renamed());
@@ -124,8 +120,7 @@ fn a_rename_starts_nothing_twice() {
 
 #[test]
 fn a_group_that_is_removed_goes_on_and_its_host_stays_a_candidate() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     let mut config = pair();
     config.groups.remove("pool1");
     config.resources.remove("pool1");
@@ -150,8 +145,7 @@ fn a_host_that_is_removed_is_left_and_then_forgotten() {
     let group = config.groups["pool1"].clone();
     let failover = vec!["h2".into()];
     config.groups.insert("pool1".into(), Group { failover, ..(*group).clone() }.into());
-    let mut play = Play::new(config.clone());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(config.clone());
     // h1 is no more: its group moves to h2, home is h0 now.
     config.hosts.remove("h1");
     let (home, failover) = ("h2".into(), vec!["h0".into()]);
@@ -166,8 +160,7 @@ fn a_host_that_is_removed_is_left_and_then_forgotten() {
 
 #[test]
 fn a_removed_host_that_is_silent_needs_a_confirmation() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.crash("h1");
     let mut config = pair();
     config.hosts.remove("h1");
@@ -193,8 +186,7 @@ fn a_removed_host_that_is_silent_needs_a_confirmation() {
 fn a_group_leaves_a_host_that_is_not_one_of_its_own_any_more() {
     let mut config = pair();
     add_host(&mut config, 2);
-    let mut play = Play::new(config.clone());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(config.clone());
     let group = config.groups["pool1"].clone();
     let (home, failover) = ("h2".into(), vec!["h0".into()]);
     config.groups.insert("pool1".into(), Group { home, failover, ..(*group).clone() }.into());
@@ -207,8 +199,7 @@ fn a_group_leaves_a_host_that_is_not_one_of_its_own_any_more() {
 
 #[test]
 fn commands_about_what_is_removed_end() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.host("h1").hung.insert(("stop", "ost1".into()));
     play.ask(Command::Move { group: "pool1".into(), to: Some("h0".into()) }).unwrap();
     play.ask(Command::Stop { target: "ost1".to_owned() }).unwrap();
@@ -225,8 +216,7 @@ fn commands_about_what_is_removed_end() {
 
 #[test]
 fn managing_is_switched_off_and_on() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     let mut config = pair();
     config.settings.manage = Some(false);
     reload(&mut play, config);
@@ -242,8 +232,7 @@ fn managing_is_switched_off_and_on() {
 
 #[test]
 fn a_dry_run_changes_nothing() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     let before = play.engine.state().clone();
     let mut config = pair();
     config.groups.remove("pool1");

@@ -22,8 +22,7 @@ fn fencings(play: &Play) -> usize {
 
 #[test]
 fn a_server_is_emptied_before_it_goes_and_not_fenced() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.log.clear();
     shut_down(&mut play, "h1");
     play.runs_on("h0", "h0");
@@ -44,8 +43,7 @@ fn a_server_is_emptied_before_it_goes_and_not_fenced() {
 fn groups_wait_for_their_server_where_that_is_wanted() {
     let mut config = pair();
     config.settings.shutdown_wait = Duration::from_secs(600);
-    let mut play = Play::new(config);
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(config);
     shut_down(&mut play, "h1");
     play.run(Duration::from_secs(300));
     assert_eq!(play.group("pool1").phase, Phase::Planned);
@@ -63,8 +61,7 @@ fn groups_wait_for_their_server_where_that_is_wanted() {
 /// Its kernel answers again, so that anything may run there; its agent has time to start.
 #[test]
 fn a_server_that_boots_proves_nothing_more() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     shut_down(&mut play, "h1");
     play.runs_on("h0", "h0");
     play.run(Duration::from_secs(30));
@@ -83,8 +80,7 @@ fn a_server_that_boots_proves_nothing_more() {
 /// What is stuck does not end with the agent.
 #[test]
 fn a_server_that_cannot_be_emptied_may_not_go() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.host("h1").hung.insert(("stop", "ost1".into()));
     play.says("h1", FromAgent::Leaving);
     play.run(Duration::from_secs(60));
@@ -98,8 +94,7 @@ fn a_server_that_cannot_be_emptied_may_not_go() {
 
 #[test]
 fn what_follows_when_an_agent_is_stopped_is_said_at_once() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.host("h1").refuses = true;
     play.cut("h1");
     play.run(Duration::from_secs(1));

@@ -77,8 +77,7 @@ fn a_host_that_is_not_let_in_is_no_target() {
 
 #[test]
 fn an_unfencing_that_was_interrupted_is_waited_out_before_a_fencing() {
-    let mut play = Play::new(pair());
-    play.runs_on("h0", "h1");
+    let mut play = Play::at_home(pair());
     play.crash("h1");
     play.runs_on("h0", "h0");
     play.unfencing.insert("h1".into(), DeviceAnswer::Done);
