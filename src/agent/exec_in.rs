@@ -1,6 +1,6 @@
-//! `coordinatool-agent exec-in FILE LEADER PROGRAM ARGUMENT...`: what a child does before it becomes a resource agent. It
+//! `coordinatool-agent exec-in FILE PIDFILE PROGRAM ARGUMENT...`: what a child does before it becomes a resource agent. It
 //! puts itself into the cgroup whose `cgroup.procs` FILE is, so that nothing of it ever runs outside (`-PID`: it has none, and
-//! is a child of PID), and says in the file LEADER (`-`: none) who it is.
+//! is a child of PID), and says in the file PIDFILE (`-`: none) who it is.
 
 use std::convert::Infallible;
 use std::ffi::{CString, OsString};
@@ -38,9 +38,9 @@ fn become_program(mut arguments: impl Iterator<Item = OsString>) -> Result<Infal
         // 0 stands for who writes it. The cgroup is not there any more if an agent that was started meanwhile found nobody.
         std::fs::write(&file, "0").map_err(|error| format!("{}: {error}", Path::new(&file).display()))?;
     }
-    let leader = arguments.next().ok_or("no file for the leader given")?;
-    if leader != "-" {
-        super::leaders::write_own(Path::new(&leader));
+    let pid_file = arguments.next().ok_or("no file for the main process given")?;
+    if pid_file != "-" {
+        super::main_processes::write_own(Path::new(&pid_file));
     }
     // A group of its own for signals.
     rustix::process::setsid().map_err(|error| format!("setsid: {error}"))?;

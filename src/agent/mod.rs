@@ -3,7 +3,7 @@
 //! ```text
 //! listener ──messages──▶ shell ──▶ ha::agent::Agent
 //!                          │ ├─Run────▶ runner ──▶ exec-in ──▶ resource agent (in its own cgroup)
-//!                          │ ├─Kill───▶ leftovers
+//!                          │ ├─Kill───▶ orphans
 //!                          │ ├─Store──▶ intents (a thread)
 //!                          │ └─Feed───▶ watchdog
 //!                          ◀── what they report
@@ -14,10 +14,10 @@ mod host;
 mod in_use;
 mod intents;
 mod isolation;
-mod leaders;
-mod leftovers;
 mod listener;
+mod main_processes;
 mod options;
+mod orphans;
 mod runner;
 mod script;
 mod shell;
@@ -119,9 +119,9 @@ fn run(options: &Options) -> Result<(), Failure> {
         Isolation::new(&key, options.cgroup_root.as_deref())
     };
     let alive = isolation.populated();
-    let leaders = leaders::Leaders::open(&options.state_dir, &alive)
+    let main_processes = main_processes::MainProcesses::open(&options.state_dir, &alive)
         .map_err(|e| for_now(format!("{e} (--state-dir)")))?;
-    let alive = leaders.told(&records, alive);
+    let alive = main_processes.told(&records, alive);
     let identity = Identity {
         host: host.as_str().into(),
         boot,
@@ -138,7 +138,7 @@ fn run(options: &Options) -> Result<(), Failure> {
         root: options.ocf_root.clone(),
         host: identity.host.clone(),
         isolation: isolation.clone(),
-        leaders: leaders.clone(),
+        main_processes: main_processes.clone(),
         advice: script::Advice::default(),
         prepared: Default::default(),
         test_id: options.test_id.clone(),
@@ -151,11 +151,11 @@ fn run(options: &Options) -> Result<(), Failure> {
         .block_on(local.run_until(async {
             let (sender, events) = mpsc::unbounded_channel();
             let (messages, received) = mpsc::channel(256);
-            let (leftovers, wanted) = mpsc::unbounded_channel();
-            tokio::task::spawn_local(leftovers::look_after(isolation, leaders, wanted, sender.clone()));
+            let (orphans, wanted) = mpsc::unbounded_channel();
+            tokio::task::spawn_local(orphans::look_after(isolation, main_processes, wanted, sender.clone()));
             let intents = intents.start(sender.clone())?;
             let outputs =
-                shell::Outputs { runner: Rc::new(runner), events: sender, leftovers, intents, watchdog };
+                shell::Outputs { runner: Rc::new(runner), events: sender, orphans, intents, watchdog };
             let mut shell = shell::Shell::new(agent, outputs, records, alive);
             let numbers = Rc::new(std::cell::Cell::new(0));
             let links = listener::limit();

@@ -1,5 +1,5 @@
 //! Runs operations: one child for each, with a time limit, until it ends; what it leaves behind is another's business
-//! ([`super::leftovers`]).
+//! ([`super::orphans`]).
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -16,7 +16,7 @@ use tokio::process::{Child, Command};
 use super::exec_in;
 use super::in_use;
 use super::isolation::Isolation;
-use super::leaders::Leaders;
+use super::main_processes::MainProcesses;
 use super::script::{self, Advice, Script};
 use crate::ha::agent::Event;
 use crate::ha::config::Resource;
@@ -52,7 +52,7 @@ pub struct Runner {
     /// How operations are kept apart.
     pub isolation: Isolation,
     /// Who operations' own processes are.
-    pub leaders: Leaders,
+    pub main_processes: MainProcesses,
     /// What resource agents advise.
     pub advice: Advice,
     /// Operations that do not run yet, and whether they are to be killed.
@@ -107,7 +107,7 @@ impl Runner {
         // What enters it at this moment keeps it from being removed.
         left_behind = left_behind || !self.isolation.remove(order);
         if !left_behind {
-            self.leaders.forget(order);
+            self.main_processes.forget(order);
         }
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let (took_ms, advised_interval_ms) = (millis(start.elapsed()), advised.map(millis));
@@ -179,8 +179,13 @@ impl Runner {
         let (reader, writer) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)?;
         let mut command = Command::new("/proc/self/exe");
         let changes = matches!(operation.action, Action::Start | Action::Stop);
-        let leader = if changes { self.leaders.path(order).into_os_string() } else { "-".into() };
-        command.arg("exec-in").arg(group).arg(leader).arg(&script.path).arg(ocf::argument(operation.action));
+        let pid_file = if changes { self.main_processes.path(order).into_os_string() } else { "-".into() };
+        command
+            .arg("exec-in")
+            .arg(group)
+            .arg(pid_file)
+            .arg(&script.path)
+            .arg(ocf::argument(operation.action));
         let timeout = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
         command
             .env_clear()

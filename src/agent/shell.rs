@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::mpsc::{Receiver, UnboundedReceiver, UnboundedSender};
 use tokio::sync::{Notify, mpsc};
 
-use super::leftovers::Wanted;
+use super::orphans::Wanted;
 use super::runner::Runner;
 use super::watchdog::Watchdog;
 use crate::ha::agent::{Agent, Effect, Effects, Event, IntentRecord};
@@ -52,7 +52,7 @@ pub struct Shell {
     lost: Vec<LinkId>,
     runner: Rc<Runner>,
     events: UnboundedSender<Event>,
-    leftovers: UnboundedSender<(OrderId, Wanted)>,
+    orphans: UnboundedSender<(OrderId, Wanted)>,
     intents: std::sync::mpsc::Sender<IntentRecord>,
     watchdog: Option<Watchdog>,
     /// Nobody needs this agent any more.
@@ -65,8 +65,8 @@ pub struct Outputs {
     pub runner: Rc<Runner>,
     /// Back to the loop.
     pub events: UnboundedSender<Event>,
-    /// Looks after leftovers.
-    pub leftovers: UnboundedSender<(OrderId, Wanted)>,
+    /// Looks after orphans.
+    pub orphans: UnboundedSender<(OrderId, Wanted)>,
     /// Stores intents.
     pub intents: std::sync::mpsc::Sender<IntentRecord>,
     /// Fed, if there is one.
@@ -76,11 +76,11 @@ pub struct Outputs {
 impl Shell {
     /// Around a machine that learns first what was before it.
     pub fn new(agent: Agent, outputs: Outputs, records: Vec<IntentRecord>, alive: Vec<OrderId>) -> Self {
-        let Outputs { runner, events, leftovers, intents, watchdog } = outputs;
+        let Outputs { runner, events, orphans, intents, watchdog } = outputs;
         let (links, lost) = (HashMap::new(), Vec::new());
         let clock = Clock::new();
         let mut shell =
-            Self { agent, clock, links, lost, runner, events, leftovers, intents, watchdog, over: false };
+            Self { agent, clock, links, lost, runner, events, orphans, intents, watchdog, over: false };
         shell.handle(Event::Recovered { records, alive });
         shell
     }
@@ -171,10 +171,10 @@ impl Shell {
             }
             Effect::Kill { order } if self.runner.forestall(order) => {}
             Effect::Kill { order } => {
-                let _ = self.leftovers.send((order, Wanted::Kill));
+                let _ = self.orphans.send((order, Wanted::Kill));
             }
             Effect::Watch { order } => {
-                let _ = self.leftovers.send((order, Wanted::Watch));
+                let _ = self.orphans.send((order, Wanted::Watch));
             }
             Effect::FeedWatchdogUntil(until) => {
                 if let Some(watchdog) = &mut self.watchdog

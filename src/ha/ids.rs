@@ -103,7 +103,7 @@ macro_rules! number {
 }
 
 number! {
-    /// A reign of a manager. An agent sealed with an epoch refuses orders of lower ones.
+    /// A leadership epoch of a manager. An agent sealed with an epoch refuses orders of lower ones.
     Epoch
 }
 number! {

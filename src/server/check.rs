@@ -10,17 +10,17 @@ use crate::hsm::config::{HostChoice, HostMapping};
 use crate::security::FileError;
 
 use super::config::{self, Examined, Loaded, Lustre, Note, Redis, Settings, StoreKind};
+use super::host_checks::{self, Finding};
 use super::local_socket;
 use super::options::Options;
 use super::security::Credentials;
-use super::surroundings::{self, Finding};
 
 /// Checks everything, says all that is wrong at once, and ends with 1 if anything is.
 pub fn run(options: &Options) -> ExitCode {
     let Examined { mut loaded, mut problems, places } = config::examine(options, &config::System);
     let settings = &mut loaded.settings;
     let mut warnings = Vec::new();
-    for Finding { key, text, works } in surroundings::look(settings) {
+    for Finding { key, text, works } in host_checks::look(settings) {
         match places.get(key) {
             _ if works => warnings.push(text),
             Some(place) => problems.push(Problem::at(place, format!("{key}: {text}"))),

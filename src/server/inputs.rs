@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::connection::Connection;
-use super::listener::Complaint;
+use super::listener::RateLimitedLog;
 
 /// Bytes that are read from one peer at a time.
 const READ: usize = 256 << 10;
@@ -28,9 +28,9 @@ pub struct Inputs {
     /// Those that hold much, by age.
     large: RefCell<BTreeMap<u64, (Rc<Connection>, usize)>>,
     last: Cell<u64>,
-    complaint: Complaint,
+    warnings: RateLimitedLog,
     /// About what peers send that cannot be read: each could send a thousand such messages a second.
-    pub nonsense: Complaint,
+    pub nonsense: RateLimitedLog,
 }
 
 impl Inputs {
@@ -42,8 +42,8 @@ impl Inputs {
             held: Cell::new(0),
             large: RefCell::default(),
             last: Cell::new(0),
-            complaint: Complaint::default(),
-            nonsense: Complaint::up_to(NONSENSE),
+            warnings: RateLimitedLog::default(),
+            nonsense: RateLimitedLog::up_to(NONSENSE),
         }
     }
 
@@ -53,7 +53,7 @@ impl Inputs {
             let Some((_, (connection, bytes))) = self.large.borrow_mut().pop_first() else { return };
             self.held.set(self.held.get() - bytes);
             let limit = self.limit;
-            self.complaint.log(format_args!(
+            self.warnings.log(format_args!(
                 "Clients: more than max_input_buffers {limit} bytes of messages that are not whole: {} goes, which has \
                  {bytes}, and began before the others",
                 connection.label()

@@ -13,10 +13,10 @@ use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio::sync::mpsc::Receiver;
 
 use super::config::Limits;
-use super::connection::{self, Address, Badge, Connection};
+use super::connection::{self, Address, Connection, PeerIdentity};
 use super::inputs::Inputs;
 use super::names::Names;
-use super::security::door::Arrival;
+use super::security::tls_listener::Arrival;
 use super::security::{Credentials, Principal};
 use super::shell::Shell;
 use super::transport::Transport;
@@ -27,7 +27,7 @@ use crate::system::handover::Inherited;
 const BACKLOG: i32 = 1024;
 /// Descriptors kept for files, Lustre and the store.
 const RESERVED_FILES: u64 = 64;
-/// How often the same complaint is logged.
+/// How often the same warning is logged.
 const COMPLAIN_EVERY: Duration = Duration::from_secs(10);
 
 /// The hosts to listen on, separated by commas: those configured, with this host in place of the default name where nobody
@@ -174,9 +174,9 @@ pub fn raise_file_limit() -> usize {
     usize::try_from(room).unwrap_or(usize::MAX)
 }
 
-/// Complains, but not each time.
+/// Warns, but not each time.
 #[derive(Debug)]
-pub struct Complaint {
+pub struct RateLimitedLog {
     /// Lines in each [`COMPLAIN_EVERY`].
     most: u32,
     said: Cell<u32>,
@@ -184,13 +184,13 @@ pub struct Complaint {
     silent: Cell<u64>,
 }
 
-impl Default for Complaint {
+impl Default for RateLimitedLog {
     fn default() -> Self {
         Self::up_to(1)
     }
 }
 
-impl Complaint {
+impl RateLimitedLog {
     /// At most so many lines in ten seconds.
     pub fn up_to(most: u32) -> Self {
         Self { most, said: Cell::new(0), since: Cell::new(None), silent: Cell::new(0) }
@@ -220,12 +220,12 @@ pub async fn accept(
     mut welcome: impl FnMut(TcpStream, SocketAddr) -> Result<(), String>,
 ) {
     let mut reserve = File::open("/dev/null").ok();
-    let complaint = Complaint::default();
+    let warnings = RateLimitedLog::default();
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
                 if let Err(why) = welcome(stream, peer) {
-                    complaint.log(format_args!("Clients: {peer} refused: {why}"));
+                    warnings.log(format_args!("Clients: {peer} refused: {why}"));
                 }
             }
             Err(error) if is_out_of_files(&error) => {
@@ -237,7 +237,7 @@ pub async fn accept(
                     .ok()
                     .and_then(Result::ok)
                     .map_or_else(String::new, |(_, peer)| format!("{peer} "));
-                complaint.log(format_args!("Clients: {who}refused: Could not accept connection: {error}"));
+                warnings.log(format_args!("Clients: {who}refused: Could not accept connection: {error}"));
                 reserve = File::open("/dev/null").ok();
                 if reserve.is_none() {
                     tokio::time::sleep(Duration::from_millis(100)).await;
@@ -245,7 +245,7 @@ pub async fn accept(
             }
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
             Err(error) => {
-                complaint.log(format_args!("Clients: Could not accept connection: {error}"));
+                warnings.log(format_args!("Clients: Could not accept connection: {error}"));
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         }
@@ -258,7 +258,7 @@ fn is_out_of_files(error: &io::Error) -> bool {
 
 /// Where peers are taken in, whichever way they came.
 #[derive(Debug)]
-pub struct Hall {
+pub struct Acceptor {
     shell: Rc<Shell>,
     names: Names,
     limits: Limits,
@@ -268,7 +268,7 @@ pub struct Hall {
     last_id: Cell<u64>,
 }
 
-impl Hall {
+impl Acceptor {
     /// Nobody is in yet.
     pub fn new(
         shell: Rc<Shell>,
@@ -297,15 +297,15 @@ impl Hall {
         self.begin(Transport::local(stream), Principal::Local, Address::Local(name))
     }
 
-    /// Takes in whoever has come through the door, for ever.
+    /// Takes in whoever has come through the TLS listener, for ever.
     pub async fn arrivals(&self, mut arrivals: Receiver<Arrival>) {
-        let complaint = Complaint::default();
+        let warnings = RateLimitedLog::default();
         while let Some(Arrival { stream, session, address, principal }) = arrivals.recv().await {
             tracing::debug!("Clients: {address} has shown itself: {principal}");
             let begin =
                 |stream| self.begin(Transport::tls(stream, session), principal, Address::Inet(address));
             if let Err(why) = TcpStream::from_std(stream).map_err(|error| error.to_string()).and_then(begin) {
-                complaint.log(format_args!("Clients: {address} refused: {why}"));
+                warnings.log(format_args!("Clients: {address} refused: {why}"));
             }
         }
     }
@@ -322,8 +322,8 @@ impl Hall {
         let id = ConnId(self.last_id.get() + 1);
         self.last_id.set(id.0);
         let label = address.to_string();
-        let badge = Badge::new(principal, access, policy);
-        let connection = Rc::new(Connection::new(id, transport, label.clone(), badge));
+        let identity = PeerIdentity::new(principal, access, policy);
+        let connection = Rc::new(Connection::new(id, transport, label.clone(), identity));
         self.shell.connected(Rc::clone(&connection), label);
         let Limits { message_bytes, depth, handshake, .. } = self.limits;
         let wire = crate::wire::Limits { message_bytes, depth };
@@ -334,3 +334,6 @@ impl Hall {
         Ok(())
     }
 }
+
+#[doc(hidden)]
+pub use self::{Acceptor as Hall, RateLimitedLog as Complaint};

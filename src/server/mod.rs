@@ -16,6 +16,7 @@ pub mod daemon;
 pub mod files;
 pub mod ha;
 mod handle;
+mod host_checks;
 pub mod inputs;
 mod jobs;
 pub mod listener;
@@ -33,7 +34,6 @@ pub mod security;
 pub mod shell;
 pub mod space;
 pub mod stores;
-mod surroundings;
 pub mod transport;
 
 pub use crate::wire::outbox;

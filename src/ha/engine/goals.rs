@@ -80,7 +80,7 @@ impl Engine {
                     if location.as_ref() == Some(host)
                         && matches!(phase, Some(Phase::Running | Phase::Partial))
                     {
-                        self.forget_wish(id, host);
+                        self.forget_destination(id, host);
                         continue;
                     }
                     let flags = self.state.groups.get(id);
@@ -91,11 +91,11 @@ impl Engine {
                     if let Err(why) = self.can_run_on(now, &group, host)
                         && location.as_ref() != Some(host)
                     {
-                        self.forget_wish(id, host);
+                        self.forget_destination(id, host);
                         return Some(Progress::Failed { reason: format!("{id}: {why}") });
                     }
                     if matches!(phase, Some(Phase::Failed | Phase::Frozen)) {
-                        self.forget_wish(id, host);
+                        self.forget_destination(id, host);
                         return Some(Progress::Failed { reason: format!("{id}: {}", self.waits_of(id)) });
                     }
                     waiting.push(self.doing(id));
@@ -204,8 +204,8 @@ impl Engine {
             .any(|known| known.is_here() || (!known.is_stopped() && known.may_be_active()))
     }
 
-    /// An operator's wish for a group is fulfilled, or cannot be.
-    pub(super) fn forget_wish(&mut self, group: &GroupId, host: &HostId) {
+    /// A group has reached the host that an operator chose, or cannot.
+    pub(super) fn forget_destination(&mut self, group: &GroupId, host: &HostId) {
         let Some(flags) = self.state.groups.get(group).filter(|flags| flags.wanted_on.as_ref() == Some(host))
         else {
             return;

@@ -78,7 +78,7 @@ impl Engine {
         if matches!(phase, Phase::Running | Phase::Partial)
             && let Some(host) = self.location(&group)
         {
-            self.forget_wish(id, &host);
+            self.forget_destination(id, &host);
         }
         if was != phase {
             let event = match phase {

@@ -312,6 +312,6 @@ impl Engine {
             self.silence_broken(now, id);
         }
         self.contradict_devices(now, id);
-        self.witness(now, id);
+        self.heard_after_fencing(now, id);
     }
 }

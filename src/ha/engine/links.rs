@@ -1,4 +1,4 @@
-//! Connections to agents: dialling, greeting, sealing, and who reigns.
+//! Connections to agents: dialling, greeting, sealing, and who leads.
 
 use std::time::Duration;
 

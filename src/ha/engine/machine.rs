@@ -9,10 +9,10 @@ use super::fences::{Need, PowerRun};
 use super::goals::Goal;
 use super::groups::GroupEntry;
 use super::hosts::HostEntry;
+use super::interrupted_moves::InterruptedMoves;
 use super::knowledge::{Subject, SubjectId};
 use super::orders::Given;
 use super::timers::{Timer, Timers};
-use super::wishes::Wishes;
 use crate::ha::config::Config;
 use crate::ha::fencing::DeviceAnswer;
 use crate::ha::ids::{
@@ -31,7 +31,7 @@ pub struct Engine {
     pub(super) lost: LostState,
     pub(super) manager: ManagerId,
     pub(super) run: ManagerRun,
-    /// Another manager reigns: with this epoch.
+    /// Another manager leads: with this epoch.
     pub(super) superseded: Option<Epoch>,
     /// Hosts whose agents obey others until they are sealed once more: an operator confirmed that this manager replaces
     /// these. Once only, lest two managers take over from each other for ever.
@@ -64,7 +64,7 @@ pub struct Engine {
     pub(super) called_on: BTreeSet<HostId>,
     pub(super) goals: BTreeMap<CommandId, Goal>,
     /// Moves that an earlier run of the manager began.
-    pub(super) wishes: Wishes,
+    pub(super) interrupted_moves: InterruptedMoves,
     /// When so many hosts were gone last that nothing was fenced.
     pub(super) cut_off_at: Option<Mono>,
     /// When a resource that failed on a host may be tried there again.
@@ -108,7 +108,7 @@ impl Caller {
 }
 
 impl Engine {
-    /// Begins a reign. The effects hold the record of its epoch and the first connections.
+    /// Begins a leadership epoch. The effects hold its record and the first connections.
     pub fn new(now: Now, start: Start, effects: &mut Effects) -> Self {
         let manager = start.state.manager.unwrap_or(start.new_manager);
         let epoch = Epoch(start.state.epoch.0.saturating_add(1));
@@ -142,7 +142,7 @@ impl Engine {
             checks: BTreeMap::new(),
             called_on: BTreeSet::new(),
             goals: BTreeMap::new(),
-            wishes: BTreeMap::new(),
+            interrupted_moves: BTreeMap::new(),
             cut_off_at: None,
             retries: BTreeMap::new(),
             maintenance_ends: BTreeMap::new(),
@@ -157,7 +157,7 @@ impl Engine {
             next_subject: 1,
             next_power: 0,
         };
-        engine.reign(epoch);
+        engine.begin_epoch(epoch);
         let mode = if engine.manage { "manages" } else { "observes" };
         engine.note(now, "manager_started", "cluster", None, Some(format!("epoch {epoch}, {mode}")));
         engine.take_groups(now);
@@ -165,7 +165,7 @@ impl Engine {
         engine.take_configuration(now);
         engine.recover_intents(now);
         engine.end_interrupted_commands(now);
-        engine.take_up_wishes();
+        engine.resume_moves();
         engine.schedule_maintenance(now);
         engine.settle(now);
         engine.hand_out(effects);
@@ -263,7 +263,7 @@ impl Engine {
         self.release_hosts(now);
         self.power_on_fenced(now);
         self.follow_goals(now);
-        self.follow_wishes(now);
+        self.follow_interrupted_moves(now);
     }
 
     fn hand_out(&mut self, effects: &mut Effects) {

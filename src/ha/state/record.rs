@@ -24,7 +24,7 @@ pub const COMMANDS: usize = 200;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "record", rename_all = "snake_case")]
 pub enum Record {
-    /// Who this manager is (once), and the epoch that it reigns with from now on.
+    /// Who this manager is (once), and the epoch that it leads with from now on.
     Reign {
         /// Who.
         manager: ManagerId,

@@ -14,9 +14,9 @@ use tokio::net::TcpListener;
 use super::caller::{Caller, refuse};
 use super::envelope::Problem;
 use super::grant::Grant;
-use super::serve::{Door, answer, bind_tcp};
+use super::serve::{ClientSlots, answer, bind_tcp};
 use crate::server::ha::handle::Manager;
-use crate::server::listener::Complaint;
+use crate::server::listener::RateLimitedLog;
 use crate::server::security::Credentials;
 use crate::tls::{Endpoint, Paths, Peer, Role, Trust};
 
@@ -54,10 +54,10 @@ impl Listener {
             Ok(socket) => socket,
             Err(error) => return tracing::error!("the API cannot be served over TLS: {error}"),
         };
-        let (door, complaint) = (Door::new(), Rc::new(Complaint::default()));
-        while let Some((stream, slot)) = door.next(|| socket.accept()).await {
-            let (router, rules, endpoint, complaint) =
-                (router.clone(), rules.clone(), self.endpoint.clone(), complaint.clone());
+        let (slots, warnings) = (ClientSlots::new(), Rc::new(RateLimitedLog::default()));
+        while let Some((stream, slot)) = slots.next(|| socket.accept()).await {
+            let (router, rules, endpoint, warnings) =
+                (router.clone(), rules.clone(), self.endpoint.clone(), warnings.clone());
             tokio::task::spawn_local(async move {
                 let from = stream.peer_addr().map(|address| address.to_string()).unwrap_or_default();
                 let _ = stream.set_nodelay(true);
@@ -67,7 +67,7 @@ impl Listener {
                         answer(stream, router.layer(middleware::from_fn_with_state((rules, peer), guard)))
                             .await
                     }
-                    Err(error) => complaint.log(format_args!("the API refuses {from}: {error}")),
+                    Err(error) => warnings.log(format_args!("the API refuses {from}: {error}")),
                 }
                 drop(slot);
             });

@@ -21,7 +21,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::caller::{self, Caller, Groups};
 use super::envelope::{Problem, no_such_path};
 use super::stall::Stalling;
-use crate::server::listener::Complaint;
+use crate::server::listener::RateLimitedLog;
 
 /// Clients at once. Others wait until one of these is gone.
 const MAX_CLIENTS: usize = 256;
@@ -38,14 +38,14 @@ pub fn with_whole_bodies<S: Clone + Send + Sync + 'static>(router: Router<S>) ->
 }
 
 /// Where clients come in, so many at once.
-pub(super) struct Door {
+pub(super) struct ClientSlots {
     slots: Arc<Semaphore>,
-    complaint: Complaint,
+    warnings: RateLimitedLog,
 }
 
-impl Door {
+impl ClientSlots {
     pub(super) fn new() -> Self {
-        Self { slots: Arc::new(Semaphore::new(MAX_CLIENTS)), complaint: Complaint::default() }
+        Self { slots: Arc::new(Semaphore::new(MAX_CLIENTS)), warnings: RateLimitedLog::default() }
     }
 
     /// The next client, as soon as there is room for one, with the slot that it has while it is here.
@@ -61,7 +61,7 @@ impl Door {
             match accept().await {
                 Ok((stream, _)) => return Some((stream, slot)),
                 Err(error) => {
-                    self.complaint.log(format_args!("the API cannot accept a client: {error}"));
+                    self.warnings.log(format_args!("the API cannot accept a client: {error}"));
                     // Out of descriptors, for instance: it will not be better at once.
                     tokio::time::sleep(Duration::from_millis(100)).await;
                 }
@@ -73,8 +73,8 @@ impl Door {
 /// Answers requests for as long as the process runs, those that the caller may make.
 pub async fn serve(socket: UnixListener, router: Router, groups: Groups) {
     let router = router.layer(middleware::from_fn(caller::guard));
-    let door = Door::new();
-    while let Some((stream, slot)) = door.next(|| socket.accept()).await {
+    let slots = ClientSlots::new();
+    while let Some((stream, slot)) = slots.next(|| socket.accept()).await {
         let router = router.clone();
         tokio::task::spawn_local(async move {
             let caller = Caller::of(&stream, groups).await;
@@ -94,8 +94,8 @@ pub fn bind_tcp(address: &str) -> io::Result<std::net::TcpListener> {
 /// Answers over TCP, without a caller: nothing that could change anything, or tells what files are called.
 pub async fn metrics(socket: TcpListener, page: axum::routing::MethodRouter) {
     let router = with_whole_bodies(Router::new().route("/metrics", page).fallback(no_such_path));
-    let door = Door::new();
-    while let Some((stream, slot)) = door.next(|| socket.accept()).await {
+    let slots = ClientSlots::new();
+    while let Some((stream, slot)) = slots.next(|| socket.accept()).await {
         let router = router.clone();
         tokio::task::spawn_local(async move {
             answer(stream, router).await;

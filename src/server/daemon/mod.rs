@@ -26,7 +26,7 @@ use self::stop::stop;
 use super::api::{self, Api};
 use super::config::{Limits, Loaded, Lustre, Note, Settings};
 use super::ha::child::HaChild;
-use super::listener::{self, Hall};
+use super::listener::{self, Acceptor};
 use super::names::Names;
 use super::options::Options;
 use super::reconcile::{self, Intake, periodic::Periodic};
@@ -34,7 +34,7 @@ use super::record::Record;
 use super::reporting::Reporting;
 use super::restore_ahead::RestoreAhead;
 use super::security::Credentials;
-use super::security::entrances::{EntranceError, Entrances};
+use super::security::listeners::{ListenError, Listeners};
 use super::shell::Shell;
 use super::stores::{self, OpenError};
 use crate::hsm::time::Wall;
@@ -56,7 +56,7 @@ pub enum DaemonError {
     Store(#[from] OpenError),
     /// A way in.
     #[error(transparent)]
-    Entrance(#[from] EntranceError),
+    Entrance(#[from] ListenError),
     /// The directory of the reporting files.
     #[error("cannot open reporting_dir {dir} in {mount}: {source}")]
     Reporting {
@@ -206,12 +206,12 @@ impl Daemon<'_> {
 
         // Whoever finds the daemon listening finds the API as well.
         let mut api = self.bind_api()?;
-        let entrances = Entrances::bind(&self.settings, &self.fsname, self.files, &mut self.inherited)?;
-        let credentials = entrances.credentials.clone();
+        let listeners = Listeners::bind(&self.settings, &self.fsname, self.files, &mut self.inherited)?;
+        let credentials = listeners.credentials.clone();
         self.credentials = Some(credentials.clone());
         api.listen(&self.settings.security, &credentials).map_err(DaemonError::Api)?;
-        let kept = entrances.listeners()?;
-        let (addresses, plain_rule) = (entrances.addresses(), entrances.plain_rule());
+        let kept = listeners.listeners()?;
+        let (addresses, plain_rule) = (listeners.addresses(), listeners.plain_rule());
         // Not before the port is ours: a second daemon by mistake must not take the requests over.
         let (committer, found) = match store {
             None => (None, None),
@@ -229,8 +229,8 @@ impl Daemon<'_> {
         }
         tokio::task::spawn_local(timers(Rc::clone(&shell)));
         // Movers are let in at once; they get work when all is known.
-        let max = self.max_connections(limits, entrances.handshakes());
-        let open = entrances.open(Hall::new(Rc::clone(&shell), names, limits, max, credentials))?;
+        let max = self.max_connections(limits, listeners.handshakes());
+        let open = listeners.open(Acceptor::new(Rc::clone(&shell), names, limits, max, credentials))?;
         let told_to_stop = match found {
             None => false,
             Some(found) => recover(&shell, found, &mut signals).await?,

@@ -11,7 +11,7 @@ use tokio::net::UnixListener;
 use tokio::net::unix::UCred;
 
 use super::settings::LocalSocket;
-use crate::server::listener::Complaint;
+use crate::server::listener::RateLimitedLog;
 use crate::server::local_socket;
 
 /// A listening socket in the file system. The name goes with it.
@@ -88,7 +88,7 @@ pub async fn accept(
     gate: Gate,
     mut welcome: impl FnMut(tokio::net::UnixStream, String) -> Result<(), String>,
 ) {
-    let complaint = Complaint::default();
+    let warnings = RateLimitedLog::default();
     loop {
         match listener.accept().await {
             Ok((stream, _)) => {
@@ -97,11 +97,11 @@ pub async fn accept(
                     Ok(format!("local:{}", peer.pid().unwrap_or(0)))
                 });
                 if let Err(why) = admitted.and_then(|name| welcome(stream, name)) {
-                    complaint.log(format_args!("Clients: a local peer was refused: {why}"));
+                    warnings.log(format_args!("Clients: a local peer was refused: {why}"));
                 }
             }
             Err(error) => {
-                complaint.log(format_args!("Clients: Could not accept a local connection: {error}"));
+                warnings.log(format_args!("Clients: Could not accept a local connection: {error}"));
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         }

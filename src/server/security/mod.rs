@@ -1,11 +1,14 @@
 //! Who may do what at the daemon: TLS, roles, the socket of the local administrator.
 
 pub mod credentials;
-pub mod door;
-pub mod entrances;
+pub mod listeners;
 pub mod local;
 pub mod policy;
 pub mod settings;
+pub mod tls_listener;
 
 pub use credentials::Credentials;
 pub use policy::{Access, Policy, Principal};
+
+#[doc(hidden)]
+pub use self::{listeners as entrances, tls_listener as door};

@@ -2,8 +2,8 @@
 //!
 //! Everything here runs on one thread; tasks of connections, timers and threads' messages call [`Shell::handle`].
 
-mod posting;
-mod storing;
+mod commits;
+mod routing;
 #[cfg(test)]
 mod tests;
 
@@ -15,7 +15,7 @@ use std::time::Instant;
 
 use tokio::sync::{Notify, broadcast, oneshot};
 
-pub use self::storing::StoreState;
+pub use self::commits::StoreState;
 use super::committer::Committer;
 use super::connection::Connection;
 use super::outbox::SLICE;

@@ -5,12 +5,12 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream};
 
 use lustreapi_sys::Fid;
 
-use super::posting::SENT_AT_ONCE;
+use super::routing::SENT_AT_ONCE;
 use super::*;
 use crate::hsm::event::{Done, Ehlo, Queue, Recv};
 use crate::hsm::{Action, HsmConfig};
 use crate::server::committer;
-use crate::server::connection::Badge;
+use crate::server::connection::PeerIdentity;
 use crate::server::outbox::Next;
 use crate::server::security::{Access, Principal};
 use crate::server::transport::Transport;
@@ -30,8 +30,8 @@ async fn connection_with(number: u64) -> (Rc<Connection>, TcpStream) {
     let stream = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let peer = listener.accept().unwrap().0;
     stream.writable().await.unwrap();
-    let badge = Badge::new(Principal::Plain, Access::Admin, Arc::default());
-    let connection = Connection::new(ConnId(number), Transport::plain(stream), "a:1".to_owned(), badge);
+    let identity = PeerIdentity::new(Principal::Plain, Access::Admin, Arc::default());
+    let connection = Connection::new(ConnId(number), Transport::plain(stream), "a:1".to_owned(), identity);
     (Rc::new(connection), peer)
 }
 
@@ -143,7 +143,7 @@ async fn ends_in_a_bunch_are_one_commit_with_what_follows_them() {
     shell.connected(mover, "a:1".into());
     queue(&shell, 1);
     let (ehlo, recv, done) = mover_says();
-    let before = shell.inner.borrow().last_commit;
+    let before = shell.inner.borrow().gate.last();
     let refusal = Reply::Error { command: "lock", status: 1, error: "no" };
     let other = Message::Done(Done { cookie: 2, dfid: item().fid, status: 0 });
     let said = vec![
@@ -156,7 +156,7 @@ async fn ends_in_a_bunch_are_one_commit_with_what_follows_them() {
     ];
     assert_eq!(hear(&shell, 1, said), None);
     // One for the assignment, one for the end.
-    assert_eq!(shell.inner.borrow().last_commit, before + 2);
+    assert_eq!(shell.inner.borrow().gate.last(), before + 2);
     shell.store_report(committer::Report::Done { upto: before + 2, failed: Vec::new() });
     let text = received(&mut peer);
     let places = ["queue", "ehlo", "hsm_action_list", "\"done\"", "\"done\"", "lock"];

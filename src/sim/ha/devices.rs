@@ -16,18 +16,18 @@ use crate::ha::ids::{CallId, HostId};
 pub(super) struct Device {
     /// The switch.
     pub(super) on: bool,
-    pub(super) mood: Mood,
+    pub(super) behaviour: Behaviour,
 }
 
 impl Default for Device {
     fn default() -> Self {
-        Self { on: true, mood: Mood::Honest }
+        Self { on: true, behaviour: Behaviour::Honest }
     }
 }
 
 /// How a device behaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mood {
+pub(super) enum Behaviour {
     Honest,
     /// It takes seconds.
     Slow,
@@ -47,16 +47,16 @@ pub(super) enum Mood {
     Lies,
 }
 
-/// All moods that a device may have without harm.
-pub(super) const MOODS: [Mood; 8] = [
-    Mood::Slow,
-    Mood::ActsSilently,
-    Mood::Hangs,
-    Mood::Fails,
-    Mood::ClaimsToAct,
-    Mood::ActsLate,
-    Mood::StatusFails,
-    Mood::Lies,
+/// All ways in which a device may misbehave without harm.
+pub(super) const MISBEHAVIOURS: [Behaviour; 8] = [
+    Behaviour::Slow,
+    Behaviour::ActsSilently,
+    Behaviour::Hangs,
+    Behaviour::Fails,
+    Behaviour::ClaimsToAct,
+    Behaviour::ActsLate,
+    Behaviour::StatusFails,
+    Behaviour::Lies,
 ];
 
 /// What a device does in its own time.
@@ -103,19 +103,19 @@ impl World {
         // A cable in the wrong place: the BMC's address is that of another machine.
         let wrong = self.scenario.wiring[host].wrong_plug.filter(|_| outlet == 0);
         let plug = wrong.unwrap_or(host);
-        let mood = self.hosts[host].devices[outlet].mood;
+        let behaviour = self.hosts[host].devices[outlet].behaviour;
         if !matches!(action, DeviceAction::Monitor) {
             self.tell(format_args!(
-                "manager {manager}: {action:?} {} ({mood:?}, plug of h{plug})",
+                "manager {manager}: {action:?} {} ({behaviour:?}, plug of h{plug})",
                 device.name
             ));
         }
-        if mood != Mood::Honest {
+        if behaviour != Behaviour::Honest {
             self.report.moody_calls += 1;
         }
         let timeout = u64::try_from(device.timeout.as_nanos()).unwrap_or(u64::MAX);
         let mut time = self.rng.devices.between(30, 800) * MILLI;
-        if mood == Mood::Slow || self.rng.devices.one_in(20) {
+        if behaviour == Behaviour::Slow || self.rng.devices.one_in(20) {
             time = self.rng.devices.between(1, 8) * SECOND;
         }
         // A BMC that has lost its power answers nobody.
@@ -124,35 +124,35 @@ impl World {
         let failed = || Some(DeviceAnswer::Failed("simulated".to_owned()));
         let silent = || Some(DeviceAnswer::TimedOut);
         let mut switch_after = switches.then_some(time / 2);
-        let answer = match mood {
+        let answer = match behaviour {
             _ if dead => {
                 switch_after = None;
                 time = timeout;
                 silent()
             }
-            Mood::Honest | Mood::Slow => switches.then_some(DeviceAnswer::Done),
-            Mood::ActsSilently => {
+            Behaviour::Honest | Behaviour::Slow => switches.then_some(DeviceAnswer::Done),
+            Behaviour::ActsSilently => {
                 time = timeout;
                 silent()
             }
-            Mood::Hangs => {
+            Behaviour::Hangs => {
                 (switch_after, time) = (None, timeout);
                 silent()
             }
-            Mood::Fails => {
+            Behaviour::Fails => {
                 switch_after = None;
                 failed()
             }
-            Mood::ClaimsToAct | Mood::Lies => {
+            Behaviour::ClaimsToAct | Behaviour::Lies => {
                 switch_after = None;
                 switches.then_some(DeviceAnswer::Done)
             }
-            Mood::ActsLate => {
+            Behaviour::ActsLate => {
                 switch_after = switches.then(|| self.rng.devices.between(1, 60) * SECOND);
                 switches.then_some(DeviceAnswer::Done)
             }
-            Mood::StatusFails if action == DeviceAction::Status => failed(),
-            Mood::StatusFails => switches.then_some(DeviceAnswer::Done),
+            Behaviour::StatusFails if action == DeviceAction::Status => failed(),
+            Behaviour::StatusFails => switches.then_some(DeviceAnswer::Done),
         };
         let answer = if time >= timeout { silent() } else { answer };
         if let Some(after) = switch_after {
@@ -175,7 +175,7 @@ impl World {
         let device = &machine.devices[entry.device.min(machine.devices.len() - 1)];
         let answer = entry.answer.unwrap_or_else(|| match entry.action {
             DeviceAction::Status => {
-                let lies = self.hosts[entry.host].devices[entry.device].mood == Mood::Lies
+                let lies = self.hosts[entry.host].devices[entry.device].behaviour == Behaviour::Lies
                     || self.calls_everything_off(entry.host, entry.device);
                 // A BMC sees whether the machine runs, an outlet its own switch.
                 let on = if entry.device == 0 { machine.is_on() } else { device.on };
@@ -219,7 +219,7 @@ impl World {
             }
             DeviceStep::Recover { device } => {
                 if let Some(device) = self.hosts[host].devices.get_mut(device) {
-                    device.mood = Mood::Honest;
+                    device.behaviour = Behaviour::Honest;
                 }
             }
         }

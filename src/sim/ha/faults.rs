@@ -1,7 +1,7 @@
 //! What goes wrong, and when.
 
 use super::clock::{MILLI, SECOND};
-use super::devices::{DeviceStep, MOODS};
+use super::devices::{DeviceStep, MISBEHAVIOURS};
 use super::machines::{Cause, Kernel};
 use super::managers::{MANAGERS, Manager};
 use super::world::{HostTask, Task, World};
@@ -51,7 +51,7 @@ impl World {
             }
             9 => self.resource_death(host),
             10 => self.set_clock(host),
-            11 => self.device_mood(host),
+            11 => self.device_fault(host),
             12 if self.scenario.faults.hands => self.hand(host),
             _ if self.scenario.faults.network => self.network_fault(host),
             _ => self.resource_death(host),
@@ -115,14 +115,14 @@ impl World {
         self.hosts[host].clock.wall_offset += by * SECOND as i64;
     }
 
-    fn device_mood(&mut self, host: usize) {
+    fn device_fault(&mut self, host: usize) {
         if !self.scenario.faults.devices {
             return self.resource_death(host);
         }
         let device = self.rng.faults.below(self.hosts[host].devices.len() as u64) as usize;
-        let Some(mood) = self.rng.faults.pick(&MOODS).copied() else { return };
-        self.tell(format_args!("h{host}: device {device} is {mood:?}"));
-        self.hosts[host].devices[device].mood = mood;
+        let Some(behaviour) = self.rng.faults.pick(&MISBEHAVIOURS).copied() else { return };
+        self.tell(format_args!("h{host}: device {device} is {behaviour:?}"));
+        self.hosts[host].devices[device].behaviour = behaviour;
         let after = self.some_time() + 20 * SECOND;
         self.after(after, Task::Device { host, step: DeviceStep::Recover { device } });
     }
@@ -285,7 +285,7 @@ impl World {
             other.file = self.managers[0].file.clone();
         } else {
             self.report.rivals_other += 1;
-            // It may have reigned elsewhere for long.
+            // It may have led elsewhere for long.
             if self.rng.faults.one_in(2) {
                 let manager = Some(ManagerId(self.rng.faults.next_u64()));
                 let state =

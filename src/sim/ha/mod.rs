@@ -5,6 +5,7 @@
 
 mod agents;
 mod clock;
+mod convergence;
 mod devices;
 mod faults;
 mod journals;
@@ -16,8 +17,8 @@ mod operator;
 mod reloads;
 mod report;
 mod scenario;
+mod script_faults;
 mod scripts;
-mod wellness;
 mod world;
 
 pub use report::Report;

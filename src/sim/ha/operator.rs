@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::clock::SECOND;
-use super::devices::Mood;
+use super::devices::Behaviour;
 use super::machines::{Cause, Kernel};
 use super::managers::ManagerInput;
 use super::world::{HostTask, ManagerTask, Task, World};
@@ -111,7 +111,7 @@ impl World {
             let boot = self.hosts[host].boot;
             self.unhang(host, boot);
             for device in 0..self.hosts[host].devices.len() {
-                self.hosts[host].devices[device].mood = Mood::Honest;
+                self.hosts[host].devices[device].behaviour = Behaviour::Honest;
                 self.hosts[host].devices[device].on = true;
             }
             self.scenario.wiring[host].wrong_plug = None;

@@ -9,7 +9,8 @@ use std::time::Duration;
 use libc::{EACCES, ENOSPC};
 
 use super::scenario::{SECOND, Scenario};
-use super::world::{Task, World};
+use super::tasks::Task;
+use super::world::World;
 use crate::hsm::{Action, ActionItem};
 use crate::sim::rng::Rng;
 

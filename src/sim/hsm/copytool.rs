@@ -6,10 +6,11 @@ use lustreapi_sys::Fid;
 use lustreapi_sys::abi::HP_FLAG_COMPLETED;
 use lustreapi_sys::hal::ActionList;
 
-use super::habits::as_c;
 use super::mover::Attempt;
-use super::scenario::CancelHabit;
-use super::world::{Owner, Task, Then, World};
+use super::quirks::as_c;
+use super::scenario::OnCancel;
+use super::tasks::{Task, Then};
+use super::world::{Owner, World};
 use crate::hsm::{Action, ActionItem};
 use crate::shim::{Effect, End as EndOf, Event};
 use crate::sim::network::End;
@@ -431,9 +432,9 @@ impl World {
         self.given_up.insert(item.key());
         let Some(state) = self.movers.get_mut(mover) else { return };
         let errno = match state.plan.cancels {
-            CancelHabit::Ignore => return,
-            CancelHabit::Acknowledge => ECANCELED,
-            CancelHabit::Unsupported => ENOSYS,
+            OnCancel::Ignore => return,
+            OnCancel::Acknowledge => ECANCELED,
+            OnCancel::Unsupported => ENOSYS,
         };
         for attempt in state.attempts.values_mut().filter(|a| a.item.key() == item.key()) {
             attempt.cancel_acked = errno == ECANCELED;
@@ -446,7 +447,7 @@ impl World {
 
     pub(super) fn cancel_ended(&mut self, mover: usize, item: &ActionItem) -> Result<(), String> {
         let status = match self.movers.get(mover).map(|m| m.plan.cancels) {
-            Some(CancelHabit::Acknowledge) => ECANCELED,
+            Some(OnCancel::Acknowledge) => ECANCELED,
             _ => ENOSYS,
         };
         self.shim(

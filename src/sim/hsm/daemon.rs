@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use lustreapi_sys::hal::ActionList;
 use lustreapi_sys::kuc::{self, Frame};
 
-use super::redis::{Keeper, Left, Redis};
+use super::redis::{Backend, Left, Redis};
 use crate::commit::Gate;
 use crate::commit::hsm::Peers;
 use crate::hsm::effect::StoreOp;
@@ -28,7 +28,7 @@ struct Conn {
 
 /// What the process wants of the world.
 #[derive(Debug)]
-pub enum Wish {
+pub enum Output {
     /// Send bytes.
     Send(LinkId, Vec<u8>),
     /// Close a connection.
@@ -38,7 +38,7 @@ pub enum Wish {
 }
 
 /// The connections, and where probes of them go.
-struct Sockets<'a>(&'a mut BTreeMap<LinkId, Conn>, &'a mut VecDeque<Wish>);
+struct Sockets<'a>(&'a mut BTreeMap<LinkId, Conn>, &'a mut VecDeque<Output>);
 
 impl Peers for Sockets<'_> {
     fn post(&mut self, conn: ConnId, _commit: u64, push: impl FnOnce(&mut Outbox)) -> bool {
@@ -46,7 +46,7 @@ impl Peers for Sockets<'_> {
     }
 
     fn probe(&mut self, conn: ConnId) {
-        self.1.push_back(Wish::Effect(Effect::Probe { conn }));
+        self.1.push_back(Output::Effect(Effect::Probe { conn }));
     }
 }
 
@@ -59,7 +59,7 @@ pub struct Daemon {
     fsname: String,
     conns: BTreeMap<LinkId, Conn>,
     effects: Effects,
-    store: Option<Keeper>,
+    store: Option<Backend>,
     /// Where the snapshot that the store wants goes on.
     snapshot: Option<(u64, u32)>,
     gate: Gate<Effect>,
@@ -70,7 +70,7 @@ pub struct Daemon {
     /// Bytes read from the pipe that are not a whole frame yet.
     pipe: Vec<u8>,
     /// What to carry out.
-    pub wishes: VecDeque<Wish>,
+    pub outputs: VecDeque<Output>,
     /// Events handled.
     fed: u64,
     asks: u64,
@@ -95,13 +95,13 @@ impl Daemon {
         config: &HsmConfig,
         seed: u64,
         now: Now,
-        mut store: Option<Keeper>,
+        mut store: Option<Backend>,
     ) -> Result<Self, String> {
         let mut core = Coordinator::new(config.clone(), seed, now);
         let mut effects = Effects::default();
         let mut put = BTreeMap::new();
         let mut reports = BTreeSet::new();
-        if let Some(store) = store.as_mut().map(Keeper::store) {
+        if let Some(store) = store.as_mut().map(Backend::store) {
             let mut found = Vec::new();
             let recovery = store
                 .recover(&mut |item, mover| found.push((item, mover)))
@@ -134,7 +134,7 @@ impl Daemon {
             put,
             queued: BTreeMap::new(),
             pipe: Vec::new(),
-            wishes: VecDeque::new(),
+            outputs: VecDeque::new(),
             fed: 0,
             asks: 0,
             done: BTreeSet::new(),
@@ -153,7 +153,7 @@ impl Daemon {
 
     /// The disk has everything that was handed over so far.
     pub fn sync(&mut self, now: Now) -> Result<(), String> {
-        if let Some(store) = self.store.as_mut().map(Keeper::store) {
+        if let Some(store) = self.store.as_mut().map(Backend::store) {
             store.sync().map_err(|error| format!("sync failed: {error}"))?;
         }
         self.gate.stored(self.gate.last());
@@ -162,7 +162,7 @@ impl Daemon {
 
     /// Gives the store what it wants between commits. Returns whether it wants more.
     pub fn tend(&mut self) -> Result<bool, String> {
-        let Some(Keeper::Redis(redis)) = &mut self.store else { return Ok(false) };
+        let Some(Backend::Redis(redis)) = &mut self.store else { return Ok(false) };
         redis.look_after();
         let from = match (redis.wants_snapshot(), self.snapshot) {
             (Some(number), _) => Some((number, 0)),
@@ -181,7 +181,7 @@ impl Daemon {
     /// The redis server, if that is the store.
     pub fn redis(&mut self) -> Option<&mut Redis> {
         match &mut self.store {
-            Some(Keeper::Redis(redis)) => Some(redis),
+            Some(Backend::Redis(redis)) => Some(redis),
             _ => None,
         }
     }
@@ -189,7 +189,7 @@ impl Daemon {
     /// Stops cleanly: what was decided is made durable. Returns what is left of the store.
     pub fn stop(mut self, now: Now) -> Result<Option<Left>, String> {
         self.sync(now)?;
-        if let Some(store) = self.store.as_mut().map(Keeper::store) {
+        if let Some(store) = self.store.as_mut().map(Backend::store) {
             store.close().map_err(|error| format!("close failed: {error}"))?;
         }
         Ok(self.leave())
@@ -197,7 +197,7 @@ impl Daemon {
 
     /// What is left of the store, synced or not.
     pub fn leave(self) -> Option<Left> {
-        self.store.map(Keeper::leave)
+        self.store.map(Backend::leave)
     }
 
     /// A peer connected.
@@ -297,7 +297,7 @@ impl Daemon {
     fn settle(&mut self, now: Now) -> Result<(), String> {
         let commit = if self.effects.store.is_empty() { 0 } else { self.gate.begin() };
         if commit > 0 {
-            if let Some(store) = self.store.as_mut().map(Keeper::store) {
+            if let Some(store) = self.store.as_mut().map(Backend::store) {
                 store.append(&self.effects.store).map_err(|error| format!("append failed: {error}"))?;
             } else {
                 self.gate.stored(commit);
@@ -328,7 +328,7 @@ impl Daemon {
                 self.gate.hold(commit, effect);
                 continue;
             }
-            let mut peers = Sockets(&mut self.conns, &mut self.wishes);
+            let mut peers = Sockets(&mut self.conns, &mut self.outputs);
             if let Some(unread) = self.gate.route(commit, effect, &self.fsname, &mut peers) {
                 self.core.status_drop(unread);
             }
@@ -386,13 +386,13 @@ impl Daemon {
                     Next::Write(bytes) => {
                         let bytes = bytes.to_vec();
                         conn.outbox.wrote(bytes.len());
-                        self.wishes.push_back(Wish::Send(*link, bytes));
+                        self.outputs.push_back(Output::Send(*link, bytes));
                     }
                     Next::Produce(cursor) => {
                         conn.outbox.feed(|out| self.core.status_chunk(now, cursor, 256, out));
                     }
                     Next::Close(_) => {
-                        self.wishes.push_back(Wish::Close(*link));
+                        self.outputs.push_back(Output::Close(*link));
                         break;
                     }
                     Next::Wait => break,
@@ -409,7 +409,7 @@ impl Daemon {
                         return Err(format!("report {name} is removed but does not exist"));
                     }
                 }
-                other => self.wishes.push_back(Wish::Effect(other)),
+                other => self.outputs.push_back(Output::Effect(other)),
             }
         }
         Ok(())

@@ -2,10 +2,11 @@
 
 use lustre_sim::mdt::FsEvent;
 
-use super::operator::Errand;
+use super::operator::ClientCommand;
 use super::redis::Loss;
 use super::scenario::SECOND;
-use super::world::{Owner, Task, World};
+use super::tasks::Task;
+use super::world::{Owner, World};
 use crate::hsm::event::Lock;
 
 impl World {
@@ -22,14 +23,14 @@ impl World {
             18 | 19 => self.stop_at_renewal = true,
             11 => self.set_clock(),
             12 => self.crash_unsynced = true,
-            13 => self.slow_until = self.now + self.habit_rng.between(5, 60) * SECOND,
+            13 => self.slow_until = self.now + self.quirk_rng.between(5, 60) * SECOND,
             // Somebody has it in cron.
-            14 | 15 if self.scenario.watch.unaided => self.after(0, Task::Operator(Errand::Status)),
-            14 => self.after(0, Task::Operator(Errand::Requeue)),
+            14 | 15 if self.scenario.watch.unaided => self.after(0, Task::Operator(ClientCommand::Status)),
+            14 => self.after(0, Task::Operator(ClientCommand::Requeue)),
             15 => {
                 // Just when what was queued is acknowledged.
                 self.crash_unsynced = true;
-                self.after(0, Task::Operator(Errand::Requeue));
+                self.after(0, Task::Operator(ClientCommand::Requeue));
             }
             0 => self.end_daemon(false)?,
             1 => self.end_daemon(true)?,
@@ -41,11 +42,11 @@ impl World {
             6 => self.restart_mdt(),
             7 => self.deliver_twice = true,
             8 => {
-                self.after(0, Task::Operator(Errand::Lock(Lock::Locked)));
+                self.after(0, Task::Operator(ClientCommand::Lock(Lock::Locked)));
                 let delay = self.rng.below(30 * SECOND);
-                self.after(delay, Task::Operator(Errand::Lock(Lock::Unlocked)));
+                self.after(delay, Task::Operator(ClientCommand::Lock(Lock::Unlocked)));
             }
-            _ => self.after(0, Task::Operator(Errand::Status)),
+            _ => self.after(0, Task::Operator(ClientCommand::Status)),
         }
         Ok(())
     }
@@ -78,7 +79,7 @@ impl World {
         self.note(format_args!("MDT{mdt} goes down"));
         self.mdt_event(FsEvent::StopMdt(mdt));
         let delay = self.rng.between(SECOND, 30 * SECOND);
-        if self.habit_rng.one_in(2) {
+        if self.quirk_rng.one_in(2) {
             self.after(delay - SECOND / 1000, Task::StopMovers { mdt });
         }
         self.after(delay, Task::MdtStart { mdt });
@@ -114,9 +115,9 @@ impl World {
             self.after(0, Task::MoverStart { mover });
         }
         if self.scenario.watch.long_lock {
-            self.after(5 * SECOND, Task::Operator(Errand::Lock(Lock::Locked)));
+            self.after(5 * SECOND, Task::Operator(ClientCommand::Lock(Lock::Locked)));
         }
-        self.after(self.unlock_after(), Task::Operator(Errand::Lock(Lock::Unlocked)));
+        self.after(self.unlock_after(), Task::Operator(ClientCommand::Lock(Lock::Unlocked)));
         if !self.unaided() {
             self.after(45 * SECOND, self.catch_up());
         }
@@ -126,7 +127,7 @@ impl World {
             self.after(60 * SECOND, Task::User { file });
         }
         // Movers without leases are silent when all is done.
-        self.after(91 * SECOND, Task::Operator(Errand::Status));
+        self.after(91 * SECOND, Task::Operator(ClientCommand::Status));
         // Half-open connections of the past are noticed by keepalive.
         let links: Vec<_> = self.link_owner.iter().map(|(link, owner)| (*link, *owner)).collect();
         for (link, owner) in links {

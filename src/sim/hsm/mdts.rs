@@ -6,7 +6,8 @@ use lustreapi_sys::hal::ActionList;
 use lustreapi_sys::kuc::{self, Frame};
 
 use super::scenario::SECOND;
-use super::world::{DAEMON, Task, Then, World};
+use super::tasks::{Task, Then};
+use super::world::{DAEMON, World};
 use crate::hsm::ActionItem;
 
 impl World {
@@ -51,7 +52,7 @@ impl World {
                 let mut delay = self.rng.below(2_000_000);
                 if matches!(then, Then::DaemonAsk { .. }) && self.now < self.slow_until {
                     self.report.slow_answers += 1;
-                    delay += self.habit_rng.below(40 * SECOND);
+                    delay += self.quirk_rng.below(40 * SECOND);
                 }
                 self.after(delay, Task::Answer { then, result });
             }

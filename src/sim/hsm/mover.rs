@@ -1,4 +1,4 @@
-//! A mover: the shipped state machine of `libcoordinatool_client.so` and a copytool with habits.
+//! A mover: the shipped state machine of `libcoordinatool_client.so` and a copytool with quirks.
 
 use std::collections::BTreeMap;
 

@@ -5,7 +5,8 @@
 use std::time::Duration;
 
 use super::scenario::{SECOND, Scenario};
-use super::world::{Task, World};
+use super::tasks::Task;
+use super::world::World;
 use crate::hsm::config::{Limit, QuarantineConfig, Rate};
 use crate::hsm::views::Select;
 use crate::hsm::{Action, OperatorReply, Order};

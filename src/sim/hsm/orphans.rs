@@ -9,7 +9,8 @@ use lustre_sim::mdt::{Call, ClientId, Extent, Progress};
 
 use super::copytool::end_of;
 use super::mover::Attempt;
-use super::world::{Task, Then, World};
+use super::tasks::{Task, Then};
+use super::world::World;
 use crate::hsm::{Action, Mono};
 use crate::sim::rng::Rng;
 
@@ -58,7 +59,7 @@ impl World {
 
     fn orphan_later(&mut self, number: u64) {
         let Some(orphan) = self.orphans.get(&number) else { return };
-        let delay = 1 + self.habit_rng.below(orphan.step);
+        let delay = 1 + self.quirk_rng.below(orphan.step);
         self.after(delay, Task::Orphan { number });
     }
 

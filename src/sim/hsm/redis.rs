@@ -303,7 +303,7 @@ impl Store for Redis {
 }
 
 /// The store of a run.
-pub enum Keeper {
+pub enum Backend {
     /// A journal on a disk.
     Embedded(Box<EmbeddedStore<MemoryDisk>>),
     /// A redis server.
@@ -318,7 +318,7 @@ pub enum Left {
     Redis(Box<Redis>),
 }
 
-impl Keeper {
+impl Backend {
     /// What the store does.
     pub fn store(&mut self) -> &mut dyn Store {
         match self {

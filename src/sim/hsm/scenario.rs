@@ -1,9 +1,9 @@
-//! What is drawn for one run: the site, its movers' habits, its users, and what goes wrong.
+//! What is drawn for one run: the site, its movers' quirks, its users, and what goes wrong.
 
 use std::time::Duration;
 
 use super::orders::OrderPlan;
-use super::watch::WatchPlan;
+use super::timeouts::WatchPlan;
 use crate::hsm::HsmConfig;
 use crate::hsm::config::{BatchConfig, HostChoice, HostMapping};
 use crate::sim::rng::Rng;
@@ -58,7 +58,7 @@ pub struct MoverPlan {
     /// Its limits: archives, restores, removes.
     pub limits: [Option<u32>; 3],
     /// What its copytool does with a cancel.
-    pub cancels: CancelHabit,
+    pub cancels: OnCancel,
     /// Whether it has the C version's library: no lease, and progress of a restore goes under the volatile file's FID.
     pub c: bool,
     /// Whether its copytool reports progress.
@@ -79,7 +79,7 @@ pub struct MoverPlan {
 
 /// What copytools do with a cancel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CancelHabit {
+pub enum OnCancel {
     /// lhsmtool_posix, lhsmtool_phobos: nothing; the copy sees it at its next progress.
     Ignore,
     /// lhsmtool_cmd: acknowledges it; the copy goes on and ends as well.
@@ -135,11 +135,11 @@ impl Scenario {
             sync_delay: *rng.pick(&[MILLI, 20 * MILLI, 500 * MILLI]).unwrap_or(&MILLI),
         };
         super::orders::draw(seed, &mut scenario);
-        super::watch::draw(seed, &mut scenario);
-        super::site::draw(seed, &mut scenario);
-        super::outages::draw(seed, &mut scenario);
+        super::timeouts::draw(seed, &mut scenario);
+        super::scheduling::draw(seed, &mut scenario);
+        super::redis_outages::draw(seed, &mut scenario);
         super::orphans::draw(seed, &mut scenario.movers);
-        super::habits::draw(seed, &mut scenario);
+        super::quirks::draw(seed, &mut scenario);
         super::archives::draw(seed, &mut scenario);
         scenario
     }
@@ -186,8 +186,8 @@ impl MoverPlan {
             archives: if number > 0 && rng.one_in(3) { vec![rng.between(1, 2) as u32] } else { Vec::new() },
             limits: [limit(rng), limit(rng), limit(rng)],
             cancels: *rng
-                .pick(&[CancelHabit::Ignore, CancelHabit::Acknowledge, CancelHabit::Unsupported])
-                .unwrap_or(&CancelHabit::Ignore),
+                .pick(&[OnCancel::Ignore, OnCancel::Acknowledge, OnCancel::Unsupported])
+                .unwrap_or(&OnCancel::Ignore),
             c,
             progress: !rng.one_in(3),
             // The C version's library never notices, and its place is taken for good.

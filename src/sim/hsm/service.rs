@@ -4,10 +4,11 @@ use libc::{EALREADY, ECANCELED, ENOSYS};
 use lustre_sim::mdt::{self, Call};
 
 use super::copytool::mdt_action;
-use super::daemon::{Daemon, Wish};
-use super::redis::{Keeper, Redis};
+use super::daemon::{Daemon, Output};
+use super::redis::{Backend, Redis};
 use super::scenario::SECOND;
-use super::world::{DAEMON, Task, Then, World};
+use super::tasks::{Task, Then};
+use super::world::{DAEMON, World};
 use crate::hsm::{Action, Effect, Event, FileState, LustreAnswer, LustreCall};
 use crate::sim::network::{End, LinkId};
 use crate::store::embedded::EmbeddedStore;
@@ -70,22 +71,22 @@ impl World {
         self.daemon.as_mut().filter(|d| d.boot == boot).map_or(Ok(()), |daemon| daemon.feed(clock, event))
     }
 
-    pub(super) fn daemon_wish(&mut self, wish: Wish) -> Result<(), String> {
+    pub(super) fn daemon_output(&mut self, output: Output) -> Result<(), String> {
         let boot = self.boots;
-        match wish {
-            Wish::Send(link, bytes) => self.net.send(self.now, link, End::Daemon, &bytes),
-            Wish::Close(link) => {
+        match output {
+            Output::Send(link, bytes) => self.net.send(self.now, link, End::Daemon, &bytes),
+            Output::Close(link) => {
                 self.net.close(self.now, link, End::Daemon);
                 let clock = self.clock();
                 if let Some(daemon) = &mut self.daemon {
                     daemon.gone(clock, link)?;
                 }
             }
-            Wish::Effect(Effect::Probe { conn }) => {
+            Output::Effect(Effect::Probe { conn }) => {
                 let delay = self.rng.below(3 * SECOND);
                 self.after(delay, Task::Probed { boot, link: LinkId(conn.0) });
             }
-            Wish::Effect(Effect::EndAtLustre { item, errno }) => {
+            Output::Effect(Effect::EndAtLustre { item, errno }) => {
                 self.may_end(&item, errno)?;
                 // Cancelled by whomever; EALREADY where an error would harm the file, ENOSYS where the MDT would take a cancel
                 // that it knows nothing of for a success.
@@ -96,18 +97,18 @@ impl World {
                 let end = super::copytool::end_of(&item, item.fid, errno, 0);
                 let mut delay = self.rng.below(2_000_000);
                 if self.now < self.slow_until {
-                    delay += self.habit_rng.below(40 * SECOND);
+                    delay += self.quirk_rng.below(40 * SECOND);
                 }
                 let then = Then::DaemonEnd { boot, key: item.key() };
                 self.after(delay, Task::Call { client: DAEMON, call: Call::CopyEnd(end), then });
             }
-            Wish::Effect(Effect::AskLustre(call)) => {
+            Output::Effect(Effect::AskLustre(call)) => {
                 self.call(DAEMON, mdt_call(&call), Then::DaemonAsk { boot, call });
             }
-            Wish::Effect(Effect::LookUp { keys, wanted }) => self.look_up(boot, keys, wanted),
-            Wish::Effect(Effect::Locate(sought)) => self.locate(boot, sought),
-            Wish::Effect(Effect::Operator { reply, .. }) => self.order_answered(&reply),
-            Wish::Effect(other) => return Err(format!("the daemon was not asked for {other:?}")),
+            Output::Effect(Effect::LookUp { keys, wanted }) => self.look_up(boot, keys, wanted),
+            Output::Effect(Effect::Locate(sought)) => self.locate(boot, sought),
+            Output::Effect(Effect::Operator { reply, .. }) => self.order_answered(&reply),
+            Output::Effect(other) => return Err(format!("the daemon was not asked for {other:?}")),
         }
         Ok(())
     }
@@ -126,9 +127,9 @@ impl World {
         // Small segments, so that the journal turns over and compacts.
         let options = JournalOptions { segment_bytes: 16 << 10, seed: self.seed ^ self.boots };
         let store = match self.redis.take() {
-            Some(redis) => Some(Keeper::Redis(redis)),
+            Some(redis) => Some(Backend::Redis(redis)),
             None if self.scenario.store => {
-                Some(Keeper::Embedded(Box::new(EmbeddedStore::on(std::mem::take(&mut self.disk), options))))
+                Some(Backend::Embedded(Box::new(EmbeddedStore::on(std::mem::take(&mut self.disk), options))))
             }
             None => None,
         };

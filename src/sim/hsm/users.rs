@@ -5,7 +5,8 @@ use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_RELEASED};
 
 use super::scenario::{SECOND, Scenario};
-use super::world::{Task, Then, USERS, World};
+use super::tasks::{Task, Then};
+use super::world::{USERS, World};
 
 /// One file that a user works on.
 #[derive(Debug, Clone, Default)]

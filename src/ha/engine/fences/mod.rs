@@ -1,6 +1,6 @@
 //! Powering hosts off and on: one change of a host's power at a time, each with a recorded intent.
 //!
-//! A change goes on until its devices have answered. A fencing that switched something then waits for its witnesses, and is
+//! A change goes on until its devices have answered. A fencing that switched something is then verified, and is
 //! believed only when the host itself is silent ([`off_proofs`]).
 
 mod off_proofs;
@@ -8,7 +8,7 @@ mod policy;
 mod power_on;
 mod recovery;
 mod unfencing;
-mod witnesses;
+mod verification;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use crate::ha::status::HostState;
 use crate::time::{Mono, Now};
 pub(super) use unfencing::Need;
 use unfencing::Unfencing;
-use witnesses::Witnesses;
+use verification::Verification;
 
 /// A failed automatic attempt is repeated after these pauses, then an operator is needed.
 const REPEAT: [Duration; 3] = [Duration::from_secs(5), Duration::from_secs(15), Duration::from_secs(45)];
@@ -51,7 +51,7 @@ pub(in crate::ha::engine) struct PowerRun {
     failed: String,
     pub(in crate::ha::engine) command: Option<CommandId>,
     why: String,
-    witnesses: Witnesses,
+    verification: Verification,
 }
 
 /// How it is done.
@@ -95,7 +95,7 @@ impl PowerRun {
 
     /// The manager stood still until now.
     pub(in crate::ha::engine) fn paused(&mut self, now: Mono) {
-        self.witnesses.paused(now);
+        self.verification.paused(now);
     }
 
     /// Its recorded intent, if it changes anything.
@@ -167,7 +167,7 @@ impl Engine {
             failed: String::new(),
             command,
             why: why.to_owned(),
-            witnesses: self.witnesses(host),
+            verification: self.begin_verification(host),
         };
         self.power.insert(host.clone(), run);
         self.judge_host(now, host);
@@ -251,7 +251,7 @@ impl Engine {
             Step::Call { level, device, action } => {
                 let Some(device) = change.called_device(level, device).cloned() else { return };
                 if action == DeviceAction::Off {
-                    run.witnesses.switched(now.mono);
+                    run.verification.switched(now.mono);
                 }
                 self.call_device(now, host, device, action);
             }
@@ -315,7 +315,7 @@ impl Engine {
                 return self.fence_again(now, host, run, &why);
             }
             (PowerKind::Fence { .. }, Verdict::Off { acted }) => {
-                if acted && self.has_witnesses(now, &mut run) {
+                if acted && self.needs_verification(now, &mut run) {
                     run.course = Course::Listen;
                     self.power.insert(host.clone(), run);
                     return self.listen(now, host);
@@ -362,7 +362,7 @@ impl Engine {
         let reason = format!("manager: {} (again)", run.why);
         run.id = Some(self.record_intent(now, host, "off", false, reason));
         run.pause_until = Some(now.mono + pause);
-        run.witnesses = self.witnesses(host);
+        run.verification = self.begin_verification(host);
         self.power.insert(host.clone(), run);
         self.timers.set(Timer::Power(host.clone()), now.mono + pause);
         self.touch_groups_of(host);

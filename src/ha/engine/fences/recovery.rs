@@ -42,7 +42,7 @@ impl Engine {
                 failed: String::new(),
                 command: None,
                 why: "an earlier run of the manager began it".to_owned(),
-                witnesses: witnesses::Witnesses::default(),
+                verification: verification::Verification::default(),
             };
             self.timers.set(Timer::Power(host.clone()), now.mono + rest);
             self.power.insert(host, run);

@@ -129,7 +129,7 @@ fn a_host_that_a_group_is_about_to_come_to_is_not_deactivated_as_its_last_one() 
 /// A move that a restart of the manager interrupted goes on, and is over once the group is there: it must not draw the group
 /// back later.
 #[test]
-fn the_wish_of_an_interrupted_move_ends_when_it_is_fulfilled() {
+fn an_interrupted_move_ends_when_it_is_fulfilled() {
     let mut play = Play::at_home(pair());
     let mut state = play.engine.state().clone();
     state.groups.entry("pool0".into()).or_default().wanted_on = Some("h1".into());
@@ -146,7 +146,7 @@ fn the_wish_of_an_interrupted_move_ends_when_it_is_fulfilled() {
 /// A move that a restart interrupted and whose host is down ends, and somebody is told: the group must not go there when the
 /// host comes back.
 #[test]
-fn the_wish_of_an_interrupted_move_ends_when_its_host_is_down() {
+fn an_interrupted_move_ends_when_its_host_is_down() {
     let mut play = Play::at_home(pair());
     play.host("h1").silent = true;
     play.runs_on("h0", "h0");

@@ -1,19 +1,19 @@
 //! The judge: it knows the truth on every host and what went over every wire, and shares no rule with the engine.
 
+mod fencing;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::clock::{MILLI, SECOND};
-use super::machines::{Cause, Kernel, Thing};
+use super::machines::{Cause, Thing};
 use super::scenario::Scenario;
 use super::world::World;
 use crate::ha::command::{Accepted, Command, Denied};
-use crate::ha::config::{Config, FenceAttempts};
+use crate::ha::config::Config;
 use crate::ha::engine::LostState;
-use crate::ha::fencing::DeviceAction;
 use crate::ha::ids::{Epoch, FenceId, GroupId, HostId, ManagerId, ManagerRun, OrderId, ReplyToken};
 use crate::ha::protocol::{Action, FromAgent, Operation, ToAgent};
-use crate::ha::state::Record;
 use crate::time::Mono;
 
 /// What the judge knows.
@@ -146,10 +146,6 @@ impl Judge {
 }
 
 impl World {
-    fn number_of(&self, host: &HostId) -> usize {
-        self.judge.numbers.get(host).copied().unwrap_or(0)
-    }
-
     /// Something is active on a host, or is being started there: then it must be nowhere else.
     pub(super) fn judge_presence(&mut self, host: usize, thing: &str, cause: Cause) {
         if cause == Cause::Hand || self.judge.deceived.contains(&host) {
@@ -301,41 +297,6 @@ impl World {
         }
     }
 
-    /// The device of a host that is on calls it off. True if the manager must know better: it has been told so several times
-    /// while the host was alive.
-    pub(super) fn judge_false_off(&mut self, manager: usize, host: usize) -> bool {
-        const ENOUGH: u32 = 2;
-        let beat = u64::try_from(self.scenario.config.settings.heartbeat_interval.as_nanos()).unwrap_or(0);
-        let now = self.now;
-        let facts = &mut self.judge.managers[manager];
-        let beats = facts
-            .beating
-            .get(&host)
-            .is_some_and(|(since, last)| now - last < 2 * beat && last - since > 10 * beat);
-        // While its power is changed, the device is asked how far that is: those are no checks.
-        let checked = beats && facts.open.values().all(|attempt| attempt.host != self.hosts[host].id);
-        let known = facts.false_offs.entry(host).or_default();
-        *known += u32::from(checked);
-        self.report.false_offs += u64::from(beats);
-        let known = *known;
-        if checked && known > ENOUGH {
-            self.judge_distrust(manager, host);
-        }
-        beats || known >= ENOUGH
-    }
-
-    /// A device that its manager's regular checks have caught out is not believed. What operators ask is no such check.
-    fn judge_distrust(&mut self, manager: usize, host: usize) {
-        let Some(process) = &self.managers[manager].process else { return };
-        let (state, id) = (process.engine.state(), &self.hosts[host].id);
-        let believed = !state.distrusted_devices.contains_key(id) && !state.distrusted.contains_key(id);
-        if believed && self.scenario.faults.operator == 0 {
-            self.fail(format!(
-                "the device of h{host} calls it off while it lives, again and again, and is believed"
-            ));
-        }
-    }
-
     /// A manager's process was stopped for some time: it could not hear anything.
     pub(super) fn judge_pause(&mut self, manager: usize, time: u64) {
         let facts = &mut self.judge.managers[manager];
@@ -408,142 +369,6 @@ impl World {
         if !kept && self.judge.asked.is_empty() {
             let why = format!("manager {manager} forgot decisions: {decided:?} became {found:?}");
             self.fail(why);
-        }
-    }
-
-    /// A manager wants to remember something.
-    pub(super) fn judge_record(&mut self, manager: usize, record: &Record) {
-        match record {
-            Record::FenceIntent { id, host, action, until, automatic, reason, .. } if action != "confirm" => {
-                let at = self.managers[manager].file.length();
-                // The wall clock may be set later: what counts is how long it shall last.
-                let lasts = until - self.managers[manager].clock.now(self.now).wall.0;
-                let until = self.now + u64::try_from(lasts).unwrap_or(0);
-                let intent = Intent { at, host: host.clone(), action: action.clone(), until };
-                let wall_offset = self.managers[manager].clock.wall_offset;
-                let (host_of, action_of) = (host.clone(), action.clone());
-                let attempt =
-                    Attempt { host: host_of, action: action_of, automatic: *automatic, until, wall_offset };
-                let facts = &mut self.judge.managers[manager];
-                facts.unsynced.push(intent);
-                facts.open.insert(*id, attempt);
-                if action == "off" && reason.starts_with("manager:") {
-                    self.judge_automatic_fence(manager, host, *automatic, reason);
-                }
-            }
-            Record::FenceCall { id, host, until } => {
-                let at = self.managers[manager].file.length();
-                let lasts = until - self.managers[manager].clock.now(self.now).wall.0;
-                let until = self.now + u64::try_from(lasts).unwrap_or(0);
-                let facts = &mut self.judge.managers[manager];
-                if let Some(attempt) = facts.open.get_mut(id) {
-                    attempt.until = until;
-                    let action = attempt.action.clone();
-                    facts.unsynced.push(Intent { at, host: host.clone(), action, until });
-                }
-            }
-            Record::Event(event) => self.tell(format_args!(
-                "manager {manager}: {} {} {:?} {}",
-                event.event,
-                event.object,
-                event.host,
-                event.comment.as_deref().unwrap_or("")
-            )),
-            Record::FenceResult { id, .. } => {
-                self.judge.managers[manager].open.remove(id);
-            }
-            Record::Reset { host } => {
-                let number = self.number_of(host);
-                let facts = &mut self.judge.managers[manager];
-                facts.automatic.remove(host);
-                facts.false_offs.remove(&number);
-            }
-            _ => {}
-        }
-    }
-
-    /// The manager's journal was synced.
-    pub(super) fn judge_synced(&mut self, manager: usize, length: usize) {
-        let facts = &mut self.judge.managers[manager];
-        while facts.unsynced.first().is_some_and(|intent| intent.at < length) {
-            facts.intents.push(facts.unsynced.remove(0));
-        }
-    }
-
-    fn judge_automatic_fence(&mut self, manager: usize, host: &HostId, first: bool, reason: &str) {
-        let number = self.number_of(host);
-        let settings = &self.scenario.config.settings;
-        let detection = u64::try_from(settings.detection_time.as_nanos()).unwrap_or(0);
-        let beat = u64::try_from(settings.heartbeat_interval.as_nanos()).unwrap_or(0);
-        self.report.automatic_fences += u64::from(first);
-        if first {
-            let wall = self.managers[manager].clock.now(self.now).wall.0;
-            let times = self.judge.managers[manager].automatic.entry(host.clone()).or_default();
-            times.push(wall);
-            let (limit, window) = match settings.fence_attempts {
-                FenceAttempts::OnceUntilReset => (1, i64::MAX),
-                FenceAttempts::Within { count, window } => (count as usize, window.as_nanos() as i64),
-            };
-            let count = times.iter().filter(|at| wall.saturating_sub(**at) < window).count();
-            if count > limit {
-                return self.fail(format!("{host} is fenced automatically {count} times without a reset"));
-            }
-        }
-        self.tell(format_args!("automatic fence of {host}: {reason}"));
-        if self.is_steady(number) {
-            return self.fail(format!("{host} is fenced although nothing went wrong there: {reason}"));
-        }
-        let facts = &self.judge.managers[manager];
-        let heard = |number: usize| facts.heard.get(&number).map(|at| self.now - at);
-        let trouble = self.judge.hosts[number].stop_trouble.is_some()
-            || self.hosts[number].cgroups.values().any(|cgroup| cgroup.timed_out || !cgroup.main)
-            || self.scenario.faults.scripts > 0;
-        let must = reason.contains("could not be stopped") || reason.contains("does not end");
-        // One that came back a moment ago may have been given up just before.
-        let beats = facts
-            .beating
-            .get(&number)
-            .is_some_and(|(since, last)| self.now - last < 2 * beat && last - since > detection + 5 * SECOND);
-        if beats && first && !(must && trouble) {
-            return self.fail(format!("{host} is fenced although its heartbeats arrive: {reason}"));
-        }
-        let all = self.managers[manager].config.hosts.len();
-        let visible = (0..self.hosts.len())
-            .filter(|number| {
-                let off = self.hosts[*number].kernel == Kernel::Off
-                    || self.hosts[*number].kernel == Kernel::Booting;
-                off || heard(*number).is_some_and(|age| age < detection + 2 * beat + 2 * SECOND)
-                    || self.judge.deceived.contains(number)
-            })
-            .count();
-        if visible * 2 < all && first {
-            self.fail(format!("{host} is fenced while only {visible} of {all} hosts are visible: {reason}"));
-        }
-    }
-
-    /// A manager calls a fence device.
-    pub(super) fn judge_device_call(&mut self, manager: usize, host: &HostId, action: DeviceAction) {
-        let word = match action {
-            DeviceAction::Off => "off",
-            DeviceAction::On => "on",
-            _ => return,
-        };
-        self.report.power_calls += 1;
-        // A clock that was set forward meanwhile makes an intent look older than it is.
-        let offset = self.managers[manager].clock.wall_offset;
-        let earlier = self.judge.managers[manager].earlier.iter().any(|attempt| {
-            attempt.host == *host && attempt.until > self.now + SECOND && attempt.wall_offset >= offset
-        });
-        if earlier {
-            return self.fail(format!("{host} is powered {word} while an earlier attempt may still act"));
-        }
-        if !self.managers[manager].manage {
-            return self.fail(format!("manager {manager} only observes, but powers {host} {word}"));
-        }
-        let certain =
-            |intent: &Intent| intent.host == *host && intent.action == word && intent.until >= self.now;
-        if !self.judge.managers[manager].intents.iter().any(certain) {
-            self.fail(format!("{host} is powered {word} without an intent that is certain"));
         }
     }
 

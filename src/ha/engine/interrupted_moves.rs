@@ -1,4 +1,4 @@
-//! Moves that a restart of the manager interrupted. The wish is durable and goes on, but no command follows it any more: when
+//! Moves that a restart of the manager interrupted. Each is durable and goes on, but no command follows it any more: when
 //! its host cannot have the group, somebody has to be told, and the group must not be drawn there much later.
 
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ const NOT_SEEN: Duration = Duration::from_secs(60);
 
 /// A move that nobody waits for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Wish {
+pub(super) enum Move {
     /// It is under way.
     Open(HostId),
     /// It was given up, for this reason, then (wall clock).
@@ -22,31 +22,31 @@ pub(super) enum Wish {
 }
 
 /// All of them.
-pub(super) type Wishes = BTreeMap<GroupId, Wish>;
+pub(super) type InterruptedMoves = BTreeMap<GroupId, Move>;
 
 impl Engine {
     /// Takes up what an earlier run of the manager began.
-    pub(super) fn take_up_wishes(&mut self) {
+    pub(super) fn resume_moves(&mut self) {
         let wanted = self.state.groups.iter();
-        let open = wanted.filter_map(|(id, flags)| Some((id.clone(), Wish::Open(flags.wanted_on.clone()?))));
-        self.wishes = open.collect();
+        let open = wanted.filter_map(|(id, flags)| Some((id.clone(), Move::Open(flags.wanted_on.clone()?))));
+        self.interrupted_moves = open.collect();
     }
 
     /// Ends those that cannot be fulfilled, and forgets those that are, or that a newer decision replaced.
-    pub(super) fn follow_wishes(&mut self, now: Now) {
-        if self.wishes.is_empty() || !self.acts() {
+    pub(super) fn follow_interrupted_moves(&mut self, now: Now) {
+        if self.interrupted_moves.is_empty() || !self.acts() {
             return;
         }
-        for (id, wish) in self.wishes.clone() {
+        for (id, interrupted) in self.interrupted_moves.clone() {
             let wanted = self.state.groups.get(&id).and_then(|flags| flags.wanted_on.as_ref());
             let group = self.config.groups.get(&id).cloned();
             let is_there =
                 |host: &HostId| group.as_ref().and_then(|group| self.location(group)).as_ref() == Some(host);
-            match wish {
-                Wish::Open(host) if wanted != Some(&host) => {
-                    self.wishes.remove(&id);
+            match interrupted {
+                Move::Open(host) if wanted != Some(&host) => {
+                    self.interrupted_moves.remove(&id);
                 }
-                Wish::Open(host) => {
+                Move::Open(host) => {
                     let Some(group) = group.as_ref().filter(|_| self.is_managed(&id) && !is_there(&host))
                     else {
                         continue;
@@ -55,15 +55,15 @@ impl Engine {
                     if self.may_change_soon(now, &host) {
                         continue;
                     }
-                    self.forget_wish(&id, &host);
+                    self.forget_destination(&id, &host);
                     let comment = format!("a restart of the manager interrupted it, and now {why}");
                     self.note(now, "move_given_up", id.as_str(), Some(&host), Some(comment));
-                    self.wishes.insert(id, Wish::GivenUp(host, why.to_string(), now.wall.0));
+                    self.interrupted_moves.insert(id, Move::GivenUp(host, why.to_string(), now.wall.0));
                 }
-                Wish::GivenUp(host, ..) if wanted.is_some() || group.is_none() || is_there(&host) => {
-                    self.wishes.remove(&id);
+                Move::GivenUp(host, ..) if wanted.is_some() || group.is_none() || is_there(&host) => {
+                    self.interrupted_moves.remove(&id);
                 }
-                Wish::GivenUp(..) => {}
+                Move::GivenUp(..) => {}
             }
         }
     }
@@ -81,9 +81,9 @@ impl Engine {
 
     /// Moves that were given up and that nobody has decided about since: group, host, why, since when.
     pub(super) fn given_up_moves(&self) -> impl Iterator<Item = (&GroupId, &HostId, &str, i64)> {
-        self.wishes.iter().filter_map(|(id, wish)| match wish {
-            Wish::GivenUp(host, why, since) => Some((id, host, &**why, *since)),
-            Wish::Open(_) => None,
+        self.interrupted_moves.iter().filter_map(|(id, interrupted)| match interrupted {
+            Move::GivenUp(host, why, since) => Some((id, host, &**why, *since)),
+            Move::Open(_) => None,
         })
     }
 }

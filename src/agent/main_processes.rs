@@ -11,11 +11,11 @@ use crate::ha::ids::OrderId;
 
 /// A directory with a file for each operation that changes something.
 #[derive(Debug, Clone)]
-pub struct Leaders {
+pub struct MainProcesses {
     directory: PathBuf,
 }
 
-impl Leaders {
+impl MainProcesses {
     /// In a state directory. Of operations other than these everything is forgotten.
     ///
     /// # Errors
@@ -80,7 +80,7 @@ impl Leaders {
 /// What reading about a process gives that ends at this moment.
 const ESRCH: i32 = 3;
 
-/// Says that this process is the leader. It is not worth failing for.
+/// Says that this process is the main process. It is not worth failing for.
 pub fn write_own(path: &Path) {
     let Ok(stat) = fs::read_to_string("/proc/self/stat") else { return };
     let Some((_, start)) = state_and_start(&stat) else { return };
@@ -107,18 +107,18 @@ mod tests {
     #[test]
     fn a_leader_is_told_from_another_process_with_its_number() {
         let directory = tempfile::tempdir().unwrap();
-        let leaders = Leaders::open(directory.path(), &[]).unwrap();
-        assert!(!leaders.is_gone(order(1)), "nobody knows");
-        write_own(&leaders.path(order(1)));
-        assert!(!leaders.is_gone(order(1)));
-        fs::write(leaders.path(order(2)), format!("{} 1\n", std::process::id())).unwrap();
-        assert!(leaders.is_gone(order(2)), "this one was not started at boot");
-        fs::write(leaders.path(order(3)), "torn").unwrap();
-        assert!(!leaders.is_gone(order(3)), "nobody knows");
+        let main_processes = MainProcesses::open(directory.path(), &[]).unwrap();
+        assert!(!main_processes.is_gone(order(1)), "nobody knows");
+        write_own(&main_processes.path(order(1)));
+        assert!(!main_processes.is_gone(order(1)));
+        fs::write(main_processes.path(order(2)), format!("{} 1\n", std::process::id())).unwrap();
+        assert!(main_processes.is_gone(order(2)), "this one was not started at boot");
+        fs::write(main_processes.path(order(3)), "torn").unwrap();
+        assert!(!main_processes.is_gone(order(3)), "nobody knows");
         // No process has a number as high as this.
-        fs::write(leaders.path(order(3)), "999999999 5\n").unwrap();
-        assert!(leaders.is_gone(order(3)));
-        let again = Leaders::open(directory.path(), &[order(1)]).unwrap();
+        fs::write(main_processes.path(order(3)), "999999999 5\n").unwrap();
+        assert!(main_processes.is_gone(order(3)));
+        let again = MainProcesses::open(directory.path(), &[order(1)]).unwrap();
         assert!(!again.is_gone(order(1)) && again.path(order(1)).exists());
         assert!(!again.path(order(2)).exists());
     }

@@ -1,4 +1,4 @@
-//! Habits of copytools and of the C version's library, and what processes suffer.
+//! Quirks of copytools and of the C version's library, and what processes suffer.
 //!
 //! All of it has a random stream of its own.
 
@@ -7,7 +7,8 @@ use lustreapi_sys::Fid;
 
 use super::mover::Mover;
 use super::scenario::{SECOND, Scenario};
-use super::world::{Task, World};
+use super::tasks::Task;
+use super::world::World;
 use crate::hsm::RequestKey;
 use crate::sim::network::LinkId;
 use crate::sim::rng::Rng;
@@ -47,7 +48,7 @@ impl World {
         let right = mdt_index_of(key.fid).unwrap_or(0);
         let wrong = (right + 1) % self.scenario.mdts;
         let strays = self.movers.get(mover).is_some_and(|m| m.plan.strays);
-        if self.calm || !strays || !self.habit_rng.one_in(4) {
+        if self.calm || !strays || !self.quirk_rng.one_in(4) {
             return right;
         }
         let mut there = self.fs.ledger().filter(|e| e.mdt == wrong && e.action != mdt::Action::Cancel);
@@ -79,17 +80,17 @@ impl World {
     /// For how long the next step of a copy hangs: a drive, a server of the archive.
     pub(super) fn hangs(&mut self, mover: usize) -> u64 {
         let hangs = self.movers.get(mover).is_some_and(|m| m.plan.hangs);
-        if self.calm || !hangs || !self.habit_rng.one_in(20) {
+        if self.calm || !hangs || !self.quirk_rng.one_in(20) {
             return 0;
         }
         self.report.hung += 1;
-        self.habit_rng.between(60, 300) * SECOND
+        self.quirk_rng.between(60, 300) * SECOND
     }
 
     /// A mover is stopped for a while; its connections stand, and its kernel answers for it.
     pub(super) fn pause_mover(&mut self) {
-        let mover = self.habit_rng.below(self.movers.len() as u64) as usize;
-        let time = self.habit_rng.between(1, 120) * SECOND;
+        let mover = self.quirk_rng.below(self.movers.len() as u64) as usize;
+        let time = self.quirk_rng.between(1, 120) * SECOND;
         self.stop_mover(mover, time);
     }
 
@@ -110,7 +111,7 @@ impl World {
         for mover in 0..self.movers.len() {
             let busy = |m: &Mover| m.attempts.values().any(|a| of_mdt(a.item.fid));
             if self.movers.get(mover).is_some_and(busy) {
-                let time = self.habit_rng.between(3 * SECOND, 15 * SECOND);
+                let time = self.quirk_rng.between(3 * SECOND, 15 * SECOND);
                 self.report.paused_over_restart += 1;
                 self.stop_mover(mover, time);
             }
@@ -129,8 +130,8 @@ impl World {
         self.report.paused_at_renewal += 1;
         let config = &self.scenario.config;
         let lease = config.lease.max(config.client_grace).as_nanos() as u64;
-        let time = lease + self.habit_rng.between(SECOND, 10 * SECOND);
-        let cut = self.habit_rng.between(SECOND / 2, SECOND);
+        let time = lease + self.quirk_rng.between(SECOND, 10 * SECOND);
+        let cut = self.quirk_rng.between(SECOND / 2, SECOND);
         self.after(cut, Task::Cut { link });
         self.stop_mover(mover, time);
     }
@@ -148,8 +149,8 @@ impl World {
     /// Somebody sets the clock of the daemon's host.
     pub(super) fn set_clock(&mut self) {
         const DAY: i64 = 86_400_000_000_000;
-        let most = if self.habit_rng.one_in(2) { DAY } else { 60_000_000_000 };
-        let offset = self.habit_rng.below(2 * most as u64) as i64 - most;
+        let most = if self.quirk_rng.one_in(2) { DAY } else { 60_000_000_000 };
+        let offset = self.quirk_rng.below(2 * most as u64) as i64 - most;
         self.wall_offset = offset;
         self.report.clock_jumps += 1;
         self.note(format_args!("daemon: the clock is {} s off", offset / 1_000_000_000));

@@ -7,7 +7,8 @@ use std::time::Duration;
 use super::daemon::Daemon;
 use super::redis::{Left, Loss, Redis};
 use super::scenario::{SECOND, Scenario};
-use super::world::{Task, World};
+use super::tasks::Task;
+use super::world::World;
 use crate::hsm::RequestKey;
 use crate::sim::rng::Rng;
 

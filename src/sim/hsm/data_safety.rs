@@ -5,7 +5,8 @@ use lustreapi_sys::Fid;
 use lustreapi_sys::abi::HS_DIRTY;
 
 use super::scenario::SECOND;
-use super::world::{Then, World};
+use super::tasks::Then;
+use super::world::World;
 use crate::hsm::{Action, ActionItem, Counters};
 
 /// How old the daemon's knowledge of a file may be when it gives out a REMOVE, in nanoseconds: as documented.

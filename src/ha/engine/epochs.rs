@@ -1,4 +1,4 @@
-//! Who reigns: epochs, seals that others gave, and takeovers.
+//! Who leads: epochs, seals that others gave, and takeovers.
 
 use super::event::LostState;
 use super::machine::Engine;
@@ -21,7 +21,7 @@ impl Engine {
             self.refuse_host(now, id, "another manager has taken over".to_owned());
             return false;
         }
-        self.reign(Epoch(welcome.sealed.0.saturating_add(1)));
+        self.begin_epoch(Epoch(welcome.sealed.0.saturating_add(1)));
         let others: Vec<HostId> = self.hosts.keys().filter(|other| *other != id).cloned().collect();
         for other in others {
             // They are sealed with the old epoch, so what they told proves nothing.
@@ -30,7 +30,7 @@ impl Engine {
         true
     }
 
-    /// Another manager reigns from now on. What was confirmed before concerned others.
+    /// Another manager leads from now on. What was confirmed before concerned others.
     pub(super) fn superseded_by(&mut self, now: Now, host: &HostId, epoch: Epoch) {
         self.takeover.clear();
         if self.superseded.is_none() {
@@ -42,7 +42,7 @@ impl Engine {
     }
 
     /// Begins an epoch.
-    pub(super) fn reign(&mut self, epoch: Epoch) {
+    pub(super) fn begin_epoch(&mut self, epoch: Epoch) {
         self.record(Record::Reign { manager: self.manager, epoch });
     }
 

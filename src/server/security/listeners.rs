@@ -8,13 +8,13 @@ use std::time::{Duration, SystemTime};
 use tokio::task::AbortHandle;
 
 use super::credentials::Credentials;
-use super::door::{Door, MOST};
 use super::local::{self, Local};
 use super::policy::Access;
+use super::tls_listener::{MOST, TlsListener};
 use crate::config;
 use crate::security::FileError;
 use crate::server::config::Settings;
-use crate::server::listener::{self, Hall};
+use crate::server::listener::{self, Acceptor};
 use crate::server::local_socket;
 use crate::system::handover::Inherited;
 
@@ -23,7 +23,7 @@ const HOST_AND_PORT: &str = ", or give -H and -p";
 
 /// Why peers cannot be let in.
 #[derive(Debug, thiserror::Error)]
-pub enum EntranceError {
+pub enum ListenError {
     /// An address to listen on.
     #[error("cannot listen on {host}:{port}: {source} (set `host` and `{key}`{option})")]
     Listen {
@@ -53,7 +53,7 @@ pub enum EntranceError {
 
 /// Sockets that listen, and that nobody is accepted from yet.
 #[derive(Debug)]
-pub struct Entrances {
+pub struct Listeners {
     plain: Option<std::net::TcpListener>,
     tls: Option<std::net::TcpListener>,
     local: Option<(tokio::net::UnixListener, Local)>,
@@ -67,7 +67,7 @@ pub struct Entrances {
 #[derive(Debug)]
 pub struct Open {
     tasks: Vec<AbortHandle>,
-    _door: Option<Door>,
+    _tls_listener: Option<TlsListener>,
     _local: Option<Local>,
 }
 
@@ -77,7 +77,7 @@ impl Drop for Open {
     }
 }
 
-impl Entrances {
+impl Listeners {
     /// Reads certificates and keys, and listens wherever the configuration says. So many files may be open.
     ///
     /// # Errors
@@ -87,7 +87,7 @@ impl Entrances {
         fsname: &str,
         files: usize,
         inherited: &mut Inherited,
-    ) -> Result<Self, EntranceError> {
+    ) -> Result<Self, ListenError> {
         let security = &settings.security;
         let credentials = Credentials::open(security.sources(), security.policy.clone())?;
         for warning in credentials.warnings(SystemTime::now()) {
@@ -95,7 +95,7 @@ impl Entrances {
         }
         let refused = |host: &str, port: &str, key, option, source| {
             let (host, port) = (host.to_owned(), port.to_owned());
-            EntranceError::Listen { host, port, key, option, source }
+            ListenError::Listen { host, port, key, option, source }
         };
         let hosts = listener::hosts(&settings.host)
             .map_err(|error| refused(&settings.host, &settings.port, "port", HOST_AND_PORT, error))?;
@@ -136,7 +136,7 @@ impl Entrances {
                     );
                     None
                 }
-                Err(source) => return Err(EntranceError::Local { path, source }),
+                Err(source) => return Err(ListenError::Local { path, source }),
             },
         };
         Ok(Self { plain, tls, local, credentials, handshake: settings.limits.handshake, files })
@@ -187,26 +187,27 @@ impl Entrances {
     ///
     /// # Errors
     /// As making a thread.
-    pub fn open(self, hall: Hall) -> io::Result<Open> {
+    pub fn open(self, acceptor: Acceptor) -> io::Result<Open> {
         let handshakes = self.handshakes();
-        let hall = Rc::new(hall);
+        let acceptor = Rc::new(acceptor);
         let mut tasks = Vec::new();
         if let Some(plain) = self.plain {
             let listener = tokio::net::TcpListener::from_std(plain)?;
-            let hall = Rc::clone(&hall);
+            let acceptor = Rc::clone(&acceptor);
             let accept = async move {
-                listener::accept(listener, |stream, peer| hall.plain(stream, peer)).await;
+                listener::accept(listener, |stream, peer| acceptor.plain(stream, peer)).await;
             };
             tasks.push(tokio::task::spawn_local(accept).abort_handle());
         }
-        let door = match self.tls {
+        let tls_listener = match self.tls {
             None => None,
             Some(listener) => {
-                let (door, arrivals) = Door::start(listener, self.credentials, self.handshake, handshakes)?;
-                let hall = Rc::clone(&hall);
-                let accept = async move { hall.arrivals(arrivals).await };
+                let (tls_listener, arrivals) =
+                    TlsListener::start(listener, self.credentials, self.handshake, handshakes)?;
+                let acceptor = Rc::clone(&acceptor);
+                let accept = async move { acceptor.arrivals(arrivals).await };
                 tasks.push(tokio::task::spawn_local(accept).abort_handle());
-                Some(door)
+                Some(tls_listener)
             }
         };
         let local = match self.local {
@@ -214,12 +215,15 @@ impl Entrances {
             Some((listener, local)) => {
                 let gate = local.gate();
                 let accept = async move {
-                    local::accept(listener, gate, |stream, name| hall.local(stream, name)).await;
+                    local::accept(listener, gate, |stream, name| acceptor.local(stream, name)).await;
                 };
                 tasks.push(tokio::task::spawn_local(accept).abort_handle());
                 Some(local)
             }
         };
-        Ok(Open { tasks, _door: door, _local: local })
+        Ok(Open { tasks, _tls_listener: tls_listener, _local: local })
     }
 }
+
+#[doc(hidden)]
+pub use self::{ListenError as EntranceError, Listeners as Entrances};

@@ -13,7 +13,7 @@ use crate::server::outbox::Outbox;
 pub(super) const SENT_AT_ONCE: usize = 16;
 
 /// Where effects on connections go.
-struct Posting<'a> {
+struct Outboxes<'a> {
     connections: &'a BTreeMap<ConnId, Rc<Connection>>,
     waiting: &'a mut BTreeMap<u64, Vec<ConnId>>,
     durable: u64,
@@ -42,7 +42,7 @@ impl Inner {
             return;
         }
         let commit = self.begin_commit();
-        let mut peers = Posting {
+        let mut peers = Outboxes {
             connections: &self.connections,
             waiting: &mut self.waiting,
             durable: self.gate.durable(),
@@ -78,7 +78,7 @@ impl Inner {
     }
 }
 
-impl Peers for Posting<'_> {
+impl Peers for Outboxes<'_> {
     fn post(&mut self, conn: ConnId, commit: u64, push: impl FnOnce(&mut Outbox)) -> bool {
         if self.to.as_ref().is_none_or(|to| to.connection.id != conn) {
             self.finish();
@@ -99,7 +99,7 @@ impl Peers for Posting<'_> {
     }
 }
 
-impl Posting<'_> {
+impl Outboxes<'_> {
     /// Everything for a peer was added that follows each other.
     fn finish(&mut self) {
         let Some(Addressee { connection, last, some_ready }) = self.to.take() else { return };

@@ -6,9 +6,10 @@
 use lustre_sim::mdt::{Action, LedgerEntry, RecordStatus};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
 
-use super::operator::Errand;
+use super::operator::ClientCommand;
 use super::scenario::{SECOND, Scenario};
-use super::world::{Task, World};
+use super::tasks::Task;
+use super::world::World;
 use crate::hsm::RequestKey;
 use crate::hsm::reconcile::{Adopt, Listing, Reconcile};
 use crate::lustre::feed::Feed;
@@ -60,7 +61,7 @@ impl World {
 
     /// How what the daemon lost is found again.
     pub(super) fn catch_up(&self) -> Task {
-        if self.scenario.watch.reconcile { Task::Compare } else { Task::Operator(Errand::Requeue) }
+        if self.scenario.watch.reconcile { Task::Compare } else { Task::Operator(ClientCommand::Requeue) }
     }
 
     /// `active_request_timeout` of the MDTs in seconds.

@@ -1,7 +1,7 @@
 //! What the store's thread reports, and what waits until it does.
 
 use super::Shell;
-use super::posting::SENT_AT_ONCE;
+use super::routing::SENT_AT_ONCE;
 use crate::hsm::{Effect, Event};
 use crate::server::committer;
 use crate::store::{Health, Snapshot};

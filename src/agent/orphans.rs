@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 
 use super::isolation::Isolation;
-use super::leaders::Leaders;
+use super::main_processes::MainProcesses;
 use crate::ha::agent::Event;
 use crate::ha::ids::OrderId;
 use crate::ha::ocf::Outcome;
@@ -23,14 +23,14 @@ pub enum Wanted {
     Kill,
 }
 
-/// Looks after leftovers for as long as the agent runs.
+/// Looks after orphans for as long as the agent runs.
 pub async fn look_after(
     isolation: Isolation,
-    leaders: Leaders,
+    main_processes: MainProcesses,
     mut wanted: UnboundedReceiver<(OrderId, Wanted)>,
     events: UnboundedSender<Event>,
 ) {
-    let leftovers = Leftovers { isolation, leaders, events };
+    let orphans = Orphans { isolation, main_processes, events };
     let mut orders: BTreeMap<OrderId, Wanted> = BTreeMap::new();
     let mut look = tokio::time::interval(INTERVAL);
     look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -40,7 +40,7 @@ pub async fn look_after(
             _ = look.tick(), if !orders.is_empty() => {
                 let looked: Vec<(OrderId, Wanted)> = orders.iter().map(|(order, what)| (*order, *what)).collect();
                 for (order, what) in looked {
-                    if leftovers.is_over(order, what).await {
+                    if orphans.is_over(order, what).await {
                         orders.remove(&order);
                     }
                 }
@@ -49,7 +49,7 @@ pub async fn look_after(
                 let Some((order, what)) = next else { return };
                 // A wish to kill is not taken back.
                 let what = if orders.get(&order) == Some(&Wanted::Kill) { Wanted::Kill } else { what };
-                if leftovers.is_over(order, what).await {
+                if orphans.is_over(order, what).await {
                     orders.remove(&order);
                 } else {
                     orders.insert(order, what);
@@ -59,18 +59,18 @@ pub async fn look_after(
     }
 }
 
-struct Leftovers {
+struct Orphans {
     isolation: Isolation,
-    leaders: Leaders,
+    main_processes: MainProcesses,
     events: UnboundedSender<Event>,
 }
 
-impl Leftovers {
+impl Orphans {
     /// Whether there is nothing more to be done about an order: then that was told. The shell only goes away with the
     /// process.
     async fn is_over(&self, order: OrderId, what: Wanted) -> bool {
         if !self.isolation.is_populated(order).await && self.isolation.remove(order) {
-            self.leaders.forget(order);
+            self.main_processes.forget(order);
             let _ = self.events.send(Event::Emptied { order });
             return true;
         }
@@ -80,7 +80,9 @@ impl Leftovers {
                 false
             }
             // Looked again: it may have been the last.
-            Wanted::Watch if self.leaders.is_gone(order) && self.isolation.is_populated(order).await => {
+            Wanted::Watch
+                if self.main_processes.is_gone(order) && self.isolation.is_populated(order).await =>
+            {
                 let _ = self.events.send(Event::Exited {
                     order,
                     outcome: Outcome::Lost,

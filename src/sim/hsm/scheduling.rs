@@ -7,7 +7,8 @@ use std::time::Duration;
 use lustreapi_sys::Fid;
 
 use super::scenario::{MILLI, SECOND, Scenario};
-use super::world::{Task, World};
+use super::tasks::Task;
+use super::world::World;
 use crate::hsm::config::{HostRule, Locating, Priorities, ShareBy, TapeRules};
 use crate::hsm::{Attributes, Event, Located, Location, RequestKey, Sought, Wanted};
 use crate::sim::rng::Rng;

@@ -20,7 +20,7 @@ use tokio_rustls::LazyConfigAcceptor;
 
 use super::credentials::Credentials;
 use super::policy::Principal;
-use crate::server::listener::{Complaint, accept};
+use crate::server::listener::{RateLimitedLog, accept};
 
 /// Handshakes under way at most, or fewer where few files may be open. When there is another, the one that has lasted longest ends: those of honest peers last
 /// milliseconds.
@@ -49,11 +49,11 @@ pub struct Arrival {
 
 /// The thread. It ends when this is dropped.
 #[derive(Debug)]
-pub struct Door {
+pub struct TlsListener {
     _stop: oneshot::Sender<()>,
 }
 
-impl Door {
+impl TlsListener {
     /// Starts it.
     ///
     /// # Errors
@@ -76,19 +76,19 @@ impl Door {
                     Err(error) => return tracing::error!("TLS: cannot listen: {error}"),
                 };
                 let watched = credentials.clone();
-                let hands = Hands {
+                let handshakes = Handshakes {
                     credentials,
                     patience,
                     most,
                     arrived,
                     under_way: Rc::default(),
                     looking: Rc::default(),
-                    complaint: Rc::default(),
-                    flood: Complaint::default(),
+                    warnings: Rc::default(),
+                    flood: RateLimitedLog::default(),
                     last: 0.into(),
                 };
                 tokio::select! {
-                    () = accept(listener, |stream, address| hands.shake(stream, address)) => {}
+                    () = accept(listener, |stream, address| handshakes.shake(stream, address)) => {}
                     () = warn(watched) => {}
                     _ = stopped => {}
                 }
@@ -109,7 +109,7 @@ async fn warn(credentials: Credentials) {
 }
 
 /// Handshakes under way.
-struct Hands {
+struct Handshakes {
     credentials: Credentials,
     patience: Duration,
     most: usize,
@@ -118,12 +118,12 @@ struct Hands {
     under_way: Rc<RefCell<BTreeMap<u64, AbortHandle>>>,
     /// Somebody looks at the files.
     looking: Rc<Cell<bool>>,
-    complaint: Rc<Complaint>,
-    flood: Complaint,
+    warnings: Rc<RateLimitedLog>,
+    flood: RateLimitedLog,
     last: Cell<u64>,
 }
 
-impl Hands {
+impl Handshakes {
     fn shake(&self, stream: TcpStream, address: SocketAddr) -> Result<(), String> {
         let number = self.last.get() + 1;
         self.last.set(number);
@@ -135,7 +135,7 @@ impl Hands {
             self.flood.log(format_args!("TLS: more than {most} handshakes at a time: the oldest is ended"));
         }
         let (credentials, patience) = (self.credentials.clone(), self.patience);
-        let (arrived, complaint) = (self.arrived.clone(), Rc::clone(&self.complaint));
+        let (arrived, warnings) = (self.arrived.clone(), Rc::clone(&self.warnings));
         let (under_way, looking) = (Rc::clone(&self.under_way), Rc::clone(&self.looking));
         let task = tokio::task::spawn_local(async move {
             let shaken =
@@ -147,13 +147,13 @@ impl Hands {
                 // Waits for the daemon to take it, and keeps others out meanwhile.
                 Ok(Ok(arrival)) => drop(arrived.send(arrival).await),
                 Ok(Err((error, stream))) => {
-                    complaint.log(format_args!("TLS: {address} refused: {}", explain(&error)));
+                    warnings.log(format_args!("TLS: {address} refused: {}", explain(&error)));
                     if let Some(stream) = stream {
                         farewell(stream).await;
                     }
                 }
                 Err(_) => {
-                    complaint.log(format_args!("TLS: {address} refused: no handshake within {patience:?}"));
+                    warnings.log(format_args!("TLS: {address} refused: no handshake within {patience:?}"));
                 }
             }
             under_way.borrow_mut().remove(&number);
@@ -256,3 +256,6 @@ fn asked<'a>(alpn: Option<impl Iterator<Item = &'a [u8]>>) -> String {
         None => format!("it asks for {names:?}, which is not the mover protocol"),
     }
 }
+
+#[doc(hidden)]
+pub use self::TlsListener as Door;
