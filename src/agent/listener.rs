@@ -13,6 +13,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
 
 use super::shell::Input;
+use crate::ha::agent::Event;
 use crate::ha::ids::LinkId;
 use crate::ha::protocol::ToAgent;
 use crate::system::framed::{self, Stream};
@@ -187,7 +188,7 @@ async fn serve(stream: Box<dyn Stream>, from: SocketAddr, link: LinkId, inputs: 
     let heard = Cell::new(false);
     let read = framed::read(reader, async |message: ToAgent| {
         heard.set(true);
-        inputs.send(Input::Received { link, message }).await.is_ok()
+        inputs.send(Input::Event(link, Event::Received { link, message })).await.is_ok()
     });
     let mute = async {
         tokio::time::sleep(GREETING).await;
@@ -204,5 +205,5 @@ async fn serve(stream: Box<dyn Stream>, from: SocketAddr, link: LinkId, inputs: 
         () = closed.notified() => write.await,
     };
     tracing::debug!(%from, %link, ?ended, "a connection is gone");
-    let _ = inputs.send(Input::Disconnected { link }).await;
+    let _ = inputs.send(Input::Event(link, Event::Disconnected { link })).await;
 }

@@ -12,7 +12,7 @@ use super::runner::Runner;
 use super::watchdog::Watchdog;
 use crate::ha::agent::{Agent, Effect, Effects, Event, IntentRecord};
 use crate::ha::ids::{LinkId, OrderId};
-use crate::ha::protocol::{FromAgent, ToAgent, frame};
+use crate::ha::protocol::{FromAgent, frame};
 use crate::system::clock::Clock;
 use crate::system::logging::NOTICE;
 use crate::time::{Mono, Now};
@@ -29,18 +29,8 @@ pub enum Input {
         /// Notified when nothing of it is to be heard any more.
         closed: Rc<Notify>,
     },
-    /// A manager said something.
-    Received {
-        /// Which.
-        link: LinkId,
-        /// What.
-        message: ToAgent,
-    },
-    /// A connection is gone.
-    Disconnected {
-        /// Which.
-        link: LinkId,
-    },
+    /// A manager said something, or its connection is gone.
+    Event(LinkId, Event),
 }
 
 /// Carries out what the machine says.
@@ -50,11 +40,7 @@ pub struct Shell {
     links: HashMap<LinkId, (mpsc::Sender<Vec<u8>>, Rc<Notify>)>,
     /// Connections that could not take any more: to be told after the present event.
     lost: Vec<LinkId>,
-    runner: Rc<Runner>,
-    events: UnboundedSender<Event>,
-    orphans: UnboundedSender<(OrderId, Wanted)>,
-    intents: std::sync::mpsc::Sender<IntentRecord>,
-    watchdog: Option<Watchdog>,
+    out: Outputs,
     /// Nobody needs this agent any more.
     over: bool,
 }
@@ -76,11 +62,9 @@ pub struct Outputs {
 impl Shell {
     /// Around a machine that learns first what was before it.
     pub fn new(agent: Agent, outputs: Outputs, records: Vec<IntentRecord>, alive: Vec<OrderId>) -> Self {
-        let Outputs { runner, events, orphans, intents, watchdog } = outputs;
         let (links, lost) = (HashMap::new(), Vec::new());
         let clock = Clock::new();
-        let mut shell =
-            Self { agent, clock, links, lost, runner, events, orphans, intents, watchdog, over: false };
+        let mut shell = Self { agent, clock, links, lost, out: outputs, over: false };
         shell.handle(Event::Recovered { records, alive });
         shell
     }
@@ -95,7 +79,7 @@ impl Shell {
         tokio::pin!(stop);
         let mut stopped = false;
         while !self.over {
-            let watchdog = self.watchdog.as_ref().map_or(Mono::MAX, Watchdog::next);
+            let watchdog = self.out.watchdog.as_ref().map_or(Mono::MAX, Watchdog::next);
             let wait = self.clock.sleep_until(self.agent.next_deadline().min(watchdog));
             tokio::select! {
                 biased;
@@ -121,16 +105,13 @@ impl Shell {
                 self.links.insert(link, (outgoing, closed));
                 self.handle(Event::Connected { link });
             }
-            Input::Received { link, message } => {
-                // Nothing is heard any more of a connection that is to be closed.
-                if self.links.contains_key(&link) {
-                    self.handle(Event::Received { link, message });
+            // Nothing is heard any more of a connection that is to be closed.
+            Input::Event(link, _) if !self.links.contains_key(&link) => {}
+            Input::Event(link, event) => {
+                if matches!(event, Event::Disconnected { .. }) {
+                    self.links.remove(&link);
                 }
-            }
-            Input::Disconnected { link } => {
-                if self.links.remove(&link).is_some() {
-                    self.handle(Event::Disconnected { link });
-                }
+                self.handle(event);
             }
         }
     }
@@ -138,17 +119,15 @@ impl Shell {
     fn handle(&mut self, event: Event) {
         let now = self.clock.now();
         let mut effects = Effects::new();
-        self.agent.handle(now, event, &mut effects);
-        for effect in effects.drain(..) {
-            self.carry_out(now, effect);
-        }
-        while let Some(link) = self.lost.pop() {
-            self.agent.handle(now, Event::Disconnected { link }, &mut effects);
+        let mut first = Some(event);
+        while let Some(event) = first.take().or_else(|| Some(Event::Disconnected { link: self.lost.pop()? }))
+        {
+            self.agent.handle(now, event, &mut effects);
             for effect in effects.drain(..) {
                 self.carry_out(now, effect);
             }
         }
-        if let Some(watchdog) = &mut self.watchdog {
+        if let Some(watchdog) = &mut self.out.watchdog {
             watchdog.tick(now);
         }
     }
@@ -157,27 +136,27 @@ impl Shell {
         match effect {
             Effect::Store(record) => {
                 // The thread only ends with the process.
-                let _ = self.intents.send(record);
+                let _ = self.out.intents.send(record);
             }
             Effect::Send { link, message } => self.send(link, &message),
             Effect::Close { link } => self.close(link),
             Effect::Run { order, operation } => {
-                let (runner, events) = (Rc::clone(&self.runner), self.events.clone());
+                let (runner, events) = (Rc::clone(&self.out.runner), self.out.events.clone());
                 // It counts as begun from now on.
                 runner.expect(order);
                 tokio::task::spawn_local(async move {
                     let _ = events.send(runner.run(order, operation).await);
                 });
             }
-            Effect::Kill { order } if self.runner.forestall(order) => {}
+            Effect::Kill { order } if self.out.runner.forestall(order) => {}
             Effect::Kill { order } => {
-                let _ = self.orphans.send((order, Wanted::Kill));
+                let _ = self.out.orphans.send((order, Wanted::Kill));
             }
             Effect::Watch { order } => {
-                let _ = self.orphans.send((order, Wanted::Watch));
+                let _ = self.out.orphans.send((order, Wanted::Watch));
             }
             Effect::FeedWatchdogUntil(until) => {
-                if let Some(watchdog) = &mut self.watchdog
+                if let Some(watchdog) = &mut self.out.watchdog
                     && let Err(error) = watchdog.feed_until(now, until)
                 {
                     tracing::error!("the watchdog cannot be armed: {error}");
@@ -185,7 +164,7 @@ impl Shell {
             }
             Effect::Exit => self.over = true,
             Effect::ReleaseWatchdog => {
-                if let Some(watchdog) = &mut self.watchdog {
+                if let Some(watchdog) = &mut self.out.watchdog {
                     watchdog.release();
                 }
             }

@@ -375,12 +375,8 @@ impl Worker {
                 }
             }
         }
-        match self.store.sync() {
-            Ok(()) => self.backlog.drop_first(appended),
-            // All of it is written again: that changes nothing if it did reach the disk.
-            Err(error) => {
-                self.complain(&error);
-            }
+        if self.sync() {
+            self.backlog.drop_first(appended);
         }
         if self.backlog.is_empty() {
             tracing::warn!("{}: all requests are stored again", self.store.describe());
@@ -404,16 +400,14 @@ impl Worker {
             }
             written.extend(part.iter().copied());
         }
-        if written.is_empty() {
-            return;
+        if !written.is_empty() && self.sync() {
+            self.backlog.forget(&written);
         }
-        match self.store.sync() {
-            Ok(()) => self.backlog.forget(&written),
-            // All of it is written again: that changes nothing if it did reach the disk.
-            Err(error) => {
-                self.complain(&error);
-            }
-        }
+    }
+
+    /// Whether what was appended is durable. If not it is written again: that changes nothing if it did reach the disk.
+    fn sync(&mut self) -> bool {
+        self.store.sync().map_err(|error| self.complain(&error)).is_ok()
     }
 
     fn complain(&mut self, error: &StoreError) -> i32 {

@@ -86,7 +86,7 @@ impl Engine {
     }
 
     /// Asks every device of a host that joined which machine is behind it.
-    pub(super) fn identify_machine(&mut self, _now: Now, host: &HostId) {
+    pub(super) fn identify_machine(&mut self, host: &HostId) {
         let known = self
             .hosts
             .get(host)

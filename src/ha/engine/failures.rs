@@ -49,7 +49,7 @@ impl Engine {
         let failure =
             Failure { at: now.wall.0, host: host.clone(), action: action.to_owned(), what, recovery };
         self.record(Record::Failed { resource: name.clone(), failure });
-        let count = self.counting(now, &name).filter(|failure| failure.host == *host).count();
+        let count = self.failures_on(now, &name, host);
         self.retries.insert((name, host.clone()), now.mono + pause_after(count));
     }
 
@@ -73,18 +73,17 @@ impl Engine {
     }
 
     /// Failures of a resource that still count.
-    fn counting(&self, now: Now, resource: &ResourceId) -> impl Iterator<Item = &Failure> {
+    pub(super) fn counting_failures(
+        &self,
+        now: Now,
+        resource: &ResourceId,
+    ) -> impl Iterator<Item = &Failure> {
         let window =
             self.config.resources.get(resource).map(|resource| resource.failures.window).unwrap_or_default();
         let window = i64::try_from(window.as_nanos()).unwrap_or(i64::MAX);
         self.state.failures.get(resource).into_iter().flatten().filter(move |failure| {
             failure.recovery != Recovery::Soft || now.wall.0.saturating_sub(failure.at) < window
         })
-    }
-
-    /// Failures that still count, for display.
-    pub(super) fn counting_failures(&self, now: Now, resource: &ResourceId) -> Vec<Failure> {
-        self.counting(now, resource).cloned().collect()
     }
 
     /// Why a resource is not tried on a host any more, if so.
@@ -97,7 +96,7 @@ impl Engine {
         let policy = self.config.resources.get(resource)?.failures;
         let mut soft = 0;
         // That it could not be stopped says nothing about where it can run.
-        for failure in self.counting(now, resource).filter(|failure| failure.action != "stop") {
+        for failure in self.counting_failures(now, resource).filter(|failure| failure.action != "stop") {
             match failure.recovery {
                 Recovery::Fatal => return Some("is configured wrongly"),
                 Recovery::Hard if failure.host == *host => return Some("cannot run"),
@@ -110,7 +109,7 @@ impl Engine {
 
     /// How many failures of a resource on a host still count.
     pub(super) fn failures_on(&self, now: Now, resource: &ResourceId, host: &HostId) -> usize {
-        self.counting(now, resource).filter(|failure| failure.host == *host).count()
+        self.counting_failures(now, resource).filter(|failure| failure.host == *host).count()
     }
 
     /// Whether a resource has failed too often on every host of its group. It is tried all the same.
@@ -124,7 +123,7 @@ impl Engine {
     pub(super) fn given_up_until(&self, now: Now, resource: &ResourceId) -> Option<Mono> {
         let policy = self.config.resources.get(resource)?.failures;
         let (mut total, mut oldest) = (0, None::<i64>);
-        for failure in self.counting(now, resource).filter(|failure| failure.action != "stop") {
+        for failure in self.counting_failures(now, resource).filter(|failure| failure.action != "stop") {
             if failure.recovery == Recovery::Fatal {
                 return Some(Mono::MAX);
             }

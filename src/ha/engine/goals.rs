@@ -267,7 +267,7 @@ impl Engine {
     }
 
     /// Commands of an earlier run: their goals are in the durable flags, so they take effect; only nobody follows them.
-    pub(super) fn end_interrupted_commands(&mut self, _now: Now) {
+    pub(super) fn end_interrupted_commands(&mut self) {
         let open: Vec<CommandId> = self
             .state
             .commands

@@ -319,7 +319,7 @@ impl Engine {
         }
         self.judge_host(now, id);
         self.unfence_if_needed(now, id);
-        self.identify_machine(now, id);
+        self.identify_machine(id);
         let subjects: Vec<_> = self
             .subjects
             .iter()

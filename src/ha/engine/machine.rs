@@ -164,7 +164,7 @@ impl Engine {
         engine.identify_candidates();
         engine.take_configuration(now);
         engine.recover_intents(now);
-        engine.end_interrupted_commands(now);
+        engine.end_interrupted_commands();
         engine.resume_moves();
         engine.schedule_maintenance(now);
         engine.settle(now);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::event::Effect;
-use super::knowledge::{KnownState, RefusedStop, SubjectId};
+use super::knowledge::{Known, KnownState, RefusedStop, SubjectId};
 use super::machine::Engine;
 use super::timers::Timer;
 use crate::ha::config::Resource;
@@ -28,6 +28,10 @@ pub(super) struct Given {
 }
 
 impl Engine {
+    fn known_mut(&mut self, subject: SubjectId, host: &HostId) -> Option<&mut Known> {
+        self.subjects.get_mut(&subject)?.on.get_mut(host)
+    }
+
     /// Gives an order. A start is given only if nothing is missing for it.
     pub(super) fn order(&mut self, now: Now, subject: SubjectId, host: &HostId, action: Action) -> bool {
         let changes = matches!(action, Action::Start | Action::Stop);
@@ -147,8 +151,7 @@ impl Engine {
                     self.stop_failed(now, given.subject, host, &finished.outcome, &finished.reason);
                 } else {
                     self.note(now, "stop", name.as_str(), Some(host), None);
-                    let subject = self.subjects.get_mut(&given.subject);
-                    if let Some(known) = subject.and_then(|subject| subject.on.get_mut(host)) {
+                    if let Some(known) = self.known_mut(given.subject, host) {
                         known.stop_claimed = true;
                         known.unstopped = false;
                     }
@@ -163,7 +166,7 @@ impl Engine {
 
     fn mark_unknown(&mut self, now: Now, subject: SubjectId, host: &HostId, finished: &Finished) {
         let comment = (!finished.reason.is_empty()).then(|| Arc::from(finished.reason.as_str()));
-        if let Some(known) = self.subjects.get_mut(&subject).and_then(|subject| subject.on.get_mut(host)) {
+        if let Some(known) = self.known_mut(subject, host) {
             known.state = KnownState::Unknown;
             known.comment = comment;
             known.since = now.wall;
@@ -184,12 +187,8 @@ impl Engine {
             }
             _ => None,
         };
-        let was_running = self
-            .subjects
-            .get(&given.subject)
-            .and_then(|subject| subject.on.get(host))
-            .is_some_and(|known| known.is_running());
-        let known = self.subjects.get_mut(&given.subject).and_then(|subject| subject.on.get_mut(host));
+        let known = self.known_mut(given.subject, host);
+        let was_running = known.as_ref().is_some_and(|known| known.is_running());
         let claimed = known.is_some_and(|known| {
             known.unstopped |= finished.unstopped;
             std::mem::take(&mut known.stop_claimed)
@@ -259,7 +258,7 @@ impl Engine {
         asked: Mono,
         comment: Option<&str>,
     ) {
-        let Some(known) = self.subjects.get_mut(&subject).and_then(|subject| subject.on.get_mut(host)) else {
+        let Some(known) = self.known_mut(subject, host) else {
             return;
         };
         if known.state != state {
@@ -345,7 +344,7 @@ impl Engine {
                 Some(_) => self.patience(now),
                 None => now.mono + self.longest(subject, left.action),
             };
-            if let Some(known) = self.subjects.get_mut(&subject).and_then(|entry| entry.on.get_mut(host)) {
+            if let Some(known) = self.known_mut(subject, host) {
                 let until = if known.overdue == Some(left.order) { now.mono } else { until };
                 known.unfinished.insert(left.order, until);
                 known.last_active = true;
@@ -401,8 +400,7 @@ impl Engine {
                     let since = known_refusal.map_or(now.mono, |before| before.since);
                     let again = now.mono + self.config.settings.heartbeat_interval * 5;
                     let refused = RefusedStop { why: why.into(), since, again };
-                    let subject = self.subjects.get_mut(&given.subject);
-                    if let Some(known) = subject.and_then(|subject| subject.on.get_mut(host)) {
+                    if let Some(known) = self.known_mut(given.subject, host) {
                         known.stop_refused = Some(refused);
                     }
                 }

@@ -28,13 +28,13 @@ impl Engine {
             }
         }
         for (id, fencing) in devices {
-            self.devices_changed(now, &id, fencing);
+            self.devices_changed(&id, fencing);
         }
         self.unfence_all(now);
     }
 
     /// What other devices said of a host proves nothing.
-    fn devices_changed(&mut self, now: Now, id: &HostId, before: Option<Vec<FenceLevel>>) {
+    fn devices_changed(&mut self, id: &HostId, before: Option<Vec<FenceLevel>>) {
         let Some(host) = self.hosts.get_mut(id) else { return };
         if host.config.as_ref().map(|config| &config.fencing) == before.as_ref() {
             return;
@@ -54,7 +54,7 @@ impl Engine {
             |_, caller| !matches!(caller, Caller::Check(host, ..) | Caller::Identify(host, ..) if host == id),
         );
         if up {
-            self.identify_machine(now, id);
+            self.identify_machine(id);
         }
     }
 

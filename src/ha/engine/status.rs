@@ -129,7 +129,7 @@ impl Engine {
                 parent: resource.parent.clone(),
                 depth,
                 on: on.unwrap_or_default(),
-                failures: self.counting_failures(now, member),
+                failures: self.counting_failures(now, member).cloned().collect(),
                 stopped_by_operator: self.state.stopped.contains(member),
             });
         }

@@ -221,9 +221,7 @@ impl Engine {
         // While a machine goes down, its service manager may be unmounting the same.
         let leaves = self.hosts.get(host).is_some_and(|host| host.departure.is_some());
         if known.failed_stops >= if leaves { 20 } else { 2 } {
-            let why = format!("{member} could not be stopped");
-            self.must_fence(now, host, subject, &why);
-            pass.waits.push(self.consider_fence(now, host, group));
+            self.fence_for(pass, subject, host, &format!("{member} could not be stopped"));
             return false;
         }
         if let Some(refused) = known.stop_refused.clone() {
@@ -231,9 +229,7 @@ impl Engine {
             pass.waits.push(format!("the agent of {host} does not stop {member}: {}", refused.why));
             // What runs well goes on; what does not must end somehow.
             if known.is_failed() && now.mono >= refused.since + limit {
-                let why = format!("{member} could not be stopped");
-                self.must_fence(now, host, subject, &why);
-                pass.waits.push(self.consider_fence(now, host, group));
+                self.fence_for(pass, subject, host, &format!("{member} could not be stopped"));
                 return false;
             }
             if now.mono < refused.again {
@@ -390,6 +386,12 @@ impl Engine {
         proofs
     }
 
+    /// Only fencing its host can end what a resource does there.
+    fn fence_for(&mut self, pass: &mut Pass<'_>, subject: SubjectId, host: &HostId, why: &str) {
+        self.must_fence(pass.now, host, subject, why);
+        pass.waits.push(self.consider_fence(pass.now, host, pass.group));
+    }
+
     /// Something is under way: it is waited for, but not for ever.
     fn watch_unfinished(&mut self, pass: &mut Pass<'_>, subject: SubjectId, host: &HostId) {
         let Pass { now, group, .. } = *pass;
@@ -405,9 +407,7 @@ impl Engine {
             return;
         };
         if now.mono >= until {
-            let why = format!("an operation on {name} does not end");
-            self.must_fence(now, host, subject, &why);
-            pass.waits.push(self.consider_fence(now, host, group));
+            self.fence_for(pass, subject, host, &format!("an operation on {name} does not end"));
         } else {
             pass.waits.push(format!("an operation on {name} is unfinished on {host}"));
             self.timers.by(Timer::Group(group.id.clone()), until);

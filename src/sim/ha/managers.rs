@@ -53,8 +53,8 @@ pub(super) struct Manager {
 #[derive(Debug)]
 pub(super) struct Process {
     pub(super) engine: Engine,
-    stopped: bool,
-    stopped_at: u64,
+    /// Since when a signal has stopped it.
+    stopped: Option<u64>,
     inbox: Vec<ManagerInput>,
     /// A sync ended while it was stopped.
     synced: Option<(usize, u64)>,
@@ -73,7 +73,7 @@ impl Process {
     }
 
     pub(super) fn is_stopped(&self) -> bool {
-        self.stopped
+        self.stopped.is_some()
     }
 }
 
@@ -125,8 +125,7 @@ impl World {
         let engine = Engine::new(manager.clock.now(now), start, &mut effects);
         manager.process = Some(Process {
             engine,
-            stopped: false,
-            stopped_at: 0,
+            stopped: None,
             inbox: Vec::new(),
             synced: None,
             wake: None,
@@ -157,11 +156,11 @@ impl World {
     /// SIGSTOP.
     pub(super) fn stop_manager(&mut self, number: usize, time: u64) {
         let now = self.now;
-        let Some(process) = self.managers[number].process.as_mut().filter(|process| !process.stopped) else {
+        let Some(process) = self.managers[number].process.as_mut().filter(|process| !process.is_stopped())
+        else {
             return;
         };
-        process.stopped = true;
-        process.stopped_at = now;
+        process.stopped = Some(now);
         self.tell(format_args!("manager {number}: is stopped"));
         self.on_manager(number, time, ManagerTask::Continue);
     }
@@ -178,11 +177,11 @@ impl World {
                 if process.wake.is_some_and(|at| at <= now) {
                     process.wake = None;
                 }
-                if !process.stopped {
+                if !process.is_stopped() {
                     self.manager_event(number, Event::Tick);
                 }
             }
-            ManagerTask::Synced { length, commit } if process.stopped => {
+            ManagerTask::Synced { length, commit } if process.is_stopped() => {
                 process.synced = Some((length, commit))
             }
             ManagerTask::Synced { length, commit } => self.journal_synced(number, length, commit),
@@ -194,8 +193,7 @@ impl World {
         let tick_first = self.rng.managers.one_in(2);
         let now = self.now;
         let Some(process) = &mut self.managers[number].process else { return };
-        let paused = if process.stopped { now - process.stopped_at } else { 0 };
-        process.stopped = false;
+        let paused = process.stopped.take().map_or(0, |since| now - since);
         let inbox = std::mem::take(&mut process.inbox);
         let synced = process.synced.take();
         self.judge_pause(number, paused);
@@ -214,7 +212,7 @@ impl World {
 
     pub(super) fn manager_input(&mut self, number: usize, input: ManagerInput) {
         let Some(process) = &mut self.managers[number].process else { return };
-        if process.stopped {
+        if process.is_stopped() {
             process.inbox.push(input);
             return;
         }

@@ -61,9 +61,7 @@ impl World {
         let links: Vec<_> = state.links.values().copied().collect();
         let client = state.client;
         let children = self.leave_children(mover);
-        if let Some(state) = self.movers.get_mut(mover) {
-            state.crash();
-        }
+        self.movers[mover].crash();
         self.note(format_args!("mover{mover}: crashed"));
         for link in links {
             // Sometimes the whole node is gone, and nobody tells the daemon for a while.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use lustreapi_sys::hal::ActionList;
 use lustreapi_sys::kuc::{self, Frame};
 
-use super::redis::{Backend, Left, Redis};
+use super::redis::{Backend, Redis};
 use crate::commit::Gate;
 use crate::commit::hsm::Peers;
 use crate::hsm::effect::StoreOp;
@@ -187,7 +187,7 @@ impl Daemon {
     }
 
     /// Stops cleanly: what was decided is made durable. Returns what is left of the store.
-    pub fn stop(mut self, now: Now) -> Result<Option<Left>, String> {
+    pub fn stop(mut self, now: Now) -> Result<Option<Backend>, String> {
         self.sync(now)?;
         if let Some(store) = self.store.as_mut().map(Backend::store) {
             store.close().map_err(|error| format!("close failed: {error}"))?;
@@ -196,8 +196,8 @@ impl Daemon {
     }
 
     /// What is left of the store, synced or not.
-    pub fn leave(self) -> Option<Left> {
-        self.store.map(Backend::leave)
+    pub fn leave(self) -> Option<Backend> {
+        self.store
     }
 
     /// A peer connected.

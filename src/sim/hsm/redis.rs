@@ -310,31 +310,12 @@ pub enum Backend {
     Redis(Box<Redis>),
 }
 
-/// What is left of it without a daemon.
-pub enum Left {
-    /// The disk.
-    Disk(MemoryDisk),
-    /// The server, and the spill.
-    Redis(Box<Redis>),
-}
-
 impl Backend {
     /// What the store does.
     pub fn store(&mut self) -> &mut dyn Store {
         match self {
             Self::Embedded(store) => store.as_mut(),
             Self::Redis(store) => store.as_mut(),
-        }
-    }
-
-    /// The daemon is gone.
-    pub fn leave(self) -> Left {
-        match self {
-            Self::Embedded(store) => Left::Disk(store.into_disk()),
-            Self::Redis(mut redis) => {
-                redis.daemon_gone();
-                Left::Redis(redis)
-            }
         }
     }
 }

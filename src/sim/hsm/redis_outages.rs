@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use super::daemon::Daemon;
-use super::redis::{Left, Loss, Redis};
+use super::redis::{Backend, Loss, Redis};
 use super::scenario::{SECOND, Scenario};
 use super::tasks::Task;
 use super::world::World;
@@ -32,10 +32,13 @@ impl World {
     }
 
     /// What a daemon leaves behind.
-    pub(super) fn keep(&mut self, left: Option<Left>) {
+    pub(super) fn keep(&mut self, left: Option<Backend>) {
         match left {
-            Some(Left::Disk(disk)) => self.disk = disk,
-            Some(Left::Redis(redis)) => self.redis = Some(redis),
+            Some(Backend::Embedded(store)) => self.disk = store.into_disk(),
+            Some(Backend::Redis(mut redis)) => {
+                redis.daemon_gone();
+                self.redis = Some(redis);
+            }
             None => {}
         }
     }

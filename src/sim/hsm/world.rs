@@ -373,10 +373,9 @@ impl World {
             }
             (End::Peer, arrival) => match self.link_owner.get(&link).copied() {
                 Some(Owner::Mover { mover, life, .. })
-                    if self.lives(mover, life)
-                        && self.movers.get(mover).is_some_and(|m| m.paused_until > self.now) =>
+                    if self.lives(mover, life) && self.movers[mover].paused_until > self.now =>
                 {
-                    let until = self.movers.get(mover).map_or(0, |m| m.paused_until);
+                    let until = self.movers[mover].paused_until;
                     self.after(until - self.now, Task::Frozen { link, arrival });
                 }
                 Some(Owner::Mover { mover, life, conn }) if self.lives(mover, life) => match arrival {
@@ -387,9 +386,7 @@ impl World {
                         }
                         // What was under way when the daemon died is the dead one's, whenever it is read.
                         let boot = self.link_boot.get(&link).copied().unwrap_or(0);
-                        if let Some(state) = self.movers.get_mut(mover) {
-                            state.heard = boot;
-                        }
+                        self.movers[mover].heard = boot;
                         return self.shim(mover, crate::shim::Event::Received { conn, bytes: &bytes });
                     }
                     Arrival::Broken => {

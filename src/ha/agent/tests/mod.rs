@@ -37,6 +37,13 @@ fn identity(run: u64) -> Identity {
 }
 
 impl Play {
+    /// Sealed with epoch 1 over link 1.
+    fn obeying() -> Self {
+        let mut play = Self::new();
+        play.sealed(1, 1);
+        play
+    }
+
     fn new() -> Self {
         Self::after(Vec::new(), Vec::new(), 1)
     }
@@ -172,8 +179,7 @@ fn only_what_is_sealed_is_obeyed() {
 
 #[test]
 fn an_order_below_the_seal_does_nothing_however_late_it_arrives() {
-    let mut play = Play::new();
-    play.sealed(1, 1);
+    let mut play = Play::obeying();
     play.sealed(2, 2);
     // The old connection was closed, so its orders are those of nobody.
     play.order(1, 1, 1, "r", Action::Start);
@@ -185,8 +191,7 @@ fn an_order_below_the_seal_does_nothing_however_late_it_arrives() {
 
 #[test]
 fn a_seal_between_intent_and_execution_stops_it() {
-    let mut play = Play::new();
-    play.sealed(1, 1);
+    let mut play = Play::obeying();
     play.disk_works = false;
     let order = play.order(1, 1, 1, "r", Action::Start);
     play.hello(2, 1, 2);
@@ -195,8 +200,7 @@ fn a_seal_between_intent_and_execution_stops_it() {
     // The disk answers in order: first the intent, then the seal. But a seal that was stored counts first.
     play.event(Event::Stored { count: 2, error: None });
     assert!(play.ran(order), "the intent was stored before the seal was");
-    let mut play = Play::new();
-    play.sealed(1, 1);
+    let mut play = Play::obeying();
     play.hello(2, 1, 2);
     play.disk_works = false;
     play.seal(2, 2, false);
@@ -207,8 +211,7 @@ fn a_seal_between_intent_and_execution_stops_it() {
 
 #[test]
 fn a_start_that_quotes_an_old_heartbeat_is_refused() {
-    let mut play = Play::new();
-    play.sealed(1, 1);
+    let mut play = Play::obeying();
     let number = play.agent.heartbeats.last;
     play.wait(Duration::from_millis(3500));
     play.take();
@@ -265,8 +268,7 @@ fn seals_survive_a_restart() {
 
 #[test]
 fn one_operation_on_a_resource_at_a_time() {
-    let mut play = Play::new();
-    play.sealed(1, 1);
+    let mut play = Play::obeying();
     let first = play.order(1, 1, 1, "r", Action::Start);
     play.order(1, 1, 2, "r", Action::Probe);
     assert_eq!(play.refused(), Some(Refusal::Busy(first)));
@@ -276,8 +278,7 @@ fn one_operation_on_a_resource_at_a_time() {
 
 #[test]
 fn results_are_kept_until_a_manager_has_them() {
-    let mut play = Play::new();
-    play.sealed(1, 1);
+    let mut play = Play::obeying();
     let start = play.order(1, 1, 1, "r", Action::Start);
     play.event(Event::Disconnected { link: LinkId(1) });
     play.exit(start, Outcome::Exited(0), false);
@@ -310,8 +311,7 @@ fn a_seal_that_is_being_stored_counts_already() {
 
 #[test]
 fn nothing_is_executed_that_could_not_be_stored() {
-    let mut play = Play::new();
-    play.sealed(1, 1);
+    let mut play = Play::obeying();
     play.disk_works = false;
     let order = play.order(1, 1, 1, "r", Action::Start);
     play.event(Event::Stored { count: play.stored + 1, error: Some("no space".to_owned()) });
@@ -322,8 +322,7 @@ fn nothing_is_executed_that_could_not_be_stored() {
 
 #[test]
 fn the_watchdog_is_fed_from_when_the_acknowledged_heartbeat_was_sent() {
-    let mut play = Play::new();
-    play.sealed(1, 1);
+    let mut play = Play::obeying();
     let (sent, number) = (play.now.mono, play.agent.heartbeats.last);
     play.wait(Duration::from_secs(5));
     play.take();
@@ -351,8 +350,7 @@ fn what_was_started_is_remembered_until_it_is_stopped() {
         (Outcome::Exited(0), Some(Outcome::Exited(1)), true),
         (Outcome::Exited(0), Some(Outcome::Exited(0)), false),
     ] {
-        let mut play = Play::new();
-        play.sealed(1, 1);
+        let mut play = Play::obeying();
         let mut orders = vec![play.order(1, 1, 1, "r", Action::Start)];
         play.exit(orders[0], start.clone(), false);
         if let Some(stop) = &stop {
@@ -371,8 +369,7 @@ fn what_was_started_is_remembered_until_it_is_stopped() {
 #[test]
 fn a_machine_goes_down_when_its_manager_has_stopped_what_is_there() {
     let exits = |play: &Play| play.effects.iter().any(|effect| matches!(effect, Effect::Exit));
-    let mut play = Play::new();
-    play.sealed(1, 1);
+    let mut play = Play::obeying();
     let started = play.order(1, 1, 1, "r", Action::Start);
     play.event(Event::Leave);
     assert!(play.sent(|message| *message == FromAgent::Leaving) && !exits(&play));
@@ -391,15 +388,13 @@ fn a_machine_goes_down_when_its_manager_has_stopped_what_is_there() {
     assert!(exits(&play));
 
     // Without a manager it does not wait for long, and not at all for one that would not understand.
-    let mut play = Play::new();
-    play.sealed(1, 1);
+    let mut play = Play::obeying();
     play.event(Event::Disconnected { link: LinkId(1) });
     play.event(Event::Leave);
     assert!(!exits(&play) && play.agent.next_deadline() <= play.now.mono + Duration::from_secs(5));
     play.wait(Duration::from_secs(5));
     assert!(exits(&play));
-    let mut play = Play::new();
-    play.sealed(1, 1);
+    let mut play = Play::obeying();
     play.agent.sessions.values_mut().for_each(|session| session.speaks(1));
     play.event(Event::Leave);
     assert!(exits(&play) && !play.sent(|message| *message == FromAgent::Leaving));

@@ -4,8 +4,7 @@ use super::*;
 
 #[test]
 fn what_a_successful_start_leaves_is_the_resource() {
-    let mut play = Play::new();
-    play.sealed(1, 1);
+    let mut play = Play::obeying();
     let start = play.order(1, 1, 1, "r", Action::Start);
     play.exit(start, Outcome::Exited(0), true);
     assert!(!play.finished().unwrap().unfinished);
@@ -36,8 +35,7 @@ fn what_any_other_operation_leaves_is_killed_and_waited_for() {
         (Action::Stop, Outcome::Exited(1)),
         (Action::Probe, Outcome::Exited(7)),
     ] {
-        let mut play = Play::new();
-        play.sealed(1, 1);
+        let mut play = Play::obeying();
         let order = play.order(1, 1, 1, "r", action);
         play.exit(order, outcome.clone(), true);
         assert!(play.finished().unwrap().unfinished, "{action:?} {outcome}");
@@ -51,8 +49,7 @@ fn what_any_other_operation_leaves_is_killed_and_waited_for() {
 
 #[test]
 fn a_restarted_agent_waits_for_what_it_had_begun_and_kills_none_of_it() {
-    let mut play = Play::new();
-    play.sealed(1, 1);
+    let mut play = Play::obeying();
     let done = play.order(1, 1, 1, "done", Action::Start);
     play.exit(done, Outcome::Exited(0), true);
     let running = play.order(1, 1, 2, "running", Action::Start);
@@ -82,8 +79,7 @@ fn a_restarted_agent_waits_for_what_it_had_begun_and_kills_none_of_it() {
 
 #[test]
 fn what_a_start_left_before_a_restart_is_adopted_once_the_resource_is_seen_to_run() {
-    let mut play = Play::new();
-    play.sealed(1, 1);
+    let mut play = Play::obeying();
     let start = play.order(1, 1, 1, "r", Action::Start);
     for (code, adopted) in [(7, false), (0, true)] {
         let mut play = Play::after(play.disk.clone(), vec![start], 1);
@@ -107,8 +103,7 @@ fn what_a_start_left_before_a_restart_is_adopted_once_the_resource_is_seen_to_ru
 
 #[test]
 fn what_a_start_left_whose_end_nobody_saw_is_the_resource_or_goes_with_it() {
-    let mut play = Play::new();
-    play.sealed(1, 1);
+    let mut play = Play::obeying();
     let start = play.order(1, 1, 1, "r", Action::Start);
     for (restarts, code, goes) in [(1, 0, false), (1, 7, true), (1, 1, false), (2, 7, true)] {
         let mut play = Play::after(play.disk.clone(), vec![start], 2);
@@ -139,8 +134,7 @@ fn what_a_start_left_whose_end_nobody_saw_is_the_resource_or_goes_with_it() {
 #[test]
 fn what_was_to_be_killed_still_is_after_a_restart() {
     for (action, outcome) in [(Action::Start, Outcome::TimedOut), (Action::Stop, Outcome::Exited(0))] {
-        let mut play = Play::new();
-        play.sealed(1, 1);
+        let mut play = Play::obeying();
         let order = play.order(1, 1, 1, "r", action);
         play.exit(order, outcome, true);
         let mut play = Play::after(play.disk, vec![order], 2);
@@ -160,8 +154,7 @@ fn what_was_to_be_killed_still_is_after_a_restart() {
 
 #[test]
 fn a_probe_proves_nothing_while_a_start_that_said_yes_has_processes_left() {
-    let mut play = Play::new();
-    play.sealed(1, 1);
+    let mut play = Play::obeying();
     play.wait(Duration::from_secs(1));
     let start = play.order(1, 1, 1, "r", Action::Start);
     play.exit(start, Outcome::Exited(0), true);
