@@ -109,3 +109,68 @@ fn after(waited: Duration, mut effect: Effect) -> Released {
     }
     Released::InTime(effect)
 }
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use std::collections::BTreeMap;
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::ha::config::FenceDevice;
+    use crate::ha::fencing::DeviceAction;
+    use crate::ha::ids::{CallId, Epoch, LinkId, ManagerRun, OrderId};
+    use crate::ha::protocol::{self, Action, ResourceSpec};
+
+    pub(crate) fn call(call: u64, timeout: u64) -> Effect {
+        let device = FenceDevice {
+            name: "none".to_owned(),
+            agent: "fence_none".to_owned(),
+            parameters: BTreeMap::new(),
+            timeout: Duration::from_secs(timeout),
+            delay: Duration::ZERO,
+            attempts: 1,
+        };
+        let (device, timeout) = (Arc::new(device), Duration::from_secs(timeout));
+        Effect::CallDevice {
+            call: CallId(call),
+            host: "h".into(),
+            device,
+            action: DeviceAction::Off,
+            timeout,
+        }
+    }
+
+    pub(crate) fn order(link: u64) -> Effect {
+        let resource = ResourceSpec { id: "r".into(), kind: "a/b".into(), parameters: BTreeMap::new() };
+        let order = protocol::Order {
+            id: OrderId { epoch: Epoch(1), run: ManagerRun(1), number: 1 },
+            boot: "b".into(),
+            agent: crate::ha::ids::AgentRun(1),
+            heartbeat: 1,
+            operation: protocol::Operation { resource, action: Action::Stop, timeout_ms: None },
+        };
+        Effect::Send { link: LinkId(link), message: ToAgent::Order(order) }
+    }
+
+    #[test]
+    fn after_a_slow_disk_nobody_is_fenced_and_nothing_is_ordered() {
+        let at = |second: u64| Now { mono: Mono(second * 1_000_000_000), wall: Default::default() };
+        let beat = || Effect::Send { link: LinkId(1), message: ToAgent::Acknowledge { number: 1 } };
+        let mut gate = CommitGate::default();
+        let commit = gate.begin(at(0));
+        assert_eq!(gate.submit(at(0), vec![call(1, 60), order(1), beat()]), [beat()]);
+        assert_eq!(gate.submit(at(1), vec![call(2, 60), order(2), call(3, 8)]), []);
+        assert_eq!((gate.release(at(5)), gate.alert(at(5))), (None, None));
+        assert!(gate.alert(at(6)).is_some());
+        gate.stored(at(6), commit);
+        assert_eq!(gate.alert(at(6)), None);
+        let late = gate.release(at(6)).unwrap();
+        assert!(matches!(late[..], [Released::TooLate(..), Released::TooLate(..)]), "{late:?}");
+        let next = gate.release(at(6)).unwrap();
+        assert!(
+            matches!(next[0], Released::InTime(Effect::CallDevice { timeout, .. }) if timeout.as_secs() == 55)
+        );
+        assert_eq!(next[1], Released::InTime(order(2)));
+        assert!(matches!(next[2], Released::TooLate(..)), "more than half of its time is over");
+    }
+}

@@ -9,7 +9,7 @@ mod candidates;
 mod check;
 mod clones;
 mod commands;
-mod commit_gate;
+pub(crate) mod commit_gate;
 mod consequences;
 mod departures;
 mod devices;

@@ -340,11 +340,11 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::ha::config::{self, FenceDevice};
+    use crate::ha::config;
     use crate::ha::engine::LostState;
-    use crate::ha::fencing::{DeviceAction, DeviceAnswer};
-    use crate::ha::ids::{CallId, Epoch, ManagerId, ManagerRun, OrderId};
-    use crate::ha::protocol::{self, Action, ResourceSpec};
+    use crate::ha::engine::commit_gate::tests::{call, order};
+    use crate::ha::fencing::DeviceAnswer;
+    use crate::ha::ids::{ManagerId, ManagerRun};
     use crate::ha::state::State;
 
     const CONFIG: &str = "\
@@ -368,37 +368,6 @@ resource_groups:
         let (_, reports) = mpsc::unbounded_channel();
         let agents = AgentPath::new("".as_ref(), "".as_ref());
         (Shell::new(Parts { start, endpoint: None, agents, journal, reports }, events).0, told)
-    }
-
-    fn call(call: u64, timeout: u64) -> Effect {
-        let device = FenceDevice {
-            name: "none".to_owned(),
-            agent: "fence_none".to_owned(),
-            parameters: BTreeMap::new(),
-            timeout: Duration::from_secs(timeout),
-            delay: Duration::ZERO,
-            attempts: 1,
-        };
-        let (device, timeout) = (Arc::new(device), Duration::from_secs(timeout));
-        Effect::CallDevice {
-            call: CallId(call),
-            host: "h".into(),
-            device,
-            action: DeviceAction::Off,
-            timeout,
-        }
-    }
-
-    fn order(link: u64) -> Effect {
-        let resource = ResourceSpec { id: "r".into(), kind: "a/b".into(), parameters: BTreeMap::new() };
-        let order = protocol::Order {
-            id: OrderId { epoch: Epoch(1), run: ManagerRun(1), number: 1 },
-            boot: "b".into(),
-            agent: crate::ha::ids::AgentRun(1),
-            heartbeat: 1,
-            operation: protocol::Operation { resource, action: Action::Stop, timeout_ms: None },
-        };
-        Effect::Send { link: LinkId(link), message: ToAgent::Order(order) }
     }
 
     #[tokio::test(flavor = "current_thread")]

@@ -8,6 +8,7 @@ use super::devices::Call;
 use super::links::{AGENT, MANAGER};
 use super::scenario::{Scenario, number_of};
 use super::world::{ManagerTask, Task, World};
+use crate::ha::command::{Denied, DeniedKind};
 use crate::ha::config::Config;
 use crate::ha::engine::{
     CommitGate, ConnectError, Effect, Effects, Engine, Event, LostState, Released, Start,
@@ -246,6 +247,15 @@ impl World {
     pub(super) fn manager_event(&mut self, number: usize, event: Event) {
         let now = self.managers[number].clock.now(self.now);
         let Some(process) = &mut self.managers[number].process else { return };
+        if let Event::Request(request) = &event
+            && let Some(alert) = process.gate.alert(now)
+        {
+            return self.judge_reply(
+                number,
+                request.token,
+                Err(Denied { kind: DeniedKind::Conflict, message: alert.text }),
+            );
+        }
         let mut effects = Effects::default();
         process.engine.handle(now, event, &mut effects);
         process.engine.check();
@@ -261,6 +271,7 @@ impl World {
                 Err(why) => self.fail(format!("manager {number}: {why}")),
             }
         }
+        self.judge_decided(number, &effects.effects);
         let clock = self.managers[number].clock.now(now);
         let Some(process) = &mut self.managers[number].process else { return };
         if !effects.records.is_empty() {
@@ -288,6 +299,9 @@ impl World {
         process.syncing = true;
         let rng = &mut self.rng.disks;
         let delay = if rng.one_in(100) { rng.below(5 * SECOND) } else { rng.below(longest) };
+        let hangs = self.rng.hangs.as_mut().filter(|_| !self.calm);
+        let delay =
+            hangs.and_then(|rng| rng.one_in(20).then(|| rng.between(5, 30) * SECOND)).unwrap_or(delay);
         self.on_manager(number, delay, ManagerTask::Synced { length, commit });
     }
 
@@ -310,6 +324,7 @@ impl World {
 
     /// It was decided too long ago.
     fn do_instead(&mut self, number: usize, event: Event) {
+        self.report.too_late += 1;
         if let Event::Disconnected { link, .. } = &event {
             let process = self.managers[number].process.as_mut();
             let Some(key) = process.and_then(|process| process.links.remove(link)) else { return };
@@ -319,6 +334,7 @@ impl World {
     }
 
     fn manager_effect(&mut self, number: usize, effect: Effect) {
+        self.judge_delay(number, &effect);
         let Some(process) = &mut self.managers[number].process else { return };
         match effect {
             Effect::Connect { link, address, timeout, .. } => {

@@ -77,6 +77,8 @@ report! {
     manager_stops: "managers paused", true;
     /// Effects that waited for the journal while the manager was paused.
     paused_with_effects: "managers paused with orders to send", true;
+    /// Orders and calls of fence devices whose records were durable too late.
+    too_late: "effects dropped after a slow disk", true;
     /// States lost, old or damaged.
     states_lost: "states lost", true;
     /// Old states that came back.

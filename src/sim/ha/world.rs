@@ -91,6 +91,8 @@ pub(super) enum ManagerTask {
 pub(super) struct Streams {
     pub(super) scripts: Rng,
     pub(super) disks: Rng,
+    /// In runs in which the managers' disks hang now and then.
+    pub(super) hangs: Option<Rng>,
     pub(super) devices: Rng,
     pub(super) faults: Rng,
     pub(super) operator: Rng,
@@ -128,6 +130,7 @@ impl World {
         let rng = Streams {
             scripts: stream("scripts"),
             disks: stream("disks"),
+            hangs: (scenario.faults.manager && stream("slow disks").one_in(5)).then(|| stream("hangs")),
             devices: stream("devices"),
             faults: stream("faults"),
             operator: stream("operator"),

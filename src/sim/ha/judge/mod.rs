@@ -11,8 +11,8 @@ use super::scenario::Scenario;
 use super::world::World;
 use crate::ha::command::{Accepted, Command, Denied};
 use crate::ha::config::Config;
-use crate::ha::engine::LostState;
-use crate::ha::ids::{Epoch, FenceId, GroupId, HostId, ManagerId, ManagerRun, OrderId, ReplyToken};
+use crate::ha::engine::{Effect, LostState};
+use crate::ha::ids::{CallId, Epoch, FenceId, GroupId, HostId, ManagerId, ManagerRun, OrderId, ReplyToken};
 use crate::ha::protocol::{Action, FromAgent, Operation, ToAgent};
 use crate::time::Mono;
 
@@ -69,8 +69,25 @@ pub(super) struct ManagerFacts {
     earlier: Vec<Attempt>,
     /// How often the device of each host called it off while its heartbeats arrived.
     false_offs: BTreeMap<usize, u32>,
+    /// Orders and calls of fence devices that were not carried out yet: when each was decided.
+    pending: BTreeMap<Act, u64>,
     /// Decisions that were acknowledged.
     pub(super) decided: Decisions,
+}
+
+/// What changes something on a host.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Act {
+    Order(OrderId),
+    Call(CallId),
+}
+
+fn act(effect: &Effect) -> Option<Act> {
+    match effect {
+        Effect::Send { message: ToAgent::Order(order), .. } => Some(Act::Order(order.id)),
+        Effect::CallDevice { call, .. } => Some(Act::Call(*call)),
+        _ => None,
+    }
 }
 
 /// A change of power that is under way.
@@ -215,6 +232,21 @@ impl World {
             && self.hosts[host].touched == 0
             // Its own watchdog may reset it when the manager is gone.
             && self.hosts[host].watchdog.is_none()
+    }
+
+    /// An engine wants these done.
+    pub(super) fn judge_decided(&mut self, manager: usize, effects: &[Effect]) {
+        self.judge.managers[manager]
+            .pending
+            .extend(effects.iter().filter_map(act).map(|act| (act, self.now)));
+    }
+
+    /// One of them is done now: not on what was known long ago.
+    pub(super) fn judge_delay(&mut self, manager: usize, effect: &Effect) {
+        let decided = act(effect).and_then(|act| self.judge.managers[manager].pending.remove(&act));
+        if decided.is_some_and(|at| self.now - at > 5 * SECOND) {
+            self.fail(format!("manager {manager} does what it decided more than 5 s ago: {effect:?}"));
+        }
     }
 
     /// A manager tells an agent something.
