@@ -29,22 +29,19 @@ else
 	for path in tests/mutations/*; do names+=("${path##*/}"); done
 fi
 
+# That a text is no longer there is said before any time is spent.
+tests/mutate.pl check . "${names[@]}"
+[[ -z $check ]] || exit 0
+
 copy=$PWD/target/mutants
+# Other people's crates as tests/simulators.sh has built them.
+if [[ ! -d $copy && -d target/sim ]]; then
+	mkdir -p "$copy/target"
+	cp -a target/sim "$copy/target"
+fi
 export CARGO_TARGET_DIR=$copy/target CARGO_INCREMENTAL=1
-build() {
-	# A mistake may leave something unused: warnings are shown only when it cannot be built at all.
-	(cd "$copy/tree" && cargo build --quiet --profile sim -p coordinatool-sim) \
-		2>"$copy/log" || { cat "$copy/log" >&2; exit 1; }
-}
 
-# Only what has changed is copied, so that little is built anew.
-copy_if_changed() {
-	if [[ -f $1 ]] && ! cmp -s "$1" "$copy/tree/$1"; then
-		mkdir -p "$copy/tree/$(dirname "$1")"
-		cp "$1" "$copy/tree/$1"
-	fi
-}
-
+# Makes the copy equal to the sources. Only what differs is copied, so that little is built anew.
 copy_all() {
 	mkdir -p "$copy/tree"
 	git ls-files -z | tree=$copy/tree perl -0 -MFile::Basename -MFile::Compare -MFile::Copy -MFile::Path=make_path -ne '
@@ -60,86 +57,63 @@ copy_all() {
 	done
 }
 
-# Undoes a mutation.
-restore() {
-	sed -n 's/^file //p' "tests/mutations/$1" | sort -u | while IFS= read -r path; do copy_if_changed "$path"; done
+build() { # OPTIMIZATION
+	local package options=()
+	for package in coordinatool coordinatool-sim lustre-sim; do
+		options+=("--config=profile.sim.package.$package."{opt-level="$1",codegen-units=256})
+	done
+	# A mistake may leave something unused: warnings are shown only when it cannot be built at all.
+	(cd "$copy/tree" && cargo build --quiet --profile sim -p coordinatool-sim "${options[@]}") \
+		2>"$copy/log" || { cat "$copy/log" >&2; return 1; }
 }
 
-# Changes a tree, or with `check` only looks whether that could be done.
-apply() {
-	perl -e '
-		use strict;
-		my ($mutation, $tree, $check) = @ARGV;
-		open(my $in, "<", $mutation) or die "$mutation: $!\n";
-		my ($file, $side, %text, %files);
-		while (my $line = <$in>) {
-			if ($line =~ /^file (\S+)$/ && !$side) { $file = "$tree/$1"; next }
-			if ($line eq "<<<<\n") { $side = "old"; %text = (old => "", new => ""); next }
-			if ($line eq "====\n" && $side) { $side = "new"; next }
-			if ($line eq ">>>>\n" && $side) {
-				$side = undef;
-				$files{$file} //= do {
-					open(my $source, "<", $file) or die "$file: $!\n";
-					local $/;
-					<$source>;
-				};
-				chomp(my $old = $text{old});
-				chomp(my $new = $text{new});
-				my $count = () = $files{$file} =~ /\Q$old\E/g;
-				die "$mutation: the old text is $count times in $file\n" if $count != 1;
-				$files{$file} =~ s/\Q$old\E/$new/;
-				next;
-			}
-			$text{$side} .= $line if $side;
-		}
-		for my $file ($check ? () : keys %files) {
-			open(my $target, ">", $file) or die "$file: $!\n";
-			print $target $files{$file};
-			close($target) or die "$file: $!\n";
-		}
-	' "$@"
-}
+setting() { sed -n "s/^$2 \([a-z0-9]*\)\$/\1/p" "tests/mutations/$1" | head -n 1; } # NAME KEY
 
-# That a text is no longer there is said before any time is spent.
-for name in "${names[@]}"; do apply "tests/mutations/$name" . check; done
-[[ -z $check ]] || exit 0
-copy_all
-build
-
-# Runs a simulator with a mistake in it. Fails if no seed finds it.
-judge() {
-	local name=$1 program=$2 mutation=tests/mutations/$1 seeds try simulator output found=0 first
-	seeds=$(sed -n 's/^seeds \([0-9]*\)$/\1/p' "$mutation" | head -n 1)
-	simulator=$(sed -n 's/^sim \([a-z]*\)$/\1/p' "$mutation" | head -n 1)
-	try=$(sed -n 's/^try \([0-9]*\)$/\1/p' "$mutation" | head -n 1)
-	output=$({
-		"$program" "${simulator:-ha}" --seed "${try:-1}" --seeds 1 --once &&
-			"$program" "${simulator:-ha}" --seeds "$seeds" --once
-	} 2>&1) || found=$?
-	first=$(grep -a -m 1 '^seed [0-9]*:' <<<"$output" || true)
-	if ((found == 0)) || [[ -z $first ]]; then
-		printf '%-32s %-7s %s\n' "$name" - "NOT FOUND in $seeds seeds: $(head -n 1 "$mutation")"
+# Runs the simulator that was built last. Fails if no seed finds the mistake.
+judge() { # NAME try|seeds
+	local simulator number output first seeds
+	simulator=$(setting "$1" sim) number=$(setting "$1" "$2")
+	seeds=(--seeds "$number")
+	[[ $2 == seeds ]] || seeds=(--seed "${number:-1}" --seeds 1)
+	output=$(COORDINATOOL_MUTATION=$1 "$CARGO_TARGET_DIR/sim/coordinatool-sim" "${simulator:-ha}" "${seeds[@]}" --once 2>&1) &&
 		return 1
-	fi
-	local number=${first#seed }
-	printf '%-32s %-7s %.110s\n' "$name" "${number%%:*}" "${first#*: }"
+	first=$(grep -a -m 1 '^seed [0-9]*:' <<<"$output") || return 1
+	number=${first#seed }
+	printf '%-32s %-7s %.110s\n' "$1" "${number%%:*}" "${first#*: }"
 }
 
-missed=0 judging=""
-settle() {
-	[[ -z $judging ]] || wait "$judging" || missed=$((missed + 1))
-	judging=""
+# Leaves in `names` those that are not found. One build has all mistakes that can be switched on; each other takes its own.
+search() { # try|seeds OPTIMIZATION
+	local name switched alone=() missed=()
+	copy_all
+	switched=$(tests/mutate.pl switch "$copy/tree" "${names[@]}")
+	if [[ -n $switched ]] && ! build "$2"; then
+		echo "The mistakes cannot be built together: each is built alone." >&2
+		switched=""
+	fi
+	for name in "${names[@]}"; do
+		if grep -qxF "$name" <<<"$switched"; then
+			judge "$name" "$1" || missed+=("$name")
+		else
+			alone+=("$name")
+		fi
+	done
+	for name in "${alone[@]}"; do
+		copy_all
+		tests/mutate.pl apply "$copy/tree" "$name"
+		build "$2"
+		judge "$name" "$1" || missed+=("$name")
+	done
+	names=("${missed[@]}")
 }
+
 printf '%-32s %-7s %s\n' mutation seed found
+# One seed for each is not worth the optimizer's time; thousands are.
+search try 0
+((${#names[@]})) || exit 0
+echo "These need another seed behind \`try\`:"
+search seeds 1
 for name in "${names[@]}"; do
-	# Much of a build keeps one processor busy: meanwhile the last one is judged.
-	apply "tests/mutations/$name" "$copy/tree"
-	build
-	restore "$name"
-	settle
-	cp "$CARGO_TARGET_DIR/sim/coordinatool-sim" "$copy/mutant"
-	judge "$name" "$copy/mutant" &
-	judging=$!
+	printf '%-32s %-7s %s\n' "$name" - "NOT FOUND in $(setting "$name" seeds) seeds: $(head -n 1 "tests/mutations/$name")"
 done
-settle
-((missed == 0)) || { echo "$missed mutations were not found" >&2; exit 1; }
+((${#names[@]} == 0)) || { echo "${#names[@]} mutations were not found" >&2; exit 1; }
