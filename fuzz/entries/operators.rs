@@ -43,7 +43,7 @@ pub fn selection(data: &[u8]) {
 
 /// What the API says, as the command line shows it: whatever ids and data others have chosen, a terminal gets text.
 pub fn words(data: &[u8]) {
-    use coordinatool::client::hsm::words;
+    use coordinatool::client::hsm::render;
     use coordinatool::ops::{DeadLetter, FileReport, Mover, Request};
 
     const NOW: i64 = 1_800_000_000_000_000_000;
@@ -51,18 +51,18 @@ pub fn words(data: &[u8]) {
     let columns = data.len() % 256;
     let mut shown = Vec::new();
     if let Ok(requests) = serde_json::from_slice::<Vec<Request>>(data) {
-        shown.push(words::requests(&requests, columns));
-        shown.extend(requests.iter().map(words::request_line));
+        shown.push(render::requests(&requests, columns));
+        shown.extend(requests.iter().map(render::request_line));
     }
     if let Ok(report) = serde_json::from_slice::<FileReport>(data) {
-        shown.push(words::report(&report, "/mnt/a"));
-        shown.push(words::history(&report.history, columns));
+        shown.push(render::report(&report, "/mnt/a"));
+        shown.push(render::history(&report.history, columns));
     }
     if let Ok(movers) = serde_json::from_slice::<Vec<Mover>>(data) {
-        shown.push(words::movers(&movers, NOW, columns));
+        shown.push(render::movers(&movers, NOW, columns));
     }
     if let Ok(letters) = serde_json::from_slice::<Vec<DeadLetter>>(data) {
-        shown.push(words::letters(&letters, NOW, columns));
+        shown.push(render::letters(&letters, NOW, columns));
     }
     for text in shown {
         assert!(!text.contains(|c: char| c.is_control() && c != '\n'), "{text:?}");

@@ -2,10 +2,10 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Stdio;
 use std::time::Duration;
 
 use crate::ha::ids::BootId;
+use crate::system::program;
 
 /// This boot of the kernel, which is in `/proc/sys/kernel/random/boot_id`.
 ///
@@ -31,16 +31,10 @@ pub fn system_uuid() -> Option<String> {
 /// (`manager_state` in systemd's `src/core/manager.c`), also when it stops this agent for that.
 pub async fn goes_down() -> bool {
     const PATIENCE: Duration = Duration::from_secs(2);
-    let mut command = tokio::process::Command::new("systemctl");
-    command.arg("is-system-running").stdin(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
-    match tokio::time::timeout(PATIENCE, command.output()).await {
-        Ok(Ok(output)) => output.stdout.trim_ascii() == b"stopping",
-        Ok(Err(error)) => {
-            tracing::debug!("systemctl: {error}");
-            false
-        }
-        Err(_) => false,
-    }
+    let state = program::output(program::command("systemctl").arg("is-system-running"), PATIENCE).await;
+    state
+        .inspect_err(|error| tracing::debug!("systemctl: {error}"))
+        .is_ok_and(|state| state.trim() == "stopping")
 }
 
 /// The name of this machine, as `hostname` prints it.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::runner::environment;
 use crate::ha::protocol::ResourceSpec;
 use crate::ha::storage;
+use crate::system::program::{self, RunError};
 
 /// Time for `zpool list`.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -108,18 +109,15 @@ fn unescape(text: &str) -> String {
 }
 
 async fn pool_in_use(pool: &str) -> Option<String> {
-    let mut command = tokio::process::Command::new("zpool");
+    let mut command = program::command("zpool");
     command.args(["list", "-H", "-o", "name,health"]).env_clear().envs(environment());
-    command.stdin(std::process::Stdio::null()).kill_on_drop(true);
-    let output = match tokio::time::timeout(PATIENCE, command.output()).await {
-        Ok(Ok(output)) => output,
-        // Without the program there are no pools.
-        Ok(Err(_)) => return None,
-        Err(_) => {
+    let pools = match program::output(&mut command, PATIENCE).await {
+        Err(RunError::Timeout) => {
             return Some(format!("whether pool {pool} is imported is unknown: zpool list does not answer"));
         }
+        // Without the program there are no pools.
+        pools => pools.ok()?,
     };
-    let pools = String::from_utf8_lossy(&output.stdout);
     let (_, health) =
         pools.lines().filter_map(|line| line.split_once('\t')).find(|(name, _)| *name == pool)?;
     Some(format!("pool {pool} is imported ({})", health.trim()))

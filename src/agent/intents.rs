@@ -1,9 +1,8 @@
 //! The file of intents: a thread appends and syncs, so that a hung disk stops neither heartbeats nor results.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs::File;
+use std::io;
 use std::path::Path;
 use std::sync::mpsc;
 
@@ -12,6 +11,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use crate::ha::agent::{Event, IntentRecord};
 use crate::ha::ids::{BootId, OrderId};
 use crate::ha::records;
+use crate::system::files::{lock_directory, read_up_to};
 use crate::system::records_file::RecordsFile;
 
 /// A file of intents is written anew when it has grown beyond this, in bytes.
@@ -39,31 +39,13 @@ impl Intents {
         let at = |path: &Path, error: io::Error| {
             io::Error::new(error.kind(), format!("{}: {error}", path.display()))
         };
-        fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(directory)
+        let lock = lock_directory(directory, |_| "another agent uses this directory".to_owned())
             .map_err(|error| at(directory, error))?;
-        let path = directory.join("lock");
-        let lock = OpenOptions::new().create(true).truncate(false).write(true).mode(0o600).open(&path);
-        let lock = lock.map_err(|error| at(&path, error))?;
-        rustix::fs::flock(&lock, rustix::fs::FlockOperation::NonBlockingLockExclusive).map_err(|error| {
-            let why = if error == rustix::io::Errno::WOULDBLOCK {
-                io::Error::other("another agent uses this directory")
-            } else {
-                error.into()
-            };
-            at(directory, why)
-        })?;
         let path = directory.join("intents");
-        let mut bytes = Vec::new();
-        match File::open(&path) {
-            Ok(file) => {
-                file.take(MAX_FILE).read_to_end(&mut bytes).map_err(|error| at(&path, error))?;
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(at(&path, error)),
-        }
+        let bytes = match File::open(&path).and_then(|file| read_up_to(file, MAX_FILE)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            bytes => bytes.map_err(|error| at(&path, error))?,
+        };
         let read = records::read::<IntentRecord>(&bytes);
         for place in &read.damaged {
             tracing::error!("{}: {place}: what it held is lost", path.display());
@@ -171,6 +153,8 @@ fn lines(records: &[IntentRecord]) -> io::Result<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use crate::ha::agent::Intent;
     use crate::ha::ids::{Epoch, ManagerId, ManagerRun};

@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
-use tokio::io::AsyncReadExt;
 use tokio::sync::OnceCell;
 
 use super::runner::environment;
 use crate::ha::ocf::environment as ocf;
 use crate::ha::ocf::metadata::{MAX_METADATA, Metadata};
 use crate::ha::protocol::{Action, Operation, ResourceSpec};
+use crate::system::program::{self, Keep};
 
 /// Time for `meta-data` (what the agents themselves advise for it).
 const METADATA_TIME: Duration = Duration::from_secs(5);
@@ -85,38 +85,30 @@ impl Advice {
     async fn metadata(&self, script: &Script, operation: &Operation) -> Metadata {
         let cell = Rc::clone(self.known.borrow_mut().entry(script.clone()).or_default());
         let metadata = cell.get_or_init(|| async {
-            match tokio::time::timeout(METADATA_TIME, ask(script, operation)).await {
-                Ok(Ok(metadata)) => return metadata,
-                Ok(Err(error)) => tracing::warn!("{} meta-data: {error}", script.path.display()),
-                Err(_) => tracing::warn!("{} meta-data: no answer", script.path.display()),
-            }
-            Metadata::default()
+            let metadata = ask(script, operation).await;
+            metadata
+                .inspect_err(|error| tracing::warn!("{} meta-data: {error}", script.path.display()))
+                .unwrap_or_default()
         });
         metadata.await.clone()
     }
 }
 
 async fn ask(script: &Script, operation: &Operation) -> Result<Metadata, String> {
-    let mut command = tokio::process::Command::new(&script.path);
+    let mut command = program::command(&script.path);
     command.arg("meta-data").env_clear().envs(environment()).current_dir("/").process_group(0);
     if let Some(root) = script.path.ancestors().nth(3) {
         command.env("OCF_ROOT", root);
     }
     command.env("OCF_RA_VERSION_MAJOR", "1").env("OCF_RA_VERSION_MINOR", "1");
     command.env("OCF_RESOURCE_INSTANCE", operation.resource.id.as_str());
-    command.stdin(std::process::Stdio::null()).stderr(std::process::Stdio::null());
-    command.stdout(std::process::Stdio::piped()).kill_on_drop(true);
-    let mut child = command.spawn().map_err(|error| error.to_string())?;
-    let mut text = Vec::new();
-    if let Some(output) = child.stdout.take() {
-        let mut output = output.take(MAX_METADATA as u64);
-        output.read_to_end(&mut text).await.map_err(|error| error.to_string())?;
+    command.stderr(std::process::Stdio::null());
+    let run = program::run(&mut command, b"", Keep::First(MAX_METADATA), METADATA_TIME).await;
+    let run = run.map_err(|error| error.to_string())?;
+    if !run.status.success() {
+        return Err(run.status.to_string());
     }
-    let status = child.wait().await.map_err(|error| error.to_string())?;
-    if !status.success() {
-        return Err(status.to_string());
-    }
-    Metadata::parse(&String::from_utf8_lossy(&text))
+    Metadata::parse(&run.output.text())
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 pub mod args;
 pub mod complete;
 pub mod connection;
+mod console;
 pub mod daemons;
 pub mod files;
 pub mod ha;
@@ -22,12 +23,13 @@ pub mod stream;
 pub mod table;
 
 use std::ffi::OsString;
-use std::io::{self, BufReader, IsTerminal, Read, Write};
+use std::io::{self, BufReader, IsTerminal, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use self::args::{Command, Mode, Options};
 use self::connection::{Connection, ConnectionError, Target, Way};
+use self::console::complain;
 use self::output::Output;
 use self::queue::{QueueError, Queuer};
 use self::settings::{Settings, Surroundings};
@@ -45,12 +47,7 @@ impl Surroundings for System {
     }
 
     fn file(&self, path: &str) -> io::Result<Vec<u8>> {
-        let mut content = Vec::new();
-        std::fs::File::open(path)?.take(settings::MAX_FILE + 1).read_to_end(&mut content)?;
-        if content.len() as u64 > settings::MAX_FILE {
-            return Err(io::Error::other(format!("longer than {} bytes", settings::MAX_FILE)));
-        }
-        Ok(content)
+        crate::system::files::read_whole(path.as_ref(), settings::MAX_FILE)
     }
 }
 
@@ -140,11 +137,6 @@ fn print(text: &str) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(_) => ExitCode::FAILURE,
     }
-}
-
-/// Says why the program ends; nobody can be told if that does not work.
-fn complain(message: &str) {
-    let _ = writeln!(io::stderr(), "coordinatool-client: {message}");
 }
 
 fn start_log(verbosity: Verbosity) {

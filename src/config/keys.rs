@@ -1,5 +1,7 @@
 //! Every key there is.
 
+pub use super::suggest::nearest as nearest_of;
+
 /// Who reads a key. The other side skips it without a word.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Owner {
@@ -155,36 +157,6 @@ pub fn find(name: &str) -> Option<&'static Key> {
 pub fn nearest(name: &str, owner: Owner) -> Option<&'static str> {
     let mine = KEYS.iter().filter(|key| key.owner == owner || key.owner == Owner::Both);
     nearest_of(name, mine.map(|key| key.name))
-}
-
-/// The word that is nearest to a misspelt one: at most a third of its letters differ.
-pub fn nearest_of<'a>(name: &str, words: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    let name: String = name.chars().take(64).collect::<String>().to_ascii_lowercase();
-    let limit = (name.chars().count() / 3).max(1);
-    let scored = words.into_iter().map(|word| (distance(&name, word), word));
-    scored.filter(|(score, _)| *score <= limit).min_by_key(|(score, _)| *score).map(|(_, word)| word)
-}
-
-/// Letters to insert, delete, replace or swap (with the next) to make one word the other.
-fn distance(a: &str, b: &str) -> usize {
-    let a: Vec<char> = a.chars().collect();
-    let b: Vec<char> = b.chars().collect();
-    let mut rows = vec![vec![0usize; b.len() + 1]; a.len() + 1];
-    for (i, row) in rows.iter_mut().enumerate() {
-        row[0] = i;
-    }
-    rows[0] = (0..=b.len()).collect();
-    for i in 1..=a.len() {
-        for j in 1..=b.len() {
-            let cost = usize::from(a[i - 1] != b[j - 1]);
-            let mut best = (rows[i - 1][j] + 1).min(rows[i][j - 1] + 1).min(rows[i - 1][j - 1] + cost);
-            if i > 1 && j > 1 && a[i - 1] == b[j - 2] && a[i - 2] == b[j - 1] {
-                best = best.min(rows[i - 2][j - 2] + 1);
-            }
-            rows[i][j] = best;
-        }
-    }
-    rows[a.len()][b.len()]
 }
 
 #[cfg(test)]

@@ -6,10 +6,10 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 
 use super::call::Call;
-use super::lane::Make;
 use super::link::{CurrentMount, FromLustre, Tell};
+use super::mdt_queue::Make;
+use super::mdt_router::{Find, Router};
 use super::mount::Mount;
-use super::router::{Find, Router};
 use super::sys;
 use crate::hsm::{ActionItem, LustreAnswer, LustreCall};
 

@@ -24,7 +24,7 @@ use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 use super::link::{CurrentMount, FromLustre, Tell};
 use super::mount::{self, Mount, MountError};
 use super::pipe::{Got, Pipe};
-use super::watch::Watch;
+use super::registration_check::Watch;
 
 /// Pauses between attempts to register.
 const FIRST_BACKOFF: Duration = Duration::from_millis(50);

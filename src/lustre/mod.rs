@@ -12,11 +12,9 @@ pub mod calls;
 pub mod feed;
 #[cfg(feature = "client")]
 pub mod file;
-mod heading;
 #[cfg(feature = "daemon")]
 pub mod kuc;
-#[cfg(feature = "daemon")]
-mod lane;
+mod lctl_prefix;
 #[cfg(feature = "daemon")]
 pub mod link;
 #[cfg(feature = "daemon")]
@@ -24,19 +22,21 @@ pub mod list;
 #[cfg(any(feature = "daemon", feature = "sim"))]
 pub mod listing;
 #[cfg(feature = "daemon")]
+mod mdt_queue;
+#[cfg(feature = "daemon")]
+mod mdt_router;
+#[cfg(feature = "daemon")]
 pub mod mount;
 #[cfg(any(feature = "daemon", feature = "client"))]
 pub mod path;
 #[cfg(feature = "daemon")]
 mod pipe;
 #[cfg(feature = "daemon")]
-mod released;
+mod registration_check;
 #[cfg(feature = "daemon")]
-mod router;
+mod released;
 #[cfg(any(feature = "daemon", feature = "client"))]
 #[cfg_attr(not(feature = "daemon"), allow(dead_code))]
 pub(crate) mod sys;
 #[cfg(any(feature = "daemon", feature = "sim"))]
 pub mod tunables;
-#[cfg(feature = "daemon")]
-mod watch;

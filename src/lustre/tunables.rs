@@ -9,7 +9,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use super::heading::{Line, Parameter};
+use super::lctl_prefix::{Line, Parameter};
 
 /// Where the kernel shows them.
 pub const SYSFS: &str = "/sys/fs/lustre/mdt";

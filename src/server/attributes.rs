@@ -11,7 +11,7 @@ use std::time::Duration;
 use lustreapi_sys::Fid;
 use rustix::fs::AtFlags;
 
-use super::pool::{Oracle, Patience, Pool, Sizes};
+use super::lookup_pool::{Oracle, Patience, Pool, Sizes};
 use crate::hsm::{Attributes, RequestKey, Wanted};
 use crate::lustre::link::CurrentMount;
 use crate::lustre::mount::by_fid;

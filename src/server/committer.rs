@@ -9,7 +9,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use super::backlog::Backlog;
-use super::jobs::{self, Next, Reader, Writer};
+use super::job_queue::{self, Next, Reader, Writer};
 use crate::hsm::effect::StoreOp;
 use crate::store::{Health, Snapshot, Store, StoreError};
 
@@ -76,7 +76,7 @@ impl Committer {
         read: impl FnOnce(&mut dyn Store) -> bool + Send + 'static,
         report: impl FnMut(Report) + Send + 'static,
     ) -> std::io::Result<Self> {
-        let (jobs, queue) = jobs::queue()?;
+        let (jobs, queue) = job_queue::queue()?;
         let work = move || {
             if read(store.as_mut()) {
                 Worker::new(store, Box::new(report)).run(&queue);
@@ -94,12 +94,12 @@ impl Committer {
 
     /// Hands over a part of the snapshot that the store wants. It must be as it is after the commits handed over so far.
     pub fn snapshot(&self, part: Snapshot) {
-        self.jobs.send(jobs::URGENT, Job::Snapshot(part));
+        self.jobs.send(job_queue::URGENT, Job::Snapshot(part));
     }
 
     /// Makes everything durable, marks the store as cleanly closed and ends the thread. [`Report::Closed`] follows.
     pub fn close(&self) {
-        self.jobs.send(jobs::URGENT, Job::Close);
+        self.jobs.send(job_queue::URGENT, Job::Close);
     }
 
     /// Waits for the thread to end after [`Committer::close`].
@@ -276,7 +276,7 @@ impl Worker {
         loop {
             self.begin_sync(false);
             match self.store.under_way() {
-                Some(syncs) => drop(jobs::readable(syncs.descriptor, Some(syncs.until))),
+                Some(syncs) => drop(job_queue::readable(syncs.descriptor, Some(syncs.until))),
                 None => return,
             }
             self.go_on();

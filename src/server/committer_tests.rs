@@ -326,7 +326,7 @@ fn the_backlog_keeps_removals_of_what_may_be_on_the_disk() {
     store.0.lock().sync_fails = 1;
     let report = Box::new(|_| ());
     let mut worker = Worker::new(Box::new(store), report);
-    let (_jobs, queue) = jobs::queue().unwrap();
+    let (_jobs, queue) = job_queue::queue().unwrap();
     for (number, ops) in [(1, vec![put(1)]), (2, vec![remove(1), put(2), remove(2)])] {
         worker.take(Job::Commit(number, ops), &queue);
         worker.settle();
@@ -447,7 +447,7 @@ fn commits_are_durable_one_by_one_and_fail_together() {
     let (send, reports) = mpsc::channel();
     let store = LateStore { state: Arc::clone(&state), readable };
     let mut worker = Worker::new(Box::new(store), Box::new(move |report| send.send(report).unwrap()));
-    let (_jobs, queue) = jobs::queue().unwrap();
+    let (_jobs, queue) = job_queue::queue().unwrap();
     let all = || reports.try_iter().collect::<Vec<_>>();
     for number in 1..=5 {
         worker.take(Job::Commit(number, vec![put(number)]), &queue);

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::hsm::Mono;
+use crate::time::earlier;
 
 /// The shortest pause between renewals, however short the lease: a server that grants a millisecond must not keep us busy.
 const MIN_PAUSE: Duration = Duration::from_millis(100);
@@ -77,6 +78,6 @@ impl Lease {
 
     /// When there is something to do.
     pub(super) fn next_deadline(&self) -> Option<Mono> {
-        [self.renew_at, self.silent_at()].into_iter().flatten().min()
+        earlier(self.renew_at, self.silent_at())
     }
 }

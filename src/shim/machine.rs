@@ -3,61 +3,18 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use lustreapi_sys::hal::{Item, ItemLength, ListBuilder};
+use lustreapi_sys::hal::{Item, ListBuilder};
 
+use super::config::ShimConfig;
 use super::event::{Effect, Event, Level};
-use super::flights::{Arrival, Flights};
+use super::in_flight::{Arrival, Flights};
 use super::lease::Lease;
 use super::link::{Attempt, Link, State};
 use crate::hsm::event::{Ehlo, Features};
 use crate::hsm::{Action, ActionItem, Mono, RequestKey};
+use crate::time::earlier;
 use crate::wire::client::{self, Failure, ReceivedList, ServerMessage};
 use crate::wire::{Decoder, Limits};
-
-/// What a mover is configured with.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ShimConfig {
-    /// Mover id.
-    pub client_id: String,
-    /// Name of the mounted file system, told to the daemon.
-    pub fsname: String,
-    /// Archive ids that the copytool registered for; empty for all.
-    pub archive_ids: Vec<u32>,
-    /// Archives that may run at the same time; `None` for no limit.
-    pub max_archive: Option<u32>,
-    /// Restores that may run at the same time.
-    pub max_restore: Option<u32>,
-    /// Removes that may run at the same time.
-    pub max_remove: Option<u32>,
-    /// The copytool's buffer, in bytes (`hal_size`).
-    pub max_bytes: u32,
-    /// How `hai_len` counts the data.
-    pub item_length: ItemLength,
-    /// Keep asking for work although the copytool is not in recv: it waits for the descriptor of get_fd to become readable.
-    pub eager: bool,
-    /// How long the daemon may take to answer `ehlo`, and a connection to stand.
-    pub handshake_timeout: Duration,
-    /// How long a copytool may sit on an action that it never began before the file is looked at; zero for ever.
-    pub begin_timeout: Duration,
-}
-
-impl Default for ShimConfig {
-    fn default() -> Self {
-        Self {
-            client_id: String::new(),
-            fsname: String::new(),
-            archive_ids: Vec::new(),
-            max_archive: None,
-            max_restore: None,
-            max_remove: None,
-            max_bytes: 1 << 20,
-            item_length: ItemLength::Padded,
-            eager: false,
-            handshake_timeout: Duration::from_secs(30),
-            begin_timeout: Duration::from_secs(60),
-        }
-    }
-}
 
 /// One mover's side of the protocol.
 #[derive(Debug)]
@@ -421,10 +378,8 @@ impl Shim {
     pub fn next_deadline(&self) -> Option<Mono> {
         let overdue = if self.config.begin_timeout.is_zero() { None } else { self.flights.next_overdue() };
         let give_back = self.link.ready_conn().and(self.give_back_at);
-        [self.link.next_deadline(), self.lease.next_deadline(), overdue, give_back]
-            .into_iter()
-            .flatten()
-            .min()
+        let connection = earlier(self.link.next_deadline(), self.lease.next_deadline());
+        earlier(connection, earlier(overdue, give_back))
     }
 
     /// The next action list for the copytool, ready for it to read. Call [`Event::WorkWanted`] when there is none.

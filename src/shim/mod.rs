@@ -5,13 +5,15 @@
 //! copytool holds, the ends that the daemon has not acknowledged, and the lease. Sockets, pipes, clocks and the real
 //! liblustreapi are the shell's (the `preload` crate) or the simulator's.
 
+mod config;
 pub mod event;
-mod flights;
+mod in_flight;
 mod lease;
 mod link;
 mod machine;
 #[cfg(test)]
 mod tests;
 
+pub use config::ShimConfig;
 pub use event::{Effect, End, Event, Level};
-pub use machine::{Shim, ShimConfig};
+pub use machine::Shim;

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
+use std::io::{self, Write};
+use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FallocateFlags, FlockOperation};
+use rustix::fs::FallocateFlags;
 
 use super::segments::{Segments, is_full};
+use crate::system::files::{lock_directory, read_up_to};
 
 const PREFIX: &str = "journal-";
 const UNFINISHED: &str = "unfinished";
@@ -35,33 +36,20 @@ fn private_file() -> OpenOptions {
 /// # Errors
 /// With [`io::ErrorKind::WouldBlock`] if another process has it.
 pub fn open_private(path: &Path) -> io::Result<(File, File)> {
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+    let mut lock = lock_directory(path, |lock| {
+        let holder = read_up_to(lock, 20).unwrap_or_default();
+        format!("in use by process {}; two daemons cannot share it", String::from_utf8_lossy(&holder).trim())
+    })?;
     let directory = File::open(path)?;
     let mode = directory.metadata()?.permissions().mode();
     if mode & 0o777 != 0o700 {
         directory.set_permissions(fs::Permissions::from_mode(0o700))?;
     }
-    Ok((directory, lock(&path.join("lock"))?))
-}
-
-fn lock(path: &Path) -> io::Result<File> {
-    let mut lock = private_file().create(true).truncate(false).open(path)?;
-    if let Err(error) = rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive) {
-        let mut holder = String::new();
-        Read::by_ref(&mut lock).take(20).read_to_string(&mut holder)?;
-        let error = io::Error::from(error);
-        return Err(if error.kind() == io::ErrorKind::WouldBlock {
-            let holder = holder.trim();
-            io::Error::new(error.kind(), format!("in use by process {holder}; two daemons cannot share it"))
-        } else {
-            error
-        });
-    }
     lock.set_len(0)?;
     match writeln!(lock, "{}", std::process::id()) {
         // Only for people to read: a full disk is no reason not to start.
         Err(error) if !is_full(&error) => Err(error),
-        _ => Ok(lock),
+        _ => Ok((directory, lock)),
     }
 }
 

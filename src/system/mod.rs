@@ -3,12 +3,14 @@
 #[cfg(any(feature = "daemon", feature = "agent"))]
 pub mod clock;
 pub mod fence_path;
+pub mod files;
 #[cfg(any(feature = "daemon", feature = "agent"))]
 pub mod framed;
 #[cfg(feature = "daemon")]
 pub mod handover;
 #[cfg(any(feature = "daemon", feature = "agent"))]
 pub mod logging;
+pub mod program;
 #[cfg(any(feature = "daemon", feature = "agent"))]
 pub mod records_file;
 #[cfg(any(feature = "daemon", feature = "agent"))]

@@ -3,17 +3,15 @@
 //! Written items always carry every field, in the order in which the C server writes the ones that Lustre handed to it.
 //! (C echoes an item that came through `queue` in the order of its sender. Readers do not look at the order.)
 
-use std::fmt;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use lustreapi_sys::Fid;
-use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, Visitor};
+use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess};
 use serde_json::value::RawValue;
 
 use super::layout;
 use super::text::{ObjectWriter, push_int, push_string};
-use super::value::{AnyNumber, AnyObject, AnyString, Member, Number, any_seed, other_scalars};
+use super::value::{AnyNumber, AnyObject, AnyString, Member, Number};
 use crate::hsm::{Action, ActionItem};
 
 /// Which items a reader takes.
@@ -193,24 +191,6 @@ pub(super) fn next_fid<'de, A: MapAccess<'de>>(map: &mut A) -> Result<Option<Fid
     Ok(map.next_value_seed(AnyObject(FidFields::default()))?.and_then(FidFields::fid))
 }
 
-/// The text of `hai_data`.
-struct DataSeed;
-
-impl<'de> Visitor<'de> for DataSeed {
-    type Value = Option<Box<[u8]>>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a JSON value")
-    }
-
-    fn visit_str<E>(self, value: &str) -> Result<Self::Value, E> {
-        Ok(Some(value.as_bytes().into()))
-    }
-
-    other_scalars!(None, scalars numbers seq map);
-}
-any_seed!(DataSeed);
-
 /// A field: missing, or there with a good or bad value.
 type Field<T> = Option<Option<T>>;
 
@@ -243,7 +223,7 @@ impl<'de> Member<'de> for ItemFields {
             "hai_extent_length" => self.extent_length = Some(map.next_value_seed(AnyNumber)?.wide()),
             "hai_cookie" => self.cookie = Some(map.next_value_seed(AnyNumber)?.wide()),
             "hai_gid" => self.gid = Some(map.next_value_seed(AnyNumber)?.wide()),
-            "hai_data" => self.data = Some(map.next_value_seed(DataSeed)?),
+            "hai_data" => self.data = Some(map.next_value_seed(AnyString)?.map(Into::into)),
             "hai_data_b64" => {
                 let text = map.next_value_seed(AnyString)?;
                 self.exact_data = Some(text.and_then(|t| BASE64.decode(t.as_bytes()).ok()).map(Vec::into));

@@ -11,12 +11,10 @@
 
 pub mod client;
 pub mod decoder;
+pub(crate) mod fast_path;
 pub mod item;
 pub mod layout;
 pub mod outbox;
-pub(crate) mod plain;
-mod quick;
-mod quick_queue;
 pub mod reply;
 pub mod request;
 mod scan;

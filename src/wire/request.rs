@@ -4,8 +4,8 @@ use lustreapi_sys::Fid;
 use serde::de::{DeserializeSeed, IgnoredAny, MapAccess, SeqAccess};
 
 use super::decoder::Decoder;
+use super::fast_path;
 use super::item::{Accept, ItemError, ItemSeed, next_fid};
-use super::quick;
 use super::value::{AnyArray, AnyBool, AnyNumber, AnyObject, AnyString, Element, Member, Number};
 use crate::hsm::ActionItem;
 use crate::hsm::event::{Done, Ehlo, Features, Lock, Message, Queue, Recv};
@@ -56,7 +56,7 @@ pub fn parse_message_with(
     object: &[u8],
     bad_item: impl FnMut(&'static str, usize, &ItemError),
 ) -> Result<Message, RequestError> {
-    match quick::message(object) {
+    match fast_path::message(object) {
         Some(message) => Ok(message),
         None => parse_any(object, bad_item),
     }
@@ -64,7 +64,7 @@ pub fn parse_message_with(
 
 /// The next message, where it is one of those that come over and over, written as usual. [`Decoder::next_object`] has any.
 pub fn next_known(decoder: &mut Decoder) -> Option<Message> {
-    decoder.next_known(quick::front)
+    decoder.next_known(fast_path::front)
 }
 
 /// Reads any message.

@@ -50,21 +50,14 @@ impl Number {
     }
 }
 
-/// Drains an array that nobody wants.
-pub(super) fn drain_seq<'de, A: SeqAccess<'de>>(mut seq: A) -> Result<(), A::Error> {
-    while seq.next_element::<IgnoredAny>()?.is_some() {}
-    Ok(())
-}
-
-/// Drains an object that nobody wants.
-pub(super) fn drain_map<'de, A: MapAccess<'de>>(mut map: A) -> Result<(), A::Error> {
-    while map.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
-    Ok(())
-}
-
 /// Visitor methods for the scalar types that are not wanted.
 macro_rules! other_scalars {
-    ($value:expr, $($kind:ident)*) => { $( other_scalars!(@ $kind, $value); )* };
+    ($value:expr, $($kind:ident)*) => {
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("a JSON value")
+        }
+        $( other_scalars!(@ $kind, $value); )*
+    };
     (@ text, $value:expr) => {
         fn visit_str<E>(self, _: &str) -> Result<Self::Value, E> {
             Ok($value)
@@ -90,33 +83,31 @@ macro_rules! other_scalars {
         }
     };
     (@ seq, $value:expr) => {
-        fn visit_seq<A: serde::de::SeqAccess<'de>>(self, seq: A) -> Result<Self::Value, A::Error> {
-            $crate::wire::value::drain_seq(seq)?;
+        fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Self::Value, A::Error> {
+            while seq.next_element::<IgnoredAny>()?.is_some() {}
             Ok($value)
         }
     };
     (@ map, $value:expr) => {
-        fn visit_map<A: serde::de::MapAccess<'de>>(self, map: A) -> Result<Self::Value, A::Error> {
-            $crate::wire::value::drain_map(map)?;
+        fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+            while map.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
             Ok($value)
         }
     };
 }
-pub(super) use other_scalars;
 
 /// Implements [`DeserializeSeed`] for a visitor that takes any value.
 macro_rules! any_seed {
-    ($seed:ty) => {
-        impl<'de> serde::de::DeserializeSeed<'de> for $seed {
-            type Value = <Self as serde::de::Visitor<'de>>::Value;
+    ($seed:ty $(, $inner:ident: $bound:ident)?) => {
+        impl<'de $(, $inner: $bound<'de>)?> DeserializeSeed<'de> for $seed {
+            type Value = <Self as Visitor<'de>>::Value;
 
-            fn deserialize<D: serde::de::Deserializer<'de>>(self, d: D) -> Result<Self::Value, D::Error> {
+            fn deserialize<D: Deserializer<'de>>(self, d: D) -> Result<Self::Value, D::Error> {
                 d.deserialize_any(self)
             }
         }
     };
 }
-pub(super) use any_seed;
 
 /// Reads a [`Number`].
 #[derive(Clone, Copy)]
@@ -124,10 +115,6 @@ pub(super) struct AnyNumber;
 
 impl<'de> Visitor<'de> for AnyNumber {
     type Value = Number;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a JSON value")
-    }
 
     fn visit_i64<E>(self, value: i64) -> Result<Number, E> {
         Ok(Number::Signed(value))
@@ -153,10 +140,6 @@ pub(super) struct AnyString;
 impl<'de> Visitor<'de> for AnyString {
     type Value = Option<Box<str>>;
 
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a JSON value")
-    }
-
     fn visit_str<E>(self, value: &str) -> Result<Self::Value, E> {
         Ok(Some(value.into()))
     }
@@ -171,10 +154,6 @@ pub(super) struct AnyBool;
 
 impl<'de> Visitor<'de> for AnyBool {
     type Value = Option<bool>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a JSON value")
-    }
 
     fn visit_bool<E>(self, value: bool) -> Result<Self::Value, E> {
         Ok(Some(value))
@@ -198,8 +177,6 @@ pub(super) trait Member<'de> {
 }
 
 /// A key, without a copy where the text has no escapes.
-struct Key<'a, M>(&'a mut M);
-
 struct KeyText;
 
 impl<'de> DeserializeSeed<'de> for KeyText {
@@ -226,37 +203,19 @@ impl<'de> Visitor<'de> for KeyText {
     }
 }
 
-impl<'de, M: Member<'de>> Key<'_, M> {
-    fn drain<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        while let Some(key) = map.next_key_seed(KeyText)? {
-            self.0.member(&key, &mut map)?;
-        }
-        Ok(())
-    }
-}
-
 impl<'de, M: Member<'de>> Visitor<'de> for AnyObject<M> {
     type Value = Option<M>;
 
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a JSON value")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(mut self, map: A) -> Result<Self::Value, A::Error> {
-        Key(&mut self.0).drain(map)?;
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self::Value, A::Error> {
+        while let Some(key) = map.next_key_seed(KeyText)? {
+            self.0.member(&key, &mut map)?;
+        }
         Ok(Some(self.0))
     }
 
     other_scalars!(None, text scalars numbers seq);
 }
-
-impl<'de, M: Member<'de>> DeserializeSeed<'de> for AnyObject<M> {
-    type Value = Option<M>;
-
-    fn deserialize<D: Deserializer<'de>>(self, d: D) -> Result<Self::Value, D::Error> {
-        d.deserialize_any(self)
-    }
-}
+any_seed!(AnyObject<M>, M: Member);
 
 /// Calls `element` for each element of an array, with its index; it must consume the element. `None` for other values.
 pub(super) struct AnyArray<L>(pub(super) L);
@@ -270,10 +229,6 @@ pub(super) trait Element<'de> {
 impl<'de, L: Element<'de>> Visitor<'de> for AnyArray<L> {
     type Value = Option<L>;
 
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a JSON value")
-    }
-
     fn visit_seq<A: SeqAccess<'de>>(mut self, mut seq: A) -> Result<Self::Value, A::Error> {
         while self.0.element(&mut seq)? {}
         Ok(Some(self.0))
@@ -281,11 +236,4 @@ impl<'de, L: Element<'de>> Visitor<'de> for AnyArray<L> {
 
     other_scalars!(None, text scalars numbers map);
 }
-
-impl<'de, L: Element<'de>> DeserializeSeed<'de> for AnyArray<L> {
-    type Value = Option<L>;
-
-    fn deserialize<D: Deserializer<'de>>(self, d: D) -> Result<Self::Value, D::Error> {
-        d.deserialize_any(self)
-    }
-}
+any_seed!(AnyArray<L>, L: Element);

@@ -9,7 +9,7 @@ use crate::client::daemons::sockets;
 use crate::client::ha::api::Api;
 use crate::client::ha::{manager_socket, validate};
 use crate::client::hsm::options::Place;
-use crate::client::hsm::place;
+use crate::client::hsm::which_daemon;
 use crate::ha::status::Status;
 use crate::ops::Mover;
 
@@ -52,7 +52,7 @@ impl Kind {
 pub fn names(kind: Kind, given: &Given) -> Vec<String> {
     let found = match kind {
         Kind::FileSystem => {
-            let found = sockets(Path::new(place::DIRECTORY), place::PREFIX);
+            let found = sockets(Path::new(which_daemon::DIRECTORY), which_daemon::PREFIX);
             return found.into_iter().map(|socket| socket.fsname).collect();
         }
         Kind::Mover => soon(movers(given)),
@@ -70,7 +70,7 @@ fn soon<T>(work: impl Future<Output = Option<T>>) -> Option<T> {
 async fn movers(given: &Given) -> Option<BTreeSet<String>> {
     let path = |name: &str| given.get(name).map(PathBuf::from);
     let place = Place { socket: path("socket"), fs: given.get("fs").cloned(), config: path("config") };
-    let api = Api::new(&place::socket(&place, &[]).ok()?);
+    let api = Api::new(&which_daemon::socket(&place, &[]).ok()?);
     let movers: Vec<Mover> = api.get("/api/v1/hsm/movers").await.ok()?;
     Some(movers.into_iter().filter(|mover| mover.is_mover).map(|mover| mover.id).collect())
 }

@@ -8,14 +8,14 @@ use lustreapi_sys::Fid;
 use crate::client::ha::api::{Api, segment};
 use crate::client::ha::text::one_line;
 use crate::client::hsm::options::Place;
-use crate::client::hsm::{place, words};
+use crate::client::hsm::{render, which_daemon};
 use crate::ops::{FidText, FileReport};
 
 /// It is asked for a word of explanation: nobody waits for that.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 fn report(of: &Place, path: &Path, fid: Fid) -> Option<FileReport> {
-    let socket = place::socket(of, &[path.to_str()?.to_owned()]).ok()?;
+    let socket = which_daemon::socket(of, &[path.to_str()?.to_owned()]).ok()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
     let question = format!("/api/v1/hsm/explain?fid={}", segment(&FidText(fid).to_string()));
     runtime
@@ -33,5 +33,5 @@ pub fn why_waits(of: &Place, path: &Path, fid: Fid) -> Option<String> {
 /// The error with which the last request of a file ended.
 pub fn why_failed(of: &Place, path: &Path, fid: Fid) -> Option<String> {
     let ended = report(of, path, fid)?.history.into_iter().next()?;
-    (ended.status != 0).then(|| words::errno(ended.status))
+    (ended.status != 0).then(|| render::errno(ended.status))
 }

@@ -3,11 +3,12 @@
 use std::borrow::Cow;
 use std::ffi::OsStr;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use crate::config::decode;
+use crate::system::files::read_up_to;
 
 /// The longest list, in bytes: ten million paths of a hundred.
 const MAX_LIST: u64 = 1 << 30;
@@ -26,14 +27,9 @@ pub struct Named {
 /// # Errors
 /// Says why it cannot be read.
 pub fn read(path: &Path, null: bool) -> Result<Vec<Named>, String> {
-    let read = |source: &mut dyn Read| -> io::Result<Vec<u8>> {
-        let mut content = Vec::new();
-        source.take(MAX_LIST + 1).read_to_end(&mut content)?;
-        Ok(content)
-    };
     let content = match path.as_os_str() == "-" {
-        true => read(&mut io::stdin().lock()),
-        false => File::open(path).and_then(|mut file| read(&mut file)),
+        true => read_up_to(io::stdin(), MAX_LIST + 1),
+        false => File::open(path).and_then(|file| read_up_to(file, MAX_LIST + 1)),
     };
     let content = content.map_err(|error| format!("cannot read the list {}: {error}", path.display()))?;
     if content.len() as u64 > MAX_LIST {

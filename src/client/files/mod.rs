@@ -4,13 +4,16 @@
 //! Lustre itself is asked, through the files: no daemon is needed, and no other right than the files' own. [`list`] says which
 //! files are meant, [`aim`] what may be asked for them, `request` asks, `wait` looks until it is so, `progress` tells.
 
-pub mod aim;
 mod daemon;
 pub mod list;
+pub mod operation;
 pub mod options;
 mod progress;
 mod request;
 mod wait;
+
+#[doc(hidden)]
+pub use operation as aim;
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -20,14 +23,15 @@ use std::time::{Duration, Instant};
 use lustreapi_sys::Fid;
 use serde::Serialize;
 
-use self::aim::Aim;
 use self::list::Named;
+use self::operation::Aim;
 use self::options::{Files, Patience};
 use self::progress::Amount;
+use super::console::{complain, print};
 use super::ha::text::{one_line, size, span};
 use super::hsm::options::{Command, Options, Place};
-use super::hsm::words::count;
-use super::hsm::{Outcome, Run, Stop, complain, print, print_json};
+use super::hsm::render::count;
+use super::hsm::{Outcome, Run, Stop, print_json};
 use crate::lustre::file::{self, LookError, Mounts, most_files};
 
 /// So many questions are under way at the same time: what takes time is the way to the servers.

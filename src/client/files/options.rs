@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::aim::Aim;
+use super::operation::Aim;
 use crate::client::ha::text::duration;
 use crate::client::hsm::options::{MoverOptions, Plain};
 

@@ -3,9 +3,9 @@
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
-use super::aim::Aim;
+use super::operation::Aim;
 use crate::client::ha::text::{size, span};
-use crate::client::hsm::words::count;
+use crate::client::hsm::render::count;
 use crate::client::table::columns;
 
 /// What is done of what was asked for.

@@ -6,7 +6,7 @@ use lustreapi_sys::Fid;
 use lustreapi_sys::abi::EXTENT_EOF;
 use lustreapi_sys::request::UserRequest;
 
-use super::aim::Aim;
+use super::operation::Aim;
 use super::{Job, Pending, Report, at_once};
 use crate::lustre::file::{Mounts, text};
 

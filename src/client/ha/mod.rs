@@ -5,8 +5,8 @@
 
 pub mod act;
 pub mod api;
-pub mod asking;
 pub mod ca;
+pub mod confirmation;
 pub mod discover;
 pub mod draft;
 pub mod events;
@@ -18,11 +18,12 @@ pub mod status;
 pub mod text;
 pub mod validate;
 
+#[doc(hidden)]
+pub use confirmation as asking;
+
 use std::ffi::OsString;
-use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use clap::{CommandFactory, FromArgMatches};
@@ -30,6 +31,7 @@ use clap::{CommandFactory, FromArgMatches};
 use self::act::{Order, carry_out};
 use self::api::{Api, segment};
 use self::options::{Command, EventsCommand, Options, SOCKET};
+use crate::client::console::{PROGRAM, complain, print, run_async, say, usage};
 use crate::client::{complete, remote};
 use crate::ha::ids::CommandId;
 
@@ -68,27 +70,6 @@ impl From<Outcome> for ExitCode {
     }
 }
 
-/// What errors begin with.
-static PROGRAM: OnceLock<&str> = OnceLock::new();
-
-/// Says why something failed; nobody can be told if that does not work.
-fn complain(message: &str) {
-    let _ = writeln!(io::stderr(), "{}: {message}", PROGRAM.get_or_init(|| "coordinatool-client"));
-}
-
-/// Prints a line. A reader that has gone away (`| head`) ends the program, as it would by SIGPIPE.
-fn say(line: &str) {
-    print(&format!("{line}\n"));
-}
-
-/// See [`say`].
-fn print(text: &str) {
-    let mut out = io::stdout().lock();
-    if out.write_all(text.as_bytes()).and_then(|()| out.flush()).is_err() {
-        std::process::exit(1);
-    }
-}
-
 /// The program `coordinatool-client ha`: arguments from `ha` on.
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     let mut command = Options::command().bin_name("coordinatool-client ha");
@@ -108,22 +89,6 @@ pub fn halo_main(args: impl Iterator<Item = OsString>) -> ExitCode {
         return complete::answer(complete::halo(), args.skip(1));
     }
     halo::main(name.into_iter().chain(args))
-}
-
-/// Help and version end well, everything else with 2.
-fn usage(error: &clap::Error) -> ExitCode {
-    let _ = error.print();
-    if error.use_stderr() { Outcome::Usage.into() } else { Outcome::Done.into() }
-}
-
-fn run_async(work: impl Future<Output = Outcome>) -> ExitCode {
-    match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => runtime.block_on(work).into(),
-        Err(error) => {
-            complain(&format!("cannot begin: {error}"));
-            Outcome::Failed.into()
-        }
-    }
 }
 
 /// Where the manager listens.
@@ -164,8 +129,8 @@ async fn run(options: Options) -> Outcome {
         Command::Import(options) => return import::run(&options),
         Command::Completion { shell, halo } => return completion(shell, halo),
         Command::Ca(command) => return ca::run(&command),
-        Command::Reload(options) => return asking::reload(&api, options).await,
-        Command::Takeover(options) => return asking::takeover(&api, options).await,
+        Command::Reload(options) => return confirmation::reload(&api, options).await,
+        Command::Takeover(options) => return confirmation::takeover(&api, options).await,
         Command::Manage(options) => (each(&options.groups, &|name| group(name, "manage")), options.acting),
         Command::Unmanage(options) => {
             (each(&options.groups, &|name| group(name, "unmanage")), options.acting)
@@ -197,11 +162,11 @@ async fn run(options: Options) -> Outcome {
             let order = host(&name, "confirm_off");
             if !yes_it_is_off && !acting.dry_run {
                 let asked =
-                    asking::preview(&api, &order, "--yes-it-is-off says that you have made sure").await;
+                    confirmation::preview(&api, &order, "--yes-it-is-off says that you have made sure").await;
                 if asked != Outcome::Done {
                     return asked;
                 }
-                if !asking::confirm_off(&name) {
+                if !confirmation::confirm_off(&name) {
                     return Outcome::Usage;
                 }
             }

@@ -1,7 +1,6 @@
 //! `validate`: all that is wrong with a configuration file, or a summary of it.
 
 use std::collections::BTreeMap;
-use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,6 +19,8 @@ use crate::ha::config::{
 use crate::ha::ids::{HostId, ResourceId};
 use crate::ha::ocf::metadata::Metadata;
 use crate::system::fence_path::AgentPath;
+use crate::system::files::read_whole;
+use crate::system::program::{self, RunError};
 
 /// Larger files are not read.
 pub(super) const MAX_FILE: u64 = 64 << 20;
@@ -187,10 +188,7 @@ fn groups(config: &Config) -> Vec<Value> {
 
 /// A file of a size that can be read.
 pub(super) fn content(path: &Path) -> Result<Vec<u8>, String> {
-    let mut bytes = Vec::new();
-    let file = std::fs::File::open(path).map_err(|error| error.to_string())?;
-    file.take(MAX_FILE + 1).read_to_end(&mut bytes).map_err(|error| error.to_string())?;
-    if bytes.len() as u64 > MAX_FILE { Err(format!("longer than {MAX_FILE} bytes")) } else { Ok(bytes) }
+    read_whole(path, MAX_FILE).map_err(|error| error.to_string())
 }
 
 /// Hosts with their fence devices, groups with their hosts.
@@ -285,9 +283,9 @@ async fn here(loaded: &Loaded, ocf_root: &Path) -> Vec<Problem> {
     for kind in loaded.config.resources.values().map(|resource| &resource.spec.kind) {
         if !unique.contains_key(kind) {
             let script = ocf_root.join("resource.d").join(kind);
-            let mut command = Command::new(&script);
-            command.arg("meta-data").env("OCF_ROOT", ocf_root).stderr(std::process::Stdio::null());
-            let metadata = Metadata::parse(&output_of(command, kind).await);
+            let mut command = program::command(&script);
+            command.arg("meta-data").env("OCF_ROOT", ocf_root);
+            let metadata = Metadata::parse(&output(kind, &mut command).await);
             unique.insert(kind.clone(), metadata.map(|data| data.unique().to_vec()).unwrap_or_default());
         }
     }
@@ -311,7 +309,8 @@ async fn here(loaded: &Loaded, ocf_root: &Path) -> Vec<Problem> {
     } else {
         String::new()
     };
-    let multihost = output("zpool", &["get", "-H", "-o", "name,value", "multihost"]).await;
+    let multihost =
+        output("zpool", program::command("zpool").args(["get", "-H", "-o", "name,value", "multihost"])).await;
     let files = HostFiles {
         fstab: &fstab,
         zpool_cache: &cache,
@@ -324,24 +323,14 @@ async fn here(loaded: &Loaded, ocf_root: &Path) -> Vec<Problem> {
 }
 
 async fn is_enabled(unit: &str) -> bool {
-    output("systemctl", &["is-enabled", unit]).await.trim() == "enabled"
+    output("systemctl", program::command("systemctl").args(["is-enabled", unit])).await.trim() == "enabled"
 }
 
 /// What a command prints; nothing if it cannot be run, or takes too long.
-async fn output(program: &str, arguments: &[&str]) -> String {
-    let mut command = Command::new(program);
-    command.args(arguments);
-    output_of(command, program).await
-}
-
-async fn output_of(mut command: Command, program: &str) -> String {
-    command.stdin(std::process::Stdio::null()).kill_on_drop(true);
-    match tokio::time::timeout(PATIENCE, command.output()).await {
-        Ok(Ok(output)) => String::from_utf8_lossy(&output.stdout).into_owned(),
-        Ok(Err(_)) => String::new(),
-        Err(_) => {
-            complain(&format!("warning: {program} did not answer within {} s", PATIENCE.as_secs()));
-            String::new()
-        }
+async fn output(name: &str, command: &mut Command) -> String {
+    let output = program::output(command, PATIENCE).await;
+    if let Err(RunError::Timeout) = output {
+        complain(&format!("warning: {name} did not answer within {} s", PATIENCE.as_secs()));
     }
+    output.unwrap_or_default()
 }

@@ -4,8 +4,8 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 
 use super::options::EventsOptions;
+use super::render::{count, errno};
 use super::selection::{file, query};
-use super::words::{count, errno};
 use super::{Run, Stop, complain, print};
 use crate::client::ha::api::{Api, ApiError};
 use crate::client::ha::text::{moment, one_line};

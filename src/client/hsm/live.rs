@@ -7,7 +7,7 @@ use nix::unistd::{Gid, Group, Uid, User};
 use serde_json::Value;
 
 use super::options::{StatusOptions, TopOptions};
-use super::{Outcome, Run, Stop, print, print_json, words};
+use super::{Outcome, Run, Stop, print, print_json, render};
 use crate::client::ha::api::Api;
 use crate::client::ha::text::{one_line, span};
 use crate::client::table::{Table, columns, folded, screen};
@@ -148,7 +148,7 @@ pub fn overview(status: &Status, columns: usize) -> String {
     let movers: Vec<_> = status.movers.iter().filter(|mover| mover.is_mover).cloned().collect();
     if !movers.is_empty() {
         out.push('\n');
-        out.push_str(&words::movers(&movers, status.now, columns));
+        out.push_str(&render::movers(&movers, status.now, columns));
     }
     out
 }
@@ -217,7 +217,7 @@ fn tags(top: &Top, columns: usize, out: &mut String) {
     let mut table = Table::new(&["BATCH", "ARCHIVE", "WAITING", "RUNNING", "OLDEST", "SLOTS"]);
     for tag in &top.tags {
         table.row(vec![
-            words::data(&tag.tag),
+            render::data(&tag.tag),
             tag.archive_id.to_string(),
             tag.waiting.to_string(),
             tag.running.to_string(),
@@ -251,7 +251,7 @@ fn loads(top: &Top, columns: usize) -> String {
     let mut out = String::new();
     let classes = top.classes.iter().map(|class| {
         let name = format!("{} {}", class.action, class.archive_id);
-        let note = class.paused.map(|errno| format!("paused: {}", words::errno(errno)));
+        let note = class.paused.map(|errno| format!("paused: {}", render::errno(errno)));
         (name, class.load.clone(), note.unwrap_or_default())
     });
     table_with_notes("ACTION, ARCHIVE", classes, columns, &mut out);

@@ -3,25 +3,34 @@
 //! They ask the daemon's API ([`place`] says where) and nothing else. [`selection`] turns words into what the API takes,
 //! [`questions`] and [`live`] show, [`act`] does. What the C client has is not here: options without a subcommand.
 
-pub mod act;
 pub mod events;
 pub mod live;
 pub mod options;
-pub mod place;
+pub mod orders;
 pub mod questions;
 pub mod reconcile;
 pub mod record;
+pub mod render;
 pub mod room;
 pub mod selection;
-pub mod words;
+pub mod which_daemon;
+
+#[doc(hidden)]
+pub use orders as act;
+
+#[doc(hidden)]
+pub use render as words;
+
+#[doc(hidden)]
+pub use which_daemon as place;
 
 use std::ffi::OsString;
-use std::io::{self, Write};
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches};
 
 use self::options::{Command, Options};
+use super::console::{complain, print, run_async, usage};
 use super::ha::api::{Api, ApiError};
 use super::{complete, files, remote};
 
@@ -86,19 +95,6 @@ impl From<ApiError> for Stop {
 /// How a subcommand ended, or why it could not.
 pub(super) type Run = Result<Outcome, Stop>;
 
-/// Says why something failed; nobody can be told if that does not work.
-pub(super) fn complain(message: &str) {
-    let _ = writeln!(io::stderr(), "coordinatool-client: {message}");
-}
-
-/// Prints. A reader that has gone away (`| head`) ends the program, as it would by SIGPIPE.
-pub(super) fn print(text: &str) {
-    let mut out = io::stdout().lock();
-    if out.write_all(text.as_bytes()).and_then(|()| out.flush()).is_err() {
-        std::process::exit(1);
-    }
-}
-
 /// Prints as JSON, for programs.
 pub(super) fn print_json(value: &impl serde::Serialize) -> Result<(), Stop> {
     let text = serde_json::to_string_pretty(value).map_err(|error| Stop::Failed(error.to_string()))?;
@@ -123,10 +119,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     let parsed = Options::command().bin_name("coordinatool-client").try_get_matches_from(args);
     let options = match parsed.and_then(|matches| Options::from_arg_matches(&matches)) {
         Ok(options) => options,
-        Err(error) => {
-            let _ = error.print();
-            return if error.use_stderr() { Outcome::Usage.into() } else { Outcome::Done.into() };
-        }
+        Err(error) => return usage(&error),
     };
     if let Command::Completion { shell } = options.command {
         print(&complete::script(shell, "coordinatool-client"));
@@ -145,20 +138,12 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
         }
         return ended(record::history(&options.place, history));
     }
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => {
-            complain(&format!("cannot begin: {error}"));
-            return Outcome::Failed.into();
-        }
-    };
-    let outcome = runtime.block_on(async {
-        tokio::select! {
-            outcome = run(options) => outcome,
-            Ok(()) = tokio::signal::ctrl_c() => Ok(Outcome::Interrupted),
-        }
-    });
-    ended(outcome)
+    run_async(async {
+        ended(tokio::select! {
+                    outcome = run(options) => outcome,
+                    Ok(()) = tokio::signal::ctrl_c() => Ok(Outcome::Interrupted),
+        })
+    })
 }
 
 fn ended(outcome: Run) -> ExitCode {
@@ -183,7 +168,7 @@ async fn run(options: Options) -> Run {
             ));
         }
         Some(remote) => Api::remote(remote),
-        None => Api::new(&place::socket(&options.place, options.command.files())?),
+        None => Api::new(&which_daemon::socket(&options.place, options.command.files())?),
     };
     match options.command {
         Command::Status(options) => live::status(&api, options).await,
@@ -195,17 +180,17 @@ async fn run(options: Options) -> Run {
         Command::Movers(plain) => questions::movers(&api, plain).await,
         Command::DeadLetters(plain) => questions::dead_letters(&api, plain).await,
         Command::Room(options) => room::room(&api, &options).await,
-        Command::Cancel(options) => act::cancel(&api, options).await,
-        Command::Drain(options) => act::mover(&api, "drain", &options.mover, options.wait).await,
-        Command::Undrain(options) => act::mover(&api, "undrain", &options, false).await,
-        Command::Limit(options) => act::limit(&api, &options).await,
+        Command::Cancel(options) => orders::cancel(&api, options).await,
+        Command::Drain(options) => orders::mover(&api, "drain", &options.mover, options.wait).await,
+        Command::Undrain(options) => orders::mover(&api, "undrain", &options, false).await,
+        Command::Limit(options) => orders::limit(&api, &options).await,
         Command::Release(options) => match options.mover() {
-            Some(options) => act::mover(&api, "release", &options, false).await,
+            Some(options) => orders::mover(&api, "release", &options, false).await,
             None => Ok(Outcome::Done),
         },
-        Command::Resume(options) => act::resume(&api, options).await,
-        Command::Retry(options) => act::retry(&api, options).await,
-        Command::Forget(options) => act::forget(&api, options).await,
+        Command::Resume(options) => orders::resume(&api, options).await,
+        Command::Retry(options) => orders::retry(&api, options).await,
+        Command::Forget(options) => orders::forget(&api, options).await,
         Command::Reconcile(options) => reconcile::reconcile(&api, &options).await,
         // Need no daemon: done before.
         Command::Archive(_)

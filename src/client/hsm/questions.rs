@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::options::{ExplainOptions, HistoryOptions, Plain, RequestsOptions};
 use super::record::USUAL;
 use super::selection::{file, query};
-use super::{Outcome, Run, Stop, print, print_json, words};
+use super::{Outcome, Run, Stop, print, print_json, render};
 use crate::client::ha::api::{Api, ApiError, segment};
 use crate::client::ha::text::now;
 use crate::client::table::{columns, page};
@@ -35,7 +35,7 @@ pub async fn explain(api: &Api, options: &ExplainOptions) -> Run {
         } else {
             let report: FileReport = api.get(&path).await?;
             found |= !report.requests.is_empty();
-            print(&page(&words::report(&report, name), columns()));
+            print(&page(&render::report(&report, name), columns()));
         }
     }
     if options.plain.json {
@@ -65,9 +65,9 @@ pub async fn history(api: &Api, options: &HistoryOptions) -> Run {
     if all.is_empty() {
         nothing(false, "no such request has ended, as far as is remembered");
     } else {
-        print(&words::history(&all, columns()));
+        print(&render::history(&all, columns()));
     }
-    print(&page(&words::remembered(status.history, status.started), columns()));
+    print(&page(&render::remembered(status.history, status.started), columns()));
     Ok(if all.is_empty() { Outcome::Nothing } else { Outcome::Done })
 }
 
@@ -112,13 +112,13 @@ pub async fn requests(api: &Api, options: &RequestsOptions) -> Run {
             if columns < usize::MAX {
                 screen.push(request);
                 if screen.len() == SCREENS {
-                    print(&words::requests(&std::mem::take(&mut screen), columns));
+                    print(&render::requests(&std::mem::take(&mut screen), columns));
                 }
             } else {
                 if seen == 0 {
-                    print(&format!("{}\n", words::request_header()));
+                    print(&format!("{}\n", render::request_header()));
                 }
-                print(&format!("{}\n", words::request_line(&request)));
+                print(&format!("{}\n", render::request_line(&request)));
             }
         }
         seen += 1;
@@ -126,7 +126,7 @@ pub async fn requests(api: &Api, options: &RequestsOptions) -> Run {
     };
     api.lines(&path, &mut each).await?;
     if !screen.is_empty() {
-        print(&words::requests(&screen, columns));
+        print(&render::requests(&screen, columns));
     }
     if !ended {
         return Err(Stop::Failed("the daemon broke off its answer".to_owned()));
@@ -148,7 +148,7 @@ pub async fn movers(api: &Api, plain: Plain) -> Run {
     if shown.is_empty() {
         return Ok(nothing(false, "no mover is connected or awaited"));
     }
-    print(&words::movers(&shown, now(), columns()));
+    print(&render::movers(&shown, now(), columns()));
     Ok(Outcome::Done)
 }
 
@@ -164,6 +164,6 @@ pub async fn dead_letters(api: &Api, plain: Plain) -> Run {
     if all.is_empty() {
         return Ok(nothing(false, "no failed request waits for anybody"));
     }
-    print(&words::letters(&all, now(), columns()));
+    print(&render::letters(&all, now(), columns()));
     Ok(Outcome::Done)
 }

@@ -9,8 +9,8 @@ use serde_json::Value;
 use tokio::sync::mpsc;
 
 use super::options::ReconcileOptions;
+use super::render::count;
 use super::selection::query;
-use super::words::count;
 use super::{Outcome, Run, Stop, print, print_json};
 use crate::client::ha::api::Api;
 use crate::client::ha::text::one_line;

@@ -13,7 +13,7 @@ use memchr::memmem::Finder;
 
 use super::options::{HistoryOptions, Place};
 use super::selection::{file, user};
-use super::{Outcome, Run, Stop, complain, place, print, words};
+use super::{Outcome, Run, Stop, complain, print, render, which_daemon};
 use crate::client::ha::text::{duration, now};
 use crate::client::table::columns;
 use crate::ops::record::{LOST, RecordFile, files};
@@ -130,7 +130,7 @@ fn directory(place: &Place, options: &HistoryOptions) -> Result<PathBuf, Stop> {
     if let Some(directory) = &options.record_dir {
         return Ok(directory.clone());
     }
-    let configured = place::settings(place, &super::super::System)?.record_dir;
+    let configured = which_daemon::settings(place, &super::super::System)?.record_dir;
     configured.map(PathBuf::from).ok_or_else(|| {
         let text = "there is no record: the configuration has no `record_dir`. --record-dir names the directory of one";
         Stop::Usage(text.to_owned())
@@ -231,7 +231,7 @@ fn show(found: &Found, directory: &Path, all: &[RecordFile], json: bool) {
     } else {
         // The last first, as elsewhere.
         let last: Vec<Ended> = found.last.iter().rev().cloned().collect();
-        print(&words::history(&last, columns()));
+        print(&render::history(&last, columns()));
     }
     let since = all.first().map_or_else(String::new, |first| {
         format!(", since {}", crate::client::ha::text::moment(first.begun))

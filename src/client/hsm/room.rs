@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::options::RoomOptions;
-use super::words::count;
+use super::render::count;
 use super::{Outcome, Run, complain, print, print_json};
 use crate::client::ha::api::Api;
 use crate::client::ha::text::{one_line, span};

@@ -18,7 +18,6 @@ mod problem;
 mod read;
 mod resource;
 mod settings;
-mod suggest;
 mod yaml;
 
 pub use difference::difference;

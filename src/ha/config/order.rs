@@ -169,6 +169,7 @@ fn role_by(name: &str) -> Option<(String, Role)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ha::config::load;
 
     #[test]
     fn roles_by_name() {
@@ -190,5 +191,60 @@ mod tests {
         for name in ["host0", "ghost", "ostrich", "pool1", "vol"] {
             assert_eq!(role(name), None, "{name}");
         }
+    }
+
+    const ORDERED: &str = "\
+hosts: [{hostname: a}, {hostname: b}]
+resources:
+- {name: mgs, kind: lustre/Lustre, parameters: {target: /dev/mapper/mgs, mountpoint: /mnt/mgs}}
+- {name: fs1-mdt0, kind: lustre/Lustre, parameters: {target: /dev/mapper/m0, mountpoint: /mnt/m0}}
+- {name: fs1-mdt1, kind: lustre/Lustre, parameters: {target: /dev/mapper/m1, mountpoint: /mnt/m1}}
+- {name: fs1-ost0, kind: lustre/Lustre, parameters: {target: /dev/mapper/o0, mountpoint: /mnt/o0}}
+- {name: fs2-ost0, kind: lustre/Lustre, parameters: {target: /dev/mapper/o1, mountpoint: /mnt/o1}}
+- {name: ip, kind: heartbeat/IPaddr2, parameters: {ip: 10.0.0.1}}
+resource_groups:
+- {root: mgs, home_host: a}
+- {root: fs1-mdt0, home_host: a}
+- {root: fs1-mdt1, home_host: a}
+- {root: fs1-ost0, home_host: b}
+- {root: fs2-ost0, home_host: b}
+- {root: ip, home_host: b, after: [fs1-ost0]}
+";
+
+    #[test]
+    fn targets_are_started_in_the_order_of_lustre() {
+        let config = load(ORDERED, "f").unwrap_or_else(|problems| panic!("{problems:?}")).config;
+        let before = |name: &str| {
+            let resource = &config.resources[name];
+            let names = resource.after.iter().chain(resource.targets_before.iter());
+            names.map(ToString::to_string).collect::<Vec<_>>().join(" ")
+        };
+        for (name, expected) in [
+            ("mgs", ""),
+            ("fs1-mdt0", "mgs"),
+            ("fs1-mdt1", "fs1-mdt0 mgs"),
+            ("fs1-ost0", "fs1-mdt0 fs1-mdt1 mgs"),
+            ("fs2-ost0", "mgs"),
+            ("ip", "fs1-ost0"),
+        ] {
+            assert_eq!(before(name), expected, "{name}");
+        }
+        // Who turns it round has no circle.
+        let text =
+            ORDERED.replace("{root: mgs, home_host: a}", "{root: mgs, home_host: a, after: [fs1-ost0]}");
+        let config = load(&text, "f").unwrap_or_else(|problems| panic!("{problems:?}")).config;
+        assert!(config.resources["fs1-ost0"].targets_before.iter().all(|before| before.as_str() != "mgs"));
+    }
+
+    #[test]
+    fn who_waits_for_itself_is_refused() {
+        let circle =
+            ORDERED.replace("{root: fs1-ost0, home_host: b}", "{root: fs1-ost0, home_host: b, after: [ip]}");
+        let problems = load(&circle, "f").unwrap_err();
+        let text = format!("{problems:?}");
+        assert!(text.contains("these wait for each other: fs1-ost0 after ip after fs1-ost0"), "{text}");
+        let unknown = ORDERED.replace("after: [fs1-ost0]", "after: [fs1-ost]");
+        let text = format!("{:?}", load(&unknown, "f").unwrap_err());
+        assert!(text.contains("there is no group") && text.contains("fs1-ost0"), "{text}");
     }
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use super::keys::Section;
 use super::problem::{Problem, shown};
-use super::suggest::nearest;
 use super::yaml::{Fault, Key, Node, Place, Value};
+use crate::config::suggest::nearest;
 
 /// Looking for what was meant takes time, so it is not done for ever.
 const MAX_SUGGESTIONS: usize = 100;

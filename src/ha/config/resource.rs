@@ -169,7 +169,8 @@ fn parameters(reader: &mut Reader, fields: &Fields<'_>, path: &str, kind: &str) 
     }
     for name in required {
         if !given.contains_key(*name) {
-            let near = given.iter().find(|(given, _)| super::suggest::nearest(given, [*name]).is_some());
+            let near =
+                given.iter().find(|(given, _)| crate::config::suggest::nearest(given, [*name]).is_some());
             let place = near.map_or(fields.place, |(_, (place, _))| *place);
             let hint = near.map(|(given, _)| format!("{} is there: did you mean {name}?", shown(given)));
             reader.warn(place, &at, format!("{kind} needs the parameter {name}"), hint);

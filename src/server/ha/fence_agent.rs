@@ -7,6 +7,7 @@ mod stand_in;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -14,9 +15,10 @@ use crate::ha::config::FenceDevice;
 use crate::ha::fencing::{DeviceAction, DeviceAnswer, Metadata, Unfencing};
 use crate::ha::ids::HostId;
 use crate::system::fence_path::AgentPath;
+use crate::system::program::{Output, Run};
 
 use input::Values;
-use process::{Ended, Program, Run};
+use process::Program;
 
 /// Words for people are cut here.
 const WORDS: usize = 200;
@@ -77,11 +79,11 @@ async fn call_without_limit(
     let agent = Agent { program, values, stand_in, host, timeout };
     match action {
         DeviceAction::Status => match agent.run("status").await {
-            Ok(Run { ended: Ended::Exited(0), .. }) => DeviceAnswer::On,
-            Ok(Run { ended: Ended::Exited(2), output, errors }) if says_off(&output) || says_off(&errors) => {
+            Ok(run) if run.status.success() => DeviceAnswer::On,
+            Ok(run) if run.status.code() == Some(2) && (says_off(&run.output) || says_off(&run.errors)) => {
                 DeviceAnswer::Off
             }
-            Ok(Run { ended: Ended::Exited(2), output, errors }) if is_mute(&output) && is_mute(&errors) => {
+            Ok(run) if run.status.code() == Some(2) && is_mute(&run.output) && is_mute(&run.errors) => {
                 DeviceAnswer::OffWithoutWord
             }
             // `fence_kdump`, `fence_heuristics_ping` and `fence_rcd_serial` have no such action.
@@ -132,7 +134,7 @@ impl Agent<'_> {
 
     async fn act(&self, action: &str) -> DeviceAnswer {
         match self.run(action).await {
-            Ok(Run { ended: Ended::Exited(0), .. }) => DeviceAnswer::Done,
+            Ok(run) if run.status.success() => DeviceAnswer::Done,
             run => self.failed(run),
         }
     }
@@ -142,7 +144,7 @@ impl Agent<'_> {
         let input = b"action=metadata\n".to_vec();
         let asked = self.process(input, METADATA_KEPT, false, &[]);
         match tokio::time::timeout(METADATA_TIME.min(self.timeout / 2), asked).await {
-            Ok(Ok(Run { ended: Ended::Exited(0), output, .. })) => Metadata::parse(&output.text()).ok(),
+            Ok(Ok(run)) if run.status.success() => Metadata::parse(&run.output.text()).ok(),
             _ => None,
         }
     }
@@ -167,28 +169,28 @@ impl Agent<'_> {
 }
 
 /// Whether the last line of an output ends in the word "off": `Status: OFF`, `h1 is off`. Usage texts name it in between.
-fn says_off(output: &process::Tail) -> bool {
+fn says_off(output: &Output) -> bool {
     let text = output.text();
     let line = text.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default();
     let word = line.rsplit(|letter: char| !letter.is_ascii_alphanumeric()).find(|word| !word.is_empty());
     word.is_some_and(|word| word.eq_ignore_ascii_case("off"))
 }
 
-fn is_mute(output: &process::Tail) -> bool {
+fn is_mute(output: &Output) -> bool {
     output.text().trim().is_empty()
 }
 
 /// What a failed run says, without secrets.
 fn failure(run: &Run, values: &Values) -> String {
-    let last = |output: &process::Tail| {
+    let last = |output: &Output| {
         let text = values.without_secrets(output);
         let line = text.lines().map(str::trim).rfind(|line| !line.is_empty())?;
         let printable = |letter: char| if letter.is_control() { ' ' } else { letter };
         Some(line.chars().map(printable).take(WORDS).collect::<String>())
     };
-    let ended = match run.ended {
-        Ended::Exited(code) => format!("exit code {code}"),
-        Ended::Signaled(signal) => format!("killed by signal {signal}"),
+    let ended = match run.status.code() {
+        Some(code) => format!("exit code {code}"),
+        None => format!("killed by signal {}", run.status.signal().unwrap_or_default()),
     };
     match last(&run.errors).or_else(|| last(&run.output)) {
         Some(words) => format!("{ended}: {words}"),

@@ -1,14 +1,15 @@
 //! The state on disk: a thread appends what the engine records, so that a hung disk stops neither heartbeats nor status.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::mpsc;
 use std::time::Duration;
 
 use crate::ha::engine::LostState;
 use crate::ha::state::{Record, State, log};
+use crate::system::files::{lock_directory, read_up_to};
 use crate::system::records_file::RecordsFile;
 
 /// The file is written anew when it has grown beyond this, in bytes, or to twice the size it had then.
@@ -53,9 +54,8 @@ impl Journal {
         let at = |path: &Path, error: io::Error| {
             io::Error::new(error.kind(), format!("{}: {error}", path.display()))
         };
-        let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(directory);
-        made.map_err(|error| at(directory, error))?;
-        let lock = lock(directory).map_err(|error| at(directory, error))?;
+        let lock = lock_directory(directory, |_| "another manager uses this directory".to_owned())
+            .map_err(|error| at(directory, error))?;
         let path = directory.join(FILE);
         let (state, lost) = match fs::metadata(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -65,9 +65,8 @@ impl Journal {
             }
             Err(error) => return Err(at(&path, error)),
             Ok(_) => {
-                let mut bytes = Vec::new();
                 let file = File::open(&path).map_err(|error| at(&path, error))?;
-                file.take(MAX_FILE).read_to_end(&mut bytes).map_err(|error| at(&path, error))?;
+                let bytes = read_up_to(file, MAX_FILE).map_err(|error| at(&path, error))?;
                 let found = log::recover(&bytes).map_err(|error| at(&path, io::Error::other(error)))?;
                 if found.damage.is_some() {
                     keep_aside(&path, &bytes).map_err(|error| at(&path, error))?;
@@ -122,20 +121,6 @@ impl Journal {
             }
         })?;
         Ok(sender)
-    }
-}
-
-fn lock(directory: &Path) -> io::Result<File> {
-    let lock = OpenOptions::new()
-        .create(true)
-        .truncate(false)
-        .write(true)
-        .mode(0o600)
-        .open(directory.join("lock"))?;
-    match rustix::fs::flock(&lock, rustix::fs::FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => Ok(lock),
-        Err(rustix::io::Errno::WOULDBLOCK) => Err(io::Error::other("another manager uses this directory")),
-        Err(error) => Err(error.into()),
     }
 }
 

@@ -1,55 +1,24 @@
 //! A locator that is a program: lines in, lines out.
 
-use std::io::{self, Read, Write};
-use std::os::unix::process::CommandExt;
-use std::process::{Child, Command, Stdio};
-use std::sync::mpsc::{RecvTimeoutError, channel};
-use std::time::{Duration, Instant};
+use std::io;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use tokio::process::Command;
+use tokio::time::{Instant, timeout_at};
+
+use crate::system::program::{self, Keep, Output, Running};
 
 /// The most that an answer may have.
-const MAX_ANSWER: u64 = 4 << 20;
+const MAX_ANSWER: usize = 4 << 20;
 
 /// Runs the program with this input and gives what it prints, and its exit code if it had one. It is killed, with all that it
 /// started, when it takes too long.
 pub fn run(argv: &[String], input: String, timeout: Duration) -> io::Result<(String, Option<i32>)> {
     let (program, arguments) = argv.split_first().ok_or(io::ErrorKind::InvalidInput)?;
-    let mut child = Command::new(program)
-        .args(arguments)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::inherit())
-        // Its own group, so that nothing of it survives.
-        .process_group(0)
-        .spawn()?;
-    let (Some(mut stdin), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
-        return Err(io::ErrorKind::BrokenPipe.into());
-    };
-    let deadline = Instant::now() + timeout;
-    let (done, result) = channel();
-    let reader = done.clone();
-    std::thread::Builder::new().name("locator-in".into()).spawn(move || {
-        // A program that knows enough may end without reading all.
-        let _ = stdin.write_all(input.as_bytes());
-    })?;
-    std::thread::Builder::new().name("locator-out".into()).spawn(move || {
-        let mut text = Vec::new();
-        let read = stdout.take(MAX_ANSWER + 1).read_to_end(&mut text).map(|_| text);
-        let _ = reader.send(read);
-    })?;
-    let answer = match result.recv_timeout(timeout) {
-        Ok(answer) => answer,
-        Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => {
-            Err(io::ErrorKind::TimedOut.into())
-        }
-    };
-    let answer = answer.and_then(|text| {
-        if text.len() as u64 > MAX_ANSWER {
-            return Err(io::Error::other(format!("it prints more than {MAX_ANSWER} bytes")));
-        }
-        String::from_utf8(text).map_err(io::Error::other)
-    });
-    let status = end(&mut child, answer.is_ok().then_some(deadline))?;
-    let text = answer?;
+    let mut command = program::command(program);
+    command.args(arguments).stderr(Stdio::inherit()).process_group(0);
+    let (text, status) = crate::system::runtime()?.block_on(ask(&mut command, &input, timeout))?;
     if !status.is_some_and(|status| status.success()) {
         // What it found before it failed is as good as any.
         let status = status.map_or("killed".to_owned(), |status| status.to_string());
@@ -58,21 +27,25 @@ pub fn run(argv: &[String], input: String, timeout: Duration) -> io::Result<(Str
     Ok((text, status.and_then(|status| status.code())))
 }
 
-/// Waits for the end of a program until `deadline`, and kills it then, or at once.
-fn end(child: &mut Child, deadline: Option<Instant>) -> io::Result<Option<std::process::ExitStatus>> {
-    while deadline.is_some_and(|deadline| Instant::now() < deadline) {
-        if let Some(status) = child.try_wait()? {
-            return Ok(Some(status));
-        }
-        std::thread::sleep(Duration::from_millis(5));
-    }
-    if let Ok(id) = i32::try_from(child.id())
-        && let Some(group) = rustix::process::Pid::from_raw(id)
-    {
-        let _ = rustix::process::kill_process_group(group, rustix::process::Signal::KILL);
-    }
-    child.wait()?;
-    Ok(None)
+/// An answer that is complete counts even if the program does not end in time: there is no status then.
+async fn ask(
+    command: &mut Command,
+    input: &str,
+    timeout: Duration,
+) -> io::Result<(String, Option<ExitStatus>)> {
+    let deadline = Instant::now() + timeout;
+    let mut child = Running::start(command, input.as_bytes()).map_err(io::Error::other)?;
+    let (mut output, mut errors) = (Output::new(Keep::All(MAX_ANSWER)), Output::new(Keep::First(0)));
+    let answer = async {
+        timeout_at(deadline, child.communicate(&mut output, &mut errors)).await?.map_err(io::Error::other)?;
+        let text = String::from_utf8(output.bytes()).map_err(io::Error::other)?;
+        Ok((text, timeout_at(deadline, child.wait()).await.ok().and_then(Result::ok)))
+    };
+    let answer = answer.await;
+    // The runtime ends with this call, so nobody else would wait for it.
+    child.kill_group();
+    child.wait().await.map_err(io::Error::other)?;
+    answer
 }
 
 #[cfg(test)]

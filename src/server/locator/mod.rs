@@ -17,7 +17,7 @@ use lustreapi_sys::Fid;
 
 use self::lines::{Answers, Question};
 use self::settings::{LocatorSettings, Means};
-use super::pool::{Oracle, Patience, Pool, Sizes};
+use super::lookup_pool::{Oracle, Patience, Pool, Sizes};
 use crate::hsm::{Located, Location, RequestKey, Sought};
 use crate::lustre::link::CurrentMount;
 use crate::lustre::mount::by_fid;

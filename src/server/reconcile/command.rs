@@ -1,19 +1,15 @@
 //! A command whose output is a listing: run without a shell, for a bounded time, its output never held as a whole.
 
 use std::io;
-use std::process::{ExitStatus, Stdio};
+use std::process::ExitStatus;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process_group};
-use tokio::io::{AsyncRead, AsyncReadExt};
-use tokio::process::{Child, Command};
-use tokio::time::{Instant, timeout_at};
+use crate::system::program::{self, Keep, Output, RunError, Running, Sink};
 
 /// Most bytes of output: ten million requests.
 const MOST_OUTPUT: u64 = 4 << 30;
 /// What is kept of what it says on standard error.
 const MOST_ERRORS: usize = 2048;
-const PART: usize = 64 << 10;
 
 /// Why a command gave no listing.
 #[derive(Debug, thiserror::Error)]
@@ -57,69 +53,32 @@ fn said(errors: &str) -> String {
 /// printed nothing that can be relied on.
 pub async fn run(argv: &[String], limit: Duration, take: impl AsyncFnMut(&[u8])) -> Result<(), CommandError> {
     let (program, arguments) = argv.split_first().ok_or(CommandError::Empty)?;
-    let mut command = Command::new(program);
-    command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    // In a group of its own, so that what it started ends with it.
-    let child = command.process_group(0).kill_on_drop(true).spawn();
-    let child = child.map_err(|source| CommandError::Start { program: program.clone(), source })?;
-    let mut group = Group(child);
-    match timeout_at(Instant::now() + limit, output(&mut group.0, take)).await {
-        Ok(result) => result,
-        Err(_) => Err(CommandError::Timeout(limit)),
-    }
+    let why = |error| match error {
+        RunError::Start(source) => CommandError::Start { program: program.clone(), source },
+        RunError::Read(error) => CommandError::Read(error),
+        RunError::Timeout => CommandError::Timeout(limit),
+        RunError::TooMuch(_) => CommandError::TooMuch,
+    };
+    let child =
+        Running::start(program::command(program).args(arguments).process_group(0), b"").map_err(why)?;
+    let mut errors = Output::new(Keep::First(MOST_ERRORS));
+    let status = child.finish(&mut Parts { take, total: 0 }, &mut errors, limit).await.map_err(why)?;
+    if status.success() { Ok(()) } else { Err(CommandError::Failed { status, errors: errors.text() }) }
 }
 
-async fn output(child: &mut Child, take: impl AsyncFnMut(&[u8])) -> Result<(), CommandError> {
-    let closed = || CommandError::Read(io::ErrorKind::BrokenPipe.into());
-    let out = child.stdout.take().ok_or_else(closed)?;
-    let mut errors = child.stderr.take().ok_or_else(closed)?;
-    let mut kept = Vec::new();
-    tokio::try_join!(parts(out, take), async {
-        let mut part = [0; 1024];
-        // It is read to the end, or the command might wait for ever to say more.
-        while let Ok(len @ 1..) = errors.read(&mut part).await {
-            kept.extend_from_slice(&part[..len.min(MOST_ERRORS.saturating_sub(kept.len()))]);
+struct Parts<F> {
+    take: F,
+    total: u64,
+}
+
+impl<F: AsyncFnMut(&[u8])> Sink for Parts<F> {
+    async fn take(&mut self, part: &[u8]) -> Result<(), RunError> {
+        self.total += part.len() as u64;
+        if self.total > MOST_OUTPUT {
+            return Err(RunError::TooMuch(MOST_OUTPUT));
         }
+        (self.take)(part).await;
         Ok(())
-    })?;
-    let status = child.wait().await.map_err(CommandError::Read)?;
-    if status.success() {
-        Ok(())
-    } else {
-        Err(CommandError::Failed { status, errors: String::from_utf8_lossy(&kept).into_owned() })
-    }
-}
-
-async fn parts(
-    mut out: impl AsyncRead + Unpin,
-    mut take: impl AsyncFnMut(&[u8]),
-) -> Result<(), CommandError> {
-    let mut part = vec![0; PART];
-    let mut total = 0;
-    loop {
-        match out.read(&mut part).await.map_err(CommandError::Read)? {
-            0 => return Ok(()),
-            len => {
-                total += len as u64;
-                if total > MOST_OUTPUT {
-                    return Err(CommandError::TooMuch);
-                }
-                take(&part[..len]).await;
-            }
-        }
-    }
-}
-
-/// Ends with everything that is in its process group.
-struct Group(Child);
-
-impl Drop for Group {
-    fn drop(&mut self) {
-        // The id is free for others once the child was waited for.
-        let id = self.0.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
-        if let Some(id) = id {
-            let _ = kill_process_group(id, Signal::KILL);
-        }
     }
 }
 

@@ -2,8 +2,8 @@
 
 use tracing::{error, warn};
 
+use super::free_space::SPARES;
 use super::index::Location;
-use super::room::SPARES;
 use super::{END_ROOM, Journal};
 use crate::store::StoreError;
 use crate::store::record::{self, FIRST_FRAME, FRAME_HEAD, FrameAt, Kind, frame_len};

@@ -9,9 +9,9 @@
 //! new requests are refused, and what becomes of the known ones goes into the room that there still is.
 
 mod cleaning;
+mod free_space;
 mod index;
 mod recovery;
-mod room;
 
 use std::collections::VecDeque;
 use std::io;

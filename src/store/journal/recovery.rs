@@ -2,8 +2,8 @@
 
 use tracing::{error, info};
 
+use super::free_space::SPARES;
 use super::index::Location;
-use super::room::SPARES;
 use super::{Journal, Segment};
 use crate::hsm::effect::StoreOp;
 use crate::hsm::{ActionItem, RequestKey};

@@ -1,7 +1,6 @@
 //! The store in a redis server: the two hashes of the C version, and keys of our own for what C does not know.
 
 pub mod batch;
-mod beside;
 mod catch_up;
 mod commands;
 pub mod durability;
@@ -10,7 +9,7 @@ pub mod link;
 pub mod message;
 pub mod meta;
 pub mod names;
-mod quick;
+mod read_only_start;
 mod recovery;
 mod replay;
 mod requests;

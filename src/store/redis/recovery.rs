@@ -43,7 +43,7 @@ impl RedisStore {
         let mut recovery = Recovery::default();
         let earlier = self.replay_earlier(&meta, &mut recovery)?;
         if let Earlier::Refused(refused) = earlier {
-            self.start_beside(&refused, &mut recovery, &mut |item, mover| found(item, mover, true))?;
+            self.start_read_only(&refused, &mut recovery, &mut |item, mover| found(item, mover, true))?;
             return Ok(recovery);
         }
         let spilled = if let Earlier::Written(generation) = earlier { Some(generation) } else { None };

@@ -2,7 +2,7 @@
 
 use lustreapi_sys::Fid;
 
-use super::{names, quick};
+use super::names;
 use crate::hsm::{ActionItem, RequestKey};
 use crate::wire::item::{Accept, ItemStyle, parse_item, write_item};
 
@@ -71,7 +71,7 @@ pub fn mover_is_readable(mover: &str) -> bool {
 /// # Errors
 /// Says what is wrong with it.
 pub fn read_item(own: bool, field: &[u8], text: &[u8]) -> Result<ActionItem, String> {
-    let item = match quick::item(text) {
+    let item = match crate::wire::fast_path::item::stored(text) {
         Some(item) => item,
         None => match parse_item(text, Accept::Requests) {
             Ok(Ok(item)) => item,
@@ -117,18 +117,8 @@ mod tests {
     fn remove() -> ActionItem {
         let fid = Fid::new(0x2_0000_0402, 6, 0);
         ActionItem {
-            action: Action::Remove,
-            fid,
-            dfid: fid,
-            extent_offset: 0,
-            extent_length: u64::MAX,
-            cookie: 0x6b00_d666,
-            gid: 0,
-            archive_id: 1,
-            flags: 0,
-            data: [].into(),
             timestamp: 1_795_217_070_090_059_667,
-            extra: "".into(),
+            ..ActionItem::new(Action::Remove, fid, 0x6b00_d666, 1)
         }
     }
 

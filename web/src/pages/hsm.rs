@@ -1,6 +1,6 @@
 //! HSM of a file system: what waits and runs and why, its movers, and what has failed.
 
-use coordinatool::client::hsm::words::errno;
+use coordinatool::client::hsm::render::errno;
 use coordinatool::ops::{ClassLoad, DeadLetter, Load, Lock, Status};
 use maud::{Markup, html};
 

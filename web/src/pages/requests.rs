@@ -1,6 +1,6 @@
 //! Single HSM requests, which the daemon is asked for when somebody wants to see them.
 
-use coordinatool::client::hsm::words;
+use coordinatool::client::hsm::render;
 use coordinatool::ops::{FileReport, Request};
 use maud::html;
 
@@ -38,7 +38,7 @@ pub fn list(view: &View<'_>, mut requests: Vec<Request>) -> Page {
 pub fn file(view: &View<'_>, at: &str, report: &FileReport) -> Page {
     let fid = report.fid.to_string();
     let content = html! {
-        pre.card { @for line in words::report(report, &fid).lines() { (line) br; } }
+        pre.card { @for line in render::report(report, &fid).lines() { (line) br; } }
         @if !report.requests.is_empty() { p { (view.orders(at, Scope::Request, &fid, &["cancel"])) } }
     };
     Page::new(fid, content)

@@ -5,19 +5,17 @@ pub mod layout;
 pub mod parse;
 
 use std::path::PathBuf;
-use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
-use tokio::process::Command;
 use tokio::sync::Semaphore;
 
 use self::parse::Found;
 use super::draft::{self, Draft, Host};
 use super::text::{hosts, one_line};
 use super::{Outcome, complain, print};
+use crate::system::program::{self, Keep, Run, RunError};
 
 /// How many hosts are asked at a time.
 const AT_ONCE: usize = 16;
@@ -25,7 +23,7 @@ const AT_ONCE: usize = 16;
 const HEADING: &str =
     "Written by `discover`. Read it all, give every host a fence device, then check it with `validate`.";
 /// No answer is longer.
-const MAX_ANSWER: u64 = 16 << 20;
+const MAX_ANSWER: usize = 16 << 20;
 
 /// `discover`.
 #[derive(Debug, Args)]
@@ -84,10 +82,7 @@ pub async fn run(options: &DiscoverOptions, verbose: bool) -> Outcome {
             let patience = Duration::from_secs(options.timeout);
             tokio::spawn(async move {
                 let _slot = slots.acquire().await;
-                match tokio::time::timeout(patience, ask(&ssh, &host)).await {
-                    Ok(result) => result,
-                    Err(_) => Err(format!("no answer within {} s", patience.as_secs())),
-                }
+                ask(&ssh, &host, patience).await
             })
         })
         .collect();
@@ -127,37 +122,23 @@ pub async fn run(options: &DiscoverOptions, verbose: bool) -> Outcome {
 }
 
 /// Runs the script on one host.
-async fn ask(ssh: &str, host: &str) -> Result<Found, String> {
+async fn ask(ssh: &str, host: &str, limit: Duration) -> Result<Found, String> {
     let mut words = ssh.split_whitespace();
     let program = words.next().unwrap_or("ssh");
-    let mut command = Command::new(program);
+    let mut command = program::command(program);
     command.args(words);
     command.args(["-o", "BatchMode=yes", "-o", "ConnectTimeout=15", host, "sh", "-s"]);
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
-    let mut child = command.spawn().map_err(|error| format!("cannot run {program}: {error}"))?;
-    let (stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
-    let send = async {
-        if let Some(mut stdin) = stdin {
-            // If the other side is gone, its exit code and what it said tell more.
-            let _ = stdin.write_all(parse::SCRIPT.as_bytes()).await;
-        }
-    };
-    let ((), out, err) = tokio::join!(send, read(stdout), read(stderr));
-    let status = child.wait().await.map_err(|error| error.to_string())?;
-    let said = one_line(&err?);
+    let run = program::run(&mut command, parse::SCRIPT.as_bytes(), Keep::All(MAX_ANSWER), limit).await;
+    let Run { status, output, errors } = run.map_err(|error| match error {
+        RunError::Start(error) => format!("cannot run {program}: {error}"),
+        RunError::Read(error) => error.to_string(),
+        RunError::Timeout => format!("no answer within {} s", limit.as_secs()),
+        RunError::TooMuch(most) => format!("it says more than {most} bytes"),
+    })?;
+    let said = one_line(&errors.text());
     let said = if said.is_empty() { said } else { format!(": {said}") };
     if !status.success() {
         return Err(format!("{program} failed ({status}){said}"));
     }
-    parse::output(&out?).map_err(|error| format!("{error}{said}"))
-}
-
-async fn read(pipe: Option<impl AsyncRead + Unpin>) -> Result<String, String> {
-    let Some(pipe) = pipe else { return Ok(String::new()) };
-    let mut bytes = Vec::new();
-    pipe.take(MAX_ANSWER + 1).read_to_end(&mut bytes).await.map_err(|error| error.to_string())?;
-    if bytes.len() as u64 > MAX_ANSWER {
-        return Err(format!("it says more than {MAX_ANSWER} bytes"));
-    }
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    parse::output(&output.text()).map_err(|error| format!("{error}{said}"))
 }

@@ -5,8 +5,6 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use serde_json::json;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::process::Command;
 
 use super::options::Power;
 use super::{failed, tell};
@@ -18,11 +16,12 @@ use crate::client::ha::{Outcome, complain, say};
 use crate::ha::command::Accepted;
 use crate::ha::status::Status;
 use crate::system::fence_path::AgentPath;
+use crate::system::program::{self, Keep, Run, RunError};
 
 /// How long a fence agent may take.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// What a fence agent says after this many bytes is not read.
-const MAX_OUTPUT: u64 = 64 << 10;
+const MAX_OUTPUT: usize = 64 << 10;
 /// No password is longer.
 const MAX_PASSWORD: u64 = 4096;
 
@@ -160,38 +159,20 @@ impl Agent {
     /// Runs it. Returns whether the host is on: `status` ends with 0 if it is, and with 2 if it is off.
     async fn call(&self, host: &str, action: PowerAction) -> Result<bool, Ended> {
         let program = AgentPath::from_environment().find(&self.program).map_err(badly)?;
-        let mut command = Command::new(program);
-        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
-        let mut child =
-            command.spawn().map_err(|error| badly(format!("cannot run {}: {error}", self.program)))?;
-        let (stdin, stderr) = (child.stdin.take(), child.stderr.take());
-        let input = self.input(host, action);
-        let send = async {
-            if let Some(mut stdin) = stdin {
-                // If it does not read, its exit code tells.
-                let _ = stdin.write_all(input.as_bytes()).await;
+        let (mut command, input) = (program::command(program), self.input(host, action));
+        command.stdout(Stdio::null());
+        let run = program::run(&mut command, input.as_bytes(), Keep::First(MAX_OUTPUT), PATIENCE).await;
+        let Run { status, errors, .. } = run.map_err(|error| match error {
+            RunError::Start(error) => badly(format!("cannot run {}: {error}", self.program)),
+            RunError::Timeout => {
+                badly(format!("{} did not end within {} s", self.program, PATIENCE.as_secs()))
             }
-        };
-        let read = async {
-            let mut said = Vec::new();
-            if let Some(mut stderr) = stderr {
-                let _ = (&mut stderr).take(MAX_OUTPUT).read_to_end(&mut said).await;
-                let _ = tokio::io::copy(&mut stderr, &mut tokio::io::sink()).await;
-            }
-            said
-        };
-        let whole = async {
-            let ((), said) = tokio::join!(send, read);
-            (child.wait().await, said)
-        };
-        let (status, said) = tokio::time::timeout(PATIENCE, whole)
-            .await
-            .map_err(|_| badly(format!("{} did not end within {} s", self.program, PATIENCE.as_secs())))?;
-        let status = status.map_err(badly)?;
+            error => badly(error),
+        })?;
         match (action, status.code()) {
             (PowerAction::Status | PowerAction::On, Some(0)) => Ok(true),
             (PowerAction::Status, Some(2)) | (PowerAction::Off, Some(0)) => Ok(false),
-            _ => Err(badly(format!("{status}: {}", one_line(&String::from_utf8_lossy(&said))))),
+            _ => Err(badly(format!("{status}: {}", one_line(&errors.text())))),
         }
     }
 }

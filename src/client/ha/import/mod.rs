@@ -6,7 +6,6 @@ mod pacemaker;
 mod secrets;
 
 use std::collections::BTreeSet;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -16,6 +15,7 @@ use super::discover::{layout, parse};
 use super::draft::{self, Draft};
 use super::{Outcome, complain, print, validate};
 use crate::ha::config;
+use crate::system::files::read_up_to;
 
 /// `import`.
 #[derive(Debug, Args)]
@@ -84,9 +84,7 @@ pub fn run(options: &ImportOptions) -> Outcome {
 fn content(path: &Path) -> Result<String, Vec<String>> {
     let wrong = |error: String| vec![format!("{}: {error}", path.display())];
     let bytes = if path == Path::new("-") {
-        let mut bytes = Vec::new();
-        let read = std::io::stdin().take(validate::MAX_FILE).read_to_end(&mut bytes);
-        read.map(|_| bytes).map_err(|error| error.to_string())
+        read_up_to(std::io::stdin(), validate::MAX_FILE).map_err(|error| error.to_string())
     } else {
         validate::content(path)
     };

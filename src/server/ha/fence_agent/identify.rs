@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::input::Values;
-use super::process::{self, Ended, Program, Run};
+use super::process::{self, Program};
 use super::{AgentPath, KEPT, failure};
 use crate::ha::config::FenceDevice;
 use crate::ha::fencing::{DeviceAnswer, guid_of_ipmitool};
@@ -44,7 +44,7 @@ pub async fn identify(
     let program =
         Program { path: &ipmitool, arguments: &arguments, environment: &[], input, kept: KEPT, acts: false };
     match process::run(program, limit).await {
-        Ok(run @ Run { ended: Ended::Exited(0), .. }) => {
+        Ok(run) if run.status.success() => {
             guid_of_ipmitool(&run.output.text()).map_or(DeviceAnswer::Unsupported, DeviceAnswer::Uuid)
         }
         Ok(run) => DeviceAnswer::Failed(failure(&run, values)),

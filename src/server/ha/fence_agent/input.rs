@@ -9,7 +9,7 @@ use std::path::Path;
 use crate::ha::config::{FenceDevice, Parameter};
 use crate::ha::ids::HostId;
 
-use super::process::Tail;
+use crate::system::program::Output;
 
 /// A secret may be this long.
 const LONGEST_SECRET: usize = 4096;
@@ -80,7 +80,7 @@ impl Values {
     }
 
     /// An agent's output with each secret replaced by `***`.
-    pub fn without_secrets(&self, output: &Tail) -> String {
+    pub fn without_secrets(&self, output: &Output) -> String {
         let mut secrets: Vec<&str> =
             self.0.values().filter(|value| value.secret).map(|value| &*value.text).collect();
         secrets.retain(|secret| !secret.is_empty());
@@ -148,6 +148,7 @@ mod tests {
 
     use super::*;
     use crate::ha::config::Secret;
+    use crate::system::program::Keep;
 
     fn device(parameters: &[(&str, Parameter)]) -> FenceDevice {
         FenceDevice {
@@ -225,11 +226,11 @@ mod tests {
             ("geheimnis, geheim", "***, ***"),
             ("", ""),
         ] {
-            let mut tail = Tail::new(100);
+            let mut tail = Output::new(Keep::Last(100));
             tail.add(output.as_bytes());
             assert_eq!(values.without_secrets(&tail), shown);
         }
-        let mut tail = Tail::new(20);
+        let mut tail = Output::new(Keep::Last(20));
         tail.add("0123456789geheimnis 23456789012345".as_bytes());
         assert_eq!(values.without_secrets(&tail), "56789012345", "half a secret");
     }

@@ -4,6 +4,7 @@
 mod text;
 
 use std::ffi::OsString;
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 
 use super::fence_agent::input::read_secret;
-use super::fence_agent::process::{self, Ended, Program};
+use super::fence_agent::process::{self, Program};
 use super::handle::{EventFilter, Manager, Stopping};
 use crate::ha::config::{Notify, NotifyWay, Parameter};
 use crate::ha::notices::{Message, Notices};
@@ -135,10 +136,10 @@ async fn deliver(way: NotifyWay, message: Message) -> Result<(), String> {
     let run = run.map_err(|_| format!("{path} did not end within {} s", PATIENCE.as_secs()))??;
     let errors = run.errors.text();
     let said = errors.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("it said nothing");
-    match run.ended {
-        Ended::Exited(0) => Ok(()),
-        Ended::Exited(code) => Err(format!("{path} failed (exit code {code}): {said}")),
-        Ended::Signaled(signal) => Err(format!("{path} was killed (signal {signal}): {said}")),
+    match (run.status.code(), run.status.signal().unwrap_or_default()) {
+        (Some(0), _) => Ok(()),
+        (Some(code), _) => Err(format!("{path} failed (exit code {code}): {said}")),
+        (None, signal) => Err(format!("{path} was killed (signal {signal}): {said}")),
     }
 }
 

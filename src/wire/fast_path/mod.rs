@@ -1,18 +1,18 @@
 //! The messages that come over and over, exactly as the C library and our programs write them. Whatever differs by a byte is
 //! left to the reader of all JSON.
 
-use lustreapi_sys::Fid;
+pub(crate) mod item;
+mod queue;
+mod text;
 
-use super::plain::Text;
-use super::quick_queue;
-use super::value::Number;
+use self::text::Text;
 use crate::hsm::event::{Done, Message, Recv};
 
 /// Reads a `done`, a `recv` or a `queue`, if it is written as usual.
 pub(super) fn message(object: &[u8]) -> Option<Message> {
     match front(object) {
         Some((message, length)) => (length == object.len()).then_some(message),
-        None => quick_queue::message(object),
+        None => queue::message(object),
     }
 }
 
@@ -20,50 +20,102 @@ pub(super) fn message(object: &[u8]) -> Option<Message> {
 pub(super) fn front(bytes: &[u8]) -> Option<(Message, usize)> {
     let mut text = Text::new(bytes);
     text.literal("{\"command\": \"")?;
-    let message = match text.first()? {
+    let message = match text.rest().first()? {
         b'd' => done(&mut text)?,
         b'r' => recv(&mut text)?,
         _ => return None,
     };
-    Some((message, bytes.len() - text.len()))
+    Some((message, bytes.len() - text.rest().len()))
 }
 
 fn done(text: &mut Text<'_>) -> Option<Message> {
-    text.literal("done\", \"hai_cookie\": ")?;
-    let cookie = Number::Signed(text.int()?).wide()?;
-    text.literal(", \"hai_dfid\": {\"f_seq\": ")?;
-    let seq = Number::Signed(text.int()?).wide()?;
-    text.literal(", \"f_oid\": ")?;
-    let oid = Number::Signed(text.int()?).narrow()?;
-    text.literal(", \"f_ver\": ")?;
-    let ver = Number::Signed(text.int()?).narrow()?;
-    text.literal("}, \"status\": ")?;
-    let status = i32::try_from(text.int()?).ok()?;
+    let cookie = text.number("done\", \"hai_cookie\": ")?.wide()?;
+    text.literal(", \"hai_dfid\": ")?;
+    let dfid = item::fid::<true>(text)?;
+    let status = i32::try_from(text.number(", \"status\": ")?.signed()?).ok()?;
     text.literal("}")?;
-    Some(Message::Done(Done { cookie, dfid: Fid::new(seq, oid, ver), status }))
+    Some(Message::Done(Done { cookie, dfid, status }))
 }
 
 fn recv(text: &mut Text<'_>) -> Option<Message> {
     // Negative is no limit; one beyond 32 bits is for the other reader.
     let limit = |value: i64| if value < 0 { Some(None) } else { u32::try_from(value).ok().map(Some) };
-    text.literal("recv\", \"max_archive\": ")?;
-    let max_archive = limit(text.int()?)?;
-    text.literal(", \"max_restore\": ")?;
-    let max_restore = limit(text.int()?)?;
-    text.literal(", \"max_remove\": ")?;
-    let max_remove = limit(text.int()?)?;
-    text.literal(", \"max_bytes\": ")?;
-    let max_bytes = Number::Signed(text.int()?).wide()?;
+    let max_archive = limit(text.number("recv\", \"max_archive\": ")?.signed()?)?;
+    let max_restore = limit(text.number(", \"max_restore\": ")?.signed()?)?;
+    let max_remove = limit(text.number(", \"max_remove\": ")?.signed()?)?;
+    let max_bytes = text.number(", \"max_bytes\": ")?.wide()?;
     text.literal("}")?;
     Some(Message::Recv(Recv { max_archive, max_restore, max_remove, max_bytes }))
 }
 
 #[cfg(test)]
 mod tests {
+    use lustreapi_sys::Fid;
+
     use super::super::client::{write_done, write_recv};
     use super::super::decoder::{DecodeError, Decoder, Limits};
     use super::super::request::{next_known, parse_any};
     use super::*;
+
+    /// Values that readers could take for different things.
+    pub(super) const TRICKY: &[&str] = &[
+        "0",
+        "-0",
+        "00",
+        "01",
+        "-1",
+        "1",
+        "7",
+        "-5",
+        "2147483647",
+        "2147483648",
+        "-2147483648",
+        "-2147483649",
+        "4294967295",
+        "4294967296",
+        "999999999999999999",
+        "1000000000000000000",
+        "9223372036854775807",
+        "9223372036854775808",
+        "-9223372036854775808",
+        "18446744073709551615",
+        "18446744073709551616",
+        "1.0",
+        "1e3",
+        "",
+        "-",
+        "+1",
+        " 1",
+        "1 ",
+        "\"1\"",
+        "null",
+        "20",
+        "21",
+        "22",
+        "23",
+        "\"a\\\"b\"",
+        "\"\x01\"",
+        "24",
+        "true",
+        "[]",
+        "{}",
+        "\"\"",
+        "\"a\\u0000\"",
+        "\"\\n\"",
+        "\"\n\"",
+        "\"\u{7f}\u{80}\"",
+        "\"queue\"",
+        "\"recv\"",
+        "\"",
+        "]",
+        "}",
+        "1, \"hai_gid\": 2",
+        "1, \"x\": 2",
+        "\"queue\", \"command\": \"recv\"",
+        "[], \"hsm_action_items\": []",
+        "[\"command\": \"queue\"",
+        "\"\u{e9} t\"",
+    ];
 
     fn done_text(cookie: &str, seq: &str, oid: &str, ver: &str, status: &str) -> String {
         format!(
@@ -93,38 +145,6 @@ mod tests {
     /// Numbers that readers could take for different things, in each place of each message.
     #[test]
     fn both_readers_say_the_same() {
-        let numbers = [
-            "0",
-            "-0",
-            "00",
-            "01",
-            "-1",
-            "1",
-            "7",
-            "-5",
-            "2147483647",
-            "2147483648",
-            "-2147483648",
-            "-2147483649",
-            "4294967295",
-            "4294967296",
-            "999999999999999999",
-            "1000000000000000000",
-            "9223372036854775807",
-            "9223372036854775808",
-            "-9223372036854775808",
-            "18446744073709551615",
-            "18446744073709551616",
-            "1.0",
-            "1e3",
-            "",
-            "-",
-            "+1",
-            " 1",
-            "1 ",
-            "\"1\"",
-            "null",
-        ];
         let mut quick = 0;
         let mut check = |text: String| {
             if let Some(found) = message(text.as_bytes()) {
@@ -132,7 +152,7 @@ mod tests {
                 assert_eq!(Some(found), parse_any(text.as_bytes(), |_, _, _| ()).ok(), "{text}");
             }
         };
-        for number in numbers {
+        for number in TRICKY {
             check(done_text(number, "1", "1", "1", "0"));
             check(done_text("1", number, "1", "1", "0"));
             check(done_text("1", "1", number, "1", "0"));

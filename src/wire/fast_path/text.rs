@@ -1,38 +1,42 @@
 //! Pieces of a JSON text that has no surprises: what most texts are made of. Whoever reads with this leaves everything else to
 //! a reader of all JSON.
 
+use crate::wire::value::Number;
+
 /// What is not read yet.
-pub(crate) struct Text<'a>(&'a [u8]);
+pub(super) struct Text<'a>(&'a [u8]);
 
 impl<'a> Text<'a> {
     /// All of it.
-    pub(crate) fn new(text: &'a [u8]) -> Self {
+    pub(super) fn new(text: &'a [u8]) -> Self {
         Self(text)
     }
 
-    /// How many bytes are left.
-    pub(crate) fn len(&self) -> usize {
-        self.0.len()
-    }
-
-    /// The next byte.
-    pub(crate) fn first(&self) -> Option<&u8> {
-        self.0.first()
+    /// What is left.
+    pub(super) fn rest(&self) -> &'a [u8] {
+        self.0
     }
 
     /// Just this.
-    pub(crate) fn literal(&mut self, literal: &str) -> Option<()> {
-        self.0 = self.0.strip_prefix(literal.as_bytes())?;
+    pub(super) fn literal(&mut self, literal: impl AsRef<[u8]>) -> Option<()> {
+        self.0 = self.0.strip_prefix(literal.as_ref())?;
         Some(())
     }
 
     /// Just this, and then nothing.
-    pub(crate) fn last(self, literal: &str) -> Option<()> {
+    pub(super) fn last(self, literal: &str) -> Option<()> {
         (self.0 == literal.as_bytes()).then_some(())
     }
 
+    /// Just this, and an integer.
+    #[inline]
+    pub(super) fn number(&mut self, label: &str) -> Option<Number> {
+        self.literal(label)?;
+        self.int().map(Number::Signed)
+    }
+
     /// A signed integer of 64 bits, written as JSON wants it.
-    pub(crate) fn int(&mut self) -> Option<i64> {
+    fn int(&mut self) -> Option<i64> {
         // All of them fit into 64 bits without a sign.
         const MOST_DIGITS: usize = 19;
         let negative = self.0.first() == Some(&b'-');
@@ -54,7 +58,7 @@ impl<'a> Text<'a> {
     }
 
     /// A string that stands in JSON as it is.
-    pub(crate) fn string(&mut self) -> Option<&'a str> {
+    pub(super) fn string(&mut self) -> Option<&'a str> {
         let rest = self.0.strip_prefix(b"\"")?;
         let len = rest.iter().position(|byte| matches!(byte, b'"' | b'\\' | 0..0x20))?;
         let (text, rest) = rest.split_at(len);

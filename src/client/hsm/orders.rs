@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use super::options::{
     CancelOptions, LettersOptions, LimitOptions, MoverOptions, ResumeOptions, RetryOptions,
 };
+use super::render::{self, count};
 use super::selection::query;
-use super::words::{self, count};
 use super::{Outcome, Run, Stop, complain, print, print_json};
 use crate::client::ha::api::{Api, ApiError, segment};
 use crate::client::ha::text::now;
@@ -85,7 +85,7 @@ fn describe(report: &CancelReport) -> String {
     }
     text.push('\n');
     if !report.examples.is_empty() {
-        text.push_str(&words::requests(&report.examples, columns()));
+        text.push_str(&render::requests(&report.examples, columns()));
         let more = report.selected.saturating_sub(report.examples.len() as u64);
         if more > 0 {
             text.push_str(&format!("and {more} more\n"));
@@ -303,7 +303,7 @@ pub async fn retry(api: &Api, options: RetryOptions) -> Run {
     } else {
         print(&format!("{} ended well\n", count(well as u64, "request")));
         if !failed.is_empty() {
-            print(&format!("{} failed again:\n{}", failed.len(), words::letters(&failed, now(), columns())));
+            print(&format!("{} failed again:\n{}", failed.len(), render::letters(&failed, now(), columns())));
         }
     }
     Ok(if failed.is_empty() { Outcome::Done } else { Outcome::Failed })

@@ -1,13 +1,11 @@
 //! `queue` exactly as `coordinatool-client` writes it: most of what the daemon reads. Whatever differs by a byte, and every
 //! message with a request that is not taken, is left to the reader of all JSON.
 
-use lustreapi_sys::Fid;
-
-use super::plain::Text;
-use super::request::NAME_BYTES;
-use super::value::Number;
+use super::item;
+use super::text::Text;
+use crate::hsm::ActionItem;
 use crate::hsm::event::{Message, Queue};
-use crate::hsm::{Action, ActionItem};
+use crate::wire::request::NAME_BYTES;
 
 /// No item is shorter.
 const LEAST_ITEM: usize = 256;
@@ -42,12 +40,13 @@ pub(super) fn message(object: &[u8]) -> Option<Message> {
 
 /// The items of a list that has been opened, and its end.
 fn list(text: &mut Text<'_>) -> Option<Vec<ActionItem>> {
-    let mut items = Vec::with_capacity(text.len() / LEAST_ITEM);
+    let mut items = Vec::with_capacity(text.rest().len() / LEAST_ITEM);
     if text.literal("]").is_some() {
         return Some(items);
     }
     loop {
-        items.push(item(text)?);
+        items.push(item::members::<true>(text)?);
+        text.literal("}")?;
         if text.literal(", ").is_none() {
             break;
         }
@@ -56,66 +55,15 @@ fn list(text: &mut Text<'_>) -> Option<Vec<ActionItem>> {
     Some(items)
 }
 
-fn fid(text: &mut Text<'_>) -> Option<Fid> {
-    let seq = text.number("{\"f_seq\": ")?.wide()?;
-    let oid = text.number(", \"f_oid\": ")?.narrow()?;
-    let ver = text.number(", \"f_ver\": ")?.narrow()?;
-    text.literal("}")?;
-    Some(Fid::new(seq, oid, ver))
-}
-
-fn item(text: &mut Text<'_>) -> Option<ActionItem> {
-    let action = Action::from_hsma(text.number("{\"hai_action\": ")?.narrow()?)?;
-    text.literal(", \"hai_fid\": ")?;
-    let file = fid(text)?;
-    text.literal(", \"hai_dfid\": ")?;
-    let dfid = fid(text)?;
-    let extent_offset = text.number(", \"hai_extent_offset\": ")?.wide()?;
-    let extent_length = text.number(", \"hai_extent_length\": ")?.wide()?;
-    let cookie = text.number(", \"hai_cookie\": ")?.wide()?;
-    let gid = text.number(", \"hai_gid\": ")?.wide()?;
-    // Some add what belongs to the whole list at the end.
-    let before = text.data();
-    let archive_id = u32::try_from(text.number(", \"hal_archive_id\": ")?.signed()?).ok()?;
-    let flags = text.number(", \"hal_flags\": ")?.wide()?;
-    let data = before.or_else(|| text.data())?;
-    text.literal("}")?;
-    if action == Action::Cancel || archive_id == 0 {
-        return None;
-    }
-    Some(ActionItem {
-        action,
-        fid: file,
-        dfid,
-        extent_offset,
-        extent_length,
-        cookie,
-        gid,
-        archive_id,
-        flags,
-        data: data.as_bytes().into(),
-        timestamp: 0,
-        extra: Box::default(),
-    })
-}
-
-impl<'a> Text<'a> {
-    fn number(&mut self, before: &str) -> Option<Number> {
-        self.literal(before)?;
-        self.int().map(Number::Signed)
-    }
-
-    fn data(&mut self) -> Option<&'a str> {
-        self.literal(", \"hai_data\": ")?;
-        self.string()
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::super::client::QueueWriter;
-    use super::super::request::parse_any;
+    use lustreapi_sys::Fid;
+
+    use super::super::tests::TRICKY;
     use super::*;
+    use crate::hsm::Action;
+    use crate::wire::client::QueueWriter;
+    use crate::wire::request::parse_any;
 
     fn item_with(data: &[u8]) -> ActionItem {
         ActionItem {
@@ -175,60 +123,12 @@ mod tests {
     /// Numbers and strings that readers could take for different things, in each place where there is one.
     #[test]
     fn both_readers_say_the_same() {
-        const VALUES: &[&str] = &[
-            "0",
-            "-0",
-            "00",
-            "01",
-            "-1",
-            "1",
-            "20",
-            "21",
-            "22",
-            "23",
-            "24",
-            "2147483648",
-            "-2147483649",
-            "4294967295",
-            "4294967296",
-            "999999999999999999",
-            "1000000000000000000",
-            "9223372036854775808",
-            "18446744073709551615",
-            "1.0",
-            "1e3",
-            "",
-            "-",
-            "+1",
-            " 1",
-            "1 ",
-            "null",
-            "true",
-            "[]",
-            "{}",
-            "\"1\"",
-            "\"\"",
-            "\"a\\u0000\"",
-            "\"\\n\"",
-            "\"\n\"",
-            "\"\u{7f}\u{80}\"",
-            "\"queue\"",
-            "\"recv\"",
-            "\"",
-            "]",
-            "}",
-            "1, \"hai_gid\": 2",
-            "1, \"x\": 2",
-            "\"queue\", \"command\": \"recv\"",
-            "[], \"hsm_action_items\": []",
-            "[\"command\": \"queue\"",
-        ];
         let usual = queue(Some("testfs0"), &[b"one", b"two"]);
         let (mut quick, mut all) = (0, 0);
         for (at, _) in usual.match_indices("\": ") {
             let value = at + 3;
             let len = usual[value..].find([',', '}']).unwrap();
-            for new in VALUES {
+            for new in TRICKY {
                 all += 1;
                 quick += usize::from(same(&format!("{}{new}{}", &usual[..value], &usual[value + len..])));
             }

@@ -32,7 +32,7 @@ pub(super) type Make = Arc<dyn Fn(&Call) + Send + Sync>;
 
 /// The way to one MDT.
 #[derive(Debug)]
-pub(super) struct Lane(Arc<Shared>);
+pub(super) struct MdtQueue(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
@@ -61,21 +61,21 @@ enum Next {
     Stop,
 }
 
-impl Lane {
+impl MdtQueue {
     /// Starts its threads.
     pub(super) fn start(make: &Make) -> io::Result<Self> {
-        let lane = Self(Arc::default());
+        let mdt_queue = Self(Arc::default());
         for (name, count, run) in [
             ("mdt", END_THREADS, Shared::serve_ends as fn(&Shared, &Make)),
             ("mdt-ask", QUESTION_THREADS, Shared::serve_questions),
         ] {
             for _ in 0..count {
-                let (shared, make) = (Arc::clone(&lane.0), Arc::clone(make));
-                // Those that were started end with the lane.
+                let (shared, make) = (Arc::clone(&mdt_queue.0), Arc::clone(make));
+                // Those that were started end with the queue.
                 std::thread::Builder::new().name(name.into()).spawn(move || run(&shared, &make))?;
             }
         }
-        Ok(lane)
+        Ok(mdt_queue)
     }
 
     /// Queues a call. Hands it back if too many wait.
@@ -95,7 +95,7 @@ impl Lane {
     }
 }
 
-impl Drop for Lane {
+impl Drop for MdtQueue {
     fn drop(&mut self) {
         self.0.lock().closed = true;
         self.0.for_ends.notify_all();
@@ -210,8 +210,8 @@ mod tests {
         }
     }
 
-    /// A lane whose calls say that they began and end when they are let.
-    fn lane() -> (Lane, mpsc::Receiver<(Kind, u64)>, mpsc::Sender<()>) {
+    /// A queue whose calls say that they began and end when they are let.
+    fn mdt_queue() -> (MdtQueue, mpsc::Receiver<(Kind, u64)>, mpsc::Sender<()>) {
         let (began, calls) = mpsc::channel();
         let (release, gate) = mpsc::channel::<()>();
         let gate = Mutex::new(gate);
@@ -220,23 +220,23 @@ mod tests {
             // One waits with the lock, the others for it: each is let by one message.
             let _ = gate.lock().recv();
         });
-        (Lane::start(&make).unwrap(), calls, release)
+        (MdtQueue::start(&make).unwrap(), calls, release)
     }
 
     #[test]
     fn two_calls_are_under_way_and_questions_have_a_thread_of_their_own() {
-        let (lane, calls, release) = lane();
+        let (mdt_queue, calls, release) = mdt_queue();
         for number in 1..=5 {
-            lane.push(keepalive(number)).unwrap();
+            mdt_queue.push(keepalive(number)).unwrap();
         }
         let mut first = [calls.recv().unwrap(), calls.recv().unwrap()];
         first.sort_by_key(|(_, cookie)| *cookie);
         assert_eq!(first, [(Kind::KeepAlive, 1), (Kind::KeepAlive, 2)]);
         // Both threads are busy, as with an MDT that is away: a question is asked all the same, an end is next.
-        lane.push(state(6)).unwrap();
+        mdt_queue.push(state(6)).unwrap();
         assert_eq!(calls.recv().unwrap(), (Kind::Question, 6));
-        lane.push(state(7)).unwrap();
-        lane.push(end(8)).unwrap();
+        mdt_queue.push(state(7)).unwrap();
+        mdt_queue.push(end(8)).unwrap();
         assert_eq!(calls.try_recv(), Err(mpsc::TryRecvError::Empty));
         for _ in 0..8 {
             release.send(()).unwrap();
@@ -249,14 +249,14 @@ mod tests {
 
     #[test]
     fn what_is_too_much_comes_back() {
-        let (lane, calls, _release) = lane();
+        let (mdt_queue, calls, _release) = mdt_queue();
         let fill = |make: &dyn Fn(u64) -> Call, busy: u64| {
             for number in 0..busy {
-                lane.push(make(number)).unwrap();
+                mdt_queue.push(make(number)).unwrap();
                 calls.recv().unwrap();
             }
             let mut taken = 0;
-            while lane.push(make(taken)).is_ok() {
+            while mdt_queue.push(make(taken)).is_ok() {
                 taken += 1;
             }
             taken as usize

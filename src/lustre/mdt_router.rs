@@ -12,8 +12,8 @@ use lustreapi_sys::Fid;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::call::Call;
-use super::lane::{Lane, Make};
 use super::link::Tell;
+use super::mdt_queue::{Make, MdtQueue};
 
 /// Sequences that are looked up at a time.
 const FIND_THREADS: usize = 4;
@@ -49,7 +49,7 @@ struct State {
     waiting_calls: usize,
     /// A file of each sequence that nobody looks up yet.
     unknown: VecDeque<Fid>,
-    lanes: BTreeMap<u32, Lane>,
+    mdt_queues: BTreeMap<u32, MdtQueue>,
     closed: bool,
 }
 
@@ -110,17 +110,17 @@ impl Drop for Router {
 impl State {
     /// Hands the call back if too much waits for that MDT.
     fn send(&mut self, mdt: u32, call: Call, make: &Make) -> Result<(), Call> {
-        let lane = match self.lanes.entry(mdt) {
-            Entry::Occupied(lane) => lane.into_mut(),
-            Entry::Vacant(place) => match Lane::start(make) {
-                Ok(lane) => place.insert(lane),
+        let mdt_queue = match self.mdt_queues.entry(mdt) {
+            Entry::Occupied(mdt_queue) => mdt_queue.into_mut(),
+            Entry::Vacant(place) => match MdtQueue::start(make) {
+                Ok(mdt_queue) => place.insert(mdt_queue),
                 Err(error) => {
                     tracing::error!("cannot start threads for MDT {mdt}: {error}");
                     return Err(call);
                 }
             },
         };
-        lane.push(call)
+        mdt_queue.push(call)
     }
 
     fn found(&mut self, seq: u64, mdt: Option<u32>, forgotten: u64, make: &Make) -> Vec<Call> {

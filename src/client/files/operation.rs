@@ -5,7 +5,7 @@ use lustreapi_sys::abi::{
     HUA_RELEASE, HUA_REMOVE, HUA_RESTORE,
 };
 
-use crate::client::hsm::words;
+use crate::client::hsm::render;
 use crate::lustre::file::HsmFile;
 
 /// What is wanted of files.
@@ -93,7 +93,7 @@ impl Aim {
             (libc::EACCES, _) => "it may not be written, or the nodemap of this host does not allow hsm_ops",
             (libc::EBUSY | libc::ETXTBSY, Self::Release) => "somebody has it open",
             (libc::ENOENT, _) => "it was deleted meanwhile",
-            _ => return words::errno(errno),
+            _ => return render::errno(errno),
         };
         why.to_owned()
     }

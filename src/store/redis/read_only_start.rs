@@ -41,7 +41,7 @@ impl Known {
 
 impl RedisStore {
     /// Hands out what redis holds with the changes that it lacks, and falls behind at once.
-    pub(super) fn start_beside(
+    pub(super) fn start_read_only(
         &mut self,
         refused: &Refused,
         recovery: &mut Recovery,

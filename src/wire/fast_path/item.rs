@@ -1,0 +1,130 @@
+//! Requests exactly as C and we write them: `SPACED` on the wire, without blanks in redis.
+
+use lustreapi_sys::Fid;
+
+use super::text::Text;
+use crate::hsm::{Action, ActionItem};
+
+/// What stands before the value of a member: of the first of an object, or of a later one.
+macro_rules! label {
+    (first $key:literal) => {
+        if SPACED { concat!("{\"", $key, "\": ") } else { concat!("{\"", $key, "\":") }
+    };
+    ($key:literal) => {
+        if SPACED { concat!(", \"", $key, "\": ") } else { concat!(",\"", $key, "\":") }
+    };
+}
+
+pub(super) fn fid<const SPACED: bool>(text: &mut Text<'_>) -> Option<Fid> {
+    let seq = text.number(label!(first "f_seq"))?.wide()?;
+    let oid = text.number(label!("f_oid"))?.narrow()?;
+    let ver = text.number(label!("f_ver"))?.narrow()?;
+    text.literal("}")?;
+    Some(Fid::new(seq, oid, ver))
+}
+
+/// Reads the members that every request has, and leaves its object open.
+pub(super) fn members<const SPACED: bool>(text: &mut Text<'_>) -> Option<ActionItem> {
+    let action = Action::from_hsma(text.number(label!(first "hai_action"))?.narrow()?)?;
+    text.literal(label!("hai_fid"))?;
+    let from = text.rest();
+    let mut item = ActionItem::new(action, fid::<SPACED>(text)?, 0, 0);
+    let written = &from[..from.len() - text.rest().len()];
+    text.literal(label!("hai_dfid"))?;
+    // Most are the same again.
+    if text.literal(written).is_none() {
+        item.dfid = fid::<SPACED>(text)?;
+    }
+    item.extent_offset = text.number(label!("hai_extent_offset"))?.wide()?;
+    item.extent_length = text.number(label!("hai_extent_length"))?.wide()?;
+    item.cookie = text.number(label!("hai_cookie"))?.wide()?;
+    item.gid = text.number(label!("hai_gid"))?.wide()?;
+    // Some add what belongs to the whole list at the end.
+    let before = match text.literal(label!("hai_data")) {
+        Some(()) => Some(text.string()?),
+        None => None,
+    };
+    item.archive_id = u32::try_from(text.number(label!("hal_archive_id"))?.signed()?).ok()?;
+    item.flags = text.number(label!("hal_flags"))?.wide()?;
+    item.data =
+        before.or_else(|| text.literal(label!("hai_data")).and_then(|()| text.string()))?.as_bytes().into();
+    (action != Action::Cancel && item.archive_id != 0).then_some(item)
+}
+
+/// Reads a request that is written as usual in redis.
+#[cfg(any(feature = "daemon", test))]
+pub(crate) fn stored(all: &[u8]) -> Option<ActionItem> {
+    let mut text = Text::new(all);
+    let mut item = members::<false>(&mut text)?;
+    // The other reader takes what no clock shows for none.
+    item.timestamp = text.number(",\"timestamp\":")?.signed().filter(|timestamp| *timestamp >= 0)?;
+    text.last("}")?;
+    Some(item)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::TRICKY;
+    use super::*;
+    use crate::wire::item::{Accept, parse_item};
+
+    const TEXT: &str = concat!(
+        r#"{"hai_action":22,"hai_fid":{"f_seq":8589935618,"f_oid":6,"f_ver":0},"#,
+        r#""hai_dfid":{"f_seq":8589935618,"f_oid":6,"f_ver":0},"hai_extent_offset":0,"hai_extent_length":-1,"#,
+        r#""hai_cookie":1795216998,"hai_gid":0,"hal_archive_id":1,"hal_flags":0,"hai_data":"tag=x","#,
+        r#""timestamp":1795217070090059667}"#
+    );
+
+    fn slow(text: &[u8]) -> Option<ActionItem> {
+        parse_item(text, Accept::Requests).ok()?.ok()
+    }
+
+    #[test]
+    fn what_c_wrote_is_read_here() {
+        assert!(stored(TEXT.as_bytes()).is_some());
+        assert_eq!(stored(TEXT.as_bytes()), slow(TEXT.as_bytes()));
+    }
+
+    /// Values that readers could take for different things, in place of each number and of the string.
+    #[test]
+    fn both_readers_say_the_same() {
+        let mut places = Vec::new();
+        let mut at = 0;
+        while let Some(found) = TEXT[at..].find("\":") {
+            let from = at + found + 2;
+            let len = TEXT[from..].find([',', '}']).unwrap();
+            if !TEXT[from..].starts_with('{') {
+                places.push(from..from + len);
+            }
+            at = from;
+        }
+        assert_eq!(places.len(), 15);
+        let mut quick = 0;
+        for place in places {
+            for value in TRICKY.iter().map(|value| value.as_bytes()).chain([&b"\"\xff\""[..]]) {
+                let text = [&TEXT.as_bytes()[..place.start], value, &TEXT.as_bytes()[place.end..]].concat();
+                if let Some(found) = stored(&text) {
+                    quick += 1;
+                    assert_eq!(Some(found), slow(&text), "{}", String::from_utf8_lossy(&text));
+                }
+            }
+        }
+        assert!(quick > 100, "{quick}");
+    }
+
+    #[test]
+    fn anything_else_is_left_to_the_other_reader() {
+        for end in 0..TEXT.len() {
+            assert_eq!(stored(&TEXT.as_bytes()[..end]), None);
+        }
+        let others = [
+            TEXT.replace(",\"timestamp\":1795217070090059667", ""),
+            TEXT.replace("\"hai_gid\":0", "\"hai_gid\":0,\"more\":1"),
+            TEXT.replace(":0", ": 0"),
+            format!("{TEXT} "),
+        ];
+        for text in others {
+            assert_eq!(stored(text.as_bytes()), None, "{text}");
+        }
+    }
+}
