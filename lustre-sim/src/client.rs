@@ -99,6 +99,15 @@ impl Client {
 
     /// Sends a command, with descriptors if it needs some.
     pub fn command(&self, command: &Command, fds: &[BorrowedFd<'_>]) -> Result<Value, ClientError> {
+        self.command_as(command, fds)
+    }
+
+    /// The same, with the answer read as a type of the caller's.
+    pub fn command_as<T: serde::de::DeserializeOwned>(
+        &self,
+        command: &Command,
+        fds: &[BorrowedFd<'_>],
+    ) -> Result<T, ClientError> {
         let what =
             || format!("{}: {}", self.root.display(), serde_json::to_string(command).unwrap_or_default());
         let io_error = |error| ClientError::Io { what: what(), error };

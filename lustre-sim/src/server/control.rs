@@ -14,7 +14,7 @@ use crate::mdt::{Action, Answer, Call, ClientId, Errno, FsEvent, RecordStatus};
 use std::os::fd::AsFd;
 
 /// What a command answers: JSON, or an error and what was wrong.
-pub type Reply = Result<Value, (Errno, String)>;
+pub type Reply<T = Value> = Result<T, (Errno, String)>;
 
 fn wrong(error: Errno, text: impl Into<String>) -> (Errno, String) {
     (error, text.into())
@@ -36,16 +36,17 @@ pub fn execute(
     command: Command,
     number: u32,
     fds: &[OwnedFd],
-) -> Reply {
+) -> Reply<String> {
     let target = || fds.first().ok_or_else(|| wrong(Errno(libc::EBADF as u16), "the command needs a file"));
-    match command {
+    let reply: Reply = match command {
         Command::Status => Ok(to_value(&status(&shared.lock()))?),
         Command::Ledger => {
             let mut state = shared.lock();
             state.sync();
             let entries: Vec<_> = state.fs.ledger().collect();
             let strays: Vec<_> = state.fs.mdts().iter().flat_map(|mdt| &mdt.ledger().strays).collect();
-            Ok(json!({ "entries": entries, "strays": strays }))
+            // It is long, and tests ask for it again and again: no tree of values is made of it.
+            return Ok(format!(r#"{{"entries":{},"strays":{}}}"#, to_text(&entries)?, to_text(&strays)?));
         }
         Command::Calls => {
             let mut state = shared.lock();
@@ -139,7 +140,12 @@ pub fn execute(
         }
         // Carried out by the connection's thread after the answer.
         Command::Shutdown => Ok(Value::Null),
-    }
+    };
+    reply.map(|value| value.to_string())
+}
+
+fn to_text<T: serde::Serialize>(value: &T) -> Reply<String> {
+    serde_json::to_string(value).map_err(|e| wrong(Errno::IO, e.to_string()))
 }
 
 fn to_value<T: serde::Serialize>(value: &T) -> Reply {

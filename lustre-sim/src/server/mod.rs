@@ -254,9 +254,9 @@ fn serve(stream: &UnixStream, shared: &Shared, stopping: &AtomicBool) -> io::Res
                 Ok(command) => control::execute(shared, &server, command, request.client, &request.fds),
                 Err(error) => Err((crate::mdt::Errno::INVAL, error.to_string())),
             };
-            let (rc, body) = match &reply {
-                Ok(value) => (0, value.to_string()),
-                Err((error, text)) => (error.negative(), text.clone()),
+            let (rc, body) = match reply {
+                Ok(text) => (0, text),
+                Err((error, text)) => (error.negative(), text),
             };
             if shutdown {
                 stopping.store(true, Ordering::Release);

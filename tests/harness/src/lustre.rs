@@ -155,8 +155,7 @@ impl Lustre {
     }
 
     fn whole_ledger(&self) -> Ledger {
-        let value = checked("ledger", self.client.ledger());
-        serde_json::from_value(value).expect("the ledger is as the harness knows it")
+        checked("ledger", self.client.command_as(&crate::Control::Ledger, &[]))
     }
 
     /// The ledger for people, as far as it can be had.
