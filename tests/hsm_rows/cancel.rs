@@ -38,6 +38,8 @@ fn row_14_cancel() {
     bed.wait("the first mover was told of three cancels", || {
         steps(&first.journal(), "received", "CANCEL").len() == 3
     });
+    // Each MDT sends its cancels in its own time.
+    bed.wait("nothing is left to give to it", || harness::known(&daemon.status()) <= 3);
     gate.open();
     bed.wait("no active request is left", || bed.lustre().no_active_requests());
     daemon.wait_known(0);
