@@ -3,12 +3,11 @@
 //! The test runs in a network of its own (`unshare -n`), in which an address can be made to vanish.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-mod daemon_support;
-
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::process::Command;
 
-use daemon_support::{EHLO, Peer, Setup, item, item_of, oids};
+use harness::Peer;
+use harness::standalone::{EHLO, Setup, item, item_of, oids};
 use socket2::{Domain, Socket, Type};
 
 const INSIDE: &str = "TEST_IN_OWN_NETWORK";
@@ -51,16 +50,16 @@ fn a_mover_that_vanished_makes_room_for_its_successor() {
     }
     let daemon = Setup::default().start();
     let mut first = connect_from(Ipv4Addr::new(127, 0, 0, 2), daemon.port());
-    assert_eq!(first.ask(r#"{"command": "ehlo", "id": "m0"}"#), EHLO);
+    assert_eq!(first.ask_text(r#"{"command": "ehlo", "id": "m0"}"#), EHLO);
     assert_eq!(daemon.peer().queue(&[item(20, 1, 1, "")]), r#"{"command": "queue", "enqueued": 1}"#);
     assert_eq!(oids(&first.work("")), [1]);
     let gone = ["route", "add", "blackhole", "127.0.0.2/32", "table", "local"];
     assert!(Command::new("ip").args(gone).status().unwrap().success());
     let mut second = daemon.peer();
     let claim = format!(r#"{{"command": "ehlo", "id": "m0", "hai_list": [{}]}}"#, item(20, 1, 1, ""));
-    assert_eq!(second.ask(&claim), EHLO);
+    assert_eq!(second.ask_text(&claim), EHLO);
     // It is the same mover: it keeps what it has.
-    second.done(1, 1, 0);
+    second.end(1, 1, 0);
     assert_eq!(daemon.status()["done_archive"], 1);
 }
 
@@ -87,7 +86,7 @@ fn hosts_that_vanish_in_the_middle_disturb_nobody() {
             0 => peer.send(&r#"{"command": "status", "verbose": 6}"#.repeat(20)),
             1 => {
                 let ehlo = format!(r#"{{"command": "ehlo", "id": "m{number}", "archive_ids": [3]}}"#);
-                assert_eq!(peer.ask(&ehlo), EHLO);
+                assert_eq!(peer.ask_text(&ehlo), EHLO);
                 peer.send(r#"{"command": "recv", "max_bytes": 1048576}"#);
             }
             _ => peer.send(r#"{"command": "queue", "hsm_action_items": [{"#),
@@ -99,12 +98,12 @@ fn hosts_that_vanish_in_the_middle_disturb_nobody() {
     for n in 1..=50 {
         // What those that are gone are given comes back when they are found to be dead.
         daemon.peer().queue(&[item_of(20, 30_000 + n, 30_000 + u64::from(n), 3, "")]);
-        assert!(daemon.peer().ask(STATUS).starts_with(r#"{"command": "status""#));
+        assert!(daemon.peer().ask_text(STATUS).starts_with(r#"{"command": "status""#));
     }
     assert_eq!(honest.work(r#", "max_archive": 5"#)["hsm_action_list"]["list"].as_array().unwrap().len(), 5);
     // One of them comes back, by another way.
     let mut back = daemon.peer();
-    assert_eq!(back.ask(r#"{"command": "ehlo", "id": "m1", "archive_ids": [3]}"#), EHLO);
+    assert_eq!(back.ask_text(r#"{"command": "ehlo", "id": "m1", "archive_ids": [3]}"#), EHLO);
     assert!(!oids(&back.work("")).is_empty());
     assert_eq!(daemon.log().matches("panicked").count(), 0);
 }

@@ -1,20 +1,19 @@
 //! Peers that the C server does not survive: none of them may disturb another.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-mod daemon_support;
-
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use daemon_support::{Daemon, EHLO, PATIENCE, Peer, Setup, item, oids};
+use harness::Peer;
+use harness::standalone::{Daemon, EHLO, PATIENCE, Setup, item, oids};
 use rustix::process::Signal;
 
 const STATUS: &str = r#"{"command": "status"}"#;
 
 /// Another peer is served at once.
 fn others_are_served(daemon: &Daemon) {
-    let reply = daemon.peer().ask(STATUS);
+    let reply = daemon.peer().ask_text(STATUS);
     assert!(reply.starts_with(r#"{"command": "status""#), "{reply}");
 }
 
@@ -43,8 +42,8 @@ fn a_peer_that_sends_half_a_message_or_none_disturbs_nobody() {
     assert!(half.recv().unwrap().starts_with(r#"{"command": "status""#));
     for (mut peer, text) in peers {
         if text.trim().is_empty() {
-            assert_eq!(peer.ask("\n {\"command\": \"ehlo\"} "), EHLO);
-            assert!(peer.ask(" \n\t{\"command\": \"status\"}\n").starts_with(r#"{"command": "status""#));
+            assert_eq!(peer.ask_text("\n {\"command\": \"ehlo\"} "), EHLO);
+            assert!(peer.ask_text(" \n\t{\"command\": \"status\"}\n").starts_with(r#"{"command": "status""#));
         }
     }
 }
@@ -167,7 +166,7 @@ fn a_long_array_of_numbers_is_no_list_of_requests() {
     let daemon = Setup::default().start();
     let numbers = "1,".repeat(2_000_000);
     let mut peer = daemon.peer();
-    let reply = peer.ask(&format!(r#"{{"command": "queue", "hsm_action_items": [{numbers}1]}}"#));
+    let reply = peer.ask_text(&format!(r#"{{"command": "queue", "hsm_action_items": [{numbers}1]}}"#));
     assert_eq!(
         reply,
         r#"{"command": "queue", "status": -22, "error": "Error while parsing hsm action items"}"#
@@ -204,7 +203,7 @@ fn running_out_of_descriptors_neither_spins_nor_hurts_those_connected() {
     let mut mover = daemon.mover("m0");
     let crowd: Vec<_> = (0..100).map(|_| TcpStream::connect(("127.0.0.1", daemon.port())).unwrap()).collect();
     daemon.wait_for_log("refused: ");
-    assert_eq!(mover.ask(r#"{"command": "lock", "locked": 0}"#), r#"{"command": "lock"}"#);
+    assert_eq!(mover.ask_text(r#"{"command": "lock", "locked": 0}"#), r#"{"command": "lock"}"#);
     // The refused ones are told so.
     let mut refused = 0;
     for mut stream in &crowd {
@@ -252,7 +251,7 @@ fn answers_that_nobody_reads_end_the_connection_at_the_limit() {
     assert_eq!(daemon.peer().queue(&items), r#"{"command": "queue", "enqueued": 100}"#);
     deaf.send(r#"{"command": "recv", "max_bytes": 10000000}"#);
     daemon.wait_for_log("more than max_client_buffer 65536: closing");
-    assert!(deaf.is_closed());
+    while deaf.recv().is_some() {}
     others_are_served(&daemon);
 }
 
@@ -262,7 +261,7 @@ fn an_id_in_use_is_refused_while_its_owner_lives() {
     let daemon = Setup::default().start();
     let mut first = daemon.mover("m0");
     let mut second = daemon.peer();
-    let reply = second.ask(r#"{"command": "ehlo", "id": "m0"}"#);
+    let reply = second.ask_text(r#"{"command": "ehlo", "id": "m0"}"#);
     assert_eq!(reply, r#"{"command": "ehlo", "status": 17, "error": "id already used by another client"}"#);
     // The first is still the one.
     assert_eq!(daemon.peer().queue(&[item(20, 1, 1, "")]), r#"{"command": "queue", "enqueued": 1}"#);
@@ -276,7 +275,7 @@ fn an_id_whose_owner_has_closed_is_free_at_once() {
         let first = daemon.mover("m0");
         drop(first);
         let mut second: Peer = daemon.peer();
-        assert_eq!(second.ask(r#"{"command": "ehlo", "id": "m0"}"#), EHLO);
+        assert_eq!(second.ask_text(r#"{"command": "ehlo", "id": "m0"}"#), EHLO);
     }
 }
 

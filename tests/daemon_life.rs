@@ -1,9 +1,7 @@
 //! Start, stop and restart of the daemon, judged by what peers get afterwards.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-mod daemon_support;
-
-use daemon_support::{Daemon, EHLO, Setup, client, item, oids};
+use harness::standalone::{Daemon, EHLO, Setup, client, item, oids};
 use rustix::process::{Resource, Rlimit, Signal, prlimit};
 
 const ENQUEUED_1: &str = r#"{"command": "queue", "enqueued": 1}"#;
@@ -61,8 +59,8 @@ fn a_clean_restart_keeps_the_queue_in_order_and_who_runs_what() {
     // The first one claims what it has.
     let mut m0 = daemon.peer();
     let claim = format!(r#"{{"command": "ehlo", "id": "m0", "hai_list": [{}]}}"#, item(20, 1, 1, ""));
-    assert_eq!(m0.ask(&claim), EHLO);
-    m0.done(1, 1, 0);
+    assert_eq!(m0.ask_text(&claim), EHLO);
+    m0.end(1, 1, 0);
     let status = daemon.status();
     assert_eq!(status["done_archive"], 1, "{status}");
 }
@@ -128,11 +126,11 @@ fn a_full_disk_refuses_queue_with_28_and_takes_it_again_when_there_is_room() {
     // Movers are served meanwhile.
     let mut mover = daemon.mover("m0");
     assert_eq!(oids(&mover.work(r#", "max_archive": 1"#)), [1]);
-    mover.done(1, 1, 0);
+    mover.end(1, 1, 0);
     let room = Rlimit { current: None, maximum: None };
     prlimit(Some(daemon.pid()), Resource::Fsize, room).unwrap();
     daemon.wait_for_log("stored again");
-    let end = std::time::Instant::now() + daemon_support::PATIENCE;
+    let end = std::time::Instant::now() + harness::standalone::PATIENCE;
     while peer.queue(&[item(20, 200_001, 200_001, "")]) != ENQUEUED_1 {
         assert!(std::time::Instant::now() < end);
     }
@@ -151,9 +149,9 @@ fn lock_and_quit_ends_it_when_nothing_runs() {
     );
     let mut mover = daemon.mover("m0");
     assert_eq!(oids(&mover.work(r#", "max_archive": 1"#)), [1]);
-    assert_eq!(daemon.peer().ask(r#"{"command": "lock", "locked": 2}"#), r#"{"command": "lock"}"#);
+    assert_eq!(daemon.peer().ask_text(r#"{"command": "lock", "locked": 2}"#), r#"{"command": "lock"}"#);
     assert_eq!(daemon.status()["locked"], 2);
-    mover.done(1, 1, 0);
+    mover.end(1, 1, 0);
     assert_eq!(daemon.wait().code(), Some(0), "{}", daemon.log());
 }
 
@@ -183,10 +181,10 @@ fn reporting_files_are_written() {
     assert_eq!(daemon.peer().queue(&[item(20, 1, 1, "tag=a,cr=job1")]), ENQUEUED_1);
     let mut mover = daemon.mover("m0");
     assert_eq!(oids(&mover.work("")), [1]);
-    mover.done(1, 1, 0);
+    mover.end(1, 1, 0);
     let fid = "[0x200000401:0x1:0x0]";
     let want = format!("new {fid}\nsent {fid} m0\ndone {fid} 0\n");
-    let end = std::time::Instant::now() + daemon_support::PATIENCE;
+    let end = std::time::Instant::now() + harness::standalone::PATIENCE;
     loop {
         let got = std::fs::read_to_string(reports.join("job1")).unwrap_or_default();
         if got == want {
@@ -203,7 +201,7 @@ fn the_service_manager_is_told() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("notify");
     let socket = std::os::unix::net::UnixDatagram::bind(&path).unwrap();
-    socket.set_read_timeout(Some(daemon_support::PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(harness::standalone::PATIENCE)).unwrap();
     let next = || {
         let mut buffer = [0; 4096];
         let len = socket.recv(&mut buffer).unwrap();

@@ -3,9 +3,7 @@
 //! Ports, host names and times vary; answers that show a defect of C are given as they should have been.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-mod daemon_support;
-
-use daemon_support::{EHLO, Setup, client, item, item_of, oids, without};
+use harness::standalone::{EHLO, Setup, client, item, item_of, oids, without};
 
 const BAD_RECV: &str = concat!(
     r#"{"command": "recv", "status": 22, "#,
@@ -17,19 +15,22 @@ const BAD_RECV: &str = concat!(
 fn session_1_protocol_and_status() {
     let daemon = Setup::conf("client_grace_ms 3000\n").start();
     let mut c = daemon.peer();
-    assert_eq!(c.ask(r#"{"command": "recv"}"#), BAD_RECV);
-    assert_eq!(c.ask(r#"{"command": "ehlo", "fsname": "testfs0", "id": "m0", "archive_ids": [1, 2]}"#), EHLO);
-    let twice = c.ask(r#"{"command": "ehlo", "id": "m0"}"#);
+    assert_eq!(c.ask_text(r#"{"command": "recv"}"#), BAD_RECV);
+    assert_eq!(
+        c.ask_text(r#"{"command": "ehlo", "fsname": "testfs0", "id": "m0", "archive_ids": [1, 2]}"#),
+        EHLO
+    );
+    let twice = c.ask_text(r#"{"command": "ehlo", "id": "m0"}"#);
     assert_eq!(twice, r#"{"command": "ehlo", "status": 22, "error": "Client cannot send EHLO twice"}"#);
     let mut d = daemon.peer();
-    let used = d.ask(r#"{"command": "ehlo", "id": "m0"}"#);
+    let used = d.ask_text(r#"{"command": "ehlo", "id": "m0"}"#);
     assert_eq!(used, r#"{"command": "ehlo", "status": 17, "error": "id already used by another client"}"#);
     // C says `done` here, which its own clients take for an error of the protocol.
-    let bad = d.ask(r#"{"command": "ehlo", "archive_ids": [0]}"#);
+    let bad = d.ask_text(r#"{"command": "ehlo", "archive_ids": [0]}"#);
     assert_eq!(bad, r#"{"command": "ehlo", "status": 22, "error": "Bad archive id in list"}"#);
     let mut small = daemon.peer();
-    assert_eq!(small.ask(r#"{"command": "ehlo"}"#), EHLO);
-    let reply = small.ask(r#"{"command": "recv", "max_bytes": 171}"#);
+    assert_eq!(small.ask_text(r#"{"command": "ehlo"}"#), EHLO);
+    let reply = small.ask_text(r#"{"command": "recv", "max_bytes": 171}"#);
     assert_eq!(reply, r#"{"command": "recv", "status": 22, "error": "Buffer too small"}"#);
     drop(small);
 
@@ -49,12 +50,13 @@ fn session_1_protocol_and_status() {
         r#"{"hai_action": 20, "hai_fid": {"f_seq": 8589935617, "f_oid": -2147483647, "f_ver": 0}, "hai_dfid": {"f_seq": 8589935617, "f_oid": -2147483647, "f_ver": 0}, "hai_extent_offset": 0, "hai_extent_length": -1, "hai_cookie": 66189199606, "hai_gid": 0, "hal_archive_id": 1, "hal_flags": 0, "hai_data": "x\u0000y", "timestamp": 0}"#,
         r#"]}, "command": "recv"}"#
     );
-    assert_eq!(without(&c.ask(work), r#""timestamp": "#), want);
+    assert_eq!(without(&c.ask_text(work), r#""timestamp": "#), want);
 
     let mut e = daemon.peer();
-    assert_eq!(e.ask(r#"{"command": "ehlo"}"#), EHLO);
+    assert_eq!(e.ask_text(r#"{"command": "ehlo"}"#), EHLO);
     daemon.wait_for_status("three peers and the asker", |status| status["clients_connected"] == 4);
-    let status = without(&e.ask(r#"{"command": "status", "verbose": 6}"#), r#""client_id": "localhost:"#);
+    let status =
+        without(&e.ask_text(r#"{"command": "status", "verbose": 6}"#), r#""client_id": "localhost:"#);
     let want = concat!(
         r#"{"command": "status", "running_restore": 1, "running_archive": 2, "pending_archive": 1, "clients_connected": 3, "clients": ["#,
         r#"{"client_id": "localhost:0", "status": "ready", "active_requests": [], "waiting_restore": [], "waiting_remove": [], "waiting_archive": [], "cancels": [], "batches": []}, "#,
@@ -69,22 +71,22 @@ fn session_1_protocol_and_status() {
     );
     assert_eq!(status, want);
 
-    c.done(0x692f_08f8, 4, 0);
-    c.done(12345, 4, 0);
-    let incomplete = c.ask(r#"{"command": "done", "hai_cookie": 12345}"#);
+    c.end(0x692f_08f8, 4, 0);
+    c.end(12345, 4, 0);
+    let incomplete = c.ask_text(r#"{"command": "done", "hai_cookie": 12345}"#);
     assert_eq!(
         incomplete,
         r#"{"command": "done", "status": 22, "error": "cookie or fid not set -- old client?"}"#
     );
-    c.done(0x692f_08f5, 1, 125);
+    c.end(0x692f_08f5, 1, 125);
 
-    let bad = d.ask(r#"{"command": "lock", "locked": 7}"#);
+    let bad = d.ask_text(r#"{"command": "lock", "locked": 7}"#);
     assert_eq!(bad, r#"{"command": "lock", "status": -22, "error": "invalid locked value"}"#);
-    assert_eq!(d.ask(r#"{"command": "lock", "locked": 1}"#), r#"{"command": "lock"}"#);
-    let none = d.ask(r#"{"command": "queue"}"#);
+    assert_eq!(d.ask_text(r#"{"command": "lock", "locked": 1}"#), r#"{"command": "lock"}"#);
+    let none = d.ask_text(r#"{"command": "queue"}"#);
     assert_eq!(none, r#"{"command": "queue", "status": 22, "error": "No hsm_action_items set"}"#);
     let it = item(20, 77, 77, "");
-    let fs = d.ask(&format!(r#"{{"command": "queue", "fsname": "bad", "hsm_action_items": [{it}]}}"#));
+    let fs = d.ask_text(&format!(r#"{{"command": "queue", "fsname": "bad", "hsm_action_items": [{it}]}}"#));
     assert_eq!(fs, r#"{"command": "queue", "status": 22, "error": "Bad fsname"}"#);
     assert_eq!(d.queue(&[it.clone(), it.clone()]), r#"{"command": "queue", "enqueued": 1, "skipped": 1}"#);
     let bad = d.queue(&[it.replace(r#""hai_gid": 0, "#, "")]);
@@ -116,9 +118,9 @@ fn session_2_a_request_that_comes_again_while_it_runs_is_not_lost() {
     assert_eq!(daemon.peer().queue(std::slice::from_ref(&it)), r#"{"command": "queue", "enqueued": 1}"#);
     assert_eq!(oids(&c.work("")), [21]);
     assert_eq!(daemon.peer().queue(&[it]), r#"{"command": "queue", "skipped": 1}"#);
-    c.done(0x1001, 21, 5);
+    c.end(0x1001, 21, 5);
     assert_eq!(oids(&c.work("")), [21]);
-    c.done(0x1001, 21, 0);
+    c.end(0x1001, 21, 0);
     assert_eq!(daemon.status()["running_restore"], serde_json::Value::Null);
 }
 
@@ -173,10 +175,10 @@ fn movers_get_only_their_archive_ids() {
     let items: Vec<_> = (1..=200).map(|n| item_of(20, n, u64::from(n), 1 + n / 200, "")).collect();
     assert_eq!(daemon.peer().queue(&items), r#"{"command": "queue", "enqueued": 200}"#);
     let mut two = daemon.peer();
-    assert_eq!(two.ask(r#"{"command": "ehlo", "id": "two", "archive_ids": [2, 3]}"#), EHLO);
+    assert_eq!(two.ask_text(r#"{"command": "ehlo", "id": "two", "archive_ids": [2, 3]}"#), EHLO);
     assert_eq!(oids(&two.work("")), [200]);
     assert_eq!(
-        two.ask(r#"{"command": "recv", "max_bytes": 1048576}{"command": "recv", "max_bytes": 1048576}"#),
+        two.ask_text(r#"{"command": "recv", "max_bytes": 1048576}{"command": "recv", "max_bytes": 1048576}"#),
         BAD_RECV
     );
 }

@@ -1,16 +1,15 @@
 //! The HTTP API of the HSM role, asked as any client may ask it, while movers speak their own protocol.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-mod daemon_support;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 
-use daemon_support::{Daemon, PATIENCE, Peer, Setup, item, item_of, oids};
+use harness::Peer;
 use harness::ha::http::{Answer, ask, ask_on};
+use harness::standalone::{Daemon, PATIENCE, Setup, item, item_of, oids};
 use serde_json::{Value, json};
 
 fn socket(daemon: &Daemon) -> std::path::PathBuf {
@@ -207,7 +206,7 @@ fn metrics_count_what_happens_and_are_well_formed() {
     let mut mover = daemon.mover("m1");
     let given = oids(&mover.work(r#", "max_archive": 3"#));
     for (at, oid) in given.iter().enumerate() {
-        mover.done(*oid as u64, *oid as u32, if at == 0 { 5 } else { 0 });
+        mover.end(*oid as u64, *oid as u32, if at == 0 { 5 } else { 0 });
     }
     let page = get(&daemon, "/metrics").body;
     let ended = given.len() as f64;
@@ -297,7 +296,7 @@ fn hostile_clients_delay_nobody() {
     let mut mover = daemon.mover("m1");
     for oid in 1..=200 {
         assert_eq!(oids(&mover.work(r#", "max_archive": 1"#)), [oid]);
-        mover.done(oid as u64, oid as u32, 0);
+        mover.end(oid as u64, oid as u32, 0);
     }
     for stream in &mut many {
         let mut text = String::new();
@@ -338,7 +337,7 @@ fn doing_what_explain_says_serves_everything() {
         let mut peer = daemon.peer();
         let text =
             format!(r#"{{"command": "ehlo", "fsname": "testfs0", "id": "{id}", "archive_ids": {archives}}}"#);
-        assert_eq!(peer.ask(&text), daemon_support::EHLO);
+        assert_eq!(peer.ask_text(&text), harness::standalone::EHLO);
         peer.send(RECV);
         assert!(movers.insert(id.to_owned(), peer).is_none(), "{id} is there already");
     };
@@ -375,7 +374,7 @@ fn doing_what_explain_says_serves_everything() {
                 for item in work["hsm_action_list"]["list"].as_array().unwrap() {
                     let cookie = item["hai_cookie"].as_u64().unwrap();
                     assert!(served.insert(cookie), "{cookie:#x} was served twice");
-                    peer.done(cookie, item["hai_fid"]["f_oid"].as_u64().unwrap() as u32, 0);
+                    peer.end(cookie, item["hai_fid"]["f_oid"].as_u64().unwrap() as u32, 0);
                 }
                 peer.send(RECV);
             }
@@ -398,7 +397,7 @@ fn the_log_tells_a_requests_life() {
     daemon.peer().queue(&[item_of(20, 7, 0xabc, 3, "secret=x")]);
     let mut mover = daemon.mover("m1");
     assert_eq!(oids(&mover.work("")), [7]);
-    mover.done(0xabc, 7, 5);
+    mover.end(0xabc, 7, 5);
     daemon.wait_for_log("ended: done");
     let log = daemon.log();
     let life: Vec<&str> = log.lines().filter(|line| line.contains("cookie=0xabc")).collect();

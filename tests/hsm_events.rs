@@ -1,13 +1,11 @@
 //! What happens, told as it happens over the HSM role's API.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-mod daemon_support;
-
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
 
-use daemon_support::{Daemon, PATIENCE, Setup, item, oids};
 use harness::ha::http::ask;
+use harness::standalone::{Daemon, PATIENCE, Setup, item, oids};
 use serde_json::{Value, json};
 
 /// A connection that follows.
@@ -77,8 +75,8 @@ fn what_happens_is_told() {
     daemon.peer().queue(&[item(20, 1, 1, ""), item(20, 2, 2, "")]);
     assert_eq!([all.words(), all.words()], ["request admitted 0x1", "request admitted 0x2"]);
     assert_eq!(oids(&mover.work("")), [1, 2]);
-    mover.done(1, 1, 0);
-    mover.done(2, 2, 5);
+    mover.end(1, 1, 0);
+    mover.end(2, 2, 5);
     let life = [all.words(), all.words(), all.words(), all.words()];
     let want = ["sent 0x1 m1", "sent 0x2 m1", "done 0x1 m1", "done 0x2 m1"];
     assert_eq!(life, want.map(|words| format!("request {words}")));

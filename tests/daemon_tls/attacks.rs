@@ -9,8 +9,8 @@ use coordinatool::security::Credentials;
 use coordinatool::tls::Role;
 use coordinatool::tls::authority::Request;
 
-use crate::daemon_support::{Daemon, PATIENCE, item};
 use crate::site::{DAY, Peer, Site, foreign, status, tls_port, without_role};
+use harness::standalone::{Daemon, PATIENCE, item};
 
 const STATUS: &str = r#"{"command": "status"}"#;
 
@@ -86,7 +86,7 @@ fn strangers_do_not_get_in() {
     assert_eq!(raw(daemon.port(), &[22, 3, 1, 0, 4, 0, 0, 0, 0]), b"");
     daemon.wait_for_log("it speaks TLS to the plain port");
 
-    assert!(inside.ask(STATUS).is_ok() && plain.ask(STATUS).contains("status"));
+    assert!(inside.ask(STATUS).is_ok() && plain.ask_text(STATUS).contains("status"));
     assert!(status(port, &site.key("psk")).is_ok());
 }
 
@@ -95,7 +95,7 @@ fn strangers_do_not_get_in() {
 fn what_is_not_configured_is_refused() {
     let site = Site::new();
     let key = format!("tls on\ntls_port 0\npsk_file {}\n", site.path("psk").display());
-    let daemon = crate::daemon_support::Setup::conf(&key).start();
+    let daemon = harness::standalone::Setup::conf(&key).start();
     assert!(status(tls_port(&daemon), &site.key("psk")).is_ok());
     let error = status(tls_port(&daemon), &site.certificate("m0", Role::Mover)).unwrap_err();
     assert!(error.contains("or takes no certificates"), "{error}");
@@ -126,7 +126,7 @@ fn nobody_poses_as_the_daemon() {
         let file = request.name.clone();
         site.issue(request);
         let conf = site.conf("").replace("mgmt.", &format!("{file}."));
-        let daemon = crate::daemon_support::Setup::conf(&conf).start();
+        let daemon = harness::standalone::Setup::conf(&conf).start();
         let error = status(tls_port(&daemon), &mover).unwrap_err();
         assert!(error.starts_with("the server's certificate: ") && error.contains(want), "{name}: {error}");
     }
@@ -203,7 +203,7 @@ fn the_protocol_is_the_same_inside() {
     let verbose = r#"{"command": "status", "verbose": 6}"#;
     let status = admin.ask(verbose).unwrap();
     assert_eq!(status["waiting_archive"].as_array().unwrap().len(), 20_000);
-    let mut plain: serde_json::Value = serde_json::from_str(&daemon.peer().ask(verbose)).unwrap();
+    let mut plain: serde_json::Value = serde_json::from_str(&daemon.peer().ask_text(verbose)).unwrap();
     let mut inside = status;
     for shown in [&mut plain, &mut inside] {
         // Who asks is in it.

@@ -2,9 +2,6 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-#[path = "../daemon_support/mod.rs"]
-mod daemon_support;
-
 mod attacks;
 mod roles;
 mod site;

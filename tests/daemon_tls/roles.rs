@@ -7,8 +7,8 @@ use coordinatool::tls::Role;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::daemon_support::{self, EHLO, item};
 use crate::site::{Peer, Site, status, tls_port, without_role};
+use harness::standalone::{EHLO, item};
 
 const STATUS: &str = r#"{"command": "status"}"#;
 const LOCK: &str = r#"{"command": "lock", "locked": 1}"#;
@@ -70,8 +70,8 @@ fn certificates_and_keys_have_roles() {
     daemon.wait_for_log("ehlo as \"m0\" refused: the certificate is for another id (certificate of m2)");
     // A C mover on the plain port beside all this.
     let mut plain = daemon.peer();
-    assert_eq!(plain.ask(&ehlo("c0")), EHLO);
-    assert_eq!(plain.ask(UNLOCK), r#"{"command": "lock"}"#);
+    assert_eq!(plain.ask_text(&ehlo("c0")), EHLO);
+    assert_eq!(plain.ask_text(UNLOCK), r#"{"command": "lock"}"#);
 
     // None gets in that has no role, and it learns why as far as TLS can say.
     for (what, credentials) in [
@@ -102,17 +102,17 @@ fn the_plain_port_is_limited_or_closed() {
     let daemon = site.daemon("plain_role read_only\n");
     let mut plain = daemon.peer();
     assert_eq!(
-        plain.ask(&ehlo("c0")),
+        plain.ask_text(&ehlo("c0")),
         r#"{"command": "ehlo", "status": 1, "error": "not permitted for the role read_only"}"#
     );
-    assert!(plain.ask(STATUS).contains("\"command\": \"status\""));
-    assert!(plain.ask(r#"{"command": "recv", "max_bytes": 1048576}"#).contains("not permitted"));
+    assert!(plain.ask_text(STATUS).contains("\"command\": \"status\""));
+    assert!(plain.ask_text(r#"{"command": "recv", "max_bytes": 1048576}"#).contains("not permitted"));
     let mut mover = Peer::connect(tls_port(&daemon), &site.key("psk")).unwrap();
     assert_eq!(mover.ask(&ehlo("m0")).unwrap()["command"], "ehlo");
     drop(daemon);
 
     let socket = site.path("hsm.sock");
-    let mut setup = crate::daemon_support::Setup::conf(&site.conf("plain off\n"));
+    let mut setup = harness::standalone::Setup::conf(&site.conf("plain off\n"));
     setup.env = vec![("COORDINATOOL_LOCAL_SOCKET".into(), socket.display().to_string())];
     let daemon = setup.start();
     assert!(!daemon.log().contains("Listening on 127.0.0.1"), "{}", daemon.log());
@@ -138,7 +138,7 @@ fn the_plain_port_is_limited_or_closed() {
 fn what_is_configured_wrong_is_said_with_its_place() {
     let site = Site::new();
     let end = |conf: String| {
-        let (code, said) = daemon_support::Daemon::run_to_end(&daemon_support::Setup::conf(&conf));
+        let (code, said) = harness::standalone::Daemon::run_to_end(&harness::standalone::Setup::conf(&conf));
         assert_eq!(code, Some(1), "{said}");
         said
     };
@@ -175,7 +175,7 @@ fn a_reload_takes_effect_on_those_who_are_in() {
     let mut plain = daemon.peer();
     assert_eq!(mover.ask(&ehlo("m0")).unwrap()["command"], "ehlo");
     assert_eq!(keyed.ask(&ehlo("m1")).unwrap()["command"], "ehlo");
-    assert_eq!(plain.ask(LOCK), r#"{"command": "lock"}"#);
+    assert_eq!(plain.ask_text(LOCK), r#"{"command": "lock"}"#);
 
     // The key is replaced, a certificate is barred, the plain port is limited.
     std::fs::remove_file(site.path("psk")).unwrap();
@@ -188,7 +188,7 @@ fn a_reload_takes_effect_on_those_who_are_in() {
     assert_eq!(mover.receive().unwrap_err(), "closed");
     assert_eq!(keyed.receive().unwrap_err(), "closed");
     daemon.wait_for_log("m0 has the role none: closing");
-    assert!(plain.ask(UNLOCK).contains("not permitted for the role read_only"));
+    assert!(plain.ask_text(UNLOCK).contains("not permitted for the role read_only"));
     assert!(status(port, &credentials).is_err());
     assert!(status(port, &site.key("psk")).is_ok(), "the new key");
     assert!(status(port, &Credentials::Key(old)).is_ok(), "the other one stays");

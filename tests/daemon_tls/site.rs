@@ -13,7 +13,7 @@ use coordinatool::tls::{Authority, Paths, Role};
 use coordinatool::wire::{Decoder, Limits};
 use serde_json::Value;
 
-use crate::daemon_support::{Daemon, PATIENCE, Setup};
+use harness::standalone::{Daemon, PATIENCE, Setup};
 
 pub const DAY: Duration = Duration::from_secs(86_400);
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::daemon_support::{Daemon, PATIENCE, Setup, client, item_of};
 use crate::witness::{MIB, Witness, forget_peak, peak, resident, ticks};
+use harness::standalone::{Daemon, PATIENCE, Setup, client, item_of};
 
 const CROWD: usize = 10_000;
 
@@ -54,7 +54,7 @@ fn ten_thousand_connections_disturb_nobody() {
     // Each of the movers gets one of these.
     let mut peer = daemon.peer();
     let work: Vec<_> = (1..=size as u32 / 2).map(|n| item_of(20, n, n.into(), 5, "")).collect();
-    peer.ask(&format!(r#"{{"command": "queue", "hsm_action_items": [{}]}}"#, work.join(", ")));
+    peer.ask_text(&format!(r#"{{"command": "queue", "hsm_action_items": [{}]}}"#, work.join(", ")));
     daemon.wait_for_status("all work is given", |status| {
         status["running_archive"].as_u64().unwrap_or(0) >= size as u64 / 2
     });

@@ -4,9 +4,6 @@
 //! `tests/daemon_hostile.rs` has what single peers may do and what they are answered, `tests/daemon_tls` the same behind TLS.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-#[path = "../daemon_support/mod.rs"]
-mod daemon_support;
-
 mod api;
 mod crowds;
 mod memory;

@@ -3,8 +3,9 @@
 use std::io::Write;
 use std::time::Instant;
 
-use crate::daemon_support::{Daemon, Peer, Setup, item};
 use crate::witness::{MIB, STATUS, Witness, forget_peak, peak, resident};
+use harness::Peer;
+use harness::standalone::{Daemon, Setup, item};
 
 /// A peer in the middle of a message, of which this much is there.
 fn midway(daemon: &Daemon, bytes: usize) -> Peer {
@@ -55,11 +56,11 @@ fn messages_that_ended_are_not_kept() {
     let junk = "x".repeat(8 << 20);
     for peer in &mut peers {
         peer.send(&junk);
-        assert!(peer.ask("\"}").starts_with(r#"{"command": "status""#));
+        assert!(peer.ask_text("\"}").starts_with(r#"{"command": "status""#));
     }
     let grown = resident(&daemon).saturating_sub(before);
     assert!(grown < 24 * MIB, "{} MiB", grown / MIB);
     for peer in &mut peers {
-        assert!(peer.ask(STATUS).starts_with(r#"{"command": "status""#));
+        assert!(peer.ask_text(STATUS).starts_with(r#"{"command": "status""#));
     }
 }

@@ -2,8 +2,9 @@
 
 use serde_json::Value;
 
-use crate::daemon_support::{Daemon, EHLO, Peer, Setup, item, item_of, oids};
 use crate::witness::{MIB, Witness, forget_peak, peak, resident};
+use harness::Peer;
+use harness::standalone::{Daemon, EHLO, Setup, item, item_of, oids};
 
 fn done(cookie: u64, oid: u32) -> String {
     format!(
@@ -43,23 +44,26 @@ fn nobody_ends_or_takes_the_work_of_a_mover_that_lives() {
 
     // Under its id, with its work.
     let mut thief = daemon.peer();
-    let reply = thief.ask(&format!(r#"{{"command": "ehlo", "id": "victim", "hai_list": [{claim}]}}"#));
+    let reply = thief.ask_text(&format!(r#"{{"command": "ehlo", "id": "victim", "hai_list": [{claim}]}}"#));
     assert!(reply.contains(r#""status": 17"#), "{reply}");
     // Under an id of its own.
     let mut other = daemon.peer();
-    assert_eq!(other.ask(&format!(r#"{{"command": "ehlo", "id": "thief", "hai_list": [{claim}]}}"#)), EHLO);
+    assert_eq!(
+        other.ask_text(&format!(r#"{{"command": "ehlo", "id": "thief", "hai_list": [{claim}]}}"#)),
+        EHLO
+    );
     // Without any.
     let mut nobody = daemon.peer();
     for peer in [&mut thief, &mut other, &mut nobody] {
         for n in 1..=20 {
             // Success, as C answers for what it does not know.
-            assert_eq!(peer.ask(&done(n.into(), n)), r#"{"command": "done"}"#);
+            assert_eq!(peer.ask_text(&done(n.into(), n)), r#"{"command": "done"}"#);
         }
     }
     let status = daemon.status();
     assert_eq!((count(&status, "running_archive"), count(&status, "done_archive")), (20, 0), "{status}");
     for n in 1..=20 {
-        victim.done(n.into(), n, 0);
+        victim.end(n.into(), n, 0);
     }
     let status = daemon.status();
     assert_eq!((count(&status, "running_archive"), count(&status, "done_archive")), (0, 20), "{status}");
@@ -74,7 +78,7 @@ fn ends_of_what_is_not_running_change_nothing() {
     let daemon = Setup::default().start();
     let mut victim = running(&daemon, 3);
     let witness = Witness::start(&daemon);
-    victim.done(1, 1, 0);
+    victim.end(1, 1, 0);
     let before = resident(&daemon);
     forget_peak(&daemon);
     // Ended, never known, another file's cookie, a cookie cut to 32 bits with its sign.
@@ -109,7 +113,7 @@ fn ids_without_end_cost_little() {
         let mut peer = daemon.peer();
         let id = format!("{number}-{}", "y".repeat(900));
         let ehlo = format!(r#"{{"command": "ehlo", "id": "{id}"}}"#);
-        assert_eq!(peer.ask(&ehlo), EHLO);
+        assert_eq!(peer.ask_text(&ehlo), EHLO);
     }
     // From here on, since each of its looks at the status shows them all.
     let grown = peak(&daemon).saturating_sub(before);
@@ -131,13 +135,13 @@ fn asking_for_work_without_end_changes_nothing() {
         .map(|bytes| recv(bytes, "0"))
         .concat();
     let mut mover = daemon.peer();
-    assert_eq!(mover.ask(r#"{"command": "ehlo", "id": "greedy", "archive_ids": [5]}"#), EHLO);
+    assert_eq!(mover.ask_text(r#"{"command": "ehlo", "id": "greedy", "archive_ids": [5]}"#), EHLO);
     pour(&mut mover, &odd.repeat(2000));
     pour(&mut daemon.peer(), &odd.repeat(2000));
     witness.served(&daemon, "after 24000 recv");
     // Nothing was given: each allows no archive, or has no room for one.
     let mut late = daemon.peer();
-    assert_eq!(late.ask(r#"{"command": "ehlo", "id": "late", "archive_ids": [5]}"#), EHLO);
+    assert_eq!(late.ask_text(r#"{"command": "ehlo", "id": "late", "archive_ids": [5]}"#), EHLO);
     // Larger than its buffer: it waits for one with room, and the mover for what is small.
     late.send(r#"{"command": "recv", "max_bytes": 1000}"#);
     daemon.peer().queue(&[item_of(20, 60, 60, 5, "small")]);

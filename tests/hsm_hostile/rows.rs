@@ -3,8 +3,9 @@
 use std::io::Write;
 use std::net::Shutdown;
 
-use crate::daemon_support::{Daemon, EHLO, Peer, Setup, item, item_of};
 use crate::witness::{MIB, STATUS, attack};
+use harness::Peer;
+use harness::standalone::{Daemon, EHLO, Setup, item, item_of};
 
 const VERBOSE: &str = r#"{"command": "status", "verbose": 6}"#;
 
@@ -81,7 +82,7 @@ fn what_aborts_c() {
                 ["0", "-1", "4294967296", "\"x\"", "null", "[]", "1e9", "1, 0"]
                     .map(|ids| {
                         let mut peer = daemon.peer();
-                        let reply = peer.ask(&ehlo(ids));
+                        let reply = peer.ask_text(&ehlo(ids));
                         assert!(reply.starts_with(r#"{"command": "ehlo""#), "{ids}: {reply}");
                         peer
                     })
@@ -95,7 +96,7 @@ fn what_aborts_c() {
             }),
             ("ehlo without id, then work", 4 * MIB, &|daemon| {
                 let mut peer = daemon.peer();
-                assert_eq!(peer.ask(r#"{"command": "ehlo"}"#), EHLO);
+                assert_eq!(peer.ask_text(r#"{"command": "ehlo"}"#), EHLO);
                 peer.work(r#", "max_archive": 1"#);
                 vec![peer]
             }),
@@ -123,7 +124,7 @@ fn what_hangs_c() {
             }),
             ("a newline behind a message", 4 * MIB, &|daemon| {
                 let mut peer = daemon.peer();
-                assert!(peer.ask(&format!("{STATUS}\n")).starts_with(r#"{"command": "status""#));
+                assert!(peer.ask_text(&format!("{STATUS}\n")).starts_with(r#"{"command": "status""#));
                 vec![peer]
             }),
             ("no object", 4 * MIB, &|daemon| holding(daemon, &["3", "\"x\"", "nul", "[1, 2", "-"])),
@@ -185,14 +186,15 @@ fn what_costs_c_memory_or_nothing() {
             ("a long array of numbers for requests", 50 * MIB, &|daemon| {
                 let numbers = "1,".repeat(15 << 20);
                 let mut peer = daemon.peer();
-                let reply = peer.ask(&format!(r#"{{"command": "queue", "hsm_action_items": [{numbers}1]}}"#));
+                let reply =
+                    peer.ask_text(&format!(r#"{{"command": "queue", "hsm_action_items": [{numbers}1]}}"#));
                 assert!(reply.contains(r#""status": -22"#), "{reply}");
                 vec![peer]
             }),
             ("a string of 100 MB", 150 * MIB, &|daemon| {
                 let mut peer = daemon.peer();
                 let junk = "x".repeat(100 << 20);
-                let reply = peer.ask(&format!(r#"{{"command": "status", "junk": "{junk}"}}"#));
+                let reply = peer.ask_text(&format!(r#"{{"command": "status", "junk": "{junk}"}}"#));
                 assert!(reply.starts_with(r#"{"command": "status""#), "{reply}");
                 vec![peer]
             }),

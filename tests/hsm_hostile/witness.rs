@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
-use crate::daemon_support::{Daemon, EHLO, PATIENCE, Peer, item_of, oids};
+use harness::Peer;
+use harness::standalone::{Daemon, EHLO, PATIENCE, item_of, oids};
 
 /// The witness's own archive, so that nobody else's work comes in between.
 const ARCHIVE: u32 = 77;
@@ -29,7 +30,7 @@ impl Witness {
         let ehlo = format!(
             r#"{{"command": "ehlo", "fsname": "testfs0", "id": "witness", "archive_ids": [{ARCHIVE}]}}"#
         );
-        assert_eq!(mover.ask(&ehlo), EHLO);
+        assert_eq!(mover.ask_text(&ehlo), EHLO);
         let thread = {
             let (rounds, stop) = (Arc::clone(&rounds), Arc::clone(&stop));
             std::thread::spawn(move || {
@@ -78,8 +79,8 @@ fn round(mover: &mut Peer, client: &mut Peer, onlooker: &mut Peer, oid: u32) {
     let item = item_of(20, oid, oid.into(), ARCHIVE, "tag=witness");
     assert_eq!(client.queue(&[item]), r#"{"command": "queue", "enqueued": 1}"#);
     assert_eq!(oids(&mover.work("")), [i64::from(oid)]);
-    mover.done(oid.into(), oid, 0);
-    let status = onlooker.ask(STATUS);
+    mover.end(oid.into(), oid, 0);
+    let status = onlooker.ask_text(STATUS);
     assert!(status.starts_with(r#"{"command": "status""#), "{status}");
 }
 

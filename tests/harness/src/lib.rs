@@ -24,6 +24,7 @@ mod programs;
 mod random;
 mod redis;
 pub mod resp;
+pub mod standalone;
 mod testbed;
 mod wait;
 

@@ -1,6 +1,8 @@
 //! Processes that never outlive their test.
 
 use std::fs::{self, File, OpenOptions};
+use std::io::{Read, Write};
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
@@ -24,8 +26,11 @@ pub struct Process {
 
 impl Process {
     /// Starts a command whose output is appended to the file `log`.
-    pub fn spawn(name: &str, mut command: Command, log: &Path) -> Self {
-        let output = append(log);
+    pub fn spawn(name: &str, command: Command, log: &Path) -> Self {
+        Self::spawn_into(name, command, append(log).into(), log)
+    }
+
+    fn spawn_into(name: &str, mut command: Command, output: OwnedFd, log: &Path) -> Self {
         let errors = output.try_clone().expect("a descriptor can be duplicated");
         let child = command
             .stdin(Stdio::null())
@@ -34,6 +39,24 @@ impl Process {
             .spawn()
             .unwrap_or_else(|error| panic!("cannot start {name} ({command:?}): {error}"));
         Self { name: name.to_owned(), child, log: log.to_owned(), ended: None }
+    }
+
+    /// The same with a new log that is written from here, so that limits on the files of the process do not cut it.
+    pub fn spawn_piped(name: &str, command: Command, log: &Path) -> Self {
+        let _ = fs::remove_file(log);
+        let (mut pipe, output) = std::io::pipe().expect("a pipe can be made");
+        let mut file = append(log);
+        std::thread::spawn(move || {
+            let mut part = [0; 8192];
+            while let Ok(len @ 1..) = pipe.read(&mut part) {
+                let _ = file.write_all(&part[..len]);
+            }
+        });
+        Self::spawn_into(name, command, output.into(), log)
+    }
+
+    pub(crate) fn pid(&self) -> Pid {
+        Pid::from_child(&self.child)
     }
 
     /// What the test calls it.

@@ -40,7 +40,7 @@ impl Programs {
         Self::with(&["lustre-sim", "liblustreapi.so"])
     }
 
-    fn with(names: &[&str]) -> Self {
+    pub(crate) fn with(names: &[&str]) -> Self {
         let own = std::env::current_exe().expect("the path of this program is known");
         let mut directory = own.parent().expect("a program is in a directory");
         if directory.file_name().is_some_and(|name| name == "deps" || name == "examples") {
