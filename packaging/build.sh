@@ -44,7 +44,7 @@ built=$target/$profile
 # In the tree, so that the next build is short.
 if [[ $profile == dev ]]; then
 	# As the tests build it: with other features everything would be built anew.
-	cargo build --locked --workspace
+	cargo build --locked --workspace --lib --bins --examples
 else
 	cargo build --locked --profile "$profile" -p coordinatool -p coordinatool-preload -p coordinatool-observer -p coordinatool-web \
 		--no-default-features --features coordinatool/daemon,coordinatool/agent,coordinatool/client

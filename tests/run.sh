@@ -29,14 +29,22 @@ if ! command -v cargo >/dev/null; then
 fi
 
 # The integration tests start these as separate processes, so they must be built first.
-cargo build --workspace
+# (With --examples, crates get the features that the tests ask of them: otherwise most would be built twice.)
+cargo build --workspace --lib --bins --examples
+export COORDINATOOL_TEST_BUILT=1
 
 # Tests that cannot run here append a line to this file; each must be listed, with its reason, in tests/skipped.txt.
 export COORDINATOOL_SKIP_LOG="$PWD/target/skipped.log"
 mkdir -p target
 : >"$COORDINATOOL_SKIP_LOG"
 
-cargo test --workspace "$@"
+if (($#)); then
+	cargo test --workspace "$@"
+else
+	cargo build --workspace --tests
+	tests/side_by_side.sh
+	cargo test --workspace --doc
+fi
 
 # Ignored tests count as skipped.
 cargo test --workspace --quiet -- --list --ignored 2>/dev/null | sed -n 's/: test$/\tignored/p' >>"$COORDINATOOL_SKIP_LOG"

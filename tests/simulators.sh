@@ -6,7 +6,6 @@ cd "$(dirname "$0")/.."
 
 check() { # SIMULATOR SEEDS FINGERPRINT
 	local report status=0
-	# The profile `sim` is built in a quarter of the time, and checks itself as it runs.
 	report=$(cargo run --profile sim -p coordinatool-sim -- "$1" --seeds "$2" --twice 10) || status=$?
 	echo "$report"
 	((status == 0)) || exit "$status"

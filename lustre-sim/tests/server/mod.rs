@@ -20,6 +20,10 @@ pub fn programs() -> &'static Path {
     static DIR: OnceLock<PathBuf> = OnceLock::new();
     DIR.get_or_init(|| {
         let dir = Path::new(env!("CARGO_BIN_EXE_lustre-sim")).parent().unwrap();
+        // tests/run.sh has built them, and other tests use them at this moment.
+        if std::env::var_os("COORDINATOOL_TEST_BUILT").is_some() {
+            return dir.to_path_buf();
+        }
         let mut cargo = Command::new(env!("CARGO"));
         cargo.current_dir(env!("CARGO_MANIFEST_DIR")).args(["build", "--quiet", "--locked"]);
         cargo.args(["-p", "lustre-sim-liblustreapi", "-p", "lustre-sim-copytool"]);
