@@ -17,6 +17,7 @@
 pub mod commit;
 pub mod config;
 pub mod hsm;
+pub mod json;
 pub mod shim;
 pub mod time;
 pub mod wire;

@@ -18,9 +18,9 @@ pub mod outbox;
 pub mod reply;
 pub mod request;
 mod scan;
-pub mod text;
 mod value;
 
+pub use crate::json as text;
 pub use client::{Failure, ReceivedList, ReplyError, ServerMessage, parse_reply};
 pub use decoder::{DecodeError, Decoder, Limits};
 pub use item::{Accept, ItemError, ItemStyle, parse_item, write_item};

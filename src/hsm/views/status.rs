@@ -13,8 +13,8 @@ use crate::hsm::action::{KINDS, Kind};
 use crate::hsm::collections::NIL;
 use crate::hsm::event::Lock;
 use crate::hsm::table::{Handle, Place};
+use crate::json::{ObjectWriter, push_string};
 use crate::time::Now;
-use crate::wire::text::{ObjectWriter, push_string};
 
 /// The most requests looked at in one slice, shown or not.
 const LOOK: usize = 8192;

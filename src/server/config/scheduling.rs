@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::config::{keys, parse_int, parse_switch};
 use crate::hsm::HsmConfig;
-use crate::hsm::config::{Lane, Priorities, ShareBy};
+use crate::hsm::config::{Priorities, Priority, ShareBy};
 
 /// The longest time in milliseconds that is taken: as long as C takes seconds.
 const MAX_MS: u64 = i64::MAX as u64 / 1_000_000_000;
@@ -79,8 +79,8 @@ impl Scheduling {
     }
 
     fn priority_weight(&mut self, value: &str) -> Result<(), String> {
-        let (name, weight) = pair(value).ok_or_else(|| format!("`{value}` is not LANE PERCENT"))?;
-        let lane = Lane::from_name(&name.to_ascii_lowercase()).ok_or_else(|| {
+        let (name, weight) = pair(value).ok_or_else(|| format!("`{value}` is not CLASS PERCENT"))?;
+        let class = Priority::from_name(&name.to_ascii_lowercase()).ok_or_else(|| {
             let names = ["blocked", "restore", "bulk", "remove", "archive"];
             let near = keys::nearest_of(name, names);
             let hint = near.map(|near| format!(", did you mean `{near}`?")).unwrap_or_default();
@@ -89,7 +89,7 @@ impl Scheduling {
         let weight =
             parse_int(weight.trim_end_matches('%'), 0, 90).map_err(|error| format!("percent: {error}"))?;
         let weights = &mut self.priorities.weights;
-        weights[lane as usize] = weight as u32;
+        weights[class as usize] = weight as u32;
         let all: u32 = weights.iter().sum();
         if all > 90 {
             return Err(format!(
@@ -219,7 +219,7 @@ mod tests {
     fn bad_values_say_what_is_right() {
         let cases = [
             ("priorities", "maybe", "neither `on` nor `off`"),
-            ("priority_weight", "archive", "LANE PERCENT"),
+            ("priority_weight", "archive", "CLASS PERCENT"),
             ("priority_weight", "archives 5", "did you mean `archive`?"),
             ("priority_weight", "archive 91", "percent"),
             ("fair_share", "uuid", "did you mean `uid`?"),
