@@ -13,4 +13,4 @@ check() { # SIMULATOR SEEDS FINGERPRINT
 }
 
 check hsm 20000 0xdf43c88f116ae4dc
-check ha 10000 0x40f14b06fcfca081
+check ha 10000 0x96e643e3f5113b43

@@ -300,8 +300,12 @@ impl World {
         let rng = &mut self.rng.disks;
         let delay = if rng.one_in(100) { rng.below(5 * SECOND) } else { rng.below(longest) };
         let hangs = self.rng.hangs.as_mut().filter(|_| !self.calm);
-        let delay =
-            hangs.and_then(|rng| rng.one_in(20).then(|| rng.between(5, 30) * SECOND)).unwrap_or(delay);
+        let hang = hangs.and_then(|rng| rng.one_in(20).then(|| rng.between(5, 30) * SECOND));
+        if hang.is_some() {
+            // Dialling waits for the disk too, so hosts may be cut off: see "What is not covered" in docs/ha-safety.md.
+            self.hosts.iter_mut().for_each(|host| host.touched = self.now);
+        }
+        let delay = hang.unwrap_or(delay);
         self.on_manager(number, delay, ManagerTask::Synced { length, commit });
     }
 

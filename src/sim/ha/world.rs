@@ -130,7 +130,7 @@ impl World {
         let rng = Streams {
             scripts: stream("scripts"),
             disks: stream("disks"),
-            hangs: (scenario.faults.manager && stream("slow disks").one_in(5)).then(|| stream("hangs")),
+            hangs: (scenario.faults.manager && seed % 8 == 2).then(|| stream("hangs")),
             devices: stream("devices"),
             faults: stream("faults"),
             operator: stream("operator"),
