@@ -12,5 +12,5 @@ check() { # SIMULATOR SEEDS FINGERPRINT
 	grep -q "^fingerprint *$3\$" <<<"$report" || { echo "$0: $1 behaves differently: its fingerprint was $3" >&2; exit 1; }
 }
 
-check hsm 20000 0xdf43c88f116ae4dc
+check hsm 20000 0x8e2c113a94f8c579
 check ha 10000 0x96e643e3f5113b43

@@ -324,10 +324,6 @@ impl Daemon {
                     self.given.push(item.clone());
                 }
             }
-            if matches!(effect, Effect::Probe { .. }) {
-                self.gate.hold(commit, effect);
-                continue;
-            }
             let mut peers = Sockets(&mut self.conns, &mut self.outputs);
             if let Some(unread) = self.gate.route(commit, effect, &self.fsname, &mut peers) {
                 self.core.status_drop(unread);
