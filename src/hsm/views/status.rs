@@ -295,8 +295,8 @@ impl Inspector<'_> {
             object.int_or_nothing("expire_max_s", slot.max_at.map_or(0, |max| now.wall_at(max).seconds()));
         }
         if part.run.verbose {
-            object.separate();
-            part.then.push(Step::Array("\"waiting_archive\""));
+            let key = if part.out.ends_with(b"{") { "\"waiting_archive\"" } else { ", \"waiting_archive\"" };
+            part.then.push(Step::Array(key));
             // A tag with several slots is shown in the first.
             let is_first = |tag: &u32| self.dispatch.tags().at(*tag).slots.keys().next() == Some(&mover);
             part.then.extend(slot.map(|slot| slot.tag).filter(is_first).map(Step::Tag));
