@@ -34,12 +34,14 @@ fn row_14_cancel() {
     });
     daemon.wait_known(10);
     second.stop();
+    // Each MDT sends its cancels in its own time: who has acknowledged those of one would get the archives of the other.
+    daemon.lock(1);
     files.cancel();
     bed.wait("the first mover was told of three cancels", || {
         steps(&first.journal(), "received", "CANCEL").len() == 3
     });
-    // Each MDT sends its cancels in its own time.
     bed.wait("nothing is left to give to it", || harness::known(&daemon.status()) <= 3);
+    daemon.lock(0);
     gate.open();
     bed.wait("no active request is left", || bed.lustre().no_active_requests());
     daemon.wait_known(0);
