@@ -314,6 +314,7 @@ impl<'a> Conversation<'a> {
             system_uuid: None,
             isolation: Isolation::Cgroup,
             watchdog_ms: None,
+            batch: None,
         })
     }
 }

@@ -37,11 +37,6 @@ pub async fn goes_down() -> bool {
         .is_ok_and(|state| state.trim() == "stopping")
 }
 
-/// The name of this machine, as `hostname` prints it.
-pub fn hostname() -> String {
-    rustix::system::uname().nodename().to_string_lossy().into_owned()
-}
-
 /// Whether this is a machine that somebody else may pause, so that a watchdog of it proves nothing.
 pub fn is_virtual() -> bool {
     is_virtual_by(Path::new("/proc/cpuinfo"))
@@ -75,6 +70,6 @@ mod tests {
     #[test]
     fn this_machine_has_a_boot() {
         assert_eq!(boot(Path::new("/proc/sys/kernel/random/boot_id")).unwrap().as_str().len(), 36);
-        assert!(!hostname().is_empty());
+        assert!(!crate::system::hostname().is_empty());
     }
 }

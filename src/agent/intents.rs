@@ -173,7 +173,7 @@ mod tests {
 
     fn seal(epoch: u64) -> IntentRecord {
         let (epoch, manager, run) = (Epoch(epoch), ManagerId(1), ManagerRun(1));
-        IntentRecord::Sealed { epoch, manager, run, cluster: "c".into() }
+        IntentRecord::Sealed { epoch, manager, run, cluster: "c".into(), batch: None }
     }
 
     #[test]

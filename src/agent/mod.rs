@@ -96,7 +96,7 @@ fn own_name(certificates: &Path, name: String) -> String {
 }
 
 fn run(options: &Options) -> Result<(), Failure> {
-    let host = options.host.clone().unwrap_or_else(|| own_name(&options.tls_dir, host::hostname()));
+    let host = options.host.clone().unwrap_or_else(|| own_name(&options.tls_dir, crate::system::hostname()));
     let boot = host::boot(&options.boot_id)?;
     options::check(options)?;
     let addresses = options::addresses(options).map_err(for_now)?;

@@ -25,7 +25,7 @@ const HEADING: &str = "On another host";
 /// Which host, and as who.
 #[derive(Debug, Clone, Default, Args)]
 pub struct RemoteOptions {
-    /// Ask this host over TLS
+    /// Ask this host over TLS; of several with commas, the first that answers
     #[arg(long, global = true, value_name = "HOST[:PORT]", conflicts_with = "socket", help_heading = HEADING)]
     pub server: Option<String>,
     /// Your NAME.crt, with NAME.key and ca.crt beside it [default: $COORDINATOOL_CERTIFICATE, /etc/coordinatool/tls/client.crt]
@@ -40,18 +40,20 @@ impl RemoteOptions {
     /// When it is no host and port, or the certificate cannot be used.
     pub fn open(&self, port: u16) -> Result<Option<Remote>, String> {
         let Some(server) = &self.server else { return Ok(None) };
-        let (host, port) =
-            split(server, port).ok_or_else(|| format!("--server: {server:?} is not HOST or HOST:PORT"))?;
+        let parse = |one: &str| {
+            split(one.trim(), port).ok_or_else(|| format!("--server: {one:?} is not HOST or HOST:PORT"))
+        };
+        let servers = server.split(',').map(parse).collect::<Result<_, _>>()?;
         let told = self
             .certificate
             .clone()
             .or_else(|| std::env::var_os("COORDINATOOL_CERTIFICATE").map(PathBuf::from));
         let certificate = told.unwrap_or_else(|| "/etc/coordinatool/tls/client.crt".into());
         let paths = Paths::beside(&certificate);
-        let config = Identity::load(&paths).and_then(|identity| identity.api_client_config(&host.to_str())).map_err(|error| {
+        let identity = Identity::load(&paths).map_err(|error| {
             format!("{error} (`coordinatool-client ca issue NAME --role admin` makes a certificate, --certificate FILE names it)")
         })?;
-        Ok(Some(Remote { host, port, config: Arc::new(config) }))
+        Ok(Some(Remote { servers, identity }))
     }
 }
 
@@ -73,25 +75,47 @@ pub fn split(server: &str, usual: u16) -> Option<(ServerName<'static>, u16)> {
 /// An API on another host.
 #[derive(Debug, Clone)]
 pub struct Remote {
-    host: ServerName<'static>,
-    port: u16,
-    config: Arc<rustls::ClientConfig>,
+    servers: Vec<(ServerName<'static>, u16)>,
+    identity: Identity,
 }
 
 impl Remote {
+    /// Where a standby says that the leader is.
+    pub(super) fn redirected(&self, location: &str) -> Option<Self> {
+        let server = split(location.strip_prefix("https://")?.split('/').next()?, HA_PORT)?;
+        Some(Self { servers: vec![server], identity: self.identity.clone() })
+    }
+
+    /// Whether it names several managers.
+    pub(super) fn has_standbys(&self) -> bool {
+        self.servers.len() > 1
+    }
+
     pub(super) async fn connect(&self) -> io::Result<TlsStream<TcpStream>> {
-        let connect = async {
-            let stream = TcpStream::connect((&*self.host.to_str(), self.port)).await?;
-            stream.set_nodelay(true)?;
-            TlsConnector::from(self.config.clone()).connect(self.host.clone(), stream).await
-        };
-        tokio::time::timeout(PATIENCE, connect).await.map_err(|_| io::ErrorKind::TimedOut)?
+        let patience = if self.has_standbys() { PATIENCE / 5 } else { PATIENCE };
+        let mut failed = io::ErrorKind::NotFound.into();
+        for (host, port) in &self.servers {
+            let connect = async {
+                let config = self.identity.api_client_config(&host.to_str()).map_err(io::Error::other)?;
+                let stream = TcpStream::connect((&*host.to_str(), *port)).await?;
+                stream.set_nodelay(true)?;
+                TlsConnector::from(Arc::new(config)).connect(host.clone(), stream).await
+            };
+            failed = match tokio::time::timeout(patience, connect).await {
+                Ok(Ok(stream)) => return Ok(stream),
+                Ok(Err(error)) => error,
+                Err(_) => io::ErrorKind::TimedOut.into(),
+            };
+        }
+        Err(failed)
     }
 }
 
 impl std::fmt::Display for Remote {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} port {}", self.host.to_str(), self.port)
+        let all: Vec<String> =
+            self.servers.iter().map(|(host, port)| format!("{} port {port}", host.to_str())).collect();
+        f.write_str(&all.join(", "))
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::config::Config;
-use super::ids::{CommandId, GroupId, HostId, ReplyToken};
+use super::ids::{CommandId, GroupId, HostId, ReplyToken, ResourceId};
 
 /// One command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -177,4 +177,39 @@ pub enum Progress {
         /// Why.
         reason: String,
     },
+}
+
+/// What a command waits for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Goal {
+    /// Nothing: it is done.
+    Instant,
+    /// Groups run on a host.
+    On {
+        /// Which.
+        groups: Vec<GroupId>,
+        /// Where.
+        host: HostId,
+    },
+    /// No managed group is on the host.
+    Empty(HostId),
+    /// A resource runs.
+    Up {
+        /// Its group.
+        group: GroupId,
+        /// Which.
+        resource: ResourceId,
+    },
+    /// A resource, and what depends on it, is stopped.
+    Down {
+        /// Its group.
+        group: GroupId,
+        /// Which.
+        resource: ResourceId,
+    },
+    /// The change of the host's power is over: it reports itself.
+    Power(HostId),
+    /// Each of these.
+    All(Vec<Goal>),
 }

@@ -10,6 +10,7 @@
 pub mod agent;
 pub mod command;
 pub mod config;
+pub mod election;
 pub mod engine;
 pub mod fencing;
 pub mod ids;

@@ -250,6 +250,7 @@ mod tests {
             groups: vec![group],
             alerts: alerts.iter().map(alert).collect(),
             commands: Vec::new(),
+            managers: Vec::new(),
         }
     }
 

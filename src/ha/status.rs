@@ -30,6 +30,20 @@ pub struct Status {
     pub alerts: Vec<Alert>,
     /// Commands that go on or ended lately, newest first.
     pub commands: Vec<CommandStatus>,
+    /// With etcd: all managers that run, the leader first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub managers: Vec<ManagerStatus>,
+}
+
+/// One of several managers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ManagerStatus {
+    /// The name of its machine.
+    pub host: String,
+    /// Where others reach its API.
+    pub address: Option<String>,
+    /// It leads; else it is a standby.
+    pub leads: bool,
 }
 
 /// A host.
@@ -210,6 +224,16 @@ pub struct Failure {
     /// What that means for this host and others.
     #[serde(default = "soft")]
     pub recovery: Recovery,
+    /// Nanoseconds since `at` that do not count for its age: no manager ran, or the clock was set.
+    #[serde(default)]
+    pub shift: i64,
+}
+
+impl Failure {
+    /// When it happened, as far as its window is concerned.
+    pub fn counts_from(&self) -> i64 {
+        self.at.saturating_add(self.shift)
+    }
 }
 
 fn soft() -> Recovery {

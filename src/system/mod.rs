@@ -18,6 +18,11 @@ pub(crate) mod service;
 #[cfg(any(feature = "daemon", feature = "agent"))]
 pub mod supervisor;
 
+/// What `hostname` prints.
+pub fn hostname() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
 /// A number that nobody else draws.
 ///
 /// # Errors

@@ -89,6 +89,11 @@ impl Endpoint {
         connect(self.fresh().await?.api_client_config(host).map_err(io::Error::other)?, stream).await
     }
 
+    /// How to connect to a server that is not ours, whose name is checked as browsers do.
+    pub async fn foreign_client_config(&self) -> io::Result<rustls::ClientConfig> {
+        self.fresh().await?.foreign_client_config().map_err(io::Error::other)
+    }
+
     /// Who we are.
     pub fn identity(&self) -> Identity {
         self.current().identity.clone()

@@ -141,6 +141,15 @@ impl Identity {
         self.client_config_for(move |peer| peer.may_serve(&host))
     }
 
+    /// With TLS 1.2 as well, which is the most that etcd 3.4.23 speaks.
+    pub(super) fn foreign_client_config(&self) -> Result<ClientConfig, rustls::Error> {
+        let config = ClientConfig::builder_with_provider(self.provider.clone())
+            .with_safe_default_protocol_versions()?;
+        Ok(config
+            .with_root_certificates(self.roots.clone())
+            .with_client_cert_resolver(Arc::new(self.resolver())))
+    }
+
     fn client_config_for(
         &self,
         admits: impl Fn(&Peer) -> Result<(), String> + Send + Sync + 'static,

@@ -46,7 +46,8 @@ pub struct Config {
     /// By the name of the server.
     pub(crate) observe: BTreeMap<String, HostPort>,
     pub(crate) observe_tls: bool,
-    pub(crate) ha: BTreeSet<HostPort>,
+    /// The managers of each cluster.
+    pub(crate) ha: BTreeSet<Vec<HostPort>>,
     pub(crate) hsm: BTreeSet<HostPort>,
     pub(crate) certificate: PathBuf,
     pub(crate) listen: Option<SocketAddr>,
@@ -97,17 +98,27 @@ impl Config {
 
     fn set(&mut self, key: &str, value: &str, path: &Path) -> Result<(), String> {
         let file = || path.with_file_name(value);
-        let apis = |port| {
-            let words = value.split([' ', '\t', ',']).filter(|word| !word.is_empty());
-            words.map(|word| HostPort::parse(word, port)).collect::<Result<Vec<_>, _>>()
-        };
+        let words = || value.split([' ', '\t', ',']).filter(|word| !word.is_empty());
         match key {
             "observe" => {
                 value.split_whitespace().try_for_each(|word| self.add_servers(word.trim_matches(',')))?
             }
             "observe_tls" => self.observe_tls = parse_switch(value)?,
-            "ha" => self.ha.extend(apis(HA_PORT)?),
-            "hsm" => self.hsm.extend(apis(HSM_PORT)?),
+            "ha" => {
+                for cluster in words() {
+                    self.ha.insert(
+                        cluster
+                            .split('+')
+                            .map(|one| HostPort::parse(one, HA_PORT))
+                            .collect::<Result<_, _>>()?,
+                    );
+                }
+            }
+            "hsm" => {
+                for word in words() {
+                    self.hsm.insert(HostPort::parse(word, HSM_PORT)?);
+                }
+            }
             "certificate" => self.certificate = file(),
             "listen" => {
                 self.listen = Some(value.parse().map_err(|_| format!("{value:?} is not ADDRESS:PORT"))?)

@@ -279,7 +279,7 @@ impl People {
 
 impl Reporter for People {
     fn accepted(&mut self, about: &str, accepted: &Accepted, acting: &Acting) {
-        let would = if accepted.command.is_none() { "would: " } else { "" };
+        let would = if acting.dry_run { "would: " } else { "" };
         if accepted.consequences.is_empty() && accepted.command.is_none() {
             self.line(about, "would change nothing");
         }

@@ -4,11 +4,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::{Body, Bytes, Frame, Incoming};
-use hyper::{Method, Request, Response, StatusCode};
+use hyper::{Method, Request, Response, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -16,6 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 
+use crate::client::console::complain;
 use crate::client::remote::Remote;
 use crate::tls::is_distrust;
 
@@ -25,6 +26,10 @@ const MAX_ANSWER: usize = 256 << 20;
 const MAX_EVENT: usize = 1 << 20;
 /// How long an answer may take that does not wait for anything.
 const PATIENCE: Duration = Duration::from_secs(60);
+
+/// How long it is waited for that a standby takes over, and how often that is looked at.
+const TAKEOVER: Duration = Duration::from_secs(20);
+const AGAIN: Duration = Duration::from_millis(250);
 
 /// What went wrong with a request.
 #[derive(Debug, thiserror::Error)]
@@ -216,7 +221,42 @@ impl Api {
     ) -> Result<Response<Incoming>, ApiError> {
         let kind = body.map(|_| "application/json");
         let body = body.map_or_else(Full::default, |body| Full::new(Bytes::from(body.to_string())));
-        self.send_body(method, path, kind, body).await
+        let (until, mut waits) = (Instant::now() + TAKEOVER, false);
+        loop {
+            let mut answer = self.send_body(method.clone(), path, kind, body.clone()).await;
+            let leader = answer.as_ref().ok().and_then(|answer| self.redirected(answer));
+            if let Some(leader) = &leader {
+                answer = leader.send_body(method.clone(), path, kind, body.clone()).await;
+            }
+            let several =
+                waits || leader.is_some() || matches!(&self.0, Way::Remote(remote) if remote.has_standbys());
+            // Only what cannot have been done is sent again.
+            let again = match &answer {
+                Ok(answer) => {
+                    answer.status() == StatusCode::TEMPORARY_REDIRECT
+                        || (answer.status() == StatusCode::SERVICE_UNAVAILABLE
+                            && answer.headers().contains_key(header::RETRY_AFTER))
+                }
+                Err(ApiError::NoManager { .. }) => leader.is_some(),
+                Err(ApiError::Lost(_)) => several && method == Method::GET,
+                Err(_) => false,
+            };
+            if !again || Instant::now() >= until {
+                return answer;
+            }
+            if !std::mem::replace(&mut waits, true) {
+                complain(&format!("no manager leads: waiting up to {} s for one", TAKEOVER.as_secs()));
+            }
+            tokio::time::sleep(AGAIN).await;
+        }
+    }
+
+    /// The leader that a standby names.
+    fn redirected(&self, answer: &Response<Incoming>) -> Option<Self> {
+        let (Way::Remote(remote), StatusCode::TEMPORARY_REDIRECT) = (&self.0, answer.status()) else {
+            return None;
+        };
+        remote.redirected(answer.headers().get(header::LOCATION)?.to_str().ok()?).map(Self::remote)
     }
 
     async fn send_body<B>(

@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use super::act::{Order, carry_out};
 use super::api::{Api, ApiError};
-use super::options::{Acting, Asking};
+use super::options::{Acting, Asking, EtcdCommand};
 use super::text::one_line;
 use super::{Outcome, complain, print, say};
 use crate::ha::command::Accepted;
@@ -142,6 +142,23 @@ pub(super) async fn takeover(api: &Api, asking: Asking) -> Outcome {
         );
         if !go_on(&asking) {
             return Outcome::Usage;
+        }
+    }
+    carry_out(api, &[order], &asking.acting).await
+}
+
+/// Asks, and has a manager go on without etcd, or with it again.
+pub(super) async fn etcd(api: &Api, command: EtcdCommand) -> Outcome {
+    let (verb, asking) = match command {
+        EtcdCommand::Detach(asking) => ("detach", asking),
+        EtcdCommand::Attach(asking) => ("attach", asking),
+    };
+    let order = Order::new(format!("/api/v1/ha/etcd/{verb}"), "cluster");
+    if !asking.yes && !asking.acting.dry_run {
+        match preview(api, &order, "-y goes on without asking").await {
+            Outcome::Done if go_on(&asking) => {}
+            Outcome::Done => return Outcome::Usage,
+            other => return other,
         }
     }
     carry_out(api, &[order], &asking.acting).await

@@ -131,6 +131,7 @@ async fn run(options: Options) -> Outcome {
         Command::Ca(command) => return ca::run(&command),
         Command::Reload(options) => return confirmation::reload(&api, options).await,
         Command::Takeover(options) => return confirmation::takeover(&api, options).await,
+        Command::Etcd(command) => return confirmation::etcd(&api, command).await,
         Command::Manage(options) => (each(&options.groups, &|name| group(name, "manage")), options.acting),
         Command::Unmanage(options) => {
             (each(&options.groups, &|name| group(name, "unmanage")), options.acting)

@@ -134,6 +134,9 @@ pub enum Command {
     Reload(Asking),
     /// Make all agents obey this manager, and no longer the one that they obeyed until now; asks first
     Takeover(Asking),
+    /// Have the manager of this host go on without etcd, or with it again; asks first
+    #[command(subcommand)]
+    Etcd(EtcdCommand),
     /// Wait for the end of a command
     Wait {
         /// Its number
@@ -159,6 +162,15 @@ pub enum Command {
         #[arg(long)]
         halo: bool,
     },
+}
+
+/// Commands of `etcd`.
+#[derive(Debug, Subcommand)]
+pub enum EtcdCommand {
+    /// Go on alone with the local copy of the state
+    Detach(Asking),
+    /// Bring the state back into etcd
+    Attach(Asking),
 }
 
 /// What all commands that change something have.

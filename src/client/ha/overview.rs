@@ -40,6 +40,13 @@ fn cluster(status: &Status, options: &StatusOptions, out: &mut String) {
         // Writing to a String does not fail.
         let _ = writeln!(out, "Cluster {}: {mode} (epoch {})", status.cluster, status.epoch);
     }
+    if !options.abnormal && !status.managers.is_empty() {
+        let shown = status
+            .managers
+            .iter()
+            .map(|one| format!("{} ({})", one_line(&one.host), if one.leads { "leads" } else { "standby" }));
+        let _ = writeln!(out, "Managers: {}", shown.collect::<Vec<_>>().join(", "));
+    }
     if let Some(until) = status.maintenance_until {
         let _ = writeln!(out, "In maintenance until {}: groups are left alone", moment(until));
     }

@@ -77,6 +77,7 @@ fn status() -> Status {
         groups: vec![group("pool1", "oss1", Some("oss1")), group("pool2", "oss2", Some("oss2"))],
         alerts: Vec::new(),
         commands: Vec::new(),
+        managers: Vec::new(),
     }
 }
 
@@ -137,6 +138,7 @@ fn trouble() -> Status {
         action: "start".into(),
         what: "exit code 1".into(),
         recovery: Recovery::Soft,
+        shift: 0,
     }];
     status.groups.push(third);
     status.alerts.push(Alert {

@@ -149,6 +149,9 @@ pub enum IntentRecord {
         run: ManagerRun,
         /// Of this cluster.
         cluster: String,
+        /// See [`crate::ha::protocol::Seal::batch`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        batch: Option<u64>,
     },
     /// About to execute.
     Intent(Intent),

@@ -44,6 +44,7 @@ pub(super) struct Seal {
     pub(super) manager: ManagerId,
     pub(super) run: ManagerRun,
     pub(super) cluster: String,
+    pub(super) batch: Option<u64>,
 }
 
 /// What shall happen once a record is stored.

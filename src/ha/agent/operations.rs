@@ -59,8 +59,8 @@ impl Agent {
         let mut over: std::collections::BTreeMap<OrderId, Option<Outcome>> = Default::default();
         for record in records {
             match record {
-                IntentRecord::Sealed { epoch, manager, run, cluster } => {
-                    let seal = super::machine::Seal { epoch, manager, run, cluster };
+                IntentRecord::Sealed { epoch, manager, run, cluster, batch } => {
+                    let seal = super::machine::Seal { epoch, manager, run, cluster, batch };
                     // Of two that were stored with one epoch, the second was rejected.
                     if self.seal.as_ref().is_none_or(|present| present.epoch < seal.epoch) {
                         self.seal = Some(seal);

@@ -110,6 +110,7 @@ impl Agent {
             sealed: self.sealed(),
             obeys: self.seal.as_ref().map(|seal| seal.manager),
             sealed_by: self.seal.as_ref().map(|seal| seal.run),
+            batch: self.seal.as_ref().and_then(|seal| seal.batch),
             system_uuid: self.identity.system_uuid.clone(),
             isolation: self.identity.isolation,
             watchdog_ms: self.identity.watchdog_ms,
@@ -131,6 +132,7 @@ impl Agent {
             manager: hello.manager,
             run: hello.run,
             cluster: hello.cluster.clone(),
+            batch: wanted.batch,
         };
         if let Err(why) = self.may_seal(&seal, wanted.takeover) {
             return self.reject(link, why);
@@ -143,6 +145,7 @@ impl Agent {
             manager: seal.manager,
             run: seal.run,
             cluster: seal.cluster.clone(),
+            batch: seal.batch,
         };
         self.store(record, Storing::Seal(link, seal));
     }
@@ -223,11 +226,14 @@ impl Agent {
         if session.acknowledged.is_some_and(|newer| newer >= sent) {
             return;
         }
-        session.acknowledged = Some(sent);
+        let is_first = session.acknowledged.replace(sent).is_none();
         let lease = session.hello.as_ref().and_then(|hello| hello.lease_ms);
         if let (Some(lease), true) = (lease, watchdog) {
             // Counted from when it was sent: the manager counts from when it acknowledged, which is later.
             self.out.push(Effect::FeedWatchdogUntil(sent + Duration::from_millis(lease)));
+            if is_first && self.seal.as_ref().is_some_and(|seal| seal.batch.is_some()) {
+                self.send(link, FromAgent::Armed);
+            }
         }
     }
 

@@ -86,6 +86,7 @@ fn settings(old: &Settings, new: &Settings) -> Vec<String> {
         blast_radius_percent,
         web,
         barred,
+        etcd,
     } = old;
     let mut all = Vec::new();
     let manages =
@@ -120,6 +121,9 @@ fn settings(old: &Settings, new: &Settings) -> Vec<String> {
     change(&mut all, "blast_radius", blast_radius_percent, new.blast_radius_percent);
     change(&mut all, "web", web, new.web);
     change(&mut all, "barred", list(barred), list(&new.barred));
+    if *etcd != new.etcd {
+        all.push("other keys for etcd".to_owned());
+    }
     all
 }
 

@@ -104,6 +104,9 @@ pub const CLUSTER: Section = Section {
         ),
         ("web", "The most that a page may ask of the API: `read`, `operate` or `administer`. Default: read."),
         ("barred", "Names of certificates that the API refuses."),
+        ("etcd", "Members of etcd, as `https://HOST:PORT`: any number of managers share the state there."),
+        ("etcd_certificate", "The managers' NAME.crt for etcd, with NAME.key and ca.crt beside it."),
+        ("etcd_lease", "After so long a standby takes over from a leader that is silent. Default: 5s."),
     ],
 };
 

@@ -6,7 +6,7 @@ use super::model::Config;
 use super::problem::Problem;
 use super::read::Reader;
 use super::yaml::{self, Place};
-use super::{check, clones, groups, halo_pairs, host, keys, notify, resource, settings};
+use super::{check, clones, etcd, groups, halo_pairs, host, keys, notify, resource, settings};
 use crate::ha::ids::{HostId, ResourceId};
 
 /// A configuration, and what there is to say about it.
@@ -83,6 +83,8 @@ pub fn load(text: &str, file: &str) -> Result<Loaded, Vec<Problem>> {
         config.hosts = hosts.all;
         let places = check::Places { hosts: hosts.places, resources: resource_places };
         check::check(&mut reader, &config, &places);
+        etcd::check(&mut reader, &config, &places);
+        config.source = config.settings.etcd.as_ref().map(|_| etcd::source(&root).into());
     }
     let in_order =
         |problems: &mut Vec<Problem>| problems.sort_by_key(|problem| (problem.line, problem.column));

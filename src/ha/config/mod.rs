@@ -3,6 +3,7 @@
 mod check;
 mod clones;
 mod difference;
+mod etcd;
 mod fencing;
 mod groups;
 mod halo_pairs;

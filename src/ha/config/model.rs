@@ -26,6 +26,8 @@ pub struct Config {
     pub groups: BTreeMap<GroupId, Arc<Group>>,
     /// Who is told what happens.
     pub notify: Vec<Arc<Notify>>,
+    /// Where it names etcd: all of it as JSON that [`super::load()`] reads, without comments and keys `x-`, for successors.
+    pub source: Option<Arc<str>>,
 }
 
 /// Somebody who is told what happens.
@@ -130,6 +132,19 @@ pub struct Settings {
     pub web: Permission,
     /// Names of certificates that the API refuses, in lower case.
     pub barred: Vec<String>,
+    /// Where several managers share the state. `None`: there is one, with a file.
+    pub etcd: Option<Etcd>,
+}
+
+/// How managers reach etcd.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Etcd {
+    /// Host and port of each member.
+    pub members: Vec<(String, u16)>,
+    /// `NAME.crt`, with `NAME.key` and `ca.crt` beside it. `None`: without TLS.
+    pub certificate: Option<String>,
+    /// How long a leader that is silent stays the leader, in whole seconds.
+    pub lease: Duration,
 }
 
 impl Default for Settings {
@@ -156,6 +171,7 @@ impl Default for Settings {
             blast_radius_percent: 25,
             web: Permission::Read,
             barred: Vec::new(),
+            etcd: None,
         }
     }
 }

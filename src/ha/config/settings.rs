@@ -77,6 +77,7 @@ pub(super) fn read(reader: &mut Reader, node: Option<&Node>) -> Settings {
     }
     let barred = super::resource::names(reader, &fields, PATH, "barred");
     settings.barred = barred.into_iter().map(|(_, name)| name.to_ascii_lowercase()).collect();
+    settings.etcd = super::etcd::read(reader, &fields);
     let place = |key: &str| fields.get(key).map(|node| node.place);
     contradictions(reader, &settings, &place);
     settings

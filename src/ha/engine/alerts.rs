@@ -25,6 +25,18 @@ impl Engine {
                 self.begun_at,
             );
         }
+        if let Some(why) = &self.state.went_back {
+            let text = format!(
+                "etcd went back: {why}; nothing is started, stopped or fenced until an operator confirms"
+            );
+            let command = Some("coordinatool-client ha takeover".to_owned());
+            add(Severity::Critical, "cluster", text, command, self.begun_at);
+        }
+        if self.state.detached && !self.uses_etcd() && self.config.source.is_some() {
+            let text = "this manager goes on without etcd, so no other can take over".to_owned();
+            let command = Some("coordinatool-client ha etcd attach".to_owned());
+            add(Severity::Warning, "cluster", text, command, self.begun_at);
+        }
         if let LostState::Damaged(how) = &self.lost {
             add(
                 Severity::Warning,

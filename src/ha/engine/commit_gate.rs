@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
-use super::event::{Effect, Event, LATE};
+use super::event::{Effect, Effects, Event, LATE};
 use crate::commit::Gate;
 use crate::ha::protocol::ToAgent;
+use crate::ha::state::Record;
 use crate::ha::status::{Alert, Severity};
 use crate::time::{Mono, Now};
 
@@ -14,6 +15,9 @@ use crate::time::{Mono, Now};
 pub struct CommitGate {
     /// The effects of each step, and when they were decided.
     gate: Gate<(Mono, Vec<Effect>)>,
+    /// The last commit with a record that seals depend on, and what makes or ends connections after it.
+    before_seals: u64,
+    connections: Vec<Effect>,
     /// Since when the disk has owed an answer.
     asked: Option<Now>,
     /// Why nothing can be stored, and since when.
@@ -37,15 +41,53 @@ impl CommitGate {
         self.gate.begin()
     }
 
+    /// Begins the commit of a step, if it needs one. With etcd a change of a host does even without records: to store them
+    /// confirms that this manager still leads.
+    pub fn begin_step(&mut self, now: Now, step: &Effects, with_etcd: bool) -> Option<u64> {
+        let confirms = with_etcd && step.effects.iter().any(Effect::changes_a_host);
+        let commit = (confirms || !step.records.is_empty()).then(|| self.begin(now))?;
+        let precedes_seals = |record: &_| {
+            matches!(
+                record,
+                Record::Reign { .. } | Record::WentBack { .. } | Record::Watchdog { armed: None, .. }
+            )
+        };
+        if step.records.iter().any(precedes_seals) {
+            self.before_seals = commit;
+        }
+        Some(commit)
+    }
+
+    /// Whether no agent can be dialled or sealed for now. The engine gets no [`Event::Tick`] then, and takes that time for a pause,
+    /// in which nobody's silence counts.
+    pub fn holds_connections(&self) -> bool {
+        self.gate.durable() < self.before_seals
+    }
+
     /// Takes the effects of a step, after its commit was begun. Returns those that need not wait.
     pub fn submit(&mut self, now: Now, effects: Vec<Effect>) -> Vec<Effect> {
         if self.gate.all_stored() {
             return effects;
         }
-        // A slow disk must not make agents believe that they are cut off.
-        let overtakes =
-            |effect: &_| matches!(effect, Effect::Send { message: ToAgent::Acknowledge { .. }, .. });
-        let (at_once, later): (Vec<_>, Vec<_>) = effects.into_iter().partition(overtakes);
+        // A slow disk must make neither agents believe that they are cut off, nor the engine that hosts are.
+        let (mut at_once, mut later) = (Vec::new(), Vec::new());
+        for effect in effects {
+            let connects = match &effect {
+                Effect::Send { message: ToAgent::Seal(seal), .. } => !seal.takeover,
+                Effect::Connect { .. }
+                | Effect::Close { .. }
+                | Effect::Send { message: ToAgent::Hello(_), .. } => true,
+                _ => false,
+            };
+            if connects && self.holds_connections() {
+                self.connections.push(effect);
+            } else if connects || matches!(effect, Effect::Send { message: ToAgent::Acknowledge { .. }, .. })
+            {
+                at_once.push(effect);
+            } else {
+                later.push(effect);
+            }
+        }
         if !later.is_empty() {
             self.gate.hold(self.gate.last(), (now.mono, later));
         }
@@ -63,6 +105,9 @@ impl CommitGate {
 
     /// The effects of the next step that waits no more.
     pub fn release(&mut self, now: Now) -> Option<Vec<Released>> {
+        if !self.holds_connections() && !self.connections.is_empty() {
+            return Some(self.connections.drain(..).map(Released::InTime).collect());
+        }
         let (decided, effects) = self.gate.release(|_| true)?;
         Some(effects.into_iter().map(|effect| after(now.mono.since(decided), effect)).collect())
     }
@@ -82,7 +127,7 @@ impl CommitGate {
 
     /// How many steps wait.
     pub fn held(&self) -> usize {
-        self.gate.held()
+        self.gate.held() + self.connections.len()
     }
 
     /// There while the disk fails or hangs. Commands of operators are refused with its text.

@@ -6,6 +6,9 @@ use crate::ha::config::Config;
 impl Engine {
     pub(super) fn consequences_of_reload(&self, new: &Config) -> Vec<String> {
         let mut consequences = Vec::new();
+        if new.settings.etcd != self.config.settings.etcd {
+            consequences.push("what is said of etcd holds for each manager from its next start".to_owned());
+        }
         for (id, group) in &self.config.groups {
             let location = self.location(group);
             match (new.groups.get(id), location) {

@@ -56,6 +56,7 @@ impl Engine {
         let Some(host) = self.hosts.get_mut(id) else { return };
         host.departure = Some(Departure { since: now.mono, stage: Stage::Leaving });
         self.departing.insert(id.clone());
+        self.record_joined(id, None);
         let comment = "it is being shut down: what runs there is stopped first".to_owned();
         self.note(now, "leaving", id.as_str(), None, Some(comment));
         self.judge_host(now, id);
@@ -86,6 +87,7 @@ impl Engine {
                 if let Some(departure) = self.hosts.get_mut(&id).and_then(|host| host.departure.as_mut()) {
                     departure.stage = Stage::Released;
                 }
+                self.record_watchdog(&id, None);
                 self.effect(Effect::Send { link, message: ToAgent::Leave });
             }
             for (subject, _) in left.into_iter().filter(|(_, to_look)| *to_look) {

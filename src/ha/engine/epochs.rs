@@ -16,7 +16,8 @@ impl Engine {
             // The agent decides; it will reject the seal and say whom it obeys.
             return true;
         }
-        if self.lost == LostState::No && !takeover {
+        // With etcd, only who still leads can store a higher epoch.
+        if self.lost == LostState::No && !takeover && !self.uses_etcd() {
             self.superseded_by(now, id, welcome.sealed);
             self.refuse_host(now, id, "another manager has taken over".to_owned());
             return false;

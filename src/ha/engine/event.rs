@@ -7,7 +7,7 @@ use crate::ha::command::{Accepted, Denied, Request};
 use crate::ha::config::{Config, FenceDevice};
 use crate::ha::fencing::{DeviceAction, DeviceAnswer};
 use crate::ha::ids::{CallId, HostId, LinkId, ManagerId, ManagerRun, ReplyToken};
-use crate::ha::protocol::{FromAgent, ToAgent};
+use crate::ha::protocol::{Action, FromAgent, ToAgent};
 use crate::ha::state::{Record, State};
 
 /// What a run of the manager starts with.
@@ -97,7 +97,7 @@ pub enum ConnectError {
 }
 
 /// What shall be done with the world. The shell carries effects out only after the records of the same and all earlier
-/// [`Effects`] are durable, in order; only [`ToAgent::Acknowledge`] may overtake.
+/// [`Effects`] are durable, in order; only what keeps connections up may overtake ([`super::CommitGate`]).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Connect to an agent. Answered by [`Event::Connected`] or [`Event::ConnectFailed`] within `timeout`.
@@ -151,6 +151,19 @@ pub enum Effect {
 pub const LATE: Duration = Duration::from_secs(5);
 
 impl Effect {
+    /// Whether it starts, stops or switches something.
+    pub fn changes_a_host(&self) -> bool {
+        match self {
+            Self::CallDevice { action, .. } => {
+                matches!(action, DeviceAction::Off | DeviceAction::On | DeviceAction::Unfence)
+            }
+            Self::Send { message: ToAgent::Order(order), .. } => {
+                matches!(order.operation.action, Action::Start | Action::Stop)
+            }
+            _ => false,
+        }
+    }
+
     /// What happens in place of an effect whose records became durable only so long after it was decided: a fence device is
     /// not called, and an agent that was to get an order is called anew. `None` if it is carried out all the same.
     pub fn too_late(&self, waited: Duration) -> Option<Event> {

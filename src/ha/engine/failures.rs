@@ -46,8 +46,14 @@ impl Engine {
         if !entry_is_managed(self, subject) {
             return;
         }
-        let failure =
-            Failure { at: now.wall.0, host: host.clone(), action: action.to_owned(), what, recovery };
+        let failure = Failure {
+            at: now.wall.0,
+            host: host.clone(),
+            action: action.to_owned(),
+            what,
+            recovery,
+            shift: 0,
+        };
         self.record(Record::Failed { resource: name.clone(), failure });
         let count = self.failures_on(now, &name, host);
         self.retries.insert((name, host.clone()), now.mono + pause_after(count));
@@ -82,7 +88,7 @@ impl Engine {
             self.config.resources.get(resource).map(|resource| resource.failures.window).unwrap_or_default();
         let window = i64::try_from(window.as_nanos()).unwrap_or(i64::MAX);
         self.state.failures.get(resource).into_iter().flatten().filter(move |failure| {
-            failure.recovery != Recovery::Soft || now.wall.0.saturating_sub(failure.at) < window
+            failure.recovery != Recovery::Soft || now.wall.0.saturating_sub(failure.counts_from()) < window
         })
     }
 
@@ -129,7 +135,8 @@ impl Engine {
             }
             total += 1;
             if failure.recovery == Recovery::Soft {
-                oldest = Some(oldest.map_or(failure.at, |oldest| oldest.min(failure.at)));
+                oldest =
+                    Some(oldest.map_or(failure.counts_from(), |oldest| oldest.min(failure.counts_from())));
             }
         }
         if policy.threshold.is_none_or(|threshold| total < threshold) {

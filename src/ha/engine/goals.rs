@@ -5,32 +5,13 @@ use std::time::Duration;
 use super::fences::PowerKind;
 use super::machine::Engine;
 use super::timers::Timer;
-use crate::ha::command::Progress;
+use crate::ha::command::{Goal, Progress};
 use crate::ha::config::Group;
 use crate::ha::ids::{CommandId, GroupId, HostId, ResourceId};
 use crate::ha::state::Record;
 use crate::ha::state::record::GroupFlags;
 use crate::ha::status::Phase;
 use crate::time::Now;
-
-/// What a command waits for.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Goal {
-    /// Nothing: it is done.
-    Instant,
-    /// These groups run there.
-    On { groups: Vec<GroupId>, host: HostId },
-    /// No managed group is on the host.
-    Empty(HostId),
-    /// The resource runs.
-    Up { group: GroupId, resource: ResourceId },
-    /// The resource, and what depends on it, is stopped.
-    Down { group: GroupId, resource: ResourceId },
-    /// The change of the host's power is over: it reports itself.
-    Power(HostId),
-    /// Each of these.
-    All(Vec<Goal>),
-}
 
 impl Engine {
     /// Looks how far each command is.
@@ -266,7 +247,7 @@ impl Engine {
         self.set_progress(command, progress);
     }
 
-    /// Commands of an earlier run: their goals are in the durable flags, so they take effect; only nobody follows them.
+    /// Commands of an earlier run without a stored goal: they take effect by the durable flags, only nobody follows them.
     pub(super) fn end_interrupted_commands(&mut self) {
         let open: Vec<CommandId> = self
             .state
@@ -274,6 +255,7 @@ impl Engine {
             .iter()
             .filter(|(_, command)| matches!(command.progress, Progress::Running { .. }))
             .map(|(id, _)| *id)
+            .filter(|id| !self.state.goals.contains_key(id))
             .collect();
         for id in open {
             let reason =

@@ -111,6 +111,11 @@ pub(super) struct OffProof {
     pub(super) how: &'static str,
 }
 
+impl OffProof {
+    /// How a host was found off that nobody has heard or asked.
+    pub(super) const BY_WATCHDOG: &str = "its own watchdog has reset it";
+}
+
 /// Why a host must be fenced although it is connected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct MustFence {
@@ -178,7 +183,7 @@ impl Engine {
         let settings = &self.config.settings;
         let (detection, grace, heartbeat) =
             (settings.detection_time, settings.agent_grace, settings.heartbeat_interval);
-        let startup_fencing = settings.startup_fencing;
+        let startup_fencing = settings.startup_fencing || self.succession.must_answer(id);
         let fencing = self.power.get(id).is_some_and(|change| change.is_fence());
         let begun = self.begun;
         let known = self.state.seen.contains(id);
@@ -290,6 +295,9 @@ impl Engine {
         };
         host.since = now.wall;
         host.detail = detail.clone();
+        if matches!(state, HostState::Off | HostState::Unseen) {
+            self.record_joined(id, None);
+        }
         let event = match state {
             HostState::Connected if was != HostState::Suspect => Some("connected"),
             HostState::Lost => Some("lost"),

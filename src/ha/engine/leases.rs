@@ -5,6 +5,8 @@ use std::time::Duration;
 use super::hosts::Stage;
 use super::machine::Engine;
 use crate::ha::ids::HostId;
+use crate::ha::state::Record;
+use crate::ha::state::record::Watchdog;
 use crate::time::Mono;
 
 impl Engine {
@@ -13,17 +15,31 @@ impl Engine {
         self.config.hosts.get(host).and_then(|host| host.self_protection).filter(|_| self.manage)
     }
 
+    /// The times of a host's watchdog, by what its agent was told and has said.
+    pub(super) fn watchdog(&self, id: &HostId) -> Option<Watchdog> {
+        let host = self.hosts.get(id)?;
+        Some(Watchdog { lease: host.lease?, timeout: host.agent.as_ref()?.watchdog? })
+    }
+
+    pub(super) fn record_watchdog(&mut self, host: &HostId, armed: Option<Watchdog>) {
+        if self.state.watchdogs.get(host) != armed.as_ref() {
+            self.record(Record::Watchdog { host: host.clone(), armed });
+        }
+    }
+
     /// Whether a lease of a host that its own watchdog guards is over for sure, by the inequality of the design:
     /// (L + 2W)(1 + 2 rho) + margin since the last acknowledgement.
     pub(super) fn watchdog_fired(&self, id: &HostId) -> Option<Mono> {
         const MARGIN: Duration = Duration::from_secs(1);
         let host = self.hosts.get(id)?;
-        let lease = host.lease?;
-        let watchdog = host.agent.as_ref()?.watchdog?;
+        // With etcd an acknowledgement may never have gone out: only what the agent has confirmed counts.
+        let Watchdog { lease, timeout: watchdog } =
+            if self.uses_etcd() { *self.state.watchdogs.get(id)? } else { self.watchdog(id)? };
         if host.link.is_some_and(|(_, stage)| stage != Stage::Dialling) {
             return None;
         }
-        let last = host.last_acknowledged?;
+        // A predecessor has acknowledged no heartbeat that was sent after this run began.
+        let last = if host.last_sign.is_none() { self.begun } else { host.last_acknowledged? };
         // rho: clocks of servers drift by less than 500 ppm against each other.
         let bound = (lease + watchdog * 2).mul_f64(1.001);
         Some(last + bound + MARGIN)

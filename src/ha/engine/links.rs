@@ -214,6 +214,9 @@ impl Engine {
                     self.judge_host(now, &id);
                 }
             }
+            (Stage::Up, FromAgent::Armed) if !self.departing.contains(&id) => {
+                self.record_watchdog(&id, self.watchdog(&id))
+            }
             (Stage::Up, FromAgent::Leaving) => self.host_leaves(now, &id),
             (Stage::Up, FromAgent::Left) => self.host_left(now, &id),
             (Stage::Up, FromAgent::Finished(finished)) => {
@@ -247,6 +250,7 @@ impl Engine {
             // It obeyed this one before: somebody confirmed that the other replaces it.
             self.superseded_by(now, id, welcome.sealed);
         }
+        self.compare_batches(now, id, &welcome);
         if welcome.sealed >= self.state.epoch
             && welcome.sealed_by != Some(self.run)
             && !self.raise_epoch(now, id, &welcome)
@@ -259,7 +263,8 @@ impl Engine {
         let Some(host) = self.hosts.get_mut(id) else { return };
         let same_boot = host.agent.as_ref().is_some_and(|agent| agent.boot == welcome.boot);
         // A lease that is not wanted any more is over with the seal; of two, the longer one counts.
-        host.lease = lease.map(|new| host.lease.filter(|_| same_boot).unwrap_or(new).max(new));
+        let stored = self.state.watchdogs.get(id).map(|armed| armed.lease);
+        host.lease = lease.map(|new| host.lease.filter(|_| same_boot).or(stored).unwrap_or(new).max(new));
         host.agent = Some(AgentFacts {
             boot: welcome.boot,
             run: welcome.agent,
@@ -273,7 +278,10 @@ impl Engine {
         host.last_acknowledged = None;
         host.link = Some((link, Stage::Sealing));
         self.sign_of_life(now, id);
-        let seal = Seal { epoch: self.state.epoch, takeover: self.takeover.contains(id) };
+        if self.state.watchdogs.get(id) != self.watchdog(id).as_ref() {
+            self.record_watchdog(id, None);
+        }
+        let seal = Seal { epoch: self.state.epoch, takeover: self.takeover.contains(id), batch: None };
         self.effect(Effect::Send { link, message: ToAgent::Seal(seal) });
     }
 
@@ -312,6 +320,7 @@ impl Engine {
         if !self.state.seen.contains(id) {
             self.record(Record::HostSeen { host: id.clone() });
         }
+        self.host_joined(now, id);
         self.spare(now, id);
         self.forget_knowledge(now, id);
         for left in unfinished {

@@ -6,13 +6,14 @@ use super::commands::Covered;
 use super::devices::DeviceCheck;
 use super::event::{Effect, Effects, Event, LostState, Start};
 use super::fences::{Need, PowerRun};
-use super::goals::Goal;
 use super::groups::GroupEntry;
 use super::hosts::HostEntry;
 use super::interrupted_moves::InterruptedMoves;
 use super::knowledge::{Subject, SubjectId};
 use super::orders::Given;
+use super::succession::Succession;
 use super::timers::{Timer, Timers};
+use crate::ha::command::Goal;
 use crate::ha::config::Config;
 use crate::ha::fencing::DeviceAnswer;
 use crate::ha::ids::{
@@ -39,6 +40,9 @@ pub struct Engine {
     pub(super) begun: Mono,
     /// When this run began, for people.
     pub(super) begun_at: i64,
+    /// When the wall clock was last recorded.
+    pub(super) clock: Now,
+    pub(super) succession: Succession,
     pub(super) hosts: BTreeMap<HostId, HostEntry>,
     pub(super) links: BTreeMap<LinkId, HostId>,
     pub(super) subjects: BTreeMap<SubjectId, Subject>,
@@ -124,6 +128,8 @@ impl Engine {
             takeover: BTreeSet::new(),
             begun: now.mono,
             begun_at: now.wall.0,
+            clock: now,
+            succession: Succession::default(),
             hosts: BTreeMap::new(),
             links: BTreeMap::new(),
             subjects: BTreeMap::new(),
@@ -157,12 +163,15 @@ impl Engine {
             next_subject: 1,
             next_power: 0,
         };
+        engine.detach_copy(start.new_manager);
         engine.begin_epoch(epoch);
+        engine.resume_clock(now);
         let mode = if engine.manage { "manages" } else { "observes" };
         engine.note(now, "manager_started", "cluster", None, Some(format!("epoch {epoch}, {mode}")));
         engine.take_groups(now);
         engine.identify_candidates();
         engine.take_configuration(now);
+        engine.begin_succession(now);
         engine.recover_intents(now);
         engine.end_interrupted_commands();
         engine.resume_moves();
@@ -175,6 +184,7 @@ impl Engine {
     /// Takes one event and adds records and effects. A shell gives all messages that have arrived before it gives
     /// [`Event::Tick`].
     pub fn handle(&mut self, now: Now, event: Event, effects: &mut Effects) {
+        self.notice_clock_step(now);
         let paused = self.notice_pause(now);
         // Nobody is silent whose messages wait to be read: what they say comes before what time says.
         let time = paused || event == Event::Tick;
@@ -225,6 +235,8 @@ impl Engine {
             Timer::Power(host) => self.drive_power(now, &host, None),
             Timer::Devices(host) => self.check_devices(now, &host),
             Timer::Takeover => self.touch_all(),
+            Timer::Succession => self.end_succession(),
+            Timer::Clock => self.keep_time(now),
             Timer::Maintenance => self.end_maintenance(now),
         }
     }
@@ -332,6 +344,6 @@ impl Engine {
 
     /// Whether anything may be started, stopped or fenced without being told to.
     pub(super) fn acts(&self) -> bool {
-        self.manage && self.superseded.is_none()
+        self.manage && self.superseded.is_none() && self.state.went_back.is_none()
     }
 }

@@ -7,6 +7,7 @@
 mod alerts;
 mod candidates;
 mod check;
+mod clock;
 mod clones;
 mod commands;
 pub(crate) mod commit_gate;
@@ -35,6 +36,7 @@ mod proofs;
 mod reload;
 mod status;
 mod steps;
+mod succession;
 mod timers;
 mod unique;
 

@@ -47,6 +47,9 @@ impl Engine {
         if self.timers.is_set(&Timer::Takeover) {
             missing.extend(self.takeover.first().cloned().map(Missing::Seal));
         }
+        if self.uses_etcd() {
+            missing.extend(self.succession.awaited().cloned().map(Missing::Seal));
+        }
         if !wanted.on.contains_key(target) {
             missing.push(Missing::Host(target.clone()));
         }

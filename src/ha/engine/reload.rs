@@ -8,7 +8,9 @@ use crate::ha::protocol::Hello;
 use crate::time::{Mono, Now};
 
 impl Engine {
-    pub(super) fn reload(&mut self, now: Now, config: Config) {
+    pub(super) fn reload(&mut self, now: Now, mut config: Config) {
+        // The process stays with the store that it began with.
+        config.settings.etcd.clone_from(&self.config.settings.etcd);
         let before: Vec<(HostId, Hello)> = self.hosts.keys().map(|id| (id.clone(), self.hello(id))).collect();
         let devices: Vec<_> = self
             .hosts
@@ -17,6 +19,7 @@ impl Engine {
             .collect();
         self.manage = config.settings.manage.unwrap_or(self.manage_by_default);
         self.config = config;
+        self.record_configuration();
         self.take_groups(now);
         // A fence agent may have been replaced with the configuration.
         self.unfencing_needs.retain(|_, need| *need == super::fences::Need::Asking);

@@ -36,6 +36,7 @@ impl Engine {
             maintenance_until: self.state.maintenance_until,
             hosts: hosts.into_iter().map(|(_, host)| host).collect(),
             groups: groups.into_iter().map(|(_, group)| group).collect(),
+            managers: Vec::new(),
             alerts,
             commands: self
                 .state

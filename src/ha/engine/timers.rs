@@ -25,6 +25,10 @@ pub(super) enum Timer {
     Maintenance,
     /// Hosts have had their time to tell what they run, after a takeover.
     Takeover,
+    /// The same after the beginning of this run.
+    Succession,
+    /// Record the time, if something waits for it.
+    Clock,
 }
 
 /// All deadlines.

@@ -88,6 +88,9 @@ pub struct Seal {
     pub epoch: Epoch,
     /// An operator confirmed that this manager replaces the one that the agent obeyed.
     pub takeover: bool,
+    /// With etcd: the last batch that the manager has stored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub batch: Option<u64>,
 }
 
 /// One thing to do.
@@ -169,6 +172,8 @@ pub enum FromAgent {
         /// Counted from 1 in each run of the agent, over all its connections.
         number: u64,
     },
+    /// The watchdog is fed by the lease of this connection from now on. Only after a seal with a batch.
+    Armed,
     /// An order was not executed, and never will be.
     Refused {
         /// Which.
@@ -210,6 +215,9 @@ pub struct Welcome {
     pub obeys: Option<ManagerId>,
     /// The process that sealed it last.
     pub sealed_by: Option<ManagerRun>,
+    /// The batch that this process named: see [`Seal::batch`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub batch: Option<u64>,
     /// The machine's UUID (`/sys/class/dmi/id/product_uuid`), where it has one.
     pub system_uuid: Option<String>,
     /// How it keeps operations apart.

@@ -1,5 +1,7 @@
 //! The file of the state: a header, the sum of all records at some time, and the records since.
 
+use std::borrow::Cow;
+
 use serde::{Deserialize, Serialize};
 
 use super::{Record, State};
@@ -11,7 +13,7 @@ pub const FORMAT: u32 = 1;
 /// A line of the file. Without a tag inside: serde could not read the numbered commands of a state back then.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Line {
+enum Line<'a> {
     /// The first.
     Header {
         /// [`FORMAT`].
@@ -20,12 +22,12 @@ enum Line {
     /// The sum of what was before.
     State {
         /// That sum.
-        state: Box<State>,
+        state: Box<Cow<'a, State>>,
     },
     /// A change since.
     Record {
         /// That change.
-        change: Record,
+        change: Cow<'a, Record>,
     },
 }
 
@@ -44,7 +46,7 @@ pub struct Recovered {
 /// When it cannot be written as JSON, which no state of ours is.
 pub fn file(state: &State) -> Result<Vec<u8>, serde_json::Error> {
     let mut bytes = records::line(&Line::Header { format: FORMAT })?;
-    bytes.extend(records::line(&Line::State { state: Box::new(state.clone()) })?);
+    bytes.extend(records::line(&Line::State { state: Box::new(Cow::Borrowed(state)) })?);
     Ok(bytes)
 }
 
@@ -55,7 +57,7 @@ pub fn file(state: &State) -> Result<Vec<u8>, serde_json::Error> {
 pub fn lines(changes: &[Record]) -> Result<Vec<u8>, serde_json::Error> {
     let mut bytes = Vec::new();
     for change in changes {
-        bytes.extend(records::line(&Line::Record { change: change.clone() })?);
+        bytes.extend(records::line(&Line::Record { change: Cow::Borrowed(change) })?);
     }
     Ok(bytes)
 }
@@ -76,7 +78,7 @@ pub fn recover(bytes: &[u8]) -> Result<Recovered, String> {
             }
             Line::Header { .. } => {}
             Line::State { state: sum } => {
-                state = *sum;
+                state = sum.into_owned();
                 whole = true;
             }
             Line::Record { change } => state.apply(&change),

@@ -2,12 +2,14 @@
 //! what was there.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ha::command::Progress;
-use crate::ha::ids::{CommandId, Epoch, FenceId, GroupId, HostId, Identity, ManagerId, ResourceId};
-use crate::ha::ocf::Recovery;
+use super::{Lineage, Position};
+use crate::ha::command::{Goal, Progress};
+use crate::ha::ids::{BootId, CommandId, Epoch, FenceId, GroupId, HostId, Identity, ManagerId, ResourceId};
 use crate::ha::protocol::ResourceSpec;
 use crate::ha::status::Failure;
 
@@ -175,6 +177,64 @@ pub enum Record {
         /// When.
         at: i64,
     },
+    /// What the manager's wall clock shows.
+    Clock {
+        /// Nanoseconds.
+        at: i64,
+        /// So many of them did not pass while a manager ran: it was set, or is another machine's. Deadlines move with it.
+        shift: i64,
+    },
+    /// A batch of etcd ends here.
+    Batch {
+        /// Which.
+        position: Position,
+        /// It is not in etcd: the manager goes on with its copy alone.
+        detached: bool,
+    },
+    /// The configuration that a successor uses.
+    Configuration {
+        /// See [`crate::ha::config::Config::source`].
+        text: Option<Arc<str>>,
+    },
+    /// What a successor waits for to end a command.
+    Goal {
+        /// The command.
+        id: CommandId,
+        /// What.
+        goal: Goal,
+    },
+    /// A successor may expect a host to answer.
+    Joined {
+        /// Which.
+        host: HostId,
+        /// In this boot. `None`: it may not.
+        boot: Option<BootId>,
+    },
+    /// A host resets itself when no leader acknowledges its heartbeats.
+    Watchdog {
+        /// Which.
+        host: HostId,
+        /// After which times. `None`: it may not.
+        armed: Option<Watchdog>,
+    },
+    /// etcd has lost records: nothing is done until [`Record::Resumed`].
+    WentBack {
+        /// How that is known.
+        why: String,
+        /// The batch that an agent has told of.
+        missing: Option<Position>,
+    },
+    /// An operator lets the manager go on with what it has.
+    Resumed,
+}
+
+/// The times of an armed watchdog.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Watchdog {
+    /// How long it is fed after a heartbeat that was acknowledged.
+    pub lease: Duration,
+    /// How long the hardware waits then.
+    pub timeout: Duration,
 }
 
 /// An operator's decisions about a group.
@@ -233,6 +293,9 @@ pub struct FenceAttempt {
     pub at: i64,
     /// How it ended: success, and words.
     pub result: Option<(bool, String)>,
+    /// Added to `at` where its age is counted: see [`Record::Clock`].
+    #[serde(default)]
+    pub shift: i64,
 }
 
 /// Where a resource may be active.
@@ -285,6 +348,24 @@ pub struct State {
     pub events: VecDeque<Event>,
     /// Events up to then are not shown.
     pub events_cleared: i64,
+    /// The last time that was recorded. `None`: the version that wrote this did not keep it.
+    pub clock: Option<i64>,
+    /// Its batches in etcd.
+    pub lineage: Lineage,
+    /// It has left etcd.
+    pub detached: bool,
+    /// How it is known that etcd has lost records, until an operator has looked.
+    pub went_back: Option<String>,
+    /// Batches that are known to be lost.
+    pub missing: Lineage,
+    /// The configuration in force, with etcd.
+    pub configuration: Option<Arc<str>>,
+    /// Goals of commands that go on, with etcd.
+    pub goals: BTreeMap<CommandId, Goal>,
+    /// Hosts that were running last, and their boots, with etcd.
+    pub joined: BTreeMap<HostId, BootId>,
+    /// Armed watchdogs, with etcd.
+    pub watchdogs: BTreeMap<HostId, Watchdog>,
 }
 
 /// A command as it is kept.
@@ -300,152 +381,4 @@ pub struct CommandRecord {
     pub at: i64,
     /// How far it is.
     pub progress: Progress,
-}
-
-impl State {
-    /// Adds a record.
-    pub fn apply(&mut self, record: &Record) {
-        match record {
-            Record::Reign { manager, epoch } => {
-                self.manager = Some(*manager);
-                self.epoch = *epoch;
-            }
-            Record::Candidate { identity, spec, host, address, port } => {
-                let at = CandidateHost { spec: spec.clone(), address: address.clone(), port: *port };
-                self.candidates.entry(identity.clone()).or_default().insert(host.clone(), at);
-            }
-            Record::NoCandidate { identity, host } => {
-                if let Some(hosts) = self.candidates.get_mut(identity) {
-                    hosts.remove(host);
-                    if hosts.is_empty() {
-                        self.candidates.remove(identity);
-                    }
-                }
-            }
-            Record::FenceIntent { id, host, action, until, automatic, at, reason: _ } => {
-                self.last_fence = self.last_fence.max(*id);
-                self.fences.entry(host.clone()).or_default().push(FenceAttempt {
-                    id: *id,
-                    action: action.clone(),
-                    until: *until,
-                    automatic: *automatic,
-                    at: *at,
-                    result: None,
-                });
-            }
-            Record::FenceCall { id, host, until } => {
-                let attempts = self.fences.get_mut(host);
-                if let Some(attempt) =
-                    attempts.and_then(|all| all.iter_mut().find(|attempt| attempt.id == *id))
-                {
-                    attempt.until = attempt.until.max(*until);
-                }
-            }
-            Record::FenceResult { id, host, success, result, at: _ } => {
-                let Some(attempts) = self.fences.get_mut(host) else { return };
-                if let Some(attempt) = attempts.iter_mut().find(|attempt| attempt.id == *id) {
-                    attempt.result = Some((*success, result.clone()));
-                }
-                // To let a host in counts for nothing once it is over.
-                attempts.retain(|attempt| attempt.action != "unfence" || attempt.result.is_none());
-                let over = |attempt: &FenceAttempt| attempt.result.is_some() && attempt.action != "confirm";
-                if attempts.len() > ATTEMPTS
-                    && let Some(oldest) = attempts.iter().position(over)
-                {
-                    attempts.remove(oldest);
-                }
-                if attempts.is_empty() {
-                    self.fences.remove(host);
-                }
-            }
-            // An attempt whose end is unknown must be waited out whatever the operator says.
-            Record::Reset { host } => {
-                self.distrusted.remove(host);
-                self.distrusted_devices.remove(host);
-                if let Some(attempts) = self.fences.get_mut(host) {
-                    attempts.retain(|attempt| attempt.result.is_none());
-                    attempts.iter_mut().for_each(|attempt| attempt.automatic = false);
-                    if attempts.is_empty() {
-                        self.fences.remove(host);
-                    }
-                }
-            }
-            Record::Failed { resource, failure } => {
-                let failures = self.failures.entry(resource.clone()).or_default();
-                failures.push(failure.clone());
-                if failures.len() > FAILURES {
-                    // Those that no time heals are kept.
-                    let soft = failures.iter().position(|failure| failure.recovery == Recovery::Soft);
-                    failures.remove(soft.unwrap_or(0));
-                }
-            }
-            Record::Cleared { resource } => {
-                self.failures.remove(resource);
-            }
-            Record::GroupFlags { group, flags } => {
-                if *flags == GroupFlags::default() {
-                    self.groups.remove(group);
-                } else {
-                    self.groups.insert(group.clone(), flags.clone());
-                }
-            }
-            Record::HostFlags { host, flags } => {
-                if *flags == HostFlags::default() {
-                    self.hosts.remove(host);
-                } else {
-                    self.hosts.insert(host.clone(), flags.clone());
-                }
-            }
-            Record::ResourceStopped { resource, stopped: true } => {
-                self.stopped.insert(resource.clone());
-            }
-            Record::ResourceStopped { resource, stopped: false } => {
-                self.stopped.remove(resource);
-            }
-            Record::Maintenance { until } => self.maintenance_until = *until,
-            Record::HostSeen { host } => {
-                self.seen.insert(host.clone());
-            }
-            Record::Alive { host } => {
-                if let Some(attempts) = self.fences.get_mut(host) {
-                    attempts.retain(|attempt| attempt.action != "confirm");
-                    if attempts.is_empty() {
-                        self.fences.remove(host);
-                    }
-                }
-            }
-            Record::Distrusted { host, device: None, why } => {
-                self.distrusted.insert(host.clone(), why.clone());
-            }
-            Record::Distrusted { host, device: Some(device), why } => {
-                let devices = self.distrusted_devices.entry(host.clone()).or_default();
-                devices.insert(device.clone(), why.clone());
-            }
-            Record::Command { id, what, by, reason, at, progress } => {
-                self.last_command = self.last_command.max(*id);
-                let (what, by, reason) = (what.clone(), by.clone(), reason.clone());
-                self.commands
-                    .insert(*id, CommandRecord { what, by, reason, at: *at, progress: progress.clone() });
-                self.forget_old_commands();
-            }
-            Record::Event(event) => {
-                self.events.push_back(event.clone());
-                if self.events.len() > EVENTS {
-                    self.events.pop_front();
-                }
-            }
-            Record::EventsCleared { at } => self.events_cleared = *at,
-        }
-    }
-
-    fn forget_old_commands(&mut self) {
-        while self.commands.len() > COMMANDS {
-            let ended = |record: &CommandRecord| !matches!(record.progress, Progress::Running { .. });
-            let Some(oldest) = self.commands.iter().find(|(_, record)| ended(record)).map(|(id, _)| *id)
-            else {
-                return;
-            };
-            self.commands.remove(&oldest);
-        }
-    }
 }

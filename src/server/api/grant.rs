@@ -7,8 +7,8 @@ use crate::ha::config::Settings;
 use crate::server::security::{Access, Policy, Principal};
 use crate::tls::{Peer, Role};
 
-/// The header in which a page names the person for whom it acts.
-const USER: &str = "Coordinatool-User";
+/// The header in which a page or a standby names the person for whom it acts.
+pub(super) const USER: &str = "Coordinatool-User";
 /// The header with the name that this person has typed, to confirm what needs `administer`.
 const CONFIRM: &str = "Coordinatool-Confirm";
 /// The longest name of a person, in bytes.
@@ -30,6 +30,8 @@ impl Grant {
         }
         let permission = match peer.role {
             Some(Role::Admin) => Permission::Administer,
+            // A standby passes on what its own administrator asks. It could command the agents itself.
+            Some(Role::Manager) if settings.etcd.is_some() => Permission::Administer,
             Some(Role::ReadOnly) => Permission::Read,
             Some(Role::Web) => settings.web,
             _ => return Err(no_role(peer)),
@@ -65,7 +67,7 @@ impl Grant {
                 self.permission
             ));
         }
-        if peer.role != Some(Role::Web) || needed == Permission::Read {
+        if !matches!(peer.role, Some(Role::Web | Role::Manager)) || needed == Permission::Read {
             return Ok(format!("{peer} (certificate)"));
         }
         let header = |name| headers.get(name).and_then(|value| std::str::from_utf8(value.as_bytes()).ok());
@@ -73,6 +75,9 @@ impl Grant {
         let user = header(USER)
             .filter(is_name)
             .ok_or_else(|| format!("the header {USER} must say for whom the page acts"))?;
+        if peer.role == Some(Role::Manager) {
+            return Ok(format!("{user} (through a standby)"));
+        }
         let object = match *parts {
             ["ha", "hosts", host, _] => host,
             ["ha" | "hsm", ..] => &self.subject,

@@ -17,7 +17,7 @@ mod serve;
 mod stall;
 mod stream;
 
-pub(crate) use self::ha::serve_remote;
+pub(crate) use self::ha::Sockets;
 pub use self::ha::{Context, router, serve, serve_metrics};
 pub use self::hsm::sockets::{Api, Parts, Wanted};
 pub(crate) use self::serve::bind_tcp;

@@ -29,6 +29,8 @@ const PAUSE: Duration = Duration::from_millis(5);
 #[derive(Debug, Clone)]
 pub(crate) enum Rules {
     Manager(Manager),
+    /// Whoever has a certificate is told where the leader is, and nothing else.
+    Standby,
     /// With the name of the file system.
     Daemon(Credentials, Arc<str>),
 }
@@ -46,6 +48,14 @@ impl Listener {
         let endpoint = Endpoint::open(Role::Server, paths, Trust::default()).map_err(io::Error::other)?;
         endpoint.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         Ok(Self { socket: bind_tcp(address)?, endpoint })
+    }
+
+    pub(crate) fn try_clone(&self) -> io::Result<Self> {
+        Ok(Self { socket: self.socket.try_clone()?, endpoint: self.endpoint.clone() })
+    }
+
+    pub(crate) fn address(&self) -> Option<std::net::SocketAddr> {
+        self.socket.local_addr().ok()
     }
 
     /// Answers requests for as long as the process runs.
@@ -78,6 +88,7 @@ impl Listener {
 
 async fn guard(State((rules, peer)): State<(Rules, Peer)>, mut request: Request, next: Next) -> Response {
     let grant = match rules {
+        Rules::Standby => return next.run(request).await,
         Rules::Daemon(credentials, fsname) => Grant::of_daemon(&peer, &credentials.policy(), &fsname),
         Rules::Manager(manager) => match manager.config().await {
             Ok(config) => Grant::of_manager(&peer, &config.settings),

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::ha::config::FenceDevice;
 use crate::ha::fencing::{DeviceAction, DeviceAnswer, Metadata, Unfencing};
@@ -44,13 +44,27 @@ pub async fn call(
     action: DeviceAction,
     timeout: Duration,
 ) -> DeviceAnswer {
-    let answer = tokio::time::timeout(timeout, call_without_limit(path, device, host, action, timeout));
+    call_before(None, path, device, host, action, timeout).await
+}
+
+/// As [`call`], but nothing is switched from `latest` on: this process may stand still on its way there.
+pub(super) async fn call_before(
+    latest: Option<Instant>,
+    path: &AgentPath,
+    device: &FenceDevice,
+    host: &HostId,
+    action: DeviceAction,
+    timeout: Duration,
+) -> DeviceAnswer {
+    let answer =
+        tokio::time::timeout(timeout, call_without_limit(latest, path, device, host, action, timeout));
     let answer = answer.await.unwrap_or(DeviceAnswer::TimedOut);
     tracing::debug!(device = device.name, %host, ?action, ?answer, "fence device called");
     answer
 }
 
 async fn call_without_limit(
+    latest: Option<Instant>,
     path: &AgentPath,
     device: &FenceDevice,
     host: &HostId,
@@ -76,7 +90,7 @@ async fn call_without_limit(
         Ok(stand_in) => stand_in,
         Err(error) => return DeviceAnswer::Failed(format!("the password cannot be handed over: {error}")),
     };
-    let agent = Agent { program, values, stand_in, host, timeout };
+    let agent = Agent { program, values, stand_in, host, timeout, latest };
     match action {
         DeviceAction::Status => match agent.run("status").await {
             Ok(run) if run.status.success() => DeviceAnswer::On,
@@ -106,6 +120,7 @@ struct Agent<'a> {
     values: Values,
     stand_in: Option<stand_in::StandIn>,
     host: &'a HostId,
+    latest: Option<Instant>,
     timeout: Duration,
 }
 
@@ -118,6 +133,9 @@ impl Agent<'_> {
             .map_or((&nothing.0, &nothing.1), |stand_in| (&stand_in.instead, &stand_in.environment));
         let input = self.values.lines(self.host, action, instead);
         let acts = matches!(action, "off" | "on");
+        if acts && self.latest.is_some_and(|latest| Instant::now() >= latest) {
+            return Err("the lease of this manager has ended".to_owned());
+        }
         self.process(input, KEPT, acts, environment).await
     }
 

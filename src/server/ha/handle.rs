@@ -7,6 +7,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::ha::command::{Accepted, Command, Denied};
 use crate::ha::config::Config;
+use crate::ha::election::Member;
 use crate::ha::ids::CommandId;
 use crate::ha::state::Event;
 use crate::ha::status::{CommandStatus, Status};
@@ -15,6 +16,15 @@ use crate::ha::status::{CommandStatus, Status};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the manager is stopping")]
 pub struct Stopping;
+
+/// What a standby knows.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Leadership {
+    /// Who led when etcd answered last.
+    pub leader: Option<Member>,
+    /// Why it could not take over now.
+    pub trouble: Option<String>,
+}
 
 /// Which events are wanted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

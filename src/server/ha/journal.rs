@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::mpsc;
 use std::time::Duration;
 
+use crate::ha::election::etcd;
 use crate::ha::engine::LostState;
 use crate::ha::state::{Record, State, log};
 use crate::system::files::{lock_directory, read_up_to};
@@ -22,13 +23,19 @@ const RETRY: Duration = Duration::from_millis(500);
 /// Name of the file in the state directory.
 pub const FILE: &str = "state";
 
-/// What the thread says.
+/// What the thread says, or the tasks that stand for etcd.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Report {
     /// All batches up to this one are durable.
     Durable(u64),
     /// Nothing can be stored now: why. It is tried again until it can.
     Failing(String),
+    /// What came of a request to etcd.
+    Answered(Result<etcd::Answer, etcd::Error>),
+    /// What is wrong with members of etcd.
+    Warnings(Vec<String>),
+    /// This manager leads no more: why.
+    Deposed(String),
 }
 
 /// The state directory, locked.
@@ -36,8 +43,7 @@ pub enum Report {
 pub struct Journal {
     file: RecordsFile,
     compact_at: u64,
-    /// The sum of what is in the file.
-    state: State,
+
     _lock: File,
 }
 
@@ -51,11 +57,7 @@ impl Journal {
         directory: &Path,
         earlier: impl FnOnce() -> io::Result<Vec<Record>>,
     ) -> io::Result<(Self, State, LostState)> {
-        let at = |path: &Path, error: io::Error| {
-            io::Error::new(error.kind(), format!("{}: {error}", path.display()))
-        };
-        let lock = lock_directory(directory, |_| "another manager uses this directory".to_owned())
-            .map_err(|error| at(directory, error))?;
+        let lock = lock(directory)?;
         let path = directory.join(FILE);
         let (state, lost) = match fs::metadata(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -65,12 +67,7 @@ impl Journal {
             }
             Err(error) => return Err(at(&path, error)),
             Ok(_) => {
-                let file = File::open(&path).map_err(|error| at(&path, error))?;
-                let bytes = read_up_to(file, MAX_FILE).map_err(|error| at(&path, error))?;
-                let found = log::recover(&bytes).map_err(|error| at(&path, io::Error::other(error)))?;
-                if found.damage.is_some() {
-                    keep_aside(&path, &bytes).map_err(|error| at(&path, error))?;
-                }
+                let found = read(&path)?;
                 (found.state, found.damage.map_or(LostState::No, LostState::Damaged))
             }
         };
@@ -78,24 +75,29 @@ impl Journal {
             log::file(&state).map_err(io::Error::from).and_then(|bytes| RecordsFile::create(&path, &bytes));
         let file = file.map_err(|error| at(&path, error))?;
         let compact_at = COMPACT.max(2 * file.length());
-        let journal = Self { file, compact_at, state: state.clone(), _lock: lock };
+        let journal = Self { file, compact_at, _lock: lock };
         Ok((journal, state, lost))
     }
 
     fn append(&mut self, records: &[Record]) -> io::Result<()> {
         self.file.append(&log::lines(records)?)?;
-        for record in records {
-            self.state.apply(record);
-        }
+
         if self.file.length() > self.compact_at {
-            if let Err(error) =
-                log::file(&self.state).map_err(io::Error::from).and_then(|bytes| self.file.replace(&bytes))
-            {
+            if let Err(error) = self.compact() {
                 tracing::warn!("{} is not written anew: {error}", self.file.path().display());
             }
             self.compact_at = COMPACT.max(2 * self.file.length());
         }
         Ok(())
+    }
+
+    /// From the file itself, which spares a second state in memory. One that is damaged stays so, for the next start to see.
+    fn compact(&mut self) -> io::Result<()> {
+        let found = read(self.file.path())?;
+        match found.damage {
+            Some(damage) => Err(io::Error::other(damage)),
+            None => self.file.replace(&log::file(&found.state)?),
+        }
     }
 
     /// Starts the thread. Batches are made durable in order, several at once where they wait.
@@ -122,6 +124,27 @@ impl Journal {
         })?;
         Ok(sender)
     }
+}
+
+pub(super) fn at(path: &Path, error: io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+}
+
+pub(super) fn lock(directory: &Path) -> io::Result<File> {
+    lock_directory(directory, |_| "another manager uses this directory".to_owned())
+        .map_err(|error| at(directory, error))
+}
+
+/// A file that is damaged is kept aside.
+pub(super) fn read(path: &Path) -> io::Result<log::Recovered> {
+    let read = File::open(path).and_then(|file| read_up_to(file, MAX_FILE)).and_then(|bytes| {
+        let found = log::recover(&bytes).map_err(io::Error::other)?;
+        if found.damage.is_some() {
+            keep_aside(path, &bytes)?;
+        }
+        Ok(found)
+    });
+    read.map_err(|error| at(path, error))
 }
 
 fn keep_aside(path: &Path, bytes: &[u8]) -> io::Result<()> {

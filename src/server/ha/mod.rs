@@ -1,7 +1,7 @@
 //! The HA role: a process of its own around [`crate::ha::engine`].
 //!
 //! ```text
-//! api ──asks──▶ shell ──▶ ha::engine::Engine ──records──▶ journal (a thread)
+//! api ──asks──▶ shell ──▶ ha::engine::Engine ──records──▶ journal (a thread), or etcd
 //!                 ▲                                          │ durable
 //!                 │                        effects ◀─────────┘
 //!                 ├──── links ◀── Connect, Send, Close
@@ -11,13 +11,17 @@
 //! ```
 
 pub mod child;
+mod etcd;
 pub mod fence_agent;
 pub mod handle;
+pub(crate) mod http_client;
 mod journal;
 mod links;
+mod listeners;
 mod names;
 mod notify;
 pub mod options;
 pub mod process;
 pub mod reload;
+pub(crate) mod restart;
 mod shell;

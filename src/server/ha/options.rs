@@ -67,6 +67,9 @@ pub struct HaOptions {
     /// Give the API over TLS too, with api.crt and api.key of --tls-dir; clients expect port 5126
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = metrics_listen)]
     pub api_listen: Option<String>,
+    /// With etcd: the name by which others reach --api-listen (default: what `hostname` prints)
+    #[arg(long, value_name = "HOST")]
+    pub advertise: Option<String>,
     /// Only for tests: no certificates, and only agents on loopback addresses
     #[arg(long)]
     pub insecure_loopback: bool,

@@ -3,27 +3,38 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Parser;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
+use tokio::task::LocalSet;
 
-use super::handle::Manager;
-use super::journal::Journal;
+use super::etcd::leader::EtcdStore;
+use super::etcd::{self, Client, CopyFile};
+use super::handle::{Manager, Order};
+use super::journal::{Journal, Report};
+use super::listeners::Listeners;
 use super::options::{HaOptions, Options};
-use super::{notify, reload, shell};
-use crate::ha::config;
+use super::restart::{self, EtcdSwitch, Outline};
+use super::shell::{self, Store};
+use super::{notify, reload};
+use crate::ha::command::Command;
+use crate::ha::config::{self, Config, Etcd};
+use crate::ha::election::{self, LocalCopy, Standby};
 use crate::ha::engine::{LostState, Start};
 use crate::ha::ids::{ManagerId, ManagerRun};
-use crate::ha::state::Record;
-use crate::server::api;
-use crate::server::{listener, local_socket};
+use crate::ha::state::{Record, State};
+use crate::server::{api, listener};
 use crate::system::clock::Clock;
 use crate::system::fence_path::AgentPath;
 use crate::system::logging::NOTICE;
 pub use crate::system::service::{EXIT_USAGE, Failure};
 use crate::system::{service, supervisor};
 use crate::tls::{Endpoint, Paths, Role, Trust};
+
+/// How long a manager that ends tries to tell etcd.
+const RESIGN: Duration = Duration::from_secs(2);
 
 fn failed(error: io::Error) -> Failure {
     Failure::System(format!("cannot start: {error}"))
@@ -44,74 +55,198 @@ pub fn main(arguments: impl Iterator<Item = std::ffi::OsString>) -> ExitCode {
 /// # Errors
 /// When it cannot start.
 pub fn run(options: &HaOptions) -> Result<(), Failure> {
-    let file = options.config_file()?;
-    let loaded = reload::load(&file).map_err(Failure::User)?;
-    loaded.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-    let endpoint = endpoint(options)?;
-    let metrics = options.metrics_listen.as_deref().map(metrics).transpose()?;
-    let remote = options.api_listen.as_deref().map(|address| remote(address, options)).transpose()?;
     listener::raise_file_limit();
-    let opened = Journal::open(&options.state_dir, || import(&options.statefile));
-    // A disk that is full or a manager that is about to end: the next time it may be better.
-    let (journal, state, lost) = opened.map_err(|error| Failure::System(error.to_string()))?;
-    if let LostState::Damaged(what) = &lost {
-        tracing::error!("the state was damaged ({what}): agents are asked for the highest epoch");
-    }
-    let start = Start {
-        config: loaded.config,
-        manage: options.manage_resources,
-        state,
-        lost,
-        new_manager: ManagerId(crate::system::random().map_err(failed)?),
+    crate::system::keep_secrets();
+    let process = Process {
+        options,
+        file: options.config_file()?,
+        switch: EtcdSwitch::new(&options.state_dir),
         run: ManagerRun(crate::system::random().map_err(failed)?),
+        clock: Clock::new(),
     };
     let runtime = crate::system::runtime().map_err(failed)?;
-    let local = tokio::task::LocalSet::new();
-    runtime.block_on(local.run_until(async {
-        let socket = &options.socket;
-        let listener = local_socket::bind(socket, None).map_err(|error| {
-            let text = format!("{}: {error} (--socket)", socket.display());
-            match error.kind() {
-                io::ErrorKind::AddrInUse => {
-                    Failure::System(format!("{}: another manager listens on it (--socket)", socket.display()))
-                }
-                io::ErrorKind::AlreadyExists => Failure::User(vec![text]),
-                _ => Failure::System(text),
+    runtime.spawn(keep_alive());
+    let end = match Outline::inherited() {
+        Some(outline) => runtime.block_on(process.with_etcd(outline)),
+        None => runtime.block_on(process.begin()),
+    };
+    runtime.shutdown_background();
+    match end? {
+        End::Signal(signal) => tracing::info!("got {signal}, exiting; what runs goes on"),
+        End::Restart(outline) => return Err(failed(restart::execute(outline.as_ref()))),
+    }
+    supervisor::stopping();
+    let _ = std::fs::remove_file(&options.socket);
+    Ok(())
+}
+
+/// One run of a manager.
+struct Process<'a> {
+    options: &'a HaOptions,
+    file: PathBuf,
+    switch: EtcdSwitch,
+    run: ManagerRun,
+    clock: Clock,
+}
+
+/// How a run ends.
+enum End {
+    Signal(&'static str),
+    Restart(Option<Outline>),
+}
+
+impl Process<'_> {
+    /// Reads configuration and state, and leads by the file unless etcd is to be used.
+    async fn begin(&self) -> Result<End, Failure> {
+        let Self { options, .. } = self;
+        let config = self.load()?;
+        let endpoint = endpoint(options)?;
+        let opened = Journal::open(&options.state_dir, || import(&options.statefile));
+        // A disk that is full or a manager that is about to end: the next time it may be better.
+        let (journal, state, lost) = opened.map_err(|error| Failure::System(error.to_string()))?;
+        if let LostState::Damaged(what) = &lost {
+            tracing::error!("the state was damaged ({what}): agents are asked for the highest epoch");
+        }
+        let config = match config.settings.etcd {
+            None => config,
+            Some(_) if self.switch.is_detached() => self.in_force(&state, None)?,
+            Some(etcd) => {
+                let outline = Outline { cluster: config.settings.cluster, etcd, copy: LocalCopy::of(&state) };
+                return Ok(End::Restart(Some(outline)));
             }
-        })?;
-        let (reported, reports) = mpsc::unbounded_channel();
-        let journal = journal.start(move |report| {
-            let _ = reported.send(report);
-        });
-        let journal = journal.map_err(failed)?;
-        crate::system::stay_in_memory();
-        crate::system::keep_secrets();
-        let agents = AgentPath::from_environment();
-        let (run, manager) = shell::start(shell::Parts { start, endpoint, agents, journal, reports });
-        let context = api::Context::new(manager.clone(), file.clone());
-        tokio::task::spawn_local(api::serve(listener, context.clone()));
-        if let Some(remote) = remote {
-            tokio::task::spawn_local(api::serve_remote(remote, context.clone()));
+        };
+        let listeners = Listeners::bind(options)?;
+        self.until_stopped(async {
+            let (reported, reports) = mpsc::unbounded_channel();
+            let journal = journal.start(move |report| drop(reported.send(report))).map_err(failed)?;
+            let start = self.start(config, state, lost)?;
+            Err(Failure::System(
+                self.lead(start, (Store::File(journal), reports), endpoint, &listeners).await?,
+            ))
+        })
+        .await
+    }
+
+    /// Stands by, then leads for as long as etcd says so.
+    async fn with_etcd(&self, Outline { cluster, etcd, copy }: Outline) -> Result<End, Failure> {
+        let mut client = Client::new(&cluster, &etcd)?;
+        let mut file = CopyFile::open(&self.options.state_dir).map_err(failed)?;
+        let (endpoint, listeners) = (endpoint(self.options)?, Listeners::bind(self.options)?);
+        let me = listeners.member(self.run, self.options);
+        let mut standby = Standby::new(me.clone(), etcd.lease, copy);
+        let lease = etcd.lease;
+        let end = self
+            .until_stopped(async {
+                let (seen, leadership) = watch::channel(Default::default());
+                let stored = LocalSet::new()
+                    .run_until(async {
+                        listeners.sockets()?.serve_standby(leadership, endpoint.clone(), self.switch.clone());
+                        tokio::task::spawn_local(ignore_hangup(signal(SignalKind::hangup())?));
+                        supervisor::ready("standing by");
+                        etcd::standby::wait(&mut standby, self.clock, &mut client, &mut file, seen).await
+                    })
+                    .await
+                    .map_err(failed)?;
+                let state = election::restore(&stored, file.read().map_err(failed)?, &me.host);
+                let state = state.map_err(|why| format!("the state in etcd cannot be used: {why}"))?;
+                drop(stored);
+                let (reported, reports) = mpsc::unbounded_channel();
+                let store = EtcdStore::start(
+                    standby.into_leader(&state),
+                    client.another(),
+                    file,
+                    etcd.lease * 4,
+                    reported,
+                );
+                let start = self.start(self.in_force(&state, Some(etcd))?, state, LostState::No)?;
+                let why =
+                    self.lead(start, (Store::Etcd(Box::new(store)), reports), endpoint, &listeners).await?;
+                tracing::warn!("this manager leads no more, and begins anew: {why}");
+                Ok(End::Restart(None))
+            })
+            .await;
+        let _ = tokio::time::timeout(RESIGN, client.another().resign(&election::resign(self.run))).await;
+        if !matches!(end, Ok(End::Restart(_))) {
+            return end;
         }
-        if let Some(metrics) = metrics {
-            let metrics = tokio::net::TcpListener::from_std(metrics).map_err(failed)?;
-            tokio::task::spawn_local(api::serve_metrics(metrics, context));
-        }
-        tokio::task::spawn_local(notify::run(manager.clone()));
-        let stop = service::stop().map_err(failed)?;
-        let hangup = signal(SignalKind::hangup()).map_err(failed)?;
-        tokio::task::spawn_local(reload_on_hangup(hangup, manager, file));
-        tokio::task::spawn_local(keep_alive());
-        tracing::info!(target: NOTICE, "the API is at {}", socket.display());
-        supervisor::ready("serving");
+        // Others have the first turn.
+        self.until_stopped(async {
+            tokio::time::sleep((lease / 4).min(RESIGN)).await;
+            end
+        })
+        .await
+    }
+
+    /// All tasks of `work` have ended when this has, and with them all calls of fence agents.
+    async fn until_stopped(&self, work: impl Future<Output = Result<End, Failure>>) -> Result<End, Failure> {
+        let (stop, tasks) = (service::stop().map_err(failed)?, LocalSet::new());
         tokio::select! {
-            () = run => return Err(Failure::System("the state could not be stored for too long".to_owned())),
-            signal = stop => tracing::info!("got {signal}, exiting; what runs goes on"),
+            end = tasks.run_until(work) => end,
+            signal = stop => Ok(End::Signal(signal)),
+            () = self.switch.switched() => Ok(End::Restart(None)),
         }
-        supervisor::stopping();
-        let _ = std::fs::remove_file(socket);
-        Ok(())
-    }))
+    }
+
+    fn load(&self) -> Result<Config, Failure> {
+        let loaded = reload::load(&self.file).map_err(Failure::User)?;
+        loaded.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        Ok(loaded.config)
+    }
+
+    /// The configuration that is stored with the state; the file's only while there is none.
+    fn in_force(&self, state: &State, etcd: Option<Etcd>) -> Result<Config, Failure> {
+        let mut config = match &state.configuration {
+            Some(text) => {
+                tracing::info!(target: NOTICE, "the stored configuration holds; `reload` reads {}", self.file.display());
+                let loaded = config::load(text, "the stored configuration");
+                loaded
+                    .map_err(|problems| Failure::User(problems.iter().map(ToString::to_string).collect()))?
+                    .config
+            }
+            None => self.load()?,
+        };
+        config.settings.etcd = etcd;
+        Ok(config)
+    }
+
+    fn start(&self, config: Config, state: State, lost: LostState) -> Result<Start, Failure> {
+        let new_manager = ManagerId(crate::system::random().map_err(failed)?);
+        Ok(Start { config, manage: self.options.manage_resources, state, lost, new_manager, run: self.run })
+    }
+
+    /// Runs the engine and its API; returns why that cannot go on.
+    async fn lead(
+        &self,
+        start: Start,
+        (store, reports): (Store, mpsc::UnboundedReceiver<Report>),
+        endpoint: Option<Endpoint>,
+        listeners: &Listeners,
+    ) -> Result<String, Failure> {
+        crate::system::stay_in_memory();
+        let switch = start.config.source.is_some().then(|| self.switch.clone());
+        let detaches = switch.as_ref().is_some_and(EtcdSwitch::is_detached) && !start.state.detached;
+        let (agents, clock) = (AgentPath::from_environment(), self.clock);
+        let (run, manager) = shell::start(shell::Parts { start, endpoint, agents, store, clock, reports });
+        listeners
+            .sockets()
+            .map_err(failed)?
+            .serve_leader(api::Context::new(manager.clone(), self.file.clone()), switch);
+        tokio::task::spawn_local(notify::run(manager.clone()));
+        let hangup = signal(SignalKind::hangup()).map_err(failed)?;
+        tokio::task::spawn_local(reload_on_hangup(hangup, manager.clone(), self.file.clone()));
+        if detaches {
+            let order = Order {
+                command: Command::Takeover,
+                by: "etcd detach".to_owned(),
+                reason: None,
+                dry_run: false,
+            };
+            tokio::task::spawn_local(async move { manager.order(order).await });
+        }
+        tracing::info!(target: NOTICE, "the API is at {}", self.options.socket.display());
+        supervisor::ready("serving");
+        Ok(run.await)
+    }
 }
 
 fn endpoint(options: &HaOptions) -> Result<Option<Endpoint>, String> {
@@ -129,18 +264,6 @@ fn endpoint(options: &HaOptions) -> Result<Option<Endpoint>, String> {
     })?;
     endpoint.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
     Ok(Some(endpoint))
-}
-
-/// Binds where the API is given over TLS. The manager's own certificate is one for clients only.
-fn remote(address: &str, options: &HaOptions) -> Result<api::remote::Listener, String> {
-    api::remote::Listener::bind(address, Paths::in_directory(&options.tls_dir, "api")).map_err(|error| {
-        format!("--api-listen {address}: {error} (its certificate: `coordinatool-client ca issue api --role server --also HOST`)")
-    })
-}
-
-/// Binds where metrics are given over TCP.
-fn metrics(address: &str) -> Result<std::net::TcpListener, String> {
-    api::bind_tcp(address).map_err(|error| format!("{address}: {error} (--metrics-listen)"))
 }
 
 /// What HALO knew, at the first start only. A host that was taken out of use there must not be used because nobody could
@@ -168,6 +291,14 @@ async fn reload_on_hangup(mut hangup: Signal, manager: Manager, file: PathBuf) {
                 tracing::error!("the configuration was not loaded again: the old one stays");
             }
         }
+    }
+}
+
+async fn ignore_hangup(mut hangup: Signal) {
+    while hangup.recv().await.is_some() {
+        tracing::warn!(
+            "a standby reads no configuration: `coordinatool-client ha reload` has the leader read its own"
+        );
     }
 }
 

@@ -69,6 +69,11 @@ pub async fn reload(
     let command = Command::Reload { config: Box::new(loaded.config) };
     let answer = manager.order(Order { command, by, reason, dry_run }).await;
     let accepted = answer.map_err(|error| vec![error.to_string()])?.map_err(|denied| vec![denied.message])?;
-    let warnings = loaded.warnings.iter().map(ToString::to_string).collect();
+    // The operator may sit at a standby, with another file.
+    let whose = old
+        .settings
+        .etcd
+        .map(|_| format!("this is {} of {}, which leads", file.display(), crate::system::hostname()));
+    let warnings = loaded.warnings.iter().map(ToString::to_string).chain(whose).collect();
     Ok(Reloaded { difference, warnings, command: accepted.command, consequences: accepted.consequences })
 }

@@ -7,6 +7,7 @@ use std::sync::mpsc as threads;
 
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
+use super::etcd::leader::EtcdStore;
 use super::fence_agent;
 use super::handle::{Ask, EventFilter, Manager, Order, Snapshot};
 use super::journal::Report;
@@ -20,6 +21,7 @@ use crate::ha::state::{Event as Happened, Record};
 use crate::ha::status::{Alert, Severity, Status};
 use crate::system::clock::Clock;
 use crate::system::fence_path::AgentPath;
+use crate::time::Mono;
 use crate::tls::Endpoint;
 
 /// How many fence devices are checked at the same time. Each is a process or more; what is needed now must not wait for them.
@@ -41,7 +43,7 @@ pub struct Shell {
     /// Turns of calls that only check whether a device works: at a start, every device is checked.
     checks: Rc<Semaphore>,
     events: mpsc::Sender<Event>,
-    journal: threads::Sender<(u64, Vec<Record>)>,
+    store: Store,
     gate: CommitGate,
     replies: BTreeMap<ReplyToken, oneshot::Sender<Result<Accepted, Denied>>>,
     last_token: u64,
@@ -50,6 +52,12 @@ pub struct Shell {
     /// The same by kind.
     happened: BTreeMap<String, u64>,
     changes: watch::Sender<u64>,
+}
+
+/// Where records become durable.
+pub enum Store {
+    File(threads::Sender<(u64, Vec<Record>)>),
+    Etcd(Box<EtcdStore>),
 }
 
 /// What a shell needs.
@@ -61,27 +69,29 @@ pub struct Parts {
     /// Where fence agents are.
     pub agents: AgentPath,
     /// Makes records durable.
-    pub journal: threads::Sender<(u64, Vec<Record>)>,
+    pub store: Store,
+    /// The clock, also of the lease in etcd.
+    pub clock: Clock,
     /// What the journal says.
     pub reports: mpsc::UnboundedReceiver<Report>,
 }
 
-/// Starts the engine and returns the loop, to be run, and the way to it.
-pub fn start(parts: Parts) -> (impl Future<Output = ()>, Manager) {
+/// Starts the engine and returns the loop, which ends with the reason why it cannot go on, and the way to it.
+pub fn start(parts: Parts) -> (impl Future<Output = String>, Manager) {
     let (events, received) = mpsc::channel(1024);
     let (asks, asked) = mpsc::channel(ASKS);
     let (mut shell, effects, reports) = Shell::new(parts, events);
     let changed = shell.changes.subscribe();
     let run = async move {
         shell.hand_out(effects);
-        shell.run(received, asked, reports).await;
+        shell.run(received, asked, reports).await
     };
     (run, Manager::new(asks, changed))
 }
 
 impl Shell {
     fn new(parts: Parts, events: mpsc::Sender<Event>) -> (Self, Effects, mpsc::UnboundedReceiver<Report>) {
-        let clock = Clock::new();
+        let clock = parts.clock;
         let mut effects = Effects::default();
         let engine = Engine::new(clock.now(), parts.start, &mut effects);
         let shell = Self {
@@ -92,7 +102,7 @@ impl Shell {
             agents: Rc::new(parts.agents),
             checks: Rc::new(Semaphore::new(CHECKS_AT_ONCE)),
             events,
-            journal: parts.journal,
+            store: parts.store,
             gate: CommitGate::default(),
             replies: BTreeMap::new(),
             last_token: 0,
@@ -108,37 +118,51 @@ impl Shell {
         mut events: mpsc::Receiver<Event>,
         mut asks: mpsc::Receiver<Ask>,
         mut reports: mpsc::UnboundedReceiver<Report>,
-    ) {
+    ) -> String {
         let mut asked = Vec::new();
         loop {
-            let wait = self.clock.sleep_until(self.engine.next_deadline());
+            let tick = if self.gate.holds_connections() { Mono::MAX } else { self.engine.next_deadline() };
+            let wake = match &mut self.store {
+                Store::Etcd(etcd) => tick.min(etcd.drive(self.clock.now().mono, self.engine.state())),
+                Store::File(_) => tick,
+            };
             if self.gate.held() > MOST_WAITING {
-                tracing::error!("{MOST_WAITING} decisions wait for the disk: giving up");
-                return;
+                return "the state could not be stored for too long".to_owned();
             }
             tokio::select! {
                 biased;
-                Some(report) = reports.recv() => self.reported(report),
+                Some(report) = reports.recv() => {
+                    if let Some(why) = self.reported(report) {
+                        return why;
+                    }
+                }
                 // What agents say comes before what time says: their messages may be older.
                 Some(event) = events.recv() => self.handle(event),
-                () = wait => self.handle(Event::Tick),
-                many = asks.recv_many(&mut asked, ASKS) => {
-                    if many == 0 {
-                        return;
+                () = self.clock.sleep_until(wake) => {
+                    if wake == tick {
+                        self.handle(Event::Tick);
                     }
-                    self.answer_all(&mut asked);
                 }
+                1.. = asks.recv_many(&mut asked, ASKS) => self.answer_all(&mut asked),
             }
         }
     }
 
     fn handle(&mut self, event: Event) {
+        if let Event::Disconnected { link, .. } | Event::ConnectFailed { link, .. } = &event {
+            self.links.remove(link);
+            if let Store::Etcd(etcd) = &mut self.store {
+                etcd.leader.disconnected(*link);
+            }
+        }
         let mut effects = Effects::default();
         self.engine.handle(self.clock.now(), event, &mut effects);
         self.hand_out(effects);
     }
 
     fn hand_out(&mut self, effects: Effects) {
+        let now = self.clock.now();
+        let commit = self.gate.begin_step(now, &effects, matches!(self.store, Store::Etcd(_)));
         let Effects { records, effects } = effects;
         for record in &records {
             if let Record::Event(event) = record {
@@ -147,29 +171,52 @@ impl Shell {
                 log(event);
             }
         }
-        let now = self.clock.now();
-        if !records.is_empty() {
-            // The thread only ends with the process.
-            let _ = self.journal.send((self.gate.begin(now), records));
+        if let Some(commit) = commit {
+            match &mut self.store {
+                // The thread only ends with the process.
+                Store::File(journal) => drop(journal.send((commit, records))),
+                Store::Etcd(etcd) => etcd.leader.append(commit, &records),
+            }
             self.changes.send_modify(|count| *count += 1);
         }
         for effect in self.gate.submit(now, effects) {
-            self.carry_out(effect);
+            self.release(Released::InTime(effect));
         }
     }
 
-    fn reported(&mut self, report: Report) {
-        match report {
-            Report::Durable(commit) => self.gate.stored(self.clock.now(), commit),
-            Report::Failing(why) => self.gate.failed(self.clock.now(), why),
+    /// Returns why this manager must end, if it must.
+    fn reported(&mut self, report: Report) -> Option<String> {
+        let now = self.clock.now();
+        match (report, &mut self.store) {
+            (Report::Durable(commit), _) => self.gate.stored(now, commit),
+            (Report::Failing(why), _) => self.gate.failed(now, why),
+            (Report::Deposed(why), _) => return Some(why),
+            (Report::Answered(Ok(_)), Store::Etcd(etcd))
+                if etcd.leader.has_standby() && self.engine.is_cut_off(now) =>
+            {
+                return Some("it reaches no host".to_owned());
+            }
+            (Report::Answered(answer), Store::Etcd(etcd)) => {
+                etcd.answered(now.mono, answer).into_iter().for_each(|effect| self.carry_out(effect))
+            }
+            (Report::Warnings(warnings), Store::Etcd(etcd)) => etcd.warned(now, warnings),
+            (Report::Answered(_) | Report::Warnings(_), Store::File(_)) => {}
         }
         while let Some(step) = self.gate.release(self.clock.now()) {
-            for released in step {
-                match released {
-                    Released::InTime(effect) => self.carry_out(effect),
-                    Released::TooLate(effect, instead) => self.leave_undone(&effect, instead),
-                }
-            }
+            step.into_iter().for_each(|released| self.release(released));
+        }
+        None
+    }
+
+    fn release(&mut self, released: Released) {
+        let released = match (released, &mut self.store) {
+            (Released::InTime(effect), Store::Etcd(etcd)) => etcd.leader.admit(self.clock.now().mono, effect),
+            (released, _) => Some(released),
+        };
+        match released {
+            Some(Released::InTime(effect)) => self.carry_out(effect),
+            Some(Released::TooLate(effect, instead)) => self.leave_undone(&effect, instead),
+            None => {}
         }
     }
 
@@ -200,13 +247,18 @@ impl Shell {
             Effect::CallDevice { call, host, device, action, timeout } => {
                 let (agents, events) = (Rc::clone(&self.agents), self.events.clone());
                 let checks = matches!(action, DeviceAction::Monitor | DeviceAction::Identify);
+                let latest = match &self.store {
+                    Store::Etcd(etcd) => self.clock.instant(etcd.leader.leads_until()),
+                    Store::File(_) => None,
+                };
                 let turns = checks.then(|| Rc::clone(&self.checks));
                 tokio::task::spawn_local(async move {
                     let _turn = match &turns {
                         Some(turns) => turns.acquire().await.ok(),
                         None => None,
                     };
-                    let answer = fence_agent::call(&agents, &device, &host, action, timeout).await;
+                    let answer =
+                        fence_agent::call_before(latest, &agents, &device, &host, action, timeout).await;
                     let _ = events.send(Event::Fenced { call, answer }).await;
                 });
             }
@@ -285,9 +337,15 @@ impl Shell {
 
     fn status(&self) -> Status {
         let mut status = self.engine.status(self.clock.now());
-        if let Some(alert) = self.gate.alert(self.clock.now()) {
-            status.alerts.insert(0, alert);
+        let mut stalled = self.gate.alert(self.clock.now());
+        if let Store::Etcd(etcd) = &self.store {
+            etcd.add_to(&mut status);
+            stalled = stalled.map(|alert| Alert {
+                command: Some("coordinatool-client ha etcd detach".to_owned()),
+                ..alert
+            });
         }
+        status.alerts.splice(..0, stalled);
         for warning in self.endpoint.iter().flat_map(Endpoint::warnings) {
             status.alerts.push(Alert {
                 severity: Severity::Warning,
@@ -367,7 +425,21 @@ resource_groups:
         let (events, told) = mpsc::channel(16);
         let (_, reports) = mpsc::unbounded_channel();
         let agents = AgentPath::new("".as_ref(), "".as_ref());
-        (Shell::new(Parts { start, endpoint: None, agents, journal, reports }, events).0, told)
+        (
+            Shell::new(
+                Parts {
+                    start,
+                    endpoint: None,
+                    agents,
+                    store: Store::File(journal),
+                    clock: Clock::new(),
+                    reports,
+                },
+                events,
+            )
+            .0,
+            told,
+        )
     }
 
     #[tokio::test(flavor = "current_thread")]

@@ -48,7 +48,7 @@ impl World {
     /// Which groups do not run as they should.
     fn not_well(&self) -> Vec<String> {
         let mut found = Vec::new();
-        let manager = &self.managers[0];
+        let manager = &self.managers[self.leader];
         let Some(process) = manager.process.as_ref().filter(|process| !process.is_stopped()) else {
             return vec!["there is no manager".to_owned()];
         };
@@ -82,7 +82,7 @@ impl World {
     /// What is not well, for the report of a failure.
     pub(super) fn what_is_not_well(&self) -> String {
         let mut text = self.not_well().join("\n");
-        let manager = &self.managers[0];
+        let manager = &self.managers[self.leader];
         if let Some(process) = &manager.process {
             let status = process.engine.status(manager.clock.now(self.now));
             for host in &status.hosts {

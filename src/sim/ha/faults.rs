@@ -59,7 +59,7 @@ impl World {
     }
 
     /// Mostly seconds, now and then minutes.
-    fn some_time(&mut self) -> u64 {
+    pub(super) fn some_time(&mut self) -> u64 {
         let rng = &mut self.rng.faults;
         match rng.below(6) {
             0 => rng.between(30, 90) * SECOND,
@@ -163,7 +163,7 @@ impl World {
             }
             _ => {
                 let inwards = self.rng.faults.one_in(2);
-                let (from, to) = if inwards { (node, 0) } else { (0, node) };
+                let (from, to) = if inwards { (node, self.leader) } else { (self.leader, node) };
                 self.cut_path(from, to, false, heals);
             }
         }
@@ -189,7 +189,17 @@ impl World {
 
     fn manager_fault(&mut self) {
         let rival = self.managers[1].process.is_some();
-        let number = usize::from(rival && self.rng.faults.one_in(3));
+        let mut number = usize::from(rival && self.rng.faults.one_in(3));
+        if self.scenario.lease().is_some() {
+            number = if self.rng.etcd.one_in(3) {
+                self.rng.etcd.below(MANAGERS as u64) as usize
+            } else {
+                self.leader
+            };
+            if self.rng.etcd.one_in(2) {
+                return self.etcd_fault(number);
+            }
+        }
         match self.rng.faults.below(10) {
             0..=2 => self.manager_crash(number),
             3 | 4 => {
@@ -241,8 +251,9 @@ impl World {
     fn state_fault(&mut self, number: usize) {
         self.kill_manager(number);
         // Nobody loses what told where things may be, if that is elsewhere than the configuration says.
-        let reloads = self.scenario.faults.reloads;
-        let kind = self.rng.faults.below(3);
+        let reloads =
+            (self.scenario.faults.reloads || self.scenario.floats()) && self.scenario.lease().is_none();
+        let kind = self.rng.faults.below(if self.scenario.lease().is_some() { 2 } else { 3 });
         let copies = &self.managers[number].copies;
         let old = self.rng.faults.pick(copies).cloned();
         match (kind, old) {

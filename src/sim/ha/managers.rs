@@ -10,6 +10,7 @@ use super::scenario::{Scenario, number_of};
 use super::world::{ManagerTask, Task, World};
 use crate::ha::command::{Denied, DeniedKind};
 use crate::ha::config::Config;
+use crate::ha::election::{Leader, Standby, etcd};
 use crate::ha::engine::{
     CommitGate, ConnectError, Effect, Effects, Engine, Event, LostState, Released, Start,
 };
@@ -18,15 +19,18 @@ use crate::ha::protocol::frame;
 use crate::ha::protocol::{FromAgent, ToAgent};
 use crate::ha::state::{State, log};
 use crate::store::memory_disk::File;
+use crate::time::Mono;
 
-/// The managers that there may be: the site's own, and a rival.
-pub(super) const MANAGERS: usize = 2;
+/// The managers that there may be: the site's own and a rival, or all that share etcd.
+pub(super) const MANAGERS: usize = 3;
 
 /// What reaches a manager's process.
 #[derive(Debug, Clone)]
 pub(super) enum ManagerInput {
     /// An event.
     Event(Event),
+    /// What came of a request to etcd.
+    Etcd(Result<etcd::Answer, etcd::Error>),
     /// A message, as it came out of the stream.
     Message { link: LinkId, message: FromAgent },
 }
@@ -42,6 +46,9 @@ pub(super) struct Manager {
     /// There was one: if it is gone now, it was lost.
     pub(super) copies: Vec<File>,
     pub(super) process: Option<Process>,
+    /// In its place, before it is elected.
+    pub(super) standby: Option<Standby>,
+    pub(super) run: ManagerRun,
     /// Counts processes.
     pub(super) life: u64,
     /// Calls of fence agents that have not ended.
@@ -63,7 +70,8 @@ pub(super) struct Process {
     links: BTreeMap<LinkId, u64>,
     /// Connections that are being made.
     dialling: BTreeSet<LinkId>,
-    gate: CommitGate,
+    pub(super) gate: CommitGate,
+    pub(super) leader: Option<Leader>,
     syncing: bool,
 }
 
@@ -87,6 +95,8 @@ impl Manager {
             file: File::default(),
             copies: Vec::new(),
             process: None,
+            standby: None,
+            run: ManagerRun(0),
             life: 0,
             calls: BTreeMap::new(),
             coming: false,
@@ -96,10 +106,9 @@ impl Manager {
 
 impl World {
     pub(super) fn start_manager(&mut self, number: usize) {
-        let now = self.now;
         let manager = &mut self.managers[number];
         manager.coming = false;
-        if manager.process.is_some() {
+        if manager.process.is_some() || manager.standby.is_some() {
             return;
         }
         manager.life += 1;
@@ -114,13 +123,29 @@ impl World {
             Ok(bytes) => manager.file = File::new(bytes),
             Err(why) => return self.fail(format!("manager {number}: {why}")),
         }
+        manager.run = ManagerRun(self.rng.managers.next_u64());
+        match (self.scenario.lease(), manager.config.clone()) {
+            (Some(lease), _) => self.stand_by(number, lease, &state),
+            (None, config) => self.lead(number, config, (state, lost), None),
+        }
+    }
+
+    /// Starts its engine.
+    pub(super) fn lead(
+        &mut self,
+        number: usize,
+        config: Config,
+        (state, lost): (State, LostState),
+        leader: Option<Leader>,
+    ) {
+        let (now, manager) = (self.now, &mut self.managers[number]);
         let start = Start {
-            config: manager.config.clone(),
+            config,
             manage: manager.manage,
             state,
             lost: lost.clone(),
             new_manager: ManagerId(self.rng.managers.next_u64()),
-            run: ManagerRun(self.rng.managers.next_u64()),
+            run: manager.run,
         };
         let mut effects = Effects::default();
         let engine = Engine::new(manager.clock.now(now), start, &mut effects);
@@ -133,6 +158,7 @@ impl World {
             links: BTreeMap::new(),
             dialling: BTreeSet::new(),
             gate: CommitGate::default(),
+            leader,
             syncing: false,
         });
         self.tell(format_args!("manager {number}: starts, state lost: {lost:?}"));
@@ -142,6 +168,7 @@ impl World {
 
     /// Its process dies.
     pub(super) fn kill_manager(&mut self, number: usize) {
+        self.managers[number].standby = None;
         let Some(process) = self.managers[number].process.take() else { return };
         self.tell(format_args!("manager {number}: dies"));
         for key in process.links.into_values() {
@@ -171,7 +198,13 @@ impl World {
             return;
         }
         let now = self.now;
-        let Some(process) = &mut self.managers[number].process else { return };
+        let Some(process) = &mut self.managers[number].process else {
+            return match what {
+                ManagerTask::Input(ManagerInput::Etcd(answer)) => self.etcd_answered(number, answer),
+                ManagerTask::Wake => self.drive_standby(number),
+                _ => {}
+            };
+        };
         match what {
             ManagerTask::Input(input) => self.manager_input(number, input),
             ManagerTask::Wake => {
@@ -218,6 +251,7 @@ impl World {
             return;
         }
         match input {
+            ManagerInput::Etcd(answer) => self.etcd_answered(number, answer),
             ManagerInput::Event(event) => {
                 if let Event::Disconnected { link, .. } = &event {
                     process.links.remove(link);
@@ -245,8 +279,12 @@ impl World {
 
     /// The engine takes an event, and what it wants is done.
     pub(super) fn manager_event(&mut self, number: usize, event: Event) {
+        self.judge_event(number, &event);
         let now = self.managers[number].clock.now(self.now);
         let Some(process) = &mut self.managers[number].process else { return };
+        if event == Event::Tick && process.gate.holds_connections() {
+            return self.drive_manager(number);
+        }
         if let Event::Request(request) = &event
             && let Some(alert) = process.gate.alert(now)
         {
@@ -263,27 +301,37 @@ impl World {
     }
 
     fn take_effects(&mut self, number: usize, effects: Effects) {
-        let now = self.now;
-        for record in &effects.records {
-            self.judge_record(number, record);
-            match log::lines(std::slice::from_ref(record)) {
-                Ok(lines) => self.managers[number].file.current.extend(lines),
-                Err(why) => self.fail(format!("manager {number}: {why}")),
+        let manager = &mut self.managers[number];
+        let now = manager.clock.now(self.now);
+        let Some(process) = &mut manager.process else { return };
+        if let Some(commit) = process.gate.begin_step(now, &effects, process.leader.is_some()) {
+            match &mut process.leader {
+                Some(leader) => leader.append(commit, &effects.records),
+                None => manager.file.current.extend(log::lines(&effects.records).unwrap_or_default()),
             }
+            effects.records.iter().for_each(|record| self.judge_record(number, commit, record));
         }
         self.judge_decided(number, &effects.effects);
-        let clock = self.managers[number].clock.now(now);
         let Some(process) = &mut self.managers[number].process else { return };
-        if !effects.records.is_empty() {
-            process.gate.begin(clock);
+        for effect in process.gate.submit(now, effects.effects) {
+            self.release(number, Released::InTime(effect));
         }
-        for effect in process.gate.submit(clock, effects.effects) {
-            self.manager_effect(number, effect);
+        self.drive_manager(number);
+    }
+
+    /// Has its store do what is due, and sets its timer.
+    pub(super) fn drive_manager(&mut self, number: usize) {
+        let (now, manager) = (self.now, &mut self.managers[number]);
+        let Some(Process { leader, engine, .. }) = &mut manager.process else { return };
+        match leader.as_mut().map(|leader| leader.request(manager.clock.mono(now), engine.state())) {
+            Some(Some(request)) => self.ask_etcd(number, request),
+            Some(None) => {}
+            None => self.begin_sync(number),
         }
-        self.begin_sync(number);
         let manager = &mut self.managers[number];
         let Some(process) = &mut manager.process else { return };
-        let deadline = process.engine.next_deadline();
+        let tick = if process.gate.holds_connections() { Mono::MAX } else { process.engine.next_deadline() };
+        let deadline = process.leader.as_ref().map_or(tick, |leader| tick.min(leader.next_deadline()));
         let Some(due) = manager.clock.reaches(deadline) else { return };
         if process.wake.is_none_or(|wake| due < wake) {
             process.wake = Some(due.max(now));
@@ -301,29 +349,39 @@ impl World {
         let delay = if rng.one_in(100) { rng.below(5 * SECOND) } else { rng.below(longest) };
         let hangs = self.rng.hangs.as_mut().filter(|_| !self.calm);
         let hang = hangs.and_then(|rng| rng.one_in(20).then(|| rng.between(5, 30) * SECOND));
-        if hang.is_some() {
-            // Dialling waits for the disk too, so hosts may be cut off: see "What is not covered" in docs/ha-safety.md.
-            self.hosts.iter_mut().for_each(|host| host.touched = self.now);
-        }
+
         let delay = hang.unwrap_or(delay);
         self.on_manager(number, delay, ManagerTask::Synced { length, commit });
     }
 
     fn journal_synced(&mut self, number: usize, length: usize, commit: u64) {
-        let now = self.managers[number].clock.now(self.now);
         self.managers[number].file.synced(length);
-        self.judge_synced(number, length);
+        self.commit_stored(number, commit);
+        self.drive_manager(number);
+    }
+
+    pub(super) fn commit_stored(&mut self, number: usize, commit: u64) {
+        let now = self.managers[number].clock.now(self.now);
+        self.judge_synced(number, commit);
         let Some(process) = &mut self.managers[number].process else { return };
         process.syncing = false;
         process.gate.stored(now, commit);
         let ready: Vec<_> = std::iter::from_fn(|| process.gate.release(now)).flatten().collect();
-        for released in ready {
-            match released {
-                Released::InTime(effect) => self.manager_effect(number, effect),
-                Released::TooLate(_, instead) => self.do_instead(number, instead),
-            }
+        ready.into_iter().for_each(|released| self.release(number, released));
+    }
+
+    fn release(&mut self, number: usize, released: Released) {
+        let manager = &mut self.managers[number];
+        let released = match (released, manager.process.as_mut().and_then(|process| process.leader.as_mut()))
+        {
+            (Released::InTime(effect), Some(leader)) => leader.admit(manager.clock.mono(self.now), effect),
+            (released, _) => Some(released),
+        };
+        match released {
+            Some(Released::InTime(effect)) => self.manager_effect(number, effect),
+            Some(Released::TooLate(_, instead)) => self.do_instead(number, instead),
+            None => {}
         }
-        self.begin_sync(number);
     }
 
     /// It was decided too long ago.
@@ -337,7 +395,7 @@ impl World {
         self.on_manager(number, 0, ManagerTask::Input(ManagerInput::Event(event)));
     }
 
-    fn manager_effect(&mut self, number: usize, effect: Effect) {
+    pub(super) fn manager_effect(&mut self, number: usize, effect: Effect) {
         self.judge_delay(number, &effect);
         let Some(process) = &mut self.managers[number].process else { return };
         match effect {

@@ -7,6 +7,8 @@ mod agents;
 mod clock;
 mod convergence;
 mod devices;
+mod elections;
+mod etcd;
 mod faults;
 mod journals;
 mod judge;

@@ -43,7 +43,8 @@ impl World {
         let mean = self.scenario.faults.operator;
         let next = self.rng.operator.below(2 * mean);
         self.after(next, Task::Operator);
-        let manager = usize::from(self.managers[1].process.is_some() && self.rng.operator.one_in(3));
+        let manager =
+            if self.managers[1].process.is_some() && self.rng.operator.one_in(3) { 1 } else { self.leader };
         let hosts: Vec<HostId> = self.managers[manager].config.hosts.keys().cloned().collect();
         let groups: Vec<GroupId> = self.managers[manager].config.groups.keys().cloned().collect();
         let names: Vec<String> =
@@ -106,7 +107,9 @@ impl World {
         for (one, other) in paths {
             self.heal(one, other);
         }
-        self.kill_manager(1);
+        if self.scenario.faults.rival {
+            self.kill_manager(1);
+        }
         for host in 0..self.hosts.len() {
             let boot = self.hosts[host].boot;
             self.unhang(host, boot);
@@ -130,10 +133,10 @@ impl World {
                 self.end_thing(host, &thing);
             }
         }
-        if self.managers[0].process.is_some() {
-            self.on_manager(0, 0, ManagerTask::Continue);
+        if self.managers[self.leader].process.is_some() {
+            self.on_manager(self.leader, 0, ManagerTask::Continue);
         } else {
-            self.after(SECOND, Task::StartManager { manager: 0 });
+            self.after(SECOND, Task::StartManager { manager: self.leader });
         }
     }
 
@@ -149,18 +152,18 @@ impl World {
                 self.power_changed(host);
             }
         }
-        let now = self.managers[0].clock.now(self.now);
-        let Some(process) = &self.managers[0].process else {
-            return self.after(SECOND, Task::StartManager { manager: 0 });
+        let now = self.managers[self.leader].clock.now(self.now);
+        let Some(process) = &self.managers[self.leader].process else {
+            return self.after(SECOND, Task::StartManager { manager: self.leader });
         };
         // Not everything at once: what was told last has some time to work.
-        if self.now < self.calm_since + 30 * SECOND || !self.managers[0].manage {
+        if self.now < self.calm_since + 30 * SECOND || !self.managers[self.leader].manage {
             return self.take_over_if_needed();
         }
         let status = process.engine.status(now);
         let mut commands = Vec::new();
-        if *process.engine.config() != self.managers[0].config {
-            commands.push(Command::Reload { config: Box::new(self.managers[0].config.clone()) });
+        if *process.engine.config() != self.managers[self.leader].config {
+            commands.push(Command::Reload { config: Box::new(self.managers[self.leader].config.clone()) });
         }
         let flags = process.engine.state();
         if flags.maintenance_until.is_some() {
@@ -208,7 +211,7 @@ impl World {
             .filter(|_| self.now > self.calm_since + 300 * SECOND)
             .collect();
         for command in commands {
-            self.command(0, command);
+            self.command(self.leader, command);
         }
         let frozen: Vec<GroupId> =
             status.groups.iter().filter(|g| g.phase == Phase::Frozen).map(|g| g.id.clone()).collect();
@@ -225,7 +228,7 @@ impl World {
 
     /// A group is active on several hosts: it is stopped by hand on all but one.
     fn thaw(&mut self, group: &GroupId) {
-        let config = &self.managers[0].config;
+        let config = &self.managers[self.leader].config;
         let Some(group) = config.groups.get(group) else { return };
         let things: Vec<String> = group
             .members
@@ -244,12 +247,12 @@ impl World {
     }
 
     fn take_over_if_needed(&mut self) {
-        let now = self.managers[0].clock.now(self.now);
-        let Some(process) = &self.managers[0].process else { return };
+        let now = self.managers[self.leader].clock.now(self.now);
+        let Some(process) = &self.managers[self.leader].process else { return };
         let status = process.engine.status(now);
         let refused = status.hosts.iter().any(|host| host.state == HostState::Refused);
-        if status.superseded || refused {
-            self.command(0, Command::Takeover);
+        if status.superseded || refused || process.engine.state().went_back.is_some() {
+            self.command(self.leader, Command::Takeover);
         }
     }
 }

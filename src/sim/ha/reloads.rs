@@ -12,7 +12,7 @@ use crate::sim::rng::Rng;
 impl World {
     /// The configuration of the site's manager changes: in its file at once, in its process when it is told.
     pub(super) fn change_configuration(&mut self) {
-        let mut config = self.managers[0].config.clone();
+        let mut config = self.managers[self.leader].config.clone();
         let groups: Vec<GroupId> = config.groups.keys().cloned().collect();
         let rng = &mut self.rng.operator;
         let Some(group) = rng.pick(&groups).and_then(|id| config.groups.get(id)).cloned() else { return };
@@ -30,16 +30,21 @@ impl World {
         self.tell(format_args!("another configuration: {what}"));
         self.report.reloads += 1;
         self.judge.learn(&config);
-        self.managers[0].config = config.clone();
+        if self.scenario.lease().is_some() {
+            config.source = Some(self.configurations.len().to_string().into());
+            self.configurations.push(config.clone());
+            self.managers.iter_mut().for_each(|manager| manager.config = config.clone());
+        }
+        self.managers[self.leader].config = config.clone();
         // Now and then nobody tells the manager before it is restarted.
         if !self.rng.operator.one_in(5) {
-            self.command(0, Command::Reload { config: Box::new(config) });
+            self.command(self.leader, Command::Reload { config: Box::new(config) });
         }
     }
 
     /// What is active on a host that no configuration knows any more is stopped by hand.
     pub(super) fn stop_strangers(&mut self) {
-        let config = &self.managers[0].config;
+        let config = &self.managers[self.leader].config;
         let known: Vec<String> = config
             .resources
             .values()

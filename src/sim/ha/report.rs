@@ -89,6 +89,20 @@ report! {
     rivals_same: "rivals with a copy of the state", true;
     /// Second managers with another state.
     rivals_other: "rivals with a state of their own", true;
+    /// Standbys that became the leader.
+    elections: "managers elected", true;
+    /// Leaders stopped while etcd's answer was on its way.
+    paused_confirmed: "leaders paused after a confirmation", true;
+    /// Batches that etcd stored without the leader hearing of it.
+    etcd_unanswered: "answers of etcd lost after the commit", true;
+    /// Requests that a full etcd refused.
+    etcd_full: "requests that found etcd full", true;
+    /// Times without a majority, which make leases end late.
+    etcd_down: "etcd without a majority", true;
+    /// Leases that ended before their time.
+    leases_early: "leases that ended early", true;
+    /// Old snapshots that came back with their leases.
+    etcd_restored: "etcd restored from a snapshot", true;
     /// Pieces stuck in a socket behind a path that does not work.
     stuck: "messages stuck in sockets", true;
     /// Paths cut in both directions.

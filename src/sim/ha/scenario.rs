@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use super::clock::{MILLI, SECOND};
 use crate::ha::config::{
-    Config, FailurePolicy, FenceAttempts, FenceDevice, FenceLevel, Group, Host, Parameter, Resource, Settings,
+    Config, Etcd, FailurePolicy, FenceAttempts, FenceDevice, FenceLevel, Group, Host, Parameter, Resource,
+    Settings,
 };
 use crate::ha::ids::{GroupId, HostId, ResourceId};
 use crate::ha::protocol::ResourceSpec;
@@ -86,11 +87,24 @@ pub fn number_of(address: &str) -> usize {
 }
 
 impl Scenario {
+    /// The lease in etcd, if managers share one.
+    pub fn lease(&self) -> Option<Duration> {
+        self.config.settings.etcd.as_ref().map(|etcd| etcd.lease)
+    }
+
+    /// Whether a group may run on any host.
+    pub fn floats(&self) -> bool {
+        false
+    }
+
     /// Draws a run.
     pub fn draw(seed: u64) -> Self {
         let mut rng = Rng::stream(seed, "scenario");
         let hosts = *rng.pick(&[2, 2, 2, 3, 4, 4, 6]).unwrap_or(&2) as usize;
-        let faults = Faults::draw(hosts, &mut rng);
+        let mut faults = Faults::draw(hosts, &mut rng);
+        let with_etcd = seed % 4 == 1;
+        faults.rival &= !with_etcd;
+        faults.manager |= with_etcd;
         let mut config = Config { settings: settings(&mut rng), ..Config::default() };
         let mut wiring: Vec<Wiring> =
             (0..hosts).map(|number| Wiring::draw(number, hosts, &mut rng)).collect();
@@ -108,6 +122,12 @@ impl Scenario {
         // With two managers, what one was deceived about the other need not know.
         if faults.devices && !faults.rival && names.one_in(4) {
             wiring.iter_mut().for_each(|wiring| wiring.unknown_name = names.one_in(3));
+        }
+        if with_etcd {
+            let lease = Duration::from_secs(names.between(2, 10));
+            config.settings.etcd = Some(Etcd { members: Vec::new(), certificate: None, lease });
+            // Now and then so long that a snapshot has parts.
+            config.source = Some(" ".repeat(if names.one_in(100) { 600_000 } else { 1 }).into());
         }
         let manage = !rng.one_in(12);
         Self {

@@ -35,6 +35,8 @@ pub(super) struct Cgroup {
     /// Which life of the agent began it.
     life: u64,
     pub(super) timed_out: bool,
+    /// Of a start: a look has said meanwhile that it runs.
+    pub(super) was_seen_running: bool,
 }
 
 impl Cgroup {
@@ -96,6 +98,7 @@ impl World {
             began: self.now,
             life: self.hosts[host].agents,
             timed_out: false,
+            was_seen_running: false,
         };
         self.hosts[host].cgroups.insert(order, cgroup);
         let ends = plan.steps.iter().any(|(at, step)| matches!(step, ScriptStep::Exit(_)) && *at < timeout);
@@ -230,6 +233,17 @@ impl World {
     fn main_ends(&mut self, host: usize, order: OrderId, outcome: Outcome) {
         let now = self.now;
         let machine = &mut self.hosts[host];
+        let saw = |look: &&Cgroup| {
+            !matches!(look.action, Action::Start | Action::Stop)
+                && matches!(outcome, Outcome::Exited(0 | 190))
+        };
+        if let Some(seen) = machine.cgroups.get(&order).filter(saw).map(|look| look.resource.clone()) {
+            let starts = machine
+                .cgroups
+                .values_mut()
+                .filter(|other| other.action == Action::Start && other.resource == seen);
+            starts.for_each(|start| start.was_seen_running = true);
+        }
         let Some(cgroup) = machine.cgroups.get_mut(&order) else { return };
         cgroup.main = false;
         if cgroup.action == Action::Stop

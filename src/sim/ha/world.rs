@@ -5,14 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::agents::AgentInput;
 use super::clock::SECOND;
 use super::devices::DeviceStep;
+use super::etcd::Etcd;
 use super::judge::Judge;
 use super::links::Ends;
 use super::machines::Machine;
-use super::managers::{Manager, ManagerInput};
+use super::managers::{MANAGERS, Manager, ManagerInput};
 use super::report::Report;
 use super::scenario::Scenario;
 use super::scripts::ScriptStep;
-use crate::ha::ids::{CallId, LinkId, OrderId};
+use crate::ha::config::Config;
+use crate::ha::election::etcd::Request;
+use crate::ha::ids::{CallId, LinkId, ManagerRun, OrderId};
 use crate::sim::network::{End, Network};
 use crate::sim::rng::Rng;
 
@@ -38,6 +41,8 @@ pub(super) enum Task {
     OnManager { manager: usize, life: u64, what: ManagerTask },
     /// The manager is started.
     StartManager { manager: usize },
+    /// A request reaches etcd.
+    AtEtcd { manager: usize, life: Option<u64>, run: ManagerRun, request: Request },
     /// A fence device does something.
     Device { host: usize, step: DeviceStep },
     /// A call of a fence device ends.
@@ -98,6 +103,7 @@ pub(super) struct Streams {
     pub(super) operator: Rng,
     pub(super) hosts: Rng,
     pub(super) managers: Rng,
+    pub(super) etcd: Rng,
 }
 
 /// The world.
@@ -112,6 +118,11 @@ pub(super) struct World {
     pub(super) blocked: BTreeSet<(usize, usize)>,
     pub(super) hosts: Vec<Machine>,
     pub(super) managers: Vec<Manager>,
+    /// The manager that operators turn to: the last that was elected, else the site's only one.
+    pub(super) leader: usize,
+    pub(super) etcd: Etcd,
+    /// All that there were, which a successor finds by their sources.
+    pub(super) configurations: Vec<Config>,
     pub(super) judge: Judge,
     pub(super) scenario: Scenario,
     pub(super) rng: Streams,
@@ -136,6 +147,7 @@ impl World {
             operator: stream("operator"),
             hosts: stream("hosts"),
             managers: stream("managers"),
+            etcd: stream("etcd"),
         };
         let mut world = Self {
             now: SECOND,
@@ -144,7 +156,10 @@ impl World {
             net: Network::new(stream("network"), scenario.net_delay),
             blocked: BTreeSet::new(),
             hosts: Machine::all(&scenario),
-            managers: vec![Manager::new(&scenario), Manager::new(&scenario)],
+            managers: (0..MANAGERS).map(|_| Manager::new(&scenario)).collect(),
+            leader: 0,
+            etcd: Etcd::default(),
+            configurations: vec![scenario.config.clone()],
             judge: Judge::new(&scenario),
             scenario,
             rng,
@@ -162,6 +177,13 @@ impl World {
             world.on_host(host, delay, HostTask::StartAgent);
         }
         world.after(0, Task::StartManager { manager: 0 });
+        if world.scenario.lease().is_some() {
+            for manager in 1..MANAGERS {
+                world.managers[manager].clock.wall_offset =
+                    (world.rng.etcd.below(1200) as i64 - 600) * SECOND as i64;
+                world.after(0, Task::StartManager { manager });
+            }
+        }
         if world.scenario.faults.every > 0 {
             world.after(world.scenario.faults.every, Task::Fault);
         }
@@ -275,6 +297,10 @@ impl World {
             Task::StartManager { manager } => {
                 self.start_manager(manager);
                 7
+            }
+            Task::AtEtcd { manager, life, run, request } => {
+                self.at_etcd(manager, life, run, &request);
+                3000 + manager as u64
             }
             Task::Device { host, step } => {
                 self.device_step(host, step);

@@ -1,6 +1,8 @@
 //! HTTP to an observer, a manager or a daemon.
 
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use coordinatool::tls::Endpoint;
@@ -37,19 +39,32 @@ pub enum Security {
 /// Made when it is needed, and kept while it works.
 #[derive(Debug)]
 pub struct Connection {
-    to: HostPort,
+    /// Never empty. Several are the managers of one cluster.
+    to: Vec<HostPort>,
+    /// Which of them is asked, by all connections to them.
+    turn: Arc<AtomicUsize>,
     security: Security,
     sender: Option<SendRequest<Full<Bytes>>>,
 }
 
 impl Connection {
     pub fn new(to: HostPort, security: Security) -> Self {
-        Self { to, security, sender: None }
+        Self { to: vec![to], turn: Arc::default(), security, sender: None }
+    }
+
+    /// With other managers, of which the one that leads is found.
+    pub fn or(mut self, others: &[HostPort]) -> Self {
+        self.to.extend_from_slice(others);
+        self
+    }
+
+    fn to(&self) -> &HostPort {
+        &self.to[self.turn.load(Ordering::Relaxed) % self.to.len()]
     }
 
     /// Another one to the same.
     pub fn another(&self) -> Self {
-        Self::new(self.to.clone(), self.security.clone())
+        Self { to: self.to.clone(), turn: self.turn.clone(), security: self.security.clone(), sender: None }
     }
 
     /// The body of the answer. The error is [`io::ErrorKind::InvalidInput`] if the other side refuses, with its words.
@@ -62,6 +77,12 @@ impl Connection {
             }
             result => result,
         }
+    }
+
+    /// Goes on to the next manager; false once it has been round all of them.
+    pub fn try_next(&mut self) -> bool {
+        self.sender = None;
+        !(self.turn.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(self.to.len())
     }
 
     /// The `response` of an API.
@@ -80,7 +101,7 @@ impl Connection {
     async fn send(&mut self, request: Builder, body: Bytes, patience: Duration) -> io::Result<Bytes> {
         let exchange = async {
             let request = request
-                .header("host", self.to.to_string())
+                .header("host", self.to().to_string())
                 .body(Full::new(body))
                 .map_err(io::Error::other)?;
             let mut sender = match self.sender.take() {
@@ -99,8 +120,8 @@ impl Connection {
     }
 
     async fn connect(&self) -> io::Result<SendRequest<Full<Bytes>>> {
-        let host = self.to.host.as_str();
-        let stream = TcpStream::connect((host, self.to.port)).await?;
+        let host = self.to().host.as_str();
+        let stream = TcpStream::connect((host, self.to().port)).await?;
         stream.set_nodelay(true)?;
         match &self.security {
             Security::None => begin(stream).await,

@@ -31,7 +31,12 @@ pub async fn follow(at: String, mut connection: Connection, observers: Observers
             observers.state.change(|site| site.managers.insert(at.clone(), next.clone()));
         }
         known = next;
-        tokio::time::sleep(if known.contact == Contact::Answers { PAUSE } else { AGAIN }).await;
+        tokio::time::sleep(if known.contact == Contact::Answers || connection.try_next() {
+            PAUSE
+        } else {
+            AGAIN
+        })
+        .await;
     }
 }
 

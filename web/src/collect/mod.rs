@@ -59,11 +59,13 @@ pub fn start(config: &Config, state: &Arc<State>, history: &Arc<History>) -> io:
         observer::Observers { state: state.clone(), tls: tls.clone().filter(|_| config.observe_tls) };
     config.observe.iter().for_each(|(name, address)| observers.add(name, address.clone()));
     let mut apis = Apis::default();
-    for (address, tls) in config.ha.iter().chain(&config.hsm).zip(tls.iter().cycle()) {
+    let all = config.ha.iter().map(Vec::as_slice).chain(config.hsm.iter().map(std::slice::from_ref));
+    for (addresses, tls) in all.zip(tls.iter().cycle()) {
+        let Some((first, standbys)) = addresses.split_first() else { continue };
         let (at, connection) =
-            (address.to_string(), Connection::new(address.clone(), Security::Api(tls.clone())));
+            (first.to_string(), Connection::new(first.clone(), Security::Api(tls.clone())).or(standbys));
         apis.0.insert(at.clone(), connection.another());
-        if config.ha.contains(address) {
+        if config.ha.contains(addresses) {
             state.change(|site| site.managers.insert(at.clone(), Default::default()));
             tokio::spawn(manager::follow(at, connection, observers.clone()));
         } else {

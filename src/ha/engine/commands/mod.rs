@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use super::event::Effect;
 use super::fences::PowerKind;
-use super::goals::Goal;
+
 use super::hosts::OffProof;
 use super::machine::Engine;
 use super::timers::Timer;
-use crate::ha::command::{Accepted, Command, Denied, DeniedKind, PowerCommand, Progress, Request};
+use crate::ha::command::{Accepted, Command, Denied, DeniedKind, Goal, PowerCommand, Progress, Request};
 use crate::ha::config::Group;
 use crate::ha::ids::{CommandId, FenceId, GroupId, HostId, ResourceId};
 use crate::ha::state::Record;
@@ -102,6 +102,9 @@ impl Engine {
             at: now.wall.0,
             progress: Progress::Running { doing: "begins".to_owned() },
         });
+        if self.uses_etcd() && !matches!(plan.goal, Goal::Instant | Goal::Power(_)) {
+            self.record(Record::Goal { id, goal: plan.goal.clone() });
+        }
         self.goals.insert(id, plan.goal);
         match plan.then {
             Then::Nothing => {}
@@ -137,6 +140,7 @@ impl Engine {
                         self.takeover.remove(&host);
                     }
                 }
+                self.unfence_all(now);
             }
             Then::Reload(config) => self.reload(now, *config),
         }
@@ -169,6 +173,11 @@ impl Engine {
             return conflict(format!(
                 "Another manager has taken over (epoch {epoch}); this one only observes."
             ));
+        }
+        if self.state.went_back.is_some() {
+            return conflict(
+                "etcd went back: look at the status, then confirm with `coordinatool-client ha takeover`.",
+            );
         }
         if self.manage { Ok(()) } else { conflict(OBSERVES) }
     }
@@ -290,9 +299,19 @@ impl Engine {
                     "targets are looked for on their configured hosts: none may be active elsewhere"
                         .to_owned(),
                 ],
+                records: self.state.went_back.iter().map(|_| Record::Resumed).collect(),
                 then: Then::Takeover,
                 ..Plan::new("takeover", "cluster")
             }),
+            Command::Reload { config }
+                if self.uses_etcd()
+                    && (config.source.is_none()
+                        || config.settings.cluster != self.config.settings.cluster) =>
+            {
+                conflict(
+                    "A reload neither renames a cluster in etcd nor takes it out of there: that takes a restart.",
+                )
+            }
             Command::Reload { config } => Ok(Plan {
                 what: "reload the configuration".to_owned(),
                 consequences: self.consequences_of_reload(&config),

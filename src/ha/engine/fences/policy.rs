@@ -16,10 +16,9 @@ impl Engine {
         {
             if now.mono >= until {
                 if let Some(host) = self.hosts.get_mut(id) {
-                    host.off =
-                        Some(OffProof { read: now.mono, stands: true, how: "its own watchdog has reset it" });
+                    host.off = Some(OffProof { read: now.mono, stands: true, how: OffProof::BY_WATCHDOG });
                 }
-                self.note(now, "fence", id.as_str(), None, Some("its own watchdog has reset it".to_owned()));
+                self.note(now, "fence", id.as_str(), None, Some(OffProof::BY_WATCHDOG.to_owned()));
                 self.host_is_off(now, id);
                 return format!("{id} was reset by its watchdog");
             }
@@ -227,22 +226,23 @@ impl Engine {
 
     /// Why a host may not be fenced automatically once more.
     pub(super) fn fence_limit(&self, now: Now, host: &HostId) -> Option<String> {
-        let attempts = self.state.fences.get(host)?;
-        let automatic = |attempt: &&crate::ha::state::record::FenceAttempt| attempt.automatic;
         match self.config.settings.fence_attempts {
             FenceAttempts::OnceUntilReset => self.is_fenced(host).then(|| {
                 format!("was fenced before and not reset since: coordinatool-client ha reset {host}")
             }),
-            FenceAttempts::Within { count, window } => {
-                let window = i64::try_from(window.as_nanos()).unwrap_or(i64::MAX);
-                let recent = attempts
-                    .iter()
-                    .filter(automatic)
-                    .filter(|attempt| now.wall.0.saturating_sub(attempt.at) < window);
-                (recent.count() >= usize::try_from(count).unwrap_or(usize::MAX))
-                    .then(|| format!("was fenced {count} times lately: coordinatool-client ha reset {host}"))
-            }
+            FenceAttempts::Within { count, window } => (self.fencings_within(now, host, window)
+                >= usize::try_from(count).unwrap_or(usize::MAX))
+            .then(|| format!("was fenced {count} times lately: coordinatool-client ha reset {host}")),
         }
+    }
+
+    /// How often a host was fenced automatically within this time.
+    pub(in crate::ha::engine) fn fencings_within(&self, now: Now, host: &HostId, window: Duration) -> usize {
+        let window = i64::try_from(window.as_nanos()).unwrap_or(i64::MAX);
+        let automatic = self.state.fences.get(host).into_iter().flatten().filter(|attempt| attempt.automatic);
+        automatic
+            .filter(|attempt| now.wall.0.saturating_sub(attempt.at.saturating_add(attempt.shift)) < window)
+            .count()
     }
 
     /// Why the last attempt to switch a host off came to nothing, if so.
@@ -265,7 +265,12 @@ impl Engine {
     /// Whether so many hosts are gone that rather this manager is cut off.
     pub(in crate::ha::engine) fn outside_blast_radius(&self, now: Now) -> Option<String> {
         let all: Vec<_> = self.hosts.values().filter(|host| host.config.is_some()).collect();
-        let visible = all.iter().filter(|host| host.is_up() || host.off.is_some() || host.has_left()).count();
+        // Watchdogs fire as well when it is this manager that is cut off.
+        let seen_off = |off: &OffProof| off.how != OffProof::BY_WATCHDOG;
+        let visible = all
+            .iter()
+            .filter(|host| host.is_up() || host.off.as_ref().is_some_and(seen_off) || host.has_left())
+            .count();
         if visible * 2 < all.len() {
             return Some(format!(
                 "only {visible} of {} hosts are visible: this manager may be the one that is cut off",

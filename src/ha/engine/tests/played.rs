@@ -90,6 +90,7 @@ impl Played {
                     system_uuid: None,
                     isolation: Isolation::Cgroup,
                     watchdog_ms: self.watchdog_ms,
+                    batch: None,
                 };
                 self.asked_by = Some((hello.manager, hello.run));
                 self.lease_ms = hello.lease_ms;

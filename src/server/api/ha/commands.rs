@@ -44,7 +44,7 @@ const MAX_REASON: usize = 1000;
 const MAX_MAINTENANCE: u64 = 366 * 24 * 3600;
 
 impl Body {
-    fn parse(bytes: &Bytes) -> Result<Self, Problem> {
+    pub(super) fn parse(bytes: &Bytes) -> Result<Self, Problem> {
         let wrong =
             |error: String| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, format!("the body: {error}"));
         let body: Self = super::super::body::parse(bytes)?;

@@ -16,6 +16,22 @@ pub async fn metrics(State(context): State<Context>) -> Result<Response, Problem
     Ok(([(header::CONTENT_TYPE, TYPE)], render(&snapshot)).into_response())
 }
 
+/// `GET /metrics` of a standby: the leader's would be counted twice.
+pub async fn of_standby() -> Response {
+    let mut page = Page::default();
+    leads(&mut page, false);
+    ([(header::CONTENT_TYPE, TYPE)], page.finish()).into_response()
+}
+
+fn leads(page: &mut Page, leads: bool) {
+    page.single(
+        "lustre_ha_leader",
+        "gauge",
+        "Whether this manager leads: 0 for a standby.",
+        f64::from(leads),
+    );
+}
+
 fn render(snapshot: &Snapshot) -> String {
     let status = &snapshot.status;
     let mut page = Page::default();
@@ -28,6 +44,9 @@ fn render(snapshot: &Snapshot) -> String {
         let count = status.alerts.iter().filter(|alert| alert.severity == severity).count();
         page.value(&[("severity", name)], count as f64);
     }
+    leads(&mut page, true);
+    let standbys = status.managers.iter().filter(|manager| !manager.leads).count();
+    page.single("lustre_ha_standbys", "gauge", "Other managers that could take over.", standbys as f64);
     hosts(&mut page, status);
     groups(&mut page, status);
     page.family("lustre_ha_events_total", "counter", "What happened since the manager began, by kind.");

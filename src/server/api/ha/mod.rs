@@ -1,20 +1,24 @@
 //! The HTTP API of the HA role. Ours is below `/api/v1`; HALO's own paths are answered as HALO answers them (`halo`).
 
 mod commands;
+mod etcd;
 mod events;
 mod halo;
 mod metrics;
 mod openapi;
+mod standby;
 
 use std::path::PathBuf;
 
 use axum::Router;
-use axum::routing::{get, patch, post};
+use axum::routing::{MethodRouter, get, patch, post};
 use tokio::net::{TcpListener, UnixListener};
+use tokio::task::spawn_local;
 
 use super::serve::{self, with_whole_bodies};
 use super::{caller, envelope, remote, stream};
 use crate::server::ha::handle::Manager;
+use crate::server::ha::restart::EtcdSwitch;
 
 /// What every request may need.
 #[derive(Debug, Clone)]
@@ -63,10 +67,35 @@ pub async fn serve(socket: UnixListener, context: Context) {
     serve::serve(socket, with_whole_bodies(router(context)), caller::Groups::default()).await;
 }
 
-/// Answers over TLS, as far as each caller's certificate allows.
-pub(crate) async fn serve_remote(listener: remote::Listener, context: Context) {
-    let rules = remote::Rules::Manager(context.manager.clone());
-    listener.serve(with_whole_bodies(router(context)), rules).await;
+/// Where a manager answers.
+pub(crate) struct Sockets {
+    pub local: UnixListener,
+    /// Over TLS, as far as each caller's certificate allows.
+    pub remote: Option<remote::Listener>,
+    pub metrics: Option<TcpListener>,
+}
+
+impl Sockets {
+    /// Starts the tasks that answer for the engine. `switch` is there if the configuration names etcd.
+    pub(crate) fn serve_leader(self, context: Context, switch: Option<EtcdSwitch>) {
+        let rules = remote::Rules::Manager(context.manager.clone());
+        let all = router(context.clone());
+        self.serve(
+            all.clone().merge(etcd::router(switch)),
+            (all, rules),
+            get(metrics::metrics).with_state(context),
+        );
+    }
+
+    fn serve(self, local: Router, (remote, rules): (Router, remote::Rules), metrics: MethodRouter) {
+        spawn_local(serve::serve(self.local, with_whole_bodies(local), caller::Groups::default()));
+        if let Some(listener) = self.remote {
+            spawn_local(listener.serve(with_whole_bodies(remote), rules));
+        }
+        if let Some(socket) = self.metrics {
+            spawn_local(serve::metrics(socket, metrics));
+        }
+    }
 }
 
 /// Answers over TCP, where there is nothing but metrics, and nobody is asked who he is.

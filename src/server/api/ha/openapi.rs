@@ -63,6 +63,11 @@ const OPERATIONS: &[Operation] = &[
     command("/api/v1/ha/takeover", "This manager replaces whichever the agents obeyed until now"),
     command("/api/v1/ha/clear_events", "Begin the list of events anew"),
     command("/api/v1/ha/reload", "Read the configuration again"),
+    command(
+        "/api/v1/ha/etcd/detach",
+        "This manager goes on alone with its copy of the state; on its socket only",
+    ),
+    command("/api/v1/ha/etcd/attach", "It brings its state back into etcd; on its socket only"),
     read("/api/v1/openapi.json", "This document", &[]),
     read("/status", "HALO's status", &[]),
     act("/resources/{root}", "HALO's manage and unmanage", &[("managed", "boolean"), ("comment", "string")])

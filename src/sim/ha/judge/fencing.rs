@@ -3,7 +3,7 @@
 use super::{Attempt, Intent};
 use crate::ha::config::FenceAttempts;
 use crate::ha::fencing::DeviceAction;
-use crate::ha::ids::HostId;
+use crate::ha::ids::{FenceId, HostId};
 use crate::ha::state::Record;
 use crate::sim::ha::clock::SECOND;
 use crate::sim::ha::machines::Kernel;
@@ -50,34 +50,29 @@ impl World {
     }
 
     /// A manager wants to remember something.
-    pub fn judge_record(&mut self, manager: usize, record: &Record) {
+    pub fn judge_record(&mut self, manager: usize, commit: u64, record: &Record) {
         match record {
             Record::FenceIntent { id, host, action, until, automatic, reason, .. } if action != "confirm" => {
-                let at = self.managers[manager].file.length();
                 // The wall clock may be set later: what counts is how long it shall last.
                 let lasts = until - self.managers[manager].clock.now(self.now).wall.0;
                 let until = self.now + u64::try_from(lasts).unwrap_or(0);
-                let intent = Intent { at, host: host.clone(), action: action.clone(), until };
-                let wall_offset = self.managers[manager].clock.wall_offset;
-                let (host_of, action_of) = (host.clone(), action.clone());
-                let attempt =
-                    Attempt { host: host_of, action: action_of, automatic: *automatic, until, wall_offset };
+                let intent = Intent { commit, host: host.clone(), action: action.clone(), until };
+                let attempt = Attempt { host: host.clone(), action: action.clone(), until };
                 let facts = &mut self.judge.managers[manager];
                 facts.unsynced.push(intent);
                 facts.open.insert(*id, attempt);
                 if action == "off" && reason.starts_with("manager:") {
-                    self.judge_automatic_fence(manager, host, *automatic, reason);
+                    self.judge_automatic_fence(manager, host, automatic.then_some(*id), reason);
                 }
             }
             Record::FenceCall { id, host, until } => {
-                let at = self.managers[manager].file.length();
                 let lasts = until - self.managers[manager].clock.now(self.now).wall.0;
                 let until = self.now + u64::try_from(lasts).unwrap_or(0);
                 let facts = &mut self.judge.managers[manager];
                 if let Some(attempt) = facts.open.get_mut(id) {
                     attempt.until = until;
                     let action = attempt.action.clone();
-                    facts.unsynced.push(Intent { at, host: host.clone(), action, until });
+                    facts.unsynced.push(Intent { commit, host: host.clone(), action, until });
                 }
             }
             Record::Event(event) => self.tell(format_args!(
@@ -101,28 +96,34 @@ impl World {
     }
 
     /// The manager's journal was synced.
-    pub fn judge_synced(&mut self, manager: usize, length: usize) {
+    pub fn judge_synced(&mut self, manager: usize, commit: u64) {
         let facts = &mut self.judge.managers[manager];
-        while facts.unsynced.first().is_some_and(|intent| intent.at < length) {
+        while facts.unsynced.first().is_some_and(|intent| intent.commit <= commit) {
             facts.intents.push(facts.unsynced.remove(0));
         }
     }
 
-    fn judge_automatic_fence(&mut self, manager: usize, host: &HostId, first: bool, reason: &str) {
+    fn judge_automatic_fence(
+        &mut self,
+        manager: usize,
+        host: &HostId,
+        counted: Option<FenceId>,
+        reason: &str,
+    ) {
+        let first = counted.is_some();
         let number = self.number_of(host);
         let settings = &self.scenario.config.settings;
         let detection = u64::try_from(settings.detection_time.as_nanos()).unwrap_or(0);
         let beat = u64::try_from(settings.heartbeat_interval.as_nanos()).unwrap_or(0);
         self.report.automatic_fences += u64::from(first);
-        if first {
-            let wall = self.managers[manager].clock.now(self.now).wall.0;
+        if let Some(id) = counted {
             let times = self.judge.managers[manager].automatic.entry(host.clone()).or_default();
-            times.push(wall);
+            times.push((id, self.now));
             let (limit, window) = match settings.fence_attempts {
-                FenceAttempts::OnceUntilReset => (1, i64::MAX),
-                FenceAttempts::Within { count, window } => (count as usize, window.as_nanos() as i64),
+                FenceAttempts::OnceUntilReset => (1, u64::MAX),
+                FenceAttempts::Within { count, window } => (count as usize, window.as_nanos() as u64),
             };
-            let count = times.iter().filter(|at| wall.saturating_sub(**at) < window).count();
+            let count = times.iter().filter(|(_, at)| self.now - at < window).count();
             if count > limit {
                 return self.fail(format!("{host} is fenced automatically {count} times without a reset"));
             }
@@ -145,7 +146,8 @@ impl World {
         if beats && first && !(must && trouble) {
             return self.fail(format!("{host} is fenced although its heartbeats arrive: {reason}"));
         }
-        let all = self.managers[manager].config.hosts.len();
+        let all =
+            self.managers[manager].process.as_ref().map_or(0, |process| process.engine.config().hosts.len());
         let visible = (0..self.hosts.len())
             .filter(|number| {
                 let off = self.hosts[*number].kernel == Kernel::Off
@@ -167,11 +169,11 @@ impl World {
             _ => return,
         };
         self.report.power_calls += 1;
-        // A clock that was set forward meanwhile makes an intent look older than it is.
-        let offset = self.managers[manager].clock.wall_offset;
-        let earlier = self.judge.managers[manager].earlier.iter().any(|attempt| {
-            attempt.host == *host && attempt.until > self.now + SECOND && attempt.wall_offset >= offset
-        });
+
+        let earlier = self.judge.managers[manager]
+            .earlier
+            .iter()
+            .any(|attempt| attempt.host == *host && attempt.until > self.now + SECOND);
         if earlier {
             return self.fail(format!("{host} is powered {word} while an earlier attempt may still act"));
         }

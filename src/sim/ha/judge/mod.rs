@@ -1,6 +1,7 @@
 //! The judge: it knows the truth on every host and what went over every wire, and shares no rule with the engine.
 
 mod fencing;
+mod leaders;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,12 +9,15 @@ use std::time::Duration;
 use super::clock::{MILLI, SECOND};
 use super::machines::{Cause, Thing};
 use super::scenario::Scenario;
+use super::scripts::Cgroup;
 use super::world::World;
 use crate::ha::command::{Accepted, Command, Denied};
 use crate::ha::config::Config;
 use crate::ha::engine::{Effect, LostState};
-use crate::ha::ids::{CallId, Epoch, FenceId, GroupId, HostId, ManagerId, ManagerRun, OrderId, ReplyToken};
-use crate::ha::protocol::{Action, FromAgent, Operation, ToAgent};
+use crate::ha::ids::{
+    CallId, Epoch, FenceId, GroupId, HostId, LinkId, ManagerId, ManagerRun, OrderId, ReplyToken,
+};
+use crate::ha::protocol::{Action, FromAgent, Hello, Operation, ToAgent};
 use crate::time::Mono;
 
 /// What the judge knows.
@@ -30,6 +34,7 @@ pub(super) struct Judge {
     /// Commands whose answer is open.
     pub(super) asked: BTreeMap<ReplyToken, Command>,
     pub(super) well: bool,
+    pub(super) etcd: leaders::EtcdFacts,
     /// Managers whose state was replaced.
     pub(super) forget_decisions: BTreeSet<usize>,
     /// Managers that an operator let take over.
@@ -52,7 +57,7 @@ pub(super) struct HostFacts {
 }
 
 /// What is known of a manager.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct ManagerFacts {
     /// When it last heard anything of each host.
     heard: BTreeMap<usize, u64>,
@@ -62,7 +67,9 @@ pub(super) struct ManagerFacts {
     intents: Vec<Intent>,
     unsynced: Vec<Intent>,
     /// Automatic attempts since the last reset.
-    automatic: BTreeMap<HostId, Vec<i64>>,
+    automatic: BTreeMap<HostId, Vec<(FenceId, u64)>>,
+    /// Connections over which acknowledgements feed a watchdog.
+    feeds: BTreeSet<LinkId>,
     /// Attempts whose end was not recorded.
     open: BTreeMap<FenceId, Attempt>,
     /// Those of earlier processes of it that are to be waited out.
@@ -76,14 +83,18 @@ pub(super) struct ManagerFacts {
 }
 
 /// What changes something on a host.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Act {
+    Feed(LinkId, u64),
     Order(OrderId),
     Call(CallId),
 }
 
-fn act(effect: &Effect) -> Option<Act> {
+fn act(effect: &Effect, feeds: &BTreeSet<LinkId>) -> Option<Act> {
     match effect {
+        Effect::Send { link, message: ToAgent::Acknowledge { number } } if feeds.contains(link) => {
+            Some(Act::Feed(*link, *number))
+        }
         Effect::Send { message: ToAgent::Order(order), .. } => Some(Act::Order(order.id)),
         Effect::CallDevice { call, .. } => Some(Act::Call(*call)),
         _ => None,
@@ -95,17 +106,14 @@ fn act(effect: &Effect) -> Option<Act> {
 struct Attempt {
     host: HostId,
     action: String,
-    automatic: bool,
+
     /// True time at which its last call ends.
     until: u64,
-    /// How the manager's wall clock was set then.
-    wall_offset: i64,
 }
 
 #[derive(Debug, Clone)]
 struct Intent {
-    /// Where in the journal it begins.
-    at: usize,
+    commit: u64,
     host: HostId,
     action: String,
     /// True time at which it ends.
@@ -136,6 +144,7 @@ impl Judge {
             orders: BTreeMap::new(),
             asked: BTreeMap::new(),
             well: false,
+            etcd: Default::default(),
             forget_decisions: BTreeSet::new(),
             takeovers: BTreeSet::new(),
             numbers: scenario.config.hosts.keys().enumerate().map(|(n, id)| (id.clone(), n)).collect(),
@@ -236,15 +245,28 @@ impl World {
 
     /// An engine wants these done.
     pub(super) fn judge_decided(&mut self, manager: usize, effects: &[Effect]) {
-        self.judge.managers[manager]
-            .pending
-            .extend(effects.iter().filter_map(act).map(|act| (act, self.now)));
+        self.judge_awareness(manager, effects);
+        let facts = &mut self.judge.managers[manager];
+        for effect in effects {
+            if let Effect::Send { link, message: ToAgent::Hello(Hello { lease_ms: Some(_), .. }) } = effect {
+                facts.feeds.insert(*link);
+            }
+            facts.pending.extend(act(effect, &facts.feeds).map(|act| (act, self.now)));
+        }
     }
 
     /// One of them is done now: not on what was known long ago.
     pub(super) fn judge_delay(&mut self, manager: usize, effect: &Effect) {
-        let decided = act(effect).and_then(|act| self.judge.managers[manager].pending.remove(&act));
-        if decided.is_some_and(|at| self.now - at > 5 * SECOND) {
+        let facts = &mut self.judge.managers[manager];
+        let Some((act, decided)) = act(effect, &facts.feeds).and_then(|act| facts.pending.remove_entry(&act))
+        else {
+            return;
+        };
+        let feeds = matches!(act, Act::Feed(..));
+        if feeds || effect.changes_a_host() {
+            self.judge_lead(manager, effect, decided);
+        }
+        if !feeds && self.now - decided > 5 * SECOND {
             self.fail(format!("manager {manager} does what it decided more than 5 s ago: {effect:?}"));
         }
     }
@@ -275,12 +297,17 @@ impl World {
                     facts.beats.pop_first();
                 }
             }
-            FromAgent::Sealed { unfinished, .. } => {
+            FromAgent::Sealed { unfinished, started, .. } => {
+                // A restarted agent counts a start as over once a look says that it runs; its script ends with the next stop.
+                let adopted = |cgroup: &Cgroup| {
+                    cgroup.was_seen_running
+                        && started.iter().any(|spec| spec.parameters.get("target") == Some(&cgroup.thing))
+                };
                 let told = |order: &OrderId| unfinished.iter().any(|left| left.order == *order);
                 let hidden = self.hosts[host]
                     .cgroups
                     .iter()
-                    .find(|(order, cgroup)| cgroup.is_changing() && !told(order))
+                    .find(|(order, cgroup)| cgroup.is_changing() && !told(order) && !adopted(cgroup))
                     .map(|(order, _)| *order);
                 if let Some(order) = hidden {
                     self.fail(format!("h{host} answers a seal without {order}, whose script still runs"));
@@ -344,13 +371,18 @@ impl World {
         facts.heard.clear();
         facts.beating.clear();
         facts.false_offs.clear();
-        // What was interrupted may be done again, after its time. What was not synced was never begun.
-        for (_, attempt) in std::mem::take(&mut facts.open) {
-            if attempt.automatic
-                && let Some(times) = facts.automatic.get_mut(&attempt.host)
-            {
+        facts.feeds.clear();
+        facts.pending.clear();
+        // What was not stored was never begun. What has no stored end may be done again, after its time.
+        let state = self.managers[manager].process.as_ref().map(|process| process.engine.state());
+        for (host, times) in &mut facts.automatic {
+            let stored = || state.and_then(|state| state.fences.get(host)).into_iter().flatten();
+            times.retain(|(id, _)| stored().any(|attempt| attempt.id == *id));
+            if stored().any(|attempt| attempt.action == "off" && attempt.result.is_none()) {
                 times.pop();
             }
+        }
+        for (_, attempt) in std::mem::take(&mut facts.open) {
             if facts.intents.iter().any(|i| i.host == attempt.host && i.until == attempt.until) {
                 facts.earlier.push(attempt);
             }

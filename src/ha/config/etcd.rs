@@ -1,0 +1,152 @@
+//! Reading `cluster.etcd`, and what follows from it for the rest of a configuration: it is stored there.
+
+use std::time::Duration;
+
+use super::check::Places;
+use super::fencing::is_secret;
+use super::model::{Config, Etcd};
+use super::read::{Fields, Reader, show};
+use super::resource::names;
+use super::yaml::{Node, Value};
+
+const PATH: &str = "cluster.etcd";
+const PORT: u16 = 2379;
+const LEASE: Duration = Duration::from_secs(5);
+/// What etcd grants at least with its default times (`MinLeaseTTL` in `etcdserver/server.go`).
+const SHORTEST_LEASE: Duration = Duration::from_secs(2);
+
+pub(super) fn read(reader: &mut Reader, cluster: &Fields<'_>) -> Option<Etcd> {
+    let place = cluster.get("etcd")?.place;
+    let certificate =
+        cluster.get("etcd_certificate").and_then(|node| reader.text(node, "cluster.etcd_certificate"));
+    let lease = cluster
+        .get("etcd_lease")
+        .and_then(|node| reader.duration(node, "cluster.etcd_lease", SHORTEST_LEASE));
+    let urls = names(reader, cluster, "cluster", "etcd");
+    if urls.is_empty() {
+        reader.error(place, PATH, "at least one member is needed");
+    } else if certificate.is_none() {
+        let message = "without certificates, whoever reaches etcd decides what servers run as root";
+        reader.warn(place, PATH, message, "see etcd_certificate".to_owned());
+    }
+    let members = urls.iter().filter_map(|(place, url)| {
+        member(url, certificate.is_some()).map_err(|why| reader.error(*place, PATH, why)).ok()
+    });
+    let lease = lease.map_or(LEASE, |lease| Duration::from_secs(lease.as_secs()));
+    Some(Etcd { members: members.collect(), certificate: certificate.map(str::to_owned), lease })
+}
+
+/// The error does not repeat the text, which may hold a password.
+fn member(url: &str, has_certificate: bool) -> Result<(String, u16), &'static str> {
+    const WRONG: &str = "https://HOST:PORT is expected";
+    let rest = match (url.split_once("://"), has_certificate) {
+        (None, _) => url,
+        (Some(("https", rest)), true) | (Some(("http", rest)), false) => rest,
+        (Some(("https", _)), false) => return Err("https needs etcd_certificate"),
+        (Some(("http", _)), true) => return Err("etcd_certificate needs https"),
+        _ => return Err(WRONG),
+    };
+    let rest = rest.trim_end_matches('/');
+    let (host, port) = match rest.rsplit_once(':').filter(|_| !rest.ends_with(']')) {
+        Some((host, port)) => (host, port.parse().map_err(|_| WRONG)?),
+        None => (rest, PORT),
+    };
+    let host = host.trim_matches(['[', ']']);
+    let is_name =
+        !host.is_empty() && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+    (is_name || host.parse::<std::net::Ipv6Addr>().is_ok()).then(|| (host.to_owned(), port)).ok_or(WRONG)
+}
+
+pub(super) fn check(reader: &mut Reader, config: &Config, places: &Places) {
+    let Some(etcd) = &config.settings.etcd else { return };
+    for (place, key) in reader.secrets.clone() {
+        let hint = "put it into a file on each manager's host, and name that under `secrets`".to_owned();
+        reader.error_with_hint(place, &key, "this secret would be stored in etcd", hint);
+    }
+    for (id, (place, path)) in &places.resources {
+        let names = config.resources.get(id).into_iter().flat_map(|resource| resource.spec.parameters.keys());
+        for name in names.filter(|name| is_secret(name)) {
+            reader.warn(
+                *place,
+                path,
+                format!("the parameter {name} is stored in etcd as it is written"),
+                None,
+            );
+        }
+    }
+    // etcd begins all leases anew when it elects a leader of its own (`Promote` in `lease/lessor.go`).
+    let takeover = etcd.lease * 2 + Duration::from_secs(5);
+    for host in
+        config.hosts.values().filter(|host| host.self_protection.is_some_and(|lease| lease < takeover))
+    {
+        let message = format!("{} may reset itself while a standby takes over", host.id);
+        let hint = format!("its self_protection should be at least {}", show(takeover));
+        reader.warn(places.hosts.get(&host.id).copied().unwrap_or_default(), "hosts", message, hint);
+    }
+}
+
+/// See [`Config::source`].
+pub(super) fn source(root: &Node) -> String {
+    json(root, true)
+}
+
+/// `ours`: the keys are those of [`super::keys`], not parameters of an agent.
+fn json(node: &Node, ours: bool) -> String {
+    let quoted = |text: &str| serde_json::Value::from(text).to_string();
+    match &node.value {
+        _ if node.is_null() => "null".to_owned(),
+        Value::Scalar { text, .. } => quoted(text),
+        Value::List(items) => {
+            format!("[{}]", items.iter().map(|item| json(item, ours)).collect::<Vec<_>>().join(","))
+        }
+        Value::Map(entries) => {
+            let kept = entries.iter().filter(|(key, _)| !(ours && key.text.starts_with("x-")));
+            let written = kept.map(|(key, value)| {
+                let ours = !matches!(key.text.as_str(), "parameters" | "fence_parameters" | "secrets");
+                format!("{}: {}", quoted(&key.text), json(value, ours))
+            });
+            format!("{{{}}}", written.collect::<Vec<_>>().join(","))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ha::config::load;
+
+    #[test]
+    fn members_are_read_as_etcd_writes_them() {
+        for (url, tls, expected) in [
+            ("https://m1:2379/", true, Some(("m1", 2379))),
+            ("m1", false, Some(("m1", 2379))),
+            ("http://[::1]:23", false, Some(("::1", 23))),
+            ("[::1]", true, Some(("::1", 2379))),
+            ("https://m1", false, None),
+            ("http://m1", true, None),
+            ("http://me:secret@m1:1", false, None),
+            ("m1:2379,m2:2379", false, None),
+        ] {
+            assert_eq!(member(url, tls).ok(), expected.map(|(host, port)| (host.to_owned(), port)), "{url}");
+        }
+    }
+
+    #[test]
+    fn what_is_stored_means_the_same_and_holds_no_secret() {
+        let text = |password: &str| {
+            format!(
+                "x-old: hunter2 # hunter2
+cluster: {{etcd: [m1], manage: yes, detection_time: 9}}
+hosts: [{{hostname: a, fencing: [{{agent: fence_ipmilan, {password}}}]}}]
+resources: [{{name: r, kind: exec, parameters: {{command: \"echo 'ü\\t' \\\\ # x\", user: 'null'}}}}]
+resource_groups: [{{root: r, home_host: a, failover_hosts: ~}}]"
+            )
+        };
+        let config = load(&text("secrets: {password: /etc/bmc}"), "file").unwrap().config;
+        let source = config.source.clone().unwrap();
+        assert!(!source.contains("hunter2"), "{source}");
+        assert_eq!(load(&source, "etcd").unwrap().config, config);
+        let problems = load(&text("parameters: {password: hunter2}"), "file").unwrap_err();
+        assert_eq!(problems[0].message, "this secret would be stored in etcd");
+    }
+}

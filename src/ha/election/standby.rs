@@ -1,0 +1,274 @@
+//! A manager that does not lead: it keeps its copy up to date, without reading what is in it, and claims the lead when nobody
+//! has it. One whose copy has what etcd has lost does not wait for that.
+
+use std::time::Duration;
+
+use super::etcd::{Answer, Change, Error, Request, Transaction};
+use super::keys::{self, BASE, Base, HEAD, Head, Member, REIGN, Reign};
+use super::lease::Lease;
+use super::{Leader, Output};
+use crate::ha::ids::Epoch;
+use crate::ha::state::Lineage;
+use crate::ha::state::{Position, State};
+use crate::time::Mono;
+
+/// What a manager's own file holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum LocalCopy {
+    /// Nothing.
+    Empty,
+    /// The state of a manager that has never used etcd.
+    Unshared,
+    /// All up to this batch.
+    At(Position),
+}
+
+impl LocalCopy {
+    /// Of the state in that file.
+    pub fn of(state: &State) -> Self {
+        match state.lineage.last() {
+            Some(position) => Self::At(position),
+            None if state.manager.is_some() => Self::Unshared,
+            None => Self::Empty,
+        }
+    }
+
+    /// Whether it holds something that a state of this lineage does not.
+    pub(super) fn is_ahead_of(self, lineage: &Lineage) -> bool {
+        match self {
+            Self::Empty => false,
+            Self::Unshared => true,
+            Self::At(position) => !lineage.contains(position),
+        }
+    }
+}
+
+/// What is asked of etcd next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Step {
+    Look,
+    Register,
+    Claim,
+    /// A part of the snapshot.
+    Part(usize),
+    /// The batches after the snapshot, or else after the copy.
+    Log {
+        whole: bool,
+    },
+}
+
+/// What the last look found.
+#[derive(Debug, Default)]
+struct View {
+    read: Answer,
+    reign: Option<Reign>,
+    head: Head,
+    base: Base,
+}
+
+/// A manager that does not lead.
+#[derive(Debug)]
+pub struct Standby {
+    me: Member,
+    lease: Lease,
+    copy: LocalCopy,
+    /// This process has written the copy, so that it does not end in half a batch.
+    copied: bool,
+    view: View,
+    /// Since when the same manager has been seen to lead.
+    led_since: Mono,
+    step: Step,
+    due: Mono,
+    /// The last request was for the lease.
+    renews: bool,
+    fetched: Vec<u8>,
+    trouble: Option<String>,
+}
+
+impl Standby {
+    /// A process that has just begun.
+    pub fn new(me: Member, lease: Duration, copy: LocalCopy) -> Self {
+        Self {
+            lease: Lease::new(me.run, lease),
+            me,
+            copy,
+            copied: false,
+            view: View::default(),
+            led_since: Mono(0),
+            step: Step::Look,
+            due: Mono(0),
+            renews: false,
+            fetched: Vec::new(),
+            trouble: None,
+        }
+    }
+
+    /// The other manager that led at the last look.
+    pub fn leader(&self) -> Option<&Member> {
+        self.view.reign.as_ref().map(|reign| &reign.leader).filter(|leader| leader.run != self.me.run)
+    }
+
+    /// Why it could not take over now.
+    pub fn trouble(&self) -> Option<&str> {
+        self.trouble.as_deref()
+    }
+
+    /// When [`Self::request`] has something at the latest.
+    pub fn next_deadline(&self) -> Mono {
+        self.due.min(self.lease.due())
+    }
+
+    /// What is to be asked now. [`Self::answered`] must come before the next call.
+    pub fn request(&mut self, now: Mono) -> Option<Request> {
+        // In turns, however slow etcd is.
+        self.renews = now >= self.lease.due() && !(self.renews && now >= self.due);
+        if self.renews {
+            return Some(self.lease.renew(now));
+        }
+        (now >= self.due).then(|| Request::Transaction(self.transaction()))
+    }
+
+    fn transaction(&self) -> Transaction {
+        let View { read, head, base, .. } = &self.view;
+        let unchanged = |key| vec![keys::unchanged(key, read.values.get(key))];
+        let leased = |key: &str, value| Change::Put(key.to_owned(), value, Some(self.lease.id()));
+        let own = keys::manager(self.me.run);
+        let register = || leased(&own, keys::encode(&self.me));
+        let look = || [REIGN, HEAD, BASE, &own].map(keys::only).into();
+        let (conditions, changes, reads) = match self.step {
+            Step::Look => (vec![], vec![], look()),
+            Step::Register => (vec![], vec![register()], look()),
+            Step::Claim => {
+                let epoch = Epoch(head.epoch.0.saturating_add(1));
+                let reign = Reign { leader: self.me.clone(), epoch, restores: self.is_ahead() };
+                (unchanged(REIGN), vec![leased(REIGN, keys::encode(&reign)), register()], look())
+            }
+            Step::Part(part) => (unchanged(BASE), vec![], vec![keys::only(&keys::part(base.position, part))]),
+            Step::Log { whole } => {
+                let batches = self.batches(whole);
+                (unchanged(BASE), vec![], vec![keys::log(batches.start)..keys::log(batches.end)])
+            }
+        };
+        Transaction { conditions, changes, reads }
+    }
+
+    fn batches(&self, whole: bool) -> std::ops::Range<u64> {
+        let after = match self.copy {
+            LocalCopy::At(position) if !whole => position,
+            _ => self.view.base.position,
+        };
+        after.batch.saturating_add(1)..self.view.head.position.batch.saturating_add(1)
+    }
+
+    /// Takes what came of the request.
+    pub fn answered(&mut self, now: Mono, answer: Result<Answer, Error>) -> Option<Output> {
+        let answer = answer.map_err(|error| error.to_string());
+        if self.renews {
+            match answer {
+                Ok(answer) => self.lease.answered(answer.succeeded),
+                Err(why) => self.trouble = Some(why),
+            }
+            return None;
+        }
+        let step = std::mem::replace(&mut self.step, Step::Look);
+        let output = answer.and_then(|answer| match step {
+            Step::Look | Step::Register | Step::Claim => self.looked(now, answer).map(|()| None),
+            // There is a newer snapshot.
+            _ if !answer.succeeded => Ok(None),
+            Step::Part(part) => self.keep(answer, 1).map(|()| {
+                self.step = self.fetch_from(part + 1);
+                None
+            }),
+            Step::Log { whole } => {
+                self.keep(answer, self.batches(whole).count()).map(|()| Some(self.complete(whole)))
+            }
+        });
+        output.unwrap_or_else(|why| {
+            (self.trouble, self.due) = (Some(why), now + self.lease.interval() / 2);
+            None
+        })
+    }
+
+    fn looked(&mut self, now: Mono, read: Answer) -> Result<(), String> {
+        let reign = keys::decode(&read, REIGN)?;
+        let head: Head = keys::decode(&read, HEAD)?.unwrap_or_default();
+        let mut base: Base = keys::decode(&read, BASE)?.unwrap_or_default();
+        base.lineage.add(head.position);
+        if reign != self.view.reign {
+            self.led_since = now;
+        }
+        self.view = View { read, reign, head, base };
+        self.fetched = Vec::new();
+        self.step = self.next_step(now);
+        if self.step == Step::Look {
+            self.due = now + self.lease.interval() / 2;
+            self.trouble.take_if(|_| self.lease.holds(now));
+        }
+        Ok(())
+    }
+
+    fn next_step(&self, now: Mono) -> Step {
+        let View { read, reign, head, base } = &self.view;
+        if self.is_elected() {
+            return self.fetch_from(0);
+        }
+        let is_ahead = self.is_ahead();
+        match self.copy {
+            _ if is_ahead || head.position == Position::default() => {}
+            LocalCopy::At(at) if self.copied && at == head.position => {}
+            LocalCopy::At(at)
+                if self.copied && at.run == base.position.run && at.batch >= base.position.batch =>
+            {
+                return Step::Log { whole: false };
+            }
+            _ => return self.fetch_from(0),
+        }
+        // Who brings back a copy as well has time to store it.
+        let yields = |reign: &Reign| !reign.restores || now.since(self.led_since) > self.lease.length();
+        if !self.lease.holds(now) {
+            Step::Look
+        } else if reign.as_ref().is_none_or(|reign| is_ahead && yields(reign)) {
+            Step::Claim
+        } else if read.values.contains_key(&keys::manager(self.me.run)) {
+            Step::Look
+        } else {
+            Step::Register
+        }
+    }
+
+    fn is_elected(&self) -> bool {
+        self.view.reign.as_ref().is_some_and(|reign| reign.leader.run == self.me.run)
+    }
+
+    fn is_ahead(&self) -> bool {
+        self.copy.is_ahead_of(&self.view.base.lineage)
+    }
+
+    fn fetch_from(&self, part: usize) -> Step {
+        if part < self.view.base.parts { Step::Part(part) } else { Step::Log { whole: true } }
+    }
+
+    fn keep(&mut self, answer: Answer, expected: usize) -> Result<(), String> {
+        if answer.values.len() != expected {
+            return Err("keys of the state are missing in etcd".to_owned());
+        }
+        answer.values.values().for_each(|lines| self.fetched.extend_from_slice(lines));
+        Ok(())
+    }
+
+    fn complete(&mut self, whole: bool) -> Output {
+        let lines = std::mem::take(&mut self.fetched);
+        if self.is_elected() {
+            return Output::Elected(lines);
+        }
+        (self.copy, self.copied) = (LocalCopy::At(self.view.head.position), true);
+        if whole { Output::ReplaceCopy(lines) } else { Output::ExtendCopy(lines) }
+    }
+
+    /// After [`Output::Elected`], with the state that [`super::restore()`] has made.
+    pub fn into_leader(mut self, state: &State) -> Leader {
+        let values = &mut self.view.read.values;
+        let last = Position { batch: state.lineage.highest(), run: self.me.run };
+        Leader::new(self.lease, values.remove(REIGN).unwrap_or_default(), values.remove(HEAD), last)
+    }
+}

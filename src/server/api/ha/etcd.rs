@@ -1,0 +1,59 @@
+//! `POST /api/v1/ha/etcd/{verb}`: for the manager whose socket is asked, whether it leads or not.
+
+use axum::Router;
+use axum::body::Bytes;
+use axum::extract::{ConnectInfo, Path, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use axum::routing::post;
+
+use super::super::caller::Operator;
+use super::super::envelope::{Problem, good, no_such_verb};
+use super::commands::Body;
+use crate::ha::command::Accepted;
+use crate::server::ha::restart::EtcdSwitch;
+
+const DETACH: &[&str] = &[
+    "this manager goes on alone with its copy of the state, and agents obey no other",
+    "what a leader has decided since this manager last reached etcd is not in that copy",
+    "with self_protection, no other manager may be running",
+];
+const ATTACH: &[&str] = &["this manager brings its state into etcd; nothing is managed until etcd answers"];
+
+pub(super) fn router(switch: Option<EtcdSwitch>) -> Router {
+    Router::new().route("/api/v1/ha/etcd/{verb}", post(set)).with_state(switch)
+}
+
+async fn set(
+    (State(switch), ConnectInfo(caller)): Operator<Option<EtcdSwitch>>,
+    Path(verb): Path<String>,
+    bytes: Bytes,
+) -> Result<Response, Problem> {
+    let Body { dry_run, reason, .. } = Body::parse(&bytes)?;
+    let (detached, consequences) = match verb.as_str() {
+        "detach" => (true, DETACH),
+        "attach" => (false, ATTACH),
+        other => return Err(no_such_verb(other, "detach, attach")),
+    };
+    let conflict = |why: String| Problem::new(StatusCode::CONFLICT, why);
+    let switch =
+        switch.ok_or_else(|| conflict("this manager was started without `cluster.etcd`".to_owned()))?;
+    let set = tokio::task::spawn_blocking(move || {
+        if switch.is_detached() == detached {
+            return Err(format!("this manager is {verb}ed already"));
+        }
+        if dry_run {
+            return Ok(StatusCode::OK);
+        }
+        tracing::warn!(%caller, ?reason, "etcd {verb}");
+        switch
+            .set(detached)
+            .map(|()| StatusCode::ACCEPTED)
+            .map_err(|error| format!("this cannot be stored: {error}"))
+    });
+    let code = set.await.unwrap_or_else(|error| Err(error.to_string())).map_err(conflict)?;
+    Ok(good(
+        code,
+        Accepted { command: None, consequences: consequences.iter().map(ToString::to_string).collect() },
+    ))
+}

@@ -1,0 +1,128 @@
+//! One connection to one member of etcd, and to the next when that fails.
+
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use axum::body::{Body, Bytes};
+use hyper::http::request::Builder;
+
+use crate::ha::config::Etcd;
+use crate::ha::election::etcd::{Answer, Error, Request, patience};
+use crate::ha::election::gateway;
+use crate::server::ha::http_client::{self, Sender, with_cause};
+use crate::tls::{Endpoint, Paths, Role, Trust};
+
+/// No answer is longer, in bytes: the whole log is the longest.
+const MAX_ANSWER: usize = 16 << 20;
+/// From this share of its quota on, a member is warned of.
+const FILLING: f64 = 0.5;
+
+/// A way to etcd.
+#[derive(Debug)]
+pub struct Client {
+    /// The one that is asked is the first.
+    members: Vec<(String, u16)>,
+    prefix: String,
+    patience: Duration,
+    tls: Option<Endpoint>,
+    sender: Option<Sender>,
+}
+
+impl Client {
+    /// Reads the certificate; the error says what is wrong with it.
+    pub fn new(cluster: &str, etcd: &Etcd) -> Result<Self, String> {
+        let open =
+            |file: &String| Endpoint::open(Role::Manager, Paths::beside(Path::new(file)), Trust::default());
+        Ok(Self {
+            members: etcd.members.clone(),
+            prefix: format!("/coordinatool/{}/", cluster.replace('%', "%25").replace('/', "%2F")),
+            patience: patience(etcd.lease),
+            tls: etcd
+                .certificate
+                .as_ref()
+                .map(open)
+                .transpose()
+                .map_err(|error| format!("{error} (cluster.etcd_certificate)"))?,
+            sender: None,
+        })
+    }
+
+    /// The same, with a connection of its own.
+    pub fn another(&self) -> Self {
+        Self {
+            members: self.members.clone(),
+            prefix: self.prefix.clone(),
+            tls: self.tls.clone(),
+            sender: None,
+            ..*self
+        }
+    }
+
+    pub async fn ask(&mut self, request: &Request) -> Result<Answer, Error> {
+        let (path, body) = gateway::encode(&self.prefix, request);
+        let answer = self.exchange(hyper::Request::post(path), body.into()).await;
+        let answer = answer.map_err(|error| Error::Unavailable(error.to_string()));
+        match answer.and_then(|bytes| gateway::decode(&self.prefix, &bytes)) {
+            Err(Error::Unavailable(why)) => Err(Error::Unavailable(format!("{}: {why}", self.next_member()))),
+            answer => answer,
+        }
+    }
+
+    /// Ends a lease, by whichever member answers.
+    pub async fn resign(&mut self, request: &Request) {
+        for _ in 0..self.members.len() {
+            if self.ask(request).await.is_ok() {
+                return;
+            }
+        }
+    }
+
+    /// What will hurt later: members that are away or fill up, and certificates that end.
+    pub async fn warnings(&mut self) -> Vec<String> {
+        let certificates = self.tls.iter().flat_map(Endpoint::warnings);
+        let mut warnings: Vec<String> =
+            certificates.map(|warning| format!("certificate for etcd: {warning}")).collect();
+        for _ in 0..self.members.len() {
+            let metrics = self.exchange(hyper::Request::get("/metrics"), Body::empty()).await;
+            let member = self.next_member();
+            match metrics.map(|text| gateway::quota_used(&String::from_utf8_lossy(&text))) {
+                Ok(Some(used)) if used >= FILLING => warnings.push(format!(
+                    "etcd at {member} uses {:.0} % of its quota, and nothing fails over once it is full: compact and defragment it",
+                    used * 100.0
+                )),
+                Ok(_) => {}
+                Err(error) => warnings.push(format!("etcd at {member} does not answer: {error}")),
+            }
+        }
+        warnings
+    }
+
+    /// Names the one that it leaves.
+    fn next_member(&mut self) -> String {
+        let Some((host, port)) = self.members.first().cloned() else { return String::new() };
+        self.sender = None;
+        self.members.rotate_left(1);
+        format!("{host} port {port}")
+    }
+
+    async fn exchange(&mut self, request: Builder, body: Body) -> io::Result<Bytes> {
+        let exchange = async {
+            let (host, port) = self.members.first().ok_or(io::ErrorKind::NotFound)?;
+            let mut sender = match (self.sender.take(), &self.tls) {
+                (Some(sender), _) => sender,
+                (None, Some(tls)) => {
+                    http_client::connect(host, *port, Some(tls.foreign_client_config().await?)).await?
+                }
+                (None, None) => http_client::connect(host, *port, None).await?,
+            };
+            let request = request.header("host", host).body(body).map_err(io::Error::other)?;
+            sender.ready().await.map_err(with_cause)?;
+            let body = sender.send_request(request).await.map_err(with_cause)?.into_body();
+            let bytes = axum::body::to_bytes(Body::new(body), MAX_ANSWER).await.map_err(io::Error::other)?;
+            self.sender = Some(sender);
+            Ok(bytes)
+        };
+        tokio::time::timeout(self.patience, exchange).await?
+    }
+}

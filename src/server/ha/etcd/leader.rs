@@ -1,0 +1,117 @@
+//! etcd in the place of the journal: [`Leader`], and the tasks that do what it says.
+
+use std::time::Duration;
+
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+
+use super::{Client, CopyFile};
+use crate::ha::election::etcd::{Answer, Error, Request};
+use crate::ha::election::{Leader, Output};
+use crate::ha::engine::Effect;
+use crate::ha::state::State;
+use crate::ha::status::{Alert, Severity, Status};
+use crate::server::ha::journal::Report;
+use crate::time::{Mono, Now};
+
+/// Done one after the other.
+enum Job {
+    Ask(Request),
+    Deliver(Output),
+}
+
+/// The store of a manager that leads.
+pub struct EtcdStore {
+    pub leader: Leader,
+    jobs: UnboundedSender<Job>,
+    /// With the time since when there are any.
+    warnings: (Vec<String>, i64),
+}
+
+impl EtcdStore {
+    /// Starts its tasks. The members' health is looked at every `interval`.
+    pub fn start(
+        leader: Leader,
+        client: Client,
+        copy: CopyFile,
+        interval: Duration,
+        reports: UnboundedSender<Report>,
+    ) -> Self {
+        let (jobs, received) = unbounded_channel();
+        let (mut checker, health) = (client.another(), reports.clone());
+        tokio::task::spawn_local(async move {
+            while health.send(Report::Warnings(checker.warnings().await)).is_ok() {
+                tokio::time::sleep(interval).await;
+            }
+        });
+        tokio::task::spawn_local(work(received, client, copy, reports));
+        Self { leader, jobs, warnings: Default::default() }
+    }
+
+    /// Asks what is due; returns when to be called again.
+    pub fn drive(&mut self, now: Mono, state: &State) -> Mono {
+        if let Some(request) = self.leader.request(now, state) {
+            // The task ends after the shell.
+            let _ = self.jobs.send(Job::Ask(request));
+        }
+        self.leader.next_deadline()
+    }
+
+    /// Takes [`Report::Answered`]; returns what has waited for it.
+    pub fn answered(&mut self, now: Mono, answer: Result<Answer, Error>) -> Vec<Effect> {
+        let mut confirmed = Vec::new();
+        for output in self.leader.answered(now, answer) {
+            match output {
+                Output::Confirmed(effect) => confirmed.push(effect),
+                output => drop(self.jobs.send(Job::Deliver(output))),
+            }
+        }
+        confirmed
+    }
+
+    /// Takes [`Report::Warnings`].
+    pub fn warned(&mut self, now: Now, warnings: Vec<String>) {
+        let was_well = self.warnings.0.is_empty() && !self.is_alone();
+        self.warnings =
+            (warnings, if was_well || self.warnings.1 == 0 { now.wall.0 } else { self.warnings.1 });
+    }
+
+    fn is_alone(&self) -> bool {
+        self.leader.managers().len() == 1
+    }
+
+    /// Adds the managers, and what is wrong with them or etcd.
+    pub fn add_to(&self, status: &mut Status) {
+        status.managers = self.leader.managers();
+        let (warnings, since) = self.warnings.clone();
+        let alone = self.is_alone().then(|| "no other manager stands by".to_owned());
+        let alert = |text| Alert {
+            severity: Severity::Warning,
+            object: "cluster".to_owned(),
+            text,
+            command: None,
+            since,
+        };
+        status.alerts.extend(warnings.into_iter().chain(alone).map(alert));
+    }
+}
+
+async fn work(
+    mut jobs: UnboundedReceiver<Job>,
+    mut client: Client,
+    mut copy: CopyFile,
+    reports: UnboundedSender<Report>,
+) {
+    while let Some(job) = jobs.recv().await {
+        let report = match job {
+            Job::Ask(request) => Report::Answered(client.ask(&request).await),
+            Job::Deliver(Output::Stored(commit)) => Report::Durable(commit),
+            Job::Deliver(Output::Failing(why)) => Report::Failing(why),
+            Job::Deliver(Output::Deposed(why)) => Report::Deposed(why.to_owned()),
+            Job::Deliver(output) => match copy.write(output).await {
+                Ok(()) => continue,
+                Err(error) => Report::Deposed(error.to_string()),
+            },
+        };
+        let _ = reports.send(report);
+    }
+}

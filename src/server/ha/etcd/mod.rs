@@ -1,0 +1,47 @@
+//! The shell around [`crate::ha::election`]: HTTP to etcd, and the local copy.
+
+mod client;
+pub(super) mod leader;
+pub(super) mod standby;
+
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+
+pub(super) use client::Client;
+
+use super::journal;
+use crate::ha::election::Output;
+use crate::ha::state::State;
+use crate::system::records_file::RecordsFile;
+
+/// The file that a single manager would have, written with what etcd has stored.
+#[derive(Debug)]
+pub(super) struct CopyFile {
+    path: PathBuf,
+    /// `None` until it is written anew.
+    file: Option<RecordsFile>,
+    _lock: File,
+}
+
+impl CopyFile {
+    pub fn open(directory: &Path) -> io::Result<Self> {
+        Ok(Self { path: directory.join(journal::FILE), file: None, _lock: journal::lock(directory)? })
+    }
+
+    pub fn read(&self) -> io::Result<State> {
+        journal::read(&self.path).map(|found| found.state)
+    }
+
+    /// Does what an output says of the copy. Nothing is asked of etcd meanwhile, so a manager whose disk hangs loses its lease.
+    async fn write(&mut self, output: Output) -> io::Result<()> {
+        let (path, file) = (self.path.clone(), self.file.take());
+        let written = tokio::task::spawn_blocking(move || match (output, file) {
+            (Output::ReplaceCopy(lines), _) => RecordsFile::create(&path, &lines),
+            (Output::ExtendCopy(lines), Some(mut file)) => file.append(&lines).map(|()| file),
+            _ => Err(io::Error::other("a copy begins with a snapshot")),
+        });
+        self.file = Some(written.await?.map_err(|error| journal::at(&self.path, error))?);
+        Ok(())
+    }
+}

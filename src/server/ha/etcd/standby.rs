@@ -1,0 +1,42 @@
+//! The loop around [`Standby`].
+
+use std::io;
+
+use tokio::sync::watch;
+
+use super::{Client, CopyFile};
+use crate::ha::election::{Output, Standby};
+use crate::server::ha::handle::Leadership;
+use crate::system::clock::Clock;
+use crate::system::logging::NOTICE;
+
+/// Until this manager leads: then what etcd holds. Fails when the copy cannot be written.
+pub async fn wait(
+    standby: &mut Standby,
+    clock: Clock,
+    client: &mut Client,
+    copy: &mut CopyFile,
+    seen: watch::Sender<Leadership>,
+) -> io::Result<Vec<u8>> {
+    loop {
+        clock.sleep_until(standby.next_deadline()).await;
+        let Some(request) = standby.request(clock.now().mono) else { continue };
+        let answer = client.ask(&request).await;
+        match standby.answered(clock.now().mono, answer) {
+            Some(Output::Elected(stored)) => return Ok(stored),
+            Some(output) => copy.write(output).await?,
+            None => {}
+        }
+        let now =
+            Leadership { leader: standby.leader().cloned(), trouble: standby.trouble().map(str::to_owned) };
+        let before = seen.send_replace(now.clone());
+        if let Some(leader) = now.leader.as_ref().filter(|_| now.leader != before.leader) {
+            tracing::info!(target: NOTICE, "standing by: the manager on {} leads", leader.host);
+        }
+        match (before.trouble, now.trouble) {
+            (None, Some(why)) => tracing::warn!("this manager cannot take over: {why}"),
+            (Some(_), None) => tracing::warn!("this manager can take over again"),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! Where a manager's API is reached. The sockets stay open when a standby becomes the leader.
+
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::os::unix::net::UnixListener;
+use std::path::Path;
+
+use super::options::HaOptions;
+use crate::ha::election::Member;
+use crate::ha::ids::ManagerRun;
+use crate::server::{api, local_socket};
+use crate::system::service::Failure;
+use crate::tls::Paths;
+
+/// All that are bound.
+#[derive(Debug)]
+pub(super) struct Listeners {
+    local: UnixListener,
+    remote: Option<api::remote::Listener>,
+    metrics: Option<TcpListener>,
+}
+
+impl Listeners {
+    /// Needs a runtime.
+    pub fn bind(options: &HaOptions) -> Result<Self, Failure> {
+        let metrics = |address| {
+            api::bind_tcp(address).map_err(|error| format!("{address}: {error} (--metrics-listen)"))
+        };
+        Ok(Self {
+            metrics: options.metrics_listen.as_deref().map(metrics).transpose()?,
+            remote: options.api_listen.as_deref().map(|address| remote(address, options)).transpose()?,
+            local: local(&options.socket)?,
+        })
+    }
+
+    /// The same sockets, for tasks that serve them.
+    pub fn sockets(&self) -> io::Result<api::Sockets> {
+        let metrics =
+            self.metrics.as_ref().map(|socket| tokio::net::TcpListener::from_std(socket.try_clone()?));
+        Ok(api::Sockets {
+            local: tokio::net::UnixListener::from_std(self.local.try_clone()?)?,
+            remote: self.remote.as_ref().map(api::remote::Listener::try_clone).transpose()?,
+            metrics: metrics.transpose()?,
+        })
+    }
+
+    /// How other managers find this one.
+    pub fn member(&self, run: ManagerRun, options: &HaOptions) -> Member {
+        let host = options.advertise.clone().unwrap_or_else(crate::system::hostname);
+        let address = match self.remote.as_ref().and_then(api::remote::Listener::address) {
+            _ if options.insecure_loopback => {
+                std::path::absolute(&options.socket).ok().map(|path| path.display().to_string())
+            }
+            Some(bound) => Some(host.parse().map_or_else(
+                |_| format!("{host}:{}", bound.port()),
+                |ip| SocketAddr::new(ip, bound.port()).to_string(),
+            )),
+            None => {
+                tracing::warn!("without --api-listen, other managers cannot pass commands on to this one");
+                None
+            }
+        };
+        Member { run, host, address }
+    }
+}
+
+fn local(socket: &Path) -> Result<UnixListener, Failure> {
+    local_socket::bind(socket, None).and_then(tokio::net::UnixListener::into_std).map_err(|error| {
+        let text = format!("{}: {error} (--socket)", socket.display());
+        match error.kind() {
+            io::ErrorKind::AddrInUse => {
+                Failure::System(format!("{}: another manager listens on it (--socket)", socket.display()))
+            }
+            io::ErrorKind::AlreadyExists => Failure::User(vec![text]),
+            _ => Failure::System(text),
+        }
+    })
+}
+
+/// The manager's own certificate is one for clients only.
+fn remote(address: &str, options: &HaOptions) -> Result<api::remote::Listener, String> {
+    api::remote::Listener::bind(address, Paths::in_directory(&options.tls_dir, "api")).map_err(|error| {
+        format!("--api-listen {address}: {error} (its certificate: `coordinatool-client ca issue api --role server --also HOST`)")
+    })
+}

@@ -1,0 +1,90 @@
+//! Managers that share etcd: what surrounds a standby and a leader.
+
+use super::clock::SECOND;
+use super::world::{ManagerTask, Task, World};
+use crate::ha::election::etcd::{Answer, Error};
+use crate::ha::election::{LocalCopy, Member, Output, Standby, resign, restore};
+use crate::ha::engine::LostState;
+use crate::ha::state::{State, log};
+use crate::store::memory_disk::File;
+
+impl World {
+    pub(super) fn stand_by(&mut self, number: usize, lease: std::time::Duration, copy: &State) {
+        let manager = &mut self.managers[number];
+        let me = Member { run: manager.run, host: format!("m{number}"), address: None };
+        manager.standby = Some(Standby::new(me, lease, LocalCopy::of(copy)));
+        self.drive_standby(number);
+    }
+
+    pub(super) fn drive_standby(&mut self, number: usize) {
+        let manager = &mut self.managers[number];
+        let Some(standby) = &mut manager.standby else { return };
+        match (standby.request(manager.clock.mono(self.now)), manager.clock.reaches(standby.next_deadline()))
+        {
+            (Some(request), _) => self.ask_etcd(number, request),
+            (None, due) => {
+                self.on_manager(number, due.unwrap_or(0).saturating_sub(self.now), ManagerTask::Wake)
+            }
+        }
+    }
+
+    pub(super) fn etcd_answered(&mut self, number: usize, answer: Result<Answer, Error>) {
+        let manager = &mut self.managers[number];
+        let now = manager.clock.now(self.now);
+        let leading =
+            manager.process.as_mut().and_then(|process| Some((process.leader.as_mut()?, &process.engine)));
+        let outputs = match (&mut manager.standby, leading) {
+            (Some(standby), _) => standby.answered(now.mono, answer).into_iter().collect(),
+            (_, Some((leader, engine)))
+                if answer.is_ok() && leader.has_standby() && engine.is_cut_off(now) =>
+            {
+                vec![Output::Deposed("it reaches no host")]
+            }
+            (_, Some((leader, _))) => leader.answered(now.mono, answer),
+            (None, None) => return,
+        };
+        outputs.into_iter().for_each(|output| self.deliver_output(number, output));
+        self.drive_standby(number);
+        self.drive_manager(number);
+    }
+
+    fn deliver_output(&mut self, number: usize, output: Output) {
+        let manager = &mut self.managers[number];
+        match output {
+            Output::ReplaceCopy(lines) => manager.file = File::new(lines),
+            Output::ExtendCopy(lines) => {
+                manager.file.current.extend(lines);
+                manager.file.synced(manager.file.length());
+            }
+            Output::Elected(stored) => self.take_over(number, &stored).unwrap_or_else(|why| self.fail(why)),
+            Output::Confirmed(effect) => self.manager_effect(number, effect),
+            Output::Stored(commit) => {
+                self.judge_stored(number);
+                self.commit_stored(number, commit);
+            }
+            Output::Failing(why) => {
+                let now = manager.clock.now(self.now);
+                manager.process.iter_mut().for_each(|process| process.gate.failed(now, why.clone()));
+            }
+            Output::Deposed(why) => {
+                let request = resign(manager.run);
+                self.tell(format_args!("manager {number}: {why}"));
+                self.kill_manager(number);
+                self.ask_etcd(number, request);
+                self.after(SECOND, Task::StartManager { manager: number });
+            }
+        }
+    }
+
+    fn take_over(&mut self, number: usize, stored: &[u8]) -> Result<(), String> {
+        let copy = log::recover(&self.managers[number].file.current)?.state;
+        let state = restore(stored, copy.clone(), "sim")?;
+        self.judge_election(number, &copy, &state);
+        self.report.elections += 1;
+        let leader = self.managers[number].standby.take().map(|standby| standby.into_leader(&state));
+        let stored = self.configurations.iter().find(|config| config.source == state.configuration);
+        let config = stored.unwrap_or(&self.managers[number].config).clone();
+        self.lead(number, config, (state, LostState::No), leader);
+        Ok(())
+    }
+}
