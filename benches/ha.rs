@@ -42,7 +42,7 @@ struct Options {
     /// More settings of the cluster of the scale benchmark: KEY=VALUE (repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = setting)]
     set: Vec<(String, String)>,
-    /// What to measure: failover, grace, silent, starts, plain, tls, beats (default: all)
+    /// What to measure: failover, grace, silent, starts, plain, tls, etcd, beats (default: all)
     names: Vec<String>,
     /// From cargo
     #[arg(long, hide = true)]
@@ -99,6 +99,7 @@ fn main() -> ExitCode {
     let scale = Scale {
         agents: if options.quick { 100 } else { options.agents },
         tls: false,
+        etcd: false,
         runs,
         time: Duration::from_secs(if options.quick { 2 } else { options.seconds }),
         cycle: Duration::from_secs(if options.quick { 1 } else { 5 }),
@@ -107,6 +108,7 @@ fn main() -> ExitCode {
     };
     part("plain", &|| scale::measure(scale));
     part("tls", &|| scale::measure(Scale { tls: true, ..scale }));
+    part("etcd", &|| scale::measure(Scale { etcd: true, ..scale }));
     if !options.quick {
         // What a heartbeat costs: the same with a third of them.
         part("beats", &|| scale::measure(Scale { heartbeat: Duration::from_secs(3), runs: 1, ..scale }));

@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 # Command, and the Debian package that has it.
-needs=(cc:gcc curl:curl mount:mount modprobe:kmod script:bsdutils ip:iproute2 nft:nftables fence_ipmilan:fence-agents ipmi_sim:openipmi ipmitool:ipmitool powermand:powerman redis-server:redis-server zsh:zsh fish:fish chromedriver:chromium-driver w3m:w3m)
+needs=(cc:gcc curl:curl mount:mount modprobe:kmod script:bsdutils ip:iproute2 nft:nftables fence_ipmilan:fence-agents ipmi_sim:openipmi ipmitool:ipmitool powermand:powerman redis-server:redis-server zsh:zsh fish:fish chromedriver:chromium-driver w3m:w3m etcd:etcd-server etcdctl:etcd-client faketime:faketime)
 
 missing=()
 # Not a command.

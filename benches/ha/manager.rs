@@ -19,6 +19,8 @@ use crate::machine::Watched;
 
 /// The name in the certificate of the fleet, which is for the address of all of its agents.
 const AGENTS: &str = "agents";
+/// Names another build of the manager, to compare with.
+const PROGRAM: &str = "COORDINATOOL_BENCH_MANAGER";
 /// Resources of each host's group: a pool and targets on it.
 pub const RESOURCES: usize = 4;
 
@@ -50,7 +52,8 @@ impl Manager {
         fs::write(&config, configuration(directory.path(), fleet, settings)).expect("a file can be written");
         let agents = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/ha_agents");
         let socket = directory.join("ha.sock");
-        let mut command = Command::new(env!("CARGO_BIN_EXE_coordinatool"));
+        let mut command =
+            Command::new(std::env::var(PROGRAM).unwrap_or(env!("CARGO_BIN_EXE_coordinatool").to_owned()));
         command.args(["ha-manager", "--manage-resources", "--config"]).arg(&config);
         command.arg("--socket").arg(&socket);
         command.arg("--state-dir").arg(directory.join("state"));

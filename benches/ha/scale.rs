@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use harness::ha::Etcd;
 use harness::{TestDirectory, patience, poll};
 
 use crate::dark::Dark;
@@ -21,6 +22,8 @@ pub struct Scale<'a> {
     pub agents: usize,
     /// Between the agents and the manager.
     pub tls: bool,
+    /// With etcd and a standby.
+    pub etcd: bool,
     /// Runs.
     pub runs: usize,
     /// How long is measured in each.
@@ -43,6 +46,7 @@ struct Run {
     us_per_look: f64,
     memory: f64,
     memory_peak: f64,
+    standby_memory: f64,
     files: f64,
     status_ms: f64,
     status_slowest_ms: f64,
@@ -66,7 +70,13 @@ pub fn measure(scale: Scale<'_>) -> (Vec<Figure>, Vec<String>) {
             Err(why) => wrong.push(format!("scale: {why}")),
         }
     }
-    let label = if tls { "TLS" } else { "plain" };
+    let label = if scale.etcd {
+        "etcd"
+    } else if tls {
+        "TLS"
+    } else {
+        "plain"
+    };
     let figure = |name: &str, unit, of: &dyn Fn(&Run) -> f64| {
         Figure::new(format!("{agents} agents, {label}: {name}"), unit, all.iter().map(of).collect())
     };
@@ -74,12 +84,12 @@ pub fn measure(scale: Scale<'_>) -> (Vec<Figure>, Vec<String>) {
     let against = |figure: Figure, halo: &'static str, aim: &'static str| {
         if full { figure.against(halo, aim) } else { figure }
     };
-    let figures = vec![
+    let mut figures = vec![
         against(figure("all started after", "s", &|run| run.started.as_secs_f64()), "10.8", "-"),
         against(figure("looks per second", "1/s", &|run| run.looks_per_second), "694", "all"),
         figure("heartbeats per second", "1/s", &|run| run.beats_per_second),
         against(figure("CPU of the manager", "%", &|run| run.cpu_percent), "4.8", "-"),
-        against(figure("CPU per look, heartbeats included", "us", &|run| run.us_per_look), "70", "70"),
+        against(figure("CPU per look, heartbeats included", "us", &|run| run.us_per_look), "70", "50"),
         against(figure("memory", "MiB", &|run| run.memory), "60", "60"),
         figure("memory at its height", "MiB", &|run| run.memory_peak),
         against(figure("open files", "", &|run| run.files), "1011", "-"),
@@ -98,6 +108,9 @@ pub fn measure(scale: Scale<'_>) -> (Vec<Figure>, Vec<String>) {
             "-",
         ),
     ];
+    if scale.etcd {
+        figures.push(against(figure("memory of a standby", "MiB", &|run| run.standby_memory), "-", "10"));
+    }
     (figures, wrong)
 }
 
@@ -116,8 +129,16 @@ fn run(scale: Scale<'_>) -> Result<(Run, Vec<String>), String> {
     ]
     .into();
     settings.extend(scale.settings.iter().cloned());
+    let [.., high, low] = std::process::id().to_be_bytes();
+    let mut etcd = Etcd::new(directory.path(), &format!("127.{high}.{low}.1"), 1);
+    if scale.etcd {
+        etcd.start();
+        settings.insert("etcd".to_owned(), format!("[{}]", etcd.urls()));
+    }
     let begun = Instant::now();
     let manager = Manager::start(&directory, &fleet, &settings, tls.then_some(certificates.as_path()));
+    let second = TestDirectory::new("standby");
+    let standby = scale.etcd.then(|| Manager::start(&second, &fleet, &settings, None));
     let wanted = agents * RESOURCES;
     let active = |many: usize| {
         let found = poll(patience(), || (fleet.seen.active() == many).then(Instant::now));
@@ -128,6 +149,7 @@ fn run(scale: Scale<'_>) -> Result<(Run, Vec<String>), String> {
     std::thread::sleep(cycle + cycle / 2);
     steady(&fleet, &manager, time, cycle, &mut run)?;
     status(&manager, agents, &mut run)?;
+    run.standby_memory = standby.as_ref().map_or(0.0, |standby| standby.watched().memory().0);
     let mut wrong = Vec::new();
     for (hosts, took) in [(0..1, &mut run.one_lost), (1..1 + agents / 10, &mut run.tenth_lost)] {
         match lose(directory.path(), &fleet, hosts.clone(), wanted) {

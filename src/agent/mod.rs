@@ -18,6 +18,7 @@ mod listener;
 mod main_processes;
 mod options;
 mod orphans;
+mod process;
 mod runner;
 mod script;
 mod shell;
@@ -46,10 +47,11 @@ use options::Options;
 /// The program.
 pub fn main() -> ExitCode {
     let mut arguments = std::env::args_os();
-    if arguments.nth(1).is_some_and(|first| first == "exec-in") {
-        return exec_in::main(arguments);
+    match arguments.nth(1).as_ref().and_then(|first| first.to_str()) {
+        Some("exec-in") => exec_in::main(arguments),
+        Some(process::ROLE) => process::main(arguments),
+        _ => service::main("coordinatool-agent", Options::try_parse(), |options| options.verbose, run),
     }
-    service::main("coordinatool-agent", Options::try_parse(), |options| options.verbose, run)
 }
 
 /// What may be better the next time: an address that is not there yet, a disk that is full.
@@ -136,6 +138,7 @@ fn run(options: &Options) -> Result<(), Failure> {
     crate::system::stay_in_memory();
     let runner = runner::Runner {
         root: options.ocf_root.clone(),
+        processes: process::directory(&place, &identity.boot),
         host: identity.host.clone(),
         isolation: isolation.clone(),
         main_processes: main_processes.clone(),

@@ -22,6 +22,7 @@ use crate::ha::agent::Event;
 use crate::ha::config::Resource;
 use crate::ha::ids::{HostId, OrderId};
 use crate::ha::ocf::{Outcome, environment as ocf};
+use crate::ha::process;
 use crate::ha::protocol::{Action, Operation};
 
 /// Time to find out what is to be run, and how long it may take. What comes of it later is not run any more: whoever ordered
@@ -47,6 +48,8 @@ const CLONE_TOOLS: &str = "lib/coordinatool";
 pub struct Runner {
     /// Below which `resource.d` is.
     pub root: PathBuf,
+    /// The directory of [`super::process`].
+    pub processes: PathBuf,
     /// Where it runs.
     pub host: HostId,
     /// How operations are kept apart.
@@ -180,12 +183,11 @@ impl Runner {
         let mut command = Command::new("/proc/self/exe");
         let changes = matches!(operation.action, Action::Start | Action::Stop);
         let pid_file = if changes { self.main_processes.path(order).into_os_string() } else { "-".into() };
-        command
-            .arg("exec-in")
-            .arg(group)
-            .arg(pid_file)
-            .arg(&script.path)
-            .arg(ocf::argument(operation.action));
+        command.arg("exec-in").arg(group).arg(pid_file).arg(&script.path);
+        if operation.resource.kind == process::KIND {
+            command.arg(super::process::ROLE).arg(&self.processes);
+        }
+        command.arg(ocf::argument(operation.action));
         let timeout = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
         command
             .env_clear()

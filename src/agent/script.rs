@@ -11,6 +11,7 @@ use tokio::sync::OnceCell;
 use super::runner::environment;
 use crate::ha::ocf::environment as ocf;
 use crate::ha::ocf::metadata::{MAX_METADATA, Metadata};
+use crate::ha::process;
 use crate::ha::protocol::{Action, Operation, ResourceSpec};
 use crate::system::program::{self, Keep};
 
@@ -35,6 +36,9 @@ pub struct Script {
 /// When it is not below `resource.d` of the root, is no program, or others than root and this user may change it. Blocks.
 pub fn find(root: &Path, resource: &ResourceSpec) -> Result<Script, String> {
     let path = ocf::script(root, resource)?;
+    if resource.kind == process::KIND {
+        return Ok(Script { path: "/proc/self/exe".into(), changed: None });
+    }
     let shown = path.display();
     let inside =
         root.join("resource.d").canonicalize().map_err(|error| format!("{}: {error}", root.display()))?;
@@ -83,6 +87,9 @@ impl Advice {
     }
 
     async fn metadata(&self, script: &Script, operation: &Operation) -> Metadata {
+        if operation.resource.kind == process::KIND {
+            return Metadata::default();
+        }
         let cell = Rc::clone(self.known.borrow_mut().entry(script.clone()).or_default());
         let metadata = cell.get_or_init(|| async {
             let metadata = ask(script, operation).await;

@@ -32,6 +32,11 @@ pub enum Command {
         /// Although its groups then have nowhere to run.
         force: bool,
     },
+    /// Stop everything on a host, also what has nowhere else to run, until it is activated.
+    Leave {
+        /// Which.
+        host: HostId,
+    },
     /// Bring the groups whose home this is back to it.
     Failback {
         /// Where to.

@@ -16,6 +16,7 @@ pub mod fencing;
 pub mod ids;
 pub mod notices;
 pub mod ocf;
+pub mod process;
 pub mod protocol;
 pub mod records;
 pub mod state;

@@ -239,6 +239,7 @@ mod tests {
             stopped_by_operator: false,
             maintenance_until: None,
             resources: Vec::new(),
+            init: None,
         };
         Status {
             cluster: "lab".to_owned(),

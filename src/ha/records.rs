@@ -24,11 +24,20 @@ pub struct Read<T> {
 /// # Errors
 /// When it cannot be written as JSON, which no record of ours is.
 pub fn line<T: Serialize>(record: &T) -> Result<Vec<u8>, serde_json::Error> {
-    let json = serde_json::to_vec(record)?;
-    let mut line = format!("{:08x} ", crc32fast::hash(&json)).into_bytes();
-    line.extend(json);
-    line.push(b'\n');
+    let mut line = Vec::new();
+    append(&mut line, record)?;
     Ok(line)
+}
+
+/// The same behind other lines, without a copy of what may be megabytes.
+pub(super) fn append<T: Serialize>(lines: &mut Vec<u8>, record: &T) -> Result<(), serde_json::Error> {
+    let start = lines.len();
+    lines.extend(b"00000000 ");
+    serde_json::to_writer(&mut *lines, record)?;
+    let sum = format!("{:08x}", crc32fast::hash(&lines[start + 9..]));
+    lines[start..start + 8].copy_from_slice(sum.as_bytes());
+    lines.push(b'\n');
+    Ok(())
 }
 
 /// Reads what [`line()`] wrote.

@@ -120,7 +120,7 @@ pub struct GroupStatus {
     pub phase: Phase,
     /// What it waits for, or why it is frozen or failed, in words with the command that helps. Empty: nothing.
     pub waits_for: Vec<String>,
-    /// Where it belongs.
+    /// Where it belongs. One with `hosts` is at home wherever it is.
     pub home: HostId,
     /// Where else it may run.
     pub failover: Vec<HostId>,
@@ -132,6 +132,22 @@ pub struct GroupStatus {
     pub maintenance_until: Option<i64>,
     /// Its resources: each parent before its children.
     pub resources: Vec<ResourceStatus>,
+    /// For a group with `hosts`, `test`, `processes` or a tie to another.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub init: Option<InitStatus>,
+}
+
+/// Where a group stands with its levels and tests.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InitStatus {
+    /// The level that it is to run in, if it has processes.
+    pub level: Option<String>,
+    /// Where it is, or is about to be started.
+    pub planned: Option<HostId>,
+    /// Its test runs there.
+    pub testing: bool,
+    /// Hosts where its test fails, and why.
+    pub passed_over: BTreeMap<HostId, String>,
 }
 
 /// Phases of a group.

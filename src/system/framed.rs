@@ -15,7 +15,7 @@ pub trait Stream: AsyncRead + AsyncWrite + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
 
 /// How much is read at once, in bytes.
-const READ: usize = 4096;
+const READ: usize = 1536;
 /// How long one write may take before the other side counts as gone.
 const WRITE_TIME: Duration = Duration::from_secs(10);
 
@@ -56,7 +56,8 @@ pub async fn read<M: DeserializeOwned>(
 pub async fn write(mut to: impl AsyncWrite + Unpin, mut frames: mpsc::Receiver<Vec<u8>>) -> io::Result<()> {
     let mut batch = Vec::new();
     while frames.recv_many(&mut batch, 64).await > 0 {
-        let bytes: Vec<u8> = batch.drain(..).flatten().collect();
+        let bytes = batch.concat();
+        batch.clear();
         let written = async {
             to.write_all(&bytes).await?;
             to.flush().await

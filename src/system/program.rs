@@ -208,7 +208,7 @@ impl Drop for Running<'_> {
 
 async fn read(pipe: Option<impl AsyncRead + Unpin>, sink: &mut impl Sink) -> Result<(), RunError> {
     let Some(mut pipe) = pipe else { return Ok(()) };
-    let mut part = vec![0; 64 << 10];
+    let mut part = vec![0; 8 << 10];
     while let len @ 1.. = pipe.read(&mut part).await.map_err(RunError::Read)? {
         sink.take(&part[..len]).await?;
     }

@@ -69,6 +69,7 @@ static VERBS: &[Verb] = &[
     verb(&[Group], "unmanage", "Unmanage", Operator, "The manager only watches it: it does not fail over."),
     verb(&[Host], "failback", "Fail back", Operator, "Brings the groups back whose home it is."),
     verb(&[Host], "deactivate", "Deactivate", Operator, "Moves everything off it, and keeps it free."),
+    verb(&[Host], "leave", "Leave", Operator, "Stops everything there, also what has nowhere else to run."),
     verb(&[Host], "activate", "Activate", Operator, "It may run groups again."),
     verb(&[Group, Host, Cluster], "maintenance", "Maintenance", Operator, "The manager leaves it alone meanwhile."),
     verb(&[Group, Resource, Host, Cluster], "clear", "Clear failures", Operator, "What has failed is tried again."),

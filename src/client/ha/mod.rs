@@ -11,6 +11,7 @@ pub mod discover;
 pub mod draft;
 pub mod events;
 pub mod halo;
+mod hastat;
 pub mod import;
 pub mod options;
 pub mod overview;
@@ -116,6 +117,7 @@ async fn run(options: Options) -> Outcome {
     };
     let (orders, acting) = match options.command {
         Command::Status(options) => return status::run(&api, &options).await,
+        Command::Hastat => return hastat::run(&api).await,
         Command::Events(options) => match options.clear {
             Some(EventsCommand::Clear(acting)) => {
                 (vec![Order::new("/api/v1/ha/clear_events".to_owned(), "events")], acting)
@@ -138,6 +140,10 @@ async fn run(options: Options) -> Outcome {
         }
         Command::Activate(hosts) => match text::hosts(&hosts.hosts) {
             Ok(names) => (each(&names, &|name| host(name, "activate")), hosts.acting),
+            Err(error) => return Outcome::usage(&error),
+        },
+        Command::Leave(hosts) => match text::hosts(&hosts.hosts) {
+            Ok(names) => (each(&names, &|name| host(name, "leave")), hosts.acting),
             Err(error) => return Outcome::usage(&error),
         },
         Command::Reset(hosts) => match text::hosts(&hosts.hosts) {

@@ -35,6 +35,8 @@ pub struct Options {
 pub enum Command {
     /// Show groups, hosts and what needs an operator
     Status(StatusOptions),
+    /// Show the level of each group as OpenMosix::HA does
+    Hastat,
     /// Show what happened, oldest first
     Events(EventsOptions),
     /// Show all that happened to a resource, group or host, and its failures that still count
@@ -60,6 +62,8 @@ pub enum Command {
         #[arg(long)]
         force: bool,
     },
+    /// Stop all that runs on hosts, in order, and let others take it; `activate` ends that
+    Leave(Hosts),
     /// Bring the groups whose home a host is back to it
     Failback {
         /// The host
@@ -149,7 +153,7 @@ pub enum Command {
     Validate(ValidateOptions),
     /// Look at servers over ssh and write a configuration for what they run
     Discover(DiscoverOptions),
-    /// Make a configuration of ldev.conf, HALO's or Pacemaker's
+    /// Make a configuration of ldev.conf, HALO's, Pacemaker's or OpenMosix::HA's
     Import(ImportOptions),
     /// Certificates for agents and managers
     #[command(subcommand)]

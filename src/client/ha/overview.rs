@@ -116,8 +116,7 @@ fn seen(resource: &ResourceStatus) -> (SeenState, String, Option<&str>) {
         let comment = there.iter().find_map(|(_, seen)| seen.comment.as_deref());
         return (state, fold(&names), comment);
     }
-    let state = if resource.on.is_empty() { Unknown } else { Stopped };
-    (state, String::new(), None)
+    (Stopped, String::new(), None)
 }
 
 /// Whether a group is as it should be.
@@ -158,6 +157,15 @@ fn groups(status: &Status, now: i64, options: &StatusOptions, columns: usize, ou
         {
             notes.push(format!("home is {}", group.home));
         }
+        if let Some(init) = &group.init {
+            notes.extend(init.level.iter().map(|level| format!("level {}", one_line(level))));
+            notes.extend(
+                init.planned
+                    .iter()
+                    .filter(|_| init.testing && group.location.is_none())
+                    .map(|host| format!("being tested on {host}")),
+            );
+        }
         let mut state = phase(group.phase).to_owned();
         if let Some(root) = root {
             let (root_state, root_host, comment) = seen(root);
@@ -176,6 +184,13 @@ fn groups(status: &Status, now: i64, options: &StatusOptions, columns: usize, ou
         table.row(vec![group.id.to_string(), kind, state, host, notes.join(", ")]);
         for reason in &group.waits_for {
             table.line(format!("  ! {}", one_line(reason)));
+        }
+        let mut passed_over: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for (host, why) in group.init.iter().flat_map(|init| &init.passed_over) {
+            passed_over.entry(why).or_default().push(host.as_str());
+        }
+        for (why, hosts) in passed_over {
+            table.line(format!("  test fails on {}: {}", fold(&hosts), one_line(why)));
         }
         if let Some(root) = root {
             details(root, now, options, &mut table);

@@ -63,6 +63,7 @@ fn group(id: &str, home: &str, location: Option<&str>) -> GroupStatus {
         stopped_by_operator: false,
         maintenance_until: None,
         resources: vec![resource(id, 0, &on), resource(&id.replace("pool", "ost"), 1, &on)],
+        init: None,
     }
 }
 

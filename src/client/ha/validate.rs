@@ -281,7 +281,7 @@ async fn here(loaded: &Loaded, ocf_root: &Path) -> Vec<Problem> {
     let mut problems = check_installed(loaded, &Here { ocf_root });
     let mut unique = BTreeMap::new();
     for kind in loaded.config.resources.values().map(|resource| &resource.spec.kind) {
-        if !unique.contains_key(kind) {
+        if !unique.contains_key(kind) && kind != crate::ha::process::KIND {
             let script = ocf_root.join("resource.d").join(kind);
             let mut command = program::command(&script);
             command.arg("meta-data").env("OCF_ROOT", ocf_root);

@@ -5,6 +5,7 @@ use super::machine::{Agent, Storing};
 use crate::ha::config::Resource;
 use crate::ha::ids::{LinkId, OrderId, ResourceId};
 use crate::ha::ocf::{Monitored, Outcome};
+use crate::ha::process::owner;
 use crate::ha::protocol::{self, Action, Finished, FromAgent, Order, Refusal, Unfinished};
 use crate::time::Now;
 
@@ -82,7 +83,7 @@ impl Agent {
             if intent.boot != self.identity.boot {
                 continue;
             }
-            let resource = intent.operation.resource.id.clone();
+            let resource = owner(&intent.operation.resource);
             let lives = alive.contains(order);
             let outcome = over.get(order).map_or(Some(&Outcome::Lost), Option::as_ref);
             self.note_change(*order, &intent.operation, outcome);
@@ -220,6 +221,10 @@ impl Agent {
             if self.sessions.contains_key(&link) {
                 self.refuse(link, id, reason);
             }
+            // Who has sealed meanwhile was told of it as unfinished.
+            if self.obeyed != Some(link) {
+                self.tell_emptied(id, &order.operation.resource.id);
+            }
             return;
         }
         if let Some(operation) = self.operations.get_mut(&id) {
@@ -273,7 +278,7 @@ impl Agent {
             self.operations.remove(&id);
         }
         if running {
-            self.adopt(&resource);
+            self.adopt(&resource, &owner(&what.resource));
         }
         for order in lingering {
             if order != id {
@@ -288,7 +293,7 @@ impl Agent {
             self.store(IntentRecord::Over { order: id, outcome: Some(outcome.clone()) }, Storing::Other);
         }
         if started && left_behind {
-            self.started.entry(resource.clone()).or_default().push(StartedBy(id));
+            self.started.entry(owner(&what.resource)).or_default().push(StartedBy(id));
         }
         if let Some(before) = self.note_change(id, &what, Some(&outcome)) {
             self.forget_start(before);
@@ -360,7 +365,7 @@ impl Agent {
     }
 
     /// It runs: what an earlier run of this agent had started is the resource, and what it left belongs to it.
-    fn adopt(&mut self, resource: &ResourceId) {
+    fn adopt(&mut self, resource: &ResourceId, owner: &ResourceId) {
         let found: Vec<OrderId> = self
             .operations
             .iter()
@@ -370,7 +375,7 @@ impl Agent {
         for id in found {
             self.operations.remove(&id);
             self.store(IntentRecord::Over { order: id, outcome: Some(Outcome::Exited(0)) }, Storing::Other);
-            self.started.entry(resource.clone()).or_default().push(StartedBy(id));
+            self.started.entry(owner.clone()).or_default().push(StartedBy(id));
             self.tell_emptied(id, resource);
         }
     }

@@ -9,17 +9,14 @@ use super::host::Hosts;
 use super::keys;
 use super::model::{Group, INSTANCE_HOST, Resource};
 use super::read::{Reader, below};
-use super::resource::{Raw, names};
+use super::resource::Raw;
+use super::rules;
 use super::yaml::{Node, Place};
-use crate::config::nodeset::NodeSet;
+
 use crate::ha::ids::{GroupId, HostId, ResourceId};
-use crate::ha::storage;
 
 /// The most resources that all instances may have together.
 const MAX_INSTANCES: usize = 100_000;
-/// Kinds that have storage or an address for themselves, whatever their parameters look like.
-const EXCLUSIVE: [&str; 4] =
-    ["lustre/Lustre", "heartbeat/LVM-activate", "heartbeat/Raid1", "heartbeat/IPaddr2"];
 
 /// A clone as it is written.
 pub(super) struct RawClone {
@@ -43,23 +40,14 @@ fn clone(reader: &mut Reader, node: &Node, path: &str, all: &Hosts) -> Option<Ra
     if fields.get("hosts").is_none() {
         hosts.extend(all.all.keys().cloned());
     }
-    for (place, set) in names(reader, &fields, path, "hosts") {
-        let found = set.parse::<NodeSet>().map_err(|error| error.to_string()).and_then(|set| {
-            set.names().try_for_each(|name| all.find(&name).map(|host| hosts.extend(host.cloned())))
-        });
-        if let Err(message) = found {
-            let hint = reader.suggest(&set, all.names());
-            reader.error_with_hint(place, &below(path, "hosts"), message, hint);
-        }
-    }
+    hosts.extend(rules::hosts(reader, &fields, path, all));
     Some(RawClone { place: node.place, path: below(path, "root"), root: root?.into(), hosts })
 }
 
 /// Refuses a member of a clone that must never be on two hosts.
 pub(super) fn check_member(reader: &mut Reader, clone: &RawClone, member: &Raw) {
     let spec = &member.spec;
-    let owns = storage::device(spec).or_else(|| storage::pool(spec)).is_some() && !storage::is_remote(spec);
-    if owns || EXCLUSIVE.contains(&spec.kind.as_str()) {
+    if rules::has_device(spec) || spec.kind == "heartbeat/IPaddr2" {
         let message = format!("{} ({}) must never be active on two hosts at once", spec.id, spec.kind);
         let hint = "it belongs into resource_groups".to_owned();
         reader.error_with_hint(clone.place, &clone.path, message, hint);
@@ -96,6 +84,7 @@ pub(super) fn instantiate(
                 auto_failback: false,
                 clone_of: Some(name),
                 prefers: Vec::new(),
+                rules: Default::default(),
                 position: groups.len(),
             };
             groups.insert(group.id.clone(), Arc::new(group));

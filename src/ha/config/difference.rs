@@ -226,12 +226,14 @@ fn resource(old: &Resource, new: &Resource) -> Vec<String> {
     all
 }
 
-fn list<T: Display>(items: &[T]) -> String {
-    items.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+fn list(items: impl IntoIterator<Item: Display>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
 }
 
 fn places(group: &Group) -> String {
-    if group.failover.is_empty() {
+    if group.rules.floats {
+        format!("on any of {} hosts", group.hosts().count())
+    } else if group.failover.is_empty() {
         format!("on {}", group.home)
     } else {
         format!("on {}, else {}", group.home, list(&group.failover))
@@ -244,6 +246,14 @@ fn group(old: &Group, new: &Group) -> Vec<String> {
     change(&mut all, "failover_hosts", list(&old.failover), list(&new.failover));
     change(&mut all, "prefers", list(&old.prefers), list(&new.prefers));
     change(&mut all, "auto_failback", old.auto_failback, new.auto_failback);
+    change(&mut all, "on any of its hosts", old.rules.floats, new.rules.floats);
+    let (old, new) = (&old.rules, &new.rules);
+    change(&mut all, "apart_from", list(&old.apart_from), list(&new.apart_from));
+    change(&mut all, "together_with", list(&old.together_with), list(&new.together_with));
+    change(&mut all, "level", list(&old.level), list(&new.level));
+    if old.test != new.test {
+        all.push("another test".to_owned());
+    }
     all
 }
 

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use super::clones::{self, RawClone};
 use super::host::Hosts;
-use super::keys;
-use super::model::{Group, Resource};
+use super::model::{Group, Resource, Rules};
 use super::order::{After, Order, order};
 use super::read::{Reader, below};
-use super::resource::{Raw, names};
-use super::yaml::{Node, Place};
+use super::resource::{self, Raw, names};
+use super::yaml::{Node, Place, Value};
+use super::{keys, processes, rules};
 use crate::ha::ids::{GroupId, HostId, ResourceId};
 
 pub(super) type Groups = BTreeMap<GroupId, Arc<Group>>;
@@ -109,22 +109,29 @@ pub(super) fn read(
     node: &Node,
     clones: Vec<RawClone>,
     hosts: &Hosts,
-    raw: Vec<Raw>,
-    index: &BTreeMap<ResourceId, usize>,
+    mut raw: Vec<Raw>,
+    index: &mut BTreeMap<ResourceId, usize>,
 ) -> (Groups, Resources) {
+    let items = reader.list(node, "resource_groups").unwrap_or_default();
+    let mut written = Vec::new();
+    for (position, node) in items.iter().enumerate() {
+        let path = format!("resource_groups[{position}]");
+        let Some((group, processes)) = group(reader, node, &path, hosts) else { continue };
+        processes.into_iter().for_each(|process| resource::add(reader, &mut raw, index, process));
+        written.push((position, path, group));
+    }
+    let index = &*index;
     let forest = forest(reader, &raw, index);
     let mut groups = Groups::new();
     let mut owners =
         Owners { raw: &raw, index, forest: &forest, owner: vec![None; raw.len()], lines: BTreeMap::new() };
     let mut after = after_of_resources(reader, &raw, index);
     let mut groups_after: Vec<(usize, String, Names)> = Vec::new();
-    let items = reader.list(node, "resource_groups").unwrap_or_default();
+
     if items.is_empty() && clones.is_empty() {
         reader.warn(node.place, "resource_groups", "there are no groups, so nothing is looked after", None);
     }
-    for (position, node) in items.iter().enumerate() {
-        let path = format!("resource_groups[{position}]");
-        let Some(group) = group(reader, node, &path, hosts) else { continue };
+    for (position, path, group) in written {
         let Some(members) = owners.claim(reader, &group.root, group.place, &below(&path, "root")) else {
             continue;
         };
@@ -140,6 +147,7 @@ pub(super) fn read(
             auto_failback: group.auto_failback,
             clone_of: None,
             prefers,
+            rules: group.rules,
             position,
         };
         groups.insert(group.id.clone(), Arc::new(group));
@@ -161,8 +169,15 @@ pub(super) fn read(
     }
     let order = order(reader, &raw, &forest.parent, after);
     let mut resources = resources(raw, &forest, owner, order);
+    rules::resolve(reader, &mut groups, &resources, &items.iter().map(|node| node.place).collect::<Vec<_>>());
     clones::instantiate(reader, &clones, &mut groups, &mut resources);
     (groups, resources)
+}
+
+/// Whether there are groups, and all have `processes`.
+pub(super) fn are_processes(node: &Node) -> bool {
+    let has_them = |group: &Node| matches!(&group.value, Value::Map(keys) if keys.iter().any(|(key, _)| key.text == "processes"));
+    matches!(&node.value, Value::List(all) if !all.is_empty() && all.iter().all(has_them))
 }
 
 /// The clones that `prefers` names.
@@ -183,6 +198,7 @@ struct RawGroup {
     auto_failback: bool,
     after: Names,
     prefers: Names,
+    rules: Rules,
 }
 
 /// What `after` of each resource means.
@@ -209,9 +225,25 @@ fn after_of_resources(
     all
 }
 
-fn group(reader: &mut Reader, node: &Node, path: &str, hosts: &Hosts) -> Option<RawGroup> {
+/// With the resources that its processes are.
+fn group(reader: &mut Reader, node: &Node, path: &str, hosts: &Hosts) -> Option<(RawGroup, Vec<Raw>)> {
     let fields = reader.fields(node, path, &keys::GROUP)?;
-    let root = reader.name(&fields, path, "root");
+    let has = |key| fields.get(key).is_some();
+    for (one, other) in [
+        ("processes", "root"),
+        ("root", "name"),
+        ("root", "level"),
+        ("hosts", "home_host"),
+        ("hosts", "failover_hosts"),
+        ("hosts", "auto_failback"),
+    ] {
+        if has(one) && has(other) {
+            reader.error(fields.place, &below(path, other), format!("a group with `{one}` has no such key"));
+        }
+    }
+    let processes =
+        if has("processes") { processes::read(reader, &fields, path)? } else { Default::default() };
+    let root = reader.name(&fields, path, if has("processes") { "name" } else { "root" });
     let find = |reader: &mut Reader, node: &Node, at: &str, name: &str| match hosts.find(name) {
         Ok(id) => id.cloned(),
         Err(message) => {
@@ -220,11 +252,18 @@ fn group(reader: &mut Reader, node: &Node, path: &str, hosts: &Hosts) -> Option<
             None
         }
     };
-    let mut home = None;
-    if let (Some(name), Some(node)) = (reader.name(&fields, path, "home_host"), fields.get("home_host")) {
+    let mut any = rules::hosts(reader, &fields, path, hosts);
+    let mut home = any.pop_first();
+    if has("hosts") {
+        if home.is_none() {
+            reader.error(fields.place, &below(path, "hosts"), "it has no host to run on");
+        }
+    } else if let (Some(name), Some(node)) =
+        (reader.name(&fields, path, "home_host"), fields.get("home_host"))
+    {
         home = find(reader, node, &below(path, "home_host"), name);
     }
-    let mut failover: Vec<HostId> = Vec::new();
+    let mut failover: Vec<HostId> = any.into_iter().collect();
     let mut listed = BTreeSet::new();
     let at = below(path, "failover_hosts");
     let nodes = fields.get("failover_hosts").and_then(|node| reader.list(node, &at)).unwrap_or_default();
@@ -243,7 +282,7 @@ fn group(reader: &mut Reader, node: &Node, path: &str, hosts: &Hosts) -> Option<
     let auto_failback =
         fields.get("auto_failback").and_then(|node| reader.boolean(node, &below(path, "auto_failback")));
     let place = fields.get("root").map_or(node.place, |node| node.place);
-    Some(RawGroup {
+    let group = RawGroup {
         place,
         root: root?.into(),
         home,
@@ -251,7 +290,9 @@ fn group(reader: &mut Reader, node: &Node, path: &str, hosts: &Hosts) -> Option<
         auto_failback: auto_failback.unwrap_or(false),
         after: names(reader, &fields, path, "after"),
         prefers: names(reader, &fields, path, "prefers"),
-    })
+        rules: rules::read(reader, &fields, path, &processes),
+    };
+    Some((group, processes.resources))
 }
 
 /// Finds who depends on whom. Of a resource that is claimed twice the first claim counts, and what would close a circle

@@ -26,6 +26,7 @@ pub const SECTIONS: &[&Section] = &[
     &MONITOR,
     &FAILURES,
     &GROUP,
+    &PROCESS,
     &CLONE,
     &NOTIFY,
 ];
@@ -231,6 +232,30 @@ pub const GROUP: Section = Section {
         ("after", "Names of groups that must run, on whatever host, before this one is started."),
         ("auto_failback", "Return home by itself once home is well again. Default: false."),
         ("prefers", "Names of clones: it goes to hosts where they run, and leaves those where they do not."),
+        (
+            "hosts",
+            "`any`, or hosts and sets as `n[1-99]`, in place of `home_host`: for groups without a device.",
+        ),
+        ("apart_from", "Names of groups that it never shares a host with."),
+        ("together_with", "The name of a group: it runs where that does."),
+        ("test", "Lines for sh that must succeed on a host before it is started there, and while it runs."),
+        ("test_interval", "How often they are repeated where it runs; 0: never. Default: 1m."),
+        ("test_timeout", "How long they may take together. Default: 1m."),
+        ("name", "Its name, where it has `processes` in place of a `root`."),
+        ("processes", "List of processes, in the order in which they are started."),
+        ("level", "Which of its processes run; `stop`: none. Default: start."),
+    ],
+};
+
+/// A process of a group.
+pub const PROCESS: Section = Section {
+    path: "resource_groups[].processes[]",
+    keys: &[
+        ("name", "Unique among processes and resources."),
+        ("command", "A line for sh."),
+        ("mode", "`wait`, `once`, `respawn`, `test` or `off`. Default: respawn."),
+        ("levels", "In which it is run: any names, or `plan`, `test`, `stop`. Default: start."),
+        ("timeout", "How long it is waited for, in the modes and levels that wait. Default: 5m."),
     ],
 };
 

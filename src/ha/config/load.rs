@@ -65,16 +65,21 @@ pub fn load(text: &str, file: &str) -> Result<Loaded, Vec<Problem>> {
             }
             node
         };
-        let (hosts, resources, groups) = (part("hosts"), part("resources"), part("resource_groups"));
+        let hosts = part("hosts");
+        // Groups of processes need none.
+        let needs_none = fields.get("resource_groups").is_some_and(groups::are_processes);
+        let resources = if needs_none { fields.get("resources") } else { part("resources") };
+        let groups = part("resource_groups");
         let hosts = hosts.map(|node| host::read(&mut reader, node)).unwrap_or_default();
-        let (raw, index) = resources.map(|node| resource::read(&mut reader, node)).unwrap_or_default();
+        let (raw, mut index) = resources.map(|node| resource::read(&mut reader, node)).unwrap_or_default();
         host_lines = hosts.places.iter().map(|(id, place)| (id.clone(), place.line)).collect();
         resource_lines = raw.iter().map(|raw| (raw.spec.id.clone(), raw.place.line)).collect();
         let resource_places =
             raw.iter().map(|raw| (raw.spec.id.clone(), (raw.place, raw.path.clone()))).collect();
         if let Some(node) = groups {
             let clones = clones::read(&mut reader, fields.get("clones"), &hosts);
-            (config.groups, config.resources) = groups::read(&mut reader, node, clones, &hosts, raw, &index);
+            (config.groups, config.resources) =
+                groups::read(&mut reader, node, clones, &hosts, raw, &mut index);
         }
         for group in config.groups.values() {
             let line = group.clone_of.as_ref().and_then(|clone| resource_lines.get(clone.as_str()).copied());

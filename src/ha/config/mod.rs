@@ -16,8 +16,10 @@ mod notify;
 mod on_server;
 mod order;
 mod problem;
+mod processes;
 mod read;
 mod resource;
+mod rules;
 mod settings;
 mod yaml;
 

@@ -1,11 +1,12 @@
 //! The configuration as the machines use it: complete, checked, every reference resolved.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::Permission;
 use crate::ha::ids::{GroupId, HostId, Identity, ResourceId};
+use crate::ha::process::Check;
 use crate::ha::protocol::ResourceSpec;
 use crate::ha::status::Severity;
 use crate::ha::storage;
@@ -371,8 +372,45 @@ pub struct Group {
     pub clone_of: Option<GroupId>,
     /// Clones: it goes to hosts where these run, and leaves those where they do not.
     pub prefers: Vec<GroupId>,
+    /// What else decides where it runs.
+    pub rules: Rules,
     /// Its place in the configuration file, for display.
     pub position: usize,
+}
+
+/// What decides where a group runs, beside the order of its hosts.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Rules {
+    /// It has `hosts`: it goes to the one with the fewest groups, and is looked for only where it was.
+    pub floats: bool,
+    /// Groups that it shares no host with, whichever of the two says so.
+    pub apart_from: BTreeSet<GroupId>,
+    /// The group that it follows.
+    pub together_with: Option<GroupId>,
+    /// What a host must pass.
+    pub test: Option<Test>,
+    /// The level of its processes, if it is made of such.
+    pub level: Option<String>,
+}
+
+impl Rules {
+    /// Whether the configuration keeps it stopped.
+    pub fn is_stopped(&self) -> bool {
+        self.level.as_deref() == Some("stop")
+    }
+}
+
+/// How it is found out whether a group can run on a host.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Test {
+    /// In order.
+    pub checks: Vec<Check>,
+    /// The commands of the level `stop`, which follow a test that has failed before a start.
+    pub cleanup: Vec<String>,
+    /// How often it is repeated where the group runs. Zero: never.
+    pub interval: Duration,
+    /// For all of it.
+    pub timeout: Duration,
 }
 
 impl Group {

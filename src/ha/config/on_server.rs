@@ -73,7 +73,9 @@ pub fn check_installed(loaded: &Loaded, installed: &dyn Installed) -> Vec<Proble
     for (id, resource) in &loaded.config.resources {
         let kind = &resource.spec.kind;
         let line = loaded.resource_lines.get(id);
-        tell(line, kind, format!("resource {id}"), installed.resource_agent(kind));
+        if kind != crate::ha::process::KIND {
+            tell(line, kind, format!("resource {id}"), installed.resource_agent(kind));
+        }
         // `lustre_is_mounted` in lustre/conf/resource/Lustre compares names as text.
         let target = parameter(resource, "target").filter(|_| kind == "lustre/Lustre");
         let name = target.and_then(|target| installed.mounted_as(target));

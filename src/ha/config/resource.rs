@@ -8,7 +8,7 @@ use super::model::{FailurePolicy, INSTANCE_HOST};
 use super::problem::shown;
 use super::read::{Fields, Reader, below};
 use super::settings::monitor_failures;
-use super::yaml::{Node, Place};
+use super::yaml::{Node, Place, Value};
 use crate::ha::ids::ResourceId;
 use crate::ha::protocol::ResourceSpec;
 
@@ -47,6 +47,42 @@ pub(super) struct Raw {
     pub failures: FailurePolicy,
 }
 
+impl Raw {
+    /// With all defaults.
+    pub fn new(place: Place, path: String, spec: ResourceSpec) -> Self {
+        Self {
+            place,
+            path,
+            spec,
+            dependents: Vec::new(),
+            after: Vec::new(),
+            start_timeout: None,
+            stop_timeout: None,
+            monitor_timeout: None,
+            monitor_interval: None,
+            monitor_depth: 0,
+            monitor_failures: None,
+            failures: FailurePolicy::default(),
+        }
+    }
+}
+
+/// Adds a resource, unless its name is taken.
+pub(super) fn add(
+    reader: &mut Reader,
+    all: &mut Vec<Raw>,
+    index: &mut BTreeMap<ResourceId, usize>,
+    raw: Raw,
+) {
+    if let Some(first) = index.get(&raw.spec.id) {
+        let message =
+            format!("resource {} is there already, in line {}", raw.spec.id, all[*first].place.line);
+        return reader.error(raw.place, &below(&raw.path, "name"), message);
+    }
+    index.insert(raw.spec.id.clone(), all.len());
+    all.push(raw);
+}
+
 /// Reads all resources, in the order of the file, and where each name is in that order.
 pub(super) fn read(reader: &mut Reader, node: &Node) -> (Vec<Raw>, BTreeMap<ResourceId, usize>) {
     let mut resources: Vec<Raw> = Vec::new();
@@ -54,18 +90,7 @@ pub(super) fn read(reader: &mut Reader, node: &Node) -> (Vec<Raw>, BTreeMap<Reso
     for (number, node) in reader.list(node, "resources").unwrap_or_default().iter().enumerate() {
         let path = format!("resources[{number}]");
         let Some(raw) = resource(reader, node, path) else { continue };
-        match index.get(&raw.spec.id) {
-            Some(first) => {
-                let first: &Raw = &resources[*first];
-                let message =
-                    format!("resource {} is there already, in line {}", raw.spec.id, first.place.line);
-                reader.error(raw.place, &below(&raw.path, "name"), message);
-            }
-            None => {
-                index.insert(raw.spec.id.clone(), resources.len());
-                resources.push(raw);
-            }
-        }
+        add(reader, &mut resources, &mut index, raw);
     }
     (resources, index)
 }
@@ -83,24 +108,9 @@ fn resource(reader: &mut Reader, node: &Node, path: String) -> Option<Raw> {
     let kind = kind.map(|kind| if kind.starts_with(UNIT) { SYSTEMD.to_owned() } else { kind });
     let dependents = names(reader, &fields, &path, "dependents");
     let after = names(reader, &fields, &path, "after");
-    let mut raw = Raw {
-        place: node.place,
-        spec: ResourceSpec {
-            id: name.unwrap_or_default().into(),
-            kind: kind.unwrap_or_default(),
-            parameters,
-        },
-        path,
-        dependents,
-        after,
-        start_timeout: None,
-        stop_timeout: None,
-        monitor_timeout: None,
-        monitor_interval: None,
-        monitor_depth: 0,
-        monitor_failures: None,
-        failures: FailurePolicy::default(),
-    };
+    let spec =
+        ResourceSpec { id: name.unwrap_or_default().into(), kind: kind.unwrap_or_default(), parameters };
+    let mut raw = Raw { dependents, after, ..Raw::new(node.place, path, spec) };
     if let Some(node) = fields.get("operations") {
         operations(reader, node, &mut raw);
     }
@@ -123,6 +133,19 @@ pub(super) fn names(reader: &mut Reader, fields: &Fields<'_>, path: &str, key: &
         }
     }
     names
+}
+
+/// As [`names`], where a single one need not be in a list.
+pub(super) fn one_or_more(
+    reader: &mut Reader,
+    fields: &Fields<'_>,
+    path: &str,
+    key: &str,
+) -> Vec<(Place, String)> {
+    match fields.get(key) {
+        Some(Node { place, value: Value::Scalar { text, .. }, .. }) => vec![(*place, text.clone())],
+        _ => names(reader, fields, path, key),
+    }
 }
 
 fn kind(reader: &mut Reader, fields: &Fields<'_>, path: &str) -> Option<String> {

@@ -1,6 +1,7 @@
 //! Where each resource may be active, over all configurations since it was last proven stopped there.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::hosts::HostEntry;
 use super::knowledge::{Known, Subject, SubjectId};
@@ -19,10 +20,19 @@ impl Engine {
         for subject in self.subjects.values_mut() {
             subject.current = false;
         }
-        let mut wanted: Vec<(ResourceSpec, Identity, Vec<HostId>)> = Vec::new();
+        let mut wanted: Vec<(Arc<ResourceSpec>, Identity, Vec<HostId>)> = Vec::new();
         for resource in self.config.resources.values() {
-            let hosts = self.config.groups.get(&resource.group).map(|group| group.hosts().cloned().collect());
-            wanted.push((resource.spec.clone(), resource.identity.clone(), hosts.unwrap_or_default()));
+            let hosts = self
+                .config
+                .groups
+                .get(&resource.group)
+                .filter(|group| !group.rules.floats)
+                .map(|group| group.hosts().cloned().collect());
+            wanted.push((
+                Arc::new(resource.spec.clone()),
+                resource.identity.clone(),
+                hosts.unwrap_or_default(),
+            ));
         }
         self.current.clear();
         for (spec, identity, hosts) in wanted {
@@ -82,7 +92,7 @@ impl Engine {
     }
 
     /// A definition may be active on a host, whether the configuration says so or not.
-    fn add_former(&mut self, spec: &ResourceSpec, identity: &Identity, host: HostId) {
+    fn add_former(&mut self, spec: &Arc<ResourceSpec>, identity: &Identity, host: HostId) {
         let id = self.subject(spec, identity);
         if let Some(subject) = self.subjects.get_mut(&id) {
             subject.on.entry(host).or_insert_with(|| Known::new(true));
@@ -131,7 +141,7 @@ impl Engine {
     }
 
     /// The subject of this definition, made if there is none yet.
-    fn subject(&mut self, spec: &ResourceSpec, identity: &Identity) -> SubjectId {
+    fn subject(&mut self, spec: &Arc<ResourceSpec>, identity: &Identity) -> SubjectId {
         let named = self.by_name.get(&spec.id).into_iter().flatten();
         if let Some(id) =
             named.copied().find(|id| self.subjects.get(id).is_some_and(|subject| subject.spec == *spec))
@@ -155,9 +165,13 @@ impl Engine {
     }
 
     /// From now on it may be active there: recorded before anything is ordered.
-    fn add_candidate(&mut self, spec: &ResourceSpec, identity: &Identity, host: &HostId) {
+    pub(super) fn add_candidate(&mut self, spec: &Arc<ResourceSpec>, identity: &Identity, host: &HostId) {
         // A host where an older definition of it may be active stays recorded with that one until it is proven stopped.
-        if self.state.candidates.get(identity).is_some_and(|hosts| hosts.contains_key(host)) {
+        if let Some(stored) = self.state.candidates.get_mut(identity).and_then(|hosts| hosts.get_mut(host)) {
+            // What was read from the store is a copy of its own.
+            if stored.spec == *spec {
+                stored.spec = Arc::clone(spec);
+            }
             return;
         }
         let Some(entry) = self.hosts.get(host) else { return };
@@ -179,6 +193,7 @@ impl Engine {
                 continue;
             }
             is_news = true;
+            let spec = &Arc::new(spec.clone());
             self.add_candidate(spec, &identity, host);
             self.add_former(spec, &identity, host.clone());
         }
@@ -193,9 +208,13 @@ impl Engine {
         let Some(entry) = self.subjects.get_mut(&subject) else { return };
         let former =
             entry.on.get(host).is_some_and(|known| known.former && known.is_stopped() && known.is_quiet());
-        if !former {
-            return;
+        if former {
+            self.drop_candidate(subject, host);
         }
+    }
+
+    pub(super) fn drop_candidate(&mut self, subject: SubjectId, host: &HostId) {
+        let Some(entry) = self.subjects.get_mut(&subject) else { return };
         entry.on.remove(host);
         let (identity, spec, gone) =
             (entry.identity.clone(), entry.spec.clone(), entry.on.is_empty() && !entry.current);
@@ -258,6 +277,7 @@ impl Engine {
     /// Which groups care about which host.
     pub(super) fn index_groups(&mut self) {
         self.find_aliases();
+        self.find_retired_processes();
         self.groups_of.clear();
         for (id, resource) in self
             .config
@@ -281,6 +301,6 @@ impl Engine {
 
     /// What is known of a resource of the configuration on a host.
     pub(super) fn known(&self, resource: &ResourceId, host: &HostId) -> Option<&Known> {
-        self.subject_of(resource)?.1.on.get(host)
+        self.subject_of(resource)?.1.on.get(host).map(Box::as_ref)
     }
 }

@@ -69,7 +69,7 @@ impl CommitGate {
         if self.gate.all_stored() {
             return effects;
         }
-        // A slow disk must make neither agents believe that they are cut off, nor the engine that hosts are.
+        // With a slow disk, agents must not believe that they are cut off, nor the engine that hosts or operations hang.
         let (mut at_once, mut later) = (Vec::new(), Vec::new());
         for effect in effects {
             let connects = match &effect {
@@ -79,10 +79,14 @@ impl CommitGate {
                 | Effect::Send { message: ToAgent::Hello(_), .. } => true,
                 _ => false,
             };
+            let overtakes = match &effect {
+                Effect::Send { message: ToAgent::Acknowledge { .. }, .. } => true,
+                Effect::Send { message: ToAgent::Order(_), .. } => !effect.changes_a_host(),
+                _ => false,
+            };
             if connects && self.holds_connections() {
                 self.connections.push(effect);
-            } else if connects || matches!(effect, Effect::Send { message: ToAgent::Acknowledge { .. }, .. })
-            {
+            } else if connects || overtakes {
                 at_once.push(effect);
             } else {
                 later.push(effect);

@@ -12,14 +12,16 @@ impl Engine {
         for (id, group) in &self.config.groups {
             let location = self.location(group);
             match (new.groups.get(id), location) {
-                (None, Some(host)) => {
+                (None, Some(host)) if group.rules.level.is_some() => consequences.push(format!("{id} is stopped on {host}")),
+(None, Some(host)) => {
                     consequences.push(format!("{id} is forgotten; it goes on running on {host}"))
                 }
                 (Some(new), Some(host)) if !new.hosts().any(|other| *other == host) => {
                     consequences
                         .push(format!("{id} moves away from {host}, which is not one of its hosts any more"));
                 }
-                _ => {}
+                (Some(new), Some(host)) if new.rules.level != group.rules.level => consequences.push(format!("processes of {id} that its new level lacks are stopped on {host}, then the others started")),
+_ => {}
             }
         }
         for id in new.groups.keys().filter(|id| !self.config.groups.contains_key(*id)) {

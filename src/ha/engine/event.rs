@@ -97,7 +97,7 @@ pub enum ConnectError {
 }
 
 /// What shall be done with the world. The shell carries effects out only after the records of the same and all earlier
-/// [`Effects`] are durable, in order; only what keeps connections up may overtake ([`super::CommitGate`]).
+/// [`Effects`] are durable, in order; only looks and what keeps connections up may overtake ([`super::CommitGate`]).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Connect to an agent. Answered by [`Event::Connected`] or [`Event::ConnectFailed`] within `timeout`.

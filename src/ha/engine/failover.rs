@@ -15,7 +15,12 @@ impl Engine {
     /// One alert for all groups of a host that have the same reason.
     pub(super) fn without_failover(&self, now: Now) -> Vec<Alert> {
         let mut found: BTreeMap<(HostId, Vec<Obstacle>), Vec<&GroupId>> = BTreeMap::new();
-        for group in self.config.groups.values().filter(|group| !group.failover.is_empty()) {
+        for group in self
+            .config
+            .groups
+            .values()
+            .filter(|group| !group.failover.is_empty() && group.rules.together_with.is_none())
+        {
             let runs = self.groups.get(&group.id).is_some_and(|entry| entry.phase == Phase::Running);
             if !runs || !self.acts() || !self.is_managed(&group.id) {
                 continue;
@@ -33,7 +38,7 @@ impl Engine {
             if groups.len() > NAMED {
                 names.push(format!("{} others", groups.len() - NAMED));
             }
-            let why: Vec<String> = obstacles.iter().map(ToString::to_string).collect();
+            let why: Vec<String> = obstacles.iter().take(NAMED).map(ToString::to_string).collect();
             Alert {
                 severity: Severity::Warning,
                 object: host.to_string(),

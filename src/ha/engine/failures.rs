@@ -192,6 +192,7 @@ impl Engine {
         // It begins at home, unless something of its group runs elsewhere.
         if let Some(group) = self.config.resources.get(resource).map(|resource| resource.group.clone()) {
             self.forget_place(&group);
+            self.eligibility.forget_group(&group);
         }
         let Some(subject) = self.current.get(resource).copied() else { return };
         let Some(entry) = self.subjects.get_mut(&subject) else { return };

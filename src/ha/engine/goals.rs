@@ -98,7 +98,7 @@ impl Engine {
                     .config
                     .groups
                     .values()
-                    .filter(|group| group.clone_of.is_none())
+                    .filter(|group| group.clone_of.is_none() || self.is_told_to_leave(host))
                     .filter(|group| self.is_managed(&group.id) && self.may_be_on(group, host))
                     .map(|group| group.id.clone())
                     .collect();

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::knowledge::Known;
 use super::machine::Engine;
 use super::steps::Pass;
+use super::timers::Timer;
 use crate::ha::config::Group;
 use crate::ha::ids::{GroupId, HostId, ResourceId};
 use crate::ha::status::Phase;
@@ -28,6 +29,8 @@ pub(super) struct GroupEntry {
     pub(super) waits_for: Vec<String>,
     /// Where it ran last and is to go on: the first choice after a failure of all of it.
     pub(super) place: Option<HostId>,
+    /// Where it is, or is about to be started.
+    pub(super) planned: Option<HostId>,
     /// Since when it does not run as a whole.
     pub(super) down_since: Mono,
     /// Of an instance of a clone: since when all of it runs that is meant to.
@@ -44,6 +47,7 @@ impl GroupEntry {
             phase: Phase::Unknown,
             waits_for: Vec::new(),
             place: None,
+            planned: None,
             down_since: now.mono,
             up_since: None,
             wanted_since: None,
@@ -58,6 +62,10 @@ impl Engine {
         let Some(group) = self.config.groups.get(id).cloned() else { return };
         let mut waits = Vec::new();
         let phase = self.next_steps(now, &group, &mut waits);
+        // Nothing tells it when one of all its hosts, or another group, makes room.
+        if group.rules != Default::default() && !waits.is_empty() {
+            self.timers.by(Timer::Group(id.clone()), now.mono + self.config.settings.heartbeat_interval);
+        }
         waits.sort();
         waits.dedup();
         let Some(entry) = self.groups.get_mut(id) else { return };
@@ -126,11 +134,19 @@ impl Engine {
         }
         if !self.acts() || !self.is_managed(&group.id) {
             self.forget_place(&group.id);
+            self.plan_on(&group.id, location.as_ref());
             return self.phase_of_unmanaged(group, location.as_ref());
         }
+        self.repeat_tests(now, group, location.as_ref());
         match location.or_else(|| self.location_in_error(group)) {
             Some(location) => self.steps_at(&mut Pass { now, group, waits }, &location),
             None => self.steps_from_nowhere(&mut Pass { now, group, waits }),
+        }
+    }
+
+    pub(super) fn plan_on(&mut self, group: &GroupId, host: Option<&HostId>) {
+        if let Some(entry) = self.groups.get_mut(group) {
+            entry.planned = host.cloned();
         }
     }
 
@@ -189,7 +205,7 @@ impl Engine {
     fn place_of_shared(&self, group: &Group) -> Place<'_> {
         let own = self.groups.get(&group.id).and_then(|entry| entry.place.as_ref());
         let home_is_up = self.hosts.get(&group.home).is_some_and(|host| host.is_up());
-        let others = group.failover.iter().filter(|_| !home_is_up);
+        let others = group.failover.iter().filter(|_| !home_is_up || group.rules.floats);
         let is_here = |host: &&HostId| {
             let known = |member: &ResourceId| self.known(member, host).is_some_and(|known| known.is_here());
             group.members.iter().any(known)

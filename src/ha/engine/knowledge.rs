@@ -10,20 +10,21 @@ use crate::time::{Mono, Wall};
 
 /// One definition of a resource. A resource whose parameters change is another subject; the old one is kept until it is
 /// proven stopped wherever it may be active.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct SubjectId(pub(super) u32);
 
 /// What is known of one definition of a resource.
 #[derive(Debug)]
 pub(super) struct Subject {
-    pub(super) spec: ResourceSpec,
+    pub(super) spec: Arc<ResourceSpec>,
     pub(super) identity: Identity,
     /// Others that are the same thing by what their agent calls unique ([`super::unique`]).
     pub(super) aliases: BTreeSet<SubjectId>,
     /// It is defined like this in the present configuration.
     pub(super) current: bool,
     /// Hosts on which it may be active: of the configuration, or of an earlier one.
-    pub(super) on: BTreeMap<HostId, Known>,
+    /// Boxed, since a map has room for eleven where there are two.
+    pub(super) on: BTreeMap<HostId, Box<Known>>,
     /// Since when proofs are wanted: only what was asked later counts.
     pub(super) wanted_since: Option<Mono>,
 }
@@ -102,8 +103,8 @@ impl From<Monitored> for KnownState {
 }
 
 impl Known {
-    pub(super) fn new(former: bool) -> Self {
-        Self { former, ..Self::default() }
+    pub(super) fn new(former: bool) -> Box<Self> {
+        Box::new(Self { former, ..Self::default() })
     }
 
     /// Nothing is known any more: the host is out of reach, or was switched off.

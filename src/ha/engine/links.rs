@@ -175,6 +175,7 @@ impl Engine {
 
     /// Nothing is known any more of what runs on a host.
     pub(super) fn forget_knowledge(&mut self, now: Now, id: &HostId) {
+        self.eligibility.forget_host(id);
         self.orders.retain(|_, order| order.host != *id);
         self.unfinished.remove(id);
         for subject in self.subjects.values_mut() {
@@ -205,7 +206,9 @@ impl Engine {
                     host.last_acknowledged = Some(now.mono);
                 }
                 self.sign_of_life(now, &id);
-                self.effect(Effect::Send { link, message: ToAgent::Acknowledge { number } });
+                if self.lease(&id).is_some() {
+                    self.effect(Effect::Send { link, message: ToAgent::Acknowledge { number } });
+                }
                 let settled = self.hosts.get(&id).is_some_and(|host| {
                     host.state == crate::ha::status::HostState::Connected
                         && self.timers.is_set(&Timer::Host(id.clone()))

@@ -2,8 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rustc_hash::FxHashMap;
+
 use super::commands::Covered;
 use super::devices::DeviceCheck;
+use super::eligibility::Eligibility;
 use super::event::{Effect, Effects, Event, LostState, Start};
 use super::fences::{Need, PowerRun};
 use super::groups::GroupEntry;
@@ -43,12 +46,15 @@ pub struct Engine {
     /// When the wall clock was last recorded.
     pub(super) clock: Now,
     pub(super) succession: Succession,
+    pub(super) eligibility: Eligibility,
+    /// See [`super::processes`].
+    pub(super) retired: Vec<SubjectId>,
     pub(super) hosts: BTreeMap<HostId, HostEntry>,
     pub(super) links: BTreeMap<LinkId, HostId>,
     pub(super) subjects: BTreeMap<SubjectId, Subject>,
-    pub(super) current: BTreeMap<ResourceId, SubjectId>,
-    pub(super) by_name: BTreeMap<ResourceId, BTreeSet<SubjectId>>,
-    pub(super) by_identity: BTreeMap<Identity, BTreeSet<SubjectId>>,
+    pub(super) current: FxHashMap<ResourceId, SubjectId>,
+    pub(super) by_name: FxHashMap<ResourceId, BTreeSet<SubjectId>>,
+    pub(super) by_identity: FxHashMap<Identity, BTreeSet<SubjectId>>,
     /// The parameters that each kind calls unique, as far as agents have told.
     pub(super) unique: BTreeMap<String, BTreeSet<Vec<String>>>,
     pub(super) groups: BTreeMap<GroupId, GroupEntry>,
@@ -130,12 +136,14 @@ impl Engine {
             begun_at: now.wall.0,
             clock: now,
             succession: Succession::default(),
+            eligibility: Eligibility::default(),
+            retired: Vec::new(),
             hosts: BTreeMap::new(),
             links: BTreeMap::new(),
             subjects: BTreeMap::new(),
-            current: BTreeMap::new(),
-            by_name: BTreeMap::new(),
-            by_identity: BTreeMap::new(),
+            current: FxHashMap::default(),
+            by_name: FxHashMap::default(),
+            by_identity: FxHashMap::default(),
             unique: BTreeMap::new(),
             groups: BTreeMap::new(),
             groups_of: BTreeMap::new(),
@@ -226,7 +234,9 @@ impl Engine {
                 self.believe_silence(now, &host, false);
                 self.judge_host(now, &host);
                 self.unfence_if_needed(now, &host);
-                self.touch_groups_of(&host);
+                let groups = self.groups_of.get(&host).into_iter().flatten();
+                self.touched
+                    .extend(groups.filter(|group| !self.is_steady(group)).cloned().collect::<Vec<_>>());
             }
             Timer::Monitor(subject, host) => self.monitor_due(now, subject, &host),
             Timer::Group(group) => {
@@ -272,6 +282,7 @@ impl Engine {
                 self.reconcile(now, &group);
             }
         }
+        self.stop_retired_processes(now);
         self.release_hosts(now);
         self.power_on_fenced(now);
         self.follow_goals(now);
@@ -279,8 +290,13 @@ impl Engine {
     }
 
     fn hand_out(&mut self, effects: &mut Effects) {
-        effects.records.append(&mut self.out.records);
-        effects.effects.append(&mut self.out.effects);
+        let out = std::mem::take(&mut self.out);
+        if *effects == Effects::default() {
+            *effects = out;
+        } else {
+            effects.records.extend(out.records);
+            effects.effects.extend(out.effects);
+        }
     }
 
     pub(super) fn effect(&mut self, effect: Effect) {

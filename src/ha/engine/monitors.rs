@@ -2,15 +2,19 @@
 
 use std::time::Duration;
 
-use super::knowledge::SubjectId;
+use super::knowledge::{KnownState, SubjectId};
 use super::machine::Engine;
+use super::orders::Given;
 use super::timers::Timer;
 use crate::ha::ids::{GroupId, HostId, ResourceId};
-use crate::ha::protocol::Action;
+use crate::ha::protocol::{Action, Finished};
+use crate::ha::status::Phase;
 use crate::time::{Mono, Now};
 
 /// A managed resource that runs is looked for on its other hosts this many times less often.
 const ELSEWHERE: u32 = 6;
+/// A cycle has so many places for monitors: to wake up for each group costs more than its monitors do.
+const SLOTS: u32 = 100;
 
 /// A fixed part of `interval` for each name, so that things that happen regularly do not all happen at once.
 pub(super) fn spread(name: &str, interval: Duration) -> Duration {
@@ -86,6 +90,39 @@ impl Engine {
         self.schedule_look(now, subject, host);
     }
 
+    /// Whether all of a group runs, and nothing is waited for. It is looked at as a whole with each monitor of its root only.
+    pub(super) fn is_steady(&self, group: &GroupId) -> bool {
+        self.groups
+            .get(group)
+            .is_some_and(|entry| entry.phase == Phase::Running && entry.waits_for.is_empty())
+    }
+
+    /// Takes the result of a monitor if it changes nothing but its time, as nearly all do. The next is scheduled already.
+    pub(super) fn is_as_before(&mut self, now: Now, given: &Given, finished: &Finished) -> bool {
+        let is_well = matches!(given.action, Action::Monitor { .. })
+            && finished.outcome.succeeded()
+            && !finished.unfinished;
+        let is_alone = self.by_name.get(&finished.resource).is_some_and(|named| named.len() == 1);
+        let Some(group) =
+            self.group_of(given.subject).filter(|group| is_well && is_alone && self.is_steady(group))
+        else {
+            return false;
+        };
+        let known = self.subjects.get_mut(&given.subject).and_then(|subject| subject.on.get_mut(&given.host));
+        let Some(known) = known.filter(|known| {
+            known.state == KnownState::Running { degraded: false }
+                && known.unfinished.is_empty()
+                && known.advised_interval_ms == finished.advised_interval_ms
+        }) else {
+            return false;
+        };
+        (known.pending, known.asked, known.told) = (None, given.at, now.mono);
+        if group.as_str() == finished.resource.as_str() {
+            self.touched.insert(group);
+        }
+        true
+    }
+
     /// Other definitions of the same name had to wait for this one: whose time has come is next.
     pub(super) fn look_at_namesakes(&mut self, now: Now, subject: SubjectId, host: &HostId) {
         let Some(name) = self.subjects.get(&subject).map(|subject| &subject.spec.id) else { return };
@@ -110,9 +147,9 @@ impl Engine {
             entry.on.get(host).and_then(|known| known.advised_interval_ms).map(Duration::from_millis);
         let own = resource.and_then(|resource| resource.monitor_interval).or(advised);
         let interval = own.unwrap_or(settings.monitor_interval).max(Duration::from_millis(10));
-        let elsewhere = entry.here().iter().any(|here| *here != host);
-        let managed = self.group_of(subject).is_some_and(|group| self.is_managed(&group));
-        if elsewhere && managed && self.acts() { interval * ELSEWHERE } else { interval }
+        let elsewhere = entry.on.iter().any(|(other, known)| known.is_here() && other != host);
+        let managed = || self.group_of(subject).is_some_and(|group| self.is_managed(&group));
+        if elsewhere && managed() && self.acts() { interval * ELSEWHERE } else { interval }
     }
 
     /// Sets the time of the next look: at its group's own place in the cycle, within one interval. A group is looked at as a
@@ -122,7 +159,9 @@ impl Engine {
         let resource = self.config.resources.get(&entry.spec.id);
         let name = resource.map_or(entry.spec.id.as_str(), |resource| resource.group.as_str());
         let interval = self.interval(subject, host);
-        let place = part(name.bytes().chain([b' ']).chain(host.as_str().bytes()), interval);
+        let slot =
+            part(name.bytes().chain([b' ']).chain(host.as_str().bytes()), Duration::from_nanos(SLOTS.into()));
+        let place = interval / SLOTS * slot.subsec_nanos();
         self.timers.set(Timer::Monitor(subject, host.clone()), next_in_cycle(now.mono, interval, place));
     }
 

@@ -29,7 +29,7 @@ pub(super) struct Given {
 
 impl Engine {
     fn known_mut(&mut self, subject: SubjectId, host: &HostId) -> Option<&mut Known> {
-        self.subjects.get_mut(&subject)?.on.get_mut(host)
+        self.subjects.get_mut(&subject)?.on.get_mut(host).map(Box::as_mut)
     }
 
     /// Gives an order. A start is given only if nothing is missing for it.
@@ -46,15 +46,20 @@ impl Engine {
         if self.is_busy(subject, host) {
             return false;
         }
-        let Some(entry) = self.hosts.get(host) else { return false };
-        let (Some(link), true, Some(agent)) = (entry.link(), entry.is_up(), &entry.agent) else {
+        let Some(entry) = self
+            .subjects
+            .get(&subject)
+            .filter(|entry| entry.on.contains_key(host) && !self.has_retired_namesake(entry, host))
+        else {
             return false;
         };
-        let (boot, agent, heartbeat) = (agent.boot.clone(), agent.run, entry.heartbeat);
-        let id = OrderId { epoch: self.state.epoch, run: self.run, number: self.next_order };
-        let timeout_ms = self.timeout_of(subject, action);
+        let operation = Operation {
+            resource: (*entry.spec).clone(),
+            action,
+            timeout_ms: self.timeout_of(subject, action),
+        };
+        let Some(id) = self.send_order(host, operation) else { return false };
         let Some(entry) = self.subjects.get_mut(&subject) else { return false };
-        let resource = entry.spec.clone();
         let Some(known) = entry.on.get_mut(host) else { return false };
         known.pending = Some((id, action));
         if changes {
@@ -65,12 +70,20 @@ impl Engine {
             known.last_active = true;
             entry.wanted_since = None;
         }
-        self.next_order += 1;
         self.orders.insert(id, Given { host: host.clone(), subject, action, at: now.mono });
-        let order =
-            Order { id, boot, agent, heartbeat, operation: Operation { resource, action, timeout_ms } };
-        self.effect(Effect::Send { link, message: ToAgent::Order(order) });
         true
+    }
+
+    /// `None`: the host is not connected.
+    pub(super) fn send_order(&mut self, host: &HostId, operation: Operation) -> Option<OrderId> {
+        let host = self.hosts.get(host).filter(|host| host.is_up())?;
+        let (link, agent) = (host.link()?, host.agent.as_ref()?);
+        let id = OrderId { epoch: self.state.epoch, run: self.run, number: self.next_order };
+        let order =
+            Order { id, boot: agent.boot.clone(), agent: agent.run, heartbeat: host.heartbeat, operation };
+        self.next_order += 1;
+        self.effect(Effect::Send { link, message: ToAgent::Order(order) });
+        Some(id)
     }
 
     /// An agent does one thing at a time with what has one name, however it is defined: it would refuse a second one.
@@ -94,6 +107,12 @@ impl Engine {
 
     /// An agent reports a result.
     pub(super) fn finished(&mut self, now: Now, host: &HostId, link: LinkId, finished: Finished) {
+        let why = || {
+            if finished.reason.is_empty() { finished.outcome.to_string() } else { finished.reason.clone() }
+        };
+        if self.test_ended(now, finished.order, || (!finished.outcome.succeeded()).then(why)) {
+            return;
+        }
         if matches!(finished.action, Action::Start | Action::Stop) {
             self.effect(Effect::Send { link, message: ToAgent::Forget { orders: vec![finished.order] } });
         }
@@ -106,6 +125,9 @@ impl Engine {
         if !finished.unfinished {
             // Another definition of the same name may have waited for it.
             self.change_unfinished(now, host, finished.order, None);
+        }
+        if self.is_as_before(now, &given, &finished) {
+            return;
         }
         let patience = self.patience(now);
         let name = {
@@ -362,6 +384,9 @@ impl Engine {
     }
 
     pub(super) fn order_refused(&mut self, now: Now, host: &HostId, order: OrderId, reason: &Refusal) {
+        if self.test_refused(now, order, reason) {
+            return;
+        }
         let Some(given) = self.orders.remove(&order).filter(|given| given.host == *host) else { return };
         let Some(subject) = self.subjects.get_mut(&given.subject) else { return };
         let name = subject.spec.id.clone();

@@ -8,6 +8,9 @@ use crate::ha::ids::{GroupId, HostId, ResourceId};
 use crate::ha::status::HostState;
 use crate::time::{Mono, Now};
 
+/// So many obstacles are told.
+pub(super) const NAMED: usize = 8;
+
 /// Why a group cannot be started on a host.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Obstacle {
@@ -21,9 +24,9 @@ pub(super) enum Obstacle {
         why: &'static str,
         host: HostId,
     },
-    /// Its fence devices are about to let it in.
-    BeingLetIn(String),
-    /// What has an alert of its own, or passes.
+    /// It is over in a moment, as when its fence devices are about to let it in.
+    Passing(String),
+    /// What has an alert of its own, or needs no command.
     Other(String),
 }
 
@@ -35,14 +38,18 @@ impl Obstacle {
             Self::Maintenance(host) => format!("maintenance {host} --end"),
             Self::Off(host, _) => format!("power on {host}"),
             Self::Failed { member, .. } => format!("clear {member}"),
-            Self::BeingLetIn(_) | Self::Other(_) => return None,
+            Self::Passing(_) | Self::Other(_) => return None,
         };
         Some(format!("coordinatool-client ha {command}"))
     }
 }
 
 fn in_words(obstacles: &[Obstacle]) -> Vec<String> {
-    obstacles.iter().map(ToString::to_string).collect()
+    obstacles
+        .iter()
+        .map(ToString::to_string)
+        .chain((obstacles.len() >= NAMED).then(|| "and so on".to_owned()))
+        .collect()
 }
 
 impl fmt::Display for Obstacle {
@@ -51,7 +58,7 @@ impl fmt::Display for Obstacle {
             Self::Deactivated(host) => write!(f, "{host} is deactivated"),
             Self::Maintenance(host) => write!(f, "{host} is in maintenance"),
             Self::Failed { member, why, host } => write!(f, "{member} {why} on {host}"),
-            Self::Off(_, text) | Self::BeingLetIn(text) | Self::Other(text) => f.write_str(text),
+            Self::Off(_, text) | Self::Passing(text) | Self::Other(text) => f.write_str(text),
         }
     }
 }
@@ -91,7 +98,7 @@ impl Engine {
     pub(super) fn can_take(&self, group: &Group, id: &HostId) -> Result<(), Obstacle> {
         let Some(host) = self.hosts.get(id) else { return Err(Obstacle::Other(format!("{id} is unknown"))) };
         let flags = self.state.hosts.get(id);
-        if flags.is_some_and(|flags| flags.deactivated) && group.clone_of.is_none() {
+        if flags.is_some_and(|flags| flags.deactivated && (group.clone_of.is_none() || flags.left)) {
             return Err(Obstacle::Deactivated(id.clone()));
         }
         if flags.is_some_and(|flags| flags.maintenance_until.is_some()) {
@@ -109,9 +116,24 @@ impl Engine {
             return Err(if off { Obstacle::Off(id.clone(), text) } else { Obstacle::Other(text) });
         }
         if let Some(why) = self.is_being_let_in(id) {
-            return Err(Obstacle::BeingLetIn(why));
+            return Err(Obstacle::Passing(why));
         }
-        self.is_not_let_in(id).map_or(Ok(()), |why| Err(Obstacle::Other(why)))
+        if let Some(why) = self.is_not_let_in(id).or_else(|| self.fails_test(group, id)) {
+            return Err(Obstacle::Other(why));
+        }
+        self.fits_beside_others(group, id)
+    }
+
+    fn fails_test(&self, group: &Group, host: &HostId) -> Option<String> {
+        self.eligibility
+            .failure(&group.id, host)
+            .filter(|_| group.rules.test.is_some())
+            .map(|why| format!("its test fails on {host} ({why})"))
+    }
+
+    /// Whether an operator wants nothing at all to run on a host.
+    pub(super) fn is_told_to_leave(&self, host: &HostId) -> bool {
+        self.state.hosts.get(host).is_some_and(|flags| flags.left)
     }
 
     /// Whether a member is to run at all: what an operator stopped, or what runs nowhere, does not decide where the rest goes.
@@ -128,9 +150,14 @@ impl Engine {
 
     /// Hosts of a group in the order in which they are tried.
     fn preferred<'a>(&'a self, group: &'a Group) -> impl Iterator<Item = &'a HostId> {
-        let place = self.groups.get(&group.id).and_then(|entry| entry.place.as_ref());
-        let place = place.filter(|place| group.hosts().any(|host| host == *place));
-        self.wanted_on(group).into_iter().chain(place).chain(group.hosts())
+        let entry = self.groups.get(&group.id);
+        let planned = entry.and_then(|entry| entry.planned.as_ref()).filter(|_| group.rules.floats);
+        let before = entry.and_then(|entry| entry.place.as_ref()).into_iter().chain(planned);
+        let before = before.filter(|place| group.hosts().any(|host| host == *place));
+        let all = std::iter::once_with(|| {
+            if group.rules.floats { self.by_load(group) } else { group.hosts().collect() }
+        });
+        self.wanted_on(group).into_iter().chain(before).chain(all.flatten())
     }
 
     /// The best host for a group on which nothing of it failed too often, or why none will do.
@@ -149,8 +176,8 @@ impl Engine {
             match self.can_run_on(now, group, host) {
                 Ok(()) => return Ok(host.clone()),
                 // A moment later it can, and a group should not go elsewhere for that.
-                Err(soon @ Obstacle::BeingLetIn(_)) => return Err(vec![soon]),
-                Err(obstacle) if obstacles.contains(&obstacle) => {}
+                Err(soon @ Obstacle::Passing(_)) => return Err(vec![soon]),
+                Err(obstacle) if obstacles.len() >= NAMED || obstacles.contains(&obstacle) => {}
                 Err(obstacle) => obstacles.push(obstacle),
             }
         }
@@ -163,7 +190,7 @@ impl Engine {
             let failures = |host: &&HostId| -> usize {
                 group.members.iter().map(|member| self.failures_on(now, member, host)).sum()
             };
-            let soon = matches!(*obstacles, [Obstacle::BeingLetIn(_)]);
+            let soon = matches!(*obstacles, [Obstacle::Passing(_)]);
             let left = self.preferred(group).filter(|host| !soon && self.can_take(group, host).is_ok());
             left.min_by_key(failures).cloned().ok_or_else(|| in_words(&obstacles))
         })
@@ -207,6 +234,9 @@ impl Engine {
             format!("{member} {why} on {location}")
         } else if stranger {
             format!("{location} is not one of its hosts any more")
+        } else if let Some(why) = self.fails_test(group, location).or_else(|| self.misplaced(group, location))
+        {
+            why
         } else if let Some(healthier) = self.healthier_host(now, group, location) {
             return Some(Ok(healthier));
         } else {

@@ -40,7 +40,7 @@ impl Engine {
             return None;
         }
         let group = self.config.groups.get(&self.config.resources.get(resource)?.group)?;
-        let stopped = self.state.groups.get(&group.id).is_some_and(|flags| flags.stopped);
+        let stopped = self.is_stopped_by_operator(group);
         if stopped || !self.is_managed(&group.id) || self.is_to_be_down(resource) {
             return None;
         }

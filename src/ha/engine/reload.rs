@@ -18,6 +18,11 @@ impl Engine {
             .map(|(id, host)| (id.clone(), host.config.clone().map(|config| config.fencing.clone())))
             .collect();
         self.manage = config.settings.manage.unwrap_or(self.manage_by_default);
+        for (id, old) in &self.config.groups {
+            if config.groups.get(id).is_none_or(|new| new.rules.test != old.rules.test) {
+                self.eligibility.forget_group(id);
+            }
+        }
         self.config = config;
         self.record_configuration();
         self.take_groups(now);

@@ -7,7 +7,7 @@ use super::machine::Engine;
 use crate::ha::ids::{CommandId, HostId, ResourceId};
 use crate::ha::protocol::Action;
 use crate::ha::status::{
-    CommandStatus, GroupStatus, HostStatus, PowerStatus, ResourceStatus, Seen, SeenState, Status,
+    CommandStatus, GroupStatus, HostStatus, InitStatus, PowerStatus, ResourceStatus, Seen, SeenState, Status,
 };
 use crate::time::Now;
 
@@ -134,15 +134,24 @@ impl Engine {
                 stopped_by_operator: self.state.stopped.contains(member),
             });
         }
+        let planned = entry.and_then(|entry| entry.planned.as_ref());
+        let home = planned.filter(|_| group.rules.floats).unwrap_or(&group.home);
+        let init = (group.rules != Default::default()).then(|| InitStatus {
+            level: group.rules.level.clone(),
+            planned: planned.cloned(),
+            testing: planned.is_some_and(|host| self.eligibility.is_running(&group.id, host)),
+            passed_over: self.eligibility.failures(&group.id),
+        });
         GroupStatus {
             id: group.id.clone(),
+            init,
             managed: !flags.is_some_and(|flags| flags.unmanaged),
             phase: entry.map_or(crate::ha::status::Phase::Unknown, |entry| entry.phase),
             waits_for: entry.map(|entry| entry.waits_for.clone()).unwrap_or_default(),
-            home: group.home.clone(),
-            failover: group.failover.clone(),
+            home: home.clone(),
+            failover: group.hosts().filter(|host| *host != home).cloned().collect(),
             location: self.location(group),
-            stopped_by_operator: flags.is_some_and(|flags| flags.stopped),
+            stopped_by_operator: flags.is_some_and(|flags| flags.stopped) || group.rules.is_stopped(),
             maintenance_until: flags.and_then(|flags| flags.maintenance_until),
             resources,
         }

@@ -37,12 +37,22 @@ impl Engine {
     /// The group is on one host: keep it complete there, or take it off.
     pub(super) fn steps_at(&mut self, pass: &mut Pass<'_>, location: &HostId) -> Phase {
         let Pass { now, group, .. } = *pass;
-        if self.state.groups.get(&group.id).is_some_and(|flags| flags.stopped) {
+        self.plan_on(&group.id, Some(location));
+        self.float_to(now, group, Some(location));
+        if let Some(old) = self.retired_of(group.id.as_str(), location) {
+            pass.waits.push(format!("{} is stopped first", old.spec.id));
+            return Phase::Stopping;
+        }
+        if group.rules.is_stopped() || self.state.groups.get(&group.id).is_some_and(|flags| flags.stopped) {
             self.forget_place(&group.id);
             return self.stop_all(pass, location);
         }
-        if self.hosts.get(location).is_some_and(|host| host.departure.is_some()) {
-            pass.waits.push(format!("{location} is being shut down"));
+        let goes_down = self.hosts.get(location).is_some_and(|host| host.departure.is_some());
+        if goes_down || self.is_told_to_leave(location) {
+            pass.waits.push(format!(
+                "{location} {}",
+                if goes_down { "is being shut down" } else { "leaves the cluster" }
+            ));
             if self.stops_last(group) {
                 return Phase::Stopping;
             }
@@ -52,7 +62,9 @@ impl Engine {
             self.timers.by(Timer::Group(group.id.clone()), at.max(now.mono + WORTH_TELLING));
         }
         self.watch_health(now, group, location);
+        let is_on_its_way = self.groups.get(&group.id).is_some_and(|entry| entry.phase == Phase::Stopping);
         match self.wants_to_leave(now, group, location) {
+            Some(Ok(destination)) if !is_on_its_way && !self.passes_test(now, group, &destination) => {}
             Some(Ok(destination)) => {
                 self.forget_place(&group.id);
                 pass.waits.push(format!("moves to {destination}"));
@@ -137,8 +149,9 @@ impl Engine {
     /// Whether all that a resource depends on runs. Its parent alone may be about to be stopped for a failure further up.
     fn ancestors_run(&self, member: &ResourceId, host: &HostId) -> bool {
         let parent = |of: &&ResourceId| self.config.resources.get(*of)?.parent.as_ref();
-        std::iter::successors(parent(&member), parent)
-            .all(|above| self.known(above, host).is_some_and(|known| known.is_running()))
+        std::iter::successors(parent(&member), parent).all(|above| {
+            self.known(above, host).is_some_and(|known| known.is_running() && !known.is_changing())
+        })
     }
 
     /// An active resource reports an error: it is stopped, after what depends on it, and started again.
@@ -268,9 +281,18 @@ impl Engine {
     /// The group runs nowhere for all that is known: choose a host, look everywhere, start.
     pub(super) fn steps_from_nowhere(&mut self, pass: &mut Pass<'_>) -> Phase {
         let Pass { now, group, .. } = *pass;
-        let stopped = self.state.groups.get(&group.id).is_some_and(|flags| flags.stopped);
-        if stopped || self.is_to_be_down(&group.root) {
-            return self.phase_of_unmanaged(group, None);
+        let destination = self.destination(pass);
+        self.plan_on(&group.id, destination.as_ref().ok());
+        self.float_to(now, group, destination.as_ref().ok());
+        destination.map_or_else(|phase| phase, |host| self.start_at(pass, &host))
+    }
+
+    /// Where a group is to be started, or else its phase.
+    fn destination(&mut self, pass: &mut Pass<'_>) -> Result<HostId, Phase> {
+        let Pass { now, group, .. } = *pass;
+        // The first host that answers must not get all that floats.
+        if self.is_stopped_by_operator(group) || (group.rules.floats && self.succession.awaited().is_some()) {
+            return Err(self.phase_of_unmanaged(group, None));
         }
         if let Some(until) = self.given_up_until(now, &group.root) {
             self.timers.by(Timer::Group(group.id.clone()), until);
@@ -278,22 +300,22 @@ impl Engine {
             pass.waits.push(format!(
                 "{root} failed too often and stays stopped: after mending it, coordinatool-client ha clear {root}"
             ));
-            return Phase::Failed;
+            return Err(Phase::Failed);
         }
         if let Some(phase) = self.phase_without_host(group) {
-            return phase;
+            return Err(phase);
         }
         if self.awaits_return(now, group, pass.waits) {
-            return Phase::Planned;
+            return Err(Phase::Planned);
         }
-        let destination = match self.choose_any(now, group) {
-            Ok(destination) => destination,
+        match self.choose_any(now, group) {
+            Ok(destination) => Ok(destination),
             Err(reasons)
                 if group.hosts().any(|host| reasons.first() == self.is_being_let_in(host).as_ref()) =>
             {
                 pass.waits.extend(reasons);
                 let unknown = self.phase_of_unmanaged(group, None);
-                return if unknown == Phase::Unknown { Phase::Unknown } else { Phase::Planned };
+                Err(if unknown == Phase::Unknown { Phase::Unknown } else { Phase::Planned })
             }
             Err(reasons) => {
                 let mut obstacles = group.hosts().filter_map(|host| self.can_run_on(now, group, host).err());
@@ -301,13 +323,17 @@ impl Engine {
                 let command = command.map_or_else(String::new, |command| format!("; {command}"));
                 pass.waits.push(format!("no host can run it: {}{command}", reasons.join(", ")));
                 // Looking is never wrong: it may turn out to run somewhere.
-                return self.phase_of_unmanaged(group, None);
+                Err(self.phase_of_unmanaged(group, None))
             }
-        };
+        }
+    }
+
+    fn start_at(&mut self, pass: &mut Pass<'_>, destination: &HostId) -> Phase {
+        let Pass { now, group, .. } = *pass;
         // Every resource is looked for on every candidate before anything is started.
         let mut proofs = Proofs::Complete;
         for member in &group.members {
-            proofs = proofs.max(self.gather_proofs(pass, member, &destination));
+            proofs = proofs.max(self.gather_proofs(pass, member, destination));
         }
         if proofs == Proofs::InDoubt {
             return Phase::Frozen;
@@ -318,13 +344,17 @@ impl Engine {
         }
         let root = group.root.clone();
         let failed = self.has_failed_everywhere(now, group, &root);
-        if self.pauses(pass, &root, &destination) {
+        if self.pauses(pass, &root, destination) {
             return if failed { Phase::Failed } else { Phase::Planned };
         }
-        if self.awaits_predecessor(pass, &root) || self.awaits_clone(pass, &destination) {
+        if self.awaits_predecessor(pass, &root) || self.awaits_clone(pass, destination) {
             return Phase::Planned;
         }
-        match self.start(pass, &root, &destination) {
+        // Only now: the levels `plan` and `stop` of a test must not meet the group running elsewhere.
+        if !self.passes_test(now, group, destination) {
+            return Phase::Planned;
+        }
+        match self.start(pass, &root, destination) {
             Proofs::InDoubt => Phase::Frozen,
             _ if failed => Phase::Failed,
             _ => Phase::Starting,
@@ -341,7 +371,9 @@ impl Engine {
             if let Some(entry) = self.groups.get_mut(&group.id).filter(|_| shared) {
                 entry.place = Some(host.clone());
             }
-            self.order(now, subject, host, Action::Start);
+            if self.order(now, subject, host, Action::Start) && group.rules.floats {
+                self.drop_other_candidates(subject, host);
+            }
         }
         proofs
     }

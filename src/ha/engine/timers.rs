@@ -1,13 +1,15 @@
 //! What the engine wants to be woken up for.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+
+use rustc_hash::FxHashMap;
 
 use super::knowledge::SubjectId;
 use crate::ha::ids::{GroupId, HostId};
 use crate::time::Mono;
 
 /// A reason to wake up. Each has one deadline at most.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Timer {
     /// Dial a host again.
     Dial(HostId),
@@ -35,15 +37,20 @@ pub(super) enum Timer {
 #[derive(Debug, Default)]
 pub(super) struct Timers {
     queue: BTreeSet<(Mono, Timer)>,
-    at: BTreeMap<Timer, Mono>,
+    at: FxHashMap<Timer, Mono>,
 }
 
 impl Timers {
     /// Sets a deadline, in place of the one there was.
     pub(super) fn set(&mut self, timer: Timer, at: Mono) {
-        self.cancel(&timer);
-        self.queue.insert((at, timer.clone()));
-        self.at.insert(timer, at);
+        match self.at.insert(timer.clone(), at) {
+            Some(before) if before == at => return,
+            Some(before) => {
+                self.queue.remove(&(before, timer.clone()));
+            }
+            None => {}
+        }
+        self.queue.insert((at, timer));
     }
 
     /// Sets a deadline unless an earlier one is there.

@@ -22,7 +22,9 @@ pub enum FrameError {
 /// # Errors
 /// When it is longer than [`MAX_FRAME`].
 pub fn encode<T: Serialize>(message: &T) -> Result<Vec<u8>, FrameError> {
-    let mut bytes = vec![0; 4];
+    // Room for an order.
+    let mut bytes = Vec::with_capacity(512);
+    bytes.resize(4, 0);
     serde_json::to_writer(&mut bytes, message).map_err(|error| FrameError::Malformed(error.to_string()))?;
     let length = bytes.len() - 4;
     if length > MAX_FRAME {
@@ -69,6 +71,10 @@ impl Decoder {
         let message =
             serde_json::from_slice(body).map_err(|error| FrameError::Malformed(error.to_string()))?;
         self.start += 4 + length;
+        // A manager has one for each of many servers.
+        if self.is_empty() {
+            *self = Self::default();
+        }
         Ok(Some(message))
     }
 }

@@ -38,7 +38,7 @@ pub enum ToAgent {
     Hello(Hello),
     /// Obey this epoch from now on.
     Seal(Seal),
-    /// A heartbeat arrived.
+    /// A heartbeat arrived. Only to an agent with a lease: others make nothing of it.
     Acknowledge {
         /// Its number.
         number: u64,

@@ -46,7 +46,7 @@ pub struct Recovered {
 /// When it cannot be written as JSON, which no state of ours is.
 pub fn file(state: &State) -> Result<Vec<u8>, serde_json::Error> {
     let mut bytes = records::line(&Line::Header { format: FORMAT })?;
-    bytes.extend(records::line(&Line::State { state: Box::new(Cow::Borrowed(state)) })?);
+    records::append(&mut bytes, &Line::State { state: Box::new(Cow::Borrowed(state)) })?;
     Ok(bytes)
 }
 
@@ -57,7 +57,7 @@ pub fn file(state: &State) -> Result<Vec<u8>, serde_json::Error> {
 pub fn lines(changes: &[Record]) -> Result<Vec<u8>, serde_json::Error> {
     let mut bytes = Vec::new();
     for change in changes {
-        bytes.extend(records::line(&Line::Record { change: Cow::Borrowed(change) })?);
+        records::append(&mut bytes, &Line::Record { change: Cow::Borrowed(change) })?;
     }
     Ok(bytes)
 }

@@ -38,7 +38,7 @@ pub enum Record {
         /// What it is.
         identity: Identity,
         /// As it is defined there.
-        spec: ResourceSpec,
+        spec: Arc<ResourceSpec>,
         /// Where.
         host: HostId,
         /// How that host is reached, for when it is no longer in the configuration.
@@ -257,6 +257,8 @@ pub struct GroupFlags {
 pub struct HostFlags {
     /// It may not run groups.
     pub deactivated: bool,
+    /// Nor clones, and its groups are stopped even if they have nowhere else to run.
+    pub left: bool,
     /// Its groups are left alone until then (wall clock).
     pub maintenance_until: Option<i64>,
 }
@@ -302,7 +304,7 @@ pub struct FenceAttempt {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CandidateHost {
     /// As it was defined there.
-    pub spec: ResourceSpec,
+    pub spec: Arc<ResourceSpec>,
     /// How the host is reached.
     pub address: String,
     /// See `address`.

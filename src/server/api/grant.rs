@@ -98,7 +98,7 @@ fn no_role(peer: &Peer) -> String {
 fn needed(path: &[&str]) -> Permission {
     match path {
         ["ha", "groups", _, "manage" | "unmanage" | "move" | "start" | "stop" | "clear" | "maintenance"]
-        | ["ha", "hosts", _, "activate" | "deactivate" | "failback" | "clear" | "maintenance"]
+        | ["ha", "hosts", _, "activate" | "deactivate" | "leave" | "failback" | "clear" | "maintenance"]
         | ["ha", "start" | "stop" | "clear" | "maintenance"]
         | ["hsm", "movers", _, "drain" | "undrain" | "limit" | "release"]
         | ["hsm", "archives", _, "resume"]

@@ -17,17 +17,30 @@ use crate::system::records_file::RecordsFile;
 const COMPACT: u64 = 1 << 20;
 /// Larger files are not ours.
 const MAX_FILE: u64 = 1 << 30;
+/// Of the thread, in bytes: all of it stays in memory.
+const STACK: usize = 256 << 10;
 /// When what could not be written is tried again.
 const RETRY: Duration = Duration::from_millis(500);
 
 /// Name of the file in the state directory.
 pub const FILE: &str = "state";
 
+/// What the thread is given.
+#[derive(Debug)]
+pub enum Job {
+    /// A commit.
+    Append(u64, Vec<Record>),
+    /// A whole file with the sum of all commits before. It is made of the engine's state, which spares a second one in memory.
+    Compact(Vec<u8>),
+}
+
 /// What the thread says, or the tasks that stand for etcd.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Report {
     /// All batches up to this one are durable.
     Durable(u64),
+    /// It is time for [`Job::Compact`].
+    Long,
     /// Nothing can be stored now: why. It is tried again until it can.
     Failing(String),
     /// What came of a request to etcd.
@@ -79,47 +92,51 @@ impl Journal {
         Ok((journal, state, lost))
     }
 
-    fn append(&mut self, records: &[Record]) -> io::Result<()> {
-        self.file.append(&log::lines(records)?)?;
-
-        if self.file.length() > self.compact_at {
-            if let Err(error) = self.compact() {
-                tracing::warn!("{} is not written anew: {error}", self.file.path().display());
-            }
-            self.compact_at = COMPACT.max(2 * self.file.length());
+    /// Returns once they are durable, however often that must be tried.
+    fn append(&mut self, commit: u64, records: &[Record], report: impl Fn(Report)) {
+        while let Err(error) =
+            log::lines(records).map_err(io::Error::from).and_then(|lines| self.file.append(&lines))
+        {
+            report(Report::Failing(at(self.file.path(), error).to_string()));
+            std::thread::sleep(RETRY);
         }
-        Ok(())
+        report(Report::Durable(commit));
+        if self.file.length() > self.compact_at {
+            self.compact_at = u64::MAX;
+            report(Report::Long);
+        }
     }
 
-    /// From the file itself, which spares a second state in memory. One that is damaged stays so, for the next start to see.
-    fn compact(&mut self) -> io::Result<()> {
-        let found = read(self.file.path())?;
-        match found.damage {
-            Some(damage) => Err(io::Error::other(damage)),
-            None => self.file.replace(&log::file(&found.state)?),
+    fn compact(&mut self, whole: &[u8]) {
+        if let Err(error) = self.file.replace(whole) {
+            tracing::warn!("{} is not written anew: {error}", self.file.path().display());
         }
+        self.compact_at = COMPACT.max(2 * self.file.length());
     }
 
     /// Starts the thread. Batches are made durable in order, several at once where they wait.
     ///
     /// # Errors
     /// When there can be no thread.
-    pub fn start(
-        mut self,
-        report: impl Fn(Report) + Send + 'static,
-    ) -> io::Result<mpsc::Sender<(u64, Vec<Record>)>> {
-        let (sender, receiver) = mpsc::channel::<(u64, Vec<Record>)>();
-        std::thread::Builder::new().name("journal".to_owned()).spawn(move || {
-            while let Ok((mut number, mut records)) = receiver.recv() {
-                for (next, more) in receiver.try_iter().take(1000) {
-                    number = next;
-                    records.extend(more);
+    pub fn start(mut self, report: impl Fn(Report) + Send + 'static) -> io::Result<mpsc::Sender<Job>> {
+        let (sender, receiver) = mpsc::channel::<Job>();
+        std::thread::Builder::new().name("journal".to_owned()).stack_size(STACK).spawn(move || {
+            let mut next = None;
+            while let Some(job) = next.take().or_else(|| receiver.recv().ok()) {
+                match job {
+                    Job::Append(mut commit, mut records) => {
+                        for job in receiver.try_iter().take(1000) {
+                            let Job::Append(later, more) = job else {
+                                next = Some(job);
+                                break;
+                            };
+                            commit = later;
+                            records.extend(more);
+                        }
+                        self.append(commit, &records, &report);
+                    }
+                    Job::Compact(whole) => self.compact(&whole),
                 }
-                while let Err(error) = self.append(&records) {
-                    report(Report::Failing(format!("{}: {error}", self.file.path().display())));
-                    std::thread::sleep(RETRY);
-                }
-                report(Report::Durable(number));
             }
         })?;
         Ok(sender)
@@ -188,8 +205,13 @@ mod tests {
         let (mut journal, state, lost) = Journal::open(directory.path(), nothing).unwrap();
         assert_eq!((state, lost), (State::default(), LostState::Absent));
         for epoch in 1..20 {
-            journal.append(&[reign(epoch)]).unwrap();
             journal.compact_at = if epoch % 3 == 0 { 1 } else { COMPACT };
+            let is_long = std::cell::Cell::new(false);
+            journal.append(epoch, &[reign(epoch)], |report| is_long.set(report == Report::Long));
+            assert_eq!(is_long.get(), epoch % 3 == 0);
+            if is_long.get() {
+                journal.compact(&log::file(&State { epoch: Epoch(epoch), ..State::default() }).unwrap());
+            }
         }
         assert!(
             Journal::open(directory.path(), nothing).unwrap_err().to_string().contains("another manager")
@@ -216,7 +238,7 @@ mod tests {
         let (reports, received) = mpsc::channel();
         let sender = journal.start(move |report| reports.send(report).unwrap()).unwrap();
         for number in 1..=50 {
-            sender.send((number, vec![reign(number)])).unwrap();
+            sender.send(Job::Append(number, vec![reign(number)])).unwrap();
         }
         let mut last = 0;
         while last < 50 {

@@ -10,14 +10,14 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use super::etcd::leader::EtcdStore;
 use super::fence_agent;
 use super::handle::{Ask, EventFilter, Manager, Order, Snapshot};
-use super::journal::Report;
+use super::journal::{Job, Report};
 use super::links::{Call, Link};
 use crate::ha::command::{Accepted, Denied, DeniedKind, Request};
 use crate::ha::engine::{CommitGate, ConnectError, Effect, Effects, Engine, Event, Released, Start};
 use crate::ha::fencing::DeviceAction;
 use crate::ha::ids::{LinkId, ReplyToken};
 use crate::ha::protocol::{ToAgent, frame};
-use crate::ha::state::{Event as Happened, Record};
+use crate::ha::state::{self, Event as Happened, Record};
 use crate::ha::status::{Alert, Severity, Status};
 use crate::system::clock::Clock;
 use crate::system::fence_path::AgentPath;
@@ -56,7 +56,7 @@ pub struct Shell {
 
 /// Where records become durable.
 pub enum Store {
-    File(threads::Sender<(u64, Vec<Record>)>),
+    File(threads::Sender<Job>),
     Etcd(Box<EtcdStore>),
 }
 
@@ -174,7 +174,7 @@ impl Shell {
         if let Some(commit) = commit {
             match &mut self.store {
                 // The thread only ends with the process.
-                Store::File(journal) => drop(journal.send((commit, records))),
+                Store::File(journal) => drop(journal.send(Job::Append(commit, records))),
                 Store::Etcd(etcd) => etcd.leader.append(commit, &records),
             }
             self.changes.send_modify(|count| *count += 1);
@@ -200,7 +200,12 @@ impl Shell {
                 etcd.answered(now.mono, answer).into_iter().for_each(|effect| self.carry_out(effect))
             }
             (Report::Warnings(warnings), Store::Etcd(etcd)) => etcd.warned(now, warnings),
-            (Report::Answered(_) | Report::Warnings(_), Store::File(_)) => {}
+            (Report::Long, Store::File(journal)) => {
+                if let Ok(whole) = state::log::file(self.engine.state()) {
+                    let _ = journal.send(Job::Compact(whole));
+                }
+            }
+            (Report::Answered(_) | Report::Warnings(_) | Report::Long, _) => {}
         }
         while let Some(step) = self.gate.release(self.clock.now()) {
             step.into_iter().for_each(|released| self.release(released));
@@ -461,7 +466,10 @@ resource_groups:
             for number in [1, 2] {
                 shell.clock = Clock::starting(Duration::from_secs(60 * (number - 1)));
                 shell.gate.begin(shell.clock.now());
-                shell.gate.submit(shell.clock.now(), vec![connect(number), call(number, 60), order(number)]);
+                shell.hand_out(Effects {
+                    records: Vec::new(),
+                    effects: vec![connect(number), call(number, 60), order(number)],
+                });
             }
             assert!(
                 shell.status().alerts.iter().any(|alert| alert.text.contains("the disk has not answered"))

@@ -58,7 +58,7 @@ impl World {
         let force = rng.one_in(3);
         let time = Duration::from_secs(rng.below(40));
         let to = if rng.one_in(2) { Some(host.clone()) } else { None };
-        let command = match rng.below(19) {
+        let command = match rng.below(20) {
             0 => Command::Unmanage { group },
             1 | 2 => Command::Manage { group },
             3 => Command::Deactivate { host, force },
@@ -84,6 +84,7 @@ impl World {
                 action: if rng.one_in(2) { PowerCommand::Off } else { PowerCommand::Status },
             },
             17 => return self.confirm_some_host(manager),
+            18 => Command::Leave { host },
             _ => Command::Takeover,
         };
         self.command(manager, command);

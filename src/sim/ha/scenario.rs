@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::clock::{MILLI, SECOND};
 use crate::ha::config::{
     Config, Etcd, FailurePolicy, FenceAttempts, FenceDevice, FenceLevel, Group, Host, Parameter, Resource,
-    Settings,
+    Settings, Test,
 };
 use crate::ha::ids::{GroupId, HostId, ResourceId};
 use crate::ha::protocol::ResourceSpec;
@@ -94,7 +94,7 @@ impl Scenario {
 
     /// Whether a group may run on any host.
     pub fn floats(&self) -> bool {
-        false
+        self.config.groups.values().any(|group| group.rules.floats)
     }
 
     /// Draws a run.
@@ -122,6 +122,19 @@ impl Scenario {
         // With two managers, what one was deceived about the other need not know.
         if faults.devices && !faults.rival && names.one_in(4) {
             wiring.iter_mut().for_each(|wiring| wiring.unknown_name = names.one_in(3));
+        }
+        // Only the state tells where these are, and a rival has another.
+        if !faults.rival && names.one_in(4) {
+            for group in config.groups.values_mut().map(Arc::make_mut).filter(|group| !group.auto_failback) {
+                let (interval, timeout) = (Duration::from_secs(names.below(20)), Duration::from_secs(5));
+                group.rules.test = names.one_in(2).then(|| Test {
+                    checks: Vec::new(),
+                    cleanup: Vec::new(),
+                    interval,
+                    timeout,
+                });
+                group.rules.floats = !names.one_in(4);
+            }
         }
         if with_etcd {
             let lease = Duration::from_secs(names.between(2, 10));
@@ -311,6 +324,7 @@ fn add_group(config: &mut Config, number: usize, hosts: usize, rng: &mut Rng) {
         clone_of: None,
         prefers: Vec::new(),
         position: number,
+        rules: Default::default(),
     };
     config.groups.insert(group, Arc::new(entry));
 }

@@ -221,7 +221,8 @@ impl World {
     /// The code of a script that tells the truth.
     fn what_it_sees(&self, host: usize, order: OrderId) -> i32 {
         let Some(cgroup) = self.hosts[host].cgroups.get(&order) else { return 1 };
-        let active = self.hosts[host].active.contains_key(&cgroup.thing);
+        // A test looks at no thing, and fails only where scripts misbehave.
+        let active = cgroup.thing.is_empty() || self.hosts[host].active.contains_key(&cgroup.thing);
         match (cgroup.action, active) {
             (Action::Start, true) | (Action::Stop, false) => 0,
             (Action::Start, false) | (Action::Stop, true) => 1,

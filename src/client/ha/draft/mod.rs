@@ -18,6 +18,32 @@ pub struct Draft {
     pub groups: Vec<Group>,
     /// Clones with their resources.
     pub clones: Vec<Cloned>,
+    /// Groups of processes, for any host.
+    pub processes: Vec<ProcessGroup>,
+}
+
+/// A group of processes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ProcessGroup {
+    /// Its name.
+    pub name: String,
+    /// The level that it is to run in.
+    pub level: String,
+    /// In order.
+    pub processes: Vec<Process>,
+}
+
+/// A process.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Process {
+    /// Its name.
+    pub name: String,
+    /// In which it runs.
+    pub levels: Vec<String>,
+    /// How.
+    pub mode: String,
+    /// A line for `sh`.
+    pub command: String,
 }
 
 /// Resources that run on several hosts at once.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use super::{Device, Draft, Host, Resource};
+use super::{Device, Draft, Host, Process, ProcessGroup, Resource};
 
 /// A text as YAML: plain where that cannot be misread, else with quotes.
 fn scalar(text: &str) -> String {
@@ -93,6 +93,24 @@ impl File {
         self.settings(&indent, &device.settings);
     }
 
+    fn processes(&mut self, group: &ProcessGroup) {
+        self.line(&format!(
+            "  - name: {}\n    hosts: any\n    level: {}",
+            scalar(&group.name),
+            scalar(&group.level)
+        ));
+        self.line("    test_interval: 0  # tests run before a start only\n    processes:");
+        for Process { name, levels, mode, command } in &group.processes {
+            let keys = [
+                ("name", scalar(name)),
+                ("levels", list(levels)),
+                ("mode", scalar(mode)),
+                ("command", scalar(command)),
+            ];
+            self.line(&format!("      - {}", mapping(keys.into_iter())));
+        }
+    }
+
     fn resource(&mut self, resource: &Resource) {
         self.line(&format!("  - name: {}", scalar(&resource.name)));
         self.line(&format!("    kind: {}", scalar(&resource.kind)));
@@ -144,7 +162,8 @@ pub fn render(draft: &Draft) -> String {
     head(&mut file, "resources", draft.groups.is_empty() && draft.clones.is_empty());
     draft.groups.iter().flat_map(|group| &group.resources).for_each(|resource| file.resource(resource));
     draft.clones.iter().flat_map(|clone| &clone.resources).for_each(|resource| file.resource(resource));
-    head(&mut file, "resource_groups", draft.groups.is_empty());
+    head(&mut file, "resource_groups", draft.groups.is_empty() && draft.processes.is_empty());
+    draft.processes.iter().for_each(|group| file.processes(group));
     for group in &draft.groups {
         for note in &group.notes {
             file.comment("  ", note);
@@ -230,6 +249,7 @@ mod tests {
             ..Resource::new("r", "x/y", &[])
         };
         let text = render(&Draft {
+            processes: Vec::new(),
             clones: Vec::new(),
             notes: vec!["read\nme".into()],
             cluster: vec![("name", "a b".into())],

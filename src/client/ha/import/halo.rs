@@ -41,7 +41,7 @@ fn has_more(config: &Config) -> bool {
     config.settings != config::Settings::default()
         || config.resources.values().any(|found| resource(found))
         || config.hosts.values().any(|found| host(found))
-        || config.groups.values().any(|group| group.auto_failback)
+        || config.groups.values().any(|group| group.auto_failback || group.rules != config::Rules::default())
 }
 
 fn host(host: &config::Host, secrets: &mut Secrets) -> Host {

@@ -2,6 +2,7 @@
 //! carry over.
 
 mod halo;
+pub mod openmosix;
 mod pacemaker;
 mod secrets;
 
@@ -20,7 +21,7 @@ use crate::system::files::read_up_to;
 /// `import`.
 #[derive(Debug, Args)]
 pub struct ImportOptions {
-    /// ldev.conf, HALO's configuration of any age, `cibadmin -Q`, `pcs config`; - reads standard input
+    /// ldev.conf, HALO's configuration of any age, `cibadmin -Q`, `pcs config`, cltab with hactl; - reads standard input
     #[arg(required = true, value_name = "FILE")]
     pub files: Vec<PathBuf>,
     /// Write the passwords of fence devices into files of this directory
@@ -29,6 +30,9 @@ pub struct ImportOptions {
     /// Where targets are mounted whose mount point no file tells
     #[arg(long, value_name = "DIR", default_value = "/mnt/lustre/local")]
     pub mountpoints: String,
+    /// Hosts that no file names, as those of a cltab: n[1-16]
+    #[arg(long, value_name = "HOST")]
+    pub hosts: Vec<String>,
 }
 
 /// What a file became, and what did not.
@@ -46,9 +50,23 @@ pub fn run(options: &ImportOptions) -> Outcome {
     let mut all = Draft::default();
     let mut secrets = Secrets::new(options.secrets.as_deref());
     let (mut notes, mut outcome) = (Vec::new(), Outcome::Done);
-    for path in &options.files {
-        let shown = path.display().to_string();
-        let read = content(path).and_then(|text| read(&text, &shown, options, &mut secrets));
+    let Ok(hosts) = super::text::hosts(&options.hosts).map_err(|error| complain(&error)) else {
+        return Outcome::Usage;
+    };
+    let mut files: Vec<_> =
+        options.files.iter().map(|path| (path.display().to_string(), content(path))).collect();
+    let mut levels = None;
+    if files.iter().any(|(_, text)| text.as_deref().is_ok_and(openmosix::is_cltab)) {
+        files.retain(|(_, text)| {
+            text.as_deref().ok().and_then(openmosix::hactl).map(|found| levels = Some(found)).is_none()
+        });
+    }
+    for (shown, text) in files {
+        let read = text.and_then(|text| match &levels {
+            _ if !openmosix::is_cltab(&text) => read(&text, &shown, options, &mut secrets),
+            Some(levels) => Ok(openmosix::import(&text, levels)),
+            None => Err(vec![format!("{shown}: name its hactl as well, in which each line is GROUP LEVEL")]),
+        });
         let mut imported = match read {
             Ok(imported) => imported,
             Err(errors) => {
@@ -62,6 +80,16 @@ pub fn run(options: &ImportOptions) -> Outcome {
             outcome = Outcome::Failed;
         }
         notes.extend(lost.into_iter().chain(imported.notes).map(|note| format!("{shown}: {note}")));
+    }
+    join(
+        &mut all,
+        Draft { hosts: hosts.iter().map(|name| draft::Host::named(name)).collect(), ..Draft::default() },
+    );
+    if all.hosts.is_empty() && !all.processes.is_empty() {
+        all.hosts.push(draft::Host::named(&crate::system::hostname()));
+        notes.push(
+            "a cltab names no hosts, so this one stands for them: add the others, or give --hosts".to_owned(),
+        );
     }
     match secrets.write() {
         Ok(more) => notes.extend(more),
@@ -127,6 +155,7 @@ fn read(
 fn join(all: &mut Draft, more: Draft) -> Vec<String> {
     let mut notes = Vec::new();
     all.cluster.extend(more.cluster);
+    all.processes.extend(more.processes);
     all.cluster.dedup_by(|one, other| one.0 == other.0);
     for host in more.hosts {
         match all.hosts.iter_mut().find(|known| known.name == host.name) {

@@ -257,7 +257,7 @@ impl Engine {
             Command::Activate { host } => {
                 self.acting()?;
                 self.host(&host)?;
-                let flags = HostFlags { deactivated: false, ..self.host_flags(&host) };
+                let flags = HostFlags { deactivated: false, left: false, ..self.host_flags(&host) };
                 Ok(Plan {
                     consequences: vec![format!("{host} may run groups again; none is moved for that")],
                     records: vec![Record::HostFlags { host: host.clone(), flags }],
@@ -265,6 +265,7 @@ impl Engine {
                 })
             }
             Command::Deactivate { host, force } => self.plan_deactivate(now, host, force),
+            Command::Leave { host } => self.plan_leave(now, host),
             Command::Failback { host } => self.plan_failback(now, host),
             Command::Move { group, to } => self.plan_move(now, &group, to),
             Command::Start { target } => self.plan_start(&target),

@@ -1,5 +1,7 @@
 //! Commands that move groups: deactivate, failback, move.
 
+use std::sync::Arc;
+
 use super::*;
 use crate::ha::status::Phase;
 
@@ -18,6 +20,10 @@ impl Engine {
             let Some(group) = self.config.groups.get(&id) else { continue };
             if !self.is_managed(&id) {
                 consequences.push(format!("{id} is left alone: it is not managed"));
+                continue;
+            }
+            if let Some(leader) = &group.rules.together_with {
+                consequences.push(format!("{id} follows {leader}"));
                 continue;
             }
             match self.choose(now, group, Some(&host)) {
@@ -52,6 +58,32 @@ impl Engine {
         })
     }
 
+    pub(super) fn plan_leave(&self, now: Now, host: HostId) -> Result<Plan, Denied> {
+        self.acting()?;
+        self.host(&host)?;
+        let fate = |group: &Arc<Group>| match (
+            &group.id,
+            &group.rules.together_with,
+            self.choose(now, group, Some(&host)),
+        ) {
+            (id, ..) if !self.is_managed(id) => format!("{id} is left alone: it is not managed"),
+            (id, Some(leader), _) => format!("{id} follows {leader}"),
+            (id, _, Ok(_)) => format!("{id} is stopped on {host} and started on another host"),
+            (id, _, Err(_)) => format!("{id} is stopped, and has nowhere else to run"),
+        };
+        let there = self.groups_on(&host).into_iter().filter_map(|id| self.config.groups.get(&id));
+        let flags = HostFlags { deactivated: true, left: true, ..self.host_flags(&host) };
+        Ok(Plan {
+            consequences: there
+                .map(fate)
+                .chain([format!("nothing runs on {host}, not even clones, until it is activated")])
+                .collect(),
+            records: vec![Record::HostFlags { host: host.clone(), flags }],
+            goal: Goal::Empty(host.clone()),
+            ..Plan::new("leave", host)
+        })
+    }
+
     /// Groups that have to leave their host, or run nowhere, and would be started on this one.
     fn groups_bound_for<'a>(&'a self, now: Now, host: &'a HostId) -> impl Iterator<Item = &'a Group> {
         let groups = self.groups_of.get(host).into_iter().flatten();
@@ -74,7 +106,7 @@ impl Engine {
     }
 
     pub(in crate::ha::engine) fn is_stopped_by_operator(&self, group: &Group) -> bool {
-        self.group_flags(&group.id).stopped || self.is_to_be_down(&group.root)
+        self.group_flags(&group.id).stopped || self.is_to_be_down(&group.root) || group.rules.is_stopped()
     }
 
     pub(super) fn plan_failback(&self, now: Now, host: HostId) -> Result<Plan, Denied> {
@@ -99,7 +131,8 @@ impl Engine {
         for group in
             self.config.groups.values().filter(|group| group.home == host && self.is_managed(&group.id))
         {
-            if group.clone_of.is_some() || self.location(group).as_ref() == Some(&host) {
+            let has_no_home = group.rules.floats || group.rules.together_with.is_some();
+            if has_no_home || group.clone_of.is_some() || self.location(group).as_ref() == Some(&host) {
                 continue;
             }
             if let Some(why) = self.why_frozen(&group.id) {

@@ -18,6 +18,9 @@ impl Engine {
         };
         let group = resource.group.clone();
         self.in_charge("start", target, &group)?;
+        if self.group(&group)?.rules.is_stopped() {
+            return conflict(format!("Could not start '{target}': the configuration says `level: stop`."));
+        }
         let flags = self.group_flags(&group);
         let mut records = vec![Record::GroupFlags {
             group: group.clone(),

@@ -1,7 +1,7 @@
 //! When a host may be fenced without an operator, and why not.
 
 use super::*;
-use crate::ha::engine::placement::Obstacle;
+use crate::ha::engine::placement::{NAMED, Obstacle};
 
 impl Engine {
     /// A group needs to know that a host is off. Fences it if that is allowed; says what is waited for.
@@ -167,7 +167,7 @@ impl Engine {
         if !active {
             let others = group.hosts().filter(|other| *other != id);
             let obstacles: Vec<Obstacle> =
-                others.filter_map(|other| self.can_run_on(now, group, other).err()).collect();
+                others.filter_map(|other| self.can_run_on(now, group, other).err()).take(NAMED).collect();
             let why_not: Vec<String> = obstacles.iter().map(ToString::to_string).collect();
             let command = obstacles.iter().find_map(Obstacle::command);
             let command = command.map_or_else(String::new, |command| format!("; {command}"));

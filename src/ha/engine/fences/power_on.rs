@@ -73,7 +73,7 @@ impl Engine {
         }
     }
 
-    fn in_maintenance(&self, host: &HostId) -> bool {
+    pub(in crate::ha::engine) fn in_maintenance(&self, host: &HostId) -> bool {
         self.state.maintenance_until.is_some()
             || self.state.hosts.get(host).is_some_and(|flags| flags.maintenance_until.is_some())
     }
@@ -86,7 +86,7 @@ impl Engine {
                 use crate::ha::status::Phase;
                 matches!(entry.phase, Phase::Running | Phase::Partial | Phase::Failed | Phase::Frozen)
             });
-            let stopped = self.state.groups.get(id).is_some_and(|flags| flags.stopped);
+            let stopped = self.is_stopped_by_operator(group);
             !settled && !stopped && self.is_managed(id) && self.choose(now, group, Some(host)).is_ok()
         })
     }

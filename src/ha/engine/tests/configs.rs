@@ -80,6 +80,7 @@ pub(super) fn add_group(config: &mut Config, number: usize, home: &str, failover
         clone_of: None,
         prefers: Vec::new(),
         position: number,
+        rules: Default::default(),
     };
     config.groups.insert(group.id.clone(), Arc::new(group));
 }
@@ -94,4 +95,14 @@ pub(super) fn four() -> Config {
         add_group(&mut config, number, &format!("h{number}"), &[&format!("h{}", (number + 1) % 4)]);
     }
     config
+}
+
+/// So many hosts with fence devices, and these groups of processes, a line of YAML each.
+pub(super) fn with_processes(hosts: usize, groups: &[&str]) -> Config {
+    let hosts: Vec<String> =
+        (0..hosts).map(|number| format!("{{hostname: h{number}, fencing: [{{agent: fence_x}}]}}")).collect();
+    let groups: Vec<String> = groups.iter().map(|keys| format!("{{{keys}}}")).collect();
+    let text =
+        format!("hosts: [{}]\nresources: []\nresource_groups: [{}]", hosts.join(","), groups.join(","));
+    crate::ha::config::load(&text, "test").unwrap().config
 }

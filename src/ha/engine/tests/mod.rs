@@ -1,13 +1,16 @@
 //! The engine against agents and fence devices that are played by hand.
 
 mod advice;
+mod clocks;
 mod clones;
 mod configs;
 mod device_changes;
 mod failures;
 mod faults;
 mod fencing;
+mod floating;
 mod links;
+mod openmosix;
 mod operators;
 mod order;
 mod play;

@@ -157,6 +157,7 @@ impl Played {
             Action::Probe | Action::Monitor { .. } if self.sick.contains_key(&resource) => {
                 self.sick[&resource]
             }
+            _ if operation.resource.parameters.contains_key("checks") => 0,
             _ if self.active.contains(&resource) => 0,
             _ => 7,
         });

@@ -141,6 +141,7 @@ pub async fn host(operator: Operator, Path((id, verb)): Path<(String, String)>, 
     let command = match verb.as_str() {
         "activate" => Command::Activate { host },
         "deactivate" => Command::Deactivate { host, force: body.force },
+        "leave" => Command::Leave { host },
         "failback" => Command::Failback { host },
         "fence" => Command::Fence { host, force: body.force },
         "reset" => Command::Reset { host },
@@ -153,7 +154,7 @@ pub async fn host(operator: Operator, Path((id, verb)): Path<(String, String)>, 
         "maintenance" => Command::Maintenance { target: Some(id), time: body.time()? },
         other => {
             let known =
-                "activate, deactivate, failback, fence, reset, power, confirm_off, clear, maintenance";
+                "activate, deactivate, leave, failback, fence, reset, power, confirm_off, clear, maintenance";
             return Err(no_such_verb(other, known));
         }
     };

@@ -46,6 +46,7 @@ const OPERATIONS: &[Operation] = &[
     command("/api/v1/ha/groups/{id}/maintenance", "Leave a group alone for so many `seconds`"),
     command("/api/v1/ha/hosts/{id}/activate", "A host may run groups again"),
     command("/api/v1/ha/hosts/{id}/deactivate", "Move everything off a host and keep it free"),
+    command("/api/v1/ha/hosts/{id}/leave", "Stop everything on a host, and let others take it"),
     command("/api/v1/ha/hosts/{id}/failback", "Bring the groups whose home a host is back to it"),
     command("/api/v1/ha/hosts/{id}/fence", "Power a host off and start its groups elsewhere"),
     command("/api/v1/ha/hosts/{id}/reset", "A host may be fenced automatically again"),

@@ -452,6 +452,10 @@ impl World {
                 return;
             }
         }
+        if self.scenario.lease().is_some() && manager != self.leader {
+            // The late answer of a predecessor: its successor began with this in force.
+            self.judge.managers[self.leader].decided = Decisions::default();
+        }
         let decided = &mut self.judge.managers[manager].decided;
         match command {
             Command::Takeover => {
@@ -467,7 +471,7 @@ impl World {
             Command::Activate { host } => {
                 decided.deactivated.remove(&host);
             }
-            Command::Deactivate { host, .. } => {
+            Command::Deactivate { host, .. } | Command::Leave { host } => {
                 decided.deactivated.insert(host);
             }
             Command::Stop { target } => {

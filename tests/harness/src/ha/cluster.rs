@@ -115,7 +115,8 @@ impl Cluster {
         self.shape.hosts.iter().map(|(name, _)| name.clone()).collect()
     }
 
-    pub(super) fn program(&self, name: &str) -> PathBuf {
+    /// Where one of ours is.
+    pub fn program(&self, name: &str) -> PathBuf {
         self.programs.path(name)
     }
 

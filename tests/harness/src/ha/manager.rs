@@ -34,6 +34,21 @@ impl Cluster {
         assert!(ready.is_some(), "{name} does not answer: {}", read_log(&self.manager_log_as(name)));
     }
 
+    /// Has the configuration name these members of etcd, with a short lease.
+    pub fn use_etcd(&mut self, urls: &str) {
+        self.reshape(|shape| {
+            *shape = shape.clone().set("etcd", &format!("[{urls}]")).set("etcd_lease", "3s")
+        });
+    }
+
+    /// Starts a manager that shares etcd, with more arguments, and waits until the leader knows it.
+    pub fn join_manager(&mut self, name: &str, arguments: &[&str]) {
+        self.reshape(|shape| shape.manager_arguments = arguments.iter().map(ToString::to_string).collect());
+        self.start_manager_as(name);
+        let running = self.managers.values_mut().map(Process::is_running).filter(|runs| *runs).count();
+        self.wait_as(name, "the leader knows all managers", |status| status.managers.len() == running);
+    }
+
     /// How a manager is started.
     pub fn manager_command(&self, name: &str) -> Command {
         let mut command = self.program_by("coordinatool", &self.shape().manager_prefix);
@@ -93,7 +108,8 @@ impl Cluster {
         self.start_manager();
     }
 
-    fn manager(&mut self, name: &str) -> &mut Process {
+    /// The process of a manager.
+    pub fn manager(&mut self, name: &str) -> &mut Process {
         self.managers.get_mut(name).unwrap_or_else(|| panic!("{name} was never started"))
     }
 

@@ -24,6 +24,7 @@
 mod agents;
 mod cluster;
 mod dark;
+mod etcd;
 pub mod http;
 mod isolated;
 mod manager;
@@ -33,7 +34,8 @@ mod truth;
 
 pub(crate) use agents::end_agents_of;
 pub use cluster::Cluster;
+pub use etcd::Etcd;
 pub use http::Answer;
 pub use shape::{Fencing, GroupShape, Shape};
-pub use status::{Alert, Command, Event, Failure, Group, Host, Resource, Seen, Status};
+pub use status::{Alert, Command, Event, Failure, Group, Host, Manager, Resource, Seen, Status};
 pub use truth::Record;

@@ -22,7 +22,7 @@ pub struct GroupShape {
     pub root: String,
     /// Children of the root.
     pub children: Vec<String>,
-    /// Where it belongs.
+    /// Where it belongs, or `any`.
     pub home: String,
     /// Where else it may run.
     pub failover: Vec<String>,
@@ -204,8 +204,16 @@ impl Shape {
         }
         add(format_args!("resource_groups:"));
         for group in &self.groups {
-            add(format_args!("- root: {}\n  home_host: {}", group.root, group.home));
-            add(format_args!("  failover_hosts: [{}]", group.failover.join(", ")));
+            add(format_args!("- root: {}", group.root));
+            if group.home == "any" {
+                add(format_args!("  hosts: any"));
+            } else {
+                add(format_args!(
+                    "  home_host: {}\n  failover_hosts: [{}]",
+                    group.home,
+                    group.failover.join(", ")
+                ));
+            }
             for key in &group.keys {
                 add(format_args!("  {key}"));
             }

@@ -15,6 +15,17 @@ pub struct Status {
     pub groups: Vec<Group>,
     pub alerts: Vec<Alert>,
     pub commands: Vec<Command>,
+    #[serde(default)]
+    pub managers: Vec<Manager>,
+}
+
+/// One of several managers.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[allow(missing_docs)]
+pub struct Manager {
+    pub host: String,
+    pub address: Option<String>,
+    pub leads: bool,
 }
 
 /// A host.

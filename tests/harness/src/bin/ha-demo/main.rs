@@ -7,7 +7,7 @@ mod story;
 
 use std::process::ExitCode;
 
-use harness::ha::{Cluster, Fencing, GroupShape, Shape};
+use harness::ha::{Cluster, Etcd, Fencing, GroupShape, Shape};
 
 /// Groups with their homes: each is a pool and a target in it.
 const GROUPS: [(&str, &str, &str); 4] = [
@@ -21,8 +21,8 @@ fn main() -> ExitCode {
     harness::demo::run("demo_ha.sh", "all starts and stops on the servers", story::tell, site::open)
 }
 
-/// The cluster, with every group at home.
-fn start() -> Cluster {
+/// The cluster, with every group at home; with three managers if `with_etcd`, of which mgmt1 leads.
+fn start(with_etcd: bool) -> (Cluster, Option<Etcd>) {
     let mut shape = Shape::hosts(0).set("detection_time", "1500ms").set("agent_grace", "1s");
     shape.hosts = ["mds1", "mds2", "oss1", "oss2"].map(|host| (host.to_owned(), Fencing::Test)).to_vec();
     for (root, home, partner) in GROUPS {
@@ -30,7 +30,18 @@ fn start() -> Cluster {
         group.children = vec![root.trim_start_matches("pool-").to_owned()];
         shape = shape.group(group);
     }
-    let cluster = Cluster::start(shape);
+    let mut cluster = Cluster::new(shape);
+    cluster.start_agents();
+    let mut etcd = with_etcd.then(|| Etcd::new(cluster.directory(), cluster.address(), 1));
+    if let Some(etcd) = &mut etcd {
+        etcd.start();
+        cluster.use_etcd(&etcd.urls());
+        for (name, host) in [("mgmt1", "mgmt1"), ("mgmt2", "mgmt2"), ("manager", "mgmt3")] {
+            cluster.join_manager(name, &["--advertise", host]);
+        }
+    } else {
+        cluster.start_manager();
+    }
     cluster.wait_placed(&GROUPS.map(|(group, home, _)| (group, home)));
-    cluster
+    (cluster, etcd)
 }

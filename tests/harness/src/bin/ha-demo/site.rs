@@ -20,7 +20,7 @@ Four servers in two pairs, and a manager. Try first:
 /// Opens it, and ends with the shell.
 pub fn open() -> ExitCode {
     println!("Starting ...");
-    let mut cluster = super::start();
+    let (mut cluster, _) = super::start(false);
     let directory = cluster.directory().to_owned();
     let (programs, crashes) = (directory.join("bin"), directory.join("crash"));
     for directory in [&programs, &crashes] {

@@ -4,15 +4,20 @@
 use std::process::{ExitCode, Stdio};
 
 use harness::demo::{self, Step};
-use harness::ha::{Cluster, Record};
+use harness::ha::{Cluster, Etcd, Record};
 
 /// Does all of it, and lists starts and stops at the end if `verbose`.
 pub fn tell(verbose: bool) -> ExitCode {
     let step = Step::begin("four servers boot", 1);
-    let mut cluster = super::start();
+    let (mut cluster, etcd) = super::start(Etcd::is_installed());
     step.end("Four servers in two pairs: each runs its own target, and could run its partner's");
     show(&cluster, &["status"]);
     run(&mut cluster);
+    if etcd.is_some() {
+        kill_the_leader(&mut cluster);
+    } else {
+        restart_the_manager(&mut cluster);
+    }
     summary(&cluster, verbose)
 }
 
@@ -41,7 +46,18 @@ fn run(cluster: &mut Cluster) {
     cluster.wait_host("oss2", "connected");
     step.end("oss2 boots, and waits: its target moves back when you say so");
     show(cluster, &["failback", "--onto", "oss2"]);
+}
 
+fn kill_the_leader(cluster: &mut Cluster) {
+    let step = Step::begin("the leading manager and oss1 die together", 1);
+    cluster.manager("mgmt1").kill();
+    cluster.power_off("oss1");
+    cluster.wait_placed(&[("pool-ost0", "oss2"), ("pool-ost1", "oss2")]);
+    step.end("The leading manager was killed along with oss1: a standby took over, and failed it over");
+    show(cluster, &["status"]);
+}
+
+fn restart_the_manager(cluster: &mut Cluster) {
     let step = Step::begin("the manager is killed", 1);
     let before = count(cluster, "start");
     cluster.crash_manager();
@@ -53,6 +69,7 @@ fn run(cluster: &mut Cluster) {
     ]);
     assert_eq!(count(cluster, "start"), before, "a restart of the manager starts nothing");
     step.end("The manager was killed and started again, and nothing moved: upgrade it at any time");
+    println!("With etcd and etcdctl installed, this shows three managers, and kills the one that leads.");
 }
 
 /// How often something was done to a resource.

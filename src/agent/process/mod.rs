@@ -1,0 +1,173 @@
+//! `coordinatool-agent process DIRECTORY ACTION`: the resource agent of [`crate::ha::process`], called as any other is.
+//!
+//! DIRECTORY is of this boot. `NAME.started` is there from a start to the stop, and says what is wrong, if anything is.
+//! `NAME.pid` is locked by the [`supervisor`] of a process that runs in the background.
+
+mod supervisor;
+
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode, Stdio};
+use std::time::Duration;
+
+use crate::ha::ids::BootId;
+use crate::ha::process::{Check, Mode, Task, is_name};
+use crate::system::program::{self, Keep};
+
+/// The first argument.
+pub const ROLE: &str = "process";
+/// Where systemd-cat(1) connects to.
+const JOURNAL: &str = "/run/systemd/journal/stdout";
+/// Exit codes (OCF RA API 1.1).
+const FAILED: u8 = 1;
+const NOT_RUNNING: u8 = 7;
+const DEGRADED: u8 = 190;
+
+/// The directory for this boot; those of others are removed.
+pub fn directory(state: &Path, boot: &BootId) -> PathBuf {
+    let all = state.join("processes");
+    let own = all.join(boot.as_str().replace('/', "_"));
+    for old in fs::read_dir(all).into_iter().flatten().flatten().filter(|entry| entry.path() != own) {
+        let _ = fs::remove_dir_all(old.path());
+    }
+    own
+}
+
+/// The program.
+pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
+    let (code, reason) =
+        act(&arguments.collect::<Vec<_>>()).unwrap_or_else(|error| (FAILED, error.to_string()));
+    if !reason.is_empty() {
+        // The agent may have been restarted meanwhile.
+        let _ = io::Write::write_all(
+            &mut io::stderr(),
+            format!("ocf-exit-reason:{}\n", reason.replace('\n', " ")).as_bytes(),
+        );
+    }
+    code.into()
+}
+
+fn act(arguments: &[OsString]) -> io::Result<(u8, String)> {
+    let parameter = |(name, value): (OsString, OsString)| {
+        Some((name.to_str()?.strip_prefix("OCF_RESKEY_")?.to_owned(), value.into_string().ok()?))
+    };
+    let parameters = std::env::vars_os().filter_map(parameter).collect();
+    let wrong = || io::Error::other("this kind is for `processes` and `test` of a group");
+    let ([directory, action], Some(task)) = (arguments, Task::of(&parameters)) else { return Err(wrong()) };
+    let name = ["name", "group"].iter().find_map(|key| parameters.get(*key).filter(|name| is_name(name)));
+    let process = Process { directory: directory.into(), name: name.map_or("test", String::as_str) };
+    match (action.to_str(), task) {
+        (Some("monitor"), Task::Eligibility(checks, cleanup)) => return process.test(&checks, &cleanup),
+        (Some("monitor"), task) => return process.monitor(&task),
+        (Some("start"), task) => process.start(&task)?,
+        (Some("stop"), task) => process.stop(&task)?,
+        (Some(supervisor::ACTION), Task::Process(mode, line)) => supervisor::run(&process, mode, &line)?,
+        _ => return Err(wrong()),
+    }
+    Ok((0, String::new()))
+}
+
+struct Process<'a> {
+    directory: PathBuf,
+    name: &'a str,
+}
+
+impl Process<'_> {
+    fn file(&self, ending: &str) -> PathBuf {
+        self.directory.join(format!("{}.{ending}", self.name))
+    }
+
+    fn start(&self, task: &Task) -> io::Result<()> {
+        fs::create_dir_all(&self.directory)?;
+        if self.file("started").try_exists()? {
+            return Ok(());
+        }
+        let mut wrong = String::new();
+        match task {
+            Task::Process(Mode::Once | Mode::Respawn, _) => return supervisor::start(self),
+            Task::Process(mode, line) => {
+                let status = self.command(line)?.status()?;
+                if *mode == Mode::Test && !status.success() {
+                    wrong = format!("the test has failed ({status})");
+                }
+            }
+            Task::Root(_) | Task::Eligibility(..) => {}
+        }
+        fs::write(self.file("started"), wrong)
+    }
+
+    fn monitor(&self, task: &Task) -> io::Result<(u8, String)> {
+        let wrong = match fs::read_to_string(self.file("started")) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((NOT_RUNNING, String::new())),
+            read => read?,
+        };
+        if matches!(task, Task::Process(Mode::Respawn, _)) && supervisor::find(self)?.is_none() {
+            return Ok((FAILED, "its supervisor is gone".to_owned()));
+        }
+        Ok((if wrong.is_empty() { 0 } else { DEGRADED }, wrong))
+    }
+
+    /// What is left afterwards is killed by the agent, which knows its cgroup.
+    fn stop(&self, task: &Task) -> io::Result<()> {
+        if !self.file("started").try_exists()? {
+            return Ok(());
+        }
+        supervisor::stop(self)?;
+        // First, so that a level `stop` that hangs is killed once, and has nobody fenced.
+        fs::remove_file(self.file("started"))?;
+        if let Task::Root(lines) = task { self.run_all(lines) } else { Ok(()) }
+    }
+
+    fn run_all(&self, lines: &[String]) -> io::Result<()> {
+        lines.iter().try_for_each(|line| self.command(line)?.status().map(drop))
+    }
+
+    /// The reason of a failure is the last line that the command has written.
+    fn test(&self, checks: &[Check], cleanup: &[String]) -> io::Result<(u8, String)> {
+        fs::create_dir_all(&self.directory)?;
+        let runtime = crate::system::runtime()?;
+        for Check { command, counts } in checks {
+            if !counts {
+                self.command(command)?.status()?;
+                continue;
+            }
+            let mut shell = program::command("sh");
+            shell.args(["-c", &format!("exec 2>&1\n{command}")]);
+            // The agent keeps the time.
+            let run = runtime
+                .block_on(program::run(&mut shell, b"", Keep::Last(200), Duration::MAX))
+                .map_err(io::Error::other)?;
+            if !run.status.success() {
+                self.run_all(cleanup)?;
+                let said = run
+                    .output
+                    .text()
+                    .trim()
+                    .lines()
+                    .last()
+                    .map_or_else(|| run.status.to_string(), str::to_owned);
+                return Ok((FAILED, format!("`{command:.100}`: {said}")));
+            }
+        }
+        Ok((0, String::new()))
+    }
+
+    /// Its output goes to the journal, or to `NAME.log` where there is none.
+    fn command(&self, line: &str) -> io::Result<Command> {
+        let mut command;
+        if UnixStream::connect(JOURNAL).is_ok() {
+            command = Command::new("systemd-cat");
+            command.args(["--identifier", self.name, "sh"]);
+        } else {
+            let log = File::options().create(true).append(true).mode(0o600).open(self.file("log"))?;
+            command = Command::new("sh");
+            command.stdout(log.try_clone()?).stderr(log);
+        }
+        command.args(["-c", line]).stdin(Stdio::null());
+        Ok(command)
+    }
+}

@@ -1,0 +1,113 @@
+//! The parent of a process that runs in the background. It lives in that process's cgroup, and needs neither the agent nor a
+//! manager to respawn it.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::os::unix::process::CommandExt;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use rustix::fs::{FlockOperation, flock};
+use rustix::io::Errno;
+use rustix::process::{
+    Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, set_child_subreaper, waitpgid,
+};
+
+use super::{Process, ROLE};
+use crate::ha::process::{GRACE, Mode, RespawnLimit};
+use crate::system::clock::Clock;
+use crate::system::service;
+
+pub(super) const ACTION: &str = "supervise";
+/// How often it is looked whether processes have ended that got a signal.
+const LOOK: Duration = Duration::from_millis(20);
+
+/// Returns once the process has been started.
+pub(super) fn start(process: &Process<'_>) -> io::Result<()> {
+    let mut command = Command::new("/proc/self/exe");
+    command.arg0("coordinatool-agent").arg(ROLE).arg(&process.directory).arg(ACTION).stdout(Stdio::piped());
+    let mut ready = command.spawn()?.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
+    ready.read_exact(&mut [0]).map_err(|_| io::Error::other("its supervisor has ended at once"))
+}
+
+/// The file that a supervisor holds, if one lives.
+pub(super) fn find(process: &Process<'_>) -> io::Result<Option<File>> {
+    match File::open(process.file("pid")) {
+        Ok(file) => {
+            Ok((flock(&file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK))
+                .then_some(file))
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns once the supervisor has ended.
+pub(super) fn stop(process: &Process<'_>) -> io::Result<()> {
+    let Some(file) = find(process)? else { return Ok(()) };
+    let id =
+        io::read_to_string(&file)?.parse().ok().and_then(Pid::from_raw).ok_or(io::ErrorKind::InvalidData)?;
+    // It may end by itself just now.
+    let _ = kill_process(id, Signal::TERM);
+    Ok(flock(&file, FlockOperation::LockShared)?)
+}
+
+/// Is the supervisor.
+pub(super) fn run(process: &Process<'_>, mode: Mode, line: &str) -> io::Result<()> {
+    let mut held = File::create(process.file("pid"))?;
+    flock(&held, FlockOperation::LockExclusive)?;
+    write!(held, "{}", std::process::id())?;
+    crate::system::runtime()?.block_on(supervise(process, mode, line))
+}
+
+async fn supervise(process: &Process<'_>, mode: Mode, line: &str) -> io::Result<()> {
+    let stop = service::stop()?;
+    tokio::pin!(stop);
+    let spawn = || {
+        fs::write(process.file("started"), "")?;
+        tokio::process::Command::from(process.command(line)?).process_group(0).spawn()
+    };
+    let (clock, mut limit, mut child) = (Clock::new(), RespawnLimit::default(), spawn()?);
+    writeln!(io::stdout())?;
+    loop {
+        let group =
+            child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)).ok_or(io::ErrorKind::NotFound)?;
+        let status = tokio::select! {
+            status = child.wait() => status?,
+            _ = &mut stop => return end(group).await,
+        };
+        if mode != Mode::Respawn {
+            return Ok(());
+        }
+        let _ = kill_process_group(group, Signal::KILL);
+        let pause = limit.pause(clock.now().mono);
+        if !pause.is_zero() {
+            let why = format!("respawning too rapidly ({status}): sleeping {} seconds", pause.as_secs());
+            // Not for a full disk does it give up.
+            let _ = fs::write(process.file("started"), why);
+        }
+        if tokio::time::timeout(pause, &mut stop).await.is_ok() {
+            return Ok(());
+        }
+        child = spawn()?;
+    }
+}
+
+async fn end(group: Pid) -> io::Result<()> {
+    // The shell may end before the program that it has called.
+    set_child_subreaper(Some(getpid()))?;
+    for (signal, grace) in [Signal::INT, Signal::TERM].into_iter().zip(GRACE) {
+        let _ = kill_process_group(group, signal);
+        let ended = async {
+            while let Ok(reaped) = waitpgid(group, WaitOptions::NOHANG) {
+                if reaped.is_none() {
+                    tokio::time::sleep(LOOK).await;
+                }
+            }
+        };
+        if tokio::time::timeout(grace, ended).await.is_ok() {
+            return Ok(());
+        }
+    }
+    Ok(kill_process_group(group, Signal::KILL)?)
+}

@@ -1,0 +1,91 @@
+//! `hastat`: the file of that name of OpenMosix::HA, a Perl hash `{group => {node => {level, state}}}` of what is active.
+
+use std::collections::BTreeSet;
+
+use super::api::Api;
+use super::{Outcome, complain, print};
+use crate::ha::ids::HostId;
+use crate::ha::status::{GroupStatus, Phase, SeenState, Status};
+
+pub(super) async fn run(api: &Api) -> Outcome {
+    match api.get::<Status>("/api/v1/ha/status").await {
+        Ok(status) => {
+            print(&render(status.groups));
+            Outcome::Done
+        }
+        Err(error) => {
+            complain(&error.to_string());
+            Outcome::Failed
+        }
+    }
+}
+
+fn render(mut groups: Vec<GroupStatus>) -> String {
+    groups.sort_by(|one, other| one.id.cmp(&other.id));
+    let line = |group: &GroupStatus| {
+        let (level, state) = level(group)?;
+        let node = |host: &HostId| {
+            format!("{} => {{ level => {}, state => \"{state}\" }}", key(host.as_str()), value(level))
+        };
+        let nodes: Vec<String> = hosts(group).into_iter().map(node).collect();
+        (!nodes.is_empty()).then(|| format!("  {} => {{ {} }},\n", key(group.id.as_str()), nodes.join(", ")))
+    };
+    let lines: String = groups.iter().filter_map(line).collect();
+    if lines.is_empty() { "{}\n".to_owned() } else { format!("{{\n{lines}}}\n") }
+}
+
+fn hosts(group: &GroupStatus) -> BTreeSet<&HostId> {
+    let seen = group.resources.iter().flat_map(|resource| &resource.on);
+    let active = seen.filter(|(_, seen)| !matches!(seen.state, SeenState::Stopped | SeenState::Unknown));
+    active.map(|(host, _)| host).chain(group.init.iter().flat_map(|init| &init.planned)).collect()
+}
+
+fn level(group: &GroupStatus) -> Option<(&str, &'static str)> {
+    let level = group.init.as_ref().and_then(|init| init.level.as_deref()).unwrap_or("start");
+    let tests = group
+        .resources
+        .iter()
+        .filter(|resource| resource.parameters.get("mode").is_some_and(|mode| mode == "test"));
+    let has_failed =
+        tests.clone().flat_map(|test| test.on.values()).any(|seen| seen.state == SeenState::Degraded);
+    let only_tests = group.resources.len() > 1 && tests.count() + 1 == group.resources.len();
+    Some(match group.phase {
+        Phase::Stopped => return None,
+        Phase::Planned if group.init.as_ref().is_some_and(|init| init.testing) => ("test", "CHECKING"),
+        Phase::Planned | Phase::Unknown => ("plan", "DONE"),
+        Phase::Starting => (level, "STARTING"),
+        Phase::Stopping => (level, "STOPPING"),
+        Phase::Failed => (level, "FAILED"),
+        _ if has_failed => (level, "FAILED"),
+        _ if only_tests => (level, "PASSED"),
+        Phase::Running | Phase::Partial | Phase::Frozen => (level, "DONE"),
+    })
+}
+
+fn key(text: &str) -> String {
+    let is_word = text.starts_with(|first: char| first.is_ascii_alphabetic())
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    if is_word { text.to_owned() } else { value(text) }
+}
+
+/// Readers `eval` it, so nothing in a name may mean anything to Perl.
+fn value(text: &str) -> String {
+    if text.parse::<u32>().is_ok_and(|number| number.to_string() == text) {
+        return text.to_owned();
+    }
+    let escaped = text.bytes().map(|byte| match byte {
+        b'"' | b'\\' | b'$' | b'@' => format!("\\{}", char::from(byte)),
+        b' '..=b'~' => char::from(byte).to_string(),
+        _ => format!("\\x{byte:02X}"),
+    });
+    format!("\"{}\"", escaped.collect::<String>())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn names_stay_text() {
+        let written = ["web", "3", "03", "lnet@oss1", "${\\exit}ü"].map(super::key);
+        assert_eq!(written, ["web", "3", r#""03""#, r#""lnet\@oss1""#, r#""\${\\exit}\xC3\xBC""#]);
+    }
+}

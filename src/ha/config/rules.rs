@@ -1,0 +1,134 @@
+//! Reading what decides where a group runs: `hosts`, `apart_from`, `together_with`, `test`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::groups::{Groups, Resources};
+use super::host::Hosts;
+use super::model::{Group, Rules, Test};
+use super::processes::Processes;
+use super::read::{Fields, Reader, below};
+use super::resource::one_or_more;
+use super::yaml::Place;
+use crate::config::nodeset::NodeSet;
+use crate::ha::ids::{GroupId, HostId};
+use crate::ha::process::Check;
+use crate::ha::protocol::ResourceSpec;
+use crate::ha::storage;
+
+const MINUTE: Duration = Duration::from_secs(60);
+/// Kinds that have storage for themselves, whatever their parameters look like.
+const EXCLUSIVE: [&str; 3] = ["lustre/Lustre", "heartbeat/LVM-activate", "heartbeat/Raid1"];
+
+/// Whether it uses storage that no two hosts may use.
+pub(super) fn has_device(spec: &ResourceSpec) -> bool {
+    let names_one = storage::device(spec).or_else(|| storage::pool(spec)).is_some();
+    (names_one && !storage::is_remote(spec)) || EXCLUSIVE.contains(&spec.kind.as_str())
+}
+
+/// The key `hosts`.
+pub(super) fn hosts(reader: &mut Reader, fields: &Fields<'_>, path: &str, all: &Hosts) -> BTreeSet<HostId> {
+    let mut hosts = BTreeSet::new();
+    for (place, set) in one_or_more(reader, fields, path, "hosts") {
+        if set == "any" && !all.all.contains_key("any") {
+            return all.all.keys().cloned().collect();
+        }
+        let found = set.parse::<NodeSet>().map_err(|error| error.to_string()).and_then(|set| {
+            set.names().try_for_each(|name| all.find(&name).map(|host| hosts.extend(host.cloned())))
+        });
+        if let Err(message) = found {
+            let hint = reader.suggest(&set, all.names().chain(["any"]));
+            reader.error_with_hint(place, &below(path, "hosts"), message, hint);
+        }
+    }
+    hosts
+}
+
+pub(super) fn read(reader: &mut Reader, fields: &Fields<'_>, path: &str, processes: &Processes) -> Rules {
+    let own = one_or_more(reader, fields, path, "test")
+        .into_iter()
+        .map(|(_, command)| Check { command, counts: true });
+    let checks: Vec<Check> = processes.checks.iter().cloned().chain(own).collect();
+    let mut time = |key, least| {
+        fields.get(key).and_then(|node| reader.duration(node, &below(path, key), least)).unwrap_or(MINUTE)
+    };
+    let (interval, timeout) =
+        (time("test_interval", Duration::ZERO), time("test_timeout", Duration::from_millis(10)));
+    let mut together = one_or_more(reader, fields, path, "together_with").into_iter();
+    let together_with = together.next().map(|(_, name)| name.into());
+    if let Some((place, _)) = together.next() {
+        reader.error(place, &below(path, "together_with"), "a group follows one other group");
+    }
+    Rules {
+        floats: fields.get("hosts").is_some(),
+        apart_from: one_or_more(reader, fields, path, "apart_from")
+            .into_iter()
+            .map(|(_, name)| name.into())
+            .collect(),
+        together_with,
+        test: (!checks.is_empty()).then(|| Test {
+            checks,
+            cleanup: processes.stop.clone(),
+            interval,
+            timeout,
+        }),
+        level: processes.level.clone(),
+    }
+}
+
+/// Has `apart_from` hold both ways, and refuses what cannot be. `places` has the place of each position.
+pub(super) fn resolve(reader: &mut Reader, groups: &mut Groups, resources: &Resources, places: &[Place]) {
+    for group in groups.clone().values() {
+        let (place, path) = (places[group.position], format!("resource_groups[{}]", group.position));
+        let Rules { floats, apart_from, together_with, .. } = &group.rules;
+        for other in apart_from
+            .iter()
+            .chain(together_with)
+            .filter(|other| **other == group.id || !groups.contains_key(*other))
+        {
+            let hint = reader
+                .suggest(other.as_str(), groups.keys().filter(|id| **id != group.id).map(GroupId::as_str));
+            reader.error_with_hint(place, &path, format!("there is no other group {other:?}"), hint);
+        }
+        for other in apart_from {
+            groups.get_mut(other).map(|other| Arc::make_mut(other).rules.apart_from.insert(group.id.clone()));
+        }
+        if let Some(why) =
+            together_with.as_ref().and_then(|other| cannot_follow(group, groups.get(other)?, groups))
+        {
+            reader.error(place, &below(&path, "together_with"), why);
+        }
+        let mut members = group.members.iter().filter_map(|member| resources.get(member));
+        if let Some(member) = members.find(|member| *floats && has_device(&member.spec)) {
+            let message = format!(
+                "{} has a device, and must be looked for on every host that reaches it",
+                member.spec.id
+            );
+            reader.error_with_hint(
+                place,
+                &below(&path, "hosts"),
+                message,
+                "write home_host and failover_hosts".to_owned(),
+            );
+        }
+    }
+}
+
+fn cannot_follow(group: &Group, leader: &Group, groups: &Groups) -> Option<String> {
+    let id = &leader.id;
+    if let Some(first) = &leader.rules.together_with {
+        return Some(format!("{id} follows {first} itself: name one that follows none"));
+    }
+    let is_there = |other: &GroupId| {
+        other == id || groups.get(other).is_some_and(|other| other.rules.together_with.as_ref() == Some(id))
+    };
+    if group.rules.apart_from.iter().any(is_there) || leader.rules.apart_from.contains(&group.id) {
+        return Some("apart_from says the opposite".to_owned());
+    }
+    let own: BTreeSet<&HostId> = group.hosts().collect();
+    leader
+        .hosts()
+        .find(|host| !own.contains(host))
+        .map(|host| format!("{id} may run on {host}, and {} may not", group.id))
+}

@@ -1,0 +1,53 @@
+//! Groups that may run on any of many hosts. Their candidates are only the hosts that were chosen for them or where they were
+//! seen, so that a dead host which never had them holds up nothing.
+
+use std::collections::BTreeMap;
+
+use super::knowledge::{Known, SubjectId};
+use super::machine::Engine;
+use crate::ha::config::Group;
+use crate::ha::ids::HostId;
+use crate::time::Now;
+
+impl Engine {
+    /// Its hosts, those with the fewest other groups first.
+    pub(super) fn by_load<'a>(&self, group: &'a Group) -> Vec<&'a HostId> {
+        let mut load: BTreeMap<&HostId, usize> = BTreeMap::new();
+        let others = self.groups.iter().filter(|(id, _)| **id != group.id && !self.is_instance(id));
+        others
+            .filter_map(|(_, entry)| entry.planned.as_ref())
+            .for_each(|host| *load.entry(host).or_default() += 1);
+        let mut hosts: Vec<&HostId> = group.hosts().collect();
+        hosts.sort_by_cached_key(|host| load.get(host));
+        hosts
+    }
+
+    /// Makes a host the candidate of a group that floats. Others stay so until it is proven stopped there.
+    pub(super) fn float_to(&mut self, now: Now, group: &Group, chosen: Option<&HostId>) {
+        for member in group.members.iter().filter(|_| group.rules.floats) {
+            let Some(id) = self.current.get(member).copied() else { continue };
+            let Some(subject) = self.subjects.get_mut(&id) else { continue };
+            subject.on.iter_mut().for_each(|(host, known)| known.former = Some(host) != chosen);
+            let others: Vec<HostId> =
+                subject.on.keys().filter(|host| Some(*host) != chosen).cloned().collect();
+            if let Some(host) = chosen.filter(|host| !subject.on.contains_key(*host)) {
+                subject.on.insert(host.clone(), Known::new(false));
+                let (spec, identity) = (subject.spec.clone(), subject.identity.clone());
+                self.add_candidate(&spec, &identity, host);
+                self.groups_of.entry(host.clone()).or_default().insert(group.id.clone());
+                self.look(now, id, host);
+            }
+            others.iter().for_each(|host| self.settle_former(now, id, host));
+        }
+    }
+
+    /// All proofs for a start on `target` are there: hosts that are off are not needed again.
+    pub(super) fn drop_other_candidates(&mut self, subject: SubjectId, target: &HostId) {
+        let all =
+            self.same_resource(subject).flat_map(|(id, entry)| entry.on.iter().map(move |on| (*id, on)));
+        let others = all.filter(|(_, (host, known))| *host != target && known.former && known.is_quiet());
+        for (id, host) in others.map(|(id, (host, _))| (id, host.clone())).collect::<Vec<_>>() {
+            self.drop_candidate(id, &host);
+        }
+    }
+}

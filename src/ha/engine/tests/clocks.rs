@@ -1,0 +1,53 @@
+//! A successor whose wall clock is another, and clocks that are set.
+
+use super::*;
+use crate::ha::fencing::{DeviceAction, PowerChange};
+
+/// How long after a restart something takes, which must be the same whatever the clock says.
+fn takes(begin: fn(&mut Play), is_over: fn(&Play) -> bool) -> Duration {
+    let times = [0, 7200, -7200].map(|seconds: i64| {
+        let mut play = Play::at_home(pair());
+        begin(&mut play);
+        let begun = play.now.mono;
+        play.now.wall.0 += seconds * 1_000_000_000;
+        play.restart(play.engine.state().clone(), LostState::No);
+        play.run(Duration::from_secs(1));
+        play.now.wall.0 += seconds * 1_000_000_000;
+        play.run(Duration::from_secs(1));
+        play.until("it is over", is_over);
+        play.now.mono.since(begun)
+    });
+    assert_eq!(times, [times[0]; 3]);
+    times[0]
+}
+
+#[test]
+fn an_interrupted_fencing_is_waited_out() {
+    let begin = |play: &mut Play| {
+        play.hold.insert(DeviceAction::Off);
+        play.host("h1").silent = true;
+        play.until("the device is called", |play| !play.held.is_empty());
+    };
+    let time = takes(begin, |play| play.engine.state().fences["h1"][0].result.is_some());
+    assert!(time >= Duration::from_secs(5) + PowerChange::AFTERLIFE, "{time:?}");
+}
+
+#[test]
+fn a_maintenance_lasts_for_the_rest_of_its_time() {
+    let begin = |play: &mut Play| {
+        play.ask(Command::Maintenance { target: None, time: Duration::from_secs(600) }).unwrap();
+        play.run(Duration::from_secs(500));
+    };
+    let time = takes(begin, |play| play.status().maintenance_until.is_none());
+    assert!((100..=160).contains(&time.as_secs()), "{time:?}");
+}
+
+#[test]
+fn a_failure_counts_for_the_rest_of_its_window() {
+    let begin = |play: &mut Play| {
+        play.host("h0").active.remove("ost0");
+        play.run(Duration::from_secs(3500));
+    };
+    let time = takes(begin, |play| play.group("pool0").resources[1].failures.is_empty());
+    assert!((100..=170).contains(&time.as_secs()), "{time:?}");
+}

@@ -1,0 +1,107 @@
+//! The 111 decisions of OpenMosix::HA's own code (`tests/data/openmosix-vectors.txt`). The engine is brought to where the node
+//! h0 stood, and given the level of `hactl`; what it then has h0 do is compared with what the original told its init.
+
+use super::configs::with_processes;
+use super::*;
+use crate::ha::config::Config;
+use crate::ha::protocol::Action;
+
+const TEST: &str = "g (test)";
+
+/// A group with a process for each level, which is named after it.
+fn config(level: &str) -> Config {
+    let processes = "[{name: start, command: x}, {name: '3', levels: 3, command: x}]";
+    let group = format!(
+        "name: g, home_host: h0, failover_hosts: [h1], level: {level}, test: x, processes: {processes}"
+    );
+    with_processes(2, &[group.as_str()][..usize::from(level != "(none)")])
+}
+
+fn set_level(play: &mut Play, level: &str) {
+    play.ask(Command::Reload { config: Box::new(config(level)) }).unwrap();
+}
+
+/// A level that has not ended is an operation that hangs; `plan` and `test` are one operation.
+fn reach(local: &str) -> Play {
+    let (levels, hangs): (&[&str], _) = match local {
+        // The exit codes of the level `stop` do not count.
+        "-" | "plan/DONE" | "stop/FAILED" => (&[], None),
+        "start/STARTING" => (&["start"], Some(("start", "start"))),
+        "start/DONE" | "start/FAILED" => (&["start"], None),
+        "start/STOPPING" => (&["start", "stop"], Some(("stop", "start"))),
+        "stop/STOPPING" => (&["start", "stop"], Some(("stop", "g"))),
+        "3/DONE" => (&["3"], None),
+        _ => (&["start"], Some(("monitor", TEST))),
+    };
+    let mut play = Play::new(config("stop"));
+    play.host("h0").hung.extend(hangs.map(|(action, name)| (action, name.into())));
+    for level in ["stop"].iter().chain(levels) {
+        set_level(&mut play, level);
+        play.run(Duration::from_secs(1));
+    }
+    if local == "start/FAILED" {
+        play.host("h0").sick.insert("start".into(), 190);
+    }
+    play
+}
+
+/// The levels that h0 enters, and whether the group still runs on h1.
+fn decide(hactl: &str, local: &str, remote: bool) -> (Vec<String>, bool) {
+    let mut play = reach(local);
+    if remote {
+        play.log.push("by hand".to_owned());
+        play.host("h1").active.insert("g".into());
+        play.ask(Command::Manage { group: "g".into() }).unwrap();
+    }
+    let before = play.host("h0").orders.len();
+    set_level(&mut play, hactl);
+    // The original interrupts a level that is under way; here it comes to its end first.
+    let ends = matches!(local, "test/DONE" | "test/PASSED" | "test/FAILED") || hactl == "(none)";
+    if ends && !play.host("h0").unfinished.is_empty() {
+        play.end("h0", i32::from(local == "test/FAILED"));
+    }
+    play.run(Duration::from_secs(40));
+    let operations = play.host("h0").orders.split_off(before).into_iter().map(|order| order.operation);
+    let mut levels: Vec<String> = operations
+        .filter_map(|operation| match (operation.action, operation.resource.id.as_str()) {
+            (Action::Probe, TEST) => Some("test".to_owned()),
+            (Action::Start, level) if level != "g" => Some(level.to_owned()),
+            _ => None,
+        })
+        .collect();
+    if play.host("h0").active.is_empty() && play.host("h0").unfinished.is_empty() {
+        levels.push("stop".to_owned());
+    }
+    (levels, !play.host("h1").active.is_empty())
+}
+
+#[test]
+fn decisions_are_those_of_the_original() {
+    let vectors = include_str!("../../../../tests/data/openmosix-vectors.txt");
+    let (mut same, mut conflicts) = (0, 0);
+    for line in vectors.lines().filter(|line| line.starts_with("hactl=")) {
+        let field = |name| line.split_whitespace().find_map(|word| word.strip_prefix(name)).unwrap();
+        let [hactl, local, remote, told] = ["hactl=", "local=", "remote=", "tell="].map(field);
+        let (levels, runs_elsewhere) = decide(hactl, local, remote == "1");
+        if remote == "1" && local != "-" && hactl != "(none)" {
+            // There both sides stop. Here h0 begins nothing, and what is wanted on h1 goes on.
+            assert!(
+                levels.iter().all(|level| level == "stop") && (runs_elsewhere || hactl == "stop"),
+                "{line}: {levels:?}"
+            );
+            conflicts += 1;
+            continue;
+        }
+        let expected = match (told, local) {
+            // It would be tested only to be stopped.
+            ("test", _) if hactl == "stop" => vec!["stop"],
+            ("plan" | "test", _) | ("start" | "3", "stop/FAILED") => vec!["test", hactl],
+            ("-", "-" | "stop/FAILED") => vec!["stop"],
+            ("-", _) => vec![],
+            (level, _) => vec![level],
+        };
+        assert_eq!(levels, expected, "{line}");
+        same += 1;
+    }
+    assert_eq!((same, conflicts), (72, 39));
+}

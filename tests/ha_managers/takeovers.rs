@@ -1,0 +1,89 @@
+//! A standby takes over, and operators do not notice.
+
+use std::time::Instant;
+
+use serde_json::json;
+
+use super::*;
+
+#[test]
+fn the_leader_that_of_etcd_and_a_server_die_together() {
+    let Some(mut site) = Site::in_networks() else { return };
+    let tls = site.cluster.directory().join("etcd-tls");
+    let server = ["issue", "etcd", "--role", "server", "--also", site.cluster.address()];
+    for arguments in [&["init", "--name", "etcd"][..], &server, &["issue", "manager", "--role", "manager"]] {
+        said(&site.cluster, &[&["ca"], arguments, &["--dir", tls.to_str().unwrap()]].concat());
+    }
+    site.cluster.reshape(|shape| {
+        drop(shape.settings.insert("etcd_certificate".into(), format!("{}/manager.crt", tls.display())))
+    });
+    site.etcd.tls = Some(tls);
+    site.cluster.use_etcd(&site.etcd.urls());
+    let mut site = site.start();
+    let (all, standby) = ([0, 1, 2].map(|manager| site.api(manager)).join(","), site.api(1));
+    let Site { cluster, etcd } = &mut site;
+    let alice = cluster.certificates().join("alice.crt");
+    let remote = |cluster: &Cluster, server: &str, command| {
+        said(cluster, &["--server", server, "--certificate", alice.to_str().unwrap(), command])
+    };
+
+    remote(cluster, &standby, "clear");
+    assert!(cluster.halo(&["manage", "g0"]).status.success());
+    let by = |kind| cluster.events().into_iter().find(|event| event.event == kind).unwrap().by;
+    assert!(
+        by("clear").contains("alice") && by("manage").ends_with("(through a standby)"),
+        "{:?}",
+        cluster.events()
+    );
+    assert!(cluster.ask("GET", "/metrics", "").body.contains("lustre_ha_leader 0"));
+
+    let (member, before) = (etcd.leader(), acts(cluster));
+    let died = Instant::now();
+    member.freeze();
+    cluster.manager("m0").kill();
+    cluster.link("h2").cut();
+    assert!(remote(cluster, &all, "status").contains("Cluster lustre: managed"));
+    cluster.wait_placed(&[("g2", "h3")]);
+    // docs/ha-managers.md: two leases, 5 s, and what one manager takes. As much again for a busy machine.
+    println!("g2 runs again after {:?}", died.elapsed());
+    assert!(died.elapsed().as_secs() < 2 * (2 * 3 + 5 + 4));
+    assert_eq!((cluster.fenced(), acts(cluster)), (vec!["h2 off".to_owned()], before + 2));
+    cluster.wait("the member is missed", |status| status.has_alert("cluster", "does not answer"));
+}
+
+#[test]
+fn a_move_and_the_configuration_outlive_the_leader() {
+    let mut site = Site::pair().start();
+    let cluster = &mut site.cluster;
+    cluster.reshape(|shape| shape.groups.push(GroupShape::new("new", "h0", &[])));
+    cluster.pause_agent("h0");
+    let command = cluster.order("groups/g0/move", &json!({"to": "h1"})).unwrap();
+    cluster.manager("m0").kill();
+    cluster.resume_agent("h0");
+    assert!(said(cluster, &["wait", &command.to_string()]).ends_with("done\n"));
+    assert_eq!(cluster.wait_placed(&[("g0", "h1")]).groups.len(), 2);
+    said(cluster, &["reload", "-y"]);
+    cluster.wait_placed(&[("new", "h0")]);
+}
+
+#[test]
+fn one_manager_becomes_three() {
+    let mut cluster = Cluster::start(Shape::pair());
+    cluster.wait_placed(&PAIR);
+    said(&cluster, &["unmanage", "g1"]);
+    cluster.stop_manager();
+    let before = acts(&cluster);
+    let mut site = Site::new(cluster, 1);
+    site.etcd.start();
+    // In the wrong order: one without the state leads first.
+    site.join(0);
+    site.cluster.start_manager();
+    let status = site.cluster.wait_placed(&PAIR);
+    site.join(1);
+    site.cluster.stop_manager();
+    site.join(2);
+    site.wait_epoch_after(status.epoch);
+    let status = site.cluster.wait_placed(&PAIR);
+    assert!(!status.group("g1").managed && !status.has_alert("cluster", ""), "{status:?}");
+    assert_eq!(acts(&site.cluster), before);
+}

@@ -1,0 +1,152 @@
+//! A real etcd, on a loopback address of the test's own.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use serde_json::Value;
+
+use crate::process::{Process, TEST_VARIABLE};
+use crate::wait::{patience, poll};
+
+/// Its members end with it.
+#[derive(Debug)]
+pub struct Etcd {
+    directory: PathBuf,
+    address: String,
+    size: u16,
+    /// More arguments of each member.
+    pub arguments: Vec<String>,
+    /// A directory with `ca.crt` and the certificates `etcd` and `manager`.
+    pub tls: Option<PathBuf>,
+    /// The members that were started.
+    pub members: Vec<Process>,
+}
+
+impl Etcd {
+    /// Whether its programs are there.
+    pub fn is_installed() -> bool {
+        ["etcd", "etcdctl"].iter().all(|program| Command::new(program).arg("--help").output().is_ok())
+    }
+
+    /// So many members; none is started.
+    pub fn new(directory: &Path, address: &str, size: u16) -> Self {
+        Self {
+            directory: directory.to_owned(),
+            address: address.to_owned(),
+            size,
+            arguments: Vec::new(),
+            tls: None,
+            members: Vec::new(),
+        }
+    }
+
+    fn url(&self, member: u16) -> String {
+        format!("http{}://{}:{}", if self.tls.is_some() { "s" } else { "" }, self.address, 12379 + member)
+    }
+
+    /// Those of all members, with commas.
+    pub fn urls(&self) -> String {
+        (0..self.size).map(|member| self.url(member)).collect::<Vec<_>>().join(",")
+    }
+
+    fn peer(&self, member: u16) -> String {
+        format!("http://{}:{}", self.address, 12479 + member)
+    }
+
+    fn data(&self, member: u16) -> PathBuf {
+        self.directory.join(format!("etcd{member}"))
+    }
+
+    /// What a member and the restore of its data are both told.
+    fn identity(&self, member: u16) -> [String; 4] {
+        let all: Vec<String> = (0..self.size).map(|other| format!("e{other}={}", self.peer(other))).collect();
+        [
+            format!("--name=e{member}"),
+            format!("--data-dir={}", self.data(member).display()),
+            format!("--initial-cluster={}", all.join(",")),
+            format!("--initial-advertise-peer-urls={}", self.peer(member)),
+        ]
+    }
+
+    /// Starts all members, and waits until they answer.
+    pub fn start(&mut self) {
+        self.members.clear();
+        for member in 0..self.size {
+            let mut command = Command::new("etcd");
+            command
+                .args(self.identity(member))
+                .args(["--listen-peer-urls", &self.peer(member)])
+                .args(&self.arguments);
+            command.args([
+                "--listen-client-urls",
+                &self.url(member),
+                "--advertise-client-urls",
+                &self.url(member),
+            ]);
+            if let Some(tls) = &self.tls {
+                command.current_dir(tls).args([
+                    "--client-cert-auth",
+                    "--trusted-ca-file=ca.crt",
+                    "--cert-file=etcd.crt",
+                    "--key-file=etcd.key",
+                ]);
+            }
+            command.env(TEST_VARIABLE, &self.directory).env("NO_PROXY", "*");
+            self.members.push(Process::spawn("etcd", command, &self.data(member).with_extension("log")));
+        }
+        assert!(
+            poll(patience(), || self.ctl(&["get", "x"]).ok()).is_some(),
+            "etcd does not answer: {}",
+            self.members[0].log()
+        );
+    }
+
+    /// Runs `etcdctl` with the first member.
+    ///
+    /// # Errors
+    /// What it says when it fails.
+    pub fn ctl(&self, arguments: &[&str]) -> Result<String, String> {
+        let mut command = Command::new("etcdctl");
+        command.args(["--endpoints", &self.url(0)]).args(arguments).env("NO_PROXY", "*");
+        if let Some(tls) = &self.tls {
+            command.current_dir(tls).args(["--cacert=ca.crt", "--cert=manager.crt", "--key=manager.key"]);
+        }
+        let output = command.output().map_err(|error| error.to_string())?;
+        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+        if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+    }
+
+    /// The member that leads the others.
+    pub fn leader(&mut self) -> &mut Process {
+        let found = poll(patience(), || {
+            let all: Vec<Value> =
+                serde_json::from_str(&self.ctl(&["endpoint", "status", "--cluster", "-w", "json"]).ok()?)
+                    .ok()?;
+            let leader =
+                all.iter().find(|one| one["Status"]["leader"] == one["Status"]["header"]["member_id"])?;
+            (0..self.size).position(|member| leader["Endpoint"] == self.url(member))
+        });
+        &mut self.members[found.expect("etcd has a leader")]
+    }
+
+    fn snapshot(&self) -> String {
+        self.directory.join("snapshot.db").display().to_string()
+    }
+
+    /// Makes a backup.
+    pub fn save(&self) {
+        self.ctl(&["snapshot", "save", &self.snapshot()]).expect("a snapshot is saved");
+    }
+
+    /// Kills all members, and starts them with the backup.
+    pub fn restore(&mut self) {
+        self.members.clear();
+        for member in 0..self.size {
+            std::fs::remove_dir_all(self.data(member)).expect("a member has data");
+            let [name, data, all, own] = self.identity(member);
+            self.ctl(&["snapshot", "restore", &self.snapshot(), &name, &data, &all, &own])
+                .expect("a snapshot is restored");
+        }
+        self.start();
+    }
+}
