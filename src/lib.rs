@@ -13,7 +13,10 @@
 //! Without default features there is what the `LD_PRELOAD` library shares with the daemon: [`wire`], [`shim`] and the
 //! types of [`hsm`].
 
-#[cfg(feature = "ha")]
+// What only the HA role calls is left over without it.
+#![cfg_attr(all(feature = "hsm-daemon", not(feature = "daemon")), allow(dead_code))]
+
+#[cfg(any(feature = "ha", feature = "hsm-daemon"))]
 pub mod commit;
 pub mod config;
 pub mod hsm;
@@ -34,20 +37,20 @@ pub mod tls;
 
 #[cfg(feature = "agent")]
 pub mod agent;
-#[cfg(feature = "daemon")]
+#[cfg(feature = "hsm-daemon")]
 pub use server::api;
-#[cfg(any(feature = "daemon", feature = "client", feature = "sim"))]
+#[cfg(any(feature = "hsm-daemon", feature = "hsm-client", feature = "sim"))]
 pub mod lustre;
-#[cfg(any(feature = "daemon", feature = "client"))]
+#[cfg(any(feature = "hsm-daemon", feature = "hsm-client"))]
 pub mod ops;
-#[cfg(feature = "daemon")]
+#[cfg(feature = "hsm-daemon")]
 pub mod server;
-#[cfg(any(feature = "daemon", feature = "sim"))]
+#[cfg(any(feature = "hsm-daemon", feature = "sim"))]
 pub mod store;
-#[cfg(any(feature = "daemon", feature = "agent", feature = "client"))]
+#[cfg(any(feature = "hsm-daemon", feature = "agent", feature = "hsm-client"))]
 pub mod system;
 
-#[cfg(feature = "client")]
+#[cfg(feature = "hsm-client")]
 pub mod client;
 #[cfg(feature = "sim")]
 pub mod sim;

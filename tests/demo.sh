@@ -5,7 +5,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . tests/demo_build.sh
-build coordinatool/daemon,coordinatool/client \
+build coordinatool/hsm-daemon,coordinatool/hsm-client \
 	coordinatool-preload lustre-sim lustre-sim-liblustreapi lustre-sim-copytool -- \
 	coordinatool coordinatool-client lustre-sim lustre-sim-copytool hsm-demo
 exec "$programs/hsm-demo" "$@"

@@ -2,8 +2,12 @@
 
 use std::process::ExitCode;
 
-use coordinatool::server::{self, ha};
+use coordinatool::server;
 
 fn main() -> ExitCode {
-    ha::fence_agent::stand_in_for_ipmitool().unwrap_or_else(server::main)
+    #[cfg(feature = "daemon")]
+    if let Some(code) = server::ha::fence_agent::stand_in_for_ipmitool() {
+        return code;
+    }
+    server::main()
 }

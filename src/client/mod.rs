@@ -3,12 +3,14 @@
 //! [`args`] and [`settings`] say what to do and with whom, [`connection`] speaks with the server, [`queue`] hands in
 //! requests, [`mover`] takes some; [`output`] keeps C's order of bytes.
 
+pub mod api;
 pub mod args;
 pub mod complete;
 pub mod connection;
 mod console;
 pub mod daemons;
 pub mod files;
+#[cfg(feature = "client")]
 pub mod ha;
 pub mod help;
 pub mod hsm;
@@ -21,6 +23,7 @@ pub mod remote;
 pub mod settings;
 pub mod stream;
 pub mod table;
+pub mod text;
 
 use std::ffi::OsString;
 use std::io::{self, BufReader, IsTerminal, Write};
@@ -57,17 +60,20 @@ impl Surroundings for System {
 pub fn program(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let mut args: Vec<OsString> = args.into_iter().collect();
     subcommand_first(args.get_mut(1..).unwrap_or_default());
-    let name = args.first().map(std::path::Path::new).and_then(std::path::Path::file_name);
-    if name.is_some_and(|name| name == "halo") {
+
+    #[cfg(feature = "client")]
+    if args.first().is_some_and(|name| std::path::Path::new(name).ends_with("halo")) {
         return ha::halo_main(args.into_iter());
     }
     if args.get(1).is_some_and(|word| word == complete::ASK) {
         return complete::answer(complete::client(), args.into_iter().skip(2));
     }
+    #[cfg(feature = "client")]
     if args.get(1).is_some_and(|word| word == "ha") {
         return ha::main(args.into_iter().skip(1));
     }
     // Certificates are the same for high availability and for movers.
+    #[cfg(feature = "client")]
     if args.get(1).is_some_and(|word| word == "ca") {
         return ha::main(std::iter::once("ha".into()).chain(args.into_iter().skip(1)));
     }

@@ -5,7 +5,7 @@
 
 use std::io;
 
-use super::ha::text::{moment, now};
+use super::text::{moment, now};
 
 /// Blanks between two columns.
 const GAP: usize = 2;

@@ -32,7 +32,7 @@ mod timers;
 pub mod views;
 
 pub use crate::time;
-#[cfg(any(feature = "daemon", feature = "sim"))]
+#[cfg(any(feature = "hsm-daemon", feature = "sim"))]
 pub(crate) use collections::index;
 pub use config::limits;
 pub use views::{feed, listing, mover_views, overview, reason};

@@ -4,39 +4,39 @@
 //! liblustreapi and one build serves all versions.
 
 pub mod active_requests;
-#[cfg(feature = "daemon")]
+#[cfg(feature = "hsm-daemon")]
 mod call;
-#[cfg(feature = "daemon")]
+#[cfg(feature = "hsm-daemon")]
 pub mod calls;
-#[cfg(any(feature = "daemon", feature = "sim"))]
+#[cfg(any(feature = "hsm-daemon", feature = "sim"))]
 pub mod feed;
-#[cfg(feature = "client")]
+#[cfg(feature = "hsm-client")]
 pub mod file;
-#[cfg(feature = "daemon")]
+#[cfg(feature = "hsm-daemon")]
 pub mod kuc;
 mod lctl_prefix;
-#[cfg(feature = "daemon")]
+#[cfg(feature = "hsm-daemon")]
 pub mod link;
-#[cfg(feature = "daemon")]
+#[cfg(feature = "hsm-daemon")]
 pub mod list;
-#[cfg(any(feature = "daemon", feature = "sim"))]
+#[cfg(any(feature = "hsm-daemon", feature = "sim"))]
 pub mod listing;
-#[cfg(feature = "daemon")]
+#[cfg(feature = "hsm-daemon")]
 mod mdt_queue;
-#[cfg(feature = "daemon")]
+#[cfg(feature = "hsm-daemon")]
 mod mdt_router;
-#[cfg(feature = "daemon")]
+#[cfg(feature = "hsm-daemon")]
 pub mod mount;
-#[cfg(any(feature = "daemon", feature = "client"))]
+#[cfg(any(feature = "hsm-daemon", feature = "hsm-client"))]
 pub mod path;
-#[cfg(feature = "daemon")]
+#[cfg(feature = "hsm-daemon")]
 mod pipe;
-#[cfg(feature = "daemon")]
+#[cfg(feature = "hsm-daemon")]
 mod registration_check;
-#[cfg(feature = "daemon")]
+#[cfg(feature = "hsm-daemon")]
 mod released;
-#[cfg(any(feature = "daemon", feature = "client"))]
-#[cfg_attr(not(feature = "daemon"), allow(dead_code))]
+#[cfg(any(feature = "hsm-daemon", feature = "hsm-client"))]
+#[cfg_attr(not(feature = "hsm-daemon"), allow(dead_code))]
 pub(crate) mod sys;
-#[cfg(any(feature = "daemon", feature = "sim"))]
+#[cfg(any(feature = "hsm-daemon", feature = "sim"))]
 pub mod tunables;

@@ -14,7 +14,9 @@ pub mod config;
 pub mod connection;
 pub mod daemon;
 pub mod files;
+#[cfg(feature = "daemon")]
 pub mod ha;
+pub mod ha_child;
 mod handle;
 mod host_checks;
 pub mod inputs;
@@ -42,6 +44,8 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::ExitCode;
 
+#[cfg(feature = "daemon")]
+use ha::process::main as ha_manager;
 use options::Command;
 
 use crate::system::handover::{self, Inherited};
@@ -51,7 +55,7 @@ use crate::system::handover::{self, Inherited};
 pub fn main() -> ExitCode {
     let mut arguments = std::env::args_os();
     if arguments.nth(1).is_some_and(|first| first == "ha-manager") {
-        return ha::process::main(std::iter::once("coordinatool ha-manager".into()).chain(arguments));
+        return ha_manager(std::iter::once("coordinatool ha-manager".into()).chain(arguments));
     }
     let mut arguments = std::env::args_os().skip(1).map(|argument| argument.to_string_lossy().into_owned());
     if arguments.next().is_some_and(|first| first == locator::phobos::COMMAND) {
@@ -74,7 +78,7 @@ pub fn main() -> ExitCode {
     };
     if options.is_ha_only() {
         let arguments = options.ha_arguments().unwrap_or_default();
-        return ha::process::main(std::iter::once("coordinatool".into()).chain(arguments));
+        return ha_manager(std::iter::once("coordinatool".into()).chain(arguments));
     }
     if options.check_config {
         return check::run(&options);
@@ -94,9 +98,9 @@ pub fn main() -> ExitCode {
     let logging = crate::system::logging::Logging::start(loaded.settings.verbose);
     crate::system::logging::exit_on_panic();
     let inherited = Inherited::sort(passed, &loaded.settings.hsm.archive_ids);
-    let socket = options.ha_socket.clone().unwrap_or_else(|| ha::options::SOCKET.into());
+    let socket = options.ha_socket.clone().unwrap_or_else(|| ha_child::SOCKET.into());
     let child =
-        options.ha_arguments().map(|arguments| ha::child::HaChild::start(arguments, socket)).transpose();
+        options.ha_arguments().map(|arguments| ha_child::HaChild::start(arguments, socket)).transpose();
     let child = match child {
         Ok(child) => child,
         Err(error) => {
@@ -118,5 +122,11 @@ fn web() -> ExitCode {
     let program = std::env::current_exe().unwrap_or_default().with_file_name("coordinatool-web");
     let error = std::process::Command::new(&program).args(std::env::args_os().skip(2)).exec();
     eprintln!("coordinatool: {}: {error} (it is in the package coordinatool-web)", program.display());
+    ExitCode::FAILURE
+}
+
+#[cfg(not(feature = "daemon"))]
+fn ha_manager(_: impl Iterator<Item = std::ffi::OsString>) -> ExitCode {
+    eprintln!("coordinatool: this build has no HA manager: that takes the feature `daemon`");
     ExitCode::FAILURE
 }

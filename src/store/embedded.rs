@@ -35,7 +35,7 @@ impl<S: Segments> EmbeddedStore<S> {
     }
 }
 
-#[cfg(feature = "daemon")]
+#[cfg(feature = "hsm-daemon")]
 impl EmbeddedStore<super::disk::DirSegments> {
     /// Whether there is a store in a directory.
     pub fn is_at(path: &std::path::Path) -> bool {

@@ -3,7 +3,7 @@
 //! The shell runs a [`Store`] on a thread of its own: it appends the operations of many calls of the coordinator, makes
 //! them durable with one [`Store::sync`], and only then lets their consequences be seen.
 
-#[cfg(feature = "daemon")]
+#[cfg(feature = "hsm-daemon")]
 pub mod disk;
 pub mod embedded;
 pub mod journal;
@@ -11,7 +11,7 @@ pub mod memory_disk;
 pub mod none;
 pub mod notes;
 pub mod record;
-#[cfg(feature = "daemon")]
+#[cfg(feature = "hsm-daemon")]
 pub mod redis;
 pub mod segments;
 

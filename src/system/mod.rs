@@ -1,21 +1,21 @@
 //! What every daemon of ours needs of the machine: clocks, logs, files, the service manager, random numbers, memory that stays.
 
-#[cfg(any(feature = "daemon", feature = "agent"))]
+#[cfg(any(feature = "hsm-daemon", feature = "agent"))]
 pub mod clock;
 pub mod fence_path;
 pub mod files;
 #[cfg(any(feature = "daemon", feature = "agent"))]
 pub mod framed;
-#[cfg(feature = "daemon")]
+#[cfg(feature = "hsm-daemon")]
 pub mod handover;
-#[cfg(any(feature = "daemon", feature = "agent"))]
+#[cfg(any(feature = "hsm-daemon", feature = "agent"))]
 pub mod logging;
 pub mod program;
-#[cfg(any(feature = "daemon", feature = "agent"))]
+#[cfg(any(feature = "hsm-daemon", feature = "agent"))]
 pub mod records_file;
-#[cfg(any(feature = "daemon", feature = "agent"))]
+#[cfg(any(feature = "hsm-daemon", feature = "agent"))]
 pub(crate) mod service;
-#[cfg(any(feature = "daemon", feature = "agent"))]
+#[cfg(any(feature = "hsm-daemon", feature = "agent"))]
 pub mod supervisor;
 
 /// What `hostname` prints.

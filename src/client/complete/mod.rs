@@ -3,6 +3,8 @@
 //! So all shells know the same, an upgrade needs no new script, and names of movers, hosts and groups are those that there
 //! are. [`words`] finds out what can stand there, [`names`] asks for names, [`scripts`] are what shells read.
 
+#[cfg(feature = "client")]
+mod ha;
 pub mod names;
 pub mod scripts;
 pub mod words;
@@ -14,9 +16,9 @@ use std::process::ExitCode;
 use clap::{Arg, CommandFactory};
 use clap_complete::Shell;
 
+pub use self::ha::halo;
 use self::words::Next;
-use super::ha::halo::options::Options as HaloOptions;
-use super::ha::options::Options as HaOptions;
+
 use super::hsm::options::Options as HsmOptions;
 
 /// The word by which scripts ask; what follows are the words until the cursor, the program's name left out.
@@ -28,9 +30,7 @@ pub const FILES: &str = ":files";
 pub fn client() -> clap::Command {
     let mut hsm = HsmOptions::command();
     hsm.build();
-    let mut ha = HaOptions::command().name("ha");
-    ha.build();
-    let certificates = ha.find_subcommand("ca").cloned();
+
     let c = super::args::long_options().map(|(long, short, value)| {
         let arg = Arg::new(long).long(long).short(short).help(super::help::about(long));
         match value {
@@ -43,8 +43,7 @@ pub fn client() -> clap::Command {
         .disable_version_flag(true)
         .args(c)
         .subcommands(hsm.get_subcommands().filter(|one| one.get_name() != "help").cloned())
-        .subcommand(ha)
-        .subcommands(certificates)
+        .subcommands(ha::subcommands())
         .subcommand(super::psk::command())
 }
 
@@ -66,13 +65,6 @@ pub fn answer(program: clap::Command, args: impl Iterator<Item = OsString>) -> E
     ExitCode::SUCCESS
 }
 
-/// All that `halo` can be asked.
-pub fn halo() -> clap::Command {
-    let mut halo = HaloOptions::command();
-    halo.build();
-    halo
-}
-
 /// The script that a shell reads.
 pub fn script(shell: Shell, program: &str) -> String {
     scripts::script(shell, program).unwrap_or_else(|| {
@@ -82,4 +74,22 @@ pub fn script(shell: Shell, program: &str) -> String {
         clap_complete::generate(shell, &mut command, program, &mut script);
         String::from_utf8_lossy(&script).into_owned()
     })
+}
+
+/// A build without high availability has nothing of it to complete.
+#[cfg(not(feature = "client"))]
+mod ha {
+    use std::collections::BTreeSet;
+
+    pub use super::client as halo;
+    use super::names::Kind;
+    use super::words::Given;
+
+    pub(super) fn subcommands() -> Vec<clap::Command> {
+        Vec::new()
+    }
+
+    pub(super) fn names(_: Kind, _: &Given) -> Option<BTreeSet<String>> {
+        None
+    }
 }

@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::words::Given;
+use crate::client::api::Api;
 use crate::client::daemons::sockets;
-use crate::client::ha::api::Api;
-use crate::client::ha::{manager_socket, validate};
+
 use crate::client::hsm::options::Place;
 use crate::client::hsm::which_daemon;
-use crate::ha::status::Status;
+
 use crate::ops::Mover;
 
 /// Somebody waits at the keyboard.
@@ -56,13 +56,13 @@ pub fn names(kind: Kind, given: &Given) -> Vec<String> {
             return found.into_iter().map(|socket| socket.fsname).collect();
         }
         Kind::Mover => soon(movers(given)),
-        _ => soon(manager(kind, given)).or_else(|| configured(kind)),
+        _ => super::ha::names(kind, given),
     };
     found.unwrap_or_default().into_iter().collect()
 }
 
 /// What comes in time.
-fn soon<T>(work: impl Future<Output = Option<T>>) -> Option<T> {
+pub(super) fn soon<T>(work: impl Future<Output = Option<T>>) -> Option<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
     runtime.block_on(async { tokio::time::timeout(PATIENCE, work).await.ok().flatten() })
 }
@@ -73,33 +73,4 @@ async fn movers(given: &Given) -> Option<BTreeSet<String>> {
     let api = Api::new(&which_daemon::socket(&place, &[]).ok()?);
     let movers: Vec<Mover> = api.get("/api/v1/hsm/movers").await.ok()?;
     Some(movers.into_iter().filter(|mover| mover.is_mover).map(|mover| mover.id).collect())
-}
-
-/// Hosts, groups and resources, each with what it is.
-fn chosen(kind: Kind, all: impl Iterator<Item = (Kind, String)>) -> BTreeSet<String> {
-    let fits = |of: Kind| match kind {
-        Kind::Object => true,
-        Kind::Resource => of != Kind::Host,
-        kind => of == kind,
-    };
-    all.filter(|(of, _)| fits(*of)).map(|(_, name)| name).collect()
-}
-
-async fn manager(kind: Kind, given: &Given) -> Option<BTreeSet<String>> {
-    let api = Api::new(&manager_socket(given.get("socket").map(PathBuf::from)));
-    let status: Status = api.get("/api/v1/ha/status").await.ok()?;
-    let hosts = status.hosts.iter().map(|host| (Kind::Host, host.id.to_string()));
-    let groups = status.groups.iter().map(|group| (Kind::Group, group.id.to_string()));
-    let resources = status.groups.iter().flat_map(|group| &group.resources);
-    let resources = resources.map(|resource| (Kind::Resource, resource.id.to_string()));
-    Some(chosen(kind, hosts.chain(groups).chain(resources)))
-}
-
-/// Without a manager its configuration says it, on whose host that may be read.
-fn configured(kind: Kind) -> Option<BTreeSet<String>> {
-    let config = validate::usual()?;
-    let hosts = config.hosts.keys().map(|id| (Kind::Host, id.to_string()));
-    let groups = config.groups.keys().map(|id| (Kind::Group, id.to_string()));
-    let resources = config.resources.keys().map(|id| (Kind::Resource, id.to_string()));
-    Some(chosen(kind, hosts.chain(groups).chain(resources)))
 }

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use lustreapi_sys::Fid;
 
-use crate::client::ha::api::{Api, segment};
-use crate::client::ha::text::one_line;
+use crate::client::api::{Api, segment};
 use crate::client::hsm::options::Place;
 use crate::client::hsm::{render, which_daemon};
+use crate::client::text::one_line;
 use crate::ops::{FidText, FileReport};
 
 /// It is asked for a word of explanation: nobody waits for that.

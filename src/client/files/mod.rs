@@ -28,10 +28,10 @@ use self::operation::Aim;
 use self::options::{Files, Patience};
 use self::progress::Amount;
 use super::console::{complain, print};
-use super::ha::text::{one_line, size, span};
 use super::hsm::options::{Command, Options, Place};
 use super::hsm::render::count;
 use super::hsm::{Outcome, Run, Stop, print_json};
+use super::text::{one_line, size, span};
 use crate::lustre::file::{self, LookError, Mounts, most_files};
 
 /// So many questions are under way at the same time: what takes time is the way to the servers.

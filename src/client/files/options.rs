@@ -6,8 +6,8 @@ use std::time::Duration;
 use clap::Args;
 
 use super::operation::Aim;
-use crate::client::ha::text::duration;
 use crate::client::hsm::options::{MoverOptions, Plain};
+use crate::client::text::duration;
 
 /// What help calls the options by which files are chosen.
 const FILES: &str = "Which files";

@@ -4,9 +4,9 @@ use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
 use super::operation::Aim;
-use crate::client::ha::text::{size, span};
 use crate::client::hsm::render::count;
 use crate::client::table::columns;
+use crate::client::text::{size, span};
 
 /// What is done of what was asked for.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -4,7 +4,7 @@
 //! them ([`asking`] first where much is at stake), [`status`] and [`events`] show. [`ca`], [`validate`], [`discover`] and [`import`] need no manager.
 
 pub mod act;
-pub mod api;
+
 pub mod ca;
 pub mod confirmation;
 pub mod discover;
@@ -16,9 +16,10 @@ pub mod import;
 pub mod options;
 pub mod overview;
 pub mod status;
-pub mod text;
+
 pub mod validate;
 
+pub use super::{api, text};
 #[doc(hidden)]
 pub use confirmation as asking;
 

@@ -225,10 +225,15 @@ fn summary(config: &Config) -> String {
     let mut table = Table::new(&["GROUP", "HOME", "FAILOVER", "RESOURCES"]);
     for group in groups {
         let names = |ids: Vec<String>| ids.join(" ");
+        let (home, failover) = if group.rules.floats {
+            ("-".to_owned(), format!("any of {} hosts", group.hosts().count()))
+        } else {
+            (group.home.to_string(), names(group.failover.iter().map(ToString::to_string).collect()))
+        };
         table.row(vec![
             group.id.to_string(),
-            group.home.to_string(),
-            names(group.failover.iter().map(ToString::to_string).collect()),
+            home,
+            failover,
             names(group.members.iter().map(ToString::to_string).collect()),
         ]);
     }

@@ -7,9 +7,9 @@ use super::options::EventsOptions;
 use super::render::{count, errno};
 use super::selection::{file, query};
 use super::{Run, Stop, complain, print};
-use crate::client::ha::api::{Api, ApiError};
-use crate::client::ha::text::{moment, one_line};
+use crate::client::api::{Api, ApiError};
 use crate::client::table::{columns, folded};
+use crate::client::text::{moment, one_line};
 use crate::ops::{Event, EventKind, Select, Severity};
 
 /// What stands behind the time of an event is that far from the edge of a terminal.

@@ -8,9 +8,9 @@ use serde_json::Value;
 
 use super::options::{StatusOptions, TopOptions};
 use super::{Outcome, Run, Stop, print, print_json, render};
-use crate::client::ha::api::Api;
-use crate::client::ha::text::{one_line, span};
+use crate::client::api::Api;
 use crate::client::table::{Table, columns, folded, screen};
+use crate::client::text::{one_line, span};
 use crate::ops::{Counts, Load, Lock, NamedLoad, OwnerLoad, Severity, Status, Top};
 
 /// How often a watched status is shown anew.

@@ -30,8 +30,8 @@ use std::process::ExitCode;
 use clap::{CommandFactory, FromArgMatches};
 
 use self::options::{Command, Options};
+use super::api::{Api, ApiError};
 use super::console::{complain, print, run_async, usage};
-use super::ha::api::{Api, ApiError};
 use super::{complete, files, remote};
 
 /// How a subcommand ends.

@@ -210,7 +210,7 @@ pub struct RoomOptions {
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     pub most: u64,
     /// No more than are done in this time at the present pace: 30m, 2h
-    #[arg(long, value_name = "TIME", value_parser = crate::client::ha::text::duration)]
+    #[arg(long, value_name = "TIME", value_parser = crate::client::text::duration)]
     pub within: Option<Duration>,
     /// How to show it.
     #[command(flatten)]
@@ -224,7 +224,7 @@ pub struct TopOptions {
     #[arg(long)]
     pub once: bool,
     /// How often, on a terminal: 2s, 1m
-    #[arg(short, long, value_name = "TIME", value_parser = crate::client::ha::text::duration, default_value = "2s")]
+    #[arg(short, long, value_name = "TIME", value_parser = crate::client::text::duration, default_value = "2s")]
     pub interval: Duration,
     /// At most so many tags, and so many owners (users, groups, projects, jobs, as `fair_share` has it)
     #[arg(long, value_name = "N", default_value_t = 10)]

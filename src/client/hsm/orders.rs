@@ -11,9 +11,9 @@ use super::options::{
 use super::render::{self, count};
 use super::selection::query;
 use super::{Outcome, Run, Stop, complain, print, print_json};
-use crate::client::ha::api::{Api, ApiError, segment};
-use crate::client::ha::text::now;
+use crate::client::api::{Api, ApiError, segment};
 use crate::client::table::columns;
+use crate::client::text::now;
 use crate::ops::{CancelReport, DeadLetter, Mover, Select};
 
 /// How long an order may take: millions of requests are gone through in slices.

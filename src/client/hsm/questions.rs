@@ -6,9 +6,9 @@ use super::options::{ExplainOptions, HistoryOptions, Plain, RequestsOptions};
 use super::record::USUAL;
 use super::selection::{file, query};
 use super::{Outcome, Run, Stop, print, print_json, render};
-use crate::client::ha::api::{Api, ApiError, segment};
-use crate::client::ha::text::now;
+use crate::client::api::{Api, ApiError, segment};
 use crate::client::table::{columns, page};
+use crate::client::text::now;
 use crate::ops::{DeadLetter, Ended, FileReport, Mover, Request, Status};
 
 /// Says that there is nothing, unless nobody reads it as a text.

@@ -12,8 +12,8 @@ use super::options::ReconcileOptions;
 use super::render::count;
 use super::selection::query;
 use super::{Outcome, Run, Stop, print, print_json};
-use crate::client::ha::api::Api;
-use crate::client::ha::text::one_line;
+use crate::client::api::Api;
+use crate::client::text::one_line;
 use crate::ops::{Reconciled, Select};
 
 /// Bytes that are sent at a time.

@@ -14,8 +14,8 @@ use memchr::memmem::Finder;
 use super::options::{HistoryOptions, Place};
 use super::selection::{file, user};
 use super::{Outcome, Run, Stop, complain, print, render, which_daemon};
-use crate::client::ha::text::{duration, now};
 use crate::client::table::columns;
+use crate::client::text::{duration, now};
 use crate::ops::record::{LOST, RecordFile, files};
 use crate::ops::{Ended, FidText};
 
@@ -233,9 +233,9 @@ fn show(found: &Found, directory: &Path, all: &[RecordFile], json: bool) {
         let last: Vec<Ended> = found.last.iter().rev().cloned().collect();
         print(&render::history(&last, columns()));
     }
-    let since = all.first().map_or_else(String::new, |first| {
-        format!(", since {}", crate::client::ha::text::moment(first.begun))
-    });
+    let since = all
+        .first()
+        .map_or_else(String::new, |first| format!(", since {}", crate::client::text::moment(first.begun)));
     print(&format!("({} of {} recorded in {}{since})\n", found.last.len(), found.count, directory.display()));
 }
 

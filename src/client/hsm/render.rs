@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use crate::client::ha::text::{Table, ago, moment, one_line, size, span};
+use crate::client::text::{Table, ago, moment, one_line, size, span};
 use crate::ops::{AtMdt, Attempt, Data, DeadLetter, Ended, Explanation, FileReport, History, Mover, Request};
 
 /// Longest data in a table, in characters.

@@ -7,8 +7,8 @@ use serde::Serialize;
 use super::options::RoomOptions;
 use super::render::count;
 use super::{Outcome, Run, complain, print, print_json};
-use crate::client::ha::api::Api;
-use crate::client::ha::text::{one_line, span};
+use crate::client::api::Api;
+use crate::client::text::{one_line, span};
 use crate::ops::{Alert, Load, Mover, Severity, Status, Top};
 
 /// What an archive still takes.

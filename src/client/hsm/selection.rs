@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::Stop;
 use super::options::Selection;
-use crate::client::ha::api::segment;
+use crate::client::api::segment;
 use crate::lustre::path::fid_of;
 use crate::ops::{FidText, Select};
 

@@ -12,7 +12,7 @@ mod following;
 mod golden;
 mod hosts;
 mod keepalive;
-mod layers;
+
 mod limits;
 mod listed;
 mod mdt_restarts;

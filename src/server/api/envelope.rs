@@ -5,9 +5,6 @@ use axum::http::{Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 
-use crate::ha::command::{Denied, DeniedKind};
-use crate::server::ha::handle::Stopping;
-
 /// An answer that is not what was asked for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
@@ -52,27 +49,6 @@ impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let envelope = Envelope::<()> { errors: self.errors, response: None, success: false };
         (self.code, Json(envelope)).into_response()
-    }
-}
-
-impl From<Stopping> for Problem {
-    fn from(stopping: Stopping) -> Self {
-        Self::new(StatusCode::SERVICE_UNAVAILABLE, stopping)
-    }
-}
-
-/// The code for a refusal.
-pub fn code(kind: DeniedKind) -> StatusCode {
-    match kind {
-        DeniedKind::NotFound => StatusCode::NOT_FOUND,
-        DeniedKind::Conflict => StatusCode::CONFLICT,
-        DeniedKind::Invalid => StatusCode::BAD_REQUEST,
-    }
-}
-
-impl From<Denied> for Problem {
-    fn from(denied: Denied) -> Self {
-        Self::new(code(denied.kind), denied.message)
     }
 }
 

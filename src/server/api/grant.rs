@@ -3,6 +3,7 @@
 use axum::http::{HeaderMap, Method};
 
 use crate::config::Permission;
+#[cfg(feature = "daemon")]
 use crate::ha::config::Settings;
 use crate::server::security::{Access, Policy, Principal};
 use crate::tls::{Peer, Role};
@@ -24,6 +25,7 @@ pub(crate) struct Grant {
 
 impl Grant {
     /// At the HA manager. The error says why there is none.
+    #[cfg(feature = "daemon")]
     pub(crate) fn of_manager(peer: &Peer, settings: &Settings) -> Result<Self, String> {
         if let Some(name) = settings.barred.iter().find(|name| peer.names.contains(*name)) {
             return Err(format!("{name} is barred"));

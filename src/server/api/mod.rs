@@ -8,6 +8,7 @@ pub mod caller;
 mod document;
 mod envelope;
 mod grant;
+#[cfg(feature = "daemon")]
 mod ha;
 pub mod hsm;
 mod prometheus;
@@ -17,7 +18,9 @@ mod serve;
 mod stall;
 mod stream;
 
+#[cfg(feature = "daemon")]
 pub(crate) use self::ha::Sockets;
+#[cfg(feature = "daemon")]
 pub use self::ha::{Context, router, serve, serve_metrics};
 pub use self::hsm::sockets::{Api, Parts, Wanted};
 pub(crate) use self::serve::bind_tcp;

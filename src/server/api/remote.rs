@@ -8,14 +8,16 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::{ConnectInfo, Request, State};
 use axum::middleware::{self, Next};
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use tokio::net::TcpListener;
+#[cfg(feature = "daemon")]
+use {super::envelope::Problem, crate::server::ha::handle::Manager, axum::response::IntoResponse};
 
 use super::caller::{Caller, refuse};
-use super::envelope::Problem;
+
 use super::grant::Grant;
 use super::serve::{ClientSlots, answer, bind_tcp};
-use crate::server::ha::handle::Manager;
+
 use crate::server::listener::RateLimitedLog;
 use crate::server::security::Credentials;
 use crate::tls::{Endpoint, Paths, Peer, Role, Trust};
@@ -28,6 +30,7 @@ const PAUSE: Duration = Duration::from_millis(5);
 /// Who says what a certificate is good for. Asked for each request, so that a reload holds for open connections too.
 #[derive(Debug, Clone)]
 pub(crate) enum Rules {
+    #[cfg(feature = "daemon")]
     Manager(Manager),
     /// Whoever has a certificate is told where the leader is, and nothing else.
     Standby,
@@ -90,6 +93,7 @@ async fn guard(State((rules, peer)): State<(Rules, Peer)>, mut request: Request,
     let grant = match rules {
         Rules::Standby => return next.run(request).await,
         Rules::Daemon(credentials, fsname) => Grant::of_daemon(&peer, &credentials.policy(), &fsname),
+        #[cfg(feature = "daemon")]
         Rules::Manager(manager) => match manager.config().await {
             Ok(config) => Grant::of_manager(&peer, &config.settings),
             Err(stopping) => return Problem::from(stopping).into_response(),

@@ -25,7 +25,7 @@ use self::signals::Signals;
 use self::stop::stop;
 use super::api::{self, Api};
 use super::config::{Limits, Loaded, Lustre, Note, Settings};
-use super::ha::child::HaChild;
+use super::ha_child::HaChild;
 use super::listener::{self, Acceptor};
 use super::names::Names;
 use super::options::Options;

@@ -10,7 +10,6 @@
 //! api, notify ──ask──▶ handle::Manager
 //! ```
 
-pub mod child;
 mod etcd;
 pub mod fence_agent;
 pub mod handle;
@@ -25,3 +24,5 @@ pub mod process;
 pub mod reload;
 pub(crate) mod restart;
 mod shell;
+
+pub use super::ha_child as child;

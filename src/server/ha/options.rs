@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use clap::{ArgAction, Args, Parser};
 
 use crate::server::config::values;
+pub use crate::server::ha_child::SOCKET;
 
 /// Where the configuration is, unless told.
 pub const CONFIG: &str = "/etc/coordinatool/ha.yaml";
 /// Where HALO has its own.
 pub const HALO_CONFIG: &str = "/etc/halo/halo.conf";
-/// Where the API listens, unless told.
-pub const SOCKET: &str = "/run/coordinatool/ha.sock";
+
 /// Where the state is, unless told.
 pub const STATE_DIR: &str = "/var/lib/coordinatool/ha";
 /// HALO's state file, imported once.

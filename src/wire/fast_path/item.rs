@@ -52,7 +52,7 @@ pub(super) fn members<const SPACED: bool>(text: &mut Text<'_>) -> Option<ActionI
 }
 
 /// Reads a request that is written as usual in redis.
-#[cfg(any(feature = "daemon", test))]
+#[cfg(any(feature = "hsm-daemon", test))]
 pub(crate) fn stored(all: &[u8]) -> Option<ActionItem> {
     let mut text = Text::new(all);
     let mut item = members::<false>(&mut text)?;

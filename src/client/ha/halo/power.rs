@@ -8,11 +8,11 @@ use serde_json::json;
 
 use super::options::Power;
 use super::{failed, tell};
+use crate::client::api::{Api, ApiError, segment};
 use crate::client::ha::act::{End, wait};
-use crate::client::ha::api::{Api, ApiError, segment};
 use crate::client::ha::options::PowerAction;
-use crate::client::ha::text::{hosts, one_line};
 use crate::client::ha::{Outcome, complain, say};
+use crate::client::text::{hosts, one_line};
 use crate::ha::command::Accepted;
 use crate::ha::status::Status;
 use crate::system::fence_path::AgentPath;

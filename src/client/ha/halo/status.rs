@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 
-use crate::client::ha::text::{fold, one_line};
+use crate::client::text::{fold, one_line};
 
 /// `GET /status`.
 #[derive(Debug, Deserialize)]

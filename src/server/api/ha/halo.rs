@@ -9,7 +9,7 @@ use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::super::envelope::code;
+use super::refusals::code;
 use super::{Context, Operator};
 use crate::ha::command::{Command, Progress};
 use crate::ha::state::Event;

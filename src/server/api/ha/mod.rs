@@ -6,6 +6,7 @@ mod events;
 mod halo;
 mod metrics;
 mod openapi;
+mod refusals;
 mod standby;
 
 use std::path::PathBuf;

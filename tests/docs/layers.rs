@@ -1,4 +1,5 @@
-//! The parts of the core stand on each other in one order. The compiler keeps their fields apart, but allows circles.
+//! The parts of the HSM core stand on each other as `docs/development.md` draws it.
+//! The compiler keeps their fields apart, but allows circles.
 
 use std::path::Path;
 

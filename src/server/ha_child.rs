@@ -12,8 +12,10 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::process::EXIT_USAGE;
+use crate::system::service::EXIT_USAGE;
 
+/// Where its API listens, unless told.
+pub const SOCKET: &str = "/run/coordinatool/ha.sock";
 /// How often it is looked after.
 const LOOK: Duration = Duration::from_millis(100);
 /// Pause before it is started again, doubled each time that it did not run for long.

@@ -1,0 +1,28 @@
+//! What the manager refuses, as HTTP has it.
+
+use axum::http::StatusCode;
+
+use super::super::envelope::Problem;
+use crate::ha::command::{Denied, DeniedKind};
+use crate::server::ha::handle::Stopping;
+
+impl From<Stopping> for Problem {
+    fn from(stopping: Stopping) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, stopping)
+    }
+}
+
+/// The code for a refusal.
+pub fn code(kind: DeniedKind) -> StatusCode {
+    match kind {
+        DeniedKind::NotFound => StatusCode::NOT_FOUND,
+        DeniedKind::Conflict => StatusCode::CONFLICT,
+        DeniedKind::Invalid => StatusCode::BAD_REQUEST,
+    }
+}
+
+impl From<Denied> for Problem {
+    fn from(denied: Denied) -> Self {
+        Self::new(code(denied.kind), denied.message)
+    }
+}
