@@ -136,8 +136,13 @@ impl Dispatch {
     fn intern_set(&mut self, movers: &Movers, mut hosts: Vec<u32>) -> u32 {
         hosts.sort_unstable();
         hosts.dedup();
-        if let Some(set) = self.sets.iter().position(|set| set.hosts == hosts) {
-            return set as u32;
+        let is_it = |set: &u32| self.sets[*set as usize].hosts == hosts;
+        let found = match hosts.first() {
+            Some(&host) => self.hosts.at(host).sets.iter().copied().find(is_it),
+            None => (0..self.sets.len() as u32).find(is_it),
+        };
+        if let Some(set) = found {
+            return set;
         }
         let set = self.sets.len() as u32;
         for &host in &hosts {
