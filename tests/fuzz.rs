@@ -166,6 +166,8 @@ targets! {
     frames_to_agent
     frames_from_agent
     ha_config
+    cltab
+    etcd_answers
     store_frames
     spill_frames
     halo_state

@@ -102,3 +102,13 @@ fn state_of_the_ha_manager() {
     let again = log::recover(&log::file(&state).unwrap()).unwrap();
     assert_eq!((again.state, again.damage), (state, None));
 }
+
+#[test]
+fn state_that_managers_share() {
+    let stored = fs::read(sample("ha-state-etcd")).unwrap();
+    let state = coordinatool::ha::election::restore(&stored, Default::default(), "mgmt1").unwrap();
+    assert_eq!((state.epoch.0, state.lineage.highest(), &state.went_back), (2, 16, &None));
+    assert_eq!((state.candidates.len(), state.joined.len()), (5, 3));
+    assert!(state.configuration.as_ref().is_some_and(|text| text.contains("mkdir -p /run/policy")));
+    assert_eq!(log::recover(&log::file(&state).unwrap()).unwrap().state, state);
+}

@@ -59,6 +59,11 @@ impl Watched {
         (self.status("VmRSS:") / 1024.0, self.status("VmHWM:") / 1024.0)
     }
 
+    /// Resident memory that no file backs, in MiB.
+    pub fn anonymous(self) -> f64 {
+        self.status("RssAnon:") / 1024.0
+    }
+
     /// Locked memory in MiB.
     pub fn locked(self) -> f64 {
         self.status("VmLck:") / 1024.0

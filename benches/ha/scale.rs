@@ -46,7 +46,7 @@ struct Run {
     us_per_look: f64,
     memory: f64,
     memory_peak: f64,
-    standby_memory: f64,
+    standby_memory: (f64, f64),
     files: f64,
     status_ms: f64,
     status_slowest_ms: f64,
@@ -109,7 +109,8 @@ pub fn measure(scale: Scale<'_>) -> (Vec<Figure>, Vec<String>) {
         ),
     ];
     if scale.etcd {
-        figures.push(against(figure("memory of a standby", "MiB", &|run| run.standby_memory), "-", "10"));
+        figures.push(against(figure("memory of a standby", "MiB", &|run| run.standby_memory.0), "-", "10"));
+        figures.push(figure("of that its own, not cached files", "MiB", &|run| run.standby_memory.1));
     }
     (figures, wrong)
 }
@@ -149,7 +150,9 @@ fn run(scale: Scale<'_>) -> Result<(Run, Vec<String>), String> {
     std::thread::sleep(cycle + cycle / 2);
     steady(&fleet, &manager, time, cycle, &mut run)?;
     status(&manager, agents, &mut run)?;
-    run.standby_memory = standby.as_ref().map_or(0.0, |standby| standby.watched().memory().0);
+    run.standby_memory = standby
+        .as_ref()
+        .map_or((0.0, 0.0), |standby| (standby.watched().memory().0, standby.watched().anonymous()));
     let mut wrong = Vec::new();
     for (hosts, took) in [(0..1, &mut run.one_lost), (1..1 + agents / 10, &mut run.tenth_lost)] {
         match lose(directory.path(), &fleet, hosts.clone(), wanted) {
@@ -167,6 +170,8 @@ fn run(scale: Scale<'_>) -> Result<(Run, Vec<String>), String> {
 /// Every second host of these loses its power: its agent is gone, and its fence device says off. How long until all runs again.
 fn lose(directory: &Path, fleet: &Fleet, hosts: Range<usize>, wanted: usize) -> Result<Duration, String> {
     let begun = Instant::now();
+    // Regular checks have asked every device before.
+    let _ = fs::remove_file(directory.join("fencing"));
     let mut lit: BTreeSet<usize> = hosts.map(|host| host * 2).collect();
     for host in &lit {
         fs::write(directory.join("power").join(name(*host)), "off\n").map_err(|error| error.to_string())?;

@@ -1,5 +1,8 @@
 //! What an administrator, or HALO, wrote.
 
+use coordinatool::client::ha::draft::{Draft, Host, render};
+use coordinatool::client::ha::import::openmosix;
+use coordinatool::ha::election::gateway;
 use std::path::Path;
 
 use coordinatool::ha::config::{check_host, check_mode, difference, halo_state, load};
@@ -85,5 +88,25 @@ pub fn records(data: &[u8]) {
     if let Ok(recovered) = recover(&bytes) {
         let again = recover(&bytes).unwrap();
         assert_eq!(format!("{:?}", again.state), format!("{:?}", recovered.state));
+    }
+}
+
+/// Whatever answers at the address of etcd yields no more than it has sent.
+pub fn etcd(data: &[u8]) {
+    if let Ok(answer) = gateway::decode("", data) {
+        assert!(answer.values.values().map(Vec::len).sum::<usize>() <= data.len());
+    }
+    gateway::quota_used(&String::from_utf8_lossy(data));
+}
+
+/// A hactl, an empty line, a cltab: commands arrive in the configuration as they were written.
+pub fn cltab(data: &[u8]) {
+    let text = String::from_utf8_lossy(data);
+    let (hactl, cltab) = text.split_once("\n\n").unwrap_or(("", &text));
+    let (processes, _) = openmosix::cltab(cltab, &openmosix::hactl(hactl).unwrap_or_default());
+    let draft = Draft { hosts: vec![Host::named("a")], processes, ..Draft::default() };
+    let Ok(loaded) = load(&render(&draft), "f") else { return };
+    for command in loaded.config.resources.values().filter_map(|one| one.spec.parameters.get("command")) {
+        assert!(cltab.contains(command), "{command:?}");
     }
 }

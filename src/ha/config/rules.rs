@@ -132,3 +132,34 @@ fn cannot_follow(group: &Group, leader: &Group, groups: &Groups) -> Option<Strin
         .find(|host| !own.contains(host))
         .map(|host| format!("{id} may run on {host}, and {} may not", group.id))
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn what_cannot_work_is_refused() {
+        for (group, expected) in [
+            ("root: ost, hosts: any", "ost has a device"),
+            ("name: g, hosts: any, home_host: a, processes: []", "a group with `hosts` has no such key"),
+            ("name: g, hosts: [], processes: []", "no host to run on"),
+            ("name: g, hosts: any, apart_from: wob, processes: []", "did you mean web?"),
+            ("name: g, hosts: a, together_with: web, processes: []", "web may run on b, and g may not"),
+            ("name: g, hosts: any, together_with: web, apart_from: web, processes: []", "the opposite"),
+            ("name: g, hosts: any, level: test, processes: []", "no group stays in the level test"),
+            ("name: g, hosts: any, processes: [{name: ../p, command: x}]", "letters, digits"),
+            ("name: g, hosts: any, processes: [{name: ost, command: x}]", "ost is there already"),
+            ("name: g, hosts: any, processes: [{name: p, levels: stop, command: x}]", "nothing respawns"),
+            ("name: g, hosts: any, processes: [{name: p}]", "a line for sh is needed"),
+        ] {
+            let text = format!(
+                "hosts: [{{hostname: a}}, {{hostname: b}}]
+resources: [{{name: ost, kind: lustre/Lustre}}]
+resource_groups: [{{name: web, hosts: any, processes: []}}, {{{group}}}]"
+            );
+            let problems = crate::ha::config::load(&text, "f").unwrap_err();
+            assert!(
+                problems.iter().any(|problem| problem.to_string().contains(expected)),
+                "{group}: {problems:?}"
+            );
+        }
+    }
+}

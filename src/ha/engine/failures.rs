@@ -24,7 +24,8 @@ impl Engine {
         outcome: &Outcome,
         reason: &str,
     ) {
-        let what = if reason.is_empty() { outcome.to_string() } else { format!("{outcome}: {reason}") };
+        let is_told = reason.is_empty() || matches!(outcome, Outcome::NotRun(_));
+        let what = if is_told { outcome.to_string() } else { format!("{outcome}: {reason}") };
         // A monitor may well find something broken that a restart mends, and what cannot be stopped is fenced: only a
         // start tells where it can run.
         let recovery = if action == "start" { outcome.recovery() } else { Recovery::Soft };

@@ -41,6 +41,13 @@ impl Engine {
         }
     }
 
+    /// Whether a resource floats, and was not seen running on a host.
+    pub(super) fn is_only_chosen(&self, subject: SubjectId, host: &HostId) -> bool {
+        let group = self.group_of(subject).and_then(|group| self.config.groups.get(&group));
+        let known = self.subjects.get(&subject).and_then(|subject| subject.on.get(host));
+        group.is_some_and(|group| group.rules.floats) && known.is_some_and(|known| !known.unstopped)
+    }
+
     /// All proofs for a start on `target` are there: hosts that are off are not needed again.
     pub(super) fn drop_other_candidates(&mut self, subject: SubjectId, target: &HostId) {
         let all =

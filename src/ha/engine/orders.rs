@@ -197,8 +197,14 @@ impl Engine {
 
     fn monitored(&mut self, now: Now, given: &Given, host: &HostId, finished: &Finished) {
         self.learn_unique(given.subject, &finished.unique);
-        let state = KnownState::from(finished.outcome.monitored());
-        let comment = (!finished.reason.is_empty()).then(|| finished.reason.clone());
+        let was_not_run = matches!(finished.outcome, Outcome::NotRun(_));
+        let state = if was_not_run && !finished.unstopped && self.is_only_chosen(given.subject, host) {
+            // A host without the resource agent fails the start, and is passed over.
+            KnownState::NotInstalled
+        } else {
+            KnownState::from(finished.outcome.monitored())
+        };
+        let comment = (!finished.reason.is_empty() && !was_not_run).then(|| finished.reason.clone());
         let comment = match (state, comment) {
             (KnownState::Failed(_), reason) => Some(match reason {
                 Some(reason) => format!("{}: {reason}", finished.outcome),

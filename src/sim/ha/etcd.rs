@@ -7,6 +7,7 @@ use super::managers::{MANAGERS, ManagerInput};
 use super::world::{ManagerTask, Task, World};
 use crate::ha::election::etcd::{Answer, Change, Condition, Error, Request, Transaction, patience};
 use crate::ha::ids::ManagerRun;
+use crate::store::memory_disk::File;
 
 /// What a snapshot holds.
 #[derive(Debug, Clone, Default)]
@@ -112,7 +113,7 @@ impl World {
         let is_lossy = self.scenario.faults.manager && !self.calm;
         let rng = &mut self.rng.etcd;
         let is_cut = self.now < self.etcd.cut_until[manager];
-        let answered = !is_cut && !(is_lossy && rng.one_in(40));
+        let answered = !(is_cut || (is_lossy && rng.one_in(40)));
         let longest = if !answered && rng.one_in(3) { 20 * SECOND } else { self.scenario.sync_delay };
         let delay = rng.below(longest);
         if answered || (!is_cut && !rng.one_in(3)) {
@@ -167,18 +168,32 @@ impl World {
                 let leader = self.etcd.data.keys.get("reign").and_then(|(_, lease)| *lease);
                 self.etcd.end_leases(|id, _| Some(id) == leader);
             }
-            _ => match self.etcd.snapshot.clone() {
-                None if kind == 5 => self.etcd.snapshot = Some(self.etcd.data.clone()),
-                _ if self.judge.etcd.went_back() => {}
-                None if !self.rng.etcd.one_in(4) => {}
-                // Without a snapshot it comes back empty.
-                old => {
-                    self.report.etcd_restored += 1;
-                    self.etcd.data = old.unwrap_or_default();
-                    self.etcd.go_down(until.max(self.now + 10 * SECOND));
-                    self.judge_restore();
-                }
-            },
+            5 if self.etcd.snapshot.is_none() => {
+                self.etcd.snapshot = Some(self.etcd.data.clone());
+                self.after(until - self.now, Task::RestoreEtcd);
+            }
+            _ if self.rng.etcd.one_in(4) => self.restore_etcd(),
+            _ => {}
+        }
+    }
+
+    /// Without a snapshot it comes back empty.
+    pub(super) fn restore_etcd(&mut self) {
+        if self.calm || self.judge.etcd.went_back() {
+            return;
+        }
+        self.tell(format_args!("etcd is restored"));
+        self.report.etcd_restored += 1;
+        self.etcd.data = self.etcd.snapshot.clone().unwrap_or_default();
+        let time = self.some_time().max(10 * SECOND);
+        self.etcd.go_down(self.now + time);
+        self.judge_restore();
+        if self.etcd.get("head").is_some() && self.rng.etcd.one_in(3) {
+            self.tell(format_args!("all managers have lost their copies"));
+            for number in 0..MANAGERS {
+                self.manager_crash(number);
+                self.managers[number].file = File::default();
+            }
         }
     }
 }

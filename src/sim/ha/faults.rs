@@ -229,7 +229,7 @@ impl World {
         }
     }
 
-    fn manager_crash(&mut self, number: usize) {
+    pub(super) fn manager_crash(&mut self, number: usize) {
         if self.managers[number].process.is_some() {
             self.report.manager_busy += 1;
             let copy = self.managers[number].file.clone();

@@ -43,6 +43,9 @@ pub(super) enum Task {
     StartManager { manager: usize },
     /// A request reaches etcd.
     AtEtcd { manager: usize, life: Option<u64>, run: ManagerRun, request: Request },
+    /// etcd comes back with its snapshot.
+    RestoreEtcd,
+
     /// A fence device does something.
     Device { host: usize, step: DeviceStep },
     /// A call of a fence device ends.
@@ -301,6 +304,10 @@ impl World {
             Task::AtEtcd { manager, life, run, request } => {
                 self.at_etcd(manager, life, run, &request);
                 3000 + manager as u64
+            }
+            Task::RestoreEtcd => {
+                self.restore_etcd();
+                3100
             }
             Task::Device { host, step } => {
                 self.device_step(host, step);

@@ -76,6 +76,9 @@ fn summary(view: &View<'_>, at: &str, status: &Status) -> Markup {
                 (running) " of " (status.groups.len()) " groups run, "
                 (status.groups.iter().filter(|group| is_away(group)).count()) " not at home. "
                 (connected) " of " (status.hosts.len()) " hosts are connected."
+                @for manager in &status.managers {
+                    " " (manager.host) @if manager.leads { " leads." } @else { " stands by." }
+                }
             }
             p role="status" {
                 @if let Some(last) = status.commands.first().filter(|last| seconds(last.at) + RECENT > now()) {

@@ -88,3 +88,16 @@ fn a_host_that_leaves_stops_also_what_has_nowhere_to_go() {
     play.ask(Command::Activate { host: "h0".into() }).unwrap();
     assert_eq!(places(&mut play), "h0 h1 h1");
 }
+
+#[test]
+fn a_host_without_the_resource_agent_is_passed_over_unless_it_ran_there() {
+    for keys in ["", "test: 'true'"] {
+        let mut play = Play::new(config(3, &[keys]));
+        play.host("h0").bare = true;
+        assert_eq!(places(&mut play), "h1", "{keys}");
+        play.host("h1").bare = true;
+        places(&mut play);
+        assert!(play.host("h0").alive);
+        assert!(play.host("h2").active.is_empty() || !play.host("h1").alive, "{:?}", play.log);
+    }
+}

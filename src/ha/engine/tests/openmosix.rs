@@ -51,6 +51,9 @@ fn decide(hactl: &str, local: &str, remote: bool) -> (Vec<String>, bool) {
     if remote {
         play.log.push("by hand".to_owned());
         play.host("h1").active.insert("g".into());
+    }
+    // It is looked for before the level changes, unless the old level would stop it there.
+    if remote && !matches!(local, "-" | "plan/DONE" | "stop/FAILED" | "start/STOPPING" | "stop/STOPPING") {
         play.ask(Command::Manage { group: "g".into() }).unwrap();
     }
     let before = play.host("h0").orders.len();
@@ -78,17 +81,16 @@ fn decide(hactl: &str, local: &str, remote: bool) -> (Vec<String>, bool) {
 #[test]
 fn decisions_are_those_of_the_original() {
     let vectors = include_str!("../../../../tests/data/openmosix-vectors.txt");
-    let (mut same, mut conflicts) = (0, 0);
+    let (mut same, mut conflicts, mut wrong) = (0, 0, Vec::new());
     for line in vectors.lines().filter(|line| line.starts_with("hactl=")) {
         let field = |name| line.split_whitespace().find_map(|word| word.strip_prefix(name)).unwrap();
         let [hactl, local, remote, told] = ["hactl=", "local=", "remote=", "tell="].map(field);
         let (levels, runs_elsewhere) = decide(hactl, local, remote == "1");
         if remote == "1" && local != "-" && hactl != "(none)" {
             // There both sides stop. Here h0 begins nothing, and what is wanted on h1 goes on.
-            assert!(
-                levels.iter().all(|level| level == "stop") && (runs_elsewhere || hactl == "stop"),
-                "{line}: {levels:?}"
-            );
+            if levels.iter().any(|level| level != "stop") || !(runs_elsewhere || hactl == "stop") {
+                wrong.push(format!("{line}: {levels:?}, on h1: {runs_elsewhere}"));
+            }
             conflicts += 1;
             continue;
         }
@@ -100,8 +102,12 @@ fn decisions_are_those_of_the_original() {
             ("-", _) => vec![],
             (level, _) => vec![level],
         };
-        assert_eq!(levels, expected, "{line}");
+        if levels != expected {
+            wrong.push(format!("{line}: {levels:?}, not {expected:?}"));
+        }
         same += 1;
     }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+
     assert_eq!((same, conflicts), (72, 39));
 }

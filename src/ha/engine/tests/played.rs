@@ -36,6 +36,9 @@ pub(super) struct Played {
     pub(super) started: BTreeSet<ResourceId>,
     /// Its agent cannot store intents.
     pub(super) full: bool,
+
+    /// It has no resource agents.
+    pub(super) bare: bool,
     /// What a monitor says of these until they are stopped.
     pub(super) sick: BTreeMap<ResourceId, i32>,
     /// Orders on these are not answered.
@@ -66,6 +69,7 @@ impl Played {
             codes: BTreeMap::new(),
             started: BTreeSet::new(),
             full: false,
+            bare: false,
             sick: BTreeMap::new(),
             hung: BTreeSet::new(),
             unfinished: Vec::new(),
@@ -143,7 +147,7 @@ impl Played {
             self.unfinished.push(Unfinished { order, resource, action, outcome: None });
             return None;
         }
-        let forced = self.codes.get(&(action, resource.clone())).copied();
+        let forced = self.codes.get(&(action, resource.clone())).copied().or(self.bare.then_some(1));
         let code = forced.unwrap_or_else(|| match operation.action {
             Action::Start => {
                 self.active.insert(resource.clone());
@@ -168,7 +172,8 @@ impl Played {
         let FromAgent::Finished(finished) = finished(number, resource, operation.action, code) else {
             return None;
         };
-        Some(FromAgent::Finished(Finished { unstopped, ..finished }))
+        let outcome = if self.bare { Outcome::NotRun("no such file".to_owned()) } else { finished.outcome };
+        Some(FromAgent::Finished(Finished { unstopped, outcome, ..finished }))
     }
 }
 

@@ -10,7 +10,7 @@ use crate::sim::ha::machines::Kernel;
 use crate::sim::ha::world::World;
 
 impl World {
-    fn number_of(&self, host: &HostId) -> usize {
+    pub(super) fn number_of(&self, host: &HostId) -> usize {
         self.judge.numbers.get(host).copied().unwrap_or(0)
     }
 
@@ -51,6 +51,7 @@ impl World {
 
     /// A manager wants to remember something.
     pub fn judge_record(&mut self, manager: usize, commit: u64, record: &Record) {
+        self.judge_watchdog(manager, record);
         match record {
             Record::FenceIntent { id, host, action, until, automatic, reason, .. } if action != "confirm" => {
                 // The wall clock may be set later: what counts is how long it shall last.

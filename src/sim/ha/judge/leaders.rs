@@ -7,7 +7,7 @@ use serde::Deserialize;
 use crate::ha::command::{Command, Request as Asked};
 use crate::ha::election::etcd::{Change, Request};
 use crate::ha::engine::{Effect, Event};
-use crate::ha::ids::ManagerRun;
+use crate::ha::ids::{HostId, ManagerRun};
 use crate::ha::protocol::FromAgent;
 use crate::ha::state::{Position, Record, State, log};
 use crate::sim::ha::clock::SECOND;
@@ -19,6 +19,9 @@ pub(in crate::sim::ha) struct EtcdFacts {
     /// When etcd last told each process that it leads, and last renewed its lease.
     confirmed: BTreeMap<ManagerRun, u64>,
     renewed: BTreeMap<ManagerRun, u64>,
+    /// When each began to lead.
+    elected: BTreeMap<ManagerRun, u64>,
+
     /// All batches ever written.
     written: Vec<Position>,
     /// Those that a restore has taken back.
@@ -105,6 +108,8 @@ impl World {
             self.leader = manager;
         }
         let facts = &mut self.judge.etcd;
+        facts.elected.insert(run, self.now);
+
         let lacks_records = facts.written.iter().any(|written| !state.lineage.contains(*written));
         if facts.went_back() || !leads {
             self.judge.forget_decisions.insert(manager);
@@ -132,6 +137,23 @@ impl World {
             {
                 self.fail(format!("manager {manager} drops candidates of its copy"));
             }
+        }
+    }
+
+    /// A predecessor may have fed a host's watchdog up to the election.
+    pub(super) fn judge_watchdog(&mut self, manager: usize, record: &Record) {
+        let Record::Event(event) = record else { return };
+        let Some(elected) = self.judge.etcd.elected.get(&self.managers[manager].run) else { return };
+        if event.event != "fence" || event.comment.as_deref() != Some("its own watchdog has reset it") {
+            return;
+        }
+        let host = HostId::from(event.object.as_str());
+        let lease = self.configurations.iter().find_map(|config| config.hosts.get(&host)?.self_protection);
+        let timeout = self.hosts[self.number_of(&host)].watchdog.unwrap_or(0);
+        if self.now < elected + lease.unwrap_or_default().as_secs() * SECOND + 2 * timeout {
+            self.fail(format!(
+                "manager {manager} counts on the watchdog of {host} too soon after its election"
+            ));
         }
     }
 

@@ -1,0 +1,92 @@
+//! What operators were told is decided stays in force.
+
+use super::Decisions;
+use crate::ha::command::{Accepted, Command, Denied};
+use crate::ha::ids::{GroupId, ReplyToken};
+use crate::sim::ha::world::World;
+
+impl World {
+    pub(super) fn decisions_in_force(&self, manager: usize) -> Decisions {
+        let mut found = Decisions::default();
+        let Some(process) = &self.managers[manager].process else { return found };
+        let state = process.engine.state();
+        for (group, flags) in &state.groups {
+            if flags.unmanaged {
+                found.unmanaged.insert(group.clone());
+            }
+            if flags.stopped {
+                found.stopped.insert(group.clone());
+            }
+        }
+        let hosts = state.hosts.iter().filter(|(_, flags)| flags.deactivated);
+        found.deactivated = hosts.map(|(host, _)| host.clone()).collect();
+        found
+    }
+
+    /// What was acknowledged to operators is in force.
+    pub fn judge_decisions(&mut self, manager: usize) {
+        let found = self.decisions_in_force(manager);
+        let decided = &self.judge.managers[manager].decided;
+        // What was not acknowledged yet may be in force as well.
+        let kept = decided.unmanaged.is_subset(&found.unmanaged)
+            && decided.stopped.is_subset(&found.stopped)
+            && decided.deactivated.is_subset(&found.deactivated);
+        if !kept && self.judge.asked.is_empty() {
+            let why = format!("manager {manager} forgot decisions: {decided:?} became {found:?}");
+            self.fail(why);
+        }
+    }
+
+    /// An operator has an answer.
+    pub fn judge_reply(&mut self, manager: usize, token: ReplyToken, answer: Result<Accepted, Denied>) {
+        let Some(command) = self.judge.asked.remove(&token) else { return };
+        match &answer {
+            Ok(_) => self.report.commands += 1,
+            Err(denied) => {
+                self.report.denied += 1;
+                self.tell(format_args!("denied: {denied}"));
+                return;
+            }
+        }
+        if self.scenario.lease().is_some() && manager != self.leader {
+            // The late answer of a predecessor: its successor began with this in force.
+            self.judge.managers[self.leader].decided = Decisions::default();
+        }
+        let decided = &mut self.judge.managers[manager].decided;
+        match command {
+            Command::Takeover => {
+                let state = self.managers[manager].process.as_ref().map(|process| process.engine.state());
+                self.judge.takeovers.extend(state.and_then(|state| state.manager));
+            }
+            Command::Manage { group } => {
+                decided.unmanaged.remove(&group);
+            }
+            Command::Unmanage { group } => {
+                decided.unmanaged.insert(group);
+            }
+            Command::Activate { host } => {
+                decided.deactivated.remove(&host);
+            }
+            Command::Deactivate { host, .. } | Command::Leave { host } => {
+                decided.deactivated.insert(host);
+            }
+            Command::Stop { target } => {
+                let group = GroupId::from(target);
+                if self.managers[manager].config.groups.contains_key(&group) {
+                    self.judge.managers[manager].decided.stopped.insert(group);
+                }
+            }
+            Command::Start { target } => {
+                let group = self.managers[manager]
+                    .config
+                    .resources
+                    .get(target.as_str())
+                    .map(|resource| resource.group.clone());
+                if let Some(group) = group {
+                    self.judge.managers[manager].decided.stopped.remove(&group);
+                }
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,36 @@
+//! Several managers of one cluster.
+
+use coordinatool::tls::authority::Request;
+use coordinatool::tls::{Authority, Role};
+use harness::ha::{Cluster, Etcd, Shape};
+
+use crate::support::page::Page;
+
+#[test]
+fn the_page_follows_the_manager_that_leads() {
+    let (mut page, mut cluster) = (Page::new(), Cluster::new(Shape::pair().set("web", "operate")));
+    let (tls, address) = (page.directory.join("ca"), cluster.address().to_owned());
+    let authority = Authority::create(&tls, "test").unwrap();
+    authority.issue(&Request::new("web", Role::Web)).unwrap();
+    authority
+        .issue(&Request { addresses: vec![address.parse().unwrap()], ..Request::new("api", Role::Server) })
+        .unwrap();
+    let mut etcd = Etcd::new(cluster.directory(), &address, 1);
+    etcd.start();
+    cluster.use_etcd(&etcd.urls());
+    cluster.start_agents();
+    let [first, second] = [5126, 5127].map(|port| format!("{address}:{port}"));
+    for (name, api) in [("old", &second), ("manager", &first)] {
+        cluster.join_manager(
+            name,
+            &["--advertise", name, "--api-listen", api, "--tls-dir", tls.to_str().unwrap()],
+        );
+    }
+    page.start(&format!("ha: {first}+{second}\ncertificate: ca/web.crt"));
+    page.shows("/ha", "old leads. manager stands by.");
+    page.post(&format!("/order?at={first}&on=cluster&do=clear"), "reason=first");
+    assert_eq!(cluster.wait_event("clear", "cluster"), "first");
+
+    cluster.manager("old").kill();
+    page.shows("/ha", "manager leads.");
+}
