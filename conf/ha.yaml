@@ -32,6 +32,10 @@ cluster:
   blast_radius: 25              # per cent of the hosts lost at once: no fencing
   web: read                     # what a page may at the API: or operate, administer
   barred: []                    # names of certificates that the API refuses
+  # Several managers share the state in etcd.
+  #etcd: [https://mgmt1:2379, https://mgmt2:2379, https://mgmt3:2379]
+  #etcd_certificate: /etc/coordinatool/etcd/manager.crt
+  #etcd_lease: 5s
 
 hosts:
 # HALO's way: powerman, redfish, fence_test, or the name of any fence agent.
@@ -114,6 +118,16 @@ resource_groups:
   auto_failback: false          # true: goes home by itself
   after: [mgs]                  # starts when that group runs, wherever
   prefers: [lnet]               # hosts where this clone runs
+# Processes, on whichever host passes the test.
+#- name: policy
+#  hosts: any
+#  apart_from: [mgs]            # or together_with: mgs
+#  test: mountpoint /mnt/lustre
+#  test_interval: 1m
+#  test_timeout: 1m
+#  level: start
+#  processes:
+#  - {name: engine, mode: respawn, levels: [start], command: exec policy-engine}
 
 # What runs on several hosts at once: never storage.
 clones:
