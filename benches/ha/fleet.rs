@@ -267,7 +267,7 @@ impl<'a> Conversation<'a> {
     fn answer(&mut self, message: ToAgent) -> Option<FromAgent> {
         match message {
             ToAgent::Hello(hello) => Some(self.welcome(&hello)),
-            ToAgent::Seal(seal) => {
+            ToAgent::Seal(seal) | ToAgent::SealWithBatch { seal, .. } => {
                 self.sealed = seal.epoch;
                 Some(FromAgent::Sealed {
                     epoch: seal.epoch,

@@ -40,7 +40,7 @@ fn a_manager_with_a_higher_epoch_ends_the_reign_of_the_other() {
     // The old one comes back, and is told why not.
     let mut again = agent.stranger(1, 4);
     assert_eq!(again.welcome().sealed, Epoch(5));
-    again.send(&ToAgent::Seal(Seal { epoch: Epoch(4), takeover: false, batch: None }));
+    again.send(&ToAgent::Seal(Seal { epoch: Epoch(4), takeover: false }));
     assert_eq!(rejected(&mut again), Rejected::Epoch { sealed: Epoch(5) });
     assert_eq!(new.does("r", Action::Probe, "exit 0").outcome, DONE, "the new one is not disturbed");
 }
@@ -68,7 +68,7 @@ fn another_manager_is_obeyed_only_after_a_confirmed_takeover() {
     for (epoch, takeover) in [(9, false), (3, true)] {
         let mut other = agent.stranger(2, epoch);
         assert_eq!(other.welcome().obeys, Some(ManagerId(1)));
-        other.send(&ToAgent::Seal(Seal { epoch: Epoch(epoch), takeover, batch: None }));
+        other.send(&ToAgent::Seal(Seal { epoch: Epoch(epoch), takeover }));
         let why = rejected(&mut other);
         let right = if takeover {
             Rejected::Epoch { sealed: Epoch(4) }
@@ -80,7 +80,7 @@ fn another_manager_is_obeyed_only_after_a_confirmed_takeover() {
     assert_eq!(first.does("r", Action::Probe, "exit 0").outcome, DONE);
     let mut other = agent.stranger(2, 9);
     other.welcome();
-    other.send(&ToAgent::Seal(Seal { epoch: Epoch(9), takeover: true, batch: None }));
+    other.send(&ToAgent::Seal(Seal { epoch: Epoch(9), takeover: true }));
     other.wait("sealed", |message| matches!(message, FromAgent::Sealed { .. }).then_some(()));
     first.closed();
 }
@@ -130,7 +130,7 @@ fn the_seal_survives_a_restart() {
     let mut late = agent.stranger(1, 6);
     let welcome = late.welcome();
     assert_eq!((welcome.sealed, welcome.obeys), (Epoch(7), Some(ManagerId(1))));
-    late.send(&ToAgent::Seal(Seal { epoch: Epoch(6), takeover: false, batch: None }));
+    late.send(&ToAgent::Seal(Seal { epoch: Epoch(6), takeover: false }));
     assert_eq!(rejected(&mut late), Rejected::Epoch { sealed: Epoch(7) });
 }
 

@@ -206,7 +206,7 @@ impl Manager {
     }
 
     pub fn seal(&mut self) {
-        let seal = Seal { epoch: self.epoch, takeover: false, batch: None };
+        let seal = Seal { epoch: self.epoch, takeover: false };
         self.send(&ToAgent::Seal(seal));
         self.unfinished = self.wait("sealed", |message| match message {
             FromAgent::Sealed { unfinished, .. } => Some(unfinished.clone()),

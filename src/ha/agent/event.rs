@@ -149,7 +149,7 @@ pub enum IntentRecord {
         run: ManagerRun,
         /// Of this cluster.
         cluster: String,
-        /// See [`crate::ha::protocol::Seal::batch`].
+        /// See [`crate::ha::protocol::ToAgent::SealWithBatch`].
         #[serde(default, skip_serializing_if = "Option::is_none")]
         batch: Option<u64>,
     },

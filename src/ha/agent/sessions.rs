@@ -77,7 +77,8 @@ impl Agent {
             // Nothing is accepted from who did not introduce itself, and nobody does so twice.
             ToAgent::Hello(_) => self.close(link),
             _ if session.hello.is_none() => self.close(link),
-            ToAgent::Seal(seal) => self.seal_wanted(link, &seal),
+            ToAgent::Seal(seal) => self.seal_wanted(link, &seal, None),
+            ToAgent::SealWithBatch { seal, batch } => self.seal_wanted(link, &seal, batch),
             ToAgent::Acknowledge { number } => self.acknowledged(now, link, number),
             ToAgent::Order(order) => self.ordered(now, link, order),
             ToAgent::Abandon { order } if self.obeyed == Some(link) => self.abandon(order),
@@ -121,7 +122,7 @@ impl Agent {
         self.send(link, FromAgent::Welcome(welcome));
     }
 
-    fn seal_wanted(&mut self, link: LinkId, wanted: &protocol::Seal) {
+    fn seal_wanted(&mut self, link: LinkId, wanted: &protocol::Seal, batch: Option<u64>) {
         let Some(session) = self.sessions.get_mut(&link) else { return };
         let Some(hello) = &session.hello else { return };
         if session.sealing {
@@ -132,7 +133,7 @@ impl Agent {
             manager: hello.manager,
             run: hello.run,
             cluster: hello.cluster.clone(),
-            batch: wanted.batch,
+            batch,
         };
         if let Err(why) = self.may_seal(&seal, wanted.takeover) {
             return self.reject(link, why);

@@ -110,12 +110,15 @@ impl Leader {
     }
 
     /// What becomes of an effect that is about to be carried out. `None`: it comes back as [`Output::Confirmed`].
-    pub fn admit(&mut self, now: Mono, mut effect: Effect) -> Option<Released> {
-        match &mut effect {
+    pub fn admit(&mut self, now: Mono, effect: Effect) -> Option<Released> {
+        match &effect {
             Effect::Send { link, message: ToAgent::Hello(hello) } if hello.lease_ms.is_some() => {
                 self.self_protected.insert(*link);
             }
-            Effect::Send { message: ToAgent::Seal(seal), .. } => seal.batch = Some(self.last.batch),
+            Effect::Send { link, message: ToAgent::Seal(seal) } => {
+                let message = ToAgent::SealWithBatch { seal: seal.clone(), batch: Some(self.last.batch) };
+                return Some(Released::InTime(Effect::Send { link: *link, message }));
+            }
             // A successor counts the watchdog's time from its own beginning, so the heartbeat must be older than that.
             Effect::Send { link, message: ToAgent::Acknowledge { number } }
                 if self.self_protected.contains(link) =>

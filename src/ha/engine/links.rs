@@ -284,7 +284,7 @@ impl Engine {
         if self.state.watchdogs.get(id) != self.watchdog(id).as_ref() {
             self.record_watchdog(id, None);
         }
-        let seal = Seal { epoch: self.state.epoch, takeover: self.takeover.contains(id), batch: None };
+        let seal = Seal { epoch: self.state.epoch, takeover: self.takeover.contains(id) };
         self.effect(Effect::Send { link, message: ToAgent::Seal(seal) });
     }
 

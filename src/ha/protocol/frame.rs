@@ -82,7 +82,23 @@ impl Decoder {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ha::protocol::{FromAgent, ToAgent};
+    use crate::ha::ids::Epoch;
+    use crate::ha::protocol::{FromAgent, Seal, ToAgent};
+
+    #[test]
+    fn a_batch_is_one_more_field_of_a_seal() {
+        let seal = Seal { epoch: Epoch(2), takeover: false };
+        for (message, text) in [
+            (ToAgent::Seal(seal.clone()), r#"{"type":"seal","epoch":2,"takeover":false}"#),
+            (
+                ToAgent::SealWithBatch { seal, batch: Some(7) },
+                r#"{"type":"seal","epoch":2,"takeover":false,"batch":7}"#,
+            ),
+        ] {
+            assert_eq!(encode(&message).unwrap()[4..], *text.as_bytes());
+            assert_eq!(serde_json::from_str::<ToAgent>(text).unwrap(), message);
+        }
+    }
 
     #[test]
     fn frames_arrive_in_any_pieces() {

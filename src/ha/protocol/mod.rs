@@ -32,12 +32,22 @@ pub const OLDEST_VERSION: u32 = 1;
 
 /// From the manager.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(tag = "type", rename_all = "snake_case")]
+#[serde(remote = "Self", tag = "type", rename_all = "snake_case")]
 pub enum ToAgent {
     /// Who calls. The first message of a connection.
     Hello(Hello),
     /// Obey this epoch from now on.
+    #[serde(skip_deserializing)]
     Seal(Seal),
+    /// The same from a manager with etcd. On the wire it is a seal with one more field, which older agents pass over.
+    #[serde(rename = "seal")]
+    SealWithBatch {
+        /// The seal.
+        #[serde(flatten)]
+        seal: Seal,
+        /// The last batch that the manager has stored. Without one the message is read as [`Self::Seal`].
+        batch: Option<u64>,
+    },
     /// A heartbeat arrived. Only to an agent with a lease: others make nothing of it.
     Acknowledge {
         /// Its number.
@@ -57,6 +67,21 @@ pub enum ToAgent {
         /// Of these orders.
         orders: Vec<OrderId>,
     },
+}
+
+impl Serialize for ToAgent {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Self::serialize(self, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for ToAgent {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Ok(match Self::deserialize(deserializer)? {
+            Self::SealWithBatch { seal, batch: None } => Self::Seal(seal),
+            other => other,
+        })
+    }
 }
 
 /// The manager introduces itself.
@@ -88,9 +113,6 @@ pub struct Seal {
     pub epoch: Epoch,
     /// An operator confirmed that this manager replaces the one that the agent obeyed.
     pub takeover: bool,
-    /// With etcd: the last batch that the manager has stored.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub batch: Option<u64>,
 }
 
 /// One thing to do.
@@ -215,7 +237,7 @@ pub struct Welcome {
     pub obeys: Option<ManagerId>,
     /// The process that sealed it last.
     pub sealed_by: Option<ManagerRun>,
-    /// The batch that this process named: see [`Seal::batch`].
+    /// The batch that this process named: see [`ToAgent::SealWithBatch`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub batch: Option<u64>,
     /// The machine's UUID (`/sys/class/dmi/id/product_uuid`), where it has one.

@@ -103,7 +103,7 @@ impl Play {
     }
 
     fn seal(&mut self, link: u64, epoch: u64, takeover: bool) {
-        let seal = ToAgent::Seal(Seal { epoch: Epoch(epoch), takeover, batch: None });
+        let seal = ToAgent::Seal(Seal { epoch: Epoch(epoch), takeover });
         self.event(Event::Received { link: LinkId(link), message: seal });
     }
 
