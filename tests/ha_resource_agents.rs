@@ -62,6 +62,9 @@ fn an_export_of_another_machine_is_mounted_on_both_hosts() {
     let mut cluster = Cluster::start(shape);
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
     assert!(cluster.is_active("g0", "h0") && cluster.is_active("g1", "h1"));
+
+    // An export needs no proof: h1 may mount it before the harness has cleared what was active on h0.
+    cluster.expect_double();
     cluster.power_off("h0");
     cluster.wait_placed(&[("g0", "h1"), ("g1", "h1")]);
     assert_eq!(cluster.count("stop", "g1", "h1"), 0, "the other's mount is none of its business");

@@ -17,7 +17,7 @@
 //!   the manager believes. [`Cluster::behave`] makes a resource agent or fence agent misbehave.
 //! - What shall *not* happen is given time by [`Cluster::settle`].
 //! - Each test fails at its end if a resource was ever started while it was active, or about to be, on another host
-//!   ([`Cluster::expect_double`] is for the test of that itself). A test may ask for it earlier: [`Cluster::doubles`].
+//!   ([`Cluster::expect_double`] is for what may be active twice). A test may ask for it earlier: [`Cluster::doubles`].
 //! - All processes, cgroups and files go with the cluster; logs are kept if the test fails (`COORDINATOOL_KEEP_LOGS` keeps
 //!   them always).
 
