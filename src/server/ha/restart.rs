@@ -45,6 +45,9 @@ pub(super) fn execute(outline: Option<&Outline>) -> io::Error {
     let program = std::env::current_exe().ok().filter(|path| path.exists());
     let mut command = Command::new(program.unwrap_or_else(|| "/proc/self/exe".into()));
     let inherited = serde_json::to_string(&(std::process::id(), outline)).unwrap_or_default();
+    // Its default, but fixed: else glibc raises it, and keeps the room of every snapshot that was fetched (mallopt(3)).
+    command.env("MALLOC_MMAP_THRESHOLD_", "131072");
+
     command.args(std::env::args_os().skip(1)).env(VARIABLE, inherited).exec()
 }
 
