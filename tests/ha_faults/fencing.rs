@@ -199,7 +199,8 @@ fn a_fence_agent_ends_as_if_it_were_off() {
 #[test]
 fn the_wrong_plug() {
     let mut cluster = running(Shape::pair().group(crate::alone("g2", "h0", &["h1"])));
-    cluster.behave("fence.off.h1", &["lie"]);
+    // h0 must fall silent before the device is done.
+    cluster.behave("fence.off.h1", &["lie", "delay 0.7"]);
     cluster.behave("fence.off.h0", &["idle"]);
     cluster.pause_agent("h1");
     cluster.wait_until("it is fenced", |cluster| !cluster.fenced().is_empty());
