@@ -24,8 +24,7 @@ impl Engine {
         outcome: &Outcome,
         reason: &str,
     ) {
-        let is_told = reason.is_empty() || matches!(outcome, Outcome::NotRun(_));
-        let what = if is_told { outcome.to_string() } else { format!("{outcome}: {reason}") };
+        let what = outcome.with_reason(reason);
         // A monitor may well find something broken that a restart mends, and what cannot be stopped is fenced: only a
         // start tells where it can run.
         let recovery = if action == "start" { outcome.recovery() } else { Recovery::Soft };

@@ -204,15 +204,12 @@ impl Engine {
         } else {
             KnownState::from(finished.outcome.monitored())
         };
-        let comment = (!finished.reason.is_empty() && !was_not_run).then(|| finished.reason.clone());
-        let comment = match (state, comment) {
-            (KnownState::Failed(_), reason) => Some(match reason {
-                Some(reason) => format!("{}: {reason}", finished.outcome),
-                None => finished.outcome.to_string(),
-            }),
-            (KnownState::Running { degraded: true }, reason) => {
-                Some(reason.unwrap_or_else(|| "degraded".to_owned()))
+        let comment = match state {
+            KnownState::Failed(_) => Some(finished.outcome.with_reason(&finished.reason)),
+            KnownState::Running { degraded: true } if finished.reason.is_empty() => {
+                Some("degraded".to_owned())
             }
+            KnownState::Running { degraded: true } => Some(finished.reason.clone()),
             _ => None,
         };
         let known = self.known_mut(given.subject, host);

@@ -52,6 +52,15 @@ pub enum Monitored {
 }
 
 impl Outcome {
+    /// In words, with what the resource agent said. One that was not run has said nothing of its own.
+    pub(crate) fn with_reason(&self, reason: &str) -> String {
+        if reason.is_empty() || matches!(self, Self::NotRun(_)) {
+            self.to_string()
+        } else {
+            format!("{self}: {reason}")
+        }
+    }
+
     /// Whether a start or stop says that it succeeded. No proof of anything: only a probe is one.
     pub fn succeeded(&self) -> bool {
         *self == Outcome::Exited(0)
