@@ -45,8 +45,6 @@ pub(super) struct Known {
     pub(super) pending: Option<(OrderId, Action)>,
     /// Operations whose processes are not all gone, whoever ordered them, and how long that is waited for.
     pub(super) unfinished: BTreeMap<OrderId, Mono>,
-    /// An order whose result did not come in time: if it turns out to be unfinished, no more time is granted.
-    pub(super) overdue: Option<OrderId>,
     /// It was seen stopped when its host was shut down, and nothing is started there before that is heard again.
     pub(super) left_stopped: bool,
     /// It was active there when something was last known. Kept when the host is lost.

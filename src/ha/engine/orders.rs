@@ -354,7 +354,8 @@ impl Engine {
         timeout.saturating_add(KILLED).saturating_add(self.config.settings.unfinished_limit)
     }
 
-    /// An agent tells of an operation that is not over, whoever ordered it. It may go by another name here.
+    /// An agent tells of an operation that is not over, whoever ordered it. It may go by another name here. Its time counts from
+    /// now, even if it is overdue: the order may have been held up on its way.
     pub(super) fn note_unfinished(&mut self, now: Now, host: &HostId, left: &Unfinished) {
         let identity = Resource::identify(&left.resource);
         let same: Vec<SubjectId> = self
@@ -370,7 +371,6 @@ impl Engine {
                 None => now.mono + self.longest(subject, left.action),
             };
             if let Some(known) = self.known_mut(subject, host) {
-                let until = if known.overdue == Some(left.order) { now.mono } else { until };
                 known.unfinished.insert(left.order, until);
                 known.last_active = true;
                 self.unfinished.entry(host.clone()).or_default().insert(left.order);
@@ -379,11 +379,10 @@ impl Engine {
     }
 
     /// An order has no result although its time is over: what has become of it is learnt by sealing anew.
-    pub(super) fn overdue(&self, now: Now, subject: SubjectId, host: &HostId) -> Option<OrderId> {
-        let known = self.subjects.get(&subject).and_then(|entry| entry.on.get(host))?;
-        let (order, action) = known.pending?;
-        let given = self.orders.get(&order)?;
-        (now.mono >= given.at + self.longest(subject, action)).then_some(order)
+    pub(super) fn is_overdue(&self, now: Now, subject: SubjectId, host: &HostId) -> bool {
+        let known = self.subjects.get(&subject).and_then(|entry| entry.on.get(host));
+        let given = known.and_then(|known| self.orders.get(&known.pending?.0));
+        given.is_some_and(|given| now.mono >= given.at + self.longest(subject, given.action))
     }
 
     pub(super) fn order_refused(&mut self, now: Now, host: &HostId, order: OrderId, reason: &Refusal) {

@@ -10,7 +10,6 @@ use super::clock::{MILLI, SECOND};
 use super::managers::ManagerInput;
 use super::world::{Task, World};
 use crate::ha::ids::LinkId;
-use crate::ha::protocol::FromAgent;
 use crate::ha::protocol::frame::Decoder;
 use crate::sim::network::{End, Piece};
 
@@ -170,7 +169,7 @@ impl World {
             }
             Piece::Bytes(bytes) => {
                 for message in self.decode(key, to, &bytes) {
-                    self.judge_heard(manager, host, matches!(message, FromAgent::Heartbeat { .. }));
+                    self.judge_heard(manager, host, &message);
                     self.manager_input(manager, ManagerInput::Message { link: manager_link, message });
                 }
             }

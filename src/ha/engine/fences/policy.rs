@@ -1,6 +1,7 @@
 //! When a host may be fenced without an operator, and why not.
 
 use super::*;
+use crate::ha::engine::hosts::Stage;
 use crate::ha::engine::placement::{NAMED, Obstacle};
 
 impl Engine {
@@ -138,6 +139,13 @@ impl Engine {
             let settled = lost + self.config.settings.heartbeat_interval;
             if now.mono < settled && host.must_fence.is_none() {
                 return Err(Hold::Until(settled, format!("{id} is lost")));
+            }
+        }
+        // Its agent has answered a new connection: that is sealed or given up by then.
+        if host.must_fence.is_none() && matches!(host.link, Some((_, Stage::Sealing))) {
+            let given_up = host.dialled + self.config.settings.detection_time;
+            if now.mono < given_up {
+                return Err(Hold::Until(given_up, format!("{id} was lost, and answers again")));
             }
         }
         let leaves = self.shuts_down_until(id).filter(|until| now.mono < *until);

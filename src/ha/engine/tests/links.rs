@@ -87,18 +87,50 @@ fn a_start_that_completes_after_its_timeout_is_not_repeated_elsewhere() {
     assert!(play.is_on("pool1", "h1") && play.calls.is_empty() && starts(&play, "ost1").len() == 1);
 }
 
-#[test]
-fn an_operation_that_never_ends_has_its_host_fenced() {
+/// A start of ost1 that may take 20 s has had no result for two minutes, so that h1 was sealed anew.
+fn overdue_start() -> Play {
     let mut config = pair();
     let ost1 = config.resources["ost1"].clone();
     let start_timeout = Some(Duration::from_secs(20));
     config.resources.insert("ost1".into(), Resource { start_timeout, ..(*ost1).clone() }.into());
     let mut play = Play::new(config);
     play.host("h1").hung.insert(("start", "ost1".into()));
-    play.run(Duration::from_secs(75));
-    assert!(play.calls.is_empty(), "its time and more is not over: {:?}", play.calls);
+    play.run(Duration::from_secs(120));
+    assert!(play.calls.is_empty(), "it may have begun a moment before the seal: {:?}", play.calls);
+    play
+}
+
+#[test]
+fn an_operation_that_never_ends_has_its_host_fenced() {
+    let mut play = overdue_start();
     play.until("h1 is fenced", |play| play.calls.contains(&"off h1".to_owned()));
     play.runs_on("h0", "h0");
+}
+
+#[test]
+fn an_order_that_was_held_up_has_its_time_from_the_next_seal() {
+    let mut play = overdue_start();
+    play.end("h1", 0);
+    play.run(Duration::from_secs(300));
+    assert!(play.is_on("pool1", "h1") && play.calls.is_empty(), "{:?}", play.calls);
+}
+
+#[test]
+fn a_lost_host_that_answers_is_fenced_only_if_its_seal_is_not_answered() {
+    for stores_its_seal in [true, false] {
+        let mut play = Play::at_home(pair());
+        play.host("h1").silent = true;
+        play.until("h1 is lost", |play| play.host_status("h1").state == HostState::Lost);
+        (play.host("h1").silent, play.host("h1").holds_seals) = (false, true);
+        play.run(Duration::from_secs(4));
+        assert!(play.calls.is_empty(), "{:?}", play.calls);
+        if stores_its_seal {
+            let epoch = play.host("h1").sealed;
+            play.says("h1", FromAgent::Sealed { epoch, unfinished: Vec::new(), started: Vec::new() });
+        }
+        play.run(Duration::from_secs(10));
+        assert_eq!(play.hosts["h1"].alive, stores_its_seal, "{:?}", play.calls);
+    }
 }
 
 #[test]

@@ -16,6 +16,8 @@ pub(super) struct Played {
     pub(super) silent: bool,
     /// Connections are accepted, but nobody ever says anything.
     pub(super) mute: bool,
+    /// Seals are not answered.
+    pub(super) holds_seals: bool,
     /// Its kernel answers, but no agent listens.
     pub(super) refuses: bool,
     pub(super) boot: u64,
@@ -57,6 +59,7 @@ impl Played {
             silent: false,
             refuses: false,
             mute: false,
+            holds_seals: false,
             boot: 1,
             run: 1,
             asked_by: None,
@@ -100,6 +103,7 @@ impl Played {
                 self.lease_ms = hello.lease_ms;
                 vec![FromAgent::Welcome(welcome)]
             }
+            ToAgent::Seal(_) if self.holds_seals => Vec::new(),
             ToAgent::Seal(seal) => {
                 let (manager, run) = self.asked_by.expect("Hello comes first");
                 if let Some(obeys) = self.obeys.filter(|obeys| *obeys != manager && !seal.takeover) {

@@ -154,6 +154,7 @@ impl World {
                 let off = self.hosts[*number].kernel == Kernel::Off
                     || self.hosts[*number].kernel == Kernel::Booting;
                 off || heard(*number).is_some_and(|age| age < detection + 2 * beat + 2 * SECOND)
+                    || facts.left.contains(number)
                     || self.judge.deceived.contains(number)
             })
             .count();

@@ -62,6 +62,8 @@ pub(super) struct HostFacts {
 pub(super) struct ManagerFacts {
     /// When it last heard anything of each host.
     heard: BTreeMap<usize, u64>,
+    /// Hosts that have told it that they go down: their silence is no sign that it is cut off.
+    left: BTreeSet<usize>,
     /// Since when it has heard the heartbeats of each host without a gap, and when the last one.
     beating: BTreeMap<usize, (u64, u64)>,
     /// Intents to change power: those that are certain, and those that are not yet.
@@ -342,11 +344,16 @@ impl World {
     }
 
     /// A manager's kernel has a message of an agent.
-    pub(super) fn judge_heard(&mut self, manager: usize, host: usize, heartbeat: bool) {
+    pub(super) fn judge_heard(&mut self, manager: usize, host: usize, message: &FromAgent) {
         let now = self.now;
         let facts = &mut self.judge.managers[manager];
         facts.heard.insert(host, now);
-        if heartbeat {
+        match message {
+            FromAgent::Left => drop(facts.left.insert(host)),
+            FromAgent::Welcome(_) => drop(facts.left.remove(&host)),
+            _ => {}
+        }
+        if matches!(message, FromAgent::Heartbeat { .. }) {
             let beat =
                 u64::try_from(self.scenario.config.settings.heartbeat_interval.as_nanos()).unwrap_or(0);
             let (since, last) = facts.beating.entry(host).or_insert((now, now));
@@ -370,6 +377,7 @@ impl World {
     pub(super) fn judge_manager_start(&mut self, manager: usize, lost: &LostState) {
         let facts = &mut self.judge.managers[manager];
         facts.heard.clear();
+        facts.left.clear();
         facts.beating.clear();
         facts.false_offs.clear();
         facts.feeds.clear();
