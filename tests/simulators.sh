@@ -13,4 +13,4 @@ check() { # SIMULATOR SEEDS FINGERPRINT
 }
 
 check hsm 20000 0x8e2c113a94f8c579
-check ha 10000 0x530abe565f0ebd8
+check ha 10000 0x3b9241af73ff1b5d

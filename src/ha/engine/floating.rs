@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::knowledge::{Known, SubjectId};
+use super::knowledge::{Known, KnownState, SubjectId};
 use super::machine::Engine;
 use crate::ha::config::Group;
 use crate::ha::ids::HostId;
@@ -20,6 +20,18 @@ impl Engine {
         let mut hosts: Vec<&HostId> = group.hosts().collect();
         hosts.sort_by_cached_key(|host| load.get(host));
         hosts
+    }
+
+    /// Whether no host is chosen yet for a group that floats: the first that answers must not get all of them, and a group
+    /// that is being looked for where it was most likely runs there.
+    pub(super) fn is_too_early_to_float(&self, group: &Group) -> bool {
+        let is_looked_for = || {
+            let subjects = group.members.iter().filter_map(|member| self.subject_of(member));
+            let mut known = subjects.flat_map(|(_, subject)| subject.on.values());
+            self.groups.get(&group.id).is_some_and(|entry| entry.planned.is_none())
+                && known.any(|known| known.state == KnownState::Unknown && known.pending.is_some())
+        };
+        group.rules.floats && (self.succession.awaited().is_some() || is_looked_for())
     }
 
     /// Makes a host the candidate of a group that floats. Others stay so until it is proven stopped there.

@@ -290,8 +290,7 @@ impl Engine {
     /// Where a group is to be started, or else its phase.
     fn destination(&mut self, pass: &mut Pass<'_>) -> Result<HostId, Phase> {
         let Pass { now, group, .. } = *pass;
-        // The first host that answers must not get all that floats.
-        if self.is_stopped_by_operator(group) || (group.rules.floats && self.succession.awaited().is_some()) {
+        if self.is_stopped_by_operator(group) || self.is_too_early_to_float(group) {
             return Err(self.phase_of_unmanaged(group, None));
         }
         if let Some(until) = self.given_up_until(now, &group.root) {

@@ -49,6 +49,20 @@ fn a_successor_needs_a_proof_for_the_host_that_had_it() {
 }
 
 #[test]
+fn a_successor_looks_for_a_group_where_it_was_before_it_chooses_a_host() {
+    let mut play = Play::new(config(2, &["test: 'true'"]));
+    fail_test(&mut play, "h0");
+    assert_eq!(places(&mut play), "h1");
+    play.host("h0").codes.clear();
+    play.host("h1").hung.insert(("monitor", "a".into()));
+    play.restart(play.engine.state().clone(), LostState::No);
+    play.run(Duration::from_secs(2));
+    assert!(play.engine.state().candidates.values().all(|hosts| hosts.len() == 1));
+    play.end("h1", 0);
+    assert_eq!((places(&mut play), play.log.len()), ("h1".to_owned(), 1));
+}
+
+#[test]
 fn groups_keep_apart_and_together() {
     let mut play = Play::new(config(2, &["together_with: b", "apart_from: c", ""]));
     assert_eq!(places(&mut play), "h0 h0 h1");
