@@ -68,9 +68,12 @@ pub fn keep_secrets() {
 /// # Errors
 /// When the kernel gives no descriptors for it.
 pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
-    tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .max_blocking_threads(128)
-        .thread_stack_size(512 * 1024)
-        .build()
+    runtime_builder().build()
+}
+
+/// What [`runtime`] builds from.
+pub(crate) fn runtime_builder() -> tokio::runtime::Builder {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    builder.enable_all().max_blocking_threads(128).thread_stack_size(512 * 1024);
+    builder
 }

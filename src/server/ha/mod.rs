@@ -10,6 +10,7 @@
 //! api, notify ──ask──▶ handle::Manager
 //! ```
 
+mod batching;
 mod etcd;
 pub mod fence_agent;
 pub mod handle;

@@ -18,7 +18,7 @@ use super::listeners::Listeners;
 use super::options::{HaOptions, Options};
 use super::restart::{self, EtcdSwitch, Outline};
 use super::shell::{self, Store};
-use super::{notify, reload};
+use super::{batching, notify, reload};
 use crate::ha::command::Command;
 use crate::ha::config::{self, Config, Etcd};
 use crate::ha::election::{self, LocalCopy, Standby};
@@ -64,7 +64,7 @@ pub fn run(options: &HaOptions) -> Result<(), Failure> {
         run: ManagerRun(crate::system::random().map_err(failed)?),
         clock: Clock::new(),
     };
-    let runtime = crate::system::runtime().map_err(failed)?;
+    let runtime = crate::system::runtime_builder().on_thread_park(batching::pause).build().map_err(failed)?;
     runtime.spawn(keep_alive());
     let end = match Outline::inherited() {
         Some(outline) => runtime.block_on(process.with_etcd(outline)),

@@ -7,6 +7,7 @@ use std::sync::mpsc as threads;
 
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
+use super::batching::Batching;
 use super::etcd::leader::EtcdStore;
 use super::fence_agent;
 use super::handle::{Ask, EventFilter, Manager, Order, Snapshot};
@@ -45,6 +46,7 @@ pub struct Shell {
     events: mpsc::Sender<Event>,
     store: Store,
     gate: CommitGate,
+    batching: Batching,
     replies: BTreeMap<ReplyToken, oneshot::Sender<Result<Accepted, Denied>>>,
     last_token: u64,
     /// Events that were recorded since this began.
@@ -104,6 +106,7 @@ impl Shell {
             events,
             store: parts.store,
             gate: CommitGate::default(),
+            batching: Batching::default(),
             replies: BTreeMap::new(),
             last_token: 0,
             recorded: 0,
@@ -171,7 +174,9 @@ impl Shell {
                 log(event);
             }
         }
+        self.batching.stepped(now.mono, self.links.len(), self.engine.config().settings.heartbeat_interval);
         if let Some(commit) = commit {
+            self.batching.interrupt(now.mono);
             match &mut self.store {
                 // The thread only ends with the process.
                 Store::File(journal) => drop(journal.send(Job::Append(commit, records))),
@@ -308,6 +313,7 @@ impl Shell {
             }
             self.answer(ask, &mut now);
         }
+        self.batching.interrupt(self.clock.now().mono);
     }
 
     fn answer(&mut self, ask: Ask, now: &mut Option<Arc<Snapshot>>) {
