@@ -32,7 +32,7 @@ pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), env!("COORDINATOOL_
 pub mod ha;
 #[cfg(feature = "secure")]
 pub mod security;
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-psk")]
 pub mod tls;
 
 #[cfg(feature = "agent")]

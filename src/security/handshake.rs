@@ -35,7 +35,7 @@ macro_rules! no_tls12 {
         }
     };
 }
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-psk")]
 pub(crate) use no_tls12;
 
 /// Believes servers that have a certificate of our authority, if `check` finds nothing against it. The check is told the

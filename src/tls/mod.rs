@@ -13,6 +13,7 @@
 //!  ca.key                     ca.crt                           ──connect─▶ manager's side
 //! ```
 
+#[cfg(feature = "tls")]
 pub mod authority;
 mod endpoint;
 mod identity;
@@ -20,9 +21,14 @@ pub(crate) mod peer;
 #[cfg(test)]
 mod tests;
 mod verify;
+#[cfg(feature = "tls")]
+mod x509;
 
 use std::path::{Path, PathBuf};
 
+use crate::security::{FileError, SERVER_URI};
+
+#[cfg(feature = "tls")]
 pub use authority::Authority;
 pub use endpoint::Endpoint;
 pub use identity::Identity;
@@ -66,9 +72,6 @@ impl Role {
         }
     }
 }
-
-// A certificate with one that is not known gives no role.
-use crate::security::{FileError, OUR_URIS, SERVER_URI};
 
 impl std::fmt::Display for Role {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

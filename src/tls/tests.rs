@@ -8,6 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::authority::Request;
 use super::*;
+use crate::security::OUR_URIS;
 
 const DAY: Duration = Duration::from_secs(86_400);
 
