@@ -25,7 +25,7 @@ pub mod listing;
 mod mdt_queue;
 #[cfg(feature = "hsm-daemon")]
 mod mdt_router;
-#[cfg(feature = "hsm-daemon")]
+#[cfg(any(feature = "hsm-daemon", feature = "hsm-client"))]
 pub mod mount;
 #[cfg(any(feature = "hsm-daemon", feature = "hsm-client"))]
 pub mod path;

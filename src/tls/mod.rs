@@ -32,6 +32,7 @@ use crate::security::{FileError, SERVER_URI};
 pub use authority::Authority;
 pub use endpoint::Endpoint;
 pub use identity::Identity;
+#[cfg(feature = "hsm-daemon")]
 pub(crate) use identity::no_resumption;
 pub use peer::{Peer, Trust};
 
