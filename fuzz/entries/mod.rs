@@ -60,6 +60,7 @@ pub const TARGETS: &[Target] = &[
     ("coordinator", coordinator::anything),
     ("shim_replies", mover::replies),
     ("lustre_statistics", observer::statistics),
+    ("storage_answers", observer::storage),
     ("page_config", observer::page_config),
     ("page_address", observer::page_address),
     ("observer_answer", observer::answer),

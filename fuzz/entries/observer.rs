@@ -1,7 +1,11 @@
 //! What Lustre prints of its targets. Names of jobs and clients in it are anybody's.
 
-use coordinatool_observer::formats::{histogram, job_stats, network, quota, recovery, stats};
+use coordinatool_observer::component::Component;
+use coordinatool_observer::formats::{
+    histogram, job_stats, multipath, network, quota, recovery, stats, zpool,
+};
 use coordinatool_observer::metrics::{Family, Metrics};
+use coordinatool_observer::plugins;
 use coordinatool_web::address::Address;
 use coordinatool_web::config::Config;
 use coordinatool_web::site::Server;
@@ -45,6 +49,21 @@ pub fn statistics(data: &[u8]) {
     let written = metrics.text();
     let lines = written.split_terminator('\n').filter(|line| !line.starts_with('#'));
     assert_eq!(lines.clone().inspect(|line| assert!(is_series(line), "{line:?}")).count(), figures);
+}
+
+/// What a storage plugin, `zpool` or `dmsetup` prints: what is taken of a plugin is the same when it is given again.
+pub fn storage(data: &[u8]) {
+    let text = String::from_utf8_lossy(data);
+    assert!(multipath::failed_paths(&text).all(|path| path.contains(':')));
+    let pools = zpool::components(&text, |_| None);
+    let is_listed = |id: &String| pools.iter().any(|one| one.id == *id);
+    assert!(pools.iter().flat_map(|one| &one.depends_on).all(is_listed));
+    if let Ok(components) = plugins::answer::parse(data) {
+        let again = serde_json::to_vec(&serde_json::json!({ "components": components })).unwrap();
+        let names =
+            |all: &[Component]| all.iter().map(|one| (one.id.clone(), one.wwid.clone())).collect::<Vec<_>>();
+        assert_eq!(names(&plugins::answer::parse(&again).unwrap()), names(&components));
+    }
 }
 
 /// What an observer answers, a line each time, as the page reads it: rates follow from two.

@@ -1,19 +1,22 @@
 //! `coordinatool-observer`: see the library.
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Parser;
 use coordinatool::tls::{Endpoint, Paths, Role, Trust};
 use coordinatool_observer::options::{Command, Options};
 use coordinatool_observer::reader::{self, Readings};
-use coordinatool_observer::server;
+use coordinatool_observer::{plugins, server};
 use tokio::net::TcpListener;
+use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 
 fn main() -> ExitCode {
     let options = Options::parse();
     let result = match &options.command {
         Some(Command::Read { source }) => reader::print(*source, &options.root, options.run_dir.as_deref()),
+        Some(Command::Plugin { name }) => try_plugin(name, &options),
         None => run(&options),
     };
     match result {
@@ -25,13 +28,22 @@ fn main() -> ExitCode {
     }
 }
 
+fn runtime() -> Result<Runtime, String> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())
+}
+
+fn try_plugin(name: &str, options: &Options) -> Result<(), String> {
+    let path = if name.contains('/') { name.into() } else { options.plugins.join(name) };
+    let reading = runtime()?.block_on(plugins::ask(&path, Duration::from_secs(options.deadline)));
+    reading.map_err(|why| format!("{name}: {why}"))?.print()
+}
+
 /// Listens until told to stop.
 fn run(options: &Options) -> Result<(), String> {
     tracing_subscriber::fmt().with_writer(std::io::stderr).with_target(false).without_time().init();
     let open = |certificate| Endpoint::open(Role::Agent, Paths::beside(certificate), Trust::default());
     let tls = options.certificate.as_deref().map(open).transpose().map_err(|error| error.to_string())?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|error| error.to_string())?.block_on(async {
+    runtime()?.block_on(async {
         let mut stop = signal(SignalKind::terminate()).map_err(|error| error.to_string())?;
         let readings = Readings::default();
         let mut first = None;

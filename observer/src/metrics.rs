@@ -3,7 +3,7 @@
 //! <https://prometheus.io/docs/instrumenting/exposition_formats/#text-based-format>
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
+use std::fmt::{Display, Write};
 
 /// What a figure does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,6 +47,11 @@ pub struct Metrics {
 impl Metrics {
     /// Adds a series. Labels are written in the order given.
     pub fn add(&mut self, family: &'static Family, labels: &[(&str, &str)], value: u64) {
+        self.add_number(family, labels, value);
+    }
+
+    /// The same with a number of any kind.
+    pub fn add_number(&mut self, family: &'static Family, labels: &[(&str, &str)], value: impl Display) {
         let (_, lines) = self.families.entry(family.name).or_insert_with(|| (family, String::new()));
         lines.push_str(family.name);
         if !labels.is_empty() {
@@ -80,6 +85,22 @@ impl Metrics {
     }
 }
 
+/// Several [`Metrics::text`] as one: a metric that is in more than one of them is described once, before all its series.
+pub fn merge<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
+    // By name: the two lines that describe it, and its series.
+    let mut families: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for mut rest in texts {
+        while !rest.is_empty() {
+            let end = memchr::memmem::find(rest.as_bytes(), b"\n# HELP ").map_or(rest.len(), |end| end + 1);
+            let (family, after) = rest.split_at(end);
+            let (head, series) = family.split_at(family.split_inclusive('\n').take(2).map(str::len).sum());
+            families.entry(head).or_insert_with(|| vec![head]).push(series);
+            rest = after;
+        }
+    }
+    families.into_values().flatten().collect()
+}
+
 /// A label's text: a job's or a client's name may hold anything.
 fn escape(text: &str, into: &mut String) {
     for c in text.chars() {
@@ -109,5 +130,10 @@ mod tests {
             # HELP jobs_total Jobs\n# TYPE jobs_total counter\n\
             jobs_total{job=\"a\\\"b\\\\c\\nd\",host=\"é\"} 1\njobs_total{job=\"\"} 18446744073709551615\n";
         assert_eq!(metrics.text(), expected);
+
+        let mut more = Metrics::default();
+        more.add_number(&ALIVE, &[("who", "\n# HELP ")], 0.5);
+        let merged = expected.replace("alive 0\n", "alive 0\nalive{who=\"\\n# HELP \"} 0.5\n");
+        assert_eq!(merge([expected, "", &more.text()]), merged);
     }
 }

@@ -25,8 +25,11 @@ pub struct Options {
     #[arg(long, value_name = "FILE")]
     pub certificate: Option<PathBuf>,
     /// Seconds after which a process that reads is killed
-    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..), global = true)]
     pub deadline: u64,
+    /// Directory of storage plugins
+    #[arg(long, value_name = "DIR", default_value = "/etc/coordinatool/storage-plugins", global = true)]
+    pub plugins: PathBuf,
     /// Directory of the locks that keep a second process from reading what hangs
     #[arg(long, value_name = "DIR", global = true)]
     pub run_dir: Option<PathBuf>,
@@ -48,5 +51,10 @@ pub enum Command {
     Read {
         /// What
         source: Source,
+    },
+    /// Ask a storage plugin once, and print what is made of its answer, as `read` does
+    Plugin {
+        /// Its name in the directory of plugins, or a path with a slash
+        name: String,
     },
 }

@@ -1,8 +1,9 @@
 //! Processes that read, one for each source at a time, and what they read last.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use tokio::io::AsyncReadExt;
 use tokio::process::{Child, Command};
 
 use crate::options::Options;
+use crate::plugins;
 use crate::sources::Source;
 
 /// No reading is longer, in bytes.
@@ -54,52 +56,127 @@ pub struct State {
 impl State {
     /// What was read, unless it is too old to be told as what is.
     pub fn fresh(&self, source: Source, now: Instant) -> Option<&Found> {
-        let oldest = source.period() * PERIODS;
-        self.found.as_ref().filter(|found| now.duration_since(found.since) <= oldest)
+        self.fresh_for(source.period(), now)
+    }
+
+    /// The same of a source with this period.
+    pub fn fresh_for(&self, period: Duration, now: Instant) -> Option<&Found> {
+        self.found.as_ref().filter(|found| now.duration_since(found.since) <= period * PERIODS)
+    }
+}
+
+/// Who tells something.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Origin {
+    /// A source of our own.
+    Source(Source),
+    /// The plugin of this name.
+    Plugin(String),
+}
+
+impl Origin {
+    /// Its name among the sources.
+    pub fn name(&self) -> String {
+        match self {
+            Self::Source(source) => source.name().to_owned(),
+            Self::Plugin(name) => plugins::source(name),
+        }
+    }
+
+    /// How long after one reading the next one begins.
+    pub fn period(&self) -> Duration {
+        match self {
+            Self::Source(source) => source.period(),
+            Self::Plugin(_) => plugins::PERIOD,
+        }
     }
 }
 
 /// All sources, shared by who reads and who answers.
 #[derive(Debug, Clone, Default)]
-pub struct Readings(Arc<Mutex<BTreeMap<Source, State>>>);
+pub struct Readings(Arc<Mutex<BTreeMap<Origin, State>>>);
 
 impl Readings {
-    /// How all of them are now.
+    /// How our own sources are now.
     pub fn all(&self) -> BTreeMap<Source, State> {
+        let own =
+            |(origin, state)| if let Origin::Source(source) = origin { Some((source, state)) } else { None };
+        self.with_plugins().into_iter().filter_map(own).collect()
+    }
+
+    /// How they and the plugins are now.
+    pub fn with_plugins(&self) -> BTreeMap<Origin, State> {
         self.0.lock().clone()
     }
 
-    fn change(&self, source: Source, change: impl FnOnce(&mut State)) {
-        change(self.0.lock().entry(source).or_default());
+    fn change(&self, origin: &Origin, change: impl FnOnce(&mut State)) {
+        change(self.0.lock().entry(origin.clone()).or_default());
     }
 
-    /// Reads all sources for as long as this process runs.
+    /// Reads all sources and asks all plugins for as long as this process runs.
     pub fn keep(&self, options: &Options) {
         for source in Source::value_variants() {
-            tokio::spawn(keep(self.clone(), *source, options.clone()));
+            self.begin(Origin::Source(*source), options);
+        }
+        tokio::spawn(find_plugins(self.clone(), options.clone()));
+    }
+
+    /// Unless it is being read.
+    fn begin(&self, origin: Origin, options: &Options) {
+        if let Entry::Vacant(entry) = self.0.lock().entry(origin.clone()) {
+            entry.insert(State::default());
+            tokio::spawn(keep(self.clone(), origin, options.clone()));
         }
     }
 }
 
-async fn keep(readings: Readings, source: Source, options: Options) {
+async fn find_plugins(readings: Readings, options: Options) {
     loop {
-        let since = Instant::now();
-        readings.change(source, |state| state.reading = Some(since));
-        // A process that hangs in the kernel does not die before it is answered. Until then there is no other one.
-        let result = read(source, &options, since).await;
-        readings.change(source, |state| {
-            state.reading = None;
-            state.problem = result.as_ref().err().cloned();
-            if let Ok(found) = result {
-                state.found = Some(found);
-            }
+        let names = plugins::names(&options.plugins).unwrap_or_else(|error| {
+            tracing::warn!("{}: {error} (--plugins)", options.plugins.display());
+            Default::default()
         });
-        tokio::time::sleep(options.period.map_or(source.period(), Duration::from_secs)).await;
+        names.into_iter().for_each(|name| readings.begin(Origin::Plugin(name), &options));
+        tokio::time::sleep(options.period.map_or(plugins::PERIOD, Duration::from_secs)).await;
     }
 }
 
-async fn read(source: Source, options: &Options, since: Instant) -> Result<Found, String> {
-    let uptime = clock_gettime(ClockId::Monotonic).try_into().unwrap_or_default();
+/// Ends when it is a plugin that was taken away.
+async fn keep(readings: Readings, origin: Origin, options: Options) {
+    loop {
+        let since = Instant::now();
+        let uptime = clock_gettime(ClockId::Monotonic).try_into().unwrap_or_default();
+        readings.change(&origin, |state| state.reading = Some(since));
+        // A process that hangs in the kernel does not die before it is answered. Until then there is no other one.
+        let result = match &origin {
+            Origin::Source(source) => read(*source, &options, since).await,
+            Origin::Plugin(name) if options.plugins.join(name).symlink_metadata().is_err() => break,
+            Origin::Plugin(name) => ask(name, &options).await,
+        };
+        readings.change(&origin, |state| {
+            state.reading = None;
+            state.problem = result.as_ref().err().cloned();
+            if let Ok((facts, metrics)) = result {
+                state.found =
+                    Some(Found { facts: facts.into(), metrics, since, uptime, took: since.elapsed() });
+            }
+        });
+        tokio::time::sleep(options.period.map_or(origin.period(), Duration::from_secs)).await;
+    }
+    readings.0.lock().remove(&origin);
+}
+
+/// Facts and metrics.
+type Told = (Box<RawValue>, Arc<str>);
+
+async fn ask(plugin: &str, options: &Options) -> Result<Told, String> {
+    let reading = plugins::ask(&options.plugins.join(plugin), Duration::from_secs(options.deadline)).await;
+    let reading = reading.inspect_err(|why| tracing::warn!(plugin, "{}", why.escape_debug()))?;
+    let facts = serde_json::value::to_raw_value(&reading.facts).map_err(|error| error.to_string())?;
+    Ok((facts, reading.metrics.text().into()))
+}
+
+async fn read(source: Source, options: &Options, since: Instant) -> Result<Told, String> {
     let mut child = start(source, options).map_err(|error| format!("cannot start a process: {error}"))?;
     let deadline = Duration::from_secs(options.deadline);
     let mut output = Vec::new();
@@ -125,7 +202,7 @@ async fn read(source: Source, options: &Options, since: Instant) -> Result<Found
     let output = String::from_utf8(output).map_err(|error| error.to_string())?;
     let (facts, metrics) = output.split_once('\n').ok_or("the process that read said nothing")?;
     let facts = RawValue::from_string(facts.to_owned()).map_err(|error| error.to_string())?;
-    Ok(Found { facts: facts.into(), metrics: metrics.into(), since, uptime, took: since.elapsed() })
+    Ok((facts, metrics.into()))
 }
 
 fn start(source: Source, options: &Options) -> io::Result<Child> {
@@ -146,12 +223,7 @@ pub fn print(source: Source, root: &Path, run_dir: Option<&Path>) -> Result<(), 
     // Not for long after whoever asked.
     let _ = set_parent_process_death_signal(Some(Signal::KILL));
     let _lock = run_dir.map(|directory| lock(source, directory)).transpose()?;
-    let reading = source.read(root);
-    let mut out = io::stdout().lock();
-    let written = writeln!(out, "{}", reading.facts)
-        .and_then(|()| out.write_all(reading.metrics.text().as_bytes()))
-        .and_then(|()| out.flush());
-    written.map_err(|error| error.to_string())
+    source.read(root).print()
 }
 
 /// Held until this process ends, however long that takes: so an observer that was started anew starts no second one.

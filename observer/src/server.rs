@@ -20,7 +20,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
-use crate::metrics::{Family, Metrics};
+use crate::metrics::{Family, Metrics, merge};
 use crate::reader::Readings;
 
 /// Clients at once. Others wait.
@@ -103,27 +103,27 @@ fn response(code: StatusCode, kind: &'static str, text: String) -> Response<Full
     response
 }
 
-/// What is fresh of all sources, no metric of which is in two of them, and how old it is.
+/// What is fresh of all sources, and how old it is.
 fn metrics(readings: &Readings) -> String {
     let now = Instant::now();
     let mut ours = Metrics::default();
-    let mut text = String::new();
-    for (source, state) in readings.all() {
-        let labels = [("source", source.name())];
+    let all = readings.with_plugins();
+    for (source, state) in &all {
+        let labels = [("source", &*source.name())];
         let since = |then: Instant| now.duration_since(then).as_secs();
         if let Some(found) = &state.found {
             ours.add(&AGE, &labels, since(found.since));
         }
         ours.add(&READING, &labels, state.reading.map_or(0, since));
-        text.push_str(state.fresh(source, now).map_or("", |found| &*found.metrics));
     }
-    text + &ours.text()
+    let fresh = all.iter().filter_map(|(source, state)| state.fresh_for(source.period(), now));
+    merge(fresh.map(|found| &*found.metrics)) + &ours.text()
 }
 
 /// `{"version": ..., "sources": {"targets": {"age_seconds": ..., "facts": ...}}}`; all facts, however old.
 fn facts(readings: &Readings) -> String {
     let now = Instant::now();
-    let sources = readings.all().into_iter().map(|(source, state)| {
+    let sources = readings.with_plugins().into_iter().map(|(source, state)| {
         let found = state.found;
         let told = Told {
             age_seconds: found.as_ref().map(|found| now.duration_since(found.since).as_secs_f64()),
@@ -135,7 +135,7 @@ fn facts(readings: &Readings) -> String {
         };
         (source.name(), told)
     });
-    let sources: BTreeMap<&str, Told> = sources.collect();
+    let sources: BTreeMap<String, Told> = sources.collect();
     let all = All { version: env!("CARGO_PKG_VERSION"), sources };
     serde_json::to_string(&all).unwrap_or_default()
 }
@@ -143,7 +143,7 @@ fn facts(readings: &Readings) -> String {
 #[derive(Serialize)]
 struct All {
     version: &'static str,
-    sources: BTreeMap<&'static str, Told>,
+    sources: BTreeMap<String, Told>,
 }
 
 /// A source as JSON tells of it.

@@ -1,9 +1,10 @@
-//! The observer as a process, on a server one of whose files never answers.
+//! The observer as a process, on a server one of whose files never answers, and with plugins that fail.
 #![allow(clippy::unwrap_used, reason = "a test ends with what is wrong")]
 
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
@@ -71,6 +72,7 @@ fn start(root: &Path, address: &Path, options: &[&str]) -> Child {
     let mut command = Command::new(env!("CARGO_BIN_EXE_coordinatool-observer"));
     command.args(["--listen", "127.0.0.1:0", "--address-file"]).arg(address);
     command.arg("--root").arg(root).arg("--run-dir").arg(root.join("run"));
+    command.arg("--plugins").arg(root.join("plugins"));
     command.args(options).spawn().unwrap()
 }
 
@@ -126,6 +128,69 @@ fn an_observer_started_anew_starts_no_second_reader() {
     let read = command(&["read", "host"]);
     let text = String::from_utf8(read.stdout).unwrap();
     assert!(text.contains(r#""health":{"state":"healthy""#), "{text}");
+}
+
+#[test]
+fn a_plugin_that_hangs_lies_or_crashes_costs_its_own_part() {
+    let observer = Observer::start(&["--deadline", "2", "--period", "1"]);
+    let folder = observer.root.path().join("plugins");
+    fs::DirBuilder::new().mode(0o755).create(&folder).unwrap();
+    let good = r#"grep -q '"action":"list"' && echo '{"components": [{"id": "d\"1", "kind": "disk", "state": "failed"}]}'"#;
+    let failing = [
+        (
+            "hangs",
+            "echo waiting >&2; sleep 600 & echo $! > ${0%/*}/.child; wait",
+            0o755,
+            "no answer within 2 s: waiting",
+        ),
+        ("mute", "exec sleep 600 >&- 2>&-", 0o755, "no answer within 2 s"),
+        ("floods", "exec yes", 0o755, "it prints more than 8388608 bytes"),
+        ("crashes", "seq 50000 >&2; echo no array >&2; kill -KILL $$", 0o755, "(SIGKILL): no array"),
+        (
+            "chatters",
+            "echo Connecting ...",
+            0o755,
+            "its answer cannot be read: expected value at line 1 column 1",
+        ),
+        (
+            "lies",
+            r#"echo '{"components": [{"id": "a", "kind": "b", "depends_on": ["sda"]}]}'"#,
+            0o755,
+            "which is not listed",
+        ),
+        ("shared", good, 0o775, "can be changed by others: chmod go-w"),
+        ("text", good, 0o644, "is not executable: chmod +x"),
+    ];
+    let well = ["one", "two", "two.rpmsave", "two~"].map(|name| (name, good, 0o755, ""));
+    for (name, script, mode, _) in failing.iter().chain(&well) {
+        let draft = folder.join(".draft");
+        harness::write_program(&draft, &format!("#!/bin/sh\n{script}\n"));
+        fs::set_permissions(&draft, fs::Permissions::from_mode(*mode)).unwrap();
+        fs::rename(draft, folder.join(name)).unwrap();
+    }
+    let hanging = wait("the child of a plugin", || {
+        fs::read_to_string(folder.join(".child")).ok()?.trim().parse::<u32>().ok()
+    });
+    for (name, _, _, wanted) in failing {
+        let problem = || observer.source(&format!("plugin:{name}"))["problem"].as_str().map(str::to_owned);
+        wait(wanted, || problem().filter(|problem| problem.ends_with(wanted)));
+    }
+    wait("the end of that child", || {
+        fs::read(format!("/proc/{hanging}/cmdline")).unwrap_or_default().is_empty().then_some(())
+    });
+
+    let series = |name| {
+        format!("coordinatool_storage_state{{source=\"plugin:{name}\",kind=\"disk\",id=\"d\\\"1\"}} 2\n")
+    };
+    let metrics = wait("the others' figures", || {
+        let wanted = [series("one"), series("two"), "lustre_health_healthy 1\n".to_owned()];
+        Some(observer.get("/metrics")).filter(|text| wanted.iter().all(|line| text.contains(line)))
+    });
+    assert_eq!(metrics.matches("# TYPE coordinatool_storage_state").count(), 1, "{metrics}");
+    assert!(!metrics.contains("rpmsave") && !metrics.contains("two~"), "{metrics}");
+
+    fs::remove_dir_all(folder).unwrap();
+    wait("the end of all plugins", || (!observer.get("/api/v1/observer").contains("plugin:")).then_some(()));
 }
 
 #[test]

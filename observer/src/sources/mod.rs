@@ -10,6 +10,7 @@ mod storage;
 mod targets;
 mod usage;
 
+use std::io::Write;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -52,6 +53,18 @@ pub struct Reading {
     pub facts: Value,
     /// For Prometheus.
     pub metrics: Metrics,
+}
+
+impl Reading {
+    /// Prints JSON in one line, then metrics.
+    ///
+    /// # Errors
+    /// When nobody listens.
+    pub fn print(self) -> Result<(), String> {
+        let mut out = std::io::stdout().lock();
+        let written = write!(out, "{}\n{}", self.facts, self.metrics.text()).and_then(|()| out.flush());
+        written.map_err(|error| error.to_string())
+    }
 }
 
 /// What a job or a client has done at a target since Lustre began to count for it.
@@ -116,7 +129,7 @@ impl Source {
             Self::Jobs => jobs::read(&parameters, &mut metrics),
             Self::Usage => usage::read(&parameters, &mut metrics),
             Self::Network => network::read(&parameters, &mut metrics),
-            Self::Storage => storage::read(&parameters, root),
+            Self::Storage => storage::read(&parameters, root, &mut metrics),
             Self::Cluster => cluster::read(&parameters),
         };
         let problems = parameters.problems();

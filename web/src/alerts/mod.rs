@@ -1,6 +1,7 @@
 //! One list of all that needs attention: [`rules`] find it, the [`Ledger`] knows since when and who has seen it.
 
 pub mod rules;
+mod storage;
 
 use std::collections::{BTreeMap, BTreeSet};
 

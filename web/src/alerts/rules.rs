@@ -12,6 +12,7 @@ use crate::figures::Kind;
 use crate::site::daemon::Daemon;
 use crate::site::manager::mounts;
 use crate::site::report::Pacemaker;
+use crate::site::storage::PLUGIN;
 use crate::site::target::{State, Target};
 use crate::site::{Contact, Server, Site, is_same_host};
 use crate::time::seconds;
@@ -40,6 +41,7 @@ pub fn find(site: &Site) -> Vec<Alert> {
     for (name, server) in &site.servers {
         found.extend(of_server(name, server).into_iter().map(|alert| alert.of(served_by(site, name))));
     }
+    found.extend(super::storage::find(site));
     let is_complete = site.is_complete();
     for target in site.targets.values().filter(|target| is_complete || !target.server.is_empty()) {
         found.extend(of_target(site, target).into_iter().map(|alert| alert.of([&*target.file_system])));
@@ -53,14 +55,14 @@ pub fn find(site: &Site) -> Vec<Alert> {
     found
 }
 
-struct About<'a> {
-    part: Part,
-    subject: &'a str,
-    page: &'static str,
+pub(super) struct About<'a> {
+    pub part: Part,
+    pub subject: &'a str,
+    pub page: &'static str,
 }
 
 impl About<'_> {
-    fn alert(&self, severity: Severity, kind: &str, text: String) -> Alert {
+    pub fn alert(&self, severity: Severity, kind: &str, text: String) -> Alert {
         let Self { part, subject, page } = *self;
         Alert {
             key: format!("{} {subject} {} {kind}", part.name(), word(severity)),
@@ -80,11 +82,11 @@ impl About<'_> {
 }
 
 impl Alert {
-    fn advise(self, advice: &str, command: &str) -> Self {
+    pub(super) fn advise(self, advice: &str, command: &str) -> Self {
         Self { advice: advice.to_owned(), command: (!command.is_empty()).then(|| command.to_owned()), ..self }
     }
 
-    fn of<'a>(self, file_systems: impl IntoIterator<Item = &'a str>) -> Self {
+    pub(super) fn of<'a>(self, file_systems: impl IntoIterator<Item = &'a str>) -> Self {
         Self { file_systems: file_systems.into_iter().map(str::to_owned).collect(), ..self }
     }
 }
@@ -177,8 +179,14 @@ fn of_server(name: &str, server: &Server) -> Vec<Alert> {
     }
     for (part, why) in server.sources.iter().filter_map(|(part, source)| Some((part, source.stuck.as_ref()?)))
     {
-        let alert = about.alert(Warning, part, format!("its {part} cannot be read: {why}"));
-        found.push(alert.advise("Look for a disk or target that hangs. There:", "journalctl -k"));
+        found.push(match part.strip_prefix(PLUGIN) {
+            Some(plugin) => about
+                .alert(Warning, part, format!("its storage plugin {plugin} fails: {why}"))
+                .advise("What it said last is shown. Try it there:", "coordinatool-observer plugin NAME"),
+            None => about
+                .alert(Warning, part, format!("its {part} cannot be read: {why}"))
+                .advise("Look for a disk or target that hangs. There:", "journalctl -k"),
+        });
     }
     for interface in server.network.interfaces.iter().filter(|interface| interface.status == "down") {
         let alert = about.alert(Critical, &interface.nid, format!("the interface {} is down", interface.nid));

@@ -92,6 +92,7 @@ fn router(app: App) -> Router {
         .route("/target", page(pages::target::page))
         .route("/servers", page(pages::servers::all))
         .route("/server", page(pages::servers::one))
+        .route("/storage", page(pages::storage::page))
         .route("/heat", page(pages::heat::page))
         .route("/widget", page(pages::widget::page))
         .route("/hsm", page(pages::hsm::page))

@@ -9,10 +9,11 @@ use crate::alerts::word;
 use crate::auth::User;
 use crate::time;
 
-const MENU: [(&str, &str); 8] = [
+const MENU: [(&str, &str); 9] = [
     ("/", "Dashboard"),
     ("/heat", "Heat-maps"),
     ("/servers", "Servers"),
+    ("/storage", "Storage"),
     ("/hsm", "HSM"),
     ("/ha", "High availability"),
     ("/jobs", "Users and jobs"),

@@ -14,6 +14,7 @@ pub mod order;
 mod parts;
 pub mod requests;
 pub mod servers;
+pub mod storage;
 mod table;
 pub mod target;
 pub mod widget;

@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 
 use super::parts::{badge, link, list, or_dash, post, share};
-use super::{Page, View};
+use super::{Page, View, storage};
 use crate::address::Address;
 use crate::auth::{Role, User};
 use crate::figures::Kind;
@@ -40,6 +40,7 @@ pub fn page(view: &View<'_>) -> Option<Page> {
         }
         (view.widgets(name, &figures))
         (volumes(view, &[target]))
+        (storage::of_target(view, target))
         @if target.state != State::Mounted && view.role == Role::Administrator {
             p { a.button href=(Address::of("/forget", name)) { "It is gone for good…" } }
         }

@@ -5,6 +5,7 @@ pub(crate) mod daemon;
 pub(crate) mod manager;
 pub(crate) mod report;
 mod server;
+pub(crate) mod storage;
 pub(crate) mod target;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
+use serde_json::Value;
 use serde_json::value::RawValue;
 
 #[derive(Debug, Deserialize)]
@@ -147,6 +148,37 @@ impl Storage {
     /// The ZFS pool of a dataset.
     pub fn pool(&self, dataset: &str) -> Option<&Pool> {
         self.pools.iter().find(|pool| dataset.split('/').next() == Some(&pool.name))
+    }
+}
+
+/// A part of the storage (`docs/storage.md`).
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Component {
+    pub id: String,
+    pub kind: String,
+    pub name: Option<String>,
+    pub wwid: Option<String>,
+    pub depends_on: Vec<String>,
+    pub attributes: BTreeMap<String, Value>,
+    pub state: Option<ComponentState>,
+    pub problem: Option<String>,
+    pub statistics: BTreeMap<String, Value>,
+}
+
+/// From the best to the worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ComponentState {
+    Ok,
+    Degraded,
+    Failed,
+}
+
+impl Component {
+    /// What people call it.
+    pub fn title(&self) -> &str {
+        self.name.as_ref().unwrap_or(&self.id)
     }
 }
 

@@ -8,6 +8,7 @@ use serde_json::from_str;
 use super::Contact;
 use super::activity::Activity;
 use super::report::{Host, Network, Pacemaker, Problems, Report, Storage, Targets};
+use super::storage::{self, Components};
 use super::target::{State, Target};
 use crate::figures::Kind;
 use crate::time::span;
@@ -31,6 +32,8 @@ pub struct Server {
     pub(crate) clients: Arc<Activity>,
     pub(crate) network: Arc<Network>,
     pub(crate) storage: Arc<Storage>,
+    /// By the name of the source.
+    pub(crate) components: BTreeMap<String, Arc<Components>>,
     pub(crate) pacemaker: Arc<Pacemaker>,
 }
 
@@ -86,9 +89,13 @@ impl Server {
                     "cluster" => next.pacemaker = from_str(facts.get())?,
                     _ => {}
                 }
+                if part == storage::LINUX || part.starts_with(storage::PLUGIN) {
+                    next.components.insert(part.clone(), from_str(facts.get())?);
+                }
             }
             next.sources.insert(part, source);
         }
+        next.components.retain(|source, _| next.sources.contains_key(source));
         Ok(next)
     }
 

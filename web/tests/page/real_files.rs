@@ -1,7 +1,9 @@
 //! From what a real Lustre printed, through the observer, to the page.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 
+use crate::support::lustre_files::write;
 use crate::support::page::Page;
 use crate::{has, printed};
 
@@ -24,4 +26,35 @@ fn figures_follow_from_the_files_of_a_real_lustre() {
     fs::rename(lustre.join("later"), &stats).unwrap();
     // 384,806 µs for 79 writes.
     page.shows("/widget.csv?figure=latency&only=testfs0-OST0000", ",4870.96");
+}
+
+#[test]
+fn a_disk_that_only_a_plugin_knows_tells_whom_it_concerns() {
+    let mut page = Page::new();
+    for (path, text) in [
+        ("sys/fs/lustre/osd-ldiskfs/a-OST0000/mntdev", "/dev/sda"),
+        ("sys/block/sda/size", "65536"),
+        ("sys/block/sda/device/wwid", "naa.5000c500a1b2c3d1"),
+    ] {
+        write(page.directory.join(path), text);
+    }
+    let answer = r#"{"components": [
+        {"id": "v", "kind": "volume", "wwid": "50:00:C5:00:A1:B2:C3:D1", "depends_on": ["d"], "state": "degraded"},
+        {"id": "d", "kind": "disk", "name": "<script>", "state": "failed", "problem": "pulled"}]}"#;
+    let plugin = page.directory.subdirectory("plugins").join("array");
+    fs::set_permissions(plugin.parent().unwrap(), fs::Permissions::from_mode(0o755)).unwrap();
+    harness::write_program(
+        &plugin,
+        &format!("#!/bin/sh\nexec cat {}\n", page.directory.join("answer").display()),
+    );
+    write(page.directory.join("answer"), answer);
+    let (_observer, address) = page.observe_own_directory();
+    page.start(&format!("observe: oss1={address}"));
+    let alert = "failed: disk &lt;script&gt; (pulled); this concerns a-OST0000";
+    page.shows("/fs?name=a", alert);
+    for path in ["/storage?components=oss1+failed", "/target?name=a-OST0000"] {
+        assert!(!page.shows(path, ", plugin array").contains("<script>"), "{path}");
+    }
+    write(page.directory.join("answer"), "Segmentation fault");
+    has(&page.shows("/alerts", "its storage plugin array fails: its answer cannot be read"), &[alert]);
 }

@@ -2,7 +2,7 @@
 #![allow(dead_code, reason = "each of these needs a part")]
 
 pub mod browser;
-mod lustre_files;
+pub mod lustre_files;
 pub mod page;
 pub mod site;
 

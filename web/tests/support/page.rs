@@ -55,6 +55,7 @@ impl Page {
     pub fn observe_own_directory(&self) -> (Process, String) {
         let mut command = program("coordinatool-observer");
         command.args(["--listen=127.0.0.1:0", "--period=1", "--root"]).arg(self.directory.path());
+        command.arg("--plugins").arg(self.directory.join("plugins"));
         let mut observer = spawn("observer", command, self.directory.path());
         let address = logged(&mut observer, "http://", "/");
         wait("all sources", || {

@@ -1,5 +1,7 @@
 //! Block devices and what they consist of, ZFS pools, Lustre's mounts: the way from a disk to its target.
 
+mod block;
+
 use std::fs;
 use std::path::Path;
 
@@ -7,6 +9,9 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{is_installed, output_of};
+use crate::component::Component;
+use crate::formats::{multipath, zpool};
+use crate::metrics::Metrics;
 use crate::parameters::Parameters;
 
 /// The kernel counts sizes in sectors of so many bytes, whatever the disk's are (`queue-sysfs`, `/sys/block/*/size`).
@@ -45,19 +50,35 @@ struct Pool {
 }
 
 /// Reads it.
-pub fn read(parameters: &Parameters, root: &Path) -> Value {
+pub fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Value {
     let block = root.join("sys/block");
     let devices: Vec<Device> = entries(&block).into_iter().filter_map(|name| device(&block, name)).collect();
     let mounts = fs::read_to_string(root.join("proc/self/mounts")).unwrap_or_default();
-    let pools = if is_installed("zpool") {
-        output_of("zpool", &["list", "-Hp", "-o", "name,size,free,health"]).unwrap_or_else(|problem| {
-            parameters.note_problem(problem);
-            String::new()
-        })
-    } else {
-        String::new()
+    let ask = |program, arguments: &[&str]| {
+        let answer = if is_installed(program) { output_of(program, arguments) } else { Ok(String::new()) };
+        answer.map_err(|problem| parameters.note_problem(problem)).unwrap_or_default()
     };
-    json!({ "devices": devices, "mounts": lustre_mounts(&mounts), "pools": zpools(&pools) })
+    let pools = zpools(&ask("zpool", &["list", "-Hp", "-o", "name,size,free,health"]));
+    let has_multipath =
+        devices.iter().filter_map(|device| device.wwid.as_ref()).any(|id| id.starts_with("mpath-"));
+    let paths =
+        if has_multipath { ask("dmsetup", &["status", "--target", "multipath"]) } else { String::new() };
+    let vdevs = if pools.is_empty() { String::new() } else { ask("zpool", &["status", "-P"]) };
+
+    let block_devices = block::components(&block, &multipath::failed_paths(&paths).collect());
+    let zfs = zpool::components(&vdevs, |path| {
+        let real = root.join(path.strip_prefix('/')?).canonicalize().ok()?;
+        Some(real.file_name()?.to_str()?.to_owned()).filter(|name| block_devices.contains_key(name))
+    });
+    let components: Vec<Component> = block_devices.into_values().chain(zfs).collect();
+    components.iter().for_each(|component| component.measure("storage", metrics));
+    json!({ "devices": devices, "mounts": lustre_mounts(&mounts), "pools": pools, "components": components })
+}
+
+/// What a file of the kernel's says, if anything.
+fn text(directory: &Path, file: &str) -> Option<String> {
+    let text = fs::read_to_string(directory.join(file)).ok()?;
+    Some(text.trim().to_owned()).filter(|text| !text.is_empty())
 }
 
 /// Names in a directory, in order.
@@ -70,10 +91,7 @@ fn entries(directory: &Path) -> Vec<String> {
 
 fn device(block: &Path, name: String) -> Option<Device> {
     let directory = block.join(&name);
-    let text = |file: &str| {
-        let text = fs::read_to_string(directory.join(file)).ok()?;
-        Some(text.trim().to_owned()).filter(|text| !text.is_empty())
-    };
+    let text = |file| text(&directory, file);
     // Loop devices and the like that hold nothing.
     let sectors: u64 = text("size")?.parse().ok().filter(|sectors| *sectors > 0)?;
     Some(Device {
@@ -135,7 +153,7 @@ mod tests {
             "/dev/dm-0 /mnt/a\\040b lustre ro 0 0\n/dev/sdb / ext4 rw 0 0\n",
         )
         .unwrap();
-        let found = read(&Parameters::below(root.path()), root.path());
+        let found = read(&Parameters::below(root.path()), root.path(), &mut Metrics::default());
         assert_eq!(
             found["devices"],
             json!([

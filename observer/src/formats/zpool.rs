@@ -1,0 +1,165 @@
+//! `zpool status -P`: the tree of each pool's devices (`print_status_config`, cmd/zpool/zpool_main.c of OpenZFS).
+
+use std::collections::HashSet;
+
+use crate::component::{Component, Health};
+
+/// The pools and their vdevs. `block_device` gives the id of the block device that a path below `/dev` leads to.
+pub fn components(text: &str, block_device: impl Fn(&str) -> Option<String>) -> Vec<Component> {
+    let mut found: Vec<Component> = Vec::new();
+    let mut ids = HashSet::new();
+    // The pool, and the vdevs down to the last one: their indentation and their places in `found`.
+    let mut above: Vec<(usize, usize)> = Vec::new();
+    let (mut in_tree, mut class) = (false, None);
+    for line in text.lines() {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let indentation = line.len() - line.trim_start().len();
+        let pool = above.first().copied();
+        match (&words[..], pool) {
+            (["pool:", name @ ..], _) => {
+                let name = name.join(" ");
+                (above, in_tree, class) = (vec![(0, found.len())], false, None);
+                found.push(Component {
+                    name: Some(name.clone()),
+                    ..Component::new(format!("zfs:{name}"), "pool")
+                });
+            }
+            // Only this line tells of a pool that is suspended.
+            (["state:", state], Some((_, pool))) => found[pool].set_state(health(state), *state),
+            (["NAME", "STATE", ..], Some(_)) => (above[0].0, in_tree) = (indentation, true),
+            ([], _) => in_tree = false,
+            ([name], Some(_)) if in_tree => class = Some(*name),
+            ([_, _, counters @ ..], Some((top, pool))) if in_tree && indentation <= top => {
+                count_errors(&mut found[pool], counters);
+            }
+            ([path, state, rest @ ..], Some((_, pool))) if in_tree => {
+                let mut vdev = vdev(&found[pool].id, class, path, state, rest);
+                // A spare in use stands where it is used, and among the spares.
+                if !ids.insert(vdev.id.clone()) {
+                    continue;
+                }
+                vdev.depends_on.extend(block_device(path));
+                above.retain(|(depth, _)| *depth < indentation);
+                let parent = above.last().map_or(pool, |(_, parent)| *parent);
+                found[parent].depends_on.push(vdev.id.clone());
+                above.push((indentation, found.len()));
+                found.push(vdev);
+            }
+            _ => {}
+        }
+    }
+    found
+}
+
+/// `class`: `logs`, `cache`, `spares` or the like, if it stands below such a line.
+fn vdev(pool: &str, class: Option<&str>, path: &str, state: &str, rest: &[&str]) -> Component {
+    let mut vdev = Component::new(format!("{pool}/{}", path.trim_start_matches('/')), "vdev");
+    vdev.name = path.rsplit('/').next().map(str::to_owned);
+    vdev.describe("class", class);
+    let remark = &rest[count_errors(&mut vdev, rest)..];
+    let health = match health(state) {
+        // A pool needs neither, and calls itself well without them.
+        Health::Failed if matches!(class, Some("cache" | "spares")) => Health::Degraded,
+        health => health,
+    };
+    vdev.set_state(health, [&[state], remark].concat().join(" "));
+    vdev
+}
+
+/// `zpool_state_to_name`, lib/libzfs/libzfs_pool.c, and the two words for spares.
+fn health(state: &str) -> Health {
+    match state {
+        "ONLINE" | "AVAIL" | "INUSE" => Health::Ok,
+        "DEGRADED" => Health::Degraded,
+        _ => Health::Failed,
+    }
+}
+
+/// Returns how many of the words were counters: spares have none.
+fn count_errors(component: &mut Component, words: &[&str]) -> usize {
+    let counters = words.iter().map_while(|word| number(word));
+    let named: Vec<_> =
+        ["read_errors", "write_errors", "checksum_errors"].into_iter().zip(counters).collect();
+    named.iter().for_each(|(name, count)| component.count(name, Some(*count)));
+    named.len()
+}
+
+/// `12`, or `1.50K` in powers of 1024 (`zfs_nicenum`): before version 0.8 there is no `-p` for exact ones.
+fn number(word: &str) -> Option<u64> {
+    let power = (1..).zip("KMGTPE".chars()).find_map(|(power, unit)| Some((word.strip_suffix(unit)?, power)));
+    let (digits, power) = power.unwrap_or((word, 0));
+    let number: f64 =
+        digits.parse().ok().filter(|_| digits.starts_with(|first: char| first.is_ascii_digit()))?;
+    Some((number * 1024_f64.powi(power)) as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Made up, in the forms that `print_status_config` has.
+    const STATUS: &str = "  pool: ost0
+ state: DEGRADED
+status: One or more devices are faulted in response to persistent errors.
+\tSufficient replicas exist for the pool to continue functioning in a
+\tdegraded state.
+  scan: resilvered 9.56T in 57h5m with 0 errors on Wed Feb  7 21:00:50 2018
+config:
+
+\tNAME                           STATE     READ WRITE CKSUM
+\tost0                           DEGRADED     0     0     5
+\t  raidz2-0                     DEGRADED     0     0     0
+\t    /dev/disk/by-vdev/e0s0     ONLINE       0     0 1.50K
+\t    spare-1                    DEGRADED     0     0     0
+\t      /dev/disk/by-vdev/e0s1   FAULTED      3    70     0  too many errors
+\t      /dev/disk/by-vdev/e0s8   ONLINE       0     0     0  (resilvering)
+\t    14807975228228307538       UNAVAIL      0     0     0  was /dev/sdc1
+\tlogs\t
+\t  /dev/nvme0n1p1               ONLINE       0     0     0
+\tspares
+\t  /dev/disk/by-vdev/e0s8       INUSE     currently in use
+\t  /dev/disk/by-vdev/e0s9       UNAVAIL
+
+errors: No known data errors
+
+  pool: ost1
+ state: SUSPENDED
+config:
+
+\tNAME        STATE     READ WRITE CKSUM
+\tost1        ONLINE       0     0     0
+\t  /dev/sdz  ONLINE       0     0     0
+
+errors: 2 data errors, use '-v' for a list
+";
+
+    #[test]
+    fn pools_with_spares_logs_and_disks_that_are_gone() {
+        let found = components(STATUS, |path| path.ends_with("e0s1").then(|| "sdb".to_owned()));
+        let line = |one: &Component| {
+            let name = |id: &String| id.rsplit('/').next().unwrap().to_owned();
+            let parts: Vec<_> = one.depends_on.iter().map(name).collect();
+            let (state, problem) = (one.state.unwrap(), one.problem.as_deref().unwrap_or("-"));
+            format!("{}: {state:?}, {problem} [{}]", one.name.as_ref().unwrap(), parts.join(" "))
+        };
+        assert_eq!(
+            found.iter().map(line).collect::<Vec<_>>(),
+            [
+                "ost0: Degraded, DEGRADED [raidz2-0 nvme0n1p1 e0s9]",
+                "raidz2-0: Degraded, DEGRADED [e0s0 spare-1 14807975228228307538]",
+                "e0s0: Ok, - []",
+                "spare-1: Degraded, DEGRADED [e0s1 e0s8]",
+                "e0s1: Failed, FAULTED too many errors [sdb]",
+                "e0s8: Ok, - []",
+                "14807975228228307538: Failed, UNAVAIL was /dev/sdc1 []",
+                "nvme0n1p1: Ok, - []",
+                "e0s9: Degraded, UNAVAIL []",
+                "ost1: Failed, SUSPENDED [sdz]",
+                "sdz: Ok, - []",
+            ]
+        );
+        let errors = |place: usize| found[place].statistics["checksum_errors"].as_u64();
+        assert_eq!((errors(0), errors(2)), (Some(5), Some(1536)));
+        assert_eq!(components("no pools available\n", |_| None), []);
+    }
+}

@@ -1,0 +1,177 @@
+//! Block devices as components, from `/sys/block`: disks with their enclosures, partitions, multipath, md and LVM.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use super::{SECTOR, entries, text};
+use crate::component::{Component, Health, plain_wwid};
+
+/// All of them by their ids, which are the kernel's names. `failed_paths`: numbers of those that multipath has given up.
+pub fn components(block: &Path, failed_paths: &BTreeSet<&str>) -> BTreeMap<String, Component> {
+    let mut all = BTreeMap::new();
+    for name in entries(block) {
+        let directory = block.join(&name);
+        let mut device = device(&directory, &name);
+        if text(&directory, "dev").is_some_and(|number| failed_paths.contains(&*number))
+            && !is_failed(&device)
+        {
+            device.set_state(Health::Failed, "multipath has given up this path");
+        }
+        // Loop devices and the like that hold nothing; but a disk may lose its size when it dies.
+        if !device.attributes.contains_key("bytes") && !is_failed(&device) {
+            continue;
+        }
+        let others: Vec<_> =
+            partitions(&directory, &name).chain(enclosure(&directory, &mut device)).collect();
+        all.extend(others.into_iter().chain([device]).map(|one| (one.id.clone(), one)));
+    }
+    join_nvme_paths(&mut all);
+    for id in all.keys().cloned().collect::<Vec<_>>() {
+        let Some(mut device) = all.remove(&id) else { continue };
+        match device.kind.as_str() {
+            "multipath" => judge_paths(&mut device, &all),
+            "raid" => judge_array(&mut device, &block.join(&id).join("md"), &mut all),
+            _ => {}
+        }
+        all.insert(id, device);
+    }
+    all
+}
+
+fn is_failed(component: &Component) -> bool {
+    component.state == Some(Health::Failed)
+}
+
+fn number(directory: &Path, file: &str) -> Option<u64> {
+    text(directory, file)?.parse().ok()
+}
+
+fn sized(directory: &Path, name: &str, kind: &str) -> Component {
+    let mut component = Component { name: Some(format!("/dev/{name}")), ..Component::new(name, kind) };
+    let sectors = number(directory, "size").filter(|sectors| *sectors > 0);
+    component.describe("bytes", sectors.map(|sectors| sectors.saturating_mul(SECTOR)));
+    component
+}
+
+fn device(directory: &Path, name: &str) -> Component {
+    // Whoever makes a map puts his own name before its UUID: multipathd, LVM, and kpartx with `part1-`.
+    let uuid = text(directory, "dm/uuid").unwrap_or_default();
+    let (maker, id) = uuid.split_once('-').unwrap_or_default();
+    let kind = match maker {
+        "mpath" => "multipath",
+        "LVM" => "logical volume",
+        _ if maker.starts_with("part") => "partition",
+        _ if directory.join("dm").exists() => "mapped device",
+        _ if directory.join("md").exists() => "raid",
+        _ => "disk",
+    };
+    let mut device = sized(directory, name, kind);
+    device.name = text(directory, "dm/name").map(|name| format!("/dev/mapper/{name}")).or(device.name);
+    device.depends_on = entries(&directory.join("slaves"));
+    let wwid = text(directory, "device/wwid").or_else(|| text(directory, "wwid"));
+    device.wwid = plain_wwid(if kind == "multipath" { id } else { wwid.as_deref().unwrap_or_default() });
+    device.describe("model", text(directory, "device/model"));
+    device.describe("serial", text(directory, "device/serial").or_else(|| text(directory, "serial")));
+    let errors = text(directory, "device/ioerr_cnt");
+    device
+        .count("io_errors", errors.and_then(|count| u64::from_str_radix(count.strip_prefix("0x")?, 16).ok()));
+    // `sdev_states` of drivers/scsi/scsi_sysfs.c, and `nvme_sysfs_show_state` of drivers/nvme/host.
+    if let Some(state) = text(directory, "device/state") {
+        let health = match state.as_str() {
+            "offline" | "transport-offline" | "dead" => Health::Failed,
+            "blocked" | "connecting" | "resetting" => Health::Degraded,
+            _ => Health::Ok,
+        };
+        device.set_state(health, state);
+    }
+    device
+}
+
+fn partitions<'a>(directory: &'a Path, disk: &'a str) -> impl Iterator<Item = Component> + use<'a> {
+    let names = entries(directory).into_iter();
+    names.filter(move |name| name.starts_with(disk) && directory.join(name).join("partition").exists()).map(
+        move |name| Component {
+            depends_on: vec![disk.to_owned()],
+            ..sized(&directory.join(&name), &name, "partition")
+        },
+    )
+}
+
+/// The driver `ses` links a disk to its slot, which is a directory of its enclosure (`enclosure_add_links`,
+/// drivers/misc/enclosure.c). The slot's status is not read: each reading is a command to the enclosure.
+fn enclosure(directory: &Path, disk: &mut Component) -> Option<Component> {
+    let device = directory.join("device");
+    let links = entries(&device);
+    let (link, slot) = links.iter().find_map(|link| Some((link, link.strip_prefix("enclosure_device:")?)))?;
+    let id = text(&device.join(link), "../id")?;
+    let enclosure =
+        Component { name: Some(id.clone()), ..Component::new(format!("enclosure:{id}"), "enclosure") };
+    disk.describe("slot", Some(slot.trim()));
+    disk.depends_on.push(enclosure.id.clone());
+    Some(enclosure)
+}
+
+/// NVMe has a multipath of its own: `nvme0c2n1` is the path to `nvme0n1` through controller 2 (`nvme_alloc_ns`,
+/// drivers/nvme/host/core.c).
+fn join_nvme_paths(all: &mut BTreeMap<String, Component>) {
+    let namespace = |path: &String| {
+        let (subsystem, rest) = path.strip_prefix("nvme")?.split_once('c')?;
+        Some((format!("nvme{subsystem}n{}", rest.split_once('n')?.1), path.clone()))
+    };
+    for (namespace, path) in all.keys().filter_map(namespace).collect::<Vec<_>>() {
+        if let Some(namespace) = all.get_mut(&namespace) {
+            "multipath".clone_into(&mut namespace.kind);
+            namespace.depends_on.push(path);
+        }
+    }
+}
+
+fn judge_paths(device: &mut Component, all: &BTreeMap<String, Component>) {
+    let paths = device.depends_on.len();
+    let failed = device.depends_on.iter().filter(|path| all.get(*path).is_some_and(is_failed)).count();
+    let health = match failed {
+        _ if failed == paths => Health::Failed,
+        0 => Health::Ok,
+        _ => Health::Degraded,
+    };
+    let problem = if paths == 0 {
+        "no path is left".to_owned()
+    } else {
+        format!("{failed} of {paths} paths have failed")
+    };
+    device.set_state(health, problem);
+    device.count("working_paths", Some((paths - failed) as u64));
+}
+
+/// Documentation/admin-guide/md.rst of the kernel has the files.
+fn judge_array(array: &mut Component, md: &Path, all: &mut BTreeMap<String, Component>) {
+    for id in &array.depends_on {
+        let state = text(md, &format!("dev-{id}/state")).unwrap_or_default();
+        let faulty = state.split(',').any(|word| word == "faulty");
+        if let Some(member) = all.get_mut(id).filter(|member| faulty && !is_failed(member)) {
+            member.set_state(Health::Failed, format!("faulty in {}", array.id));
+        }
+    }
+    let (level, missing) = (text(md, "level"), number(md, "degraded").unwrap_or(0));
+    let dispensable = match level.as_deref() {
+        Some("raid4" | "raid5") => 1,
+        Some("raid6") => 2,
+        // Mirrors never give up their last copy.
+        _ => u64::MAX,
+    };
+    let is_broken = text(md, "array_state").is_some_and(|state| state == "broken");
+    let action = text(md, "sync_action").filter(|action| action != "idle");
+    match missing {
+        0 if is_broken => array.set_state(Health::Failed, "broken"),
+        0 => array.set_state(Health::Ok, ""),
+        _ => {
+            let health = if missing > dispensable { Health::Failed } else { Health::Degraded };
+            let rebuilt = if action.as_deref() == Some("recover") { ", and is being rebuilt" } else { "" };
+            let disks = number(md, "raid_disks").unwrap_or(missing);
+            array.set_state(health, format!("lacks {missing} of {disks} disks{rebuilt}"));
+        }
+    }
+    array.describe("level", level);
+    array.describe("action", action);
+    array.count("mismatches", number(md, "mismatch_cnt"));
+}

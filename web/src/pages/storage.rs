@@ -1,0 +1,80 @@
+//! The components of the storage, and the targets that depend on each.
+
+use maud::{Markup, html};
+use serde_json::Value;
+
+use super::parts::{badge, link, list};
+use super::{Page, View};
+use crate::site::report::{Component, ComponentState};
+use crate::site::storage::Node;
+use crate::site::target::Target;
+use crate::units::bytes;
+
+const COLUMNS: [&str; 6] = ["Component", "Kind", "State", "Server", "Concerns", "Details"];
+/// So many targets are named in a row.
+const NAMED: usize = 6;
+
+pub fn page(view: &View<'_>) -> Option<Page> {
+    let content = html! {
+        (view.alerts_about(|alert| alert.page.starts_with("/storage")))
+        (view.table("Components", &COLUMNS).of(worst_first(view.site.components().collect()), text, |node| row(view, *node)))
+    };
+    Some(Page::new("Storage", content))
+}
+
+/// All that a target depends on. Nothing, if its server does not tell.
+pub fn of_target(view: &View<'_>, target: &Target) -> Markup {
+    let nodes = worst_first(view.site.components_of(target));
+    html! {
+        @if !nodes.is_empty() { (view.table("Its components", &COLUMNS).short().of(nodes, text, |node| row(view, *node))) }
+    }
+}
+
+fn worst_first(mut nodes: Vec<Node<'_>>) -> Vec<Node<'_>> {
+    nodes.sort_by_key(|node| {
+        std::cmp::Reverse(node.component().state.filter(|state| *state != ComponentState::Ok))
+    });
+    nodes
+}
+
+fn text(node: &Node<'_>) -> String {
+    let one = node.component();
+    let (state, problem) = (state(one).map_or("", |(_, word)| word), one.problem.as_deref().unwrap_or(""));
+    let details = details(one).collect::<Vec<_>>().join(" ");
+    [one.title(), &one.id, &one.kind, state, problem, node.server, node.plugin().unwrap_or(""), &details]
+        .join(" ")
+}
+
+fn row(view: &View<'_>, node: Node<'_>) -> Markup {
+    let (one, targets) = (node.component(), view.site.concerned_by(node));
+    html! {
+        th { (one.title()) }
+        td { (one.kind) }
+        td { @if let Some((tone, word)) = state(one) { (badge(tone, word)) } @else { "– " } (one.problem.as_deref().unwrap_or("")) }
+        td { (link("/server", node.server)) @if let Some(plugin) = node.plugin() { ", plugin " (plugin) } }
+        td {
+            (list(targets.iter().take(NAMED).map(|name| link("/target", name))))
+            @if targets.len() > NAMED { " and " (targets.len() - NAMED) " more" }
+        }
+        td.text { (list(details(one))) }
+    }
+}
+
+/// Its tone and its word.
+fn state(component: &Component) -> Option<(&'static str, &'static str)> {
+    Some(match component.state? {
+        ComponentState::Ok => ("well", "ok"),
+        ComponentState::Degraded => ("warning", "degraded"),
+        ComponentState::Failed => ("critical", "failed"),
+    })
+}
+
+fn details(component: &Component) -> impl Iterator<Item = String> {
+    let all = component.attributes.iter().chain(&component.statistics);
+    let shown = all.map(|(name, value)| match (name.replace('_', " "), value) {
+        (name, Value::Number(size)) if name == "bytes" => bytes(size.as_f64().unwrap_or(0.0)),
+        (name, Value::String(text)) => format!("{name} {text}"),
+        (name, other) => format!("{name} {other}"),
+    });
+    shown.chain(component.wwid.iter().map(|wwid| format!("WWID {wwid}")))
+}
