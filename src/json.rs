@@ -1,7 +1,5 @@
 //! Strings and integers as jansson writes them, which is what the C programs put on the wire.
 
-use std::borrow::Cow;
-
 /// Appends `bytes` as a JSON string. Bytes that are not UTF-8 become U+FFFD.
 ///
 /// As jansson 2.14 does by default: `"`, `\` and what is below 0x20 are escaped, with short forms where JSON has them and
@@ -13,10 +11,7 @@ pub fn push_string(out: &mut Vec<u8>, bytes: &[u8]) {
         out.extend_from_slice(bytes);
         return out.push(b'"');
     }
-    let text = match std::str::from_utf8(bytes) {
-        Ok(text) => Cow::Borrowed(text),
-        Err(_) => String::from_utf8_lossy(bytes),
-    };
+    let text = String::from_utf8_lossy(bytes);
     let bytes = text.as_bytes();
     out.push(b'"');
     let mut start = 0;
@@ -51,6 +46,18 @@ pub fn push_int(out: &mut Vec<u8>, value: i64) {
         return out.push(b'0' + digit as u8);
     }
     out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
+}
+
+/// Appends an array with the separators of the wire: `push` appends an element.
+pub(crate) fn push_array<T>(out: &mut Vec<u8>, elements: &[T], mut push: impl FnMut(&T, &mut Vec<u8>)) {
+    out.push(b'[');
+    for (i, element) in elements.iter().enumerate() {
+        if i > 0 {
+            out.extend_from_slice(b", ");
+        }
+        push(element, out);
+    }
+    out.push(b']');
 }
 
 /// Appends members to an object, with C's separators or with none.

@@ -3,12 +3,12 @@
 
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::HAL_VERSION;
-use serde::de::{DeserializeSeed, IgnoredAny, MapAccess, SeqAccess};
+use serde::de::MapAccess;
 
 use super::EXTENSION_VERSION;
 use super::item::{Accept, ItemError, ItemSeed, ItemStyle, next_fid, write_fid, write_item};
-use super::text::{ObjectWriter, push_int};
-use super::value::{AnyArray, AnyNumber, AnyObject, AnyString, Element, Member, Number};
+use super::text::{ObjectWriter, push_array, push_int};
+use super::value::{Any, Each, Integer, Member, Number, Text, next, skip, whole};
 use crate::hsm::effect::EhloReply;
 use crate::hsm::event::{Ehlo, Features, Lock};
 use crate::hsm::{ActionItem, RequestKey};
@@ -20,15 +20,10 @@ pub fn write_ehlo(ehlo: &Ehlo, out: &mut Vec<u8>) {
         .string("command", b"ehlo")
         .string_or_nothing("fsname", ehlo.fsname.as_deref().unwrap_or_default().as_bytes());
     if let Some(items) = ehlo.hai_list.as_deref().filter(|items| !items.is_empty()) {
-        write_items(items, object.key("hai_list"));
+        push_array(object.key("hai_list"), items, |item, out| write_item(item, ItemStyle::WIRE_EXACT, out));
     }
     if !ehlo.archive_ids.is_empty() {
-        let out = object.key("archive_ids");
-        for (i, id) in ehlo.archive_ids.iter().enumerate() {
-            out.extend_from_slice(if i == 0 { b"[" } else { b", " });
-            push_int(out, i64::from(*id));
-        }
-        out.push(b']');
+        push_array(object.key("archive_ids"), &ehlo.archive_ids, |id, out| push_int(out, i64::from(*id)));
     }
     object.string_or_nothing("id", ehlo.id.as_deref().unwrap_or_default().as_bytes());
     if ehlo.features != Features::default() {
@@ -44,17 +39,6 @@ pub fn write_ehlo(ehlo: &Ehlo, out: &mut Vec<u8>) {
     object.end();
 }
 
-fn write_items(items: &[ActionItem], out: &mut Vec<u8>) {
-    out.push(b'[');
-    for (i, item) in items.iter().enumerate() {
-        if i > 0 {
-            out.extend_from_slice(b", ");
-        }
-        write_item(item, ItemStyle::WIRE_EXACT, out);
-    }
-    out.push(b']');
-}
-
 /// Appends `recv`. Limits of -1 mean none.
 pub fn write_recv(max_archive: i32, max_restore: i32, max_remove: i32, max_bytes: u32, out: &mut Vec<u8>) {
     ObjectWriter::new(out, true)
@@ -68,7 +52,7 @@ pub fn write_recv(max_archive: i32, max_restore: i32, max_remove: i32, max_bytes
 
 fn begin_done(cookie: u64, dfid: Fid, status: i32, out: &mut Vec<u8>) -> ObjectWriter<'_> {
     let mut object = ObjectWriter::new(out, true);
-    write_fid(dfid, true, object.string("command", b"done").wide("hai_cookie", cookie).key("hai_dfid"));
+    write_fid::<true>(dfid, object.string("command", b"done").wide("hai_cookie", cookie).key("hai_dfid"));
     object.int("status", i64::from(status));
     object
 }
@@ -238,9 +222,7 @@ pub enum ReplyError {
 
 /// Reads one answer of a server.
 pub fn parse_reply(object: &[u8]) -> Result<ServerMessage, ReplyError> {
-    let mut d = serde_json::Deserializer::from_slice(object);
-    let fields = AnyObject(Fields::default()).deserialize(&mut d)?;
-    d.end()?;
+    let fields = whole(object, Any(Fields::default()))?;
     fields.ok_or_else(|| ReplyError::UnknownCommand(String::new()))?.message()
 }
 
@@ -254,7 +236,7 @@ struct Fields {
     skipped: u64,
     serial: u64,
     lease_ms: u64,
-    extensions: Extensions,
+    extensions: EhloReply,
 }
 
 fn int(number: Number) -> i64 {
@@ -268,21 +250,16 @@ fn count(number: Number) -> u64 {
 impl<'de> Member<'de> for Fields {
     fn member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
         match key {
-            "command" => self.command = map.next_value_seed(AnyString)?,
-            "status" => self.status = int(map.next_value_seed(AnyNumber)?),
-            "error" => self.error = map.next_value_seed(AnyString)?,
-            "hsm_action_list" => self.list = map.next_value_seed(AnyObject(ListFields::default()))?,
-            "enqueued" => self.enqueued = count(map.next_value_seed(AnyNumber)?),
-            "skipped" => self.skipped = count(map.next_value_seed(AnyNumber)?),
-            "serial" => self.serial = map.next_value_seed(AnyNumber)?.wide().unwrap_or(0),
-            "lease_ms" => self.lease_ms = count(map.next_value_seed(AnyNumber)?),
-            "coordinatool" => {
-                let ours = map.next_value_seed(AnyObject(Extensions::default()))?;
-                self.extensions = ours.unwrap_or_default();
-            }
-            _ => {
-                map.next_value::<IgnoredAny>()?;
-            }
+            "command" => self.command = next(map, Text)?,
+            "status" => self.status = int(next(map, Integer)?),
+            "error" => self.error = next(map, Text)?,
+            "hsm_action_list" => self.list = next(map, ListFields::default())?,
+            "enqueued" => self.enqueued = count(next(map, Integer)?),
+            "skipped" => self.skipped = count(next(map, Integer)?),
+            "serial" => self.serial = next(map, Integer)?.wide().unwrap_or(0),
+            "lease_ms" => self.lease_ms = count(next(map, Integer)?),
+            "coordinatool" => self.extensions = next(map, EhloReply::default())?.unwrap_or_default(),
+            _ => skip(map)?,
         }
         Ok(())
     }
@@ -297,10 +274,7 @@ impl Fields {
         }
         let command = self.command.unwrap_or_default();
         Ok(match &*command {
-            "ehlo" => {
-                let Extensions { lease_ms, refused } = self.extensions;
-                ServerMessage::Ehlo(result(failure, EhloReply { lease_ms, refused: refused.keys }))
-            }
+            "ehlo" => ServerMessage::Ehlo(result(failure, self.extensions)),
             "recv" => ServerMessage::Recv(match failure {
                 Some(failure) => Err(failure),
                 None => Ok(self.list.ok_or(ReplyError::NoList("hsm_action_list"))?.list()?),
@@ -325,20 +299,28 @@ struct ListFields {
     archive_id: u32,
     flags: u64,
     fsname: Option<Box<str>>,
-    items: Option<ListItems>,
+    /// All items, or the first bad one.
+    items: Option<Result<Vec<ActionItem>, ReplyError>>,
 }
 
 impl<'de> Member<'de> for ListFields {
     fn member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
         match key {
-            "hal_version" => self.version = int(map.next_value_seed(AnyNumber)?),
-            "hal_archive_id" => self.archive_id = map.next_value_seed(AnyNumber)?.narrow().unwrap_or(0),
-            "hal_flags" => self.flags = map.next_value_seed(AnyNumber)?.wide().unwrap_or(0),
-            "hal_fsname" => self.fsname = map.next_value_seed(AnyString)?,
-            "list" => self.items = map.next_value_seed(AnyArray(ListItems::default()))?,
-            _ => {
-                map.next_value::<IgnoredAny>()?;
+            "hal_version" => self.version = int(next(map, Integer)?),
+            "hal_archive_id" => self.archive_id = next(map, Integer)?.narrow().unwrap_or(0),
+            "hal_flags" => self.flags = next(map, Integer)?.wide().unwrap_or(0),
+            "hal_fsname" => self.fsname = next(map, Text)?,
+            "list" => {
+                let (mut good, mut bad) = (Vec::new(), None);
+                let take = |item| match item {
+                    Ok(item) => good.push(item),
+                    Err(error) if bad.is_none() => bad = Some(ReplyError::Item { index: good.len(), error }),
+                    Err(_) => {}
+                };
+                let is_list = next(map, Each(ItemSeed(Accept::Anything), take))?;
+                self.items = is_list.then(|| bad.map_or(Ok(good), Err));
             }
+            _ => skip(map)?,
         }
         Ok(())
     }
@@ -350,63 +332,32 @@ impl ListFields {
             return Err(ReplyError::ListVersion(self.version));
         }
         let fsname = self.fsname.ok_or(ReplyError::NoList("hal_fsname"))?.into();
-        let items = self.items.ok_or(ReplyError::NoList("list"))?;
-        if let Some((index, error)) = items.bad {
-            return Err(ReplyError::Item { index, error });
-        }
-        Ok(ReceivedList { archive_id: self.archive_id, flags: self.flags, fsname, items: items.good })
-    }
-}
-
-/// Items of a list, and the first bad one.
-#[derive(Default)]
-struct ListItems {
-    good: Vec<ActionItem>,
-    bad: Option<(usize, ItemError)>,
-}
-
-impl<'de> Element<'de> for ListItems {
-    fn element<A: SeqAccess<'de>>(&mut self, seq: &mut A) -> Result<bool, A::Error> {
-        match seq.next_element_seed(ItemSeed(Accept::Anything))? {
-            None => return Ok(false),
-            Some(Ok(item)) => self.good.push(item),
-            Some(Err(error)) => {
-                let index = self.good.len();
-                self.bad.get_or_insert((index, error));
-            }
-        }
-        Ok(true)
+        let items = self.items.ok_or(ReplyError::NoList("list"))??;
+        Ok(ReceivedList { archive_id: self.archive_id, flags: self.flags, fsname, items })
     }
 }
 
 /// What a server of ours adds to its answer to `ehlo`.
-#[derive(Default)]
-struct Extensions {
-    lease_ms: u64,
-    refused: Refused,
-}
-
-#[derive(Default)]
-struct Refused {
-    keys: Vec<RequestKey>,
-}
-
-impl<'de> Member<'de> for Extensions {
+impl<'de> Member<'de> for EhloReply {
     fn member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
         match key {
-            "lease_ms" => self.lease_ms = count(map.next_value_seed(AnyNumber)?),
+            "lease_ms" => self.lease_ms = count(next(map, Integer)?),
             "refused" => {
-                self.refused = map.next_value_seed(AnyArray(Refused::default()))?.unwrap_or_default()
+                self.refused.clear();
+                let take = |key| {
+                    if let Some(RefusedKey { cookie: Some(cookie), fid: Some(fid) }) = key {
+                        self.refused.push(RequestKey { cookie, fid });
+                    }
+                };
+                next(map, Each(Any(RefusedKey::default()), take))?;
             }
-            _ => {
-                map.next_value::<IgnoredAny>()?;
-            }
+            _ => skip(map)?,
         }
         Ok(())
     }
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct RefusedKey {
     cookie: Option<u64>,
     fid: Option<Fid>,
@@ -415,22 +366,10 @@ struct RefusedKey {
 impl<'de> Member<'de> for RefusedKey {
     fn member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
         match key {
-            "hai_cookie" => self.cookie = map.next_value_seed(AnyNumber)?.wide(),
+            "hai_cookie" => self.cookie = next(map, Integer)?.wide(),
             "hai_fid" => self.fid = next_fid(map)?,
-            _ => {
-                map.next_value::<IgnoredAny>()?;
-            }
+            _ => skip(map)?,
         }
         Ok(())
-    }
-}
-
-impl<'de> Element<'de> for Refused {
-    fn element<A: SeqAccess<'de>>(&mut self, seq: &mut A) -> Result<bool, A::Error> {
-        let Some(key) = seq.next_element_seed(AnyObject(RefusedKey::default()))? else { return Ok(false) };
-        if let Some(RefusedKey { cookie: Some(cookie), fid: Some(fid) }) = key {
-            self.keys.push(RequestKey { cookie, fid });
-        }
-        Ok(true)
     }
 }

@@ -89,21 +89,20 @@ enum Class {
 
 const CLASSES: [Class; 256] = {
     let mut table = [Class::Never; 256];
-    let plain = b"0123456789+-.eEtrufalsn,:";
-    let mut i = 0;
-    while i < plain.len() {
-        table[plain[i] as usize] = Class::Plain;
-        i += 1;
+    let mut byte = 0;
+    while byte < table.len() {
+        table[byte] = match byte as u8 {
+            b'0'..=b'9' | b'+' | b'-' | b'.' | b'E' | b',' | b':' => Class::Plain,
+            // The letters of `true`, `false` and `null`.
+            b't' | b'r' | b'u' | b'e' | b'f' | b'a' | b'l' | b's' | b'n' => Class::Plain,
+            b' ' | b'\t' | b'\n' | b'\r' => Class::White,
+            b'"' => Class::Quote,
+            b'{' | b'[' => Class::Open,
+            b'}' | b']' => Class::Close,
+            _ => Class::Never,
+        };
+        byte += 1;
     }
-    table[b' ' as usize] = Class::White;
-    table[b'\t' as usize] = Class::White;
-    table[b'\n' as usize] = Class::White;
-    table[b'\r' as usize] = Class::White;
-    table[b'"' as usize] = Class::Quote;
-    table[b'{' as usize] = Class::Open;
-    table[b'[' as usize] = Class::Open;
-    table[b'}' as usize] = Class::Close;
-    table[b']' as usize] = Class::Close;
     table
 };
 

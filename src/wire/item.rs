@@ -6,12 +6,12 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use lustreapi_sys::Fid;
-use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess};
+use serde::de::{DeserializeSeed, Deserializer, MapAccess};
 use serde_json::value::RawValue;
 
 use super::layout;
 use super::text::{ObjectWriter, push_int, push_string};
-use super::value::{AnyNumber, AnyObject, AnyString, Member, Number};
+use super::value::{Any, Integer, Member, Number, Text, next, skip, whole};
 use crate::hsm::{Action, ActionItem};
 
 /// Which items a reader takes.
@@ -70,14 +70,16 @@ impl ItemStyle {
     pub const STORED: Self = Self { spaced: false, binary_data: false };
 }
 
-/// Appends `{"f_seq":..,"f_oid":..,"f_ver":..}`, signed as C packs it.
-pub(super) fn write_fid(fid: Fid, spaced: bool, out: &mut Vec<u8>) {
-    ObjectWriter::new(out, spaced)
-        .wide("f_seq", fid.seq)
-        .int("f_oid", i64::from(fid.oid as i32))
-        .int("f_ver", i64::from(fid.ver as i32))
-        .end();
+/// What stands before the value of a member, `SPACED` or not: of the first of an object, or of a later one.
+macro_rules! label {
+    (first $key:literal) => {
+        if SPACED { concat!("{\"", $key, "\": ") } else { concat!("{\"", $key, "\":") }
+    };
+    ($key:literal) => {
+        if SPACED { concat!(", \"", $key, "\": ") } else { concat!(",\"", $key, "\":") }
+    };
 }
+pub(super) use label;
 
 #[inline(always)]
 fn number(label: &str, value: i64, out: &mut Vec<u8>) {
@@ -85,48 +87,40 @@ fn number(label: &str, value: i64, out: &mut Vec<u8>) {
     push_int(out, value);
 }
 
-/// Defines what appends the numbers of an item. Most of what the daemon writes are items: labels are constants with their
-/// separators, and the second FID is copied where it is the first.
-macro_rules! define_numbers {
-    ($name:ident, $comma:literal, $colon:literal) => {
-        fn $name(item: &ActionItem, out: &mut Vec<u8>) {
-            let fid = |fid: Fid, out: &mut Vec<u8>| {
-                number(concat!("{\"f_seq\"", $colon), fid.seq as i64, out);
-                number(concat!($comma, "\"f_oid\"", $colon), i64::from(fid.oid as i32), out);
-                number(concat!($comma, "\"f_ver\"", $colon), i64::from(fid.ver as i32), out);
-            };
-            number(concat!("{\"hai_action\"", $colon), i64::from(item.action.hsma()), out);
-            out.extend_from_slice(concat!($comma, "\"hai_fid\"", $colon).as_bytes());
-            let first = out.len();
-            fid(item.fid, out);
-            let end = out.len();
-            out.extend_from_slice(concat!("}", $comma, "\"hai_dfid\"", $colon).as_bytes());
-            if item.dfid == item.fid {
-                out.extend_from_within(first..end);
-            } else {
-                fid(item.dfid, out);
-            }
-            let offset = concat!("}", $comma, "\"hai_extent_offset\"", $colon);
-            number(offset, item.extent_offset as i64, out);
-            let length = concat!($comma, "\"hai_extent_length\"", $colon);
-            number(length, item.extent_length as i64, out);
-            number(concat!($comma, "\"hai_cookie\"", $colon), item.cookie as i64, out);
-            number(concat!($comma, "\"hai_gid\"", $colon), item.gid as i64, out);
-            number(concat!($comma, "\"hal_archive_id\"", $colon), i64::from(item.archive_id), out);
-            number(concat!($comma, "\"hal_flags\"", $colon), item.flags as i64, out);
-        }
-    };
+/// Appends `{"f_seq":..,"f_oid":..,"f_ver":..}`, signed as C packs it.
+pub(super) fn write_fid<const SPACED: bool>(fid: Fid, out: &mut Vec<u8>) {
+    number(label!(first "f_seq"), fid.seq as i64, out);
+    number(label!("f_oid"), i64::from(fid.oid as i32), out);
+    number(label!("f_ver"), i64::from(fid.ver as i32), out);
+    out.push(b'}');
 }
-define_numbers!(spaced_numbers, ", ", ": ");
-define_numbers!(compact_numbers, ",", ":");
+
+/// Appends the numbers of an item. Most of what the daemon writes are items: labels are constants with their separators, and
+/// the second FID is copied where it is the first.
+fn write_numbers<const SPACED: bool>(item: &ActionItem, out: &mut Vec<u8>) {
+    number(label!(first "hai_action"), i64::from(item.action.hsma()), out);
+    out.extend_from_slice(label!("hai_fid").as_bytes());
+    let first = out.len();
+    write_fid::<SPACED>(item.fid, out);
+    let end = out.len();
+    out.extend_from_slice(label!("hai_dfid").as_bytes());
+    if item.dfid == item.fid {
+        out.extend_from_within(first..end);
+    } else {
+        write_fid::<SPACED>(item.dfid, out);
+    }
+    number(label!("hai_extent_offset"), item.extent_offset as i64, out);
+    number(label!("hai_extent_length"), item.extent_length as i64, out);
+    number(label!("hai_cookie"), item.cookie as i64, out);
+    number(label!("hai_gid"), item.gid as i64, out);
+    number(label!("hal_archive_id"), i64::from(item.archive_id), out);
+    number(label!("hal_flags"), item.flags as i64, out);
+}
 
 /// Appends an item. `timestamp` is left out when it is 0.
 pub fn write_item(item: &ActionItem, style: ItemStyle, out: &mut Vec<u8>) {
-    if style.spaced {
-        spaced_numbers(item, out)
-    } else {
-        compact_numbers(item, out)
-    }
+    let numbers = if style.spaced { write_numbers::<true> } else { write_numbers::<false> };
+    numbers(item, out);
     let mut object = ObjectWriter::inside(out, style.spaced);
     object.string("hai_data", &item.data);
     if style.binary_data && std::str::from_utf8(&item.data).is_err() {
@@ -143,18 +137,15 @@ pub fn write_item(item: &ActionItem, style: ItemStyle, out: &mut Vec<u8>) {
 ///
 /// The outer error says that it is no JSON, the inner one what is wrong with the item.
 pub fn parse_item(json: &[u8], accept: Accept) -> Result<Result<ActionItem, ItemError>, serde_json::Error> {
-    let mut d = serde_json::Deserializer::from_slice(json);
-    let item = ItemSeed(accept).deserialize(&mut d)?;
-    d.end()?;
-    Ok(item)
+    whole(json, ItemSeed(accept))
 }
 
 /// A FID that may be damaged.
 #[derive(Debug, Default)]
 pub(super) struct FidFields {
-    seq: Option<Number>,
-    oid: Option<Number>,
-    ver: Option<Number>,
+    seq: Number,
+    oid: Number,
+    ver: Number,
     unknown: bool,
 }
 
@@ -166,11 +157,10 @@ impl<'de> Member<'de> for FidFields {
             "f_ver" => &mut self.ver,
             _ => {
                 self.unknown = true;
-                map.next_value::<IgnoredAny>()?;
-                return Ok(());
+                return skip(map);
             }
         };
-        *field = Some(map.next_value_seed(AnyNumber)?);
+        *field = next(map, Integer)?;
         Ok(())
     }
 }
@@ -182,13 +172,13 @@ impl FidFields {
         if self.unknown {
             return None;
         }
-        Some(Fid::new(self.seq?.wide()?, self.oid?.narrow()?, self.ver?.narrow()?))
+        Some(Fid::new(self.seq.wide()?, self.oid.narrow()?, self.ver.narrow()?))
     }
 }
 
 /// Reads a FID; `None` for whatever is none.
 pub(super) fn next_fid<'de, A: MapAccess<'de>>(map: &mut A) -> Result<Option<Fid>, A::Error> {
-    Ok(map.next_value_seed(AnyObject(FidFields::default()))?.and_then(FidFields::fid))
+    Ok(next(map, FidFields::default())?.and_then(FidFields::fid))
 }
 
 /// A field: missing, or there with a good or bad value.
@@ -216,26 +206,26 @@ struct ItemFields {
 impl<'de> Member<'de> for ItemFields {
     fn member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
         match key {
-            "hai_action" => self.action = Some(map.next_value_seed(AnyNumber)?.narrow()),
+            "hai_action" => self.action = Some(next(map, Integer)?.narrow()),
             "hai_fid" => self.fid = Some(next_fid(map)?),
             "hai_dfid" => self.dfid = Some(next_fid(map)?),
-            "hai_extent_offset" => self.extent_offset = Some(map.next_value_seed(AnyNumber)?.wide()),
-            "hai_extent_length" => self.extent_length = Some(map.next_value_seed(AnyNumber)?.wide()),
-            "hai_cookie" => self.cookie = Some(map.next_value_seed(AnyNumber)?.wide()),
-            "hai_gid" => self.gid = Some(map.next_value_seed(AnyNumber)?.wide()),
-            "hai_data" => self.data = Some(map.next_value_seed(AnyString)?.map(Into::into)),
+            "hai_extent_offset" => self.extent_offset = Some(next(map, Integer)?.wide()),
+            "hai_extent_length" => self.extent_length = Some(next(map, Integer)?.wide()),
+            "hai_cookie" => self.cookie = Some(next(map, Integer)?.wide()),
+            "hai_gid" => self.gid = Some(next(map, Integer)?.wide()),
+            "hai_data" => self.data = Some(next(map, Text)?.map(Into::into)),
             "hai_data_b64" => {
-                let text = map.next_value_seed(AnyString)?;
+                let text = next(map, Text)?;
                 self.exact_data = Some(text.and_then(|t| BASE64.decode(t.as_bytes()).ok()).map(Vec::into));
             }
             // C takes anything that is no integer for 0 in these three.
             "hal_archive_id" => {
-                let number = map.next_value_seed(AnyNumber)?;
+                let number = next(map, Integer)?;
                 let id = number.signed().map(|id| u32::try_from(id).ok());
                 self.archive_id = if number.is_integer() { Some(id.flatten()) } else { Some(Some(0)) };
             }
-            "hal_flags" => self.flags = map.next_value_seed(AnyNumber)?.wide().unwrap_or(0),
-            "timestamp" => self.timestamp = map.next_value_seed(AnyNumber)?.signed().unwrap_or(0).max(0),
+            "hal_flags" => self.flags = next(map, Integer)?.wide().unwrap_or(0),
+            "timestamp" => self.timestamp = next(map, Integer)?.signed().unwrap_or(0).max(0),
             _ => {
                 let value = map.next_value::<&RawValue>()?;
                 if key.contains('\0') || !layout::readable_by_c(value.get()) {
@@ -319,7 +309,7 @@ impl<'de> DeserializeSeed<'de> for ItemSeed {
     type Value = Result<ActionItem, ItemError>;
 
     fn deserialize<D: Deserializer<'de>>(self, d: D) -> Result<Self::Value, D::Error> {
-        let fields = AnyObject(ItemFields::default()).deserialize(d)?;
+        let fields = Any(ItemFields::default()).deserialize(d)?;
         Ok(fields.ok_or(ItemError::NotAnObject).and_then(|fields| fields.item(self.0)))
     }
 }

@@ -1,36 +1,12 @@
 //! White space of JSON texts: removed for stores, as jansson writes it on the wire, indented for people.
 
-/// Bytes outside of strings that are followed by something, with the state that says so.
-struct Tokens<'a> {
-    rest: &'a [u8],
-}
-
-/// A string with its quotes, or one other byte that is no white space.
-enum Token<'a> {
-    Text(&'a [u8]),
-    Byte(u8),
-}
-
-impl<'a> Iterator for Tokens<'a> {
-    type Item = Token<'a>;
-
-    fn next(&mut self) -> Option<Token<'a>> {
-        loop {
-            let (first, rest) = self.rest.split_first()?;
-            match first {
-                b' ' | b'\t' | b'\n' | b'\r' => self.rest = rest,
-                b'"' => {
-                    let (text, rest) = self.rest.split_at(string_end(self.rest));
-                    self.rest = rest;
-                    return Some(Token::Text(text));
-                }
-                byte => {
-                    self.rest = rest;
-                    return Some(Token::Byte(*byte));
-                }
-            }
-        }
-    }
+/// The pieces of a text: each string with its quotes, and each other byte that is no white space.
+fn tokens(mut rest: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let start = rest.iter().position(|byte| !matches!(byte, b' ' | b'\t' | b'\n' | b'\r'))?;
+        rest = &rest[start..];
+        rest.split_off(..if rest[0] == b'"' { string_end(rest) } else { 1 })
+    })
 }
 
 /// Length of the string that `bytes` starts with, quotes included; all of `bytes` when it does not end.
@@ -53,22 +29,17 @@ pub(super) fn readable_by_c(json: &str) -> bool {
         return false;
     }
     let mut number = String::new();
-    let mut after_nul_string = false;
-    for token in (Tokens { rest: json.as_bytes() }) {
+    let mut before: &[u8] = b"";
+    for token in tokens(json.as_bytes()) {
         match token {
-            Token::Byte(byte @ (b'0'..=b'9' | b'-' | b'+' | b'.' | b'e' | b'E')) => number.push(byte.into()),
-            Token::Byte(b':') if after_nul_string => return false,
-            Token::Byte(_) => {}
-            Token::Text(text) => {
-                after_nul_string = serde_json::from_slice::<String>(text).is_ok_and(|t| t.contains('\0'));
-                continue;
+            [byte @ (b'0'..=b'9' | b'-' | b'+' | b'.' | b'e' | b'E')] => number.push(char::from(*byte)),
+            b":" if serde_json::from_slice::<String>(before).is_ok_and(|key| key.contains('\0')) => {
+                return false;
             }
+            _ if !integer_fits(&number) => return false,
+            _ => number.clear(),
         }
-        after_nul_string = false;
-        let ended = !matches!(token, Token::Byte(b'0'..=b'9' | b'-' | b'+' | b'.' | b'e' | b'E'));
-        if ended && !integer_fits(&std::mem::take(&mut number)) {
-            return false;
-        }
+        before = token;
     }
     integer_fits(&number)
 }
@@ -81,21 +52,15 @@ fn integer_fits(digits: &str) -> bool {
 
 /// Appends a JSON text without white space.
 pub fn compact(json: &[u8], out: &mut Vec<u8>) {
-    for token in (Tokens { rest: json }) {
-        match token {
-            Token::Text(text) => out.extend_from_slice(text),
-            Token::Byte(byte) => out.push(byte),
-        }
-    }
+    tokens(json).for_each(|token| out.extend_from_slice(token));
 }
 
 /// Appends a JSON text with one space after each `,` and `:`, as jansson does with no flags.
 pub fn spaced(json: &[u8], out: &mut Vec<u8>) {
-    for token in (Tokens { rest: json }) {
-        match token {
-            Token::Text(text) => out.extend_from_slice(text),
-            Token::Byte(byte @ (b',' | b':')) => out.extend_from_slice(&[byte, b' ']),
-            Token::Byte(byte) => out.push(byte),
+    for token in tokens(json) {
+        out.extend_from_slice(token);
+        if matches!(token, b"," | b":") {
+            out.push(b' ');
         }
     }
 }
@@ -110,8 +75,8 @@ pub fn indented(json: &[u8], out: &mut Vec<u8>) {
         out.push(b'\n');
         out.resize(out.len() + 2 * depth, b' ');
     };
-    for token in (Tokens { rest: json }) {
-        let closing = matches!(token, Token::Byte(b'}' | b']'));
+    for token in tokens(json) {
+        let closing = matches!(token, b"}" | b"]");
         if std::mem::take(&mut opened) && !closing {
             line(out, depth);
         } else if closing {
@@ -120,19 +85,12 @@ pub fn indented(json: &[u8], out: &mut Vec<u8>) {
                 line(out, depth);
             }
         }
+        out.extend_from_slice(token);
         match token {
-            Token::Text(text) => out.extend_from_slice(text),
-            Token::Byte(byte @ (b'{' | b'[')) => {
-                out.push(byte);
-                depth += 1;
-                opened = true;
-            }
-            Token::Byte(b',') => {
-                out.push(b',');
-                line(out, depth);
-            }
-            Token::Byte(b':') => out.extend_from_slice(b": "),
-            Token::Byte(byte) => out.push(byte),
+            b"{" | b"[" => (depth, opened) = (depth + 1, true),
+            b"," => line(out, depth),
+            b":" => out.push(b' '),
+            _ => {}
         }
     }
 }

@@ -136,19 +136,9 @@ impl Outbox {
                     }
                 }
                 Some((_, Part::Queue(reply))) => write_reply(reply, &mut self.ready),
-                Some((_, Part::Status(cursor))) => {
-                    if self.ready.is_empty() {
-                        return Next::Produce(*cursor);
-                    }
-                    break;
-                }
-                Some((_, Part::Close(reason))) => {
-                    if self.ready.is_empty() {
-                        return Next::Close(reason);
-                    }
-                    break;
-                }
-                None => break,
+                Some((_, Part::Status(cursor))) if self.ready.is_empty() => return Next::Produce(*cursor),
+                Some((_, Part::Close(reason))) if self.ready.is_empty() => return Next::Close(reason),
+                Some((_, Part::Status(_) | Part::Close(_))) | None => break,
             }
             self.parts.pop_front();
         }

@@ -4,7 +4,7 @@ use lustreapi_sys::abi::HAL_VERSION;
 
 use super::EXTENSION_VERSION;
 use super::item::{ItemStyle, write_fid, write_item};
-use super::text::ObjectWriter;
+use super::text::{ObjectWriter, push_array};
 use crate::hsm::effect::{EhloReply, Reply, WorkList};
 
 /// Appends a reply. Nothing separates it from the next one.
@@ -54,14 +54,11 @@ fn write_extensions(ehlo: &EhloReply, object: &mut ObjectWriter<'_>) {
     let mut ours = ObjectWriter::new(object.key("coordinatool"), true);
     ours.int("version", EXTENSION_VERSION).wide("lease_ms", ehlo.lease_ms);
     if !ehlo.refused.is_empty() {
-        let out = ours.key("refused");
-        for (i, key) in ehlo.refused.iter().enumerate() {
-            out.extend_from_slice(if i == 0 { b"[" } else { b", " });
+        push_array(ours.key("refused"), &ehlo.refused, |key, out| {
             let mut refused = ObjectWriter::new(out, true);
-            write_fid(key.fid, true, refused.wide("hai_cookie", key.cookie).key("hai_fid"));
+            write_fid::<true>(key.fid, refused.wide("hai_cookie", key.cookie).key("hai_fid"));
             refused.end();
-        }
-        out.push(b']');
+        });
     }
     ours.end();
 }
@@ -77,15 +74,7 @@ pub fn write_work(list: &WorkList, fsname: &str, out: &mut Vec<u8>) {
         .int_or_nothing("hal_archive_id", i64::from(list.archive_id))
         .int_or_nothing("hal_flags", list.flags as i64)
         .string_or_nothing("hal_fsname", fsname.as_bytes());
-    let items = hal.key("list");
-    items.push(b'[');
-    for (i, item) in list.items.iter().enumerate() {
-        if i > 0 {
-            items.extend_from_slice(b", ");
-        }
-        write_item(item, style, items);
-    }
-    items.push(b']');
+    push_array(hal.key("list"), &list.items, |item, out| write_item(item, style, out));
     hal.end();
     reply.string("command", b"recv").end();
 }

@@ -1,12 +1,12 @@
 //! What peers ask the daemon.
 
 use lustreapi_sys::Fid;
-use serde::de::{DeserializeSeed, IgnoredAny, MapAccess, SeqAccess};
+use serde::de::MapAccess;
 
 use super::decoder::Decoder;
 use super::fast_path;
 use super::item::{Accept, ItemError, ItemSeed, next_fid};
-use super::value::{AnyArray, AnyBool, AnyNumber, AnyObject, AnyString, Element, Member, Number};
+use super::value::{Any, Each, Flag, Integer, Member, Number, Text, next, skip, whole};
 use crate::hsm::ActionItem;
 use crate::hsm::event::{Done, Ehlo, Features, Lock, Message, Queue, Recv};
 
@@ -70,11 +70,9 @@ pub fn next_known(decoder: &mut Decoder) -> Option<Message> {
 /// Reads any message.
 pub(super) fn parse_any(
     object: &[u8],
-    bad_item: impl FnMut(&'static str, usize, &ItemError),
+    mut bad_item: impl FnMut(&'static str, usize, &ItemError),
 ) -> Result<Message, RequestError> {
-    let mut d = serde_json::Deserializer::from_slice(object);
-    let fields = AnyObject(Fields::new(bad_item)).deserialize(&mut d)?;
-    d.end()?;
+    let fields = whole(object, Any(Fields { bad_item: Some(&mut bad_item), ..Fields::default() }))?;
     fields.ok_or(RequestError::NotAnObject)?.message()
 }
 
@@ -86,171 +84,109 @@ struct ArchiveIds {
     too_many: bool,
 }
 
-impl<'de> Element<'de> for ArchiveIds {
-    fn element<A: SeqAccess<'de>>(&mut self, seq: &mut A) -> Result<bool, A::Error> {
-        let Some(number) = seq.next_element_seed(AnyNumber)? else { return Ok(false) };
+impl ArchiveIds {
+    fn push(&mut self, number: Number) {
         // As C: whatever is no integer counts as 0, which is no id.
         match number.signed().and_then(|id| i32::try_from(id).ok()) {
             Some(id) if id > 0 && self.ids.len() < ARCHIVE_IDS => self.ids.push(id as u32),
             Some(id) if id > 0 => self.too_many = true,
             _ => self.bad = true,
         }
-        Ok(true)
-    }
-}
-
-/// Items of a list, good and bad.
-struct Items<'f, F> {
-    member: &'static str,
-    accept: Accept,
-    good: Vec<ActionItem>,
-    bad: usize,
-    bad_item: &'f mut F,
-}
-
-impl<'de, F: FnMut(&'static str, usize, &ItemError)> Element<'de> for Items<'_, F> {
-    fn element<A: SeqAccess<'de>>(&mut self, seq: &mut A) -> Result<bool, A::Error> {
-        match seq.next_element_seed(ItemSeed(self.accept))? {
-            None => return Ok(false),
-            Some(Ok(item)) => self.good.push(item),
-            Some(Err(error)) => {
-                (self.bad_item)(self.member, self.good.len() + self.bad, &error);
-                self.bad += 1;
-            }
-        }
-        Ok(true)
     }
 }
 
 /// Our extensions in `ehlo`.
-#[derive(Default)]
-struct Extensions {
-    features: Features,
-}
-
-impl<'de> Member<'de> for Extensions {
+impl<'de> Member<'de> for Features {
     fn member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
-        let flag = match key {
-            "binary_data" => &mut self.features.binary_data,
-            "lease" => &mut self.features.lease,
+        match key {
+            "binary_data" => self.binary_data = next(map, Flag)?,
+            "lease" => self.lease = next(map, Flag)?,
             // Versions only ever add members, so there is nothing to compare.
-            _ => {
-                map.next_value::<IgnoredAny>()?;
-                return Ok(());
-            }
-        };
-        *flag = map.next_value_seed(AnyBool)?.unwrap_or(false);
+            _ => skip(map)?,
+        }
         Ok(())
     }
 }
 
+/// Is told of each item that cannot be read, as in [`parse_message_with`].
+type BadItem<'f> = &'f mut dyn FnMut(&'static str, usize, &ItemError);
+
 /// All members that any command has: the command itself may come last, as in the C client's `queue`.
-struct Fields<F> {
-    bad_item: F,
+#[derive(Default)]
+struct Fields<'f> {
+    bad_item: Option<BadItem<'f>>,
     command: Option<Option<Box<str>>>,
     id: Option<Box<str>>,
     fsname: Option<Box<str>>,
     archive_ids: ArchiveIds,
     hai_list: Option<Vec<ActionItem>>,
     features: Features,
-    max_archive: Option<Number>,
-    max_restore: Option<Number>,
-    max_remove: Option<Number>,
-    max_bytes: Option<Number>,
-    cookie: Option<Number>,
+    max_archive: Number,
+    max_restore: Number,
+    max_remove: Number,
+    max_bytes: Number,
+    cookie: Number,
     dfid: Option<Fid>,
-    status: Option<Number>,
-    goes_on: Option<Number>,
-    unheard: Option<Number>,
+    status: Number,
+    goes_on: Number,
+    unheard: Number,
     items: Option<(Vec<ActionItem>, usize)>,
-    locked: Option<Number>,
-    verbose: Option<Number>,
-    serial: Option<Number>,
+    locked: Number,
+    verbose: Number,
+    serial: Number,
 }
 
-impl<F> Fields<F> {
-    fn new(bad_item: F) -> Self {
-        Self {
-            bad_item,
-            command: None,
-            id: None,
-            fsname: None,
-            archive_ids: ArchiveIds::default(),
-            hai_list: None,
-            features: Features::default(),
-            max_archive: None,
-            max_restore: None,
-            max_remove: None,
-            max_bytes: None,
-            cookie: None,
-            dfid: None,
-            status: None,
-            goes_on: None,
-            unheard: None,
-            items: None,
-            locked: None,
-            verbose: None,
-            serial: None,
-        }
-    }
-}
-
-impl<'de, F: FnMut(&'static str, usize, &ItemError)> Member<'de> for Fields<F> {
+impl<'de> Member<'de> for Fields<'_> {
     fn member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
-        let number = match key {
-            "max_archive" => &mut self.max_archive,
-            "max_restore" => &mut self.max_restore,
-            "max_remove" => &mut self.max_remove,
-            "max_bytes" => &mut self.max_bytes,
-            "hai_cookie" => &mut self.cookie,
-            "status" => &mut self.status,
-            "goes_on" => &mut self.goes_on,
-            "unheard" => &mut self.unheard,
-            "locked" => &mut self.locked,
-            "verbose" => &mut self.verbose,
-            "serial" => &mut self.serial,
-            _ => return self.other(key, map),
-        };
-        *number = Some(map.next_value_seed(AnyNumber)?);
-        Ok(())
-    }
-}
-
-impl<F: FnMut(&'static str, usize, &ItemError)> Fields<F> {
-    fn other<'de, A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
         match key {
-            "command" => self.command = Some(map.next_value_seed(AnyString)?),
-            "id" => self.id = map.next_value_seed(AnyString)?,
-            "fsname" => self.fsname = map.next_value_seed(AnyString)?,
+            "max_archive" => self.max_archive = next(map, Integer)?,
+            "max_restore" => self.max_restore = next(map, Integer)?,
+            "max_remove" => self.max_remove = next(map, Integer)?,
+            "max_bytes" => self.max_bytes = next(map, Integer)?,
+            "hai_cookie" => self.cookie = next(map, Integer)?,
+            "status" => self.status = next(map, Integer)?,
+            "goes_on" => self.goes_on = next(map, Integer)?,
+            "unheard" => self.unheard = next(map, Integer)?,
+            "locked" => self.locked = next(map, Integer)?,
+            "verbose" => self.verbose = next(map, Integer)?,
+            "serial" => self.serial = next(map, Integer)?,
+            "command" => self.command = Some(next(map, Text)?),
+            "id" => self.id = next(map, Text)?,
+            "fsname" => self.fsname = next(map, Text)?,
             "archive_ids" => {
-                self.archive_ids = map.next_value_seed(AnyArray(ArchiveIds::default()))?.unwrap_or_default();
+                self.archive_ids = ArchiveIds::default();
+                next(map, Each(Any(Integer), |number| self.archive_ids.push(number)))?;
             }
             "hai_list" => self.hai_list = Some(self.items(map, "hai_list", Accept::Anything)?.0),
-            "hsm_action_items" => {
-                self.items = Some(self.items(map, "hsm_action_items", Accept::Requests)?);
-            }
+            "hsm_action_items" => self.items = Some(self.items(map, "hsm_action_items", Accept::Requests)?),
             "hai_dfid" => self.dfid = next_fid(map)?,
-            "coordinatool" => {
-                let extensions = map.next_value_seed(AnyObject(Extensions::default()))?;
-                self.features = extensions.unwrap_or_default().features;
-            }
-            _ => {
-                map.next_value::<IgnoredAny>()?;
-            }
+            "coordinatool" => self.features = next(map, Features::default())?.unwrap_or_default(),
+            _ => skip(map)?,
         }
         Ok(())
     }
+}
 
-    /// A list of items; as in C, what is no array counts as an empty one.
+impl Fields<'_> {
+    /// A list of items, and how many were bad; as in C, what is no array counts as an empty one.
     fn items<'de, A: MapAccess<'de>>(
         &mut self,
         map: &mut A,
         member: &'static str,
         accept: Accept,
     ) -> Result<(Vec<ActionItem>, usize), A::Error> {
-        let items = Items { member, accept, good: Vec::new(), bad: 0, bad_item: &mut self.bad_item };
-        let items = map.next_value_seed(AnyArray(items))?;
-        Ok(items.map(|items| (items.good, items.bad)).unwrap_or_default())
+        let (mut good, mut bad) = (Vec::new(), 0);
+        let take = |item| match item {
+            Ok(item) => good.push(item),
+            Err(error) => {
+                if let Some(tell) = &mut self.bad_item {
+                    tell(member, good.len() + bad, &error);
+                }
+                bad += 1;
+            }
+        };
+        next(map, Each(ItemSeed(accept), take))?;
+        Ok((good, bad))
     }
 
     fn message(self) -> Result<Message, RequestError> {
@@ -262,11 +198,8 @@ impl<F: FnMut(&'static str, usize, &ItemError)> Fields<F> {
             "done" => Ok(self.done()),
             "queue" => {
                 let fsname = name(self.fsname, "fsname")?;
-                let (items, bad_items) = match self.items {
-                    Some((items, bad)) => (Some(items), bad),
-                    None => (None, 0),
-                };
-                Ok(Message::Queue(Queue { fsname, items, bad_items }))
+                let (items, bad_items) = self.items.unzip();
+                Ok(Message::Queue(Queue { fsname, items, bad_items: bad_items.unwrap_or(0) }))
             }
             // Absent and of another type both count as 0, which unlocks.
             "lock" => Ok(Message::Lock(match signed(self.locked, 0) {
@@ -276,7 +209,7 @@ impl<F: FnMut(&'static str, usize, &ItemError)> Fields<F> {
                 _ => None,
             })),
             "status" => Ok(Message::Status { verbose: signed(self.verbose, DEFAULT_VERBOSE) }),
-            "lease" => Ok(Message::Lease { serial: self.serial.and_then(Number::wide).unwrap_or(0) }),
+            "lease" => Ok(Message::Lease { serial: self.serial.wide().unwrap_or(0) }),
             unknown => Err(RequestError::UnknownCommand(unknown.chars().take(64).collect())),
         }
     }
@@ -300,24 +233,20 @@ impl<F: FnMut(&'static str, usize, &ItemError)> Fields<F> {
     fn recv(&self) -> Recv {
         // Negative, absent and no integer all mean no limit.
         let limit = |value| u32::try_from(signed(value, -1).min(i64::from(u32::MAX))).ok();
-        let max_bytes = match self.max_bytes {
-            Some(number) if number.is_integer() => number.wide().unwrap_or(DEFAULT_MAX_BYTES),
-            _ => DEFAULT_MAX_BYTES,
-        };
         Recv {
             max_archive: limit(self.max_archive),
             max_restore: limit(self.max_restore),
             max_remove: limit(self.max_remove),
-            max_bytes,
+            max_bytes: self.max_bytes.wide().unwrap_or(DEFAULT_MAX_BYTES),
         }
     }
 
     fn done(&self) -> Message {
-        let (Some(cookie), Some(dfid)) = (self.cookie.and_then(Number::wide), self.dfid) else {
+        let (Some(cookie), Some(dfid)) = (self.cookie.wide(), self.dfid) else {
             return Message::DoneIncomplete;
         };
         let status = signed(self.status, 0);
-        let is_set = |number: Option<Number>| number.is_some_and(|number| signed(Some(number), 0) != 0);
+        let is_set = |number| signed(number, 0) != 0;
         if is_set(self.goes_on) {
             return Message::GoesOn;
         }
@@ -328,13 +257,9 @@ impl<F: FnMut(&'static str, usize, &ItemError)> Fields<F> {
     }
 }
 
-fn signed(number: Option<Number>, default: i64) -> i64 {
-    match number {
-        Some(Number::Signed(value)) => value,
-        // Above i64: C would have read it as negative, if at all.
-        Some(Number::Unsigned(value)) => value as i64,
-        Some(Number::Other) | None => default,
-    }
+fn signed(number: Number, default: i64) -> i64 {
+    // Above i64: C would have read it as negative, if at all.
+    number.wide().map_or(default, |value| value as i64)
 }
 
 /// A name as C sees it: up to the first NUL.

@@ -1,17 +1,19 @@
 //! Reads single JSON values as C does: a value of the wrong type is no syntax error, its reader decides.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
 /// Any JSON value, of which only integers matter.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Number {
     /// An integer up to `i64::MAX`.
     Signed(i64),
     /// An integer above: C's writers send such numbers as negative ones and its readers refuse these; we take both.
     Unsigned(u64),
-    /// Anything else.
+    /// Anything else, or nothing.
+    #[default]
     Other,
 }
 
@@ -50,190 +52,171 @@ impl Number {
     }
 }
 
-/// Visitor methods for the scalar types that are not wanted.
-macro_rules! other_scalars {
-    ($value:expr, $($kind:ident)*) => {
-        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            f.write_str("a JSON value")
-        }
-        $( other_scalars!(@ $kind, $value); )*
-    };
-    (@ text, $value:expr) => {
-        fn visit_str<E>(self, _: &str) -> Result<Self::Value, E> {
-            Ok($value)
-        }
-    };
-    (@ scalars, $value:expr) => {
-        fn visit_bool<E>(self, _: bool) -> Result<Self::Value, E> {
-            Ok($value)
-        }
-        fn visit_unit<E>(self) -> Result<Self::Value, E> {
-            Ok($value)
-        }
-    };
-    (@ numbers, $value:expr) => {
-        fn visit_i64<E>(self, _: i64) -> Result<Self::Value, E> {
-            Ok($value)
-        }
-        fn visit_u64<E>(self, _: u64) -> Result<Self::Value, E> {
-            Ok($value)
-        }
-        fn visit_f64<E>(self, _: f64) -> Result<Self::Value, E> {
-            Ok($value)
-        }
-    };
-    (@ seq, $value:expr) => {
-        fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Self::Value, A::Error> {
-            while seq.next_element::<IgnoredAny>()?.is_some() {}
-            Ok($value)
-        }
-    };
-    (@ map, $value:expr) => {
-        fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-            while map.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
-            Ok($value)
-        }
-    };
+/// Takes the types of values whose methods it has. All others are passed over, and give the default.
+pub(super) trait Reader<'de>: Sized {
+    type Value: Default;
+
+    fn number(self, _: Number) -> Self::Value {
+        Self::Value::default()
+    }
+
+    fn string(self, _: &str) -> Self::Value {
+        Self::Value::default()
+    }
+
+    fn boolean(self, _: bool) -> Self::Value {
+        Self::Value::default()
+    }
+
+    fn array<A: SeqAccess<'de>>(self, seq: A) -> Result<Self::Value, A::Error> {
+        IgnoredAny.visit_seq(seq).map(|_| Self::Value::default())
+    }
+
+    fn object<A: MapAccess<'de>>(self, map: A) -> Result<Self::Value, A::Error> {
+        IgnoredAny.visit_map(map).map(|_| Self::Value::default())
+    }
 }
 
-/// Implements [`DeserializeSeed`] for a visitor that takes any value.
-macro_rules! any_seed {
-    ($seed:ty $(, $inner:ident: $bound:ident)?) => {
-        impl<'de $(, $inner: $bound<'de>)?> DeserializeSeed<'de> for $seed {
-            type Value = <Self as Visitor<'de>>::Value;
+/// Gives any JSON value to a [`Reader`].
+#[derive(Clone)]
+pub(super) struct Any<R>(pub(super) R);
 
-            fn deserialize<D: Deserializer<'de>>(self, d: D) -> Result<Self::Value, D::Error> {
-                d.deserialize_any(self)
-            }
-        }
-    };
+impl<'de, R: Reader<'de>> DeserializeSeed<'de> for Any<R> {
+    type Value = R::Value;
+
+    fn deserialize<D: Deserializer<'de>>(self, d: D) -> Result<R::Value, D::Error> {
+        d.deserialize_any(self)
+    }
+}
+
+impl<'de, R: Reader<'de>> Visitor<'de> for Any<R> {
+    type Value = R::Value;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON value")
+    }
+
+    fn visit_unit<E>(self) -> Result<R::Value, E> {
+        Ok(R::Value::default())
+    }
+
+    fn visit_bool<E>(self, value: bool) -> Result<R::Value, E> {
+        Ok(self.0.boolean(value))
+    }
+
+    fn visit_i64<E>(self, value: i64) -> Result<R::Value, E> {
+        Ok(self.0.number(Number::Signed(value)))
+    }
+
+    fn visit_u64<E>(self, value: u64) -> Result<R::Value, E> {
+        Ok(self.0.number(i64::try_from(value).map_or(Number::Unsigned(value), Number::Signed)))
+    }
+
+    fn visit_f64<E>(self, value: f64) -> Result<R::Value, E> {
+        // serde_json reads the integer `-0` as a float.
+        let is_zero = value == 0.0 && value.is_sign_negative();
+        Ok(self.0.number(if is_zero { Number::Signed(0) } else { Number::Other }))
+    }
+
+    fn visit_str<E>(self, value: &str) -> Result<R::Value, E> {
+        Ok(self.0.string(value))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, seq: A) -> Result<R::Value, A::Error> {
+        self.0.array(seq)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<R::Value, A::Error> {
+        self.0.object(map)
+    }
 }
 
 /// Reads a [`Number`].
-#[derive(Clone, Copy)]
-pub(super) struct AnyNumber;
+#[derive(Clone)]
+pub(super) struct Integer;
 
-impl<'de> Visitor<'de> for AnyNumber {
+impl Reader<'_> for Integer {
     type Value = Number;
 
-    fn visit_i64<E>(self, value: i64) -> Result<Number, E> {
-        Ok(Number::Signed(value))
+    fn number(self, number: Number) -> Number {
+        number
     }
-
-    fn visit_u64<E>(self, value: u64) -> Result<Number, E> {
-        Ok(i64::try_from(value).map_or(Number::Unsigned(value), Number::Signed))
-    }
-
-    fn visit_f64<E>(self, value: f64) -> Result<Number, E> {
-        // serde_json reads the integer `-0` as a float.
-        Ok(if value == 0.0 && value.is_sign_negative() { Number::Signed(0) } else { Number::Other })
-    }
-
-    other_scalars!(Number::Other, text scalars seq map);
 }
-any_seed!(AnyNumber);
 
 /// Reads a string, `None` for any other value.
-#[derive(Clone, Copy)]
-pub(super) struct AnyString;
+pub(super) struct Text;
 
-impl<'de> Visitor<'de> for AnyString {
+impl Reader<'_> for Text {
     type Value = Option<Box<str>>;
 
-    fn visit_str<E>(self, value: &str) -> Result<Self::Value, E> {
-        Ok(Some(value.into()))
+    fn string(self, text: &str) -> Self::Value {
+        Some(text.into())
     }
-
-    other_scalars!(None, scalars numbers seq map);
 }
-any_seed!(AnyString);
 
-/// Reads a boolean, `None` for any other value.
-#[derive(Clone, Copy)]
-pub(super) struct AnyBool;
+/// Reads a boolean, `false` for any other value.
+pub(super) struct Flag;
 
-impl<'de> Visitor<'de> for AnyBool {
-    type Value = Option<bool>;
+impl Reader<'_> for Flag {
+    type Value = bool;
 
-    fn visit_bool<E>(self, value: bool) -> Result<Self::Value, E> {
-        Ok(Some(value))
+    fn boolean(self, value: bool) -> bool {
+        value
     }
-
-    fn visit_unit<E>(self) -> Result<Self::Value, E> {
-        Ok(None)
-    }
-
-    other_scalars!(None, text numbers seq map);
 }
-any_seed!(AnyBool);
 
-/// Reads all members of an object with `member`, which must consume each value. Other values than objects give `None`.
-pub(super) struct AnyObject<M>(pub(super) M);
+/// Reads each element of an array with a seed, and gives it to a function. `false` for other values.
+pub(super) struct Each<S, F>(pub(super) S, pub(super) F);
 
-/// What [`AnyObject`] calls for each member.
+impl<'de, S: DeserializeSeed<'de> + Clone, F: FnMut(S::Value)> Reader<'de> for Each<S, F> {
+    type Value = bool;
+
+    fn array<A: SeqAccess<'de>>(mut self, mut seq: A) -> Result<bool, A::Error> {
+        while let Some(element) = seq.next_element_seed(self.0.clone())? {
+            (self.1)(element);
+        }
+        Ok(true)
+    }
+}
+
+/// Is filled from the members of an object. As a [`Reader`] it gives `None` for other values.
 pub(super) trait Member<'de> {
     /// Takes the value of `key` out of `map`.
     fn member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error>;
 }
 
 /// A key, without a copy where the text has no escapes.
-struct KeyText;
+#[derive(serde::Deserialize)]
+#[serde(transparent)]
+struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
 
-impl<'de> DeserializeSeed<'de> for KeyText {
-    type Value = std::borrow::Cow<'de, str>;
-
-    fn deserialize<D: Deserializer<'de>>(self, d: D) -> Result<Self::Value, D::Error> {
-        d.deserialize_str(self)
-    }
-}
-
-impl<'de> Visitor<'de> for KeyText {
-    type Value = std::borrow::Cow<'de, str>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a key")
-    }
-
-    fn visit_borrowed_str<E>(self, key: &'de str) -> Result<Self::Value, E> {
-        Ok(std::borrow::Cow::Borrowed(key))
-    }
-
-    fn visit_str<E>(self, key: &str) -> Result<Self::Value, E> {
-        Ok(std::borrow::Cow::Owned(key.to_owned()))
-    }
-}
-
-impl<'de, M: Member<'de>> Visitor<'de> for AnyObject<M> {
+impl<'de, M: Member<'de>> Reader<'de> for M {
     type Value = Option<M>;
 
-    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self::Value, A::Error> {
-        while let Some(key) = map.next_key_seed(KeyText)? {
-            self.0.member(&key, &mut map)?;
+    fn object<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Option<M>, A::Error> {
+        while let Some(Key(key)) = map.next_key()? {
+            self.member(&key, &mut map)?;
         }
-        Ok(Some(self.0))
+        Ok(Some(self))
     }
-
-    other_scalars!(None, text scalars numbers seq);
-}
-any_seed!(AnyObject<M>, M: Member);
-
-/// Calls `element` for each element of an array, with its index; it must consume the element. `None` for other values.
-pub(super) struct AnyArray<L>(pub(super) L);
-
-/// What [`AnyArray`] reads each element with.
-pub(super) trait Element<'de> {
-    /// Takes the next element. Returns `false` at the end of the array.
-    fn element<A: SeqAccess<'de>>(&mut self, seq: &mut A) -> Result<bool, A::Error>;
 }
 
-impl<'de, L: Element<'de>> Visitor<'de> for AnyArray<L> {
-    type Value = Option<L>;
-
-    fn visit_seq<A: SeqAccess<'de>>(mut self, mut seq: A) -> Result<Self::Value, A::Error> {
-        while self.0.element(&mut seq)? {}
-        Ok(Some(self.0))
-    }
-
-    other_scalars!(None, text scalars numbers map);
+/// Reads the value of a member.
+pub(super) fn next<'de, A: MapAccess<'de>, R: Reader<'de>>(
+    map: &mut A,
+    reader: R,
+) -> Result<R::Value, A::Error> {
+    map.next_value_seed(Any(reader))
 }
-any_seed!(AnyArray<L>, L: Element);
+
+/// Passes over the value of a member.
+pub(super) fn skip<'de, A: MapAccess<'de>>(map: &mut A) -> Result<(), A::Error> {
+    map.next_value::<IgnoredAny>().map(drop)
+}
+
+/// Reads a JSON text that has one value, and nothing behind it.
+pub(super) fn whole<'de, S: DeserializeSeed<'de>>(json: &'de [u8], seed: S) -> serde_json::Result<S::Value> {
+    let mut d = serde_json::Deserializer::from_slice(json);
+    let value = seed.deserialize(&mut d)?;
+    d.end().map(|()| value)
+}

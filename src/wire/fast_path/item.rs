@@ -4,16 +4,7 @@ use lustreapi_sys::Fid;
 
 use super::text::Text;
 use crate::hsm::{Action, ActionItem};
-
-/// What stands before the value of a member: of the first of an object, or of a later one.
-macro_rules! label {
-    (first $key:literal) => {
-        if SPACED { concat!("{\"", $key, "\": ") } else { concat!("{\"", $key, "\":") }
-    };
-    ($key:literal) => {
-        if SPACED { concat!(", \"", $key, "\": ") } else { concat!(",\"", $key, "\":") }
-    };
-}
+use crate::wire::item::label;
 
 pub(super) fn fid<const SPACED: bool>(text: &mut Text<'_>) -> Option<Fid> {
     let seq = text.number(label!(first "f_seq"))?.wide()?;
