@@ -26,15 +26,6 @@ enum Stage {
     Begun,
 }
 
-/// What became of an item that the daemon sent.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Arrival {
-    /// Hand it to the copytool.
-    New,
-    /// The copytool has it already.
-    Known,
-}
-
 /// An end on its way to the daemon.
 #[derive(Debug)]
 struct Unacked {
@@ -56,24 +47,27 @@ pub(super) struct Flights {
 }
 
 impl Flights {
-    /// Takes an item that the daemon sent.
-    pub(super) fn arrive(&mut self, item: &ActionItem) -> Arrival {
-        match self.flights.get(&item.key()).map(|flight| flight.stage) {
-            None | Some(Stage::Taken(_)) => {
-                // A second hand-out of something that was taken and never begun replaces the first: the copytool dropped it.
-                let flight = Flight { item: item.clone(), stage: Stage::Waiting, idle: (0, 0) };
-                self.flights.insert(item.key(), flight);
-                Arrival::New
-            }
-            Some(Stage::Waiting | Stage::Begun) => Arrival::Known,
+    /// Takes an item that the daemon sent. Returns whether to hand it to the copytool: not if that has it already.
+    pub(super) fn arrive(&mut self, item: &ActionItem) -> bool {
+        // A second hand-out of something that was taken and never begun replaces the first: the copytool dropped it.
+        let is_new = !self.holds(&item.key()) || self.dropped(&item.key()).is_some();
+        if is_new {
+            self.flights
+                .insert(item.key(), Flight { item: item.clone(), stage: Stage::Waiting, idle: (0, 0) });
         }
+        is_new
     }
 
     /// The copytool has read the list with these requests.
-    pub(super) fn taken(&mut self, now: Mono, begin_timeout: Duration, keys: &[RequestKey]) {
+    pub(super) fn taken(
+        &mut self,
+        now: Mono,
+        begin_timeout: Duration,
+        keys: impl Iterator<Item = RequestKey>,
+    ) {
         self.moves += 1;
         for key in keys {
-            if let Some(flight) = self.flights.get_mut(key)
+            if let Some(flight) = self.flights.get_mut(&key)
                 && flight.stage == Stage::Waiting
             {
                 flight.stage = Stage::Taken(now + begin_timeout);
@@ -113,16 +107,8 @@ impl Flights {
 
     /// Forgets the ends of a request that is not ours any more.
     pub(super) fn forget_ends(&mut self, key: &RequestKey) {
-        let mut sent = 0;
-        let mut position = 0;
-        let limit = self.sent;
-        self.unacked.retain(|unacked| {
-            let keep = unacked.end.key != *key;
-            sent += usize::from(keep && position < limit);
-            position += 1;
-            keep
-        });
-        self.sent = sent;
+        self.sent -= self.unacked.iter().take(self.sent).filter(|unacked| unacked.end.key == *key).count();
+        self.unacked.retain(|unacked| unacked.end.key != *key);
     }
 
     /// The next end that is to be sent on this connection; it counts as sent.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::event::Effect;
 use crate::hsm::Mono;
 
 /// Pause after the first round of failures; each further round adds as much, up to [`MAX_PAUSE`].
@@ -24,13 +25,6 @@ pub(super) enum State {
     Handshake { conn: u64, sent: Mono, deadline: Mono },
     /// `ehlo` was answered.
     Ready { conn: u64, since: Mono },
-}
-
-/// What to do next to get connected.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Attempt {
-    Resolve,
-    Connect { conn: u64, server: usize },
 }
 
 /// The connection and the order in which servers are tried.
@@ -62,7 +56,7 @@ impl Link {
     }
 
     /// Starts an attempt if one is due.
-    pub(super) fn attempt(&mut self, now: Mono, timeout: Duration) -> Option<Attempt> {
+    pub(super) fn attempt(&mut self, now: Mono, timeout: Duration) -> Option<Effect> {
         let State::Idle { retry_at } = self.state else { return None };
         if retry_at > now {
             return None;
@@ -71,20 +65,20 @@ impl Link {
             self.servers > 0 && self.failures > 0 && (self.failures as usize).is_multiple_of(self.servers);
         if self.servers == 0 || (round_failed && now.since(self.resolved_at) >= ADDRESS_AGE) {
             self.state = State::Resolving;
-            return Some(Attempt::Resolve);
+            return Some(Effect::Resolve);
         }
         Some(self.connect(now, timeout))
     }
 
-    fn connect(&mut self, now: Mono, timeout: Duration) -> Attempt {
+    fn connect(&mut self, now: Mono, timeout: Duration) -> Effect {
         self.conns += 1;
         let conn = self.conns;
         self.state = State::Connecting { conn, deadline: now + timeout };
-        Attempt::Connect { conn, server: self.current }
+        Effect::Connect { conn, server: self.current }
     }
 
     /// Names were resolved to so many addresses.
-    pub(super) fn resolved(&mut self, now: Mono, servers: usize, timeout: Duration) -> Option<Attempt> {
+    pub(super) fn resolved(&mut self, now: Mono, servers: usize, timeout: Duration) -> Option<Effect> {
         if self.state != State::Resolving {
             return None;
         }
@@ -105,17 +99,10 @@ impl Link {
 
     /// The present connection or attempt has failed: when to try again.
     pub(super) fn failed(&mut self, now: Mono) {
-        let ready_since = match self.state {
-            State::Ready { since, .. } => Some(since),
-            _ => None,
-        };
-        let retry_at = if ready_since.is_some_and(|since| now.since(since) >= MAX_PAUSE) {
+        let retry_at = if let State::Ready { since, .. } = self.state {
             self.failures = 0;
-            now + self.spread
-        } else if ready_since.is_some() {
-            // It knew us and failed at once: perhaps it always will.
-            self.failures = 0;
-            now + self.pause(1)
+            // One that knew us and failed at once perhaps always will.
+            now + if now.since(since) >= MAX_PAUSE { self.spread } else { self.pause(1) }
         } else {
             self.failures = self.failures.saturating_add(1);
             if self.servers > 1 {

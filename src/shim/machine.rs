@@ -7,9 +7,9 @@ use lustreapi_sys::hal::{Item, ListBuilder};
 
 use super::config::ShimConfig;
 use super::event::{Effect, Event, Level};
-use super::in_flight::{Arrival, Flights};
+use super::in_flight::Flights;
 use super::lease::Lease;
-use super::link::{Attempt, Link, State};
+use super::link::{Link, State};
 use crate::hsm::event::{Ehlo, Features};
 use crate::hsm::{Action, ActionItem, Mono, RequestKey};
 use crate::time::earlier;
@@ -87,8 +87,7 @@ impl Shim {
                 if servers == 0 {
                     self.complain("cannot resolve the name of the server", effects);
                 }
-                let attempt = self.link.resolved(now, servers, self.config.handshake_timeout);
-                self.carry_out(attempt, effects);
+                effects.extend(self.link.resolved(now, servers, self.config.handshake_timeout));
             }
             Event::Connected { conn } => self.connected(now, conn, effects),
             Event::Disconnected { conn, reason } => {
@@ -126,27 +125,21 @@ impl Shim {
 
     /// What time and state ask for, after every event.
     fn advance(&mut self, now: Mono, effects: &mut Vec<Effect>) {
-        match self.link.state {
-            State::Connecting { conn, deadline } if deadline <= now => {
-                effects.push(Effect::Close { conn });
-                self.drop_connection(now, "connecting takes too long", effects);
+        let is_due = |at: Option<Mono>| at.is_some_and(|at| at <= now);
+        let given_up = match self.link.state {
+            State::Connecting { deadline, .. } if deadline <= now => Some("connecting takes too long"),
+            State::Handshake { deadline, .. } if deadline <= now => Some("no answer to ehlo"),
+            State::Ready { .. } if is_due(self.lease.silent_at()) => {
+                Some("no answer to a renewal of the lease")
             }
-            State::Handshake { conn, deadline, .. } if deadline <= now => {
-                effects.push(Effect::Close { conn });
-                self.drop_connection(now, "no answer to ehlo", effects);
-            }
-            State::Ready { conn, .. } if self.lease.silent_at().is_some_and(|at| at <= now) => {
-                effects.push(Effect::Close { conn });
-                self.drop_connection(now, "no answer to a renewal of the lease", effects);
-            }
-            State::Ready { conn, .. } if self.give_back_at.is_some_and(|at| at <= now) => {
-                effects.push(Effect::Close { conn });
-                self.drop_connection(now, "reconnecting to give requests back", effects);
-            }
-            _ => {}
+            State::Ready { .. } if is_due(self.give_back_at) => Some("reconnecting to give requests back"),
+            _ => None,
+        };
+        if let Some((conn, reason)) = self.link.conn().zip(given_up) {
+            effects.push(Effect::Close { conn });
+            self.drop_connection(now, reason, effects);
         }
-        let attempt = self.link.attempt(now, self.config.handshake_timeout);
-        self.carry_out(attempt, effects);
+        effects.extend(self.link.attempt(now, self.config.handshake_timeout));
         if let Some(conn) = self.link.ready_conn() {
             let mut bytes = Vec::new();
             while let Some(end) = self.flights.next_unsent() {
@@ -176,14 +169,6 @@ impl Shim {
         if !self.config.begin_timeout.is_zero() {
             let overdue = self.flights.overdue(now, self.config.begin_timeout);
             effects.extend(overdue.into_iter().map(|key| Effect::Probe { key }));
-        }
-    }
-
-    fn carry_out(&mut self, attempt: Option<Attempt>, effects: &mut Vec<Effect>) {
-        match attempt {
-            None => {}
-            Some(Attempt::Resolve) => effects.push(Effect::Resolve),
-            Some(Attempt::Connect { conn, server }) => effects.push(Effect::Connect { conn, server }),
         }
     }
 
@@ -301,22 +286,14 @@ impl Shim {
                 return true;
             }
             let key = item.key();
-            match self.flights.arrive(item) {
-                Arrival::New => {
-                    if self.refused.remove(&key) {
-                        effects.push(Effect::Revived { key });
-                    }
-                    true
-                }
-                Arrival::Known => {
-                    log(
-                        effects,
-                        Level::Warn,
-                        format!("{} was sent again while it is running: ignored", item.fid),
-                    );
-                    false
-                }
+            let is_new = self.flights.arrive(item);
+            if !is_new {
+                let text = format!("{} was sent again while it is running: ignored", item.fid);
+                log(effects, Level::Warn, text);
+            } else if self.refused.remove(&key) {
+                effects.push(Effect::Revived { key });
             }
+            is_new
         });
         log(effects, Level::Info, format!("received {} requests", work.items.len()));
         if !work.items.is_empty() {
@@ -408,13 +385,8 @@ impl Shim {
                     data: &item.data,
                 });
             }
-            let keys: Vec<RequestKey> = work
-                .items
-                .iter()
-                .filter(|item| item.action != Action::Cancel)
-                .map(|item| item.key())
-                .collect();
-            self.flights.taken(now, self.config.begin_timeout, &keys);
+            let requests = work.items.iter().filter(|item| item.action != Action::Cancel);
+            self.flights.taken(now, self.config.begin_timeout, requests.map(ActionItem::key));
             self.wanted = false;
             return Some(list.finish());
         }

@@ -6,8 +6,7 @@ use super::*;
 /// tree, so the server re-runs it)".
 #[test]
 fn ends_are_claimed_and_sent_until_acknowledged() {
-    let mut rig = Rig::ready(ShimConfig::default(), Duration::ZERO);
-    rig.run(&[1, 2, 3, 4]);
+    let mut rig = Rig::running(&[1, 2, 3, 4]);
     for n in 1..4 {
         rig.feed(Event::Ended(end(n, n as i32)));
     }
@@ -33,8 +32,7 @@ fn ends_are_claimed_and_sent_until_acknowledged() {
 
 #[test]
 fn an_end_that_the_server_does_not_take_is_not_sent_for_ever() {
-    let mut rig = Rig::ready(ShimConfig::default(), Duration::ZERO);
-    rig.run(&[1]);
+    let mut rig = Rig::running(&[1]);
     rig.feed(Event::Ended(end(1, 0)));
     assert_eq!(rig.dones(), [(1, 0)]);
     rig.reply(&Reply::Error { command: "done", status: 22, error: "cookie or fid not set -- old client?" });
@@ -43,8 +41,7 @@ fn an_end_that_the_server_does_not_take_is_not_sent_for_ever() {
 
 #[test]
 fn work_that_is_done_and_that_the_mdt_did_not_hear_of_is_told_so() {
-    let mut rig = Rig::ready(ShimConfig::default(), Duration::ZERO);
-    rig.run(&[1]);
+    let mut rig = Rig::running(&[1]);
     rig.feed(Event::Ended(End { unheard: true, ..end(1, 2) }));
     let told = |message: &&Message| matches!(message, Message::Unheard(Done { cookie: 1, status: 2, .. }));
     assert_eq!(rig.sent().iter().filter(told).count(), 1);
@@ -57,10 +54,8 @@ fn work_that_is_done_and_that_the_mdt_did_not_hear_of_is_told_so() {
 
 #[test]
 fn a_cancel_and_its_victim_are_both_reported() {
-    let mut rig = Rig::ready(ShimConfig::default(), Duration::ZERO);
-    rig.run(&[1]);
-    rig.feed(Event::WorkWanted);
-    rig.work(vec![item(Action::Cancel, 1)]);
+    let mut rig = Rig::running(&[1]);
+    rig.hand_out(vec![item(Action::Cancel, 1)]);
     assert_eq!(rig.take(), [1]);
     rig.feed(Event::Ended(End { cancel: true, ..end(1, 38) }));
     // Not as an end, which a server that has restarted meanwhile would take it for.
@@ -99,8 +94,7 @@ fn abandoned_requests_are_given_back() {
 fn a_request_that_was_never_begun_is_looked_at() {
     let config = ShimConfig { begin_timeout: Duration::from_secs(60), ..ShimConfig::default() };
     let mut rig = Rig::ready(config, Duration::ZERO);
-    rig.feed(Event::WorkWanted);
-    rig.work(vec![item(Action::Restore, 1), item(Action::Remove, 2), item(Action::Archive, 3)]);
+    rig.hand_out(vec![item(Action::Restore, 1), item(Action::Remove, 2), item(Action::Archive, 3)]);
     rig.take();
     rig.feed(Event::Begun { key: key(3) });
     rig.asked();
@@ -134,8 +128,7 @@ fn what_an_idle_copytool_took_is_ended() {
     for (action, errno) in [(Action::Remove, 5), (Action::Restore, 5), (Action::Archive, 114)] {
         let config = ShimConfig { begin_timeout: Duration::from_secs(60), ..ShimConfig::default() };
         let mut rig = Rig::ready(config, Duration::ZERO);
-        rig.feed(Event::WorkWanted);
-        rig.work(vec![item(action, 1), item(Action::Archive, 2)]);
+        rig.hand_out(vec![item(action, 1), item(Action::Archive, 2)]);
         rig.take();
         // One that is under way keeps the other in the copytool's queue, for hours.
         rig.feed(Event::Begun { key: key(2) });

@@ -4,10 +4,8 @@ use super::*;
 
 #[test]
 fn refused_requests_stop_and_may_come_back() {
-    let mut rig = Rig::ready(ShimConfig::default(), Duration::ZERO);
-    rig.run(&[1, 2, 3]);
-    rig.feed(Event::WorkWanted);
-    rig.work(vec![item(Action::Archive, 4), item(Action::Archive, 5)]);
+    let mut rig = Rig::running(&[1, 2, 3]);
+    rig.hand_out(vec![item(Action::Archive, 4), item(Action::Archive, 5)]);
     // Not acknowledged when the connection went, and ended for the server: no longer of interest.
     rig.feed(Event::Ended(end(3, 0)));
     rig.reconnect(Duration::from_secs(60), vec![key(1), key(3), key(4)]);
@@ -26,8 +24,7 @@ fn refused_requests_stop_and_may_come_back() {
     // What the stopped attempt says is not told to the server.
     rig.feed(Event::Ended(end(1, 125)));
     assert_eq!(rig.dones(), []);
-    rig.feed(Event::WorkWanted);
-    rig.work(vec![item(Action::Archive, 1)]);
+    rig.hand_out(vec![item(Action::Archive, 1)]);
     assert!(rig.asked().contains(&Effect::Revived { key: key(1) }));
     assert_eq!(rig.take(), [1]);
 }

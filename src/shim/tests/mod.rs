@@ -68,6 +68,13 @@ impl Rig {
         rig
     }
 
+    /// Ready without a lease, and with these archives under way.
+    fn running(numbers: &[u32]) -> Self {
+        let mut rig = Self::ready(ShimConfig::default(), Duration::ZERO);
+        rig.run(numbers);
+        rig
+    }
+
     fn feed(&mut self, event: Event<'_>) {
         self.shim.handle(self.now, event, &mut self.effects);
     }
@@ -83,14 +90,19 @@ impl Rig {
         effects.into_iter().filter(|effect| !matches!(effect, Effect::Log { .. })).collect()
     }
 
-    /// The number of the connection that was asked for, and its server; it stands now.
-    fn connect(&mut self) -> (u64, usize) {
+    /// The number of the connection that was asked for, and its server.
+    fn attempt(&mut self) -> (u64, usize) {
         let asked = self.asked();
         let found = asked.iter().find_map(|effect| match effect {
             Effect::Connect { conn, server } => Some((*conn, *server)),
             _ => None,
         });
-        let (conn, server) = found.unwrap_or_else(|| panic!("no connection asked for: {asked:?}"));
+        found.unwrap_or_else(|| panic!("no connection asked for: {asked:?}"))
+    }
+
+    /// The same; it stands now.
+    fn connect(&mut self) -> (u64, usize) {
+        let (conn, server) = self.attempt();
         self.decoder = Decoder::new(Limits::default());
         self.unanswered = 0;
         self.feed(Event::Connected { conn });
@@ -145,6 +157,12 @@ impl Rig {
         self.receive(&bytes);
     }
 
+    /// The copytool asks for work, and this is sent.
+    fn hand_out(&mut self, items: Vec<ActionItem>) {
+        self.feed(Event::WorkWanted);
+        self.work(items);
+    }
+
     /// Takes the next list, as the copytool does: cookies in its order.
     fn take(&mut self) -> Vec<u64> {
         let bytes = self.shim.take_list(self.now).unwrap_or_default();
@@ -156,8 +174,7 @@ impl Rig {
 
     /// Hands out and begins these archives.
     fn run(&mut self, numbers: &[u32]) {
-        self.feed(Event::WorkWanted);
-        self.work(numbers.iter().map(|n| item(Action::Archive, *n)).collect());
+        self.hand_out(numbers.iter().map(|n| item(Action::Archive, *n)).collect());
         self.take();
         for n in numbers {
             self.feed(Event::Begun { key: key(*n) });

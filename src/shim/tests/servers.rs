@@ -9,14 +9,7 @@ fn servers_are_tried_in_turn_and_pauses_grow_to_five_seconds() {
     rig.feed(Event::Resolved { servers: 2 });
     let mut starts = Vec::new();
     for _ in 0..12 {
-        let (conn, server) = rig
-            .asked()
-            .into_iter()
-            .find_map(|effect| match effect {
-                Effect::Connect { conn, server } => Some((conn, server)),
-                _ => None,
-            })
-            .unwrap();
+        let (conn, server) = rig.attempt();
         starts.push((server, rig.now.since(Mono(SECOND)).as_secs()));
         rig.feed(Event::Disconnected { conn, reason: "refused" });
         while !rig.effects.iter().any(|effect| matches!(effect, Effect::Connect { .. })) {

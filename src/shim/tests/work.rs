@@ -43,8 +43,7 @@ fn lists_are_read_whatever_way_they_are_cut() {
 fn lengths_are_padded_unless_exact_ones_are_asked_for() {
     for (item_length, want) in [(ItemLength::Padded, 80), (ItemLength::Exact, 75)] {
         let mut rig = Rig::ready(ShimConfig { item_length, ..ShimConfig::default() }, Duration::ZERO);
-        rig.feed(Event::WorkWanted);
-        rig.work(vec![item(Action::Archive, 1)]);
+        rig.hand_out(vec![item(Action::Archive, 1)]);
         let bytes = rig.shim.take_list(rig.now).unwrap();
         assert_eq!(u32::from_ne_bytes(bytes[40..44].try_into().unwrap()), want);
     }
@@ -52,14 +51,11 @@ fn lengths_are_padded_unless_exact_ones_are_asked_for() {
 
 #[test]
 fn what_is_running_is_not_handed_out_twice() {
-    let mut rig = Rig::ready(ShimConfig::default(), Duration::ZERO);
-    rig.run(&[1]);
-    rig.feed(Event::WorkWanted);
-    rig.work(vec![item(Action::Archive, 1), item(Action::Archive, 2)]);
+    let mut rig = Rig::running(&[1]);
+    rig.hand_out(vec![item(Action::Archive, 1), item(Action::Archive, 2)]);
     assert_eq!(rig.take(), [2]);
     // Taken and never begun: dropped by the copytool, so it is welcome again.
-    rig.feed(Event::WorkWanted);
-    rig.work(vec![item(Action::Archive, 2)]);
+    rig.hand_out(vec![item(Action::Archive, 2)]);
     assert_eq!(rig.take(), [2]);
 }
 
@@ -79,8 +75,7 @@ fn any_nonsense_of_the_server_ends_the_connection_only() {
         b"{\"command\": \"lease\", \"status\": 22}",
     ];
     for bytes in cases {
-        let mut rig = Rig::ready(ShimConfig::default(), Duration::ZERO);
-        rig.run(&[1]);
+        let mut rig = Rig::running(&[1]);
         let conn = rig.conn();
         rig.receive(bytes);
         assert!(rig.asked().contains(&Effect::Close { conn }), "{}", String::from_utf8_lossy(bytes));
