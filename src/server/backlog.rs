@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::hsm::RequestKey;
 use crate::hsm::effect::StoreOp;
-use crate::store::Store;
+use crate::store::{Store, key_of};
 
 /// Operations that wait for room, in order.
 #[derive(Debug, Default)]
@@ -99,14 +99,5 @@ impl Backlog {
         }
         self.groups.retain(|ops| !ops.is_empty());
         self.ops = self.groups.iter().map(Vec::len).sum();
-    }
-}
-
-/// What an operation is about.
-fn key_of(op: &StoreOp) -> RequestKey {
-    match op {
-        StoreOp::Put(item) => item.key(),
-        StoreOp::Assign { key, .. } | StoreOp::Unassign { key } | StoreOp::Remove { key } => *key,
-        StoreOp::Note { name, .. } => crate::store::notes::key(name),
     }
 }

@@ -223,7 +223,9 @@ impl Worker {
                 Job::Commit(number, ops) => {
                     self.open.upto = number;
                     let mut ops = Arc::new(ops);
-                    if let Err((errno, from)) = self.append(&ops) {
+                    let waits = Err((if self.full { libc::ENOSPC } else { libc::EIO }, 0));
+                    let appended = if self.backlog.is_empty() { self.append(&ops) } else { waits };
+                    if let Err((errno, from)) = appended {
                         self.open.failed.push((number, errno));
                         let mut all = Arc::unwrap_or_clone(ops);
                         self.backlog.push(all.split_off(from), self.store.as_ref());
@@ -285,13 +287,7 @@ impl Worker {
 
     /// Reports so many of the groups under way, and those that no sync stands for.
     fn report_done(&mut self, done: Result<usize, StoreError>) {
-        let mut done = match done {
-            Ok(done) => done,
-            Err(error) => {
-                self.give_up(&error);
-                0
-            }
-        };
+        let mut done = done.inspect_err(|error| self.give_up(error)).unwrap_or(0);
         while let Some(group) = self.under_way.front() {
             if !group.written.is_empty() {
                 if done == 0 {
@@ -324,9 +320,6 @@ impl Worker {
 
     /// Appends all of `ops`, or says with which errno and from where on they could not be appended.
     fn append(&mut self, ops: &Arc<Vec<StoreOp>>) -> Result<(), (i32, usize)> {
-        if !self.backlog.is_empty() {
-            return Err((if self.full { libc::ENOSPC } else { libc::EIO }, 0));
-        }
         match self.store.append_shared(ops) {
             Ok(()) => Ok(()),
             Err(StoreError::Unstorable { .. }) => self.append_one_by_one(ops),
@@ -358,22 +351,10 @@ impl Worker {
             }
         }
         let mut appended = 0;
-        while let Some(ops) = self.backlog.groups.get(appended) {
-            let result = self.store.append(ops);
-            match result {
-                Ok(()) => appended += 1,
-                Err(StoreError::Unstorable { .. }) => {
-                    let ops = ops.clone();
-                    if self.append_one_by_one(&ops).is_err() {
-                        break;
-                    }
-                    appended += 1;
-                }
-                Err(error) => {
-                    self.complain(&error);
-                    break;
-                }
-            }
+        while let Some(ops) = self.backlog.groups.get(appended).cloned()
+            && self.append(&Arc::new(ops)).is_ok()
+        {
+            appended += 1;
         }
         if self.sync() {
             self.backlog.drop_first(appended);

@@ -1,14 +1,15 @@
 //! Commits that reach a store, or do not.
 
 use std::io;
+use std::os::fd::{AsFd, OwnedFd};
 use std::sync::{Arc, mpsc};
 
-use lustreapi_sys::Fid;
 use parking_lot::Mutex;
 
 use super::*;
-use crate::hsm::{Action, ActionItem, RequestKey};
-use crate::store::Recovery;
+use crate::hsm::{ActionItem, RequestKey};
+use crate::store::tests::{assign, item, put, remove};
+use crate::store::{Recovery, UnderWay};
 
 #[derive(Debug, Default)]
 struct Disk {
@@ -27,11 +28,24 @@ struct Disk {
     syncs: u32,
     closed: bool,
     poison: Option<u64>,
-    held: std::collections::BTreeSet<RequestKey>,
+    held: BTreeSet<RequestKey>,
+    /// Syncs that were begun, where it answers later.
+    begun: Vec<Vec<StoreOp>>,
+    /// What comes of those that were begun: so many are done, or none ever will be.
+    answers: Vec<Option<usize>>,
 }
 
-#[derive(Debug, Default, Clone)]
-struct FakeStore(Arc<Mutex<Disk>>);
+#[derive(Debug, Default)]
+struct FakeStore {
+    disk: Arc<Mutex<Disk>>,
+    /// With this to wait for, it answers later.
+    later: Option<OwnedFd>,
+}
+
+fn sync_error() -> StoreError {
+    let source = io::Error::from_raw_os_error(libc::EIO);
+    StoreError::Io { store: "fake".into(), context: "sync".into(), source }
+}
 
 fn full() -> StoreError {
     StoreError::Full { store: "fake".into(), source: io::Error::from_raw_os_error(libc::ENOSPC) }
@@ -40,11 +54,8 @@ fn full() -> StoreError {
 /// A part says how things are after the commits before it: these must have been appended, and none of those behind it.
 #[test]
 fn a_snapshot_stands_between_the_commits_where_it_was_taken() {
-    let store = FakeStore(Arc::default());
-    store.0.lock().tend = Some(Duration::from_millis(5));
-    let state = Arc::clone(&store.0);
-    let (send, reports) = mpsc::channel();
-    let committer = Committer::start(Box::new(store), move |report| send.send(report).unwrap()).unwrap();
+    let Bench { disk: state, committer, reports } =
+        bench_on(Disk { tend: Some(Duration::from_millis(5)), ..Disk::default() });
     committer.commit(1, vec![put(1)]);
     assert_eq!(reports.recv().unwrap(), Report::Done { upto: 1, failed: vec![] });
     state.lock().wants = Some(7);
@@ -69,7 +80,7 @@ impl Store for FakeStore {
     }
 
     fn append(&mut self, ops: &[StoreOp]) -> Result<(), StoreError> {
-        let mut disk = self.0.lock();
+        let mut disk = self.disk.lock();
         if disk.full && !(disk.takes_ends && ops.iter().all(|op| matches!(op, StoreOp::Remove { .. }))) {
             return Err(full());
         }
@@ -94,68 +105,85 @@ impl Store for FakeStore {
     }
 
     fn tend(&mut self) -> Option<Duration> {
-        self.0.lock().tend
+        self.disk.lock().tend
     }
 
     fn wants_snapshot(&self) -> Option<u64> {
-        self.0.lock().wants
+        self.disk.lock().wants
     }
 
     fn snapshot(&mut self, part: &Snapshot) -> Result<(), StoreError> {
-        let mut disk = self.0.lock();
+        let mut disk = self.disk.lock();
         disk.steps.push(format!("part {} of {}", part.requests.len(), part.number));
         disk.wants.take_if(|_| part.last);
         Ok(())
     }
 
     fn health(&self) -> Health {
-        Health { trouble: self.0.lock().wants.map(|_| "lost".into()), ..Health::default() }
+        Health { trouble: self.disk.lock().wants.map(|_| "lost".into()), ..Health::default() }
     }
 
     fn may_hold(&self, key: &RequestKey) -> bool {
-        self.0.lock().held.contains(key)
+        self.disk.lock().held.contains(key)
     }
 
     fn sync(&mut self) -> Result<(), StoreError> {
-        let mut disk = self.0.lock();
+        let mut disk = self.disk.lock();
+        assert!(disk.begun.is_empty());
         disk.syncs += 1;
         let appended = std::mem::take(&mut disk.appended);
         if disk.sync_fails > 0 {
             disk.sync_fails -= 1;
-            let source = io::Error::from_raw_os_error(libc::EIO);
-            return Err(StoreError::Io { store: "fake".into(), context: "sync".into(), source });
+            return Err(sync_error());
         }
         disk.durable.extend(appended);
         Ok(())
     }
 
+    fn begin_sync(&mut self) -> Result<usize, StoreError> {
+        if self.later.is_none() {
+            return self.sync().map(|()| 1);
+        }
+        let mut disk = self.disk.lock();
+        let ops = std::mem::take(&mut disk.appended);
+        disk.begun.push(ops);
+        Ok(0)
+    }
+
+    fn wants_sync(&self, more: bool) -> bool {
+        !more && self.disk.lock().begun.len() < 3
+    }
+
+    fn under_way(&self) -> Option<UnderWay<'_>> {
+        let descriptor = self.later.as_ref().filter(|_| !self.disk.lock().begun.is_empty())?.as_fd();
+        Some(UnderWay { descriptor, until: Instant::now() + Duration::from_secs(60), enough: 1 })
+    }
+
+    fn go_on(&mut self) -> Result<usize, StoreError> {
+        let disk = &mut *self.disk.lock();
+        let Some(done) = disk.answers.remove(0) else {
+            disk.begun.clear();
+            disk.appended.clear();
+            return Err(sync_error());
+        };
+        disk.durable.extend(disk.begun.drain(..done).flatten());
+        Ok(done)
+    }
+
     fn has_room(&mut self) -> bool {
-        let mut disk = self.0.lock();
+        let mut disk = self.disk.lock();
         disk.full &= !(disk.takes_ends && disk.held.is_empty());
         !disk.full
     }
 
     fn close(&mut self) -> Result<(), StoreError> {
-        self.0.lock().closed = true;
+        self.disk.lock().closed = true;
         Ok(())
     }
 
     fn describe(&self) -> String {
         "fake".into()
     }
-}
-
-fn item(cookie: u64) -> ActionItem {
-    let fid = Fid::new(1, cookie as u32, 0);
-    ActionItem { timestamp: 1, ..ActionItem::new(Action::Archive, fid, cookie, 1) }
-}
-
-fn put(cookie: u64) -> StoreOp {
-    StoreOp::Put(item(cookie))
-}
-
-fn remove(cookie: u64) -> StoreOp {
-    StoreOp::Remove { key: item(cookie).key() }
 }
 
 struct Bench {
@@ -165,8 +193,12 @@ struct Bench {
 }
 
 fn bench() -> Bench {
-    let store = FakeStore::default();
-    let disk = Arc::clone(&store.0);
+    bench_on(Disk::default())
+}
+
+fn bench_on(disk: Disk) -> Bench {
+    let disk = Arc::new(Mutex::new(disk));
+    let store = FakeStore { disk: Arc::clone(&disk), later: None };
     let (send, reports) = mpsc::channel();
     let committer = Committer::start(Box::new(store), move |report| send.send(report).unwrap()).unwrap();
     Bench { disk, committer, reports }
@@ -192,11 +224,7 @@ impl Bench {
     }
 
     fn wait_until_stored(&self, ops: &[StoreOp]) {
-        loop {
-            if let Report::Full(false) = self.reports.recv().unwrap() {
-                break;
-            }
-        }
+        while self.reports.recv().unwrap() != Report::Full(false) {}
         assert_eq!(self.disk.lock().durable, ops);
     }
 }
@@ -232,17 +260,9 @@ fn a_full_store_fails_commits_and_writes_them_in_order_when_there_is_room() {
 /// A daemon that starts on the disk that an earlier one filled: nobody has to ask for room for it to be seen.
 #[test]
 fn a_store_that_is_full_from_the_start_is_reported_and_takes_ends_and_then_more() {
-    let store = FakeStore::default();
-    let disk = Arc::clone(&store.0);
-    {
-        let mut disk = disk.lock();
-        (disk.full, disk.takes_ends) = (true, true);
-        disk.held.insert(item(1).key());
-    }
-    let (send, reports) = mpsc::channel();
-    let committer = Committer::start(Box::new(store), move |report| send.send(report).unwrap()).unwrap();
-    assert_eq!(reports.recv().unwrap(), Report::Full(true));
-    let bench = Bench { disk, committer, reports };
+    let bench =
+        bench_on(Disk { full: true, takes_ends: true, held: [item(1).key()].into(), ..Disk::default() });
+    assert_eq!(bench.reports.recv().unwrap(), Report::Full(true));
     bench.committer.commit(1, vec![remove(1)]);
     assert_eq!(bench.done(1), []);
     bench.wait_until_stored(&[remove(1)]);
@@ -259,8 +279,7 @@ fn a_full_store_has_room_again_when_its_requests_have_ended() {
         (disk.full, disk.takes_ends) = (true, true);
     }
     bench.committer.commit(2, vec![put(3)]);
-    let assign = StoreOp::Assign { key: item(1).key(), mover: "m".into() };
-    bench.committer.commit(3, vec![assign, put(4), remove(1), remove(4)]);
+    bench.committer.commit(3, vec![assign(1, "m"), put(4), remove(1), remove(4)]);
     bench.committer.commit(4, vec![remove(2), put(2), remove(2)]);
     assert_eq!(bench.done(4), [(2, libc::ENOSPC), (3, libc::ENOSPC), (4, libc::ENOSPC)]);
     bench.wait_until_stored(&[put(1), put(2), remove(1), remove(2), put(3), put(4), remove(4)]);
@@ -323,7 +342,7 @@ fn what_could_not_be_written_is_tried_again_while_commits_keep_coming() {
 #[test]
 fn the_backlog_keeps_removals_of_what_may_be_on_the_disk() {
     let store = FakeStore::default();
-    store.0.lock().sync_fails = 1;
+    store.disk.lock().sync_fails = 1;
     let report = Box::new(|_| ());
     let mut worker = Worker::new(Box::new(store), report);
     let (_jobs, queue) = job_queue::queue().unwrap();
@@ -340,10 +359,8 @@ fn the_backlog_keeps_removals_of_what_may_be_on_the_disk() {
 #[test]
 fn the_backlog_forgets_what_came_and_went() {
     let mut backlog = Backlog::default();
-    let key = |cookie| item(cookie).key();
     let store = FakeStore::default();
-    let assign = StoreOp::Assign { key: key(1), mover: "m".into() };
-    backlog.push(vec![put(1), assign], &store);
+    backlog.push(vec![put(1), assign(1, "m")], &store);
     backlog.push(vec![remove(2), put(3)], &store);
     backlog.push(vec![remove(1), put(2), remove(2), put(4), remove(4), put(4)], &store);
     backlog.compact(&|key| store.may_hold(key));
@@ -352,100 +369,14 @@ fn the_backlog_forgets_what_came_and_went() {
     assert_eq!(backlog.len(), left.len());
 }
 
-/// A store that answers later.
-#[derive(Debug)]
-struct LateStore {
-    state: Arc<Mutex<Late>>,
-    readable: std::os::fd::OwnedFd,
-}
-
-#[derive(Debug, Default)]
-struct Late {
-    appended: Vec<StoreOp>,
-    begun: Vec<Vec<StoreOp>>,
-    /// What comes of those that were begun: so many are done, or none ever will be.
-    answers: Vec<Option<usize>>,
-    durable: Vec<StoreOp>,
-}
-
-impl Store for LateStore {
-    fn recover(&mut self, _: &mut dyn FnMut(ActionItem, Option<String>)) -> Result<Recovery, StoreError> {
-        Ok(Recovery::default())
-    }
-
-    fn append(&mut self, ops: &[StoreOp]) -> Result<(), StoreError> {
-        self.state.lock().appended.extend_from_slice(ops);
-        Ok(())
-    }
-
-    fn sync(&mut self) -> Result<(), StoreError> {
-        let mut state = self.state.lock();
-        assert!(state.begun.is_empty());
-        let ops = std::mem::take(&mut state.appended);
-        state.durable.extend(ops);
-        Ok(())
-    }
-
-    fn begin_sync(&mut self) -> Result<usize, StoreError> {
-        let mut state = self.state.lock();
-        let ops = std::mem::take(&mut state.appended);
-        state.begun.push(ops);
-        Ok(0)
-    }
-
-    fn wants_sync(&self, more: bool) -> bool {
-        !more && self.state.lock().begun.len() < 3
-    }
-
-    fn under_way(&self) -> Option<crate::store::UnderWay<'_>> {
-        use std::os::fd::AsFd;
-
-        let under_way = !self.state.lock().begun.is_empty();
-        under_way.then(|| crate::store::UnderWay {
-            descriptor: self.readable.as_fd(),
-            until: Instant::now() + Duration::from_secs(60),
-            enough: 1,
-        })
-    }
-
-    fn go_on(&mut self) -> Result<usize, StoreError> {
-        let mut state = self.state.lock();
-        match state.answers.remove(0) {
-            Some(done) => {
-                let ops: Vec<_> = state.begun.drain(..done).flatten().collect();
-                state.durable.extend(ops);
-                Ok(done)
-            }
-            None => {
-                state.begun.clear();
-                state.appended.clear();
-                let source = io::Error::from_raw_os_error(libc::EIO);
-                Err(StoreError::Io { store: "late".into(), context: "sync".into(), source })
-            }
-        }
-    }
-
-    fn has_room(&mut self) -> bool {
-        true
-    }
-
-    fn close(&mut self) -> Result<(), StoreError> {
-        Ok(())
-    }
-
-    fn describe(&self) -> String {
-        "late".into()
-    }
-}
-
 /// Each commit is reported when its own sync is done. One that fails takes with it all that were begun after it, and what was
 /// only appended: they are written again, in order, and what comes later waits behind them.
 #[test]
 fn commits_are_durable_one_by_one_and_fail_together() {
-    let state = Arc::<Mutex<Late>>::default();
+    let state = Arc::<Mutex<Disk>>::default();
     let (readable, _writer) = rustix::pipe::pipe().unwrap();
     let (send, reports) = mpsc::channel();
-    let store = LateStore { state: Arc::clone(&state), readable };
+    let store = FakeStore { disk: Arc::clone(&state), later: Some(readable) };
     let mut worker = Worker::new(Box::new(store), Box::new(move |report| send.send(report).unwrap()));
     let (_jobs, queue) = job_queue::queue().unwrap();
     let all = || reports.try_iter().collect::<Vec<_>>();

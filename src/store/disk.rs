@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::FallocateFlags;
 
 use super::segments::{Segments, is_full};
-use crate::system::files::{lock_directory, read_up_to};
+use crate::system::files::{lock_directory, read_up_to, remove_if_there};
 
 const PREFIX: &str = "journal-";
 const UNFINISHED: &str = "unfinished";
@@ -56,10 +56,8 @@ pub fn open_private(path: &Path) -> io::Result<(File, File)> {
 impl DirSegments {
     /// Whether there are segments in a directory.
     pub fn is_at(path: &Path) -> bool {
-        let entries = fs::read_dir(path).into_iter().flatten().flatten();
-        entries
-            .into_iter()
-            .any(|entry| entry.file_name().to_str().is_some_and(|name| name.starts_with(PREFIX)))
+        let mut entries = fs::read_dir(path).into_iter().flatten().flatten();
+        entries.any(|entry| entry.file_name().to_str().is_some_and(|name| name.starts_with(PREFIX)))
     }
 
     /// Opens a directory, and makes it if it is missing. Only its owner may look into it (0700, files 0600).
@@ -67,10 +65,7 @@ impl DirSegments {
     /// Fails with [`io::ErrorKind::WouldBlock`] if another process has it open.
     pub fn open(path: &Path) -> io::Result<Self> {
         let (directory, lock) = open_private(path)?;
-        match fs::remove_file(path.join(UNFINISHED)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
+        remove_if_there(&path.join(UNFINISHED))?;
         let mut files = BTreeMap::new();
         for entry in fs::read_dir(path)? {
             let entry = entry?;
@@ -121,7 +116,7 @@ impl Segments for DirSegments {
 
     fn create(&mut self, id: u32, size: u32, head: &[u8]) -> io::Result<()> {
         let unfinished = self.path.join(UNFINISHED);
-        let made = (|| {
+        let made: io::Result<File> = (|| {
             let file = private_file().create(true).truncate(true).open(&unfinished)?;
             reserve(&file, u64::from(size))?;
             file.write_all_at(head, 0)?;
@@ -130,17 +125,12 @@ impl Segments for DirSegments {
             self.directory.sync_all()?;
             Ok(file)
         })();
-        match made {
-            Ok(file) => {
-                self.files.insert(id, file);
-                Ok(())
-            }
-            Err(error) => {
-                // Nothing to be done about a failure here: the next start tries again.
-                let _ = fs::remove_file(&unfinished);
-                Err(error)
-            }
+        if made.is_err() {
+            // Nothing to be done about a failure here: the next start tries again.
+            let _ = fs::remove_file(&unfinished);
         }
+        self.files.insert(id, made?);
+        Ok(())
     }
 
     fn size(&mut self, id: u32) -> io::Result<u32> {

@@ -47,12 +47,7 @@ impl EmbeddedStore<super::disk::DirSegments> {
         use std::hash::{BuildHasher, Hasher};
 
         let disk = super::disk::DirSegments::open(path).map_err(|source| {
-            let store = format!("embedded store {}", path.display());
-            if super::segments::is_full(&source) {
-                StoreError::Full { store, source }
-            } else {
-                StoreError::Io { store, context: "cannot be opened".to_owned(), source }
-            }
+            StoreError::of_system(format!("embedded store {}", path.display()), "cannot be opened", source)
         })?;
         // Each `RandomState` of the standard library has random keys.
         let seed = std::hash::RandomState::new().build_hasher().finish();

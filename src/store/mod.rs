@@ -14,6 +14,8 @@ pub mod record;
 #[cfg(feature = "hsm-daemon")]
 pub mod redis;
 pub mod segments;
+#[cfg(test)]
+pub(crate) mod tests;
 
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -45,16 +47,12 @@ pub trait Store: Send {
         take: &mut dyn FnMut(Vec<Recovered>, bool) -> bool,
     ) -> Result<Recovery, StoreError> {
         // Whether the requests are suspect is known when all are read.
-        let mut parts = vec![Vec::with_capacity(PART)];
-        let recovery = self.recover(&mut |item, mover| {
-            if parts.last().is_none_or(|part: &Vec<Recovered>| part.len() == PART) {
-                parts.push(Vec::with_capacity(PART));
-            }
-            if let Some(part) = parts.last_mut() {
-                part.push((item, mover));
-            }
+        let mut parts: Vec<Vec<Recovered>> = Vec::new();
+        let recovery = self.recover(&mut |item, mover| match parts.last_mut() {
+            Some(part) if part.len() < PART => part.push((item, mover)),
+            _ => parts.push(vec![(item, mover)]),
         })?;
-        let _ = parts.into_iter().filter(|part| !part.is_empty()).all(|part| take(part, recovery.suspect));
+        let _ = parts.into_iter().all(|part| take(part, recovery.suspect));
         Ok(recovery)
     }
 
@@ -181,6 +179,26 @@ pub struct Recovery {
     /// Whether a request without a mover may be held by one all the same: the last run did not end cleanly and the store
     /// does not keep assignments in order.
     pub suspect: bool,
+}
+
+impl StoreError {
+    /// For what the system said while `context` was being done: a want of room is told apart.
+    fn of_system(store: String, context: impl Into<String>, source: io::Error) -> Self {
+        if segments::is_full(&source) {
+            Self::Full { store, source }
+        } else {
+            Self::Io { store, context: context.into(), source }
+        }
+    }
+}
+
+/// What an operation is about.
+pub(crate) fn key_of(op: &StoreOp) -> RequestKey {
+    match op {
+        StoreOp::Put(item) => item.key(),
+        StoreOp::Assign { key, .. } | StoreOp::Unassign { key } | StoreOp::Remove { key } => *key,
+        StoreOp::Note { name, .. } => notes::key(name),
+    }
 }
 
 /// Why a store could not do something.

@@ -187,6 +187,12 @@ pub struct FrameAt {
 }
 
 impl FrameAt {
+    /// Its payload, in the bytes of the segment that it was found in.
+    pub(super) fn payload_in<'a>(&self, segment: &'a [u8]) -> &'a [u8] {
+        let start = self.offset as usize + FRAME_HEAD;
+        segment.get(start..start + self.payload as usize).unwrap_or_default()
+    }
+
     /// Where the frame ends.
     pub fn end(&self) -> usize {
         self.offset as usize + frame_len(self.payload as usize)
@@ -253,18 +259,17 @@ pub fn scan(head: &SegmentHead, bytes: &[u8]) -> Scan {
             Probe::Good(frame) => {
                 frames.push(frame);
                 at = frame.end();
-                continue;
             }
             Probe::BadPayload(frame) => {
                 gaps.push((at, frame.end().min(bytes.len())));
                 at = frame.end();
-                continue;
             }
-            Probe::Nothing => {}
+            Probe::Nothing => {
+                let Some(next) = next_frame(salt, bytes, at + 8) else { break };
+                gaps.push((at, next));
+                at = next;
+            }
         }
-        let Some(next) = next_frame(salt, bytes, at + 8) else { break };
-        gaps.push((at, next));
-        at = next;
     }
     let last_end = frames.iter().rposition(|f| f.kind.ends_batch());
     let durable = last_end.map_or(FIRST_FRAME, |i| frames[i].end());
@@ -279,14 +284,8 @@ pub fn scan(head: &SegmentHead, bytes: &[u8]) -> Scan {
 
 /// The next place at or after `from` where the head of a frame is good.
 fn next_frame(salt: u32, bytes: &[u8], from: usize) -> Option<usize> {
-    let mut from = from;
-    loop {
-        let found = from + memchr::memmem::find(bytes.get(from..)?, &FRAME_MAGIC)?;
-        if found.is_multiple_of(8) && !matches!(probe(salt, found as u32, &bytes[found..]), Probe::Nothing) {
-            return Some(found);
-        }
-        from = found + 1;
-    }
+    let mut places = memchr::memmem::find_iter(bytes.get(from..)?, &FRAME_MAGIC).map(|at| from + at);
+    places.find(|&at| at.is_multiple_of(8) && !matches!(probe(salt, at as u32, &bytes[at..]), Probe::Nothing))
 }
 
 /// A record.

@@ -22,6 +22,12 @@ pub fn lock_directory(path: &Path, in_use: impl FnOnce(File) -> String) -> io::R
     }
 }
 
+/// Removes a file that need not be there.
+pub fn remove_if_there(path: &Path) -> io::Result<()> {
+    std::fs::remove_file(path)
+        .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}
+
 /// Reads to the end, but no more than `most` bytes.
 pub fn read_up_to(source: impl Read, most: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();

@@ -85,10 +85,7 @@ fn beside(path: &Path) -> PathBuf {
 fn write_beside(path: &Path, bytes: &[u8]) -> io::Result<File> {
     let new = beside(path);
     // One that a crash left.
-    match fs::remove_file(&new) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
+    super::files::remove_if_there(&new)?;
     let mut file = OpenOptions::new().create_new(true).append(true).mode(0o600).open(&new)?;
     file.write_all(bytes)?;
     file.sync_all()?;

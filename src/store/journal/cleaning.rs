@@ -30,14 +30,10 @@ impl<S: Segments> Journal<S> {
     }
 
     pub(super) fn clean_step(&mut self, budget: usize) -> Result<(), StoreError> {
-        let mut cleaner = match self.cleaner.take() {
-            Some(cleaner) => cleaner,
-            None if self.wants_cleaning() => match self.start_cleaning()? {
-                Some(cleaner) => cleaner,
-                None => return Ok(()),
-            },
-            None => return Ok(()),
-        };
+        if self.cleaner.is_none() && self.wants_cleaning() {
+            self.cleaner = self.start_cleaning()?;
+        }
+        let Some(mut cleaner) = self.cleaner.take() else { return Ok(()) };
         if cleaner.next == cleaner.frames.len() {
             // The last step's records have been synced since.
             return self.drop_oldest();
@@ -82,8 +78,7 @@ impl<S: Segments> Journal<S> {
         while let Some(frame) = cleaner.frames.get(cleaner.next).filter(|_| done < budget) {
             // Looking at a record that is dead costs something too.
             done += FRAME_HEAD;
-            let start = frame.offset as usize + FRAME_HEAD;
-            let payload = &cleaner.bytes[start..start + frame.payload as usize];
+            let payload = frame.payload_in(&cleaner.bytes);
             let location = Location::of(oldest.head.id, frame);
             let entry = record::key_of(payload).and_then(|key| Some((key, self.index.get(&key)?)));
             let alive = entry.filter(|(_, entry)| match frame.kind {

@@ -7,7 +7,7 @@ use tracing::{info, warn};
 use super::cleaning::CLEAN_STEP;
 use super::{END_ROOM, Journal, Segment};
 use crate::store::StoreError;
-use crate::store::record::{FIRST_FRAME, FRAME_HEAD, Kind, SegmentHead};
+use crate::store::record::{FIRST_FRAME, Kind, SegmentHead};
 use crate::store::segments::Segments;
 
 /// Empty segments that are kept ready while new requests are taken.
@@ -49,9 +49,7 @@ impl<S: Segments> Journal<S> {
 
     /// Ends the last segment and goes on in a spare one, which must be there.
     pub(super) fn rotate(&mut self) -> Result<(), StoreError> {
-        if self.segments.back().is_some_and(|s| (s.size - s.end) as usize >= FRAME_HEAD) {
-            self.flush(Kind::Seal)?;
-        }
+        self.end_segment(Kind::Seal)?;
         debug_assert!(self.pending.is_empty() && !self.spares.is_empty());
         self.segments.extend(self.spares.pop_front());
         self.refill();

@@ -18,9 +18,9 @@ use std::io;
 
 use self::cleaning::Cleaner;
 use self::index::{Location, Requests};
-use super::StoreError;
 use super::record::{self, FIRST_FRAME, FRAME_HEAD, FrameAt, Kind, SegmentHead, frame_len};
-use super::segments::{Segments, is_full};
+use super::segments::Segments;
+use super::{StoreError, key_of};
 use crate::hsm::RequestKey;
 use crate::hsm::effect::StoreOp;
 
@@ -142,13 +142,7 @@ impl<S: Segments> Journal<S> {
 
     fn io(&self, context: &str) -> impl FnOnce(io::Error) -> StoreError + use<S> {
         let (store, context) = (self.describe(), context.to_owned());
-        move |source| {
-            if is_full(&source) {
-                StoreError::Full { store, source }
-            } else {
-                StoreError::Io { store, context, source }
-            }
-        }
+        move |source| StoreError::of_system(store, context, source)
     }
 
     // The index and what counts in each segment.
@@ -198,7 +192,7 @@ impl<S: Segments> Journal<S> {
         let new_requests = ops.iter().any(|op| matches!(op, StoreOp::Put(_)));
         let mut needed = 0;
         for op in ops {
-            let key = op_key(op);
+            let key = key_of(op);
             let payload = record::payload_len(op);
             if payload > record::MAX_PAYLOAD {
                 let reason = format!("its record of {payload} bytes is too long");
@@ -224,7 +218,7 @@ impl<S: Segments> Journal<S> {
     }
 
     fn write_op(&mut self, op: &StoreOp) {
-        let key = op_key(op);
+        let key = key_of(op);
         let known = self.index.get(&key);
         if known.is_none() && !matches!(op, StoreOp::Put(_)) {
             return;
@@ -260,9 +254,7 @@ impl<S: Segments> Journal<S> {
     /// Makes everything appended so far durable. After a failure everything is still there, and is written again by the
     /// next call: nothing is assumed of what a failed sync left on the disk.
     pub fn sync(&mut self) -> Result<(), StoreError> {
-        if !self.pending.is_empty() {
-            self.flush(Kind::Commit)?;
-        }
+        self.flush_pending()?;
         self.clean();
         Ok(())
     }
@@ -292,17 +284,12 @@ impl<S: Segments> Journal<S> {
 
     /// Makes everything durable and notes a clean stop.
     pub fn close(&mut self) -> Result<(), StoreError> {
-        if self.segments.back().is_some_and(|s| (s.size - s.end) as usize >= FRAME_HEAD) {
-            self.flush(Kind::CleanStop)?;
-        }
-        Ok(())
+        self.end_segment(Kind::CleanStop)
     }
-}
 
-fn op_key(op: &StoreOp) -> RequestKey {
-    match op {
-        StoreOp::Put(item) => item.key(),
-        StoreOp::Assign { key, .. } | StoreOp::Unassign { key } | StoreOp::Remove { key } => *key,
-        StoreOp::Note { name, .. } => super::notes::key(name),
+    /// Flushes with this frame at the end, if the last segment has room for one.
+    fn end_segment(&mut self, end: Kind) -> Result<(), StoreError> {
+        let has_room = self.segments.back().is_some_and(|s| (s.size - s.end) as usize >= FRAME_HEAD);
+        if has_room { self.flush(end) } else { Ok(()) }
     }
 }

@@ -7,7 +7,7 @@ use super::index::Location;
 use super::{Journal, Segment};
 use crate::hsm::effect::StoreOp;
 use crate::hsm::{ActionItem, RequestKey};
-use crate::store::record::{self, FIRST_FRAME, FRAME_HEAD, FrameAt, HeadFound, Kind, SegmentHead};
+use crate::store::record::{self, FIRST_FRAME, FRAME_HEAD, FrameAt, HeadFound, Kind, Record, SegmentHead};
 use crate::store::segments::Segments;
 use crate::store::{Recovery, StoreError};
 
@@ -119,8 +119,7 @@ impl<S: Segments> Journal<S> {
             (true, true) => Rest::Empty,
         });
         for frame in &scan.frames {
-            let start = frame.offset as usize + FRAME_HEAD;
-            self.apply(id, frame, &bytes[start..start + frame.payload as usize], replay);
+            self.apply(id, frame, frame.payload_in(&bytes), replay);
             replay.last = Some(frame.kind);
         }
         if !scan.clean_rest {
@@ -226,28 +225,22 @@ impl<S: Segments> Journal<S> {
         let (mut put_window, mut assign_window) = (Window::default(), Window::default());
         for (_, location) in puts {
             let put = self.fetch(location, &mut put_window)?;
-            let Some(key) = put.and_then(record::key_of) else { continue };
+            let Some(key) = record::key_of(put) else { continue };
             let Some(entry) = self.index.get(&key).filter(|entry| entry.put == Some(*location)) else {
                 continue;
             };
-            let put = self.fetch(location, &mut put_window)?.unwrap_or_default();
-            let item = match record::decode(Kind::Put, put) {
-                Ok(record::Record { op: StoreOp::Put(item), .. }) => item,
-                _ => {
-                    let bytes = put.to_vec();
-                    self.set_aside(location.segment, location.offset as usize, &bytes, recovery);
-                    self.forget(&key);
-                    continue;
-                }
+            let Ok(Record { op: StoreOp::Put(item), .. }) = record::decode(Kind::Put, put) else {
+                self.set_aside(location.segment, location.offset as usize, put, recovery);
+                self.forget(&key);
+                continue;
             };
             let mut mover = None;
             if let Some(assign) = entry.assign {
-                let payload = self.fetch(&assign, &mut assign_window)?.unwrap_or_default();
+                let payload = self.fetch(&assign, &mut assign_window)?;
                 match record::decode(Kind::Assign, payload) {
-                    Ok(record::Record { op: StoreOp::Assign { mover: name, .. }, .. }) => mover = Some(name),
+                    Ok(Record { op: StoreOp::Assign { mover: name, .. }, .. }) => mover = Some(name),
                     _ => {
-                        let bytes = payload.to_vec();
-                        self.set_aside(assign.segment, assign.offset as usize, &bytes, recovery);
+                        self.set_aside(assign.segment, assign.offset as usize, payload, recovery);
                         self.note_assign(&key, None);
                     }
                 }
@@ -258,12 +251,8 @@ impl<S: Segments> Journal<S> {
         Ok(())
     }
 
-    /// The payload at a location.
-    fn fetch<'w>(
-        &mut self,
-        location: &Location,
-        window: &'w mut Window,
-    ) -> Result<Option<&'w [u8]>, StoreError> {
+    /// The payload at a location; empty if the segment ends before it does.
+    fn fetch<'w>(&mut self, location: &Location, window: &'w mut Window) -> Result<&'w [u8], StoreError> {
         let len = FRAME_HEAD + location.payload as usize;
         if window.get(location, len).is_none() {
             let context = format!("cannot read segment {}", location.segment);
@@ -278,7 +267,7 @@ impl<S: Segments> Journal<S> {
             window.bytes.truncate(count);
             (window.segment, window.start) = (location.segment, location.offset);
         }
-        Ok(window.get(location, len).and_then(|frame| frame.get(FRAME_HEAD..)))
+        Ok(window.get(location, len).and_then(|frame| frame.get(FRAME_HEAD..)).unwrap_or_default())
     }
 
     /// All bytes of a segment, and whether all could be read. Those that could not are zero, so that what they held is

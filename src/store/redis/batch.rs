@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::commands::{Commands, Name};
+pub use super::commands::Batch;
+use super::commands::Name;
 use super::names::Hash as Table;
 use super::values::{self, Place};
 use crate::hsm::effect::StoreOp;
@@ -120,34 +121,16 @@ fn name_of(place: Place, key: &RequestKey) -> Name {
     Name::Request(cookie, fid)
 }
 
-/// What a transaction does to the hashes.
-#[derive(Debug)]
-pub struct Batch {
-    commands: Commands,
-}
-
 impl Batch {
-    /// Nothing, to hashes with these keys.
-    pub fn new(key: impl Fn(Table) -> String) -> Self {
-        Self { commands: Commands::new(key) }
+    fn set_text(&mut self, hash: Table, name: Name, text: &str) {
+        self.set(hash, name, |out| out.extend_from_slice(text.as_bytes()));
     }
 
-    /// Whether there is nothing to do.
-    pub fn is_empty(&self) -> bool {
-        self.commands.is_empty()
-    }
-
-    /// About how many bytes it has.
-    pub fn bytes(&self) -> usize {
-        self.commands.bytes()
-    }
-
-    fn set(&mut self, hash: Table, name: Name, value: &[u8]) {
-        self.commands.set(hash, name, |out| out.extend_from_slice(value));
-    }
-
-    fn drop(&mut self, hash: Table, name: Name) {
-        self.commands.remove(hash, name);
+    /// Removes a request from a place, with its assignment.
+    fn remove_request(&mut self, place: Place, key: &RequestKey) {
+        let (requests, assigned) = place.hashes();
+        self.remove(requests, name_of(place, key));
+        self.remove(assigned, name_of(place, key));
     }
 
     /// Adds an operation.
@@ -156,22 +139,20 @@ impl Batch {
             StoreOp::Put(item) => self.put(item, places),
             StoreOp::Assign { key, mover } => self.assign(key, mover, places),
             StoreOp::Unassign { key } => {
-                let (_, assigned, name) = hashes(places.of(key), key);
-                self.drop(assigned, name);
+                let place = places.of(key);
+                self.remove(place.hashes().1, name_of(place, key));
                 self.forget_odd_mover(key, places);
             }
             StoreOp::Remove { key } => {
-                let (requests, assigned, name) = hashes(places.of(key), key);
-                self.drop(requests, name.clone());
-                self.drop(assigned, name);
+                self.remove_request(places.of(key), key);
                 self.forget_odd_mover(key, places);
                 places.change(*key, None);
             }
             StoreOp::Note { name, value } => {
                 let name = Name::Note(name.as_str().into());
                 match value {
-                    Some(value) => self.set(Table::Notes, name, value.as_bytes()),
-                    None => self.drop(Table::Notes, name),
+                    Some(value) => self.set_text(Table::Notes, name, value),
+                    None => self.remove(Table::Notes, name),
                 }
             }
         }
@@ -182,44 +163,28 @@ impl Batch {
         let place = values::place_of(item);
         let old = places.set(key, place);
         if old != place {
-            let (requests, assigned, name) = hashes(old, &key);
-            self.drop(requests, name.clone());
-            self.drop(assigned, name);
+            self.remove_request(old, &key);
         }
-        let (requests, _, name) = hashes(place, &key);
-        self.commands.set(requests, name, |out| values::write_item_text(item, out));
+        self.set(place.hashes().0, name_of(place, &key), |out| values::write_item_text(item, out));
     }
 
     fn assign(&mut self, key: &RequestKey, mover: &str, places: &mut Places) {
-        let (_, assigned, name) = hashes(places.of(key), key);
+        let place = places.of(key);
+        let (assigned, name) = (place.hashes().1, name_of(place, key));
         if assigned == Table::Assigned && !values::mover_is_readable(mover) {
-            self.drop(assigned, name);
-            self.set(Table::OwnAssigned, name_of(Place::Own, key), mover.as_bytes());
+            self.remove(assigned, name);
+            self.set_text(Table::OwnAssigned, name_of(Place::Own, key), mover);
             places.set_odd_mover(*key);
             return;
         }
         self.forget_odd_mover(key, places);
-        self.set(assigned, name, mover.as_bytes());
+        self.set_text(assigned, name, mover);
     }
 
     fn forget_odd_mover(&mut self, key: &RequestKey, places: &mut Places) {
         if places.forget_odd_mover(key) {
-            self.drop(Table::OwnAssigned, name_of(Place::Own, key));
+            self.remove(Table::OwnAssigned, name_of(Place::Own, key));
         }
-    }
-
-    /// Appends the commands as they are sent, and forgets them. Returns how many they are.
-    pub fn take(&mut self, out: &mut Vec<u8>) -> usize {
-        self.commands.take(out)
-    }
-}
-
-/// The hashes of requests and of assignments for a place, and the field in both.
-fn hashes(place: Place, key: &RequestKey) -> (Table, Table, Name) {
-    let name = name_of(place, key);
-    match place {
-        Place::Shared(_) => (Table::Requests, Table::Assigned, name),
-        Place::Own => (Table::OwnRequests, Table::OwnAssigned, name),
     }
 }
 
@@ -229,27 +194,11 @@ mod tests {
 
     use super::super::names::Names;
     use super::*;
-    use crate::hsm::Action;
+    use crate::store::tests::{assign, item, put, remove, unassign};
 
-    fn item(cookie: u64, archive_id: u32) -> ActionItem {
-        let fid = Fid::new(0x2_0000_0401, cookie as u32, 0);
-        ActionItem { timestamp: 1, ..ActionItem::new(Action::Remove, fid, cookie, archive_id) }
-    }
-
-    fn put(cookie: u64) -> StoreOp {
-        StoreOp::Put(item(cookie, 1))
-    }
-
-    fn assign(cookie: u64, mover: &str) -> StoreOp {
-        StoreOp::Assign { key: item(cookie, 1).key(), mover: mover.into() }
-    }
-
-    fn unassign(cookie: u64) -> StoreOp {
-        StoreOp::Unassign { key: item(cookie, 1).key() }
-    }
-
-    fn remove(cookie: u64) -> StoreOp {
-        StoreOp::Remove { key: item(cookie, 1).key() }
+    /// Without an archive id: C could not read it.
+    fn put_odd(cookie: u64) -> StoreOp {
+        StoreOp::Put(ActionItem { archive_id: 0, ..item(cookie) })
     }
 
     /// The commands as words, values cut to a few letters and fields to their cookie.
@@ -332,8 +281,11 @@ mod tests {
     #[test]
     fn what_c_cannot_read_goes_where_c_does_not_look() {
         let mut places = Places::default();
-        let odd = StoreOp::Put(item(5, 0));
-        assert_eq!(commands(&[odd], &mut places)[0], "HDEL n_requests 5", "an earlier one that C could read");
+        assert_eq!(
+            commands(&[put_odd(5)], &mut places)[0],
+            "HDEL n_requests 5",
+            "an earlier one that C could read"
+        );
         assert_eq!(places.own(), 1);
         assert_eq!(commands(&[assign(5, "m")], &mut places), ["HSET n_rs_assigned 5 m"]);
         assert_eq!(commands(&[unassign(5)], &mut places), ["HDEL n_rs_assigned 5"]);
@@ -357,7 +309,7 @@ mod tests {
     #[test]
     fn a_moved_data_fid_is_found_again() {
         let mut places = Places::default();
-        let moved = ActionItem { dfid: Fid::new(9, 9, 9), ..item(1, 1) };
+        let moved = ActionItem { dfid: Fid::new(9, 9, 9), ..item(1) };
         // Not where C would look for it: an earlier one may be there.
         let want = ["HSET n_requests 1moved JSON", "HDEL n_requests 1", "HDEL n_assigned 1"];
         assert_eq!(commands(&[StoreOp::Put(moved)], &mut places), want);
@@ -368,10 +320,10 @@ mod tests {
     #[test]
     fn what_redis_did_not_confirm_is_put_together_again_from_where_it_was() {
         let mut places = Places::default();
-        let moved = || StoreOp::Put(ActionItem { dfid: Fid::new(9, 9, 9), ..item(1, 1) });
-        commands(&[moved(), put(2), StoreOp::Put(item(3, 0)), assign(2, "m\x001")], &mut places);
+        let moved = || StoreOp::Put(ActionItem { dfid: Fid::new(9, 9, 9), ..item(1) });
+        commands(&[moved(), put(2), put_odd(3), assign(2, "m\x001")], &mut places);
         places.confirm(places.now());
-        let ops = [remove(1), StoreOp::Put(item(2, 0)), remove(3), put(3), moved(), unassign(2)];
+        let ops = [remove(1), put_odd(2), remove(3), put(3), moved(), unassign(2)];
         let first = commands(&ops, &mut places);
         places.take_back();
         assert_eq!(places.own(), 1);

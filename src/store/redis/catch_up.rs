@@ -250,17 +250,13 @@ impl RedisStore {
             self.finish(anew)?;
             return Ok(None);
         };
-        let mut replay = match behind.replay.take() {
-            Some(replay) => replay,
-            None => {
-                if anew {
-                    self.begin_anew()?;
-                }
-                match self.read_spill(first) {
-                    Ok(file) => Replay { number: first, file, next: 0 },
-                    Err(wait) => return Ok(behind.spill_is_bad(wait)),
-                }
-            }
+        if anew && behind.replay.is_none() {
+            self.places.clear();
+            self.unlink_all(true)?;
+        }
+        let mut replay = match behind.replay.take().map_or_else(|| self.read_spill(first, 0), Ok) {
+            Ok(replay) => replay,
+            Err(wait) => return Ok(behind.spill_is_bad(wait)),
         };
         let mut batch = self.batch(anew);
         loop {
@@ -276,22 +272,17 @@ impl RedisStore {
                 continue;
             }
             // What was appended since it was read.
-            let grown = match self.read_spill(replay.number) {
-                Ok(file) => file,
-                Err(wait) => return Ok(behind.spill_is_bad(wait)),
-            };
-            if grown.len() > replay.next {
-                replay.file = grown;
-                continue;
+            let mut more = self.read_spill(replay.number, replay.next);
+            if more.as_ref().is_ok_and(|more| more.next >= more.file.len()) {
+                let Some(next) = self.spill.files().into_iter().find(|number| *number > replay.number) else {
+                    self.write(&mut batch)?;
+                    self.finish(anew)?;
+                    return Ok(None);
+                };
+                more = self.read_spill(next, 0);
             }
-            let next = self.spill.files().into_iter().find(|number| *number > replay.number);
-            let Some(next) = next else {
-                self.write(&mut batch)?;
-                self.finish(anew)?;
-                return Ok(None);
-            };
-            replay = match self.read_spill(next) {
-                Ok(file) => Replay { number: next, file, next: 0 },
+            replay = match more {
+                Ok(more) => more,
                 Err(wait) => return Ok(behind.spill_is_bad(wait)),
             };
         }
@@ -300,10 +291,10 @@ impl RedisStore {
         Ok(Some(Duration::ZERO))
     }
 
-    /// Reads a file of the spill; says when to go on if that is not possible.
-    fn read_spill(&self, number: u32) -> Result<SpillFile, Duration> {
+    /// Reads a file of the spill, to be replayed from frame `next` on; says when to go on if that is not possible.
+    fn read_spill(&self, number: u32, next: usize) -> Result<Replay, Duration> {
         match self.spill.read(number) {
-            Ok(file) if file.damaged.is_empty() => Ok(file),
+            Ok(file) if file.damaged.is_empty() => Ok(Replay { number, file, next }),
             Ok(_) => {
                 self.spill.set_aside(number);
                 Err(Duration::ZERO)
@@ -313,16 +304,6 @@ impl RedisStore {
                 Err(LATER)
             }
         }
-    }
-
-    /// Empties the keys that a snapshot is put together in.
-    fn begin_anew(&mut self) -> Result<(), RedisError> {
-        self.places.clear();
-        let mut unlink = Command::new("UNLINK");
-        for hash in Hash::ALL {
-            unlink.arg(self.names.hash_in_the_making(hash));
-        }
-        self.linked()?.ask(&unlink)
     }
 
     pub(super) fn write(&mut self, batch: &mut Batch) -> Result<(), RedisError> {
@@ -364,26 +345,17 @@ impl RedisStore {
             let before = meta::stamp_of_all_read(self.linked()?.send(&pipe)?);
             if !self.spill_head().follows(before) {
                 // Our stamp must not stand there as if nothing had happened.
-                let mut forget = Command::new("DEL");
-                forget.arg(self.names.meta());
-                self.linked()?.ask::<()>(&forget)?;
-                return Err(std::io::Error::other(
-                    "it lost what it had while it was being brought up to date",
-                )
-                .into());
+                let key = self.names.meta();
+                self.linked()?.ask::<()>(Command::new("DEL").arg(key))?;
+                let why = "it lost what it had while it was being brought up to date";
+                return Err(std::io::Error::other(why).into());
             }
         }
         self.attempted += 1;
         self.confirmed = stamp;
         self.places.confirm(self.places.now());
-        if !self.spill.clear() {
-            tracing::warn!("cannot sync {}", self.spill.path().display());
-        }
+        self.clear_spill();
         Ok(())
-    }
-
-    pub(super) fn linked(&mut self) -> Result<&mut super::link::Link, RedisError> {
-        self.link.as_mut().ok_or_else(|| std::io::Error::from(std::io::ErrorKind::NotConnected).into())
     }
 
     /// A part of the snapshot that was asked for.
@@ -400,8 +372,7 @@ impl RedisStore {
     fn write_snapshot(&mut self, behind: &mut Behind, part: &Snapshot) -> std::io::Result<()> {
         let begun = match behind.anew {
             Anew::Wanted(number) if number == part.number => {
-                let head = self.spill_head();
-                self.spill.begin(&head, true)?;
+                self.spill.begin(&self.spill_head(), true)?;
                 let begun = self.spill.current().unwrap_or_default();
                 behind.anew = Anew::Running(number, begun);
                 begun

@@ -81,9 +81,9 @@ impl Name {
     }
 }
 
-/// Commands in the making.
+/// What a transaction does to the hashes: commands in the making.
 #[derive(Debug)]
-pub(super) struct Commands {
+pub struct Batch {
     /// The key of each hash.
     keys: [String; HASHES],
     set: [Words; HASHES],
@@ -95,7 +95,7 @@ pub(super) struct Commands {
     count: usize,
 }
 
-impl Commands {
+impl Batch {
     /// None yet, for hashes with these keys.
     pub fn new(key: impl Fn(Hash) -> String) -> Self {
         Self {
@@ -120,7 +120,7 @@ impl Commands {
     }
 
     /// Sets a field to what `write` appends.
-    pub fn set(&mut self, hash: Hash, name: Name, write: impl FnOnce(&mut Vec<u8>)) {
+    pub(super) fn set(&mut self, hash: Hash, name: Name, write: impl FnOnce(&mut Vec<u8>)) {
         let field = (hash, name);
         if !self.gone.is_empty() && self.gone.contains(&field) {
             let mut complete = std::mem::take(&mut self.complete);
@@ -134,7 +134,7 @@ impl Commands {
     }
 
     /// Removes a field.
-    pub fn remove(&mut self, hash: Hash, name: Name) {
+    pub(super) fn remove(&mut self, hash: Hash, name: Name) {
         self.removed[hash as usize].field(|out| name.push(out));
         self.gone.insert((hash, name));
     }
@@ -148,7 +148,7 @@ impl Commands {
         self.gone.clear();
     }
 
-    /// Appends them, and forgets them. Returns how many they are.
+    /// Appends them as they are sent, and forgets them. Returns how many they are.
     pub fn take(&mut self, out: &mut Vec<u8>) -> usize {
         out.append(&mut self.complete);
         self.complete(out);

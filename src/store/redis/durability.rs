@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use super::link::{Link, Server};
+use super::link::{Link, Server, if_allowed};
 use super::message::{Command, RedisError};
 
 /// How often the server is asked.
@@ -30,9 +30,7 @@ impl Durability {
     /// # Errors
     /// Of the connection.
     pub fn check(&mut self, now: Instant, server: &Server, link: &mut Link) -> Result<(), RedisError> {
-        if let Some(at) = self.checked
-            && now < at + CHECK
-        {
+        if self.checked.is_some_and(|at| now < at + CHECK) {
             return Ok(());
         }
         self.checked = Some(now);
@@ -64,13 +62,7 @@ fn ask(link: &mut Link) -> Result<Vec<String>, RedisError> {
         }
     };
     let info: HashMap<&str, &str> = info.lines().filter_map(|line| line.trim_end().split_once(':')).collect();
-    let mut config = Command::new("CONFIG");
-    config.arg("GET").arg("append*");
-    let config = match link.ask::<HashMap<String, String>>(&config) {
-        Ok(config) => Some(config),
-        Err(error) if error.is_io_error() => return Err(error),
-        Err(_) => None,
-    };
+    let config = if_allowed(link.ask(Command::new("CONFIG").arg("GET").arg("append*")))?;
     Ok(judge(&info, config.as_ref()))
 }
 

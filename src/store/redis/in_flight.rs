@@ -5,10 +5,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::link::{ANSWER, Answer};
+use super::link::{ANSWER, Answer, not_connected};
 use super::message::RedisError;
 use super::meta::{self, Stamp};
-use super::recovery::not_connected;
 use super::resp::too_late;
 use super::store::{Found, RedisStore};
 use crate::hsm::effect::StoreOp;
@@ -219,9 +218,8 @@ mod tests {
     use super::super::resp::Reader;
     use super::super::store::Options;
     use super::*;
-    use crate::hsm::{Action, ActionItem};
     use crate::store::Store;
-    use lustreapi_sys::Fid;
+    use crate::store::tests::put;
 
     /// What a played server does with a transaction.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -276,21 +274,20 @@ mod tests {
         })
     }
 
-    fn put(cookie: u64) -> StoreOp {
-        let fid = Fid::new(1, cookie as u32, 0);
-        StoreOp::Put(ActionItem { timestamp: 1, ..ActionItem::new(Action::Archive, fid, cookie, 1) })
+    /// A store whose server is whoever takes the connection.
+    fn open(directory: &std::path::Path) -> (RedisStore, UnixListener) {
+        let host = directory.join("socket").to_str().unwrap().to_owned();
+        let listener = UnixListener::bind(&host).unwrap();
+        let server = Server { host, port: 0, user: None, password: None };
+        let options = Options { server, namespace: "n".into(), fsname: "lus".into(), run: 7 };
+        (RedisStore::open(options, &directory.join("spill")).unwrap().unwrap(), listener)
     }
 
     /// Few operations wait for others: while something is on its way, and for a moment after many.
     #[test]
     fn a_transaction_is_sent_when_that_is_worth_it() {
         let directory = tempfile::tempdir().unwrap();
-        let socket = directory.path().join("socket");
-        let _listener = UnixListener::bind(&socket).unwrap();
-        let host = socket.to_str().unwrap().to_owned();
-        let server = Server { host, port: 0, user: None, password: None };
-        let options = Options { server, namespace: "n".into(), fsname: "lus".into(), run: 7 };
-        let mut store = RedisStore::open(options, &directory.path().join("spill")).unwrap().unwrap();
+        let (mut store, _listener) = open(directory.path());
         // Redis was just looked at, which would come first otherwise.
         store.watched = Some(Instant::now() + Duration::from_secs(3600));
         let (now, later) = (Instant::now(), Instant::now() + Duration::from_secs(3600));
@@ -339,14 +336,8 @@ mod tests {
         ];
         for (script, stamp, run, confirms, anew) in cases {
             let directory = tempfile::tempdir().unwrap();
-            let socket = directory.path().join("socket");
-            let listener = UnixListener::bind(&socket).unwrap();
+            let (mut store, listener) = open(directory.path());
             let server = play(listener, stamp.to_owned(), script.to_vec());
-            let host = socket.to_str().unwrap().to_owned();
-            let server_at = Server { host, port: 0, user: None, password: None };
-            let (namespace, fsname) = ("n".to_owned(), "lus".to_owned());
-            let options = Options { server: server_at, namespace, fsname, run: 7 };
-            let mut store = RedisStore::open(options, &directory.path().join("spill")).unwrap().unwrap();
             let mut done = 0;
             for cookie in 1..=5 {
                 store.append(&[put(cookie)]).unwrap();
@@ -366,10 +357,8 @@ mod tests {
             assert!(run.starts_with(&was_run) && was_run.len() as u64 >= last, "{script:?} {was_run:?}");
             // That it hung up may be noticed before its last answers are read.
             assert!(last == confirms || last < confirms && script.contains(&HangUp), "{script:?} {last}");
-            let ops = store.spill.files().into_iter().flat_map(|number| {
-                let file = store.spill.read(number).unwrap();
-                (0..file.len()).filter_map(|frame| file.op(frame)).collect::<Vec<_>>()
-            });
+            let files: Vec<_> = store.spill.files().iter().map(|n| store.spill.read(*n).unwrap()).collect();
+            let ops = files.iter().flat_map(|file| file.ops());
             assert_eq!(ops.collect::<Vec<_>>(), (last + 1..6).map(put).collect::<Vec<_>>(), "{script:?}");
             assert_eq!(store.behind.is_some(), last < 5 || anew, "{script:?}");
             assert!(store.spill_head().follows(Stamp::parse(&stamp)), "{script:?} {stamp}");

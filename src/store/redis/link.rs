@@ -1,18 +1,17 @@
 //! The connection to a redis server.
 
 use std::fmt;
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream, ToSocketAddrs};
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::BorrowedFd;
 use std::os::unix::net::UnixStream;
 use std::sync::mpsc::{self, Receiver, TryRecvError};
 use std::time::{Duration, Instant};
 
-use rustix::net::sockopt::{self, Timeout};
+use socket2::Socket;
 
 use super::message::{Command, FromValue, Pipe, RedisError, Value};
 use super::resp::Reader;
-use super::scan::Scanner;
 use super::transaction::Transaction;
 use crate::store::StoreError;
 
@@ -25,40 +24,29 @@ const LOAD: Duration = Duration::from_secs(60);
 /// How often it is asked meanwhile.
 const LOAD_PAUSE: Duration = Duration::from_millis(100);
 
-/// A connection of bytes.
-#[derive(Debug)]
-pub(super) enum Socket {
-    Tcp(TcpStream),
-    Unix(UnixStream),
-}
-
-impl Socket {
-    /// Connects to a host and a port, or to the absolute path of a unix socket.
-    fn connect(host: &str, port: u16) -> io::Result<Self> {
-        let socket = if host.starts_with('/') {
-            Self::Unix(UnixStream::connect(host)?)
-        } else {
-            Self::Tcp(connect_tcp(host, port)?)
-        };
-        for direction in [Timeout::Recv, Timeout::Send] {
-            sockopt::set_socket_timeout(&socket, direction, Some(ANSWER))?;
-        }
-        Ok(socket)
-    }
+/// Connects to a host and a port, or to the absolute path of a unix socket.
+fn connect(host: &str, port: u16) -> io::Result<Socket> {
+    let socket: Socket = if host.starts_with('/') {
+        UnixStream::connect(host)?.into()
+    } else {
+        connect_tcp(host, port)?.into()
+    };
+    socket.set_read_timeout(Some(ANSWER))?;
+    socket.set_write_timeout(Some(ANSWER))?;
+    Ok(socket)
 }
 
 /// `localhost` is this host, whether or not anybody knows the name (RFC 6761, 6.3).
-fn addresses(host: &str, port: u16, found: io::Result<Vec<SocketAddr>>) -> io::Result<Vec<SocketAddr>> {
-    match found {
+fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    match (host, port).to_socket_addrs() {
         Err(_) if host.eq_ignore_ascii_case("localhost") => Ok(vec![(Ipv4Addr::LOCALHOST, port).into()]),
-        found => found,
+        found => Ok(found?.collect()),
     }
 }
 
 fn connect_tcp(host: &str, port: u16) -> io::Result<TcpStream> {
     let mut last = None;
-    let found = (host, port).to_socket_addrs().map(Iterator::collect);
-    for address in addresses(host, port, found)? {
+    for address in addresses(host, port)? {
         match TcpStream::connect_timeout(&address, CONNECT) {
             Ok(stream) => {
                 stream.set_nodelay(true)?;
@@ -68,37 +56,6 @@ fn connect_tcp(host: &str, port: u16) -> io::Result<TcpStream> {
         }
     }
     Err(last.unwrap_or_else(|| io::Error::other(format!("{host} has no address"))))
-}
-
-impl Read for Socket {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        match self {
-            Self::Tcp(stream) => stream.read(buffer),
-            Self::Unix(stream) => stream.read(buffer),
-        }
-    }
-}
-
-impl Write for Socket {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        match self {
-            Self::Tcp(stream) => stream.write(bytes),
-            Self::Unix(stream) => stream.write(bytes),
-        }
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-impl AsFd for Socket {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        match self {
-            Self::Tcp(stream) => stream.as_fd(),
-            Self::Unix(stream) => stream.as_fd(),
-        }
-    }
 }
 
 /// Where a server is, and who we are there.
@@ -141,7 +98,7 @@ impl Server {
     /// # Errors
     /// Whatever keeps it from it.
     pub fn connect(&self) -> Result<Link, RedisError> {
-        let mut link = Link { input: Reader::new(Socket::connect(&self.host, self.port)?) };
+        let mut link = Link { input: Reader::new(connect(&self.host, self.port)?) };
         if let Some(password) = &self.password {
             let mut auth = Command::new("AUTH");
             if let Some(user) = &self.user {
@@ -156,8 +113,8 @@ impl Server {
     ///
     /// # Errors
     /// Whatever keeps it from it.
-    pub(super) fn scanner(&self) -> Result<Scanner<Socket>, RedisError> {
-        Ok(Scanner::new(self.connect()?.input))
+    pub(super) fn scanner(&self) -> Result<Reader<Socket>, RedisError> {
+        Ok(self.connect()?.input)
     }
 
     /// Connects on a thread of its own, so that nothing waits for it.
@@ -189,6 +146,16 @@ pub fn nobody_listens(error: &RedisError) -> bool {
     // Without a server there is no unix socket either.
     use io::ErrorKind::{ConnectionRefused, NotFound};
     matches!(error, RedisError::Io(error) if matches!(error.kind(), ConnectionRefused | NotFound))
+}
+
+/// There is no connection.
+pub(super) fn not_connected() -> RedisError {
+    io::Error::from(io::ErrorKind::NotConnected).into()
+}
+
+/// `None` where the server has something against a command: not everybody may ask everything.
+pub(super) fn if_allowed<T>(answer: Result<T, RedisError>) -> Result<Option<T>, RedisError> {
+    answer.map(Some).or_else(|error| if error.is_io_error() { Err(error) } else { Ok(None) })
 }
 
 /// Whether an error says that the server answers but takes nothing now: its memory or its disk is full, or it is a replica.
@@ -251,7 +218,7 @@ impl Answer {
 
     /// Nothing yet, of a transaction with so many commands in it.
     pub fn of_transaction(commands: usize) -> Self {
-        Self { left: commands + 2, results: Vec::new(), refused: None, transaction: true }
+        Self { transaction: true, ..Self::of(commands + 2) }
     }
 
     /// Values that have not come.
@@ -352,7 +319,7 @@ impl Link {
     /// connection sends.
     pub(super) fn abandon(mut self) {
         // The system throws away what it has not sent, and tells the server.
-        let _ = rustix::net::sockopt::set_socket_linger(self.input.stream().as_fd(), Some(Duration::ZERO));
+        let _ = self.input.stream().set_linger(Some(Duration::ZERO));
     }
 
     /// Takes what was read of an answer. Gives the results when it is complete.

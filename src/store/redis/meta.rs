@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::fmt;
 
-use super::link::{Link, Server};
+use super::link::{Link, Server, if_allowed};
 use super::message::{Command, FromValue, Pipe, RedisError, Value};
 use super::names::{CANARY, Hash, Names};
 use crate::store::StoreError;
@@ -143,11 +143,8 @@ impl Meta {
 /// # Errors
 /// Of the connection.
 pub fn process(link: &mut Link) -> Result<Option<String>, RedisError> {
-    match link.ask::<String>(Command::new("INFO").arg("server")) {
-        Ok(info) => Ok(run_id(&info)),
-        Err(error) if error.is_io_error() => Err(error),
-        Err(_) => Ok(None),
-    }
+    let info: Option<String> = if_allowed(link.ask(Command::new("INFO").arg("server")))?;
+    Ok(info.as_deref().and_then(run_id))
 }
 
 fn run_id(info: &str) -> Option<String> {

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use super::recovery::not_connected;
 use super::replay::{Plan, Refused};
 use super::requests::Requests;
 use super::store::RedisStore;
@@ -50,17 +49,14 @@ impl RedisStore {
         let Refused { about, numbers, plan, reason } = refused;
         let mut known = Known::default();
         if !matches!(plan, Plan::Anew(_)) {
-            let Some(mut link) = self.link.take() else {
-                return Err(self.error("cannot be read", not_connected()));
-            };
             let take =
                 &mut |item: ActionItem, mover, _| drop(known.requests.insert(item.key(), (item, mover)));
-            let handed = self.hand_out(&mut link, false, recovery, take);
+            let handed = self.hand_out(false, recovery, take);
             handed.map_err(|error| self.error("cannot be read", error))?;
         }
         for number in &numbers[plan.skip()..] {
             let file = self.spill.read(*number).map_err(|error| self.spill_error(error))?;
-            for op in (0..file.len()).filter_map(|frame| file.op(frame)) {
+            for op in file.ops() {
                 if let StoreOp::Note { name, value } = &op {
                     self.remember_note(name, value.as_deref());
                 }
@@ -91,35 +87,20 @@ impl RedisStore {
 
 #[cfg(test)]
 mod tests {
-    use lustreapi_sys::Fid;
 
     use super::*;
-    use crate::hsm::Action;
+    use crate::store::tests::{assign, item, put, remove, unassign};
 
     #[test]
     fn changes_are_applied_to_what_is_known() {
-        let item = |cookie: u64, archive_id| {
-            let fid = Fid::new(1, 1, 0);
-            ActionItem { timestamp: 1, ..ActionItem::new(Action::Archive, fid, cookie, archive_id) }
-        };
+        let other = || ActionItem { archive_id: 7, ..item(1) };
         let mut known = Known::default();
-        let key = |cookie| item(cookie, 1).key();
-        let mover = |name: &str| name.to_owned();
-        for op in [
-            StoreOp::Put(item(1, 1)),
-            StoreOp::Put(item(2, 1)),
-            StoreOp::Put(item(3, 1)),
-            StoreOp::Assign { key: key(1), mover: mover("a") },
-            StoreOp::Assign { key: key(2), mover: mover("a") },
-            StoreOp::Assign { key: key(9), mover: mover("nobody's") },
-            StoreOp::Put(item(1, 7)),
-            StoreOp::Unassign { key: key(2) },
-            StoreOp::Remove { key: key(3) },
-        ] {
+        let first = [put(1), put(2), put(3), assign(1, "a"), assign(2, "a"), assign(9, "nobody's")];
+        for op in first.into_iter().chain([StoreOp::Put(other()), unassign(2), remove(3)]) {
             known.apply(op);
         }
         let mut left: Vec<_> = known.requests.into_values().collect();
         left.sort_by_key(|(item, _)| item.cookie);
-        assert_eq!(left, [(item(1, 7), Some(mover("a"))), (item(2, 1), None)]);
+        assert_eq!(left, [(other(), Some("a".to_owned())), (item(2), None)]);
     }
 }

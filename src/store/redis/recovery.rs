@@ -2,13 +2,15 @@
 
 use std::collections::HashMap;
 
-use super::link::{Link, Socket, once_loaded, takes_nothing};
+use socket2::Socket;
+
+use super::link::{not_connected, once_loaded, takes_nothing};
 use super::message::{Command, Pipe, RedisError};
 use super::meta::{self, Meta, Stamp};
 use super::names::{CANARY, Hash, parse_field};
 use super::replay::Earlier;
 use super::requests::Requests;
-use super::scan::Scanner;
+use super::resp::Reader;
 use super::store::RedisStore;
 use super::values::{self, Place};
 use crate::hsm::{ActionItem, RequestKey, SETTLING};
@@ -21,8 +23,7 @@ const LOGGED: u64 = 100;
 
 /// Where hashes are read from.
 struct Source<'a> {
-    link: &'a mut Link,
-    scanner: Scanner<Socket>,
+    scanner: Reader<Socket>,
     recovery: &'a mut Recovery,
 }
 
@@ -32,14 +33,11 @@ impl RedisStore {
         &mut self,
         found: &mut dyn FnMut(ActionItem, Option<String>, bool),
     ) -> Result<Recovery, StoreError> {
-        let Some(mut link) = self.link.take() else {
-            return Err(self.error("cannot be read", not_connected()));
-        };
         let read = |error| self.server.error("cannot be read", error);
-        let meta = once_loaded(|| Meta::read(&mut link, &self.names)).map_err(read)?;
+        let link = self.link.as_mut().ok_or_else(not_connected).map_err(read)?;
+        let meta = once_loaded(|| Meta::read(link, &self.names)).map_err(read)?;
         meta.check(&self.server, &self.names, &self.fsname)?;
-        let process = meta::process(&mut link).map_err(read)?;
-        self.link = Some(link);
+        let process = meta::process(link).map_err(read)?;
         let mut recovery = Recovery::default();
         let earlier = self.replay_earlier(&meta, &mut recovery)?;
         if let Earlier::Refused(refused) = earlier {
@@ -47,13 +45,9 @@ impl RedisStore {
             return Ok(recovery);
         }
         let spilled = if let Earlier::Written(generation) = earlier { Some(generation) } else { None };
-        let Some(mut link) = self.link.take() else {
-            return Err(self.error("cannot be read", not_connected()));
-        };
         recovery.suspect = !meta.is_clean(process.as_deref()) || spilled.is_some();
-        let handed = self.hand_out(&mut link, true, &mut recovery, found);
+        let handed = self.hand_out(true, &mut recovery, found);
         handed.map_err(|error| self.error("cannot be read", error))?;
-        self.link = Some(link);
         self.take_over(&meta, spilled)?;
         let store = format!("{} ({}_...)", self.server, self.names.namespace());
         tracing::info!(store, requests = recovery.requests, suspect = recovery.suspect, "redis read");
@@ -96,12 +90,11 @@ impl RedisStore {
     /// they are `ours_alone`: if nothing is known beside redis.
     pub(super) fn hand_out(
         &mut self,
-        link: &mut Link,
         ours_alone: bool,
         recovery: &mut Recovery,
         found: &mut dyn FnMut(ActionItem, Option<String>, bool),
     ) -> Result<(), RedisError> {
-        let mut from = Source { link, scanner: self.server.scanner()?, recovery };
+        let mut from = Source { scanner: self.server.scanner()?, recovery };
         let mut movers = self.read_assigned(&mut from, Hash::Assigned)?;
         let mut own = self.read_assigned(&mut from, Hash::OwnAssigned)?;
         let requests = self.read_all_requests(&mut from)?;
@@ -145,27 +138,24 @@ impl RedisStore {
         if !ours_alone {
             return Ok(());
         }
-        self.drop_stale(link, &stale)?;
-        self.drop_orphans(link, Hash::Assigned, movers)?;
-        self.drop_orphans(link, Hash::OwnAssigned, own)
+        self.drop_stale(&stale)?;
+        self.drop_orphans(Hash::Assigned, movers)?;
+        self.drop_orphans(Hash::OwnAssigned, own)
     }
 
     /// Takes requests away from where they are not, or not any more.
-    fn drop_stale(&self, link: &mut Link, stale: &[(RequestKey, Place)]) -> Result<(), RedisError> {
+    fn drop_stale(&mut self, stale: &[(RequestKey, Place)]) -> Result<(), RedisError> {
         for part in stale.chunks(SCAN) {
             let mut pipe = Pipe::default();
             for (key, place) in part {
-                let (requests, assigned) = match place {
-                    Place::Shared(_) => (Hash::Requests, Hash::Assigned),
-                    Place::Own => (Hash::OwnRequests, Hash::OwnAssigned),
-                };
+                let (requests, assigned) = place.hashes();
                 pipe.cmd("HDEL").arg(self.names.hash(requests)).arg(place.field(key));
                 // Movers that C could not read are kept where requests are that it could not.
                 if matches!(place, Place::Shared(_)) {
                     pipe.cmd("HDEL").arg(self.names.hash(assigned)).arg(place.field(key));
                 }
             }
-            match link.send(&pipe) {
+            match self.linked()?.send(&pipe) {
                 // They are dropped at the next start.
                 Err(error) if takes_nothing(&error) => return Ok(()),
                 result => drop(result?),
@@ -175,12 +165,7 @@ impl RedisStore {
     }
 
     /// Assignments of requests that are not there: as in C 0.4, they are removed.
-    fn drop_orphans(
-        &self,
-        link: &mut Link,
-        hash: Hash,
-        orphans: HashMap<String, String>,
-    ) -> Result<(), RedisError> {
+    fn drop_orphans(&mut self, hash: Hash, orphans: HashMap<String, String>) -> Result<(), RedisError> {
         let orphans: Vec<_> = orphans.into_iter().collect();
         for part in orphans.chunks(SCAN) {
             let mut command = Command::new("HDEL");
@@ -189,7 +174,7 @@ impl RedisStore {
                 tracing::info!(field, mover, "assignment without a request: removed");
                 command.arg(field);
             }
-            match link.ask::<()>(&command) {
+            match self.linked()?.ask::<()>(&command) {
                 // They are dropped at the next start.
                 Err(error) if takes_nothing(&error) => return Ok(()),
                 result => result?,
@@ -225,8 +210,8 @@ impl RedisStore {
         hash: Hash,
         requests: &mut Requests,
     ) -> Result<(), RedisError> {
-        let mut count = Command::new("HLEN");
-        requests.expect(from.link.ask(count.arg(self.names.hash(hash)))?);
+        let key = self.names.hash(hash);
+        requests.expect(self.linked()?.ask(Command::new("HLEN").arg(key))?);
         self.scan(from, hash, |field, value| {
             let item = values::read_item(hash == Hash::OwnRequests, field, value)?;
             // Something that an earlier version wrote apart, or C could not have written: it would not be found again.
@@ -248,8 +233,7 @@ impl RedisStore {
 
     /// Finds the requests that are not in the usual place: changes of an earlier run do not say where they are.
     pub(super) fn learn_places(&mut self, recovery: &mut Recovery) -> Result<(), RedisError> {
-        let Some(mut link) = self.link.take() else { return Err(not_connected()) };
-        let mut from = Source { link: &mut link, scanner: self.server.scanner()?, recovery };
+        let mut from = Source { scanner: self.server.scanner()?, recovery };
         let requests = self.read_all_requests(&mut from)?;
         let kept_apart = self.read_assigned(&mut from, Hash::OwnAssigned)?;
         for item in requests.in_order() {
@@ -262,7 +246,6 @@ impl RedisStore {
                 self.places.set_odd_mover(key);
             }
         }
-        self.link = Some(link);
         Ok(())
     }
 
@@ -287,21 +270,20 @@ impl RedisStore {
         let key = self.names.hash(hash);
         let mut bad = Vec::new();
         let mut moved = Ok(());
-        let Source { link, scanner, recovery } = from;
+        let Source { scanner, recovery } = from;
         scanner.scan(&key, |field, value| {
             let (true, Err(reason)) = (moved.is_ok(), take(field, value)) else { return };
             bad.push((field.to_vec(), value.to_vec(), reason));
             if bad.len() >= SCAN {
-                moved = self.set_aside(link, &key, std::mem::take(&mut bad), recovery);
+                moved = self.set_aside(&key, std::mem::take(&mut bad), recovery);
             }
         })?;
         moved?;
-        if bad.is_empty() { Ok(()) } else { self.set_aside(link, &key, bad, recovery) }
+        if bad.is_empty() { Ok(()) } else { self.set_aside(&key, bad, recovery) }
     }
 
     fn set_aside(
         &mut self,
-        link: &mut Link,
         key: &str,
         bad: Vec<(Vec<u8>, Vec<u8>, String)>,
         recovery: &mut Recovery,
@@ -325,15 +307,11 @@ impl RedisStore {
         if self.quarantined > LOGGED {
             tracing::error!("{}: {} values set aside in `{quarantine}`", self.server, self.quarantined);
         }
-        match link.send(&pipe) {
+        match self.linked()?.send(&pipe) {
             // They stay where they are, and are found again.
             Err(error) if takes_nothing(&error) => tracing::error!("{}: {error}", self.server),
             result => drop(result?),
         }
         Ok(())
     }
-}
-
-pub(super) fn not_connected() -> RedisError {
-    std::io::Error::from(std::io::ErrorKind::NotConnected).into()
 }

@@ -1,10 +1,8 @@
 //! What an earlier run could not give to redis any more, at the next start.
 
 use super::link::takes_nothing;
-use super::message::{Command, RedisError};
+use super::message::RedisError;
 use super::meta::Meta;
-use super::names::Hash;
-use super::recovery::not_connected;
 use super::spill::{SpillFile, SpillHead};
 use super::store::{BATCH_BYTES, RedisStore};
 use crate::hsm::effect::StoreOp;
@@ -115,36 +113,20 @@ impl RedisStore {
                 self.spill.path().display()
             );
         }
-        if let Some(reason) = self.replay_files(&numbers, plan, recovery)? {
-            return Ok(Earlier::Refused(Refused { about, numbers, plan, reason }));
-        }
-        if !self.spill.clear() {
-            tracing::warn!("cannot sync {}", self.spill.path().display());
-        }
-        Ok(Earlier::Written(about.confirmed.generation))
-    }
-
-    /// Returns why redis takes nothing, if that can be lived with.
-    fn replay_files(
-        &mut self,
-        numbers: &[u32],
-        plan: Plan,
-        recovery: &mut Recovery,
-    ) -> Result<Option<String>, StoreError> {
-        if plan == Plan::Nothing {
-            return Ok(None);
-        }
-        let written = self.replay_all(&numbers[plan.skip()..], plan, recovery)?;
-        self.places.clear();
-        match written {
-            Ok(count) => {
-                tracing::warn!("{}: {count} changes of an earlier run written", self.server);
-                Ok(None)
+        if plan != Plan::Nothing {
+            let written = self.replay_all(&numbers[plan.skip()..], plan, recovery)?;
+            self.places.clear();
+            match written {
+                Ok(count) => tracing::warn!("{}: {count} changes of an earlier run written", self.server),
+                // What is merged with the changes of another run is not known without redis.
+                Err(error) if takes_nothing(&error) && plan != Plan::Merge => {
+                    return Ok(Earlier::Refused(Refused { about, numbers, plan, reason: error.to_string() }));
+                }
+                Err(error) => return Err(self.error("changes of an earlier run cannot be written", error)),
             }
-            // What is merged with the changes of another run is not known without redis.
-            Err(error) if takes_nothing(&error) && plan != Plan::Merge => Ok(Some(error.to_string())),
-            Err(error) => Err(self.error("changes of an earlier run cannot be written", error)),
         }
+        self.clear_spill();
+        Ok(Earlier::Written(about.confirmed.generation))
     }
 
     fn replay_all(
@@ -154,7 +136,7 @@ impl RedisStore {
         recovery: &mut Recovery,
     ) -> Result<Result<u64, RedisError>, StoreError> {
         let prepared = match plan {
-            Plan::Anew(_) => self.unlink_all(),
+            Plan::Anew(_) => self.unlink_all(false),
             _ => self.learn_places(recovery),
         };
         if let Err(error) = prepared {
@@ -174,8 +156,7 @@ impl RedisStore {
     fn replay_file(&mut self, file: &SpillFile, plan: Plan) -> Result<u64, RedisError> {
         let mut batch = self.batch(false);
         let mut count = 0;
-        for frame in 0..file.len() {
-            let Some(op) = file.op(frame) else { continue };
+        for op in file.ops() {
             // Somebody else knows better who runs what.
             if plan == Plan::Merge && matches!(op, StoreOp::Assign { .. } | StoreOp::Unassign { .. }) {
                 continue;
@@ -188,16 +169,5 @@ impl RedisStore {
         }
         self.write(&mut batch)?;
         Ok(count)
-    }
-
-    fn unlink_all(&mut self) -> Result<(), RedisError> {
-        let mut unlink = Command::new("UNLINK");
-        for hash in Hash::ALL {
-            unlink.arg(self.names.hash(hash));
-        }
-        match &mut self.link {
-            Some(link) => link.ask(&unlink),
-            None => Err(not_connected()),
-        }
     }
 }

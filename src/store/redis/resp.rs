@@ -113,8 +113,8 @@ impl<S> Reader<S> {
         &self.bytes[at]
     }
 
-    /// Makes room and returns where the next bytes go.
-    fn room(&mut self) -> &mut [u8] {
+    /// Makes room for the next bytes, behind `end`.
+    fn make_room(&mut self) {
         if self.at > 0 {
             self.bytes.copy_within(self.at..self.end, 0);
             (self.at, self.end) = (0, self.end - self.at);
@@ -122,7 +122,6 @@ impl<S> Reader<S> {
         if self.bytes.len() < self.end + READ {
             self.bytes.resize(self.end + READ, 0);
         }
-        &mut self.bytes[self.end..]
     }
 
     /// The next value, if all of it was read.
@@ -153,7 +152,7 @@ impl<S: AsFd> Reader<S> {
     /// # Errors
     /// Of the connection; also when it has ended.
     pub(super) fn fill_with_what_is_there(&mut self) -> io::Result<bool> {
-        self.room();
+        self.make_room();
         let Self { stream, bytes, end, .. } = self;
         match rustix::net::recv(stream.as_fd(), &mut bytes[*end..], RecvFlags::DONTWAIT) {
             Ok((0, _)) => Err(io::ErrorKind::UnexpectedEof.into()),
@@ -173,7 +172,7 @@ impl<S: Read> Reader<S> {
     /// # Errors
     /// Of the connection; also when nothing comes.
     pub(super) fn fill(&mut self) -> io::Result<()> {
-        self.room();
+        self.make_room();
         loop {
             match self.stream.read(&mut self.bytes[self.end..]) {
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
@@ -207,21 +206,15 @@ impl<S: Read> Reader<S> {
         }
     }
 
-    fn line(&mut self) -> io::Result<Vec<u8>> {
+    /// Waits for the head of an array: how many elements it has.
+    pub(super) fn count(&mut self) -> io::Result<usize> {
         loop {
-            if let Some((text, used)) = line(&self.bytes[self.at..self.end])? {
-                let text = text.to_vec();
+            if let Some((head, used)) = line(&self.bytes[self.at..self.end])? {
                 self.at += used;
-                return Ok(text);
+                return head.strip_prefix(b"*").and_then(number).ok_or_else(|| odd(head));
             }
             self.fill()?;
         }
-    }
-
-    /// Waits for the head of an array: how many elements it has.
-    pub(super) fn count(&mut self) -> io::Result<usize> {
-        let head = self.line()?;
-        head.strip_prefix(b"*").and_then(number).ok_or_else(|| odd(&head))
     }
 
     /// Waits for a string: where it is until more is read.

@@ -9,40 +9,27 @@ use super::transaction::push_command;
 /// Fields that are asked for at a time.
 const COUNT: usize = 5000;
 
-/// Walks over hashes.
-#[derive(Debug)]
-pub(super) struct Scanner<S> {
-    input: Reader<S>,
-}
-
-impl<S: Read + Write> Scanner<S> {
-    pub(super) fn new(input: Reader<S>) -> Self {
-        Self { input }
-    }
-
+impl<S: Read + Write> Reader<S> {
     /// Gives every field of a hash and its value to `take`; some may come twice.
     ///
     /// # Errors
     /// Of the connection, or what redis has against it.
     pub(super) fn scan(&mut self, key: &str, mut take: impl FnMut(&[u8], &[u8])) -> io::Result<()> {
-        let count = COUNT.to_string();
-        let mut cursor = b"0".to_vec();
-        self.send(&[b"HSCAN", key.as_bytes(), &cursor, b"COUNT", count.as_bytes()])?;
+        self.ask(key, b"0")?;
         loop {
-            if self.input.count()? != 2 {
+            if self.count()? != 2 {
                 return Err(io::Error::other("it answers HSCAN with something else"));
             }
-            let at = self.input.string()?;
-            cursor.clear();
-            cursor.extend_from_slice(self.input.text(at));
+            let at = self.string()?;
+            let cursor = self.text(at).to_vec();
             // Redis looks for the next ones while we read these.
             let last = cursor == b"0";
             if !last {
-                self.send(&[b"HSCAN", key.as_bytes(), &cursor, b"COUNT", count.as_bytes()])?;
+                self.ask(key, &cursor)?;
             }
-            for _ in 0..self.input.count()? / 2 {
-                let (field, value) = self.input.pair()?;
-                take(self.input.text(field), self.input.text(value));
+            for _ in 0..self.count()? / 2 {
+                let (field, value) = self.pair()?;
+                take(self.text(field), self.text(value));
             }
             if last {
                 return Ok(());
@@ -50,10 +37,13 @@ impl<S: Read + Write> Scanner<S> {
         }
     }
 
-    fn send(&mut self, words: &[&[u8]]) -> io::Result<()> {
+    fn ask(&mut self, key: &str, cursor: &[u8]) -> io::Result<()> {
         let mut command = Vec::new();
-        push_command(words, &mut command);
-        self.input.stream().write_all(&command)
+        push_command(
+            &[b"HSCAN", key.as_bytes(), cursor, b"COUNT", COUNT.to_string().as_bytes()],
+            &mut command,
+        );
+        self.stream().write_all(&command)
     }
 }
 
@@ -92,9 +82,9 @@ mod tests {
         }
     }
 
-    fn script(answers: &[u8], part: usize) -> Scanner<Script> {
+    fn script(answers: &[u8], part: usize) -> Reader<Script> {
         let (asked, read_then) = (Vec::new(), Vec::new());
-        Scanner::new(Reader::new(Script { answers: answers.to_vec(), at: 0, part, asked, read_then }))
+        Reader::new(Script { answers: answers.to_vec(), at: 0, part, asked, read_then })
     }
 
     const ANSWERS: &[u8] = b"*2\r\n$2\r\n17\r\n*4\r\n$1\r\na\r\n$3\r\n1\r\n\r\n$0\r\n\r\n$2\r\nxy\r\n\
@@ -109,7 +99,7 @@ mod tests {
             scanner.scan("h", |field, value| found.push((text(field), text(value)))).unwrap();
             let want = [("a", "1\r\n"), ("", "xy"), ("b", "")];
             assert_eq!(found, want.map(|(field, value)| (field.to_owned(), value.to_owned())));
-            let Script { asked, read_then, .. } = scanner.input.stream();
+            let Script { asked, read_then, .. } = scanner.stream();
             let asked = text(asked);
             assert!(
                 asked.starts_with("*5\r\n$5\r\nHSCAN\r\n$1\r\nh\r\n$1\r\n0\r\n$5\r\nCOUNT\r\n"),

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use super::meta::Stamp;
 use crate::hsm::effect::StoreOp;
-use crate::store::record::{self, FRAME_HEAD, FrameAt, HeadFound, Kind, SegmentHead};
+use crate::store::record::{self, FrameAt, HeadFound, Kind, SegmentHead};
 use crate::store::{disk, notes};
 use crate::system::records_file::RecordsFile;
 
@@ -175,15 +175,17 @@ impl Spill {
     /// # Errors
     /// When that fails: then none of them was appended.
     pub fn append<'a>(&mut self, ops: impl IntoIterator<Item = &'a StoreOp>) -> io::Result<()> {
-        self.rotate()?;
-        self.append_with(|payload, push| {
+        if let Some((_, about, file)) = &self.current
+            && file.length() >= FILE_BYTES
+        {
+            self.begin(&about.clone(), false)?;
+        }
+        self.append_with(|push| {
+            let mut payload = Vec::new();
             for op in ops {
                 payload.clear();
-                let kind = match note_as_put(op) {
-                    Some(note) => record::push_payload(&note, 0, payload),
-                    None => record::push_payload(op, 0, payload),
-                };
-                push(kind, payload);
+                let kind = record::push_payload(note_as_put(op).as_ref().unwrap_or(op), 0, &mut payload);
+                push(kind, &payload);
             }
         })
     }
@@ -193,7 +195,7 @@ impl Spill {
     /// # Errors
     /// When that cannot be made durable. Files that cannot be removed are only logged.
     pub fn end_snapshot(&mut self, begun: u32) -> io::Result<()> {
-        self.append_with(|_, push| push(Kind::SnapshotEnd, &[]))?;
+        self.append_with(|push| push(Kind::SnapshotEnd, &[]))?;
         self.drop_before(begun);
         Ok(())
     }
@@ -212,21 +214,7 @@ impl Spill {
         self.current.as_ref().map(|(head, ..)| head.id)
     }
 
-    fn rotate(&mut self) -> io::Result<()> {
-        match &self.current {
-            Some((_, about, file)) if file.length() >= FILE_BYTES => {
-                let about = about.clone();
-                self.begin(&about, false)
-            }
-            Some(_) => Ok(()),
-            None => Err(io::Error::other("no spill was begun")),
-        }
-    }
-
-    fn append_with(
-        &mut self,
-        write: impl FnOnce(&mut Vec<u8>, &mut dyn FnMut(Kind, &[u8])),
-    ) -> io::Result<()> {
+    fn append_with(&mut self, write: impl FnOnce(&mut dyn FnMut(Kind, &[u8]))) -> io::Result<()> {
         let Some((head, _, file)) = &mut self.current else {
             return Err(io::Error::other("no spill was begun"));
         };
@@ -237,7 +225,7 @@ impl Spill {
             let at = start + frames.len() as u64;
             record::push_frame(head, at as u32, kind, payload, frames);
         };
-        write(&mut Vec::new(), &mut push);
+        write(&mut push);
         push(Kind::Commit, &[]);
         let appended = file.append(&self.frames);
         self.frames.shrink_to(1 << 20);
@@ -326,28 +314,21 @@ impl SpillFile {
             HeadFound::Bad => return Err("its head is damaged".to_owned()),
         };
         let scan = record::scan(&head, &bytes);
-        let mut file = Self {
-            about: None,
-            snapshot: false,
-            snapshot_end: false,
+        let has = |kind| scan.frames.iter().any(|frame| frame.kind == kind);
+        let about = scan.frames.iter().rfind(|frame| frame.kind == Kind::Spill);
+        Ok(Self {
+            about: about.and_then(|frame| SpillHead::decode(frame.payload_in(&bytes))),
+            snapshot: has(Kind::Snapshot),
+            snapshot_end: has(Kind::SnapshotEnd),
             damaged: scan.damaged,
             frames: scan.frames,
             bytes,
-        };
-        for frame in &file.frames {
-            match frame.kind {
-                Kind::Spill => file.about = SpillHead::decode(file.payload(frame)),
-                Kind::Snapshot => file.snapshot = true,
-                Kind::SnapshotEnd => file.snapshot_end = true,
-                _ => {}
-            }
-        }
-        Ok(file)
+        })
     }
 
-    fn payload(&self, frame: &FrameAt) -> &[u8] {
-        let start = frame.offset as usize + FRAME_HEAD;
-        self.bytes.get(start..start + frame.payload as usize).unwrap_or_default()
+    /// All operations, in order.
+    pub(super) fn ops(&self) -> impl Iterator<Item = StoreOp> {
+        (0..self.len()).filter_map(|frame| self.op(frame))
     }
 
     /// How many frames there are.
@@ -363,10 +344,7 @@ impl SpillFile {
     /// The operation in a frame, if there is one in it.
     pub fn op(&self, frame: usize) -> Option<StoreOp> {
         let frame = self.frames.get(frame)?;
-        if !matches!(frame.kind, Kind::Put | Kind::Assign | Kind::Unassign | Kind::Remove) {
-            return None;
-        }
-        match record::decode(frame.kind, self.payload(frame)).ok()?.op {
+        match record::decode(frame.kind, frame.payload_in(&self.bytes)).ok()?.op {
             StoreOp::Put(item) => {
                 let forgotten = item.flags & FORGOTTEN != 0;
                 Some(match notes::from_item(item) {
@@ -381,10 +359,10 @@ impl SpillFile {
 
 #[cfg(test)]
 mod tests {
-    use lustreapi_sys::Fid;
 
     use super::*;
-    use crate::hsm::{Action, ActionItem};
+    use crate::hsm::ActionItem;
+    use crate::store::tests::{assign, item, remove, unassign};
 
     fn about() -> SpillHead {
         SpillHead {
@@ -396,27 +374,14 @@ mod tests {
     }
 
     fn ops(cookie: u64) -> Vec<StoreOp> {
-        let fid = Fid::new(1, cookie as u32, 0);
-        let item = ActionItem {
-            flags: 9,
-            data: b"\xff".as_slice().into(),
-            timestamp: 1,
-            ..ActionItem::new(Action::Archive, fid, cookie, 1)
-        };
-        let key = item.key();
-        vec![
-            StoreOp::Put(item),
-            StoreOp::Assign { key, mover: "m".into() },
-            StoreOp::Note { name: "a/b".into(), value: Some("x".into()) },
-            StoreOp::Unassign { key },
-            StoreOp::Note { name: "a/b".into(), value: None },
-            StoreOp::Remove { key },
-        ]
+        let put = StoreOp::Put(ActionItem { flags: 9, data: b"\xff".as_slice().into(), ..item(cookie) });
+        let note = |value| StoreOp::Note { name: "a/b".into(), value };
+        vec![put, assign(cookie, "m"), note(Some("x".into())), unassign(cookie), note(None), remove(cookie)]
     }
 
     fn read(spill: &Spill) -> Vec<StoreOp> {
         let files: Vec<_> = spill.files().into_iter().map(|number| spill.read(number).unwrap()).collect();
-        files.iter().flat_map(|file| (0..file.len()).filter_map(|frame| file.op(frame))).collect()
+        files.iter().flat_map(SpillFile::ops).collect()
     }
 
     #[test]

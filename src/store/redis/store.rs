@@ -9,15 +9,14 @@ use super::batch::{Batch, Places};
 use super::catch_up::Behind;
 use super::durability::Durability;
 use super::in_flight::{InFlight, OPERATIONS};
-use super::link::{Link, Server};
-use super::message::{Pipe, RedisError};
+use super::link::{Link, Server, not_connected};
+use super::message::{Command, Pipe, RedisError};
 use super::meta::{self, Stamp};
-use super::names::Names;
+use super::names::{Hash, Names};
 use super::spill::{Spill, SpillHead};
 use super::transaction::Transaction;
+use crate::hsm::ActionItem;
 use crate::hsm::effect::StoreOp;
-use crate::hsm::{ActionItem, RequestKey};
-use crate::store::segments::is_full;
 use crate::store::{Health, PART, Recovered, Recovery, Snapshot, Store, StoreError, UnderWay, record};
 
 /// Bytes of one transaction; a single request may be longer.
@@ -103,14 +102,8 @@ impl RedisStore {
             Err(error) => return Ok(Err(error)),
         };
         let store = || format!("spill directory {} of {}", spill.display(), options.server);
-        let spill = Spill::open(spill, options.run).map_err(|source| {
-            let (store, context) = (store(), "cannot be opened".to_owned());
-            if is_full(&source) {
-                StoreError::Full { store, source }
-            } else {
-                StoreError::Io { store, context, source }
-            }
-        })?;
+        let failed = |source| StoreError::of_system(store(), "cannot be opened", source);
+        let spill = Spill::open(spill, options.run).map_err(failed)?;
         Ok(Ok(Self {
             names: Names::new(&options.namespace),
             fsname: options.fsname,
@@ -140,10 +133,17 @@ impl RedisStore {
 
     pub(super) fn spill_error(&self, source: std::io::Error) -> StoreError {
         let store = format!("spill of {} in {}", self.server, self.spill.path().display());
-        if is_full(&source) {
-            StoreError::Full { store, source }
-        } else {
-            StoreError::Io { store, context: "cannot be written".to_owned(), source }
+        StoreError::of_system(store, "cannot be written", source)
+    }
+
+    pub(super) fn linked(&mut self) -> Result<&mut Link, RedisError> {
+        self.link.as_mut().ok_or_else(not_connected)
+    }
+
+    /// Redis has all that the spill holds.
+    pub(super) fn clear_spill(&mut self) {
+        if !self.spill.clear() {
+            tracing::warn!("cannot sync {}", self.spill.path().display());
         }
     }
 
@@ -157,9 +157,23 @@ impl RedisStore {
         }
     }
 
+    /// The key of a hash, or of the one that is to take its place.
+    fn key(&self, hash: Hash, anew: bool) -> String {
+        if anew { self.names.hash_in_the_making(hash) } else { self.names.hash(hash) }
+    }
+
     /// What a transaction does, to the hashes or to those that are to take their place.
     pub(super) fn batch(&self, anew: bool) -> Batch {
-        Batch::new(|hash| if anew { self.names.hash_in_the_making(hash) } else { self.names.hash(hash) })
+        Batch::new(|hash| self.key(hash, anew))
+    }
+
+    /// Empties the hashes, or those that a snapshot is put together in.
+    pub(super) fn unlink_all(&mut self, anew: bool) -> Result<(), RedisError> {
+        let mut unlink = Command::new("UNLINK");
+        for hash in Hash::ALL {
+            unlink.arg(self.key(hash, anew));
+        }
+        self.linked()?.ask(&unlink)
     }
 
     /// Sends operations in transactions. What they find is answered later.
@@ -226,8 +240,7 @@ impl RedisStore {
             return Ok(());
         }
         if self.spill.current().is_none() {
-            let head = self.spill_head();
-            self.spill.begin(&head, false).map_err(|error| self.spill_error(error))?;
+            self.spill.begin(&self.spill_head(), false).map_err(|error| self.spill_error(error))?;
         }
         self.spill.append(ops.iter().flat_map(|ops| ops.iter())).map_err(|error| self.spill_error(error))
     }
@@ -263,10 +276,8 @@ impl Store for RedisStore {
 
     fn append_shared(&mut self, ops: &Arc<Vec<StoreOp>>) -> Result<(), StoreError> {
         for op in ops.iter() {
-            let (bytes, key) = match op {
-                StoreOp::Put(item) => (record::payload_len(op), item.key()),
-                _ => continue,
-            };
+            let StoreOp::Put(item) = op else { continue };
+            let (bytes, key) = (record::payload_len(op), item.key());
             if bytes > record::MAX_PAYLOAD {
                 let reason = format!("its {bytes} bytes are too many");
                 return Err(StoreError::Unstorable { store: self.describe(), key, reason });
@@ -327,10 +338,6 @@ impl Store for RedisStore {
 
     fn has_room(&mut self) -> bool {
         self.behind.is_none() || self.spill.has_room()
-    }
-
-    fn may_hold(&self, _key: &RequestKey) -> bool {
-        true
     }
 
     fn take_notes(&mut self) -> Vec<(String, String)> {

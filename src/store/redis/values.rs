@@ -2,7 +2,7 @@
 
 use lustreapi_sys::Fid;
 
-use super::names;
+use super::names::{self, Hash};
 use crate::hsm::{ActionItem, RequestKey};
 use crate::wire::item::{Accept, ItemStyle, parse_item, write_item};
 
@@ -19,6 +19,14 @@ impl Place {
     /// Where C would look for most requests, and we for all of which nothing else is noted.
     pub fn usual(key: &RequestKey) -> Self {
         Self::Shared(key.fid)
+    }
+
+    /// The hashes of requests and of assignments that are kept here.
+    pub(super) fn hashes(self) -> (Hash, Hash) {
+        match self {
+            Self::Shared(_) => (Hash::Requests, Hash::Assigned),
+            Self::Own => (Hash::OwnRequests, Hash::OwnAssigned),
+        }
     }
 
     /// The cookie and the FID in the field of a request that is kept here.
