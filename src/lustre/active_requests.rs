@@ -172,16 +172,12 @@ impl<'a> Words<'a> {
             }
             any = true;
             let (key, value) = (&rest[..end], &rest[end + 1..]);
-            let length = match value.strip_prefix('[') {
-                Some(inside) => inside.find(']').map(|close| close + 2),
-                None => None,
-            };
+            let length = value.strip_prefix('[').and_then(|inside| inside.find(']')).map(|close| close + 2);
             let length = length.unwrap_or_else(|| value.find([' ', '\t']).unwrap_or(value.len()));
-            if let Some(index) = KEYS.iter().position(|known| *known == key) {
-                if words.found[index].is_some() {
-                    return Err(LineError::Twice(KEYS[index]));
-                }
-                words.found[index] = Some(&value[..length]);
+            if let Some(index) = KEYS.iter().position(|known| *known == key)
+                && words.found[index].replace(&value[..length]).is_some()
+            {
+                return Err(LineError::Twice(KEYS[index]));
             }
             rest = value[length..].trim_start();
         }
@@ -368,4 +364,4 @@ impl fmt::Display for LogStatus {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -76,33 +76,31 @@ impl Call {
                 }
                 FromLustre::Ended { key, errno }
             }
-            Self::Ask(LustreCall::KeepAlive { key, number }) => {
-                let errno = errno_of(sys::progress(mount.root(), &mut keepalive_of(*key)));
-                FromLustre::Answered(LustreAnswer::KeptAlive { key: *key, number: *number, errno })
-            }
-            Self::Ask(LustreCall::State { key, number }) => {
-                let state = state_of(key.fid, mount).map_err(|error| errno_of(Err(error)));
-                FromLustre::Answered(LustreAnswer::State { key: *key, number: *number, state })
-            }
-            Self::Ask(LustreCall::Logged { key, number }) => {
-                let logged = mount
-                    .action_of(key.fid)
-                    .map(|found| found.map(|(action, _)| action))
-                    .map_err(|error| errno_of(Err(error)));
-                FromLustre::Answered(LustreAnswer::Logged { key: *key, number: *number, logged })
-            }
-            Self::Ask(LustreCall::Released { key, number }) => {
-                let released = released(key.fid, mount).map_err(|error| errno_of(Err(error)));
-                FromLustre::Answered(LustreAnswer::Released { key: *key, number: *number, released })
-            }
-            Self::Ask(LustreCall::Request { item, number }) => {
-                let errno = match request_of(item) {
-                    Some(mut request) => errno_of(sys::request(mount.root(), &mut request)),
-                    None => libc::E2BIG,
-                };
-                FromLustre::Answered(LustreAnswer::Requested { key: item.key(), number: *number, errno })
-            }
+            Self::Ask(call) => FromLustre::Answered(ask(call, mount)),
         }
+    }
+}
+
+fn ask(call: &LustreCall, mount: &Mount) -> LustreAnswer {
+    let errno = |error| errno_of(Err(error));
+    match *call {
+        LustreCall::KeepAlive { key, .. } => {
+            call.answer(errno_of(sys::progress(mount.root(), &mut keepalive_of(key))))
+        }
+        LustreCall::State { key, number } => {
+            LustreAnswer::State { key, number, state: state_of(key.fid, mount).map_err(errno) }
+        }
+        LustreCall::Logged { key, number } => {
+            let logged = mount.action_of(key.fid).map(|found| found.map(|(action, _)| action));
+            LustreAnswer::Logged { key, number, logged: logged.map_err(errno) }
+        }
+        LustreCall::Released { key, number } => {
+            LustreAnswer::Released { key, number, released: released(key.fid, mount).map_err(errno) }
+        }
+        LustreCall::Request { ref item, .. } => call.answer(match request_of(item) {
+            Some(mut request) => errno_of(sys::request(mount.root(), &mut request)),
+            None => libc::E2BIG,
+        }),
     }
 }
 

@@ -94,8 +94,7 @@ impl Control {
 
     /// Waits for `pipe`, for [`Control::wake`], or for so long.
     fn wait(&self, pipe: Option<BorrowedFd<'_>>, time: Option<Duration>) {
-        let limit =
-            time.map(|time| Timespec { tv_sec: time.as_secs() as i64, tv_nsec: time.subsec_nanos().into() });
+        let limit = time.and_then(|time| Timespec::try_from(time).ok());
         let mut fds = vec![PollFd::from_borrowed_fd(self.wake.as_fd(), PollFlags::IN)];
         fds.extend(pipe.map(|pipe| PollFd::from_borrowed_fd(pipe, PollFlags::IN)));
         let _ = poll(&mut fds, limit.as_ref());
@@ -146,8 +145,7 @@ impl Copytool {
         let (said, first) = sync_channel(1);
         let copytool = Self::read(mount, archive_ids, tell, Begin::Register { old, said })?;
         match first.recv_timeout(PATIENCE) {
-            Ok(Err(error)) => return Err(error),
-            Ok(Ok(())) => {}
+            Ok(registered) => registered?,
             Err(RecvTimeoutError::Timeout) => {
                 tracing::warn!("an MDT does not answer: the copytool registers when it does");
             }
@@ -340,8 +338,7 @@ impl Keeper {
     /// Ends the registration and makes another one.
     fn renew(&self, mut pipe: Pipe) -> Option<Pipe> {
         let mount = self.mount.get();
-        let ended = self.reading(&mut pipe, || mount.unregister()).and_then(|ended| ended);
-        if let Err(error) = ended {
+        if let Err(error) = self.reading(&mut pipe, || mount.unregister()) {
             tracing::warn!("cannot unregister the lustre copytool: {error}");
         }
         while pipe.read(&mut |list| self.list(list)) == Got::Some {}
@@ -394,20 +391,22 @@ impl Keeper {
         let failed = |source| MountError::Register { path: mount.path().to_owned(), source };
         let (read_end, write_end) = Mount::pipe().map_err(failed)?;
         let mut pipe = Pipe::new(read_end);
-        self.reading(&mut pipe, || mount.register_pipe(write_end, &self.archive_ids))
-            .and_then(|registered| registered)
-            .map_err(failed)?;
+        self.reading(&mut pipe, || mount.register_pipe(write_end, &self.archive_ids)).map_err(failed)?;
         self.control.note_list();
         self.control.registered.store(true, Ordering::Release);
         if [LEAVE, DRAIN].contains(&self.control.state()) {
             // Too late: nobody else would end it.
-            self.reading(&mut pipe, || mount.unregister()).and_then(|ended| ended).map_err(failed)?;
+            self.reading(&mut pipe, || mount.unregister()).map_err(failed)?;
         }
         Ok(pipe)
     }
 
     /// Makes a call that may wait for an MDT, on another thread, and reads meanwhile.
-    fn reading<T: Send>(&self, pipe: &mut Pipe, call: impl FnOnce() -> T + Send) -> io::Result<T> {
+    fn reading<T: Send>(
+        &self,
+        pipe: &mut Pipe,
+        call: impl FnOnce() -> io::Result<T> + Send,
+    ) -> io::Result<T> {
         let done = AtomicBool::new(false);
         std::thread::scope(|scope| {
             let call = || {
@@ -426,7 +425,7 @@ impl Keeper {
                     Got::End(_) => ended = true,
                 }
             }
-            thread.join().map_err(|_| io::Error::other("the thread that registers has died"))
+            thread.join().map_err(|_| io::Error::other("the thread that registers has died"))?
         })
     }
 }
@@ -450,7 +449,7 @@ mod tests {
         let frame = lustreapi_sys::kuc::frame(2, lustreapi_sys::abi::HMT_ACTION_LIST, b"list").unwrap();
         let call = move || {
             rustix::io::write(&write_end, &frame).unwrap();
-            lists.recv_timeout(Duration::from_secs(60)).unwrap()
+            lists.recv_timeout(Duration::from_secs(60)).map_err(io::Error::other)
         };
         let heard = keeper.reading(&mut Pipe::new(read_end), call).unwrap();
         assert_eq!(heard, FromLustre::List(b"list".to_vec()));

@@ -52,15 +52,8 @@ pub fn read(bytes: &[u8], fsname: &str) -> Vec<ActionItem> {
 
 /// The first bytes, for the log.
 fn hex(bytes: &[u8]) -> String {
-    use std::fmt::Write;
-    let mut text = String::new();
-    for byte in bytes.iter().take(256) {
-        let _ = write!(text, "{byte:02x}");
-    }
-    if bytes.len() > 256 {
-        text.push_str("..");
-    }
-    text
+    let digits = bytes.iter().take(256).map(|byte| format!("{byte:02x}"));
+    digits.chain((bytes.len() > 256).then(|| "..".to_owned())).collect()
 }
 
 #[cfg(test)]

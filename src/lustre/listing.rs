@@ -43,8 +43,7 @@ pub struct Summary {
 impl Reader {
     /// Of the MDTs of this file system.
     pub fn new(fsname: &str) -> Self {
-        let summary = Summary::default();
-        let lines = Lines::default();
+        let (summary, lines) = (Summary::default(), Lines::default());
         Self { fsname: fsname.to_owned(), lines, rest: Vec::new(), skipping: false, summary }
     }
 
@@ -122,11 +121,8 @@ impl Reader {
 mod tests {
     use std::time::Duration;
 
+    use super::super::active_requests::tests::{ACTIVE, LOGGED as RECORD};
     use super::*;
-
-    const RECORD: &str = "lrh=[type=10680000 len=136 idx=1/3] fid=[0x200000401:0x1:0x0] dfid=[0x200000401:0x1:0x0] \
-        compound/cookie=0x0/0x617d23ef action=ARCHIVE archive#=1 flags=0x0 extent=0x0-0xffffffffffffffff gid=0x0 \
-        datalen=7 status=WAITING data=[7461673D61]";
 
     fn read(text: &str, part: usize) -> (Vec<Record>, Summary, bool) {
         let (mut listing, mut records) = (Reader::new("lus"), Vec::new());
@@ -173,9 +169,6 @@ mod tests {
     /// A name cut short is a name as well: only what follows it shows that there is more.
     #[test]
     fn an_active_request_is_whole_with_what_is_done_of_it() {
-        const ACTIVE: &str = "fid=[0x200000401:0x1:0x0] dfid=[0x200000401:0x1:0x0] compound/cookie=0x0/0x617d23ef \
-            action=ARCHIVE archive#=1 flags=0x0 extent=0x0-0xffffffffffffffff gid=0x0 data=[] canceled=0 \
-            uuid=3185ca0b-2d34-47f6-b156-d6f9ee127a08 done=0";
         for (end, whole) in [(ACTIVE.len(), true), (ACTIVE.len() - 7, false), (ACTIVE.len() - 20, false)] {
             assert_eq!(read(&ACTIVE[..end], 4096).2, whole, "{}", &ACTIVE[..end]);
         }

@@ -51,28 +51,26 @@ struct Queues {
     closed: bool,
 }
 
-/// What a thread for ends is to do.
+/// What a thread is to do.
 #[derive(Debug)]
 enum Next {
     Make(Call),
     /// Nothing, for so long.
     Pause(Duration),
     Wait,
-    Stop,
 }
 
 impl MdtQueue {
     /// Starts its threads.
     pub(super) fn start(make: &Make) -> io::Result<Self> {
         let mdt_queue = Self(Arc::default());
-        for (name, count, run) in [
-            ("mdt", END_THREADS, Shared::serve_ends as fn(&Shared, &Make)),
-            ("mdt-ask", QUESTION_THREADS, Shared::serve_questions),
-        ] {
+        for (name, count, kind) in
+            [("mdt", END_THREADS, Kind::End), ("mdt-ask", QUESTION_THREADS, Kind::Question)]
+        {
             for _ in 0..count {
                 let (shared, make) = (Arc::clone(&mdt_queue.0), Arc::clone(make));
                 // Those that were started end with the queue.
-                std::thread::Builder::new().name(name.into()).spawn(move || run(&shared, &make))?;
+                std::thread::Builder::new().name(name.into()).spawn(move || shared.serve(kind, &make))?;
             }
         }
         Ok(mdt_queue)
@@ -80,7 +78,7 @@ impl MdtQueue {
 
     /// Queues a call. Hands it back if too many wait.
     pub(super) fn push(&self, call: Call) -> Result<(), Call> {
-        let mut queues = self.0.lock();
+        let mut queues = self.0.queues.lock();
         let (queue, most, wake) = match call.kind() {
             Kind::End => (&mut queues.ends, MOST_ENDS, &self.0.for_ends),
             Kind::KeepAlive => (&mut queues.keepalives, MOST_KEEPALIVES, &self.0.for_ends),
@@ -97,17 +95,15 @@ impl MdtQueue {
 
 impl Drop for MdtQueue {
     fn drop(&mut self) {
-        self.0.lock().closed = true;
+        self.0.queues.lock().closed = true;
         self.0.for_ends.notify_all();
         self.0.for_questions.notify_all();
     }
 }
 
 impl Queues {
+    /// What a thread for ends and keepalives is to do.
     fn next(&mut self, now: Instant) -> Next {
-        if self.closed {
-            return Next::Stop;
-        }
         if let Some(end) = self.ends.pop_front() {
             return Next::Make(end);
         }
@@ -126,45 +122,20 @@ impl Queues {
 }
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, Queues> {
-        self.queues.lock()
-    }
-
-    fn serve_ends(&self, make: &Make) {
-        let mut queues = self.lock();
-        loop {
-            match queues.next(Instant::now()) {
-                Next::Make(call) => {
-                    drop(queues);
-                    make(&call);
-                    queues = self.lock();
+    /// Makes questions, or ends and keepalives, until the queue is dropped.
+    fn serve(&self, kind: Kind, make: &Make) {
+        let mut queues = self.queues.lock();
+        while !queues.closed {
+            let (next, wake) = match kind {
+                Kind::Question => {
+                    (queues.questions.pop_front().map_or(Next::Wait, Next::Make), &self.for_questions)
                 }
-                Next::Pause(gap) => {
-                    self.for_ends.wait_for(&mut queues, gap);
-                }
-                Next::Wait => {
-                    self.for_ends.wait(&mut queues);
-                }
-                Next::Stop => return,
-            }
-        }
-    }
-
-    fn serve_questions(&self, make: &Make) {
-        let mut queues = self.lock();
-        loop {
-            if queues.closed {
-                return;
-            }
-            match queues.questions.pop_front() {
-                Some(call) => {
-                    drop(queues);
-                    make(&call);
-                    queues = self.lock();
-                }
-                None => {
-                    self.for_questions.wait(&mut queues);
-                }
+                Kind::End | Kind::KeepAlive => (queues.next(Instant::now()), &self.for_ends),
+            };
+            match next {
+                Next::Make(call) => MutexGuard::unlocked(&mut queues, || make(&call)),
+                Next::Pause(gap) => _ = wake.wait_for(&mut queues, gap),
+                Next::Wait => wake.wait(&mut queues),
             }
         }
     }
@@ -180,7 +151,7 @@ mod tests {
     use crate::hsm::{Action, ActionItem, LustreCall, RequestKey};
 
     fn key(cookie: u64) -> RequestKey {
-        RequestKey { cookie, fid: Fid::new(0x2_0000_0401, 1, 0) }
+        RequestKey { cookie, fid: Fid::new(0x2_0000_0401, cookie as u32, 0) }
     }
 
     fn keepalive(cookie: u64) -> Call {
@@ -197,17 +168,9 @@ mod tests {
         Call::End(Box::new(item), libc::ECANCELED)
     }
 
+    /// Each has a file of that number.
     fn cookie(call: &Call) -> u64 {
-        match call {
-            Call::End(item, _) => item.cookie,
-            Call::Ask(LustreCall::Request { item, .. }) => item.cookie,
-            Call::Ask(
-                LustreCall::KeepAlive { key, .. }
-                | LustreCall::State { key, .. }
-                | LustreCall::Logged { key, .. }
-                | LustreCall::Released { key, .. },
-            ) => key.cookie,
-        }
+        call.fid().oid.into()
     }
 
     /// A queue whose calls say that they began and end when they are let.

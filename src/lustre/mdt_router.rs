@@ -70,21 +70,17 @@ impl Router {
     pub(super) fn route(&self, call: Call) {
         let seq = call.fid().seq;
         let refused = {
-            let mut state = self.0.lock();
+            let mut state = self.0.state.lock();
             match state.known.get(&seq).copied() {
                 Some(mdt) => state.send(mdt, call, &self.0.make).err(),
                 None if state.waiting_calls >= MOST_WAITING => Some(call),
                 None => {
                     state.waiting_calls += 1;
-                    match state.waiting.entry(seq) {
-                        Entry::Occupied(mut calls) => calls.get_mut().push(call),
-                        Entry::Vacant(place) => {
-                            let fid = call.fid();
-                            place.insert(vec![call]);
-                            state.unknown.push_back(fid);
-                            self.0.wanted.notify_one();
-                        }
+                    if !state.waiting.contains_key(&seq) {
+                        state.unknown.push_back(call.fid());
+                        self.0.wanted.notify_one();
                     }
+                    state.waiting.entry(seq).or_default().push(call);
                     None
                 }
             }
@@ -94,7 +90,7 @@ impl Router {
 
     /// Forgets where sequences are: the file system was mounted anew, perhaps even made anew.
     pub(super) fn forget(&self) {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         state.known.clear();
         state.forgotten += 1;
     }
@@ -102,7 +98,7 @@ impl Router {
 
 impl Drop for Router {
     fn drop(&mut self) {
-        self.0.lock().closed = true;
+        self.0.state.lock().closed = true;
         self.0.wanted.notify_all();
     }
 }
@@ -137,23 +133,17 @@ impl State {
 }
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     fn serve(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         while !state.closed {
             let Some(fid) = state.unknown.pop_front() else {
                 self.wanted.wait(&mut state);
                 continue;
             };
             let forgotten = state.forgotten;
-            drop(state);
-            let mdt = (self.find)(fid);
-            let refused = self.lock().found(fid.seq, mdt, forgotten, &self.make);
-            self.refuse(refused);
-            state = self.lock();
+            let mdt = MutexGuard::unlocked(&mut state, || (self.find)(fid));
+            let refused = state.found(fid.seq, mdt, forgotten, &self.make);
+            MutexGuard::unlocked(&mut state, || self.refuse(refused));
         }
     }
 

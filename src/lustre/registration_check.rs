@@ -21,8 +21,6 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
 use lustreapi_sys::Fid;
-use lustreapi_sys::abi::HUA_RESTORE;
-use lustreapi_sys::request::UserRequest;
 use rustix::fs::{Dir, FileType, Mode, OFlags};
 
 use super::kuc::Control;
@@ -182,10 +180,7 @@ impl Places {
 /// Asks for the restore of a directory, for which there is never anything to be done: success, without a trace in any log,
 /// or EAGAIN if the coordinator does not run (Lustre mdt_hsm_cdt_client.c `mdt_hsm_add_actions`, `hsm_action_is_needed`).
 fn is_stopped(mount: &Mount, directory: Fid) -> bool {
-    let files = [(directory, 0, u64::MAX)];
-    let request = UserRequest { action: HUA_RESTORE, archive_id: 0, flags: 0, files: &files, data: b"" };
-    let asked = request.bytes().map(|mut bytes| sys::request(mount.root(), &mut bytes));
-    matches!(asked, Some(Err(error)) if error.raw_os_error() == Some(libc::EAGAIN))
+    mount.restore(directory, b"").is_err_and(|error| error.raw_os_error() == Some(libc::EAGAIN))
 }
 
 #[cfg(test)]
