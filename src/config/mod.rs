@@ -28,7 +28,8 @@ pub const DEFAULT_HOST: &str = "coordinatool";
 pub const DEFAULT_PORT: &str = "5123";
 
 /// Something wrong in a configuration, with all that is needed to correct it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{place}: {message}")]
 pub struct Problem {
     /// Where: `/etc/coordinatool.conf:12`, `COORDINATOOL_PORT`, `--client-grace`.
     pub place: String,
@@ -47,14 +48,6 @@ impl Problem {
         Self { place: place.into(), message: message.into() }
     }
 }
-
-impl std::fmt::Display for Problem {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}: {}", self.place, self.message)
-    }
-}
-
-impl std::error::Error for Problem {}
 
 /// The text for a key that nobody knows, with the nearest one that `owner` knows.
 pub fn unknown_key(key: &str, owner: Owner) -> String {

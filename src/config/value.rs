@@ -61,8 +61,7 @@ impl FromStr for Verbosity {
     fn from_str(text: &str) -> Result<Self, String> {
         let found = Self::ALL.into_iter().find(|level| level.name().eq_ignore_ascii_case(text));
         found.ok_or_else(|| {
-            let near = super::keys::nearest_of(text, Self::ALL.map(Self::name));
-            let hint = near.map(|near| format!(", did you mean `{near}`?")).unwrap_or_default();
+            let hint = super::suggest::did_you_mean(text, Self::ALL.map(Self::name));
             format!("`{text}` is not a level: off, fatal, error, warn, normal, info or debug{hint}")
         })
     }
@@ -114,11 +113,8 @@ pub fn parse_port(text: &str) -> Result<String, String> {
 
 /// A size below 4 GiB: a number with K, M or G (of 1024) behind it, or none.
 pub fn parse_size(text: &str) -> Result<u32, String> {
-    let wrong = || format!("`{text}` is not a size: a number with or without K, M or G, below 4G");
-    match parse_scaled(text) {
-        Some(bytes) => u32::try_from(bytes).map_err(|_| wrong()),
-        None => Err(wrong()),
-    }
+    let size = parse_scaled(text).and_then(|bytes| u32::try_from(bytes).ok());
+    size.ok_or_else(|| format!("`{text}` is not a size: a number with or without K, M or G, below 4G"))
 }
 
 /// `on` or `off`, in any of the words that people use for them.
@@ -133,15 +129,10 @@ pub fn parse_switch(text: &str) -> Result<bool, String> {
 /// A limit as `max_archive` has it: a number as [`parse_size`] reads it, or -1 for none.
 pub fn parse_limit(text: &str) -> Result<Option<u32>, String> {
     let wrong = || format!("`{text}` is not a limit: a number with or without K, M or G, or -1 for no limit");
-    match parse_scaled(text) {
-        Some(-1) => Ok(None),
-        // C's way to say -1 in 32 bits.
-        Some(number) => match u32::try_from(number) {
-            Ok(u32::MAX) => Ok(None),
-            Ok(number) => Ok(Some(number)),
-            Err(_) => Err(wrong()),
-        },
-        None => Err(wrong()),
+    match parse_scaled(text).ok_or_else(wrong)? {
+        // The second is C's way to say -1 in 32 bits.
+        -1 | 0xffff_ffff => Ok(None),
+        number => u32::try_from(number).map(Some).map_err(|_| wrong()),
     }
 }
 

@@ -44,7 +44,7 @@ impl Lookups {
             patience: Patience::SinceAsked(DEADLINE),
             remembered: (REMEMBERED, REMEMBER),
         };
-        Pool::start(Owners { mount, tell: Box::new(tell) }, sizes).map(Self)
+        Pool::start(Owners(mount), sizes, tell).map(Self)
     }
 
     /// Begins to look; every key is answered within a bounded time. Never blocks for a file.
@@ -53,10 +53,7 @@ impl Lookups {
     }
 }
 
-struct Owners {
-    mount: CurrentMount,
-    tell: Box<dyn Fn(Found) + Send + Sync>,
-}
+struct Owners(CurrentMount);
 
 impl Oracle for Owners {
     type Question = (RequestKey, Wanted);
@@ -70,16 +67,12 @@ impl Oracle for Owners {
     fn ask(&self, batch: &[Self::Question]) -> BTreeMap<Fid, Attributes> {
         let mut found = BTreeMap::new();
         for &(key, wanted) in batch {
-            match attributes_of(&self.mount, key, wanted) {
+            match attributes_of(&self.0, key, wanted) {
                 Ok(attributes) => drop(found.insert(key.fid, attributes)),
                 Err(error) => tracing::debug!(%key, "cannot see whose file it is: {error}"),
             }
         }
         found
-    }
-
-    fn tell(&self, found: Found) {
-        (self.tell)(found);
     }
 }
 
@@ -87,20 +80,13 @@ fn attributes_of(mount: &CurrentMount, key: RequestKey, wanted: Wanted) -> io::R
     let mount = mount.get();
     let path = by_fid(key.fid);
     let stat = rustix::fs::statat(mount.root(), path.as_str(), AtFlags::SYMLINK_NOFOLLOW)?;
-    let mut attributes = Attributes {
+    Ok(Attributes {
         uid: stat.st_uid,
         gid: stat.st_gid,
-        project: 0,
         size: u64::try_from(stat.st_size).unwrap_or(0),
-        job: None,
-    };
-    if wanted.job {
-        attributes.job = job_of(&mount.path().join(&path));
-    }
-    if wanted.project {
-        attributes.project = sys::project_of(mount.open_file(key.fid)?.as_fd())?;
-    }
-    Ok(attributes)
+        job: if wanted.job { job_of(&mount.path().join(&path)) } else { None },
+        project: if wanted.project { sys::project_of(mount.open_file(key.fid)?.as_fd())? } else { 0 },
+    })
 }
 
 fn job_of(path: &std::path::Path) -> Option<Box<str>> {

@@ -82,7 +82,7 @@ fn facts(settings: &Settings) -> Vec<(&'static str, String)> {
         ("listens on", listens(settings)),
         ("API for administrators", api_socket(settings)),
         ("keeps requests in", store(settings)),
-        ("archive ids", list(&hsm.archive_ids, "any")),
+        ("archive ids", archive_ids(&hsm.archive_ids)),
         ("client grace", span(hsm.client_grace)),
         ("lease of movers", span(hsm.lease)),
         ("logs", settings.verbose.to_string()),
@@ -148,8 +148,7 @@ fn api_socket(settings: &Settings) -> String {
 
 fn store(settings: &Settings) -> String {
     let server = &settings.redis_server;
-    let port = if server.host.starts_with('/') { String::new() } else { format!(":{}", server.port) };
-    let redis = || format!("the redis at {}{port} (keys `{}_...`)", server.host, server.namespace);
+    let redis = || format!("the redis at {} (keys `{}_...`)", server.address(), server.namespace);
     let state = || match &settings.state_dir {
         Some(dir) => format!("files in {}", dir.display()),
         None => "files of this node".to_owned(),
@@ -173,9 +172,9 @@ fn placed(mapping: &HostMapping) -> String {
     }
 }
 
-fn list(ids: &[u32], none: &str) -> String {
+fn archive_ids(ids: &[u32]) -> String {
     if ids.is_empty() {
-        return none.to_owned();
+        return "any".to_owned();
     }
     ids.iter().map(u32::to_string).collect::<Vec<_>>().join(" ")
 }

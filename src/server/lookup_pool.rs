@@ -34,10 +34,10 @@ pub trait Oracle: Send + Sync + 'static {
     fn lasts(_answer: &Self::Answer) -> bool {
         true
     }
-
-    /// Takes the answers, `None` for what is not known. Every question is answered once.
-    fn tell(&self, found: Vec<(RequestKey, Option<Self::Answer>)>);
 }
+
+/// Answers, `None` for what is not known.
+type Found<A> = Vec<(RequestKey, Option<A>)>;
 
 /// When a batch counts as unanswered.
 #[derive(Debug, Clone, Copy)]
@@ -70,6 +70,7 @@ pub struct Pool<O: Oracle> {
 
 struct Shared<O: Oracle> {
     oracle: O,
+    tell: Box<dyn Fn(Found<O::Answer>) + Send + Sync>,
     sizes: Sizes,
     state: Mutex<State<O>>,
     work: Condvar,
@@ -84,21 +85,19 @@ struct State<O: Oracle> {
     pending: BTreeMap<u64, Vec<O::Question>>,
     /// Deadlines, of batches that have one already.
     due: BTreeSet<(Instant, u64)>,
-    known: Recent<O::Answer>,
-}
-
-impl<O: Oracle> Shared<O> {
-    fn state(&self) -> MutexGuard<'_, State<O>> {
-        self.state.lock()
-    }
+    known: Recent<Fid, O::Answer>,
 }
 
 impl<O: Oracle> Pool<O> {
-    /// Starts the threads.
+    /// Starts the threads. Every question is answered once, to `tell`.
     ///
     /// # Errors
     /// There can be no more threads.
-    pub fn start(oracle: O, sizes: Sizes) -> io::Result<Self> {
+    pub fn start(
+        oracle: O,
+        sizes: Sizes,
+        tell: impl Fn(Found<O::Answer>) + Send + Sync + 'static,
+    ) -> io::Result<Self> {
         let (most, lifetime) = sizes.remembered;
         let state = State {
             next: 0,
@@ -109,6 +108,7 @@ impl<O: Oracle> Pool<O> {
         };
         let shared = Arc::new(Shared {
             oracle,
+            tell: Box::new(tell),
             sizes,
             state: Mutex::new(state),
             work: Condvar::new(),
@@ -129,7 +129,7 @@ impl<O: Oracle> Pool<O> {
     pub fn ask(&self, questions: Vec<O::Question>) {
         let (sizes, now) = (&self.shared.sizes, Instant::now());
         let (mut known, mut unknown) = (Vec::new(), Vec::new());
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         for question in questions {
             let key = O::key(&question);
             match state.known.get(key.fid, now) {
@@ -150,13 +150,13 @@ impl<O: Oracle> Pool<O> {
         self.shared.work.notify_all();
         self.shared.watch.notify_all();
         if !known.is_empty() {
-            self.shared.oracle.tell(known);
+            (self.shared.tell)(known);
         }
     }
 }
 
 fn work<O: Oracle>(shared: &Shared<O>) {
-    let mut state = shared.state();
+    let mut state = shared.state.lock();
     loop {
         let Some(number) = state.queue.pop_front() else {
             shared.work.wait(&mut state);
@@ -167,26 +167,22 @@ fn work<O: Oracle>(shared: &Shared<O>) {
         if let Patience::SinceBegun(patience) = shared.sizes.patience {
             state.due.insert((Instant::now() + patience, number));
         }
-        drop(state);
         shared.watch.notify_all();
-        let answers = shared.oracle.ask(&batch);
+        let answers = MutexGuard::unlocked(&mut state, || shared.oracle.ask(&batch));
         let now = Instant::now();
-        state = shared.state();
         for (fid, answer) in answers.iter().filter(|(_, answer)| O::lasts(answer)) {
             state.known.add(*fid, answer.clone(), now);
         }
         if state.pending.remove(&number).is_some() {
-            drop(state);
-            let answer = |key: RequestKey| (key, answers.get(&key.fid).cloned());
-            shared.oracle.tell(batch.iter().map(|question| answer(O::key(question))).collect());
-            state = shared.state();
+            let found = batch.iter().map(O::key).map(|key| (key, answers.get(&key.fid).cloned()));
+            MutexGuard::unlocked(&mut state, || (shared.tell)(found.collect()));
         }
     }
 }
 
 /// Answers what has passed its deadline.
 fn watch<O: Oracle>(shared: &Shared<O>) {
-    let mut state = shared.state();
+    let mut state = shared.state.lock();
     loop {
         let Some(&(deadline, number)) = state.due.first() else {
             shared.watch.wait(&mut state);
@@ -199,10 +195,9 @@ fn watch<O: Oracle>(shared: &Shared<O>) {
         }
         state.due.remove(&(deadline, number));
         let Some(batch) = state.pending.remove(&number) else { continue };
-        drop(state);
         tracing::warn!(requests = batch.len(), "{}", O::SILENT);
-        shared.oracle.tell(batch.iter().map(|question| (O::key(question), None)).collect());
-        state = shared.state();
+        let found = batch.iter().map(|question| (O::key(question), None));
+        MutexGuard::unlocked(&mut state, || (shared.tell)(found.collect()));
     }
 }
 
@@ -212,11 +207,8 @@ mod tests {
 
     use super::*;
 
-    type Found = Vec<(RequestKey, Option<u32>)>;
-
     /// Knows the numbers of files below 100, and hangs for ever at file 666.
     struct Numbers {
-        found: Sender<Found>,
         asked: Sender<usize>,
     }
 
@@ -237,20 +229,23 @@ mod tests {
             let known = batch.iter().filter(|key| key.fid.oid < 100);
             known.map(|key| (key.fid, key.fid.oid)).collect()
         }
-
-        fn tell(&self, found: Found) {
-            self.found.send(found).unwrap();
-        }
     }
 
     fn key(cookie: u64, oid: u32) -> RequestKey {
         RequestKey { cookie, fid: Fid::new(1, oid, 0) }
     }
 
-    fn pool(patience: Patience, lifetime: Duration) -> (Pool<Numbers>, Receiver<Found>, Receiver<usize>) {
+    fn pool(
+        patience: Patience,
+        lifetime: Duration,
+    ) -> (Pool<Numbers>, Receiver<Found<u32>>, Receiver<usize>) {
         let ((found, finds), (asked, asks)) = (mpsc::channel(), mpsc::channel());
         let sizes = Sizes { name: "numbers", threads: 1, batch: 2, patience, remembered: (10, lifetime) };
-        (Pool::start(Numbers { found, asked }, sizes).unwrap(), finds, asks)
+        (
+            Pool::start(Numbers { asked }, sizes, move |answers| found.send(answers).unwrap()).unwrap(),
+            finds,
+            asks,
+        )
     }
 
     const LONG: Duration = Duration::from_secs(3600);
@@ -278,7 +273,7 @@ mod tests {
         let (pool, finds, _asks) = self::pool(Patience::SinceBegun(short), LONG);
         pool.ask(vec![key(1, 666), key(2, 3), key(3, 4)]);
         assert_eq!(finds.recv().unwrap(), [(key(1, 666), None), (key(2, 3), None)]);
-        let behind = &pool.shared.state().pending;
+        let behind = &pool.shared.state.lock().pending;
         assert_eq!(behind.values().flatten().copied().collect::<Vec<_>>(), [key(3, 4)]);
     }
 }

@@ -53,17 +53,18 @@ use crate::system::handover::{self, Inherited};
 /// The program: reads the command line and runs until told to stop. Exit code 0 after a clean stop, 1 when it cannot start
 /// or is told twice to stop, 70 after a panic.
 pub fn main() -> ExitCode {
-    let mut arguments = std::env::args_os();
-    if arguments.nth(1).is_some_and(|first| first == "ha-manager") {
-        return ha_manager(std::iter::once("coordinatool ha-manager".into()).chain(arguments));
-    }
-    let mut arguments = std::env::args_os().skip(1).map(|argument| argument.to_string_lossy().into_owned());
-    if arguments.next().is_some_and(|first| first == locator::phobos::COMMAND) {
-        return locator::phobos::main(&arguments.collect::<Vec<_>>());
-    }
-    // A file system may be mounted on a directory of that name.
-    if std::env::args_os().nth(1).is_some_and(|first| first == "web") && !Path::new("web/.lustre").exists() {
-        return web();
+    let mut arguments = std::env::args_os().skip(1);
+    match arguments.next().unwrap_or_default().to_str() {
+        Some("ha-manager") => {
+            return ha_manager(std::iter::once("coordinatool ha-manager".into()).chain(arguments));
+        }
+        Some(locator::phobos::COMMAND) => {
+            let words: Vec<_> = arguments.map(|word| word.to_string_lossy().into_owned()).collect();
+            return locator::phobos::main(&words);
+        }
+        // A file system may be mounted on a directory of that name.
+        Some("web") if !Path::new("web/.lustre").exists() => return web(),
+        _ => {}
     }
     let options = match options::parse(std::env::args_os()) {
         Command::Run(options) => *options,

@@ -1,7 +1,6 @@
 //! Names of peers, looked up on threads of their own: a name server that does not answer delays nobody.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -10,6 +9,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
+
+use super::recent::Recent;
 
 /// How long a connection waits for its name before it goes by its address.
 const BUDGET: Duration = Duration::from_millis(100);
@@ -31,7 +32,7 @@ struct Question {
 #[derive(Debug, Clone)]
 pub struct Names {
     questions: Sender<Question>,
-    known: Rc<RefCell<BTreeMap<IpAddr, (Instant, String)>>>,
+    known: Rc<RefCell<Recent<IpAddr, String>>>,
 }
 
 impl Names {
@@ -47,45 +48,31 @@ impl Names {
             let queue = Arc::clone(&queue);
             std::thread::Builder::new().name("names".into()).spawn(move || answer(&queue, lookup))?;
         }
-        Ok(Self { questions, known: Rc::default() })
+        Ok(Self { questions, known: Rc::new(RefCell::new(Recent::new(MAX_CACHED, FRESH))) })
     }
 
     /// The peer as `host:port`; its address stands for a name that is not found within 100 ms.
     pub async fn of(&self, peer: SocketAddr) -> String {
         let ip = peer.ip().to_canonical();
-        let port = peer.port();
-        if let Some((since, name)) = self.known.borrow().get(&ip)
-            && since.elapsed() < FRESH
-        {
-            return format!("{name}:{port}");
+        format!("{}:{}", self.name(ip).await.unwrap_or_else(|| ip.to_string()), peer.port())
+    }
+
+    async fn name(&self, ip: IpAddr) -> Option<String> {
+        if let Some(name) = self.known.borrow().get(ip, Instant::now()) {
+            return Some(name);
         }
         let (answer, answered) = oneshot::channel();
-        if self.questions.send(Question { ip, answer }).is_err() {
-            return format!("{ip}:{port}");
-        }
-        match tokio::time::timeout(BUDGET, answered).await {
-            Ok(Ok(name)) => {
-                let mut known = self.known.borrow_mut();
-                if known.len() >= MAX_CACHED {
-                    known.clear();
-                }
-                known.insert(ip, (Instant::now(), name.clone()));
-                format!("{name}:{port}")
-            }
-            _ => format!("{ip}:{port}"),
-        }
+        self.questions.send(Question { ip, answer }).ok()?;
+        let name = tokio::time::timeout(BUDGET, answered).await.ok()?.ok()?;
+        self.known.borrow_mut().add(ip, name.clone(), Instant::now());
+        Some(name)
     }
 }
 
 /// Asks the system's resolver.
 fn system(ip: IpAddr) -> Option<String> {
-    match dns_lookup::getnameinfo(&SocketAddr::new(ip, 0), libc::NI_NUMERICSERV) {
-        Ok((host, _)) => Some(host),
-        Err(error) => {
-            tracing::debug!("no name for {ip}: {:?}", error.kind());
-            None
-        }
-    }
+    let found = dns_lookup::getnameinfo(&SocketAddr::new(ip, 0), libc::NI_NUMERICSERV);
+    Some(found.inspect_err(|error| tracing::debug!("no name for {ip}: {:?}", error.kind())).ok()?.0)
 }
 
 fn answer(queue: &Mutex<Receiver<Question>>, lookup: Lookup) {

@@ -1,45 +1,43 @@
-//! What was found out about files lately.
+//! What was found out lately, about files or addresses.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use lustreapi_sys::Fid;
-
-/// Answers about files, each remembered for the same time, the oldest forgotten when there are too many.
+/// Answers, each remembered for the same time, the oldest forgotten when there are too many.
 #[derive(Debug)]
-pub struct Recent<T> {
+pub struct Recent<K, T> {
     most: usize,
     lifetime: Duration,
-    files: BTreeMap<Fid, (Instant, T)>,
-    order: VecDeque<(Instant, Fid)>,
+    answers: BTreeMap<K, (Instant, T)>,
+    order: VecDeque<(Instant, K)>,
 }
 
-impl<T: Clone> Recent<T> {
+impl<K: Copy + Ord, T: Clone> Recent<K, T> {
     /// Remembers at most this many; with a lifetime of zero nothing.
     pub fn new(most: usize, lifetime: Duration) -> Self {
-        Self { most, lifetime, files: BTreeMap::new(), order: VecDeque::new() }
+        Self { most, lifetime, answers: BTreeMap::new(), order: VecDeque::new() }
     }
 
-    /// What is known of a file.
-    pub fn get(&self, fid: Fid, now: Instant) -> Option<T> {
-        let (at, answer) = self.files.get(&fid)?;
+    /// What is known of something.
+    pub fn get(&self, key: K, now: Instant) -> Option<T> {
+        let (at, answer) = self.answers.get(&key)?;
         (now.duration_since(*at) < self.lifetime).then(|| answer.clone())
     }
 
     /// Remembers an answer.
-    pub fn add(&mut self, fid: Fid, answer: T, now: Instant) {
+    pub fn add(&mut self, key: K, answer: T, now: Instant) {
         if self.lifetime.is_zero() {
             return;
         }
-        self.files.insert(fid, (now, answer));
-        self.order.push_back((now, fid));
+        self.answers.insert(key, (now, answer));
+        self.order.push_back((now, key));
         while self.order.len() > self.most
             || self.order.front().is_some_and(|(at, _)| now.duration_since(*at) >= self.lifetime)
         {
-            let Some((at, fid)) = self.order.pop_front() else { break };
+            let Some((at, key)) = self.order.pop_front() else { break };
             // Unless it was found out anew since.
-            if self.files.get(&fid).is_some_and(|(of, _)| *of == at) {
-                self.files.remove(&fid);
+            if self.answers.get(&key).is_some_and(|(of, _)| *of == at) {
+                self.answers.remove(&key);
             }
         }
     }
@@ -51,7 +49,7 @@ mod tests {
 
     #[test]
     fn answers_age_and_the_oldest_go_first() {
-        let (fid, start) = (|oid| Fid::new(1, oid, 0), Instant::now());
+        let (fid, start) = (|oid| lustreapi_sys::Fid::new(1, oid, 0), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         let mut recent = Recent::new(2, Duration::from_secs(10));
         recent.add(fid(1), "a", at(0));

@@ -118,9 +118,8 @@ pub fn open(settings: &Settings, fsname: &str) -> Result<Option<Opened>, OpenErr
 }
 
 fn refused(settings: &Settings, error: &redis::RedisError, advice: &'static str) -> OpenError {
-    let RedisServer { host, port, .. } = &settings.redis_server;
-    let server = if host.starts_with('/') { host.clone() } else { format!("{host}:{port}") };
-    OpenError::Redis { server: format!("redis at {server}"), reason: error.to_string(), advice }
+    let server = format!("redis at {}", settings.redis_server.address());
+    OpenError::Redis { server, reason: error.to_string(), advice }
 }
 
 fn open_redis(
@@ -162,16 +161,10 @@ fn forget_redis(state: &Path) {
 /// The first line of a file that nobody else may read.
 pub(super) fn read_password(path: &Path) -> Result<String, OpenError> {
     let wrong = |reason: String| OpenError::Password { path: path.to_owned(), reason };
-    let read = || -> io::Result<(u32, u64, String)> {
-        use std::io::Read as _;
-
-        let file = std::fs::File::open(path)?;
-        let about = file.metadata()?;
-        let mut text = String::new();
-        file.take(PASSWORD).read_to_string(&mut text)?;
-        Ok((about.mode(), about.len(), text))
-    };
-    let (mode, len, text) = read().map_err(|error| wrong(error.to_string()))?;
+    let failed = |error: io::Error| wrong(error.to_string());
+    let file = std::fs::File::open(path).map_err(failed)?;
+    let (mode, len) = file.metadata().map(|about| (about.mode(), about.len())).map_err(failed)?;
+    let text = io::read_to_string(io::Read::take(file, PASSWORD)).map_err(failed)?;
     if mode & 0o077 != 0 {
         return Err(wrong(format!("others may read it (mode {:o}): chmod 600", mode & 0o777)));
     }

@@ -65,12 +65,6 @@ impl Caller {
     pub(super) fn named(name: String) -> Self {
         Self { name, access: None }
     }
-
-    /// For who is not asked.
-    #[cfg(test)]
-    fn with(access: Option<Access>) -> Self {
-        Self { name: "somebody".to_owned(), access }
-    }
 }
 
 /// What a member of these groups may do.
@@ -96,19 +90,14 @@ impl fmt::Display for Caller {
 /// Lets through what the caller may do: whoever may only look gets what is read.
 pub async fn guard(ConnectInfo(caller): ConnectInfo<Caller>, request: Request, next: Next) -> Response {
     let reads = matches!(*request.method(), Method::GET | Method::HEAD);
-    match caller.access {
-        Some(Access::Admin) => next.run(request).await,
-        Some(_) if reads => next.run(request).await,
-        _ => {
-            let (method, path) = (request.method(), request.uri().path());
-            let why = match caller.access {
-                Some(_) => "may only look",
-                None => "is in no group that may use this socket",
-            };
-            tracing::warn!(%caller, %method, path, "refused: the caller {why}");
-            refuse(request, format!("{caller} {why}")).await
-        }
-    }
+    let why = match caller.access {
+        Some(access) if reads || access == Access::Admin => return next.run(request).await,
+        Some(_) => "may only look",
+        None => "is in no group that may use this socket",
+    };
+    let (method, path) = (request.method(), request.uri().path());
+    tracing::warn!(%caller, %method, path, "refused: the caller {why}");
+    refuse(request, format!("{caller} {why}")).await
 }
 
 /// Answers 403.
@@ -148,8 +137,8 @@ mod tests {
         {
             let router = Router::new().route("/", get(async || "").post(async || ""));
             let router = router.layer(axum::middleware::from_fn(guard));
-            let service =
-                TowerToHyperService::new(router.layer(axum::Extension(ConnectInfo(Caller::with(access)))));
+            let caller = Caller { name: "somebody".to_owned(), access };
+            let service = TowerToHyperService::new(router.layer(axum::Extension(ConnectInfo(caller))));
             for (method, want) in [(Method::GET, reads), (Method::POST, acts), (Method::PATCH, acts)] {
                 let request = Request::builder().method(method.clone()).uri("/").body(Body::empty()).unwrap();
                 let code = service.call(request).await.unwrap().status().as_u16();

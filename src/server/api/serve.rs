@@ -1,6 +1,5 @@
 //! Connections of clients: so many at once, and none of them for ever without saying anything.
 
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +8,7 @@ use axum::body::Body;
 use axum::extract::{ConnectInfo, Request};
 use axum::http::StatusCode;
 use axum::middleware::{self, Next};
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use axum::{Extension, Router};
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -118,18 +117,14 @@ where
 }
 
 /// Reads the body before anything else happens.
-async fn with_whole_body(request: Request, next: Next) -> Result<Response, Infallible> {
+async fn with_whole_body(request: Request, next: Next) -> Result<Response, Problem> {
     let (head, body) = request.into_parts();
     let read = tokio::time::timeout(BODY, axum::body::to_bytes(body, MAX_BODY)).await;
-    Ok(match read {
-        Ok(Ok(bytes)) => next.run(Request::from_parts(head, Body::from(bytes))).await,
-        Ok(Err(_)) => {
-            let error = format!("the body is longer than {MAX_BODY} bytes, or broken off");
-            Problem::new(StatusCode::PAYLOAD_TOO_LARGE, error).into_response()
-        }
-        Err(_) => {
-            let error = format!("the body did not come within {BODY:?}");
-            Problem::new(StatusCode::REQUEST_TIMEOUT, error).into_response()
-        }
-    })
+    let late =
+        |_| Problem::new(StatusCode::REQUEST_TIMEOUT, format!("the body did not come within {BODY:?}"));
+    let bytes = read.map_err(late)?.map_err(|_| {
+        let error = format!("the body is longer than {MAX_BODY} bytes, or broken off");
+        Problem::new(StatusCode::PAYLOAD_TOO_LARGE, error)
+    })?;
+    Ok(next.run(Request::from_parts(head, Body::from(bytes))).await)
 }

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::values::{
-    INT_MAX, absolute, adopt, api_socket, at_least, command, fsname, host_mapping, hosts, metrics_listen,
-    seconds, store, text,
+    INT_MAX, absolute, adopt, api_socket, at_least, command, fsname, hint_prefix, host_mapping, hosts,
+    metrics_listen, seconds, store, text,
 };
 use super::{Loader, Lustre, Note, Redis, movers, work_limits};
 use crate::config::{parse_int, parse_port, parse_size, parse_switch};
@@ -27,19 +27,15 @@ impl Loader {
             "host" => settings.host = hosts(value)?,
             "port" => settings.port = parse_port(value)?,
             "verbose" => settings.verbose = value.parse()?,
+            "redis_host" if value.is_empty() || value == "\"\"" => settings.redis = Redis::Disabled,
             "redis_host" => {
-                let empty = value.is_empty() || value == "\"\"";
-                settings.redis = if empty { Redis::Disabled } else { Redis::Configured };
-                if !empty {
-                    if let Some((host, port)) = value.split_once(':')
-                        && port.parse::<u16>().is_ok()
-                    {
-                        return Err(format!(
-                            "`{value}` has a port: set `{host}` here and `redis_port {port}`"
-                        ));
-                    }
-                    settings.redis_server.host = value.to_owned();
+                settings.redis = Redis::Configured;
+                if let Some((host, port)) = value.split_once(':')
+                    && port.parse::<u16>().is_ok()
+                {
+                    return Err(format!("`{value}` has a port: set `{host}` here and `redis_port {port}`"));
                 }
+                settings.redis_server.host = value.to_owned();
             }
             "redis_port" => settings.redis_server.port = parse_int(value, 0, 65535)? as u16,
             "redis_user" => settings.redis_server.user = Some(text(value)?),
@@ -59,19 +55,14 @@ impl Loader {
                 }
             }
             "archive_on_hosts" | "archive_on_hosts_ch" => {
-                let hashed = key == "archive_on_hosts_ch";
-                match host_mapping(value, hashed)? {
-                    Some(mapping) => {
-                        let names =
-                            mapping.hosts.iter().chain(Some(&mapping.tag).filter(|tag| tag.starts_with('=')));
-                        let doubts = names.filter_map(|name| movers::doubt(name));
-                        self.notes.extend(doubts.map(|doubt| Note::Warn(format!("{place}: {key}: {doubt}"))));
-                        settings.hsm.host_mappings.push(mapping);
-                    }
-                    None => self
-                        .notes
-                        .push(Note::Info(format!("{place}: skipping {key} `{value}` without hosts"))),
-                }
+                let Some(mapping) = host_mapping(value, key == "archive_on_hosts_ch")? else {
+                    self.notes.push(Note::Info(format!("{place}: skipping {key} `{value}` without hosts")));
+                    return Ok(());
+                };
+                let names = mapping.hosts.iter().chain(Some(&mapping.tag).filter(|tag| tag.starts_with('=')));
+                let doubts = names.filter_map(|name| movers::doubt(name));
+                self.notes.extend(doubts.map(|doubt| Note::Warn(format!("{place}: {key}: {doubt}"))));
+                settings.hsm.host_mappings.push(mapping);
             }
             "batch_archives_slices_sec" => {
                 let words: Vec<_> = value.split_whitespace().collect();
@@ -87,14 +78,9 @@ impl Loader {
             "batch_archives_slots_per_client" => self.slots = Some(parse_int(value, 0, INT_MAX)?),
             "reporting_dir" => settings.reporting_dir = Some(text(value)?),
             "reporting_hint" => {
-                // C adds the `=` itself; people write it all the same.
-                let hint = value.strip_suffix('=').unwrap_or(value);
-                if hint.is_empty() || hint.contains([',', '=']) {
-                    return Err(format!(
-                        "`{value}` is not the name of a hint: `cr` finds `cr=VALUE` in the data"
-                    ));
-                }
-                settings.hsm.reporting_hint = Some(format!("{hint}="));
+                let wrong =
+                    || format!("`{value}` is not the name of a hint: `cr` finds `cr=VALUE` in the data");
+                settings.hsm.reporting_hint = Some(hint_prefix(value).ok_or_else(wrong)?);
             }
             "reporting_schedule_interval_ms" => {
                 settings.hsm.reporting_interval = millis(0, MAX_SECONDS * 1000)?
@@ -157,16 +143,11 @@ impl Loader {
             "max_input_buffers" => settings.limits.inputs = at_least(parse_size(value)?, 1 << 20)?,
             "max_connections" => settings.limits.connections = parse_int(value, 0, INT_MAX)? as usize,
             "handshake_timeout_ms" => settings.limits.handshake = millis(0, INT_MAX)?,
-            other => match self
-                .scheduling
-                .set(other, value)
+            other => (self.scheduling.set(other, value))
                 .or_else(|| self.locator.set(other, value))
                 .or_else(|| settings.restore_ahead.set(other, value))
                 .or_else(|| settings.security.set(other, value, place))
-            {
-                Some(result) => result?,
-                None => return Err(format!("`{other}` is a key that the server does not know")),
-            },
+                .ok_or_else(|| format!("`{other}` is a key that the server does not know"))??,
         }
         Ok(())
     }

@@ -9,7 +9,6 @@ pub mod work_limits;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -20,6 +19,7 @@ use super::options::Options;
 use super::record;
 use crate::config::{self, LineKind, Owner, Problem, keys};
 use crate::hsm::config::BatchConfig;
+use crate::system::files::read_up_to;
 
 pub use self::settings::{Limits, Lustre, Redis, RedisServer, Settings, StoreKind, instance};
 
@@ -42,19 +42,9 @@ pub struct Loaded {
 }
 
 /// Everything that is wrong: one line each.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{}", .0.iter().map(Problem::to_string).collect::<Vec<_>>().join("\n"))]
 pub struct Problems(pub Vec<Problem>);
-
-impl fmt::Display for Problems {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, problem) in self.0.iter().enumerate() {
-            write!(f, "{}{problem}", if index == 0 { "" } else { "\n" })?;
-        }
-        Ok(())
-    }
-}
-
-impl std::error::Error for Problems {}
 
 /// The outside world as far as settings come from it.
 pub trait Sources {
@@ -63,6 +53,9 @@ pub trait Sources {
     /// The content of a file.
     fn file(&self, path: &Path) -> io::Result<Vec<u8>>;
 }
+
+/// The longest configuration file, in bytes: longer ones are a mistake, as is a device without end.
+const LONGEST_FILE: u64 = 16 << 20;
 
 /// The real environment and files.
 #[derive(Debug, Clone, Copy, Default)]
@@ -74,21 +67,13 @@ impl Sources for System {
     }
 
     fn file(&self, path: &Path) -> io::Result<Vec<u8>> {
-        read_file(path)
+        let bytes = read_up_to(std::fs::File::open(path)?, LONGEST_FILE + 1)?;
+        if bytes.len() as u64 > LONGEST_FILE {
+            let text = format!("it has more than {LONGEST_FILE} bytes");
+            return Err(io::Error::new(io::ErrorKind::FileTooLarge, text));
+        }
+        Ok(bytes)
     }
-}
-
-/// The longest configuration file, in bytes: longer ones are a mistake, as is a device without end.
-const LONGEST_FILE: u64 = 16 << 20;
-
-fn read_file(path: &Path) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    io::Read::read_to_end(&mut io::Read::take(std::fs::File::open(path)?, LONGEST_FILE + 1), &mut bytes)?;
-    if bytes.len() as u64 > LONGEST_FILE {
-        let text = format!("it has more than {LONGEST_FILE} bytes");
-        return Err(io::Error::new(io::ErrorKind::FileTooLarge, text));
-    }
-    Ok(bytes)
 }
 
 /// Puts command line, environment, file and defaults together, in this order of precedence.
@@ -202,6 +187,12 @@ impl Loader {
         }
     }
 
+    fn option(&mut self, key: &'static str, option: &str, value: &str) {
+        if let Err(message) = self.set(key, value, option) {
+            self.problem(option, message);
+        }
+    }
+
     fn options(&mut self, options: &Options) {
         let texts = [
             ("host", "--host", options.host.as_deref()),
@@ -215,10 +206,8 @@ impl Loader {
             ("api_socket", "--api-socket", options.api_socket.as_deref()),
         ];
         for (key, option, value) in texts {
-            if let Some(value) = value
-                && let Err(message) = self.set(key, value, option)
-            {
-                self.problem(option, message);
+            if let Some(value) = value {
+                self.option(key, option, value);
             }
         }
         if options.state_dir.is_some() {
@@ -229,9 +218,7 @@ impl Loader {
             self.archive_ids.clear();
         }
         for value in &options.archive {
-            if let Err(message) = self.set("archive_id", value, "--archive") {
-                self.problem("--archive", message);
-            }
+            self.option("archive_id", "--archive", value);
         }
         let steps = i32::from(options.verbose) - i32::from(options.quiet);
         self.settings.verbose = self.settings.verbose.moved(steps);
@@ -282,7 +269,6 @@ impl Loader {
         let (locator, warnings) = self.locator.finish(hsm);
         self.settings.locator = locator;
         self.notes.extend(warnings.into_iter().map(Note::Warn));
-        let hsm = &mut self.settings.hsm;
         hsm.archive_ids = self.archive_ids;
         hsm.batch = match (self.slice, self.slots.unwrap_or(1)) {
             (None | Some((0, _)), _) | (_, 0) => None,
@@ -296,9 +282,7 @@ impl Loader {
             // There is nobody to keep requests alive at, and nobody to give them back to.
             hsm.request_timeout = Duration::ZERO;
         }
-        if hsm.lease > hsm.client_grace {
-            hsm.lease = hsm.client_grace;
-        }
+        hsm.lease = hsm.lease.min(hsm.client_grace);
         let half = match (&self.settings.reporting_dir, &hsm.reporting_hint) {
             (Some(_), None) => Some(("reporting_dir", "reporting_hint")),
             (None, Some(_)) => Some(("reporting_hint", "reporting_dir")),

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::config::{keys, parse_int, parse_switch};
+use super::values::hint_prefix;
+use crate::config::suggest::did_you_mean;
+use crate::config::{parse_int, parse_switch};
 use crate::hsm::HsmConfig;
 use crate::hsm::config::{Priorities, Priority, ShareBy};
 
@@ -81,9 +83,7 @@ impl Scheduling {
     fn priority_weight(&mut self, value: &str) -> Result<(), String> {
         let (name, weight) = pair(value).ok_or_else(|| format!("`{value}` is not CLASS PERCENT"))?;
         let class = Priority::from_name(&name.to_ascii_lowercase()).ok_or_else(|| {
-            let names = ["blocked", "restore", "bulk", "remove", "archive"];
-            let near = keys::nearest_of(name, names);
-            let hint = near.map(|near| format!(", did you mean `{near}`?")).unwrap_or_default();
+            let hint = did_you_mean(name, ["blocked", "restore", "bulk", "remove", "archive"]);
             format!("`{name}` is none of blocked, restore, bulk, remove and archive{hint}")
         })?;
         let weight =
@@ -139,18 +139,14 @@ fn fair_share(value: &str) -> Result<Option<ShareBy>, String> {
         ("projid", None) => Ok(Some(ShareBy::Project)),
         ("job", None) => Ok(Some(ShareBy::Job)),
         ("hint", Some(name)) => {
-            let name = name.strip_suffix('=').unwrap_or(name);
-            if name.is_empty() || name.contains([',', '=']) {
-                return Err(format!(
-                    "`{name}` is not the name of a hint: `hint:owner` finds `owner=VALUE` in the data"
-                ));
-            }
-            Ok(Some(ShareBy::Hint(format!("{name}="))))
+            hint_prefix(name).map(|prefix| Some(ShareBy::Hint(prefix))).ok_or_else(|| {
+                let name = name.strip_suffix('=').unwrap_or(name);
+                format!("`{name}` is not the name of a hint: `hint:owner` finds `owner=VALUE` in the data")
+            })
         }
         ("hint", None) => Err("`hint` lacks its name: hint:NAME".to_owned()),
         _ => {
-            let near = keys::nearest_of(word, ["off", "uid", "gid", "projid", "job", "hint"]);
-            let hint = near.map(|near| format!(", did you mean `{near}`?")).unwrap_or_default();
+            let hint = did_you_mean(word, ["off", "uid", "gid", "projid", "job", "hint"]);
             Err(format!("`{value}` is none of off, uid, gid, projid, job and hint:NAME{hint}"))
         }
     }

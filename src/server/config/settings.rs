@@ -105,6 +105,13 @@ pub struct RedisServer {
     pub namespace: String,
 }
 
+impl RedisServer {
+    /// `host:port`, or the path of a socket.
+    pub(in crate::server) fn address(&self) -> String {
+        if self.host.starts_with('/') { self.host.clone() } else { format!("{}:{}", self.host, self.port) }
+    }
+}
+
 impl Default for RedisServer {
     fn default() -> Self {
         Self {

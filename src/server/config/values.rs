@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::{StoreKind, movers};
-use crate::config::{keys, parse_int};
+use crate::config::parse_int;
+use crate::config::suggest::did_you_mean;
 use crate::hsm::config::{HostChoice, HostMapping};
 use crate::server::{local_socket, reconcile};
 
@@ -28,6 +29,12 @@ pub(in crate::server) fn absolute(value: &str) -> Result<PathBuf, String> {
 /// Whole seconds, at most 68 years.
 pub(super) fn seconds(value: &str) -> Result<Duration, String> {
     parse_int(value, 0, INT_MAX).map(Duration::from_secs)
+}
+
+/// `NAME=`, which finds a hint in the data of a request. C adds the `=` itself; people write it all the same.
+pub(super) fn hint_prefix(name: &str) -> Option<String> {
+    let name = name.strip_suffix('=').unwrap_or(name);
+    (!name.is_empty() && !name.contains([',', '='])).then(|| format!("{name}="))
 }
 
 pub(super) fn at_least(value: u32, min: u32) -> Result<usize, String> {
@@ -81,8 +88,7 @@ pub(super) fn store(value: &str) -> Result<StoreKind, String> {
         "embedded" => Ok(StoreKind::Embedded),
         "none" => Ok(StoreKind::None),
         other => {
-            let near = keys::nearest_of(other, ["redis", "embedded", "none"]);
-            let hint = near.map(|near| format!(", did you mean `{near}`?")).unwrap_or_default();
+            let hint = did_you_mean(other, ["redis", "embedded", "none"]);
             Err(format!("`{value}` is not a store: redis, embedded or none{hint}"))
         }
     }

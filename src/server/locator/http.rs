@@ -14,12 +14,8 @@ const MAX_ANSWER: usize = 4 << 20;
 /// Sends a POST with this JSON and gives the body of the answer. Blocks; for a thread of its own.
 pub fn post(url: &str, body: Vec<u8>, timeout: Duration) -> io::Result<Vec<u8>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async {
-        match tokio::time::timeout(timeout, exchange(url, body)).await {
-            Ok(answer) => answer,
-            Err(_) => Err(io::ErrorKind::TimedOut.into()),
-        }
-    })
+    let answer = runtime.block_on(async { tokio::time::timeout(timeout, exchange(url, body)).await });
+    answer.map_err(|_| io::ErrorKind::TimedOut)?
 }
 
 async fn exchange(url: &str, body: Vec<u8>) -> io::Result<Vec<u8>> {

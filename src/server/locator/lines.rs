@@ -35,30 +35,30 @@ pub type Answers = BTreeMap<Fid, Located>;
 
 /// `FID ACTION ARCHIVE FOCUS OID` for each, `-` for what is not known. The OID is the rest of the line.
 pub fn write(questions: &[Question]) -> String {
-    let word = |text: &Option<String>| match text {
-        Some(text) if !text.is_empty() && !text.contains(char::is_whitespace) => text.clone(),
-        _ => "-".to_owned(),
-    };
-    let oid = |text: &Option<String>| match text {
-        Some(text) if !text.is_empty() && !text.contains(['\n', '\r', '\0']) => text.clone(),
-        _ => "-".to_owned(),
-    };
+    fn or_dash(text: &Option<String>, is_bad: fn(char) -> bool) -> &str {
+        text.as_deref().filter(|text| !text.is_empty() && !text.contains(is_bad)).unwrap_or("-")
+    }
     let line = |question: &Question| {
         let Question { fid, action, archive_id, .. } = question;
-        format!("{fid} {action} {archive_id} {} {}\n", word(&question.focus), oid(&question.oid))
+        let focus = or_dash(&question.focus, char::is_whitespace);
+        let oid = or_dash(&question.oid, |c| matches!(c, '\n' | '\r' | '\0'));
+        format!("{fid} {action} {archive_id} {focus} {oid}\n")
     };
     questions.iter().map(line).collect()
 }
 
 /// Reads lines of `FID [TAPE [HOST [POSITION]]]`, `-` for what is not known. Returns also what could not be read.
 pub fn read(text: &str) -> (Answers, Vec<String>) {
+    let lines = text.lines().filter(|line| !line.trim().is_empty());
+    sort_out(lines.map(|line| read_line(line).map_err(|why| format!("`{line}`: {why}"))))
+}
+
+fn sort_out(all: impl Iterator<Item = Result<(Fid, Location), String>>) -> (Answers, Vec<String>) {
     let (mut answers, mut bad) = (Answers::new(), Vec::new());
-    for line in text.lines().filter(|line| !line.trim().is_empty()) {
-        match read_line(line) {
-            Ok((fid, location)) => {
-                answers.insert(fid, Located::At(location));
-            }
-            Err(why) => bad.push(format!("`{line}`: {why}")),
+    for one in all {
+        match one {
+            Ok((fid, location)) => drop(answers.insert(fid, Located::At(location))),
+            Err(why) => bad.push(why),
         }
     }
     (answers, bad)
@@ -92,11 +92,8 @@ struct Reply {
 #[derive(Deserialize)]
 struct Place {
     fid: String,
-    #[serde(default)]
     tape: Option<String>,
-    #[serde(default)]
     host: Option<String>,
-    #[serde(default)]
     position: Option<u64>,
 }
 
@@ -108,16 +105,10 @@ pub fn write_json(questions: &[Question]) -> Result<Vec<u8>, serde_json::Error> 
 /// `{"locations": [{"fid": ..., "tape": ..., "host": ..., "position": ...}]}`.
 pub fn read_json(bytes: &[u8]) -> Result<(Answers, Vec<String>), serde_json::Error> {
     let reply: Reply = serde_json::from_slice(bytes)?;
-    let (mut answers, mut bad) = (Answers::new(), Vec::new());
-    for Place { fid, tape, host, position } in reply.locations {
-        match Fid::from_str(&fid) {
-            Ok(fid) => {
-                answers.insert(fid, Located::At(Location { tape, host, position }));
-            }
-            Err(_) => bad.push(format!("`{fid}` is not a FID")),
-        }
-    }
-    Ok((answers, bad))
+    Ok(sort_out(reply.locations.into_iter().map(|Place { fid, tape, host, position }| {
+        let fid = Fid::from_str(&fid).map_err(|_| format!("`{fid}` is not a FID"))?;
+        Ok((fid, Location { tape, host, position }))
+    })))
 }
 
 #[cfg(test)]

@@ -53,7 +53,9 @@ impl Locator {
             patience: Patience::SinceBegun(settings.timeout + GRACE),
             remembered: (REMEMBERED, settings.cache),
         };
-        Pool::start(Places { settings, mount, tell: Box::new(tell) }, sizes).map(Self)
+        let or_failed = |(key, located): (_, Option<Located>)| (key, located.unwrap_or(Located::Failed));
+        let tell = move |found: Vec<_>| tell(found.into_iter().map(or_failed).collect());
+        Pool::start(Places { settings, mount }, sizes, tell).map(Self)
     }
 
     /// Begins to ask; every request is answered. Never blocks for the locator. What waits for a thread waits as long as the
@@ -67,7 +69,6 @@ struct Places {
     settings: LocatorSettings,
     /// For the names of objects.
     mount: Option<CurrentMount>,
-    tell: Box<dyn Fn(Found) + Send + Sync>,
 }
 
 impl Oracle for Places {
@@ -79,58 +80,49 @@ impl Oracle for Places {
         sought.key
     }
 
-    fn ask(&self, batch: &[Sought]) -> Answers {
-        ask(self, batch)
-    }
-
     fn lasts(answer: &Located) -> bool {
         matches!(answer, Located::At(_))
     }
 
-    fn tell(&self, found: Vec<(RequestKey, Option<Located>)>) {
-        let or_failed = |(key, located): (_, Option<Located>)| (key, located.unwrap_or(Located::Failed));
-        (self.tell)(found.into_iter().map(or_failed).collect());
-    }
-}
-
-/// Asks for a batch. What could not be found out is missing.
-fn ask(places: &Places, batch: &[Sought]) -> Answers {
-    let questions: Vec<Question> = batch.iter().map(|sought| question(places, sought)).collect();
-    let (settings, timeout) = (&places.settings, places.settings.timeout);
-    let run = |argv: &[String]| command::run(argv, lines::write(&questions), timeout);
-    let read = |(text, _): (String, Option<i32>)| lines::read(&text);
-    let answer: io::Result<(Answers, Vec<String>)> = match &settings.means {
-        Means::Command(argv) => run(argv).map(read),
-        Means::Phobos { library, copies } => {
-            match phobos::command(library, *copies).and_then(|argv| run(&argv)) {
-                Ok((_, Some(code))) if code == i32::from(phobos::NO_LIBRARY) => {
-                    tracing::warn!(library, "there is no phobos to ask: restores go to any mover");
-                    let nowhere = Located::At(Location::default());
-                    return questions.iter().map(|question| (question.fid, nowhere.clone())).collect();
+    fn ask(&self, batch: &[Sought]) -> Answers {
+        let questions: Vec<Question> = batch.iter().map(|sought| question(self, sought)).collect();
+        let (settings, timeout) = (&self.settings, self.settings.timeout);
+        let run = |argv: &[String]| command::run(argv, lines::write(&questions), timeout);
+        let read = |(text, _): (String, Option<i32>)| lines::read(&text);
+        let answer: io::Result<(Answers, Vec<String>)> = match &settings.means {
+            Means::Command(argv) => run(argv).map(read),
+            Means::Phobos { library, copies } => {
+                match phobos::command(library, *copies).and_then(|argv| run(&argv)) {
+                    Ok((_, Some(code))) if code == i32::from(phobos::NO_LIBRARY) => {
+                        tracing::warn!(library, "there is no phobos to ask: restores go to any mover");
+                        let nowhere = Located::At(Location::default());
+                        return questions.iter().map(|question| (question.fid, nowhere.clone())).collect();
+                    }
+                    answer => answer.map(read),
                 }
-                answer => answer.map(read),
             }
-        }
-        Means::Http(url) => lines::write_json(&questions)
-            .map_err(io::Error::other)
-            .and_then(|body| http::post(url, body, timeout))
-            .and_then(|body| lines::read_json(&body).map_err(io::Error::other)),
-    };
-    match answer {
-        Ok((answers, bad)) => {
-            if !bad.is_empty() {
-                let examples = bad[..bad.len().min(EXAMPLES)].join("; ");
-                tracing::warn!(lines = bad.len(), "answers of the locator cannot be read: {examples}");
+            Means::Http(url) => lines::write_json(&questions)
+                .map_err(io::Error::other)
+                .and_then(|body| http::post(url, body, timeout))
+                .and_then(|body| lines::read_json(&body).map_err(io::Error::other)),
+        };
+        match answer {
+            Ok((answers, bad)) => {
+                if !bad.is_empty() {
+                    let examples = bad[..bad.len().min(EXAMPLES)].join("; ");
+                    tracing::warn!(lines = bad.len(), "answers of the locator cannot be read: {examples}");
+                }
+                let missing =
+                    questions.iter().filter(|question| !answers.contains_key(&question.fid)).count();
+                if missing > 0 {
+                    tracing::warn!(requests = missing, "the locator does not say where these lie");
+                }
+                answers
             }
-            let missing = questions.iter().filter(|question| !answers.contains_key(&question.fid)).count();
-            if missing > 0 {
-                tracing::warn!(requests = missing, "the locator does not say where these lie");
+            Err(error) => {
+                tracing::warn!(requests = batch.len(), "the locator failed: {error}");
+                Answers::new()
             }
-            answers
-        }
-        Err(error) => {
-            tracing::warn!(requests = batch.len(), "the locator failed: {error}");
-            Answers::new()
         }
     }
 }
@@ -151,15 +143,7 @@ fn question(places: &Places, sought: &Sought) -> Question {
 fn oid_of(mount: &CurrentMount, fid: Fid, name: &str) -> Option<String> {
     let path = mount.get().path().join(by_fid(fid));
     let mut buffer = vec![0u8; MAX_OID];
-    match rustix::fs::lgetxattr(&path, name, &mut buffer[..]) {
-        Ok(len) => {
-            buffer.truncate(len);
-            let text = String::from_utf8(buffer).ok()?;
-            Some(text.trim_end_matches('\0').to_owned())
-        }
-        Err(error) => {
-            tracing::debug!(%fid, "no {name}: {error}");
-            None
-        }
-    }
+    let len = rustix::fs::lgetxattr(&path, name, &mut buffer[..]);
+    let len = len.inspect_err(|error| tracing::debug!(%fid, "no {name}: {error}")).ok()?;
+    Some(std::str::from_utf8(buffer.get(..len)?).ok()?.trim_end_matches('\0').to_owned())
 }

@@ -55,16 +55,10 @@ impl Phobos {
             Err(error) if copies => return Err(error.to_string()),
             Err(_) => {}
         }
-        let phobos = Self { library, copies };
         // Now rather than at the first request.
-        phobos.has_locate()?;
-        Ok(phobos)
-    }
-
-    fn has_locate(&self) -> Result<(), String> {
         // SAFETY: only looked up, not called.
-        let found = unsafe { self.library.get::<Locate>(b"phobos_locate\0") };
-        found.map(|_| ()).map_err(|error| error.to_string())
+        unsafe { library.get::<Locate>(b"phobos_locate\0") }.map_err(|error| error.to_string())?;
+        Ok(Self { library, copies })
     }
 
     /// The host that can best read this object. `focus` is the one preferred among equals.

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::config::{keys, parse_int, parse_switch};
+use crate::config::suggest::did_you_mean;
+use crate::config::{parse_int, parse_switch};
 use crate::hsm::HsmConfig;
 use crate::hsm::config::{HostRule, Locating};
 
@@ -130,8 +131,7 @@ fn means(value: &str) -> Result<Option<Means>, String> {
         }
         _ => {
             let first = words.first().copied().unwrap_or_default();
-            let near = keys::nearest_of(first, ["off", "command", "http", "phobos"]);
-            let hint = near.map(|near| format!(", did you mean `{near}`?")).unwrap_or_default();
+            let hint = did_you_mean(first, ["off", "command", "http", "phobos"]);
             Err(format!("`{value}` is none of off, command PROGRAM..., http URL and phobos [LIBRARY]{hint}"))
         }
     }

@@ -108,10 +108,8 @@ impl Intake {
     /// Begins a listing: of some MDTs, whose requests may be adopted as configured. Asks the kernel for a name and reads a
     /// file, but waits for no MDT.
     pub fn begin(&self, source: &str) -> (Listing, Feed) {
-        let adopt = self.settings.borrow().adopt;
-        let mount = self.mount.as_ref().map(CurrentMount::get);
-        let listing =
-            Listing { source: source.to_owned(), all_mdts: false, adopt: adopt.on(mount.as_deref()) };
+        let whose = self.settings.borrow().adopt;
+        let listing = Listing { source: source.to_owned(), all_mdts: false, adopt: self.adopt(whose) };
         (listing, Feed::new(&self.fsname))
     }
 

@@ -20,19 +20,17 @@ fn item() -> ActionItem {
     ActionItem::new(Action::Archive, fid, 1, 1)
 }
 
-async fn connection(number: u64) -> Rc<Connection> {
-    connection_with(number).await.0
-}
-
-/// A connection, and its peer's side.
-async fn connection_with(number: u64) -> (Rc<Connection>, TcpStream) {
+/// A connection that the shell knows, and its peer's side.
+async fn connect(shell: &Shell, number: u64) -> (Rc<Connection>, TcpStream) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let stream = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let peer = listener.accept().unwrap().0;
     stream.writable().await.unwrap();
     let identity = PeerIdentity::new(Principal::Plain, Access::Admin, Arc::default());
     let connection = Connection::new(ConnId(number), Transport::plain(stream), "a:1".to_owned(), identity);
-    (Rc::new(connection), peer)
+    let connection = Rc::new(connection);
+    shell.connected(Rc::clone(&connection), format!("a:{number}"));
+    (connection, peer)
 }
 
 fn shell_with(committer: Option<Committer>) -> Shell {
@@ -55,10 +53,8 @@ fn queue(shell: &Shell, conn: u64) {
 #[tokio::test]
 async fn a_duplicate_is_not_acknowledged_before_what_it_repeats_is_durable() {
     let shell = shell_with(Some(silent_store()));
-    let ((first, mut first_peer), (second, mut second_peer)) =
-        (connection_with(1).await, connection_with(2).await);
-    shell.connected(Rc::clone(&first), "a:1".into());
-    shell.connected(Rc::clone(&second), "b:1".into());
+    let (first, mut first_peer) = connect(&shell, 1).await;
+    let (second, mut second_peer) = connect(&shell, 2).await;
     queue(&shell, 1);
     queue(&shell, 2);
     assert_eq!(first.outbox.borrow_mut().next(shell.durable()), Next::Wait);
@@ -92,9 +88,8 @@ fn mover_says() -> (Message, Message, Message) {
 #[tokio::test]
 async fn a_mover_that_waits_is_sent_its_work_before_the_queuer_its_answer() {
     let shell = shell_with(None);
-    let ((mover, mut peer), queuer) = (connection_with(1).await, connection(2).await);
-    shell.connected(Rc::clone(&mover), "a:1".into());
-    shell.connected(Rc::clone(&queuer), "b:1".into());
+    let (mover, mut peer) = connect(&shell, 1).await;
+    let (queuer, _) = connect(&shell, 2).await;
     let (ehlo, recv, _) = mover_says();
     hear(&shell, 1, vec![Said::Message(ehlo), Said::Message(recv)]);
     let queue = Queue { fsname: None, items: Some(vec![item()]), bad_items: 0 };
@@ -112,8 +107,7 @@ async fn a_step_sends_to_few_and_leaves_the_others_to_their_tasks() {
     let count = SENT_AT_ONCE as u32 + 4;
     let (mut movers, mut peers) = (Vec::new(), Vec::new());
     for number in 1..=count {
-        let (mover, peer) = connection_with(number.into()).await;
-        shell.connected(Rc::clone(&mover), "a:1".into());
+        let (mover, peer) = connect(&shell, number.into()).await;
         let recv =
             Recv { max_archive: Some(1), max_restore: Some(0), max_remove: Some(0), max_bytes: 1 << 20 };
         let ehlo = Ehlo { id: Some(format!("m{number}")), ..Ehlo::default() };
@@ -139,8 +133,7 @@ async fn a_step_sends_to_few_and_leaves_the_others_to_their_tasks() {
 #[tokio::test]
 async fn ends_in_a_bunch_are_one_commit_with_what_follows_them() {
     let shell = shell_with(Some(silent_store()));
-    let (mover, mut peer) = connection_with(1).await;
-    shell.connected(mover, "a:1".into());
+    let (_, mut peer) = connect(&shell, 1).await;
     queue(&shell, 1);
     let (ehlo, recv, done) = mover_says();
     let before = shell.inner.borrow().gate.last();
@@ -169,12 +162,8 @@ async fn ends_in_a_bunch_are_one_commit_with_what_follows_them() {
 
 #[tokio::test]
 async fn nothing_is_acknowledged_once_the_store_is_handed_out() {
-    let clock = Clock::new();
-    let core = Coordinator::new(HsmConfig { fsname: "lus".into(), ..HsmConfig::default() }, 1, clock.now());
-    let committer = Committer::start(Box::new(crate::store::NoStore), |_| ()).unwrap();
-    let shell = Shell::new(core, clock, "lus".into(), Some(committer), None, 1 << 20);
-    let peer = connection(1).await;
-    shell.connected(Rc::clone(&peer), "a:1".into());
+    let shell = shell_with(Some(silent_store()));
+    let (peer, _) = connect(&shell, 1).await;
     let _outputs = shell.take_outputs();
     queue(&shell, 1);
     assert!(peer.outbox.borrow().is_empty());

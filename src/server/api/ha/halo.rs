@@ -5,7 +5,6 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{ConnectInfo, Path, State};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -33,16 +32,12 @@ pub struct HaloStatus {
 }
 
 /// `GET /status`
-pub async fn status(State(context): State<Context>) -> Response {
+pub async fn status(State(context): State<Context>) -> Result<Json<HaloStatus>, (StatusCode, String)> {
     // HALO gives all events, and leaves it to the reader to begin after the last `clear`.
     let filter = EventFilter { since: Some(i64::MIN), limit: usize::MAX, ..EventFilter::default() };
-    let (status, events) = match (context.manager.status().await, context.manager.events(filter).await) {
-        (Ok(status), Ok((events, _))) => (status, events),
-        (Err(stopping), _) | (_, Err(stopping)) => {
-            return (StatusCode::INTERNAL_SERVER_ERROR, stopping.to_string()).into_response();
-        }
-    };
-    Json(project(&status.status, &events)).into_response()
+    let snapshot = context.manager.status().await.map_err(internal)?;
+    let (events, _) = context.manager.events(filter).await.map_err(internal)?;
+    Ok(Json(project(&snapshot.status, &events)))
 }
 
 /// Our status in HALO's words.
