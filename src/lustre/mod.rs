@@ -10,7 +10,7 @@ mod call;
 pub mod calls;
 #[cfg(any(feature = "hsm-daemon", feature = "sim"))]
 pub mod feed;
-#[cfg(feature = "hsm-client")]
+#[cfg(any(feature = "hsm-daemon", feature = "hsm-client"))]
 pub mod file;
 #[cfg(feature = "hsm-daemon")]
 pub mod kuc;
