@@ -214,7 +214,8 @@ fn spawn(
 ) -> Process {
     let conf = dir.join("coordinatool.conf");
     std::fs::write(&conf, config).expect("the configuration can be written");
-    let mut command = Core::Server.command(env!("CARGO_BIN_EXE_coordinatool"));
+    let other = std::env::var("COORDINATOOL_BENCH_DAEMON");
+    let mut command = Core::Server.command(other.as_deref().unwrap_or(env!("CARGO_BIN_EXE_coordinatool")));
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("COORDINATOOL") {
             command.env_remove(name);
