@@ -4,16 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::fencing;
 use super::model::{Config, FenceLevel, Resource};
-use super::read::{Reader, below, show};
-use super::yaml::Place;
+use super::on_server;
+use super::read::{At, Reader, show};
 use crate::ha::ids::{HostId, Identity, ResourceId};
 use crate::ha::storage;
 
 /// Where resources and hosts are written.
 pub(super) struct Places {
-    pub hosts: BTreeMap<HostId, Place>,
-    /// Place and path.
-    pub resources: BTreeMap<ResourceId, (Place, String)>,
+    pub hosts: BTreeMap<HostId, At>,
+    pub resources: BTreeMap<ResourceId, At>,
 }
 
 /// Parameters that name the storage behind a resource, whatever its kind.
@@ -34,7 +33,7 @@ pub(super) fn check(reader: &mut Reader, config: &Config, places: &Places) {
 
 fn parameter<'a>(resource: &'a Resource, known: &[(&str, &str)]) -> Option<&'a str> {
     let (_, name) = known.iter().find(|(kind, _)| *kind == resource.spec.kind)?;
-    resource.spec.parameters.get(*name).map(|text| text.trim_end_matches('/')).filter(|text| !text.is_empty())
+    on_server::parameter(resource, name)
 }
 
 /// Hosts whose groups could move if only the host could be proven off.
@@ -46,29 +45,25 @@ fn unfenced(reader: &mut Reader, config: &Config, places: &Places) {
         }
     }
     for (id, group) in movable {
-        let Some(host) = config.hosts.get(id) else { continue };
-        let place = places.hosts.get(id).copied().unwrap_or_default();
-        let key = format!("hosts[{}].fencing", host.position);
+        let (Some(host), Some(at)) = (config.hosts.get(id), places.hosts.get(id)) else { continue };
         let devices = || host.fencing.iter().flat_map(|level| &level.devices);
         for (agent, why) in fencing::WEAK {
             if devices().any(|device| device.agent == *agent) {
-                reader.warn(place, &key, format!("{agent} {why}"), None);
+                reader.warn(&at.key("fencing"), format!("{agent} {why}"), None);
             }
         }
         let blind = |level: &FenceLevel| level.devices.iter().all(|device| fencing::is_blind(&device.agent));
         if !host.fencing.is_empty() && host.fencing.iter().all(blind) && host.self_protection.is_none() {
             let message = format!("none of the fence devices of host {id} can say that it is off");
             let hint = "add a level with a device that switches its power, as fence_ipmilan".to_owned();
-            reader.warn(place, &key, message, hint);
+            reader.warn(&at.key("fencing"), message, hint);
         }
         if host.fencing.is_empty() && host.self_protection.is_none() {
             let message = format!(
                 "host {id} cannot be fenced: if it fails while it runs group {group}, nothing takes over before \
                  an operator has confirmed that it is off"
             );
-            let hint = "add `fencing`".to_owned();
-            let key = format!("hosts[{}]", host.position);
-            reader.warn(places.hosts.get(id).copied().unwrap_or_default(), &key, message, hint);
+            reader.warn(at, message, "add `fencing`".to_owned());
         }
     }
 }
@@ -76,16 +71,15 @@ fn unfenced(reader: &mut Reader, config: &Config, places: &Places) {
 fn leases(reader: &mut Reader, config: &Config, places: &Places) {
     let settings = &config.settings;
     for (id, host) in &config.hosts {
-        let Some(lease) = host.self_protection else { continue };
-        let place = places.hosts.get(id).copied().unwrap_or_default();
-        let key = format!("hosts[{}].self_protection", host.position);
+        let (Some(lease), Some(at)) = (host.self_protection, places.hosts.get(id)) else { continue };
+        let at = at.key("self_protection");
         if lease <= settings.heartbeat_interval * 2 {
             let message = format!(
                 "host {id} would reset itself when two heartbeats ({} each) are late",
                 show(settings.heartbeat_interval)
             );
             let hint = format!("more than {} is needed", show(settings.heartbeat_interval * 2));
-            reader.error_with_hint(place, &key, message, hint);
+            reader.error_with_hint(&at, message, hint);
         } else if lease < settings.detection_time {
             let message = format!(
                 "host {id} resets itself after {}, before it counts as lost ({})",
@@ -93,7 +87,7 @@ fn leases(reader: &mut Reader, config: &Config, places: &Places) {
                 show(settings.detection_time)
             );
             let hint = "a short disturbance of the network then costs a reboot".to_owned();
-            reader.warn(place, &key, message, hint);
+            reader.warn(&at, message, hint);
         }
     }
 }
@@ -103,10 +97,9 @@ fn twins(reader: &mut Reader, config: &Config, places: &Places) {
     let mut by_identity: BTreeMap<&Identity, &ResourceId> = BTreeMap::new();
     let mut by_device: BTreeMap<&str, &Resource> = BTreeMap::new();
     // In the order of the file, so that the second one is told.
-    let mut order: Vec<(&(Place, String), &ResourceId)> =
-        places.resources.iter().map(|(id, place)| (place, id)).collect();
+    let mut order: Vec<(&At, &ResourceId)> = places.resources.iter().map(|(id, at)| (at, id)).collect();
     order.sort();
-    for ((place, path), id) in order {
+    for (at, id) in order {
         let Some(resource) = config.resources.get(id) else { continue };
         // What another machine serves may be mounted by many.
         let own = Some(&resource.spec).filter(|spec| !storage::is_remote(spec));
@@ -116,20 +109,20 @@ fn twins(reader: &mut Reader, config: &Config, places: &Places) {
         let mounted = user.filter(|other| mounts(other) && mounts(resource)).map(|other| &other.spec.id);
         let same = by_identity.get(&resource.identity).copied().or(mounted);
         if let Some(other) = same {
-            let line = places.resources.get(other).map_or(0, |(place, _)| place.line);
+            let line = places.resources.get(other).map_or(0, |at| at.place.line);
             let device = device.or_else(|| storage::pool(&resource.spec));
             let what =
                 device.map_or("kind and the same parameters".to_owned(), |device| format!("device {device}"));
             let message = format!("resource {id} is the same {what} as {other} in line {line}");
             let hint = "one device belongs to one resource; parameters must tell two apart".to_owned();
-            reader.error_with_hint(*place, &below(path, "parameters"), message, hint);
+            reader.error_with_hint(&at.key("parameters"), message, hint);
             continue;
         }
         // A lock or a check of the device, perhaps: then it belongs into the group.
         if let (Some(other), Some(device)) = (user.filter(|other| other.group != resource.group), device) {
             let other = &other.spec.id;
             let message = format!("{id} uses {device} like {other}, and they may be on different hosts");
-            reader.warn(*place, &below(path, "parameters"), message, None);
+            reader.warn(&at.key("parameters"), message, None);
         }
         by_identity.insert(&resource.identity, id);
         if let Some(device) = device {
@@ -149,10 +142,10 @@ fn mount_points(reader: &mut Reader, config: &Config, places: &Places) {
             for host in group.hosts() {
                 let other = *used.entry((host, directory)).or_insert(id);
                 if other != id && told.insert(id) {
-                    let Some((place, path)) = places.resources.get(id) else { continue };
+                    let Some(at) = places.resources.get(id) else { continue };
                     let message =
                         format!("{id} is mounted on {directory} like {other}, and both may be on {host}");
-                    reader.warn(*place, &below(path, "parameters"), message, None);
+                    reader.warn(&at.key("parameters"), message, None);
                 }
             }
         }
@@ -179,10 +172,10 @@ fn pools(reader: &mut Reader, config: &Config, places: &Places) {
         while let Some(parent) = above.filter(|parent| parent != pool) {
             above = config.resources.get(parent).and_then(|resource| resource.parent.as_ref());
         }
-        if let (None, Some((place, path))) = (above, places.resources.get(id)) {
+        if let (None, Some(at)) = (above, places.resources.get(id)) {
             let message = format!("{id} is in the pool of {pool}, but does not depend on it");
             let hint = format!("add {id} to the dependents of {pool}");
-            reader.warn(*place, path, message, hint);
+            reader.warn(at, message, hint);
         }
     }
 }

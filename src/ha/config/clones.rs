@@ -8,11 +8,10 @@ use super::groups::{Groups, Resources};
 use super::host::Hosts;
 use super::keys;
 use super::model::{Group, INSTANCE_HOST, Resource};
-use super::read::{Reader, below};
+use super::read::{At, Field, Reader};
 use super::resource::Raw;
 use super::rules;
-use super::yaml::{Node, Place};
-
+use super::yaml::Place;
 use crate::ha::ids::{GroupId, HostId, ResourceId};
 
 /// The most resources that all instances may have together.
@@ -20,28 +19,25 @@ const MAX_INSTANCES: usize = 100_000;
 
 /// A clone as it is written.
 pub(super) struct RawClone {
-    pub place: Place,
-    pub path: String,
+    pub at: At,
     pub root: ResourceId,
     hosts: BTreeSet<HostId>,
 }
 
 /// Reads the list.
-pub(super) fn read(reader: &mut Reader, node: Option<&Node>, hosts: &Hosts) -> Vec<RawClone> {
-    let items = node.and_then(|node| reader.list(node, "clones")).unwrap_or_default();
-    let one = |(number, node)| clone(reader, node, &format!("clones[{number}]"), hosts);
-    items.iter().enumerate().filter_map(one).collect()
+pub(super) fn read(reader: &mut Reader, clones: &Field<'_>, hosts: &Hosts) -> Vec<RawClone> {
+    reader.list(clones).into_iter().flatten().filter_map(|item| clone(reader, item, hosts)).collect()
 }
 
-fn clone(reader: &mut Reader, node: &Node, path: &str, all: &Hosts) -> Option<RawClone> {
-    let fields = reader.fields(node, path, &keys::CLONE)?;
-    let root = reader.name(&fields, path, "root");
-    let mut hosts = BTreeSet::new();
-    if fields.get("hosts").is_none() {
-        hosts.extend(all.all.keys().cloned());
-    }
-    hosts.extend(rules::hosts(reader, &fields, path, all));
-    Some(RawClone { place: node.place, path: below(path, "root"), root: root?.into(), hosts })
+fn clone(reader: &mut Reader, item: Field<'_>, all: &Hosts) -> Option<RawClone> {
+    let fields = reader.fields(item, &keys::CLONE)?;
+    let root = reader.name(&fields.get("root"));
+    let hosts = if fields.has("hosts") {
+        rules::hosts(reader, &fields, all)
+    } else {
+        all.all.keys().cloned().collect()
+    };
+    Some(RawClone { at: fields.at.key("root"), root: root?.into(), hosts })
 }
 
 /// Refuses a member of a clone that must never be on two hosts.
@@ -50,7 +46,7 @@ pub(super) fn check_member(reader: &mut Reader, clone: &RawClone, member: &Raw) 
     if rules::has_device(spec) || spec.kind == "heartbeat/IPaddr2" {
         let message = format!("{} ({}) must never be active on two hosts at once", spec.id, spec.kind);
         let hint = "it belongs into resource_groups".to_owned();
-        reader.error_with_hint(clone.place, &clone.path, message, hint);
+        reader.error_with_hint(&clone.at, message, hint);
     }
 }
 
@@ -63,7 +59,8 @@ pub(super) fn instantiate(
 ) {
     if clones.iter().map(|(clone, members)| clone.hosts.len() * members.len()).sum::<usize>() > MAX_INSTANCES
     {
-        return reader.error(Place::default(), "clones", format!("more than {MAX_INSTANCES} instances"));
+        return reader
+            .error(&At::new(Place::default(), "clones"), format!("more than {MAX_INSTANCES} instances"));
     }
     for (clone, members) in clones {
         let written: BTreeMap<_, _> = members.iter().filter_map(|id| resources.remove_entry(id)).collect();
@@ -71,7 +68,7 @@ pub(super) fn instantiate(
             for instance in written.values().map(|resource| instance(resource, host)) {
                 if let Some(other) = resources.insert(instance.spec.id.clone(), Arc::new(instance)) {
                     let message = format!("there is a resource {} already", other.spec.id);
-                    reader.error(clone.place, &clone.path, message);
+                    reader.error(&clone.at, message);
                 }
             }
             let name = GroupId::from(clone.root.as_str());

@@ -1,6 +1,6 @@
 //! What a reload would change, for people.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ pub fn difference(old: &Config, new: &Config) -> Vec<String> {
     let changed = settings(&old.settings, &new.settings);
     lines.extend(changed.into_iter().map(|change| format!("~ cluster: {change}")));
     parts(&mut lines, "host", &old.hosts, &new.hosts, host, |host| {
-        format!(" ({}, {})", listens(host), fencing(&host.fencing))
+        format!(" ({}, {})", host.listens(), fencing(&host.fencing))
     });
     parts(&mut lines, "resource", &old.resources, &new.resources, resource, |resource| {
         format!(" ({}, group {})", resource.spec.kind, resource.group)
@@ -127,14 +127,6 @@ fn settings(old: &Settings, new: &Settings) -> Vec<String> {
     all
 }
 
-fn listens(host: &Host) -> String {
-    if host.address.contains(':') {
-        format!("[{}]:{}", host.address, host.port)
-    } else {
-        format!("{}:{}", host.address, host.port)
-    }
-}
-
 fn fencing(levels: &[FenceLevel]) -> String {
     let level = |level: &FenceLevel| {
         let names: Vec<&str> = level.devices.iter().map(|device| device.name.as_str()).collect();
@@ -148,7 +140,7 @@ fn fencing(levels: &[FenceLevel]) -> String {
 
 fn host(old: &Host, new: &Host) -> Vec<String> {
     let mut all = Vec::new();
-    change(&mut all, "address", listens(old), listens(new));
+    change(&mut all, "address", old.listens(), new.listens());
     change(&mut all, "self_protection", time(old.self_protection), time(new.self_protection));
     let names = (fencing(&old.fencing), fencing(&new.fencing));
     if names.0 != names.1 {
@@ -181,10 +173,7 @@ fn values<V: PartialEq>(
     new: &BTreeMap<String, V>,
     shown: impl Fn(&str, &V) -> String,
 ) {
-    let mut names: Vec<&String> = old.keys().chain(new.keys()).collect();
-    names.sort();
-    names.dedup();
-    for name in names {
+    for name in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
         let (old, new) = (old.get(name), new.get(name));
         if old == new {
             continue;

@@ -5,33 +5,29 @@ use std::time::Duration;
 use super::check::Places;
 use super::fencing::is_secret;
 use super::model::{Config, Etcd};
-use super::read::{Fields, Reader, show};
-use super::resource::names;
+use super::read::{At, Field, Reader, show};
 use super::yaml::{Node, Value};
 
-const PATH: &str = "cluster.etcd";
 const PORT: u16 = 2379;
 const LEASE: Duration = Duration::from_secs(5);
 /// What etcd grants at least with its default times (`MinLeaseTTL` in `etcdserver/server.go`).
 const SHORTEST_LEASE: Duration = Duration::from_secs(2);
 
-pub(super) fn read(reader: &mut Reader, cluster: &Fields<'_>) -> Option<Etcd> {
-    let place = cluster.get("etcd")?.place;
-    let certificate =
-        cluster.get("etcd_certificate").and_then(|node| reader.text(node, "cluster.etcd_certificate"));
-    let lease = cluster
-        .get("etcd_lease")
-        .and_then(|node| reader.duration(node, "cluster.etcd_lease", SHORTEST_LEASE));
-    let urls = names(reader, cluster, "cluster", "etcd");
+pub(super) fn read(reader: &mut Reader, cluster: &Field<'_>) -> Option<Etcd> {
+    let etcd = cluster.get("etcd");
+    etcd.node?;
+    let certificate = reader.text(&cluster.get("etcd_certificate"));
+    let lease = reader.duration(&cluster.get("etcd_lease"), SHORTEST_LEASE);
+    let urls = reader.names(&etcd);
     if urls.is_empty() {
-        reader.error(place, PATH, "at least one member is needed");
+        reader.error(&etcd.at, "at least one member is needed");
     } else if certificate.is_none() {
         let message = "without certificates, whoever reaches etcd decides what servers run as root";
-        reader.warn(place, PATH, message, "see etcd_certificate".to_owned());
+        reader.warn(&etcd.at, message, "see etcd_certificate".to_owned());
     }
-    let members = urls.iter().filter_map(|(place, url)| {
-        member(url, certificate.is_some()).map_err(|why| reader.error(*place, PATH, why)).ok()
-    });
+    let members = urls
+        .iter()
+        .filter_map(|(at, url)| member(url, certificate.is_some()).map_err(|why| reader.error(at, why)).ok());
     let lease = lease.map_or(LEASE, |lease| Duration::from_secs(lease.as_secs()));
     Some(Etcd { members: members.collect(), certificate: certificate.map(str::to_owned), lease })
 }
@@ -59,19 +55,14 @@ fn member(url: &str, has_certificate: bool) -> Result<(String, u16), &'static st
 
 pub(super) fn check(reader: &mut Reader, config: &Config, places: &Places) {
     let Some(etcd) = &config.settings.etcd else { return };
-    for (place, key) in reader.secrets.clone() {
+    for at in reader.secrets.clone() {
         let hint = "put it into a file on each manager's host, and name that under `secrets`".to_owned();
-        reader.error_with_hint(place, &key, "this secret would be stored in etcd", hint);
+        reader.error_with_hint(&at, "this secret would be stored in etcd", hint);
     }
-    for (id, (place, path)) in &places.resources {
+    for (id, at) in &places.resources {
         let names = config.resources.get(id).into_iter().flat_map(|resource| resource.spec.parameters.keys());
         for name in names.filter(|name| is_secret(name)) {
-            reader.warn(
-                *place,
-                path,
-                format!("the parameter {name} is stored in etcd as it is written"),
-                None,
-            );
+            reader.warn(at, format!("the parameter {name} is stored in etcd as it is written"), None);
         }
     }
     // etcd begins all leases anew when it elects a leader of its own (`Promote` in `lease/lessor.go`).
@@ -81,7 +72,8 @@ pub(super) fn check(reader: &mut Reader, config: &Config, places: &Places) {
     {
         let message = format!("{} may reset itself while a standby takes over", host.id);
         let hint = format!("its self_protection should be at least {}", show(takeover));
-        reader.warn(places.hosts.get(&host.id).copied().unwrap_or_default(), "hosts", message, hint);
+        let place = places.hosts.get(&host.id).map(|at| at.place).unwrap_or_default();
+        reader.warn(&At::new(place, "hosts"), message, hint);
     }
 }
 

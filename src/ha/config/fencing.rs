@@ -8,8 +8,8 @@ use std::time::Duration;
 use super::keys;
 use super::model::{FenceDevice, FenceLevel, Parameter, Secret};
 use super::problem::shown;
-use super::read::{Fields, Reader, below};
-use super::yaml::{Node, Place, Value};
+use super::read::{At, Field, Reader};
+use super::yaml::Node;
 
 /// As Pacemaker's.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -142,43 +142,36 @@ pub(super) fn is_blind(agent: &str) -> bool {
 /// The levels of a host, and how it is called if its fence agent says that (HALO's `fence_test`).
 pub(super) fn of_host(
     reader: &mut Reader,
-    fields: &Fields<'_>,
-    path: &str,
+    host: &Field<'_>,
     name: &str,
 ) -> (Vec<FenceLevel>, Option<String>) {
-    match (fields.get("fence_agent"), fields.get("fencing")) {
-        (Some(agent), Some(_)) => {
-            let message = "both `fence_agent` and `fencing` are given";
-            let hint = "make fence_agent the first element of fencing".to_owned();
-            reader.error_with_hint(agent.place, &below(path, "fence_agent"), message, hint);
-            (Vec::new(), None)
+    let (agent, parameters) = (host.get("fence_agent"), host.get("fence_parameters"));
+    if agent.node.is_none() {
+        if parameters.node.is_some() {
+            reader.warn(&parameters.at, "these are for nobody: there is no fence_agent", None);
         }
-        (Some(agent), None) => match halo(reader, agent, fields.get("fence_parameters"), path, name) {
-            Some((device, called)) => (vec![FenceLevel { devices: vec![Arc::new(device)] }], called),
-            None => (Vec::new(), None),
-        },
-        (None, fencing) => {
-            if let Some(parameters) = fields.get("fence_parameters") {
-                let at = below(path, "fence_parameters");
-                reader.warn(parameters.place, &at, "these are for nobody: there is no fence_agent", None);
-            }
-            (fencing.map_or(Vec::new(), |node| levels(reader, node, &below(path, "fencing"))), None)
-        }
+        return (levels(reader, &host.get("fencing")), None);
     }
+    let found = if host.has("fencing") {
+        let hint = "make fence_agent the first element of fencing";
+        reader.refuse(&agent.at, "both `fence_agent` and `fencing` are given", Some(hint))
+    } else {
+        halo(reader, &agent, &parameters, name)
+    };
+    found
+        .map(|(device, called)| (vec![FenceLevel { devices: vec![Arc::new(device)] }], called))
+        .unwrap_or_default()
 }
 
 /// HALO's `fence_agent` and `fence_parameters`, or any fence agent by its name.
 fn halo(
     reader: &mut Reader,
-    node: &Node,
-    parameters: Option<&Node>,
-    path: &str,
+    field: &Field<'_>,
+    parameters: &Field<'_>,
     name: &str,
 ) -> Option<(FenceDevice, Option<String>)> {
-    let at = below(path, "fence_agent");
-    let parameters_at = below(path, "fence_parameters");
-    let given = parameters.map(|node| reader.texts(node, &parameters_at)).unwrap_or_default();
-    let agent = reader.text(node, &at)?;
+    let given = reader.texts(parameters);
+    let agent = reader.text(field)?;
     let mut all: BTreeMap<String, Parameter> = BTreeMap::new();
     let mut own = |key: &str, value: &str| all.insert(key.to_owned(), Parameter::Plain(value.to_owned()));
     let needed: &[&str] = match agent {
@@ -197,28 +190,23 @@ fn halo(
     };
     for key in needed {
         if !given.contains_key(*key) {
-            reader.error(node.place, &parameters_at, format!("fence agent {agent} needs {key} here"));
+            reader.error(
+                &parameters.at.told_at(field.at.place),
+                format!("fence agent {agent} needs {key} here"),
+            );
         }
     }
     let program = match agent {
         "powerman" | "redfish" => format!("fence_{agent}"),
-        _ => program(reader, agent, node.place, &at, &["powerman", "redfish"])?,
+        _ => program(reader, agent, &field.at, &["powerman", "redfish"])?,
     };
     let called = (agent == "fence_test").then(|| given.get("target").map(|(_, text)| text.clone())).flatten();
-    take(reader, &mut all, given, &parameters_at);
-    let device = FenceDevice {
-        name: device_name(&program, &all),
-        agent: program,
-        parameters: all,
-        timeout: TIMEOUT,
-        delay: Duration::ZERO,
-        attempts: ATTEMPTS,
-    };
-    Some((device, called))
+    given.into_iter().for_each(|(name, (at, text))| take(reader, &mut all, name, at, text));
+    Some((with_defaults(program, all), called))
 }
 
 /// The program of a fence agent, if it can be one.
-fn program(reader: &mut Reader, agent: &str, place: Place, path: &str, short: &[&str]) -> Option<String> {
+fn program(reader: &mut Reader, agent: &str, at: &At, short: &[&str]) -> Option<String> {
     if AGENTS.contains(&agent) {
         return Some(agent.to_owned());
     }
@@ -235,42 +223,26 @@ fn program(reader: &mut Reader, agent: &str, place: Place, path: &str, short: &[
     if agent.starts_with("fence_") && plain {
         let hint = meant(reader);
         let message = format!("{} is none of the agents of the fence-agents project", shown(agent));
-        reader.warn(place, path, message, hint);
+        reader.warn(at, message, hint);
         return Some(agent.to_owned());
     }
-    let hint = meant(reader);
-    let hint = hint.or_else(|| Some("the name of a fence agent is fence_NAME".to_owned()));
-    reader.error_with_hint(place, path, format!("unknown fence agent {:?}", shown(agent)), hint);
-    None
+    let hint = meant(reader).unwrap_or_else(|| "the name of a fence agent is fence_NAME".to_owned());
+    reader.refuse(at, format!("unknown fence agent {:?}", shown(agent)), Some(&hint))
 }
 
-/// Adds parameters; secrets by their names.
-fn take(
-    reader: &mut Reader,
-    all: &mut BTreeMap<String, Parameter>,
-    given: BTreeMap<String, (Place, String)>,
-    path: &str,
-) {
-    for (name, (place, text)) in given {
-        let at = below(path, &shown(&name));
-        if !is_parameter(&name) {
-            reader.error(place, &at, "this is not the name of a parameter");
-            continue;
-        }
-        if matches!(name.as_str(), "action" | "nodename") {
-            reader.error(place, &at, format!("the manager itself says what {name} is"));
-            continue;
-        }
-        if text.contains(['\n', '\r', '\0']) {
-            reader.error(place, &at, "a parameter is one line");
-            continue;
-        }
-        let secret = is_secret(&name);
-        if secret {
-            reader.secret(place, &at);
-        }
-        let value = if secret { Parameter::Secret(Secret(text)) } else { Parameter::Plain(text) };
-        all.insert(name, value);
+/// Adds a parameter, which its name may make a secret.
+fn take(reader: &mut Reader, all: &mut BTreeMap<String, Parameter>, name: String, at: At, text: String) {
+    if !is_parameter(&name) {
+        reader.error(&at, "this is not the name of a parameter");
+    } else if matches!(name.as_str(), "action" | "nodename") {
+        reader.error(&at, format!("the manager itself says what {name} is"));
+    } else if text.contains(['\n', '\r', '\0']) {
+        reader.error(&at, "a parameter is one line");
+    } else if is_secret(&name) {
+        reader.secrets.push(at);
+        all.insert(name, Parameter::Secret(Secret(text)));
+    } else {
+        all.insert(name, Parameter::Plain(text));
     }
 }
 
@@ -284,95 +256,74 @@ fn is_parameter(name: &str) -> bool {
 }
 
 /// `fencing`: levels, each a device or a list of devices.
-fn levels(reader: &mut Reader, node: &Node, path: &str) -> Vec<FenceLevel> {
-    let mut levels = Vec::new();
-    let items = reader.list(node, path).unwrap_or_default();
+fn levels(reader: &mut Reader, fencing: &Field<'_>) -> Vec<FenceLevel> {
+    let items = reader.list(fencing).unwrap_or_default();
     if items.len() > MAX_LEVELS {
-        reader.error(node.place, path, format!("more than {MAX_LEVELS} levels"));
+        reader.error(&fencing.at, format!("more than {MAX_LEVELS} levels"));
     }
-    for (index, node) in items.iter().enumerate().take(MAX_LEVELS) {
-        let at = format!("{path}[{index}]");
-        let mut devices: Vec<Arc<FenceDevice>> = Vec::new();
-        match &node.value {
-            Value::List(items) if items.is_empty() || items.len() > MAX_DEVICES => {
-                reader.error(node.place, &at, format!("a level has one to {MAX_DEVICES} devices"));
-            }
-            Value::List(items) => {
-                for (number, node) in items.iter().enumerate() {
-                    let at = format!("{at}[{number}]");
-                    if let Some(device) = device(reader, node, &at).map(Arc::new) {
-                        if devices.contains(&device) {
-                            reader.error(node.place, &at, "the same device is in this level already");
-                        }
-                        devices.push(device);
-                    }
-                }
-            }
-            _ => devices.extend(device(reader, node, &at).map(Arc::new)),
-        }
-        if !devices.is_empty() {
-            levels.push(FenceLevel { devices });
-        }
-    }
-    levels
+    items.into_iter().take(MAX_LEVELS).filter_map(|item| level(reader, item)).collect()
 }
 
-fn device(reader: &mut Reader, node: &Node, path: &str) -> Option<FenceDevice> {
-    let fields = reader.fields(node, path, &keys::FENCE_DEVICE)?;
-    let agent = reader.name(&fields, path, "agent");
-    let place = fields.get("agent").map_or(node.place, |node| node.place);
-    let agent = agent.and_then(|agent| program(reader, agent, place, &below(path, "agent"), &[]));
-    let mut parameters = BTreeMap::new();
-    if let Some(node) = fields.get("parameters") {
-        let at = below(path, "parameters");
-        let given = reader.texts(node, &at);
-        take(reader, &mut parameters, given, &at);
-    }
-    if let Some(node) = fields.get("plug") {
-        let at = below(path, "plug");
-        if let Some(plug) = reader.text(node, &at) {
-            let given = BTreeMap::from([("plug".to_owned(), (node.place, plug.to_owned()))]);
-            if parameters.contains_key("plug") {
-                reader.error(node.place, &at, "`plug` is in `parameters` already");
-            }
-            take(reader, &mut parameters, given, path);
+fn level(reader: &mut Reader, level: Field<'_>) -> Option<FenceLevel> {
+    let items = match level.node.and_then(Node::items).map(<[_]>::len) {
+        None => vec![level],
+        Some(1..=MAX_DEVICES) => reader.list(&level)?,
+        Some(_) => {
+            return reader.refuse(&level.at, format!("a level has one to {MAX_DEVICES} devices"), None);
         }
-    }
-    if let Some(node) = fields.get("secrets") {
-        secrets(reader, node, &below(path, "secrets"), &mut parameters);
-    }
-    let time = |reader: &mut Reader, key: &str, default: Duration, least: Duration| {
-        let node = fields.get(key);
-        node.and_then(|node| reader.duration(node, &below(path, key), least)).unwrap_or(default)
     };
-    let timeout = time(reader, "timeout", TIMEOUT, Duration::from_millis(100));
-    let delay = time(reader, "delay", Duration::ZERO, Duration::ZERO);
-    let attempts =
-        fields.get("attempts").and_then(|node| reader.whole(node, &below(path, "attempts"), 1..=100));
-    let agent = agent?;
+    let mut devices = Vec::new();
+    for item in items {
+        let at = item.at.clone();
+        let Some(device) = device(reader, item).map(Arc::new) else { continue };
+        if devices.contains(&device) {
+            reader.error(&at, "the same device is in this level already");
+        }
+        devices.push(device);
+    }
+    (!devices.is_empty()).then_some(FenceLevel { devices })
+}
+
+fn device(reader: &mut Reader, item: Field<'_>) -> Option<FenceDevice> {
+    let fields = reader.fields(item, &keys::FENCE_DEVICE)?;
+    let (agent, plug) = (fields.get("agent"), fields.get("plug"));
+    let agent = reader.name(&agent).and_then(|name| program(reader, name, &agent.at, &[]));
+    let mut parameters = BTreeMap::new();
+    for (name, (at, text)) in reader.texts(&fields.get("parameters")) {
+        take(reader, &mut parameters, name, at, text);
+    }
+    if let Some(text) = reader.text(&plug) {
+        if parameters.contains_key("plug") {
+            reader.error(&plug.at, "`plug` is in `parameters` already");
+        }
+        take(reader, &mut parameters, "plug".to_owned(), plug.at, text.to_owned());
+    }
+    secrets(reader, &fields.get("secrets"), &mut parameters);
     Some(FenceDevice {
-        name: device_name(&agent, &parameters),
-        agent,
-        parameters,
-        timeout,
-        delay,
-        attempts: attempts.unwrap_or(ATTEMPTS),
+        timeout: reader.duration(&fields.get("timeout"), Duration::from_millis(100)).unwrap_or(TIMEOUT),
+        delay: reader.duration(&fields.get("delay"), Duration::ZERO).unwrap_or_default(),
+        attempts: reader.whole(&fields.get("attempts"), 1..=100).unwrap_or(ATTEMPTS),
+        ..with_defaults(agent?, parameters)
     })
 }
 
+fn with_defaults(agent: String, parameters: BTreeMap<String, Parameter>) -> FenceDevice {
+    let name = device_name(&agent, &parameters);
+    FenceDevice { name, agent, parameters, timeout: TIMEOUT, delay: Duration::ZERO, attempts: ATTEMPTS }
+}
+
 /// `secrets`: parameters that are read from files when they are needed.
-fn secrets(reader: &mut Reader, node: &Node, path: &str, parameters: &mut BTreeMap<String, Parameter>) {
-    for (name, (place, file)) in reader.texts(node, path) {
-        let at = below(path, &shown(&name));
+fn secrets(reader: &mut Reader, secrets: &Field<'_>, parameters: &mut BTreeMap<String, Parameter>) {
+    for (name, (at, file)) in reader.texts(secrets) {
         if !is_parameter(&name) {
-            reader.error(place, &at, "this is not the name of a parameter");
+            reader.error(&at, "this is not the name of a parameter");
         } else if !file.starts_with('/') || file.contains('\0') {
             let hint = "the secret itself would go into `parameters`; a file is safer".to_owned();
-            reader.error_with_hint(place, &at, "the path of a file is expected, from /", hint);
+            reader.error_with_hint(&at, "the path of a file is expected, from /", hint);
         } else {
             match parameters.entry(name) {
                 Entry::Occupied(entry) => {
-                    reader.error(place, &at, format!("`{}` is in `parameters` already", entry.key()));
+                    reader.error(&at, format!("`{}` is in `parameters` already", entry.key()))
                 }
                 Entry::Vacant(entry) => drop(entry.insert(Parameter::File(file))),
             }

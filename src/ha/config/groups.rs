@@ -7,16 +7,14 @@ use super::clones::{self, RawClone};
 use super::host::Hosts;
 use super::model::{Group, Resource, Rules};
 use super::order::{After, Order, order};
-use super::read::{Reader, below};
-use super::resource::{self, Raw, names};
-use super::yaml::{Node, Place, Value};
+use super::read::{At, Field, Names, Reader};
+use super::resource::{self, Raw};
+use super::yaml::Node;
 use super::{keys, processes, rules};
 use crate::ha::ids::{GroupId, HostId, ResourceId};
 
 pub(super) type Groups = BTreeMap<GroupId, Arc<Group>>;
 pub(super) type Resources = BTreeMap<ResourceId, Arc<Resource>>;
-/// Names, and where each is written.
-type Names = Vec<(Place, String)>;
 
 /// Which resource each one depends on, and which depend on it.
 struct Forest {
@@ -36,31 +34,24 @@ struct Owners<'a> {
 
 impl Owners<'_> {
     /// Takes a resource and all below it, the root first, or tells why that cannot be.
-    fn claim(
-        &mut self,
-        reader: &mut Reader,
-        name: &ResourceId,
-        place: Place,
-        at: &str,
-    ) -> Option<Vec<usize>> {
+    fn claim(&mut self, reader: &mut Reader, name: &ResourceId, at: &At) -> Option<Vec<usize>> {
         let Some(root) = self.index.get(name).copied() else {
-            let hint = reader.suggest(name.as_str(), self.index.keys().map(ResourceId::as_str));
-            reader.error_with_hint(place, at, format!("there is no resource {name}"), hint);
+            let known = self.index.keys().map(ResourceId::as_str);
+            reader.unknown(at, format!("there is no resource {name}"), name.as_str(), known);
             return None;
         };
         let id = GroupId::from(name.as_str());
         if let Some(line) = self.lines.get(&id) {
-            reader.error(place, at, format!("resource {id} is the root of the group in line {line} already"));
-            return None;
+            let message = format!("resource {id} is the root of the group in line {line} already");
+            return reader.refuse(at, message, None);
         }
-        self.lines.insert(id.clone(), place.line);
+        self.lines.insert(id.clone(), at.place.line);
         if let Some(parent) = self.forest.parent[root] {
-            let (parent, line) = (&self.raw[parent].spec.id, self.raw[parent].place.line);
+            let (parent, line) = (&self.raw[parent].spec.id, self.raw[parent].at.place.line);
             let message =
                 format!("resource {id} cannot be a root: it is a dependent of {parent} in line {line}");
             let hint = format!("a group takes a resource with its dependents: make {parent} the root");
-            reader.error_with_hint(place, at, message, hint);
-            return None;
+            return reader.refuse(at, message, Some(&hint));
         }
         let members = self.forest.below(root);
         for member in &members {
@@ -81,22 +72,15 @@ impl Owners<'_> {
     ) -> Vec<(RawClone, Vec<ResourceId>)> {
         let mut claimed = Vec::new();
         for clone in clones {
-            let Some(members) = self.claim(reader, &clone.root, clone.place, &clone.path) else { continue };
+            let Some(members) = self.claim(reader, &clone.root, &clone.at) else { continue };
             members.iter().for_each(|member| clones::check_member(reader, &clone, &self.raw[*member]));
             claimed.push((clone, self.names(&members)));
         }
         let cloned: BTreeSet<&ResourceId> = claimed.iter().flat_map(|(_, members)| members).collect();
-        for resource in self.raw {
-            for (place, name) in
-                resource.after.iter().filter(|(_, name)| cloned.contains(&ResourceId::from(name.as_str())))
-            {
+        for (at, name) in self.raw.iter().flat_map(|resource| &resource.after) {
+            if cloned.contains(&ResourceId::from(name.as_str())) {
                 let hint = "a group waits for a clone that it `prefers`".to_owned();
-                reader.error_with_hint(
-                    *place,
-                    &below(&resource.path, "after"),
-                    format!("{name} is of a clone"),
-                    hint,
-                );
+                reader.error_with_hint(at, format!("{name} is of a clone"), hint);
             }
         }
         claimed
@@ -106,37 +90,37 @@ impl Owners<'_> {
 /// Reads the groups, and adds the instances of clones.
 pub(super) fn read(
     reader: &mut Reader,
-    node: &Node,
+    field: &Field<'_>,
     clones: Vec<RawClone>,
     hosts: &Hosts,
     mut raw: Vec<Raw>,
     index: &mut BTreeMap<ResourceId, usize>,
 ) -> (Groups, Resources) {
-    let items = reader.list(node, "resource_groups").unwrap_or_default();
+    let items = reader.list(field).unwrap_or_default();
+    let places: Vec<At> = items.iter().map(|item| item.at.clone()).collect();
     let mut written = Vec::new();
-    for (position, node) in items.iter().enumerate() {
-        let path = format!("resource_groups[{position}]");
-        let Some((group, processes)) = group(reader, node, &path, hosts) else { continue };
+    for (position, item) in items.into_iter().enumerate() {
+        let Some((group, processes)) = group(reader, item, hosts) else { continue };
         processes.into_iter().for_each(|process| resource::add(reader, &mut raw, index, process));
-        written.push((position, path, group));
+        written.push((position, group));
     }
     let index = &*index;
     let forest = forest(reader, &raw, index);
     let mut groups = Groups::new();
     let mut owners =
         Owners { raw: &raw, index, forest: &forest, owner: vec![None; raw.len()], lines: BTreeMap::new() };
-    let mut after = after_of_resources(reader, &raw, index);
-    let mut groups_after: Vec<(usize, String, Names)> = Vec::new();
+    let mut after = raw.iter().map(|resource| after(reader, resource, index)).collect::<Vec<_>>();
+    let mut groups_after: Vec<(usize, Names)> = Vec::new();
 
-    if items.is_empty() && clones.is_empty() {
-        reader.warn(node.place, "resource_groups", "there are no groups, so nothing is looked after", None);
+    if places.is_empty() && clones.is_empty() {
+        reader.warn(&field.at, "there are no groups, so nothing is looked after", None);
     }
-    for (position, path, group) in written {
-        let Some(members) = owners.claim(reader, &group.root, group.place, &below(&path, "root")) else {
+    for (position, group) in written {
+        let Some(members) = owners.claim(reader, &group.root, &group.at) else {
             continue;
         };
-        groups_after.push((members[0], below(&path, "after"), group.after));
-        let prefers = preferred(reader, group.prefers, &below(&path, "prefers"), &clones);
+        groups_after.push((members[0], group.after));
+        let prefers = preferred(reader, group.prefers, &clones);
         let Some(home) = group.home else { continue };
         let group = Group {
             id: group.root.as_str().into(),
@@ -155,43 +139,43 @@ pub(super) fn read(
     let clones = owners.claim_clones(reader, clones);
     let owner = owners.owner;
     unused(reader, &raw, &forest, &owner);
-    for (root, path, names) in groups_after {
-        for (number, (place, name)) in names.into_iter().enumerate() {
-            let path = format!("{path}[{number}]");
-            let other = index.get(name.as_str()).copied().filter(|_| groups.contains_key(name.as_str()));
-            let Some(other) = other else {
-                let hint = reader.suggest(&name, groups.keys().map(GroupId::as_str));
-                reader.error_with_hint(place, &path, format!("there is no group {name:?}"), hint);
-                continue;
-            };
-            after[root].push(After { place, path, resources: forest.below(other) });
+    for (root, names) in groups_after {
+        for (number, (at, name)) in names.into_iter().enumerate() {
+            let at = at.item(number);
+            match index.get(name.as_str()).filter(|_| groups.contains_key(name.as_str())) {
+                Some(other) => after[root].push(After { at, resources: forest.below(*other) }),
+                None => {
+                    let known = groups.keys().map(GroupId::as_str);
+                    reader.unknown(&at, format!("there is no group {name:?}"), &name, known);
+                }
+            }
         }
     }
     let order = order(reader, &raw, &forest.parent, after);
     let mut resources = resources(raw, &forest, owner, order);
-    rules::resolve(reader, &mut groups, &resources, &items.iter().map(|node| node.place).collect::<Vec<_>>());
+    rules::resolve(reader, &mut groups, &resources, &places);
     clones::instantiate(reader, &clones, &mut groups, &mut resources);
     (groups, resources)
 }
 
 /// Whether there are groups, and all have `processes`.
 pub(super) fn are_processes(node: &Node) -> bool {
-    let has_them = |group: &Node| matches!(&group.value, Value::Map(keys) if keys.iter().any(|(key, _)| key.text == "processes"));
-    matches!(&node.value, Value::List(all) if !all.is_empty() && all.iter().all(has_them))
+    node.items()
+        .is_some_and(|all| !all.is_empty() && all.iter().all(|group| group.get("processes").is_some()))
 }
 
 /// The clones that `prefers` names.
-fn preferred(reader: &mut Reader, names: Names, path: &str, clones: &[RawClone]) -> Vec<GroupId> {
+fn preferred(reader: &mut Reader, names: Names, clones: &[RawClone]) -> Vec<GroupId> {
     let known = || clones.iter().map(|clone| clone.root.as_str());
-    for (place, name) in names.iter().filter(|(_, name)| known().all(|clone| clone != name)) {
-        let hint = reader.suggest(name, known());
-        reader.error_with_hint(*place, path, format!("there is no clone {name:?}"), hint);
+    for (at, name) in names.iter().filter(|(_, name)| known().all(|clone| clone != name)) {
+        reader.unknown(at, format!("there is no clone {name:?}"), name, known());
     }
     names.into_iter().map(|(_, name)| name.into()).collect()
 }
 
 struct RawGroup {
-    place: Place,
+    /// Of its root.
+    at: At,
     root: ResourceId,
     home: Option<HostId>,
     failover: Vec<HostId>,
@@ -201,34 +185,33 @@ struct RawGroup {
     rules: Rules,
 }
 
-/// What `after` of each resource means.
-fn after_of_resources(
-    reader: &mut Reader,
-    raw: &[Raw],
-    index: &BTreeMap<ResourceId, usize>,
-) -> Vec<Vec<After>> {
-    let mut all = Vec::new();
-    for resource in raw {
-        let mut after = Vec::new();
-        for (number, (place, name)) in resource.after.iter().enumerate() {
-            let path = format!("{}.after[{number}]", resource.path);
-            match index.get(name.as_str()) {
-                Some(other) => after.push(After { place: *place, path, resources: vec![*other] }),
-                None => {
-                    let hint = reader.suggest(name, index.keys().map(ResourceId::as_str));
-                    reader.error_with_hint(*place, &path, format!("there is no resource {name:?}"), hint);
-                }
-            }
-        }
-        all.push(after);
+/// The number of the resource that is named here.
+fn find(reader: &mut Reader, index: &BTreeMap<ResourceId, usize>, at: &At, name: &str) -> Option<usize> {
+    let found = index.get(name).copied();
+    if found.is_none() {
+        reader.unknown(
+            at,
+            format!("there is no resource {name:?}"),
+            name,
+            index.keys().map(ResourceId::as_str),
+        );
     }
-    all
+    found
+}
+
+/// What `after` of a resource means.
+fn after(reader: &mut Reader, resource: &Raw, index: &BTreeMap<ResourceId, usize>) -> Vec<After> {
+    let one = |(number, (at, name)): (usize, &(At, String))| {
+        let at = at.item(number);
+        Some(After { resources: vec![find(reader, index, &at, name)?], at })
+    };
+    resource.after.iter().enumerate().filter_map(one).collect()
 }
 
 /// With the resources that its processes are.
-fn group(reader: &mut Reader, node: &Node, path: &str, hosts: &Hosts) -> Option<(RawGroup, Vec<Raw>)> {
-    let fields = reader.fields(node, path, &keys::GROUP)?;
-    let has = |key| fields.get(key).is_some();
+fn group(reader: &mut Reader, item: Field<'_>, hosts: &Hosts) -> Option<(RawGroup, Vec<Raw>)> {
+    let fields = reader.fields(item, &keys::GROUP)?;
+    let has = |key| fields.has(key);
     for (one, other) in [
         ("processes", "root"),
         ("root", "name"),
@@ -238,59 +221,44 @@ fn group(reader: &mut Reader, node: &Node, path: &str, hosts: &Hosts) -> Option<
         ("hosts", "auto_failback"),
     ] {
         if has(one) && has(other) {
-            reader.error(fields.place, &below(path, other), format!("a group with `{one}` has no such key"));
+            reader.error(&fields.at.key(other), format!("a group with `{one}` has no such key"));
         }
     }
-    let processes =
-        if has("processes") { processes::read(reader, &fields, path)? } else { Default::default() };
-    let root = reader.name(&fields, path, if has("processes") { "name" } else { "root" });
-    let find = |reader: &mut Reader, node: &Node, at: &str, name: &str| match hosts.find(name) {
-        Ok(id) => id.cloned(),
-        Err(message) => {
-            let hint = reader.suggest(name, hosts.names());
-            reader.error_with_hint(node.place, at, message, hint);
-            None
-        }
+    let processes = if has("processes") { processes::read(reader, &fields)? } else { Default::default() };
+    let root = reader.name(&fields.get(if has("processes") { "name" } else { "root" }));
+    let find = |reader: &mut Reader, at: &At, name: &str| {
+        hosts.find(name).map_err(|message| reader.unknown(at, message, name, hosts.names())).ok()?.cloned()
     };
-    let mut any = rules::hosts(reader, &fields, path, hosts);
+    let mut any = rules::hosts(reader, &fields, hosts);
     let mut home = any.pop_first();
-    if has("hosts") {
-        if home.is_none() {
-            reader.error(fields.place, &below(path, "hosts"), "it has no host to run on");
-        }
-    } else if let (Some(name), Some(node)) =
-        (reader.name(&fields, path, "home_host"), fields.get("home_host"))
-    {
-        home = find(reader, node, &below(path, "home_host"), name);
+    if !has("hosts") {
+        let field = fields.get("home_host");
+        home = reader.name(&field).and_then(|name| find(reader, &field.at, name));
+    } else if home.is_none() {
+        reader.error(&fields.at.key("hosts"), "it has no host to run on");
     }
     let mut failover: Vec<HostId> = any.into_iter().collect();
     let mut listed = BTreeSet::new();
-    let at = below(path, "failover_hosts");
-    let nodes = fields.get("failover_hosts").and_then(|node| reader.list(node, &at)).unwrap_or_default();
-    for (number, node) in nodes.iter().enumerate() {
-        let at = format!("{at}[{number}]");
-        let Some(name) = reader.text(node, &at) else { continue };
-        let Some(id) = find(reader, node, &at, name) else { continue };
+    for item in reader.list(&fields.get("failover_hosts")).unwrap_or_default() {
+        let Some(id) = reader.text(&item).and_then(|name| find(reader, &item.at, name)) else { continue };
         if home.as_ref() == Some(&id) {
-            reader.error(node.place, &at, format!("{id} is the home host, it cannot fail over to itself"));
+            reader.error(&item.at, format!("{id} is the home host, it cannot fail over to itself"));
         } else if !listed.insert(id.clone()) {
-            reader.error(node.place, &at, format!("{id} is in this list already"));
+            reader.error(&item.at, format!("{id} is in this list already"));
         } else {
             failover.push(id);
         }
     }
-    let auto_failback =
-        fields.get("auto_failback").and_then(|node| reader.boolean(node, &below(path, "auto_failback")));
-    let place = fields.get("root").map_or(node.place, |node| node.place);
+    let auto_failback = reader.boolean(&fields.get("auto_failback")).unwrap_or(false);
     let group = RawGroup {
-        place,
+        at: fields.get("root").at,
         root: root?.into(),
         home,
         failover,
-        auto_failback: auto_failback.unwrap_or(false),
-        after: names(reader, &fields, path, "after"),
-        prefers: names(reader, &fields, path, "prefers"),
-        rules: rules::read(reader, &fields, path, &processes),
+        auto_failback,
+        after: reader.names(&fields.get("after")),
+        prefers: reader.names(&fields.get("prefers")),
+        rules: rules::read(reader, &fields, &processes),
     };
     Some((group, processes.resources))
 }
@@ -300,29 +268,25 @@ fn group(reader: &mut Reader, node: &Node, path: &str, hosts: &Hosts) -> Option<
 fn forest(reader: &mut Reader, raw: &[Raw], index: &BTreeMap<ResourceId, usize>) -> Forest {
     let mut forest = Forest { parent: vec![None; raw.len()], children: vec![Vec::new(); raw.len()] };
     for (number, resource) in raw.iter().enumerate() {
-        for (position, (place, name)) in resource.dependents.iter().enumerate() {
-            let at = format!("{}.dependents[{position}]", resource.path);
-            let Some(child) = index.get(name.as_str()).copied() else {
-                let hint = reader.suggest(name, index.keys().map(ResourceId::as_str));
-                reader.error_with_hint(*place, &at, format!("there is no resource {name:?}"), hint);
-                continue;
-            };
+        for (position, (at, name)) in resource.dependents.iter().enumerate() {
+            let at = at.item(position);
+            let Some(child) = find(reader, index, &at, name) else { continue };
             if child == number {
-                reader.error(*place, &at, format!("{name} depends on itself"));
+                reader.error(&at, format!("{name} depends on itself"));
                 continue;
             }
             match forest.parent[child] {
                 Some(parent) if parent == number => {
-                    reader.error(*place, &at, format!("{name} is in this list already"));
+                    reader.error(&at, format!("{name} is in this list already"));
                 }
                 Some(parent) => {
                     let parent = &raw[parent];
                     let message = format!(
                         "{name} is shared: it is a dependent of {} in line {} already",
-                        parent.spec.id, parent.place.line
+                        parent.spec.id, parent.at.place.line
                     );
                     let hint = "a resource belongs to one tree, and to one group".to_owned();
-                    reader.error_with_hint(*place, &at, message, hint);
+                    reader.error_with_hint(&at, message, hint);
                 }
                 None => {
                     forest.parent[child] = Some(number);
@@ -367,7 +331,7 @@ fn break_circles(reader: &mut Reader, raw: &[Raw], forest: &mut Forest) {
         }
         names.push(raw[closes].spec.id.as_str());
         let message = format!("these depend on each other in a circle: {}", names.join(" after "));
-        reader.error(raw[first].place, &below(&raw[first].path, "dependents"), message);
+        reader.error(&raw[first].at.key("dependents"), message);
         if let Some(parent) = forest.parent[first].take() {
             forest.children[parent].retain(|child| *child != first);
         }
@@ -398,7 +362,7 @@ fn unused(reader: &mut Reader, raw: &[Raw], forest: &Forest, owner: &[Option<Gro
                     all - 1
                 ),
             };
-            reader.warn(resource.place, &resource.path, message, None);
+            reader.warn(&resource.at, message, None);
         }
     }
 }

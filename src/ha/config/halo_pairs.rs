@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::problem::shown;
-use super::read::Reader;
+use super::read::{At, Reader};
 use super::yaml::{Key, Node, Place, Value};
 
 type Entry = (Key, Node);
@@ -12,13 +12,12 @@ type Entry = (Key, Node);
 /// The same configuration in today's form; any other is left as it is.
 pub(super) fn current(reader: &mut Reader, root: Node) -> Node {
     let Value::Map(entries) = &root.value else { return root };
-    let has = |name: &str| entries.iter().any(|(key, _)| key.text == name);
-    let hosts = entries.iter().find(|(key, _)| key.text == "hosts").map(|(_, node)| node);
-    let below_hosts = list(hosts).iter().any(|host| field(host, "resources").is_some());
+    let has = |name: &str| root.get(name).is_some();
+    let below_hosts = list(root.get("hosts")).iter().any(|host| host.get("resources").is_some());
     if has("resources") || has("resource_groups") || !(below_hosts || has("failover_pairs")) {
         return root;
     }
-    let pairs = pairs(reader, entries.iter().find(|(key, _)| key.text == "failover_pairs"));
+    let pairs = pairs(reader, list(root.get("failover_pairs")));
     let mut all = Written::default();
     let mut kept: Vec<Entry> = Vec::new();
     for (key, node) in entries {
@@ -41,20 +40,16 @@ pub(super) fn current(reader: &mut Reader, root: Node) -> Node {
 /// Hosts as they are spelled, with their partners.
 type Pairs = BTreeMap<String, Vec<Node>>;
 
-fn pairs(reader: &mut Reader, entry: Option<&Entry>) -> Pairs {
+fn pairs(reader: &mut Reader, written: &[Node]) -> Pairs {
     let mut pairs = Pairs::new();
-    for (index, node) in list(entry.map(|(_, node)| node)).iter().enumerate() {
-        match list(Some(node)) {
-            [one, other] => {
-                for (host, partner) in [(one, other), (other, one)] {
-                    let host = scalar(host).unwrap_or_default().to_owned();
-                    pairs.entry(host).or_default().push(partner.clone());
-                }
-            }
-            _ => {
-                let message = format!("two hosts are expected, not {}", node.describe());
-                reader.error(node.place, &format!("failover_pairs[{index}]"), message);
-            }
+    for (index, node) in written.iter().enumerate() {
+        let Some([one, other]) = node.items() else {
+            let at = At::new(node.place, "failover_pairs").item(index);
+            reader.error(&at, format!("two hosts are expected, not {}", node.describe()));
+            continue;
+        };
+        for (host, partner) in [(one, other), (other, one)] {
+            pairs.entry(host.text().unwrap_or_default().to_owned()).or_default().push(partner.clone());
         }
     }
     pairs
@@ -71,24 +66,20 @@ impl Written {
     /// Takes the resources of a host, and gives the host without them.
     fn host(&mut self, reader: &mut Reader, index: usize, host: &Node, pairs: &Pairs) -> Node {
         let Value::Map(entries) = &host.value else { return host.clone() };
-        let resources: &[Entry] = match field(host, "resources").map(|node| &node.value) {
-            Some(Value::Map(resources)) => resources,
-            _ => &[],
-        };
+        let resources = host.get("resources").and_then(Node::entries).unwrap_or_default();
         let mut dependents: BTreeMap<&str, Vec<Node>> =
             resources.iter().map(|(key, _)| (key.text.as_str(), Vec::new())).collect();
-        let home = Home::of(host, pairs);
         for (key, resource) in resources {
-            let Some(required) = field(resource, "requires").filter(|node| !node.is_null()) else {
-                self.groups.push(home.group(key));
+            let Some(required) = resource.get("requires").filter(|node| !node.is_null()) else {
+                self.groups.push(group(key, host, pairs));
                 continue;
             };
-            match scalar(required).and_then(|name| dependents.get_mut(name)) {
+            match required.text().and_then(|name| dependents.get_mut(name)) {
                 Some(dependents) => dependents.push(Node::new(key.place, text(&key.text))),
                 None => {
                     let path = format!("hosts[{index}].resources.{}.requires", shown(&key.text));
                     let message = format!("this host has no resource {}", required.describe());
-                    reader.error(required.place, &path, message);
+                    reader.error(&At { place: required.place, path }, message);
                 }
             }
         }
@@ -106,46 +97,19 @@ impl Written {
     }
 }
 
-/// Where the groups of a host run.
-struct Home {
-    name: Option<Node>,
-    partners: Vec<Node>,
-}
-
-impl Home {
-    fn of(host: &Node, pairs: &Pairs) -> Self {
-        let name = field(host, "hostname").cloned();
-        let partners = name.as_ref().and_then(scalar).and_then(|name| pairs.get(name));
-        Self { partners: partners.cloned().unwrap_or_default(), name }
+/// The group of a root that is written below a host.
+fn group(root: &Key, host: &Node, pairs: &Pairs) -> Node {
+    let mut entries = vec![entry(root.place, "root", text(&root.text))];
+    if let Some(name) = host.get("hostname") {
+        let partners = name.text().and_then(|name| pairs.get(name)).cloned().unwrap_or_default();
+        entries.push(entry(name.place, "home_host", name.value.clone()));
+        entries.push(entry(name.place, "failover_hosts", Value::List(partners)));
     }
-
-    fn group(&self, root: &Key) -> Node {
-        let mut entries = vec![entry(root.place, "root", text(&root.text))];
-        if let Some(name) = &self.name {
-            entries.push((Key { place: name.place, text: "home_host".to_owned() }, name.clone()));
-            entries.push(entry(name.place, "failover_hosts", Value::List(self.partners.clone())));
-        }
-        Node::new(root.place, Value::Map(entries))
-    }
+    Node::new(root.place, Value::Map(entries))
 }
 
 fn list(node: Option<&Node>) -> &[Node] {
-    match node.map(|node| &node.value) {
-        Some(Value::List(items)) => items,
-        _ => &[],
-    }
-}
-
-fn field<'a>(node: &'a Node, name: &str) -> Option<&'a Node> {
-    let Value::Map(entries) = &node.value else { return None };
-    entries.iter().find(|(key, _)| key.text == name).map(|(_, node)| node)
-}
-
-fn scalar(node: &Node) -> Option<&str> {
-    match &node.value {
-        Value::Scalar { text, .. } => Some(text),
-        Value::List(_) | Value::Map(_) => None,
-    }
+    node.and_then(Node::items).unwrap_or_default()
 }
 
 fn text(text: &str) -> Value {

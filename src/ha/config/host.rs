@@ -8,8 +8,7 @@ use std::time::Duration;
 use super::fencing;
 use super::keys;
 use super::model::Host;
-use super::read::{Fields, Reader, below};
-use super::yaml::{Node, Place};
+use super::read::{At, Field, Reader};
 use crate::ha::ids::HostId;
 
 /// Where agents listen unless something else is said; HALO's.
@@ -20,7 +19,7 @@ pub const DEFAULT_PORT: u16 = 8000;
 pub(super) struct Hosts {
     pub all: BTreeMap<HostId, Arc<Host>>,
     /// Where each was written.
-    pub places: BTreeMap<HostId, Place>,
+    pub places: BTreeMap<HostId, At>,
     spelled: BTreeMap<String, HostId>,
     /// By the name without the port.
     short: BTreeMap<String, Vec<HostId>>,
@@ -54,34 +53,34 @@ impl Hosts {
 }
 
 /// Reads all hosts.
-pub(super) fn read(reader: &mut Reader, node: &Node) -> Hosts {
+pub(super) fn read(reader: &mut Reader, field: &Field<'_>) -> Hosts {
     let mut hosts = Hosts::default();
     // An agent obeys one manager as one host.
     let mut listeners: BTreeMap<(String, u16), (HostId, usize)> = BTreeMap::new();
-    let items = reader.list(node, "hosts").unwrap_or_default();
-    if items.is_empty() {
-        reader.error(node.place, "hosts", "there are no hosts");
+    let items = reader.list(field).unwrap_or_default();
+    if items.is_empty() && field.node.is_some() {
+        reader.error(&field.at, "there are no hosts");
     }
-    for (position, node) in items.iter().enumerate() {
-        let path = format!("hosts[{position}]");
-        let (spelled, found) = host(reader, node, &path, position);
+    for (position, item) in items.into_iter().enumerate() {
+        let Some(fields) = reader.fields(item, &keys::HOST) else { continue };
+        let spelled = reader.name(&fields.get("hostname"));
+        let found = host(reader, &fields, spelled, position);
+        let Some(spelled) = spelled.map(str::to_owned) else { continue };
         let Some((host, name)) = found else {
-            hosts.refused.extend(spelled);
+            hosts.refused.insert(spelled);
             continue;
         };
-        let spelled = spelled.unwrap_or_default();
         let id = host.id.clone();
-        if let Some(place) = hosts.places.get(&id) {
-            let message = format!("host {id} is there already, in line {}", place.line);
-            let hint = if hosts.spelled.contains_key(&spelled) {
-                None
-            } else {
-                Some("the port does not tell hosts apart: use two names, with the same `address`".to_owned())
-            };
-            reader.error_with_hint(node.place, &below(&path, "hostname"), message, hint);
+        if let Some(first) = hosts.places.get(&id) {
+            let message = format!("host {id} is there already, in line {}", first.place.line);
+            let mut hint = None;
             if !hosts.spelled.contains_key(&spelled) {
+                hint = Some(
+                    "the port does not tell hosts apart: use two names, with the same `address`".to_owned(),
+                );
                 hosts.refused.insert(spelled);
             }
+            reader.error_with_hint(&fields.at.key("hostname"), message, hint);
             continue;
         }
         let listener = (host.address.clone(), host.port);
@@ -90,10 +89,10 @@ pub(super) fn read(reader: &mut Reader, node: &Node) -> Hosts {
                 "the agent at {} port {} is that of host {other} already, in line {line}",
                 host.address, host.port
             );
-            reader.error(node.place, &path, message);
+            reader.error(&fields.at, message);
         }
-        listeners.insert(listener, (id.clone(), node.place.line));
-        hosts.places.insert(id.clone(), node.place);
+        listeners.insert(listener, (id.clone(), fields.at.place.line));
+        hosts.places.insert(id.clone(), fields.at);
         hosts.spelled.insert(spelled, id.clone());
         hosts.short.entry(name).or_default().push(id.clone());
         hosts.all.insert(id, Arc::new(host));
@@ -101,66 +100,40 @@ pub(super) fn read(reader: &mut Reader, node: &Node) -> Hosts {
     hosts
 }
 
-/// The name of a host as it is written, and the host with its name without the port.
+/// A host whose name is `spelled` so, with that name without the port.
 fn host(
     reader: &mut Reader,
-    node: &Node,
-    path: &str,
+    fields: &Field<'_>,
+    spelled: Option<&str>,
     position: usize,
-) -> (Option<String>, Option<(Host, String)>) {
-    let Some(fields) = reader.fields(node, path, &keys::HOST) else { return (None, None) };
-    let at = below(path, "hostname");
-    let spelled = reader.name(&fields, path, "hostname");
-    let (name, in_name) = match spelled.map(split) {
-        Some(Ok((name, port))) => (name, port),
-        Some(Err(message)) => {
-            let place = fields.get("hostname").map_or(node.place, |node| node.place);
-            reader.error(place, &at, message);
-            ("", None)
-        }
-        None => ("", None),
-    };
-    let name = name.to_owned();
-    let address = address(reader, &fields, path).unwrap_or_else(|| name.clone());
-    let port = port(reader, &fields, path, in_name);
-    let (fencing, called) = fencing::of_host(reader, &fields, path, &name);
-    let self_protection = fields
-        .get("self_protection")
-        .and_then(|node| reader.duration(node, &below(path, "self_protection"), Duration::from_secs(1)));
-    let spelled = spelled.map(str::to_owned);
-    if name.is_empty() {
-        return (spelled, None);
-    }
-    let id = HostId::from(called.unwrap_or_else(|| name.clone()));
-    (spelled, Some((Host { id, address, port, fencing, self_protection, position }, name)))
+) -> Option<(Host, String)> {
+    let parts = spelled
+        .and_then(|text| split(text).map_err(|why| reader.error(&fields.get("hostname").at, why)).ok());
+    let (name, in_name) = parts.unwrap_or_default();
+    let address = address(reader, &fields.get("address")).unwrap_or(name).to_owned();
+    let port = port(reader, &fields.get("port"), in_name);
+    let (fencing, called) = fencing::of_host(reader, fields, name);
+    let self_protection = reader.duration(&fields.get("self_protection"), Duration::from_secs(1));
+    let id = HostId::from(called.as_deref().unwrap_or(name));
+    parts.map(|_| (Host { id, address, port, fencing, self_protection, position }, name.to_owned()))
 }
 
-fn address(reader: &mut Reader, fields: &Fields<'_>, path: &str) -> Option<String> {
-    fields.get("address")?;
-    let at = below(path, "address");
-    let text = reader.name(fields, path, "address")?;
-    let place = fields.get("address").map_or(fields.place, |node| node.place);
-    match split(text) {
-        Ok((name, None)) => Some(name.to_owned()),
+fn address<'a>(reader: &mut Reader, field: &Field<'a>) -> Option<&'a str> {
+    match split(reader.optional_name(field)?) {
+        Ok((name, None)) => Some(name),
         Ok((_, Some(_))) => {
-            reader.error_with_hint(place, &at, "an address has no port", "the key `port` says it".to_owned());
-            None
+            reader.refuse(&field.at, "an address has no port", Some("the key `port` says it"))
         }
-        Err(message) => {
-            reader.error(place, &at, message);
-            None
-        }
+        Err(message) => reader.refuse(&field.at, message, None),
     }
 }
 
-fn port(reader: &mut Reader, fields: &Fields<'_>, path: &str, in_name: Option<u16>) -> u16 {
-    let Some(node) = fields.get("port") else { return in_name.unwrap_or(DEFAULT_PORT) };
-    let at = below(path, "port");
-    let port = reader.whole(node, &at, 1..=65535).and_then(|port| u16::try_from(port).ok());
+fn port(reader: &mut Reader, field: &Field<'_>, in_name: Option<u16>) -> u16 {
+    let port = reader.whole(field, 1..=u16::MAX);
     if let (Some(port), Some(in_name)) = (port, in_name)
         && port != in_name
     {
-        reader.error(node.place, &at, format!("the port is {in_name} in `hostname` and {port} here"));
+        reader.error(&field.at, format!("the port is {in_name} in `hostname` and {port} here"));
     }
     port.or(in_name).unwrap_or(DEFAULT_PORT)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::model::Config;
 use super::problem::Problem;
-use super::read::Reader;
+use super::read::{At, Field, Reader};
 use super::yaml::{self, Place};
 use super::{check, clones, etcd, groups, halo_pairs, host, keys, notify, resource, settings};
 use crate::ha::ids::{HostId, ResourceId};
@@ -43,7 +43,7 @@ fn is_toml(text: &str) -> bool {
 pub fn load(text: &str, file: &str) -> Result<Loaded, Vec<Problem>> {
     let mut reader = Reader::new(file);
     let root = match yaml::parse(text) {
-        Ok(root) if root.is_map() => root,
+        Ok(root) if root.entries().is_some() => root,
         _ if is_toml(text) => return Err(vec![Problem::of_file(file, TOML).hint(FROM_TOML)]),
         Ok(root) => root,
         Err(faults) => {
@@ -55,31 +55,25 @@ pub fn load(text: &str, file: &str) -> Result<Loaded, Vec<Problem>> {
     let mut config = Config::default();
     let mut host_lines = BTreeMap::new();
     let mut resource_lines: BTreeMap<ResourceId, usize> = BTreeMap::new();
-    if let Some(fields) = reader.fields(&root, "", &keys::TOP) {
+    if let Some(fields) = reader.fields(Field::new(&root, String::new()), &keys::TOP) {
         config.settings = settings::read(&mut reader, fields.get("cluster"));
-        config.notify = notify::read(&mut reader, fields.get("notify"));
-        let mut part = |key: &'static str| {
-            let node = fields.get(key);
-            if node.is_none() {
-                reader.error(Place::default(), key, "this key is missing");
-            }
-            node
-        };
-        let hosts = part("hosts");
+        config.notify = notify::read(&mut reader, &fields.get("notify"));
         // Groups of processes need none.
-        let needs_none = fields.get("resource_groups").is_some_and(groups::are_processes);
-        let resources = if needs_none { fields.get("resources") } else { part("resources") };
-        let groups = part("resource_groups");
-        let hosts = hosts.map(|node| host::read(&mut reader, node)).unwrap_or_default();
-        let (raw, mut index) = resources.map(|node| resource::read(&mut reader, node)).unwrap_or_default();
-        host_lines = hosts.places.iter().map(|(id, place)| (id.clone(), place.line)).collect();
-        resource_lines = raw.iter().map(|raw| (raw.spec.id.clone(), raw.place.line)).collect();
-        let resource_places =
-            raw.iter().map(|raw| (raw.spec.id.clone(), (raw.place, raw.path.clone()))).collect();
-        if let Some(node) = groups {
-            let clones = clones::read(&mut reader, fields.get("clones"), &hosts);
+        let needs_none = fields.get("resource_groups").node.is_some_and(groups::are_processes);
+        for key in ["hosts", "resources", "resource_groups"] {
+            if !(fields.has(key) || key == "resources" && needs_none) {
+                reader.error(&At::new(Place::default(), key), "this key is missing");
+            }
+        }
+        let hosts = host::read(&mut reader, &fields.get("hosts"));
+        let (raw, mut index) = resource::read(&mut reader, &fields.get("resources"));
+        host_lines = hosts.places.iter().map(|(id, at)| (id.clone(), at.place.line)).collect();
+        resource_lines = raw.iter().map(|raw| (raw.spec.id.clone(), raw.at.place.line)).collect();
+        let resource_places = raw.iter().map(|raw| (raw.spec.id.clone(), raw.at.clone())).collect();
+        if fields.has("resource_groups") {
+            let clones = clones::read(&mut reader, &fields.get("clones"), &hosts);
             (config.groups, config.resources) =
-                groups::read(&mut reader, node, clones, &hosts, raw, &mut index);
+                groups::read(&mut reader, &fields.get("resource_groups"), clones, &hosts, raw, &mut index);
         }
         for group in config.groups.values() {
             let line = group.clone_of.as_ref().and_then(|clone| resource_lines.get(clone.as_str()).copied());
@@ -98,7 +92,7 @@ pub fn load(text: &str, file: &str) -> Result<Loaded, Vec<Problem>> {
     if !reader.errors.is_empty() {
         return Err(reader.errors);
     }
-    let secrets = reader.secrets.into_iter().map(|(place, key)| (place.line, key)).collect();
+    let secrets = reader.secrets.into_iter().map(|at| (at.place.line, at.path)).collect();
     let warnings = reader.warnings;
     Ok(Loaded { config, warnings, file: file.to_owned(), host_lines, resource_lines, secrets })
 }

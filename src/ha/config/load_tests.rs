@@ -347,7 +347,6 @@ fn what_looks_wrong_is_told_but_loads() {
     let table: &[(&str, &str, usize, &str)] = &[
         ("  fence_agent: powerman\n", "", 2, "oss1 cannot be fenced"),
         ("[ost1, ost0]", "[ost1]", 13, "ost0 is in no group"),
-        ("[ost1, ost0]", "[ost1]", 13, "ost0 is in no group"),
         ("fence_agent: powerman", "fence_agent: fence_powrman", 3, "did you mean fence_powerman?"),
         ("mountpoint: /mnt/ost1", "mountpoint: /mnt/ost0/", 13, "like ost1, and both may be on oss1"),
         ("target: pool1/ost0, ", "taget: pool1/ost0, ", 15, "did you mean target?"),
@@ -415,8 +414,7 @@ fn a_hundred_thousand_deep_and_back() {
 #[test]
 fn the_sample_has_every_key_and_the_defaults_that_it_names() {
     let text = include_str!("../../../conf/ha.yaml");
-    let Loaded { config, warnings, secrets, .. } =
-        load(text, "ha.yaml").unwrap_or_else(|problems| panic!("{problems:#?}"));
+    let Loaded { config, warnings, secrets, .. } = good(text);
     assert_eq!((warnings, secrets), (vec![], vec![]));
     for section in keys::SECTIONS {
         for (key, _) in section.keys {

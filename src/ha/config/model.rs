@@ -208,6 +208,14 @@ pub struct Host {
     pub position: usize,
 }
 
+impl Host {
+    /// `address:port` of its agent.
+    pub(crate) fn listens(&self) -> String {
+        let Self { address, port, .. } = self;
+        if address.contains(':') { format!("[{address}]:{port}") } else { format!("{address}:{port}") }
+    }
+}
+
 /// Devices that together power a host off.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FenceLevel {

@@ -1,11 +1,12 @@
 //! Reading `notify`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::keys;
 use super::model::{Notify, NotifyWay, Parameter, Topic};
-use super::read::{Fields, Reader, below};
-use super::yaml::{Node, Value};
+use super::read::{Field, Reader};
+use super::yaml::Node;
 use crate::ha::status::Severity;
 
 /// Program that takes mail, on every Unix.
@@ -15,162 +16,128 @@ const MAX_RECEIVERS: usize = 16;
 const MAX_WORDS: usize = 64;
 
 /// Reads who is told.
-pub(super) fn read(reader: &mut Reader, node: Option<&Node>) -> Vec<Arc<Notify>> {
-    let Some(node) = node else { return Vec::new() };
-    let items = reader.list(node, "notify").unwrap_or_default();
+pub(super) fn read(reader: &mut Reader, notify: &Field<'_>) -> Vec<Arc<Notify>> {
+    let items = reader.list(notify).unwrap_or_default();
     if items.len() > MAX_RECEIVERS {
-        reader.error(node.place, "notify", format!("more than {MAX_RECEIVERS} receivers"));
+        reader.error(&notify.at, format!("more than {MAX_RECEIVERS} receivers"));
     }
-    let one = |(index, node): (usize, &Node)| receiver(reader, node, &format!("notify[{index}]"));
-    items.iter().take(MAX_RECEIVERS).enumerate().filter_map(one).map(Arc::new).collect()
+    items.into_iter().take(MAX_RECEIVERS).filter_map(|item| receiver(reader, item)).map(Arc::new).collect()
 }
 
-fn receiver(reader: &mut Reader, node: &Node, path: &str) -> Option<Notify> {
-    let fields = reader.fields(node, path, &keys::NOTIFY)?;
-    let secrets = fields.get("secrets").map(|node| secrets(reader, node, path)).unwrap_or_default();
-    let has = |name: &str| secrets.iter().find(|(known, _)| known == name).map(|(_, file)| file.clone());
-    let given = |name: &str| fields.get(name).is_some() || name == "webhook" && has(name).is_some();
-    let ways: Vec<&str> = ["mail", "webhook", "program"].into_iter().filter(|way| given(way)).collect();
-    let [way] = ways.as_slice() else {
-        let message = "exactly one of `mail`, `webhook` and `program` says how";
-        reader.error(node.place, path, message);
-        return None;
+fn receiver(reader: &mut Reader, item: Field<'_>) -> Option<Notify> {
+    let fields = reader.fields(item, &keys::NOTIFY)?;
+    let mut secrets = secrets(reader, &fields.get("secrets"));
+    let given = |way: &&str| fields.has(way) || secrets.contains_key(*way);
+    let ways: Vec<&str> = ["mail", "webhook", "program"].into_iter().filter(given).collect();
+    let &[way] = ways.as_slice() else {
+        return reader.refuse(&fields.at, "exactly one of `mail`, `webhook` and `program` says how", None);
     };
     for (name, wanted) in [("from", "mail"), ("sendmail", "mail"), ("secrets", "webhook")] {
-        if let Some(node) = fields.get(name).filter(|_| *way != wanted) {
-            reader.error(node.place, &below(path, name), format!("this belongs to `{wanted}`"));
+        if fields.has(name) && way != wanted {
+            reader.error(&fields.get(name).at, format!("this belongs to `{wanted}`"));
         }
     }
-    let way = match *way {
+    let way = match way {
         "mail" => NotifyWay::Mail {
-            to: words(reader, &fields, path, "mail")?,
-            from: words(reader, &fields, path, "from").and_then(|from| from.into_iter().next()),
-            sendmail: file(reader, &fields, path, "sendmail").unwrap_or_else(|| SENDMAIL.to_owned()),
+            to: words(reader, &fields, "mail")?,
+            from: words(reader, &fields, "from").and_then(|from| from.into_iter().next()),
+            sendmail: file(reader, &fields.get("sendmail")).unwrap_or(SENDMAIL).to_owned(),
         },
-        "webhook" => {
-            let url = match has("webhook") {
-                Some(file) => Parameter::File(file),
-                None => Parameter::Plain(url(reader, &fields, path)?),
-            };
-            NotifyWay::Webhook { url, authorization: has("authorization").map(Parameter::File) }
-        }
+        "webhook" => NotifyWay::Webhook {
+            url: secrets.remove("webhook").or_else(|| url(reader, &fields.get("webhook")))?,
+            authorization: secrets.remove("authorization"),
+        },
         _ => {
-            let words = words(reader, &fields, path, "program")?;
+            let words = words(reader, &fields, "program")?;
             if !words.first().is_some_and(|program| program.starts_with('/')) {
-                let hint = "a list holds its arguments as well".to_owned();
-                let message = "the path of a program is expected, from /";
-                reader.error_with_hint(node.place, &below(path, "program"), message, hint);
-                return None;
+                let hint = Some("a list holds its arguments as well");
+                return reader.refuse(
+                    &fields.at.key("program"),
+                    "the path of a program is expected, from /",
+                    hint,
+                );
             }
             NotifyWay::Program { words }
         }
     };
-    let severity = fields.get("severity").and_then(|node| severity(reader, node, path));
-    let per_hour = fields.get("per_hour");
-    let per_hour = per_hour.and_then(|node| reader.whole(node, &below(path, "per_hour"), 1..=3600));
-    let about = fields.get("about").map(|node| about(reader, node, path));
     Some(Notify {
         way,
-        about: about.unwrap_or_else(|| Topic::ALL.iter().map(|(_, topic)| *topic).collect()),
-        severity: severity.unwrap_or(Severity::Warning),
-        per_hour: per_hour.unwrap_or(PER_HOUR),
+        severity: severity(reader, &fields.get("severity")).unwrap_or(Severity::Warning),
+        per_hour: reader.whole(&fields.get("per_hour"), 1..=3600).unwrap_or(PER_HOUR),
+        about: about(reader, &fields.get("about"))
+            .unwrap_or_else(|| Topic::ALL.map(|(_, topic)| topic).into()),
     })
 }
 
 /// A text or a list of them; none may be empty, begin with `-` (which would be an option) or hold a line break.
-fn words(reader: &mut Reader, fields: &Fields<'_>, path: &str, key: &str) -> Option<Vec<String>> {
-    let node = fields.get(key)?;
-    let at = below(path, key);
-    let items = match &node.value {
-        Value::List(items) if (1..=MAX_WORDS).contains(&items.len()) => items.as_slice(),
-        Value::List(_) => {
-            reader.error(node.place, &at, format!("one to {MAX_WORDS} texts are expected"));
-            return None;
-        }
-        _ => std::slice::from_ref(node),
-    };
-    let mut words = Vec::new();
-    for node in items {
-        let text = reader.text(node, &at)?;
+fn words(reader: &mut Reader, fields: &Field<'_>, key: &str) -> Option<Vec<String>> {
+    let Field { at, node } = fields.get(key);
+    let items = node?.items().unwrap_or(std::slice::from_ref(node?));
+    if !(1..=MAX_WORDS).contains(&items.len()) {
+        return reader.refuse(&at, format!("one to {MAX_WORDS} texts are expected"), None);
+    }
+    let fits = |text: &str| {
         let is_option = text.starts_with('-') && key != "program";
-        if text.is_empty() || is_option || text.contains(char::is_control) {
-            reader.error(node.place, &at, format!("{} cannot be used here", node.describe()));
-            return None;
-        }
-        words.push(text.to_owned());
-    }
-    Some(words)
+        !text.is_empty() && !is_option && !text.contains(char::is_control)
+    };
+    let word = |node| reader.text_that(&Field::new(node, at.path.clone()), "cannot be used here", fits);
+    items.iter().map(word).map(|word| word.map(str::to_owned)).collect()
 }
 
-fn file(reader: &mut Reader, fields: &Fields<'_>, path: &str, key: &str) -> Option<String> {
-    let node = fields.get(key)?;
-    let text = reader.text(node, &below(path, key))?;
+fn file<'a>(reader: &mut Reader, field: &Field<'a>) -> Option<&'a str> {
+    let text = reader.text(field)?;
     if !text.starts_with('/') || text.contains(char::is_control) {
-        reader.error(node.place, &below(path, key), "the path of a file is expected, from /");
-        return None;
+        return reader.refuse(&field.at, "the path of a file is expected, from /", None);
     }
-    Some(text.to_owned())
+    Some(text)
 }
 
-fn url(reader: &mut Reader, fields: &Fields<'_>, path: &str) -> Option<String> {
-    let node = fields.get("webhook")?;
-    let at = below(path, "webhook");
-    let text = reader.text(node, &at)?;
-    let scheme = ["http://", "https://"].iter().any(|scheme| text.starts_with(scheme));
-    if !scheme || text.contains(|c: char| c.is_control() || c.is_whitespace()) {
-        reader.error(node.place, &at, format!("{} is not the URL of a web page", node.describe()));
-        return None;
-    }
-    Some(text.to_owned())
+fn url(reader: &mut Reader, field: &Field<'_>) -> Option<Parameter> {
+    let url = reader.text_that(field, "is not the URL of a web page", |text| {
+        let scheme = ["http://", "https://"].iter().any(|scheme| text.starts_with(scheme));
+        scheme && !text.contains(|c: char| c.is_control() || c.is_whitespace())
+    })?;
+    Some(Parameter::Plain(url.to_owned()))
 }
 
-fn secrets(reader: &mut Reader, node: &Node, path: &str) -> Vec<(String, String)> {
-    let at = below(path, "secrets");
-    let mut secrets = Vec::new();
-    for (name, (place, file)) in reader.texts(node, &at) {
+fn secrets(reader: &mut Reader, field: &Field<'_>) -> BTreeMap<String, Parameter> {
+    let mut secrets = BTreeMap::new();
+    for (name, (at, file)) in reader.texts(field) {
         if !matches!(name.as_str(), "webhook" | "authorization") {
             let hint = "known here: webhook (the URL), authorization (a header)".to_owned();
-            reader.error_with_hint(place, &below(&at, &super::problem::shown(&name)), "unknown key", hint);
+            reader.error_with_hint(&at, "unknown key", hint);
         } else if !file.starts_with('/') || file.contains('\0') {
-            reader.error(place, &below(&at, &name), "the path of a file is expected, from /");
+            reader.error(&at, "the path of a file is expected, from /");
         } else {
-            secrets.push((name, file));
+            secrets.insert(name, Parameter::File(file));
         }
     }
     secrets
 }
 
-fn severity(reader: &mut Reader, node: &Node, path: &str) -> Option<Severity> {
-    let at = below(path, "severity");
-    match reader.text(node, &at)? {
+fn severity(reader: &mut Reader, field: &Field<'_>) -> Option<Severity> {
+    let text = reader.text(field)?;
+    reader.value(field, "critical or warning", |_| match text {
         "critical" => Some(Severity::Critical),
         "warning" => Some(Severity::Warning),
-        _ => {
-            reader.error(
-                node.place,
-                &at,
-                format!("critical or warning is expected, not {}", node.describe()),
-            );
-            None
-        }
-    }
+        _ => None,
+    })
 }
 
-fn about(reader: &mut Reader, node: &Node, path: &str) -> Vec<Topic> {
-    let at = below(path, "about");
+fn about(reader: &mut Reader, field: &Field<'_>) -> Option<Vec<Topic>> {
     let mut topics = Vec::new();
-    for node in reader.list(node, &at).unwrap_or_default() {
-        let Some(text) = reader.text(node, &at) else { continue };
+    for node in reader.value(field, "a list", Node::items)? {
+        let item = Field::new(node, field.at.path.clone());
+        let Some(text) = reader.text(&item) else { continue };
         match Topic::ALL.iter().find(|(name, _)| *name == text) {
             Some((_, topic)) => topics.push(*topic),
             None => {
-                let hint = reader.suggest(text, Topic::ALL.iter().map(|(name, _)| *name));
                 let message = format!("alerts, failovers or fencing is expected, not {}", node.describe());
-                reader.error_with_hint(node.place, &at, message, hint);
+                reader.unknown(&item.at, message, text, Topic::ALL.iter().map(|(name, _)| *name));
             }
         }
     }
-    topics
+    Some(topics)
 }
 
 #[cfg(test)]

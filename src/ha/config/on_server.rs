@@ -142,6 +142,7 @@ pub struct HostFiles<'a> {
 }
 
 /// What may run on a host and be started by something else than the manager.
+#[derive(Default)]
 struct Managed<'a> {
     /// Block devices and datasets, and their resources.
     devices: BTreeMap<&'a str, &'a str>,
@@ -151,8 +152,7 @@ struct Managed<'a> {
 
 impl<'a> Managed<'a> {
     fn on(config: &'a Config, host: &HostId) -> Self {
-        let mut managed =
-            Self { devices: BTreeMap::new(), mount_points: BTreeMap::new(), pools: BTreeMap::new() };
+        let mut managed = Self::default();
         let groups = config.groups.values().filter(|group| group.hosts().any(|candidate| candidate == host));
         for id in groups.flat_map(|group| &group.members) {
             let Some(resource) = config.resources.get(id) else { continue };
@@ -183,6 +183,9 @@ impl<'a> Managed<'a> {
 pub fn check_host(config: &Config, host: &HostId, files: &HostFiles<'_>) -> Vec<Problem> {
     let managed = Managed::on(config, host);
     let mut problems = Vec::new();
+    let mut tell = |file: &str, line: usize, key: &str, message: String, hint: &str| {
+        problems.push(Problem { line, key: key.to_owned(), ..Problem::of_file(file, message) }.hint(hint));
+    };
     for (number, line) in files.fstab.lines().enumerate() {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let &[device, directory, _kind, options, ..] = fields.as_slice() else { continue };
@@ -194,9 +197,7 @@ pub fn check_host(config: &Config, host: &HostId, files: &HostFiles<'_>) -> Vec<
         let mount_point = managed.mount_points.get(directory.trim_end_matches('/')).copied();
         if let Some(resource) = managed.device(device).or(mount_point).filter(|_| !by_hand) {
             let message = format!("{device} is mounted at boot, but resource {resource} is managed");
-            let hint = "remove the line, or give it the option noauto";
-            let (line, key) = (number + 1, device.to_owned());
-            problems.push(Problem { line, key, ..Problem::of_file("/etc/fstab", message) }.hint(hint));
+            tell("/etc/fstab", number + 1, device, message, "remove the line, or give it the option noauto");
         }
     }
     for (number, line) in files.ldev.lines().enumerate() {
@@ -206,33 +207,29 @@ pub fn check_host(config: &Config, host: &HostId, files: &HostFiles<'_>) -> Vec<
         if let Some(resource) = managed.device(device).filter(|_| !fields[0].starts_with('#')) {
             let message =
                 format!("lustre.service mounts {device} at boot, but resource {resource} is managed");
-            let (line, key) = (number + 1, device.to_owned());
-            let problem = Problem { line, key, ..Problem::of_file("/etc/ldev.conf", message) };
-            problems.push(problem.hint("systemctl disable lustre.service"));
+            tell("/etc/ldev.conf", number + 1, device, message, "systemctl disable lustre.service");
         }
     }
     for (pool, resource) in &managed.pools {
         if in_cache(files.zpool_cache, pool) {
             let message = format!("pool {pool} is imported at boot, but resource {resource} is managed");
-            let problem =
-                Problem { key: (*pool).to_owned(), ..Problem::of_file("/etc/zfs/zpool.cache", message) };
-            problems.push(problem.hint(format!("zpool set cachefile=none {pool}")));
+            tell("/etc/zfs/zpool.cache", 0, pool, message, &format!("zpool set cachefile=none {pool}"));
         }
         if files.zfs_import_scan {
             let message = format!("it imports pool {pool} at boot, but resource {resource} is managed");
-            let problem =
-                Problem { key: (*pool).to_owned(), ..Problem::of_file("zfs-import-scan.service", message) };
-            problems.push(problem.hint("systemctl disable zfs-import-scan.service"));
+            tell("zfs-import-scan.service", 0, pool, message, "systemctl disable zfs-import-scan.service");
         }
         let multihost = files.multihost.lines().filter_map(|line| line.split_once('\t'));
-        for (_, value) in multihost.filter(|(name, _)| name == pool) {
-            if value.trim() == "off" {
-                let message =
-                    format!("pool {pool} does not protect itself against a second import (multihost=off)");
-                let problem = Problem { key: (*pool).to_owned(), ..Problem::of_file("zpool", message) };
-                problems
-                    .push(problem.hint(format!("zpool set multihost=on {pool}, with a hostid on each host")));
-            }
+        for _ in multihost.filter(|(name, value)| name == pool && value.trim() == "off") {
+            let message =
+                format!("pool {pool} does not protect itself against a second import (multihost=off)");
+            tell(
+                "zpool",
+                0,
+                pool,
+                message,
+                &format!("zpool set multihost=on {pool}, with a hostid on each host"),
+            );
         }
     }
     problems
@@ -249,7 +246,7 @@ fn in_cache(cache: &[u8], pool: &str) -> bool {
 }
 
 /// A parameter that names a file or device, without the slash that some write at its end.
-fn parameter<'a>(resource: &'a Resource, name: &str) -> Option<&'a str> {
+pub(super) fn parameter<'a>(resource: &'a Resource, name: &str) -> Option<&'a str> {
     let text = resource.spec.parameters.get(name)?.trim_end_matches('/');
     Some(text).filter(|text| !text.is_empty())
 }

@@ -3,17 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use super::read::Reader;
+use super::read::{At, Reader};
 use super::resource::Raw;
-use super::yaml::Place;
 use crate::ha::ids::ResourceId;
 use crate::ha::protocol::ResourceSpec;
 use crate::ha::storage;
 
 /// An entry of an `after`: where it is, and which resources it means.
 pub(super) struct After {
-    pub place: Place,
-    pub path: String,
+    pub at: At,
     pub resources: Vec<usize>,
 }
 
@@ -37,10 +35,8 @@ pub(super) fn order(
         Err(circle) => {
             let names: Vec<&str> = circle.iter().map(|at| raw[*at].spec.id.as_str()).collect();
             let written = circle.iter().find_map(|at| after[*at].first());
-            let (place, path) =
-                written.map_or((Place::default(), ""), |written| (written.place, &*written.path));
-            let message = format!("these wait for each other: {}", names.join(" after "));
-            reader.error(place, path, message);
+            let at = written.map(|written| written.at.clone()).unwrap_or_default();
+            reader.error(&at, format!("these wait for each other: {}", names.join(" after ")));
             after.iter_mut().for_each(Vec::clear);
             Vec::new()
         }

@@ -1,12 +1,13 @@
 //! From YAML to texts, numbers and times, collecting what is wrong on the way.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::keys::Section;
 use super::problem::{Problem, shown};
-use super::yaml::{Fault, Key, Node, Place, Value};
+use super::yaml::{Fault, Node, Place};
 use crate::config::suggest::nearest;
 
 /// Looking for what was meant takes time, so it is not done for ever.
@@ -14,89 +15,117 @@ const MAX_SUGGESTIONS: usize = 100;
 /// A day may be needed, more than a month is a mistake.
 pub(super) const LONGEST: Duration = Duration::from_secs(31 * 86_400);
 
+/// Where something is written, as a problem tells it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct At {
+    pub place: Place,
+    /// `hosts[1].fence_agent`.
+    pub path: String,
+}
+
+impl At {
+    pub fn new(place: Place, path: &str) -> Self {
+        Self { place, path: path.to_owned() }
+    }
+
+    /// A key of the mapping that is here, told at the place of that mapping.
+    pub fn key(&self, key: &str) -> Self {
+        let path = if self.path.is_empty() { key.to_owned() } else { format!("{}.{key}", self.path) };
+        Self { place: self.place, path }
+    }
+
+    /// The same for an element of a list.
+    pub fn item(&self, number: usize) -> Self {
+        Self { place: self.place, path: format!("{}[{number}]", self.path) }
+    }
+
+    /// The same path, told at another place.
+    pub fn told_at(&self, place: Place) -> Self {
+        Self::new(place, &self.path)
+    }
+}
+
+/// A value with where it is. One that is missing has the place of its mapping, and is read as `None` without a complaint.
+pub(super) struct Field<'a> {
+    pub at: At,
+    pub node: Option<&'a Node>,
+}
+
+impl<'a> Field<'a> {
+    pub fn new(node: &'a Node, path: String) -> Self {
+        Self { at: At { place: node.place, path }, node: Some(node) }
+    }
+
+    /// The value of a key of this mapping. Null counts as missing.
+    pub fn get(&self, key: &str) -> Self {
+        match self.node.and_then(|node| node.get(key)).filter(|node| !node.is_null()) {
+            Some(node) => Self::new(node, self.at.key(key).path),
+            None => Self { at: self.at.key(key), node: None },
+        }
+    }
+
+    /// Whether this mapping has a value for a key.
+    pub fn has(&self, key: &str) -> bool {
+        self.node.and_then(|node| node.get(key)).is_some_and(|node| !node.is_null())
+    }
+}
+
+/// Texts of a list, each with its own place and the path of the list.
+pub(super) type Names = Vec<(At, String)>;
+
 /// What is found wrong while a file is read.
+#[derive(Default)]
 pub(super) struct Reader {
     file: String,
     pub errors: Vec<Problem>,
     pub warnings: Vec<Problem>,
     /// Where secrets are written in the file itself.
-    pub secrets: Vec<(Place, String)>,
+    pub secrets: Vec<At>,
     suggestions: usize,
-}
-
-/// A mapping whose keys were checked.
-#[derive(Clone, Copy)]
-pub(super) struct Fields<'a> {
-    pub place: Place,
-    entries: &'a [(Key, Node)],
-}
-
-impl<'a> Fields<'a> {
-    /// The value of a key, unless it is null.
-    pub fn get(&self, name: &str) -> Option<&'a Node> {
-        self.entries
-            .iter()
-            .find(|(key, _)| key.text == name)
-            .map(|(_, node)| node)
-            .filter(|node| !node.is_null())
-    }
-}
-
-/// The path of a key in a mapping.
-pub(super) fn below(path: &str, key: &str) -> String {
-    if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }
 }
 
 impl Reader {
     pub fn new(file: &str) -> Self {
-        Self {
-            file: file.to_owned(),
-            errors: Vec::new(),
-            warnings: Vec::new(),
-            secrets: Vec::new(),
-            suggestions: 0,
-        }
+        Self { file: file.to_owned(), ..Self::default() }
     }
 
-    fn problem(&self, place: Place, key: &str, message: String, hint: Option<String>) -> Problem {
-        let column = Some(place.column).filter(|column| *column > 0);
-        Problem { file: self.file.clone(), line: place.line, column, key: key.to_owned(), message, hint }
+    fn problem(&self, at: &At, message: String, hint: Option<String>) -> Problem {
+        let column = Some(at.place.column).filter(|column| *column > 0);
+        Problem { file: self.file.clone(), line: at.place.line, column, key: at.path.clone(), message, hint }
     }
 
-    pub fn error(&mut self, place: Place, key: &str, message: impl Into<String>) {
-        let problem = self.problem(place, key, message.into(), None);
-        self.errors.push(problem);
+    pub fn error(&mut self, at: &At, message: impl Into<String>) {
+        self.error_with_hint(at, message, None);
     }
 
-    pub fn error_with_hint(
+    pub fn error_with_hint(&mut self, at: &At, message: impl Into<String>, hint: impl Into<Option<String>>) {
+        self.errors.push(self.problem(at, message.into(), hint.into()));
+    }
+
+    /// An error that leaves nothing to go on with.
+    pub fn refuse<T>(&mut self, at: &At, message: impl Into<String>, hint: Option<&str>) -> Option<T> {
+        self.error_with_hint(at, message, hint.map(str::to_owned));
+        None
+    }
+
+    /// An error about a word that is none of those that are known, with the one that may be meant.
+    pub fn unknown<'a>(
         &mut self,
-        place: Place,
-        key: &str,
-        message: impl Into<String>,
-        hint: impl Into<Option<String>>,
+        at: &At,
+        message: String,
+        word: &str,
+        known: impl Iterator<Item = &'a str>,
     ) {
-        let problem = self.problem(place, key, message.into(), hint.into());
-        self.errors.push(problem);
+        let hint = self.suggest(word, known);
+        self.error_with_hint(at, message, hint);
     }
 
-    pub fn warn(
-        &mut self,
-        place: Place,
-        key: &str,
-        message: impl Into<String>,
-        hint: impl Into<Option<String>>,
-    ) {
-        let problem = self.problem(place, key, message.into(), hint.into());
-        self.warnings.push(problem);
+    pub fn warn(&mut self, at: &At, message: impl Into<String>, hint: impl Into<Option<String>>) {
+        self.warnings.push(self.problem(at, message.into(), hint.into()));
     }
 
-    pub fn fault(&mut self, fault: Fault) {
-        self.error_with_hint(fault.place, &fault.path, fault.message, fault.hint.map(str::to_owned));
-    }
-
-    /// Notes that this value is a secret.
-    pub fn secret(&mut self, place: Place, key: &str) {
-        self.secrets.push((place, key.to_owned()));
+    pub fn fault(&mut self, Fault { place, path, message, hint }: Fault) {
+        self.error_with_hint(&At { place, path }, message, hint.map(str::to_owned));
     }
 
     /// See [`nearest`]; nothing after it was asked often.
@@ -118,124 +147,132 @@ impl Reader {
         self.nearest(word, candidates).map(|candidate| format!("did you mean {candidate}?"))
     }
 
+    /// What `read` makes of a value. Where that is nothing, `what` was expected.
+    pub fn value<'a, T>(
+        &mut self,
+        field: &Field<'a>,
+        what: impl Display,
+        read: impl FnOnce(&'a Node) -> Option<T>,
+    ) -> Option<T> {
+        let node = field.node?;
+        read(node)
+            .or_else(|| self.refuse(&field.at, format!("{what} is expected, not {}", node.describe()), None))
+    }
+
     /// A mapping with these keys and no others.
-    pub fn fields<'a>(&mut self, node: &'a Node, path: &str, section: &Section) -> Option<Fields<'a>> {
-        let entries = self.map(node, path)?;
-        for (key, _) in entries {
-            let known = section.keys.iter().any(|(name, _)| *name == key.text);
-            if !known && !key.text.starts_with("x-") {
-                let names = section.keys.iter().map(|(name, _)| *name);
-                let hint = self.suggest(&key.text, names.clone());
+    pub fn fields<'a>(&mut self, field: Field<'a>, section: &Section) -> Option<Field<'a>> {
+        let names = || section.keys.iter().map(|(name, _)| *name);
+        for (key, _) in self.value(&field, "a mapping", Node::entries)? {
+            if names().all(|name| name != key.text) && !key.text.starts_with("x-") {
+                let hint = self.suggest(&key.text, names());
                 let hint =
-                    hint.unwrap_or_else(|| format!("known here: {}", names.collect::<Vec<_>>().join(", ")));
-                self.error_with_hint(key.place, &below(path, &shown(&key.text)), "unknown key", hint);
+                    hint.unwrap_or_else(|| format!("known here: {}", names().collect::<Vec<_>>().join(", ")));
+                self.error_with_hint(
+                    &field.at.key(&shown(&key.text)).told_at(key.place),
+                    "unknown key",
+                    hint,
+                );
             }
         }
-        Some(Fields { place: node.place, entries })
+        Some(field)
     }
 
-    pub fn map<'a>(&mut self, node: &'a Node, path: &str) -> Option<&'a [(Key, Node)]> {
-        match &node.value {
-            Value::Map(entries) => Some(entries),
-            _ => {
-                self.error(node.place, path, format!("a mapping is expected, not {}", node.describe()));
-                None
-            }
-        }
-    }
-
-    pub fn list<'a>(&mut self, node: &'a Node, path: &str) -> Option<&'a [Node]> {
-        match &node.value {
-            Value::List(items) => Some(items),
-            _ => {
-                self.error(node.place, path, format!("a list is expected, not {}", node.describe()));
-                None
-            }
-        }
+    /// The elements of a list.
+    pub fn list<'a>(&mut self, field: &Field<'a>) -> Option<Vec<Field<'a>>> {
+        let items = self.value(field, "a list", Node::items)?.iter().enumerate();
+        Some(items.map(|(number, node)| Field::new(node, field.at.item(number).path)).collect())
     }
 
     /// A text; numbers and booleans are taken as they are written (HALO does).
-    pub fn text<'a>(&mut self, node: &'a Node, path: &str) -> Option<&'a str> {
-        match &node.value {
-            Value::Scalar { text, .. } if !node.is_null() => Some(text),
-            _ => {
-                let hint = node.is_null().then(|| "an empty text is written \"\"".to_owned());
-                let message = format!("a text is expected, not {}", node.describe());
-                self.error_with_hint(node.place, path, message, hint);
-                None
-            }
+    pub fn text<'a>(&mut self, field: &Field<'a>) -> Option<&'a str> {
+        if field.node?.is_null() {
+            return self.refuse(
+                &field.at,
+                "a text is expected, not nothing",
+                Some("an empty text is written \"\""),
+            );
+        }
+        self.value(field, "a text", Node::text)
+    }
+
+    /// A text that `fits`. Of another one `complaint` is said.
+    pub fn text_that<'a>(
+        &mut self,
+        field: &Field<'a>,
+        complaint: &str,
+        fits: impl Fn(&str) -> bool,
+    ) -> Option<&'a str> {
+        match self.text(field)? {
+            text if fits(text) => Some(text),
+            _ => self.refuse(&field.at, format!("{} {complaint}", field.node?.describe()), None),
         }
     }
 
     /// A text that must be there and not be empty.
-    pub fn name<'a>(&mut self, fields: &Fields<'a>, path: &str, key: &str) -> Option<&'a str> {
+    pub fn name<'a>(&mut self, field: &Field<'a>) -> Option<&'a str> {
+        if field.node.is_none() {
+            self.error(&field.at, "this key is missing");
+        }
+        self.optional_name(field)
+    }
+
+    /// A text that must not be empty.
+    pub fn optional_name<'a>(&mut self, field: &Field<'a>) -> Option<&'a str> {
         const LONGEST: usize = 255;
-        let path = below(path, key);
-        let Some(node) = fields.get(key) else {
-            self.error(fields.place, &path, "this key is missing");
-            return None;
-        };
-        let text = self.text(node, &path)?;
-        if text.is_empty() || text.len() > LONGEST || text.trim() != text || text.contains(char::is_control) {
-            self.error(node.place, &path, format!("{} is not a name", node.describe()));
-            return None;
-        }
-        Some(text)
+        self.text_that(field, "is not a name", |text| {
+            (1..=LONGEST).contains(&text.len()) && text.trim() == text && !text.contains(char::is_control)
+        })
     }
 
-    pub fn boolean(&mut self, node: &Node, path: &str) -> Option<bool> {
-        match &node.value {
-            Value::Scalar { text, .. } => match text.to_ascii_lowercase().as_str() {
-                "true" | "yes" | "on" => return Some(true),
-                "false" | "no" | "off" => return Some(false),
-                _ => {}
-            },
-            Value::List(_) | Value::Map(_) => {}
-        }
-        self.error(node.place, path, format!("true or false is expected, not {}", node.describe()));
-        None
+    /// A list of names, and where each of them is.
+    pub fn names(&mut self, field: &Field<'_>) -> Names {
+        let items = self.list(field).unwrap_or_default();
+        let name = |item: &Field<'_>| Some((field.at.told_at(item.at.place), self.text(item)?.to_owned()));
+        items.iter().filter_map(name).collect()
     }
 
-    pub fn whole(&mut self, node: &Node, path: &str, range: RangeInclusive<u32>) -> Option<u32> {
-        let number = match &node.value {
-            Value::Scalar { text, .. } => text.parse().ok().filter(|number| range.contains(number)),
-            Value::List(_) | Value::Map(_) => None,
-        };
-        if number.is_none() {
-            let (from, to) = (range.start(), range.end());
-            let message = format!("a number from {from} to {to} is expected, not {}", node.describe());
-            self.error(node.place, path, message);
+    /// As [`Self::names`], where a single one need not be in a list.
+    pub fn one_or_more(&mut self, field: &Field<'_>) -> Names {
+        match field.node.and_then(Node::text) {
+            Some(text) => vec![(field.at.clone(), text.to_owned())],
+            None => self.names(field),
         }
-        number
+    }
+
+    pub fn boolean(&mut self, field: &Field<'_>) -> Option<bool> {
+        self.value(field, "true or false", |node| match node.text()?.to_ascii_lowercase().as_str() {
+            "true" | "yes" | "on" => Some(true),
+            "false" | "no" | "off" => Some(false),
+            _ => None,
+        })
+    }
+
+    pub fn whole<T>(&mut self, field: &Field<'_>, range: RangeInclusive<T>) -> Option<T>
+    where
+        T: std::str::FromStr + PartialOrd + Display,
+    {
+        let read = |node: &Node| node.text()?.parse().ok().filter(|number| range.contains(number));
+        self.value(field, format_args!("a number from {} to {}", range.start(), range.end()), read)
     }
 
     /// A time of at least `least` and at most a month.
-    pub fn duration(&mut self, node: &Node, path: &str, least: Duration) -> Option<Duration> {
-        let time = match &node.value {
-            Value::Scalar { text, .. } => duration(text),
-            Value::List(_) | Value::Map(_) => None,
+    pub fn duration(&mut self, field: &Field<'_>, least: Duration) -> Option<Duration> {
+        let node = field.node?;
+        let (range, hint) = match node.text().and_then(duration) {
+            Some(time) if (least..=LONGEST).contains(&time) => return Some(time),
+            Some(_) => (format!(" from {} to {}", show(least), show(LONGEST)), None),
+            None => (String::new(), Some("write 500ms, 30s, 2m, 1h or a number of seconds")),
         };
-        match time {
-            Some(time) if time < least || time > LONGEST => {
-                let range = format!("from {} to {}", show(least), show(LONGEST));
-                self.error(node.place, path, format!("{} is not a time {range}", node.describe()));
-                None
-            }
-            Some(time) => Some(time),
-            None => {
-                let hint = "write 500ms, 30s, 2m, 1h or a number of seconds".to_owned();
-                self.error_with_hint(node.place, path, format!("{} is not a time", node.describe()), hint);
-                None
-            }
-        }
+        self.refuse(&field.at, format!("{} is not a time{range}", node.describe()), hint)
     }
 
-    /// A mapping of texts, and where each of them is.
-    pub fn texts(&mut self, node: &Node, path: &str) -> BTreeMap<String, (Place, String)> {
+    /// A mapping of texts, and where each of their keys is.
+    pub fn texts(&mut self, field: &Field<'_>) -> BTreeMap<String, (At, String)> {
         let mut texts = BTreeMap::new();
-        for (key, node) in self.map(node, path).unwrap_or_default() {
-            if let Some(text) = self.text(node, &below(path, &shown(&key.text))) {
-                texts.insert(key.text.clone(), (key.place, text.to_owned()));
+        for (key, node) in self.value(field, "a mapping", Node::entries).unwrap_or_default() {
+            let value = Field::new(node, field.at.key(&shown(&key.text)).path);
+            if let Some(text) = self.text(&value) {
+                texts.insert(key.text.clone(), (At { place: key.place, ..value.at }, text.to_owned()));
             }
         }
         texts

@@ -8,9 +8,7 @@ use super::groups::{Groups, Resources};
 use super::host::Hosts;
 use super::model::{Group, Rules, Test};
 use super::processes::Processes;
-use super::read::{Fields, Reader, below};
-use super::resource::one_or_more;
-use super::yaml::Place;
+use super::read::{At, Field, Reader};
 use crate::config::nodeset::NodeSet;
 use crate::ha::ids::{GroupId, HostId};
 use crate::ha::process::Check;
@@ -28,9 +26,9 @@ pub(super) fn has_device(spec: &ResourceSpec) -> bool {
 }
 
 /// The key `hosts`.
-pub(super) fn hosts(reader: &mut Reader, fields: &Fields<'_>, path: &str, all: &Hosts) -> BTreeSet<HostId> {
+pub(super) fn hosts(reader: &mut Reader, fields: &Field<'_>, all: &Hosts) -> BTreeSet<HostId> {
     let mut hosts = BTreeSet::new();
-    for (place, set) in one_or_more(reader, fields, path, "hosts") {
+    for (at, set) in reader.one_or_more(&fields.get("hosts")) {
         if set == "any" && !all.all.contains_key("any") {
             return all.all.keys().cloned().collect();
         }
@@ -38,58 +36,46 @@ pub(super) fn hosts(reader: &mut Reader, fields: &Fields<'_>, path: &str, all: &
             set.names().try_for_each(|name| all.find(&name).map(|host| hosts.extend(host.cloned())))
         });
         if let Err(message) = found {
-            let hint = reader.suggest(&set, all.names().chain(["any"]));
-            reader.error_with_hint(place, &below(path, "hosts"), message, hint);
+            reader.unknown(&at, message, &set, all.names().chain(["any"]));
         }
     }
     hosts
 }
 
-pub(super) fn read(reader: &mut Reader, fields: &Fields<'_>, path: &str, processes: &Processes) -> Rules {
-    let own = one_or_more(reader, fields, path, "test")
+pub(super) fn read(reader: &mut Reader, fields: &Field<'_>, processes: &Processes) -> Rules {
+    let own = reader
+        .one_or_more(&fields.get("test"))
         .into_iter()
         .map(|(_, command)| Check { command, counts: true });
     let checks: Vec<Check> = processes.checks.iter().cloned().chain(own).collect();
-    let mut time = |key, least| {
-        fields.get(key).and_then(|node| reader.duration(node, &below(path, key), least)).unwrap_or(MINUTE)
-    };
-    let (interval, timeout) =
-        (time("test_interval", Duration::ZERO), time("test_timeout", Duration::from_millis(10)));
-    let mut together = one_or_more(reader, fields, path, "together_with").into_iter();
+    let interval = reader.duration(&fields.get("test_interval"), Duration::ZERO).unwrap_or(MINUTE);
+    let timeout = reader.duration(&fields.get("test_timeout"), Duration::from_millis(10)).unwrap_or(MINUTE);
+    let test = Test { checks, cleanup: processes.stop.clone(), interval, timeout };
+    let mut together = reader.one_or_more(&fields.get("together_with")).into_iter();
     let together_with = together.next().map(|(_, name)| name.into());
-    if let Some((place, _)) = together.next() {
-        reader.error(place, &below(path, "together_with"), "a group follows one other group");
+    if let Some((at, _)) = together.next() {
+        reader.error(&at, "a group follows one other group");
     }
+    let apart = reader.one_or_more(&fields.get("apart_from"));
     Rules {
-        floats: fields.get("hosts").is_some(),
-        apart_from: one_or_more(reader, fields, path, "apart_from")
-            .into_iter()
-            .map(|(_, name)| name.into())
-            .collect(),
+        floats: fields.has("hosts"),
+        apart_from: apart.into_iter().map(|(_, name)| name.into()).collect(),
         together_with,
-        test: (!checks.is_empty()).then(|| Test {
-            checks,
-            cleanup: processes.stop.clone(),
-            interval,
-            timeout,
-        }),
+        test: Some(test).filter(|test| !test.checks.is_empty()),
         level: processes.level.clone(),
     }
 }
 
 /// Has `apart_from` hold both ways, and refuses what cannot be. `places` has the place of each position.
-pub(super) fn resolve(reader: &mut Reader, groups: &mut Groups, resources: &Resources, places: &[Place]) {
+pub(super) fn resolve(reader: &mut Reader, groups: &mut Groups, resources: &Resources, places: &[At]) {
     for group in groups.clone().values() {
-        let (place, path) = (places[group.position], format!("resource_groups[{}]", group.position));
+        let at = &places[group.position];
         let Rules { floats, apart_from, together_with, .. } = &group.rules;
-        for other in apart_from
-            .iter()
-            .chain(together_with)
-            .filter(|other| **other == group.id || !groups.contains_key(*other))
-        {
-            let hint = reader
-                .suggest(other.as_str(), groups.keys().filter(|id| **id != group.id).map(GroupId::as_str));
-            reader.error_with_hint(place, &path, format!("there is no other group {other:?}"), hint);
+        for other in apart_from.iter().chain(together_with) {
+            if *other == group.id || !groups.contains_key(other) {
+                let known = groups.keys().filter(|id| **id != group.id).map(GroupId::as_str);
+                reader.unknown(at, format!("there is no other group {other:?}"), other.as_str(), known);
+            }
         }
         for other in apart_from {
             groups.get_mut(other).map(|other| Arc::make_mut(other).rules.apart_from.insert(group.id.clone()));
@@ -97,7 +83,7 @@ pub(super) fn resolve(reader: &mut Reader, groups: &mut Groups, resources: &Reso
         if let Some(why) =
             together_with.as_ref().and_then(|other| cannot_follow(group, groups.get(other)?, groups))
         {
-            reader.error(place, &below(&path, "together_with"), why);
+            reader.error(&at.key("together_with"), why);
         }
         let mut members = group.members.iter().filter_map(|member| resources.get(member));
         if let Some(member) = members.find(|member| *floats && has_device(&member.spec)) {
@@ -106,8 +92,7 @@ pub(super) fn resolve(reader: &mut Reader, groups: &mut Groups, resources: &Reso
                 member.spec.id
             );
             reader.error_with_hint(
-                place,
-                &below(&path, "hosts"),
+                &at.key("hosts"),
                 message,
                 "write home_host and failover_hosts".to_owned(),
             );

@@ -86,9 +86,24 @@ impl Node {
             if matches!(text.as_str(), "" | "~" | "null" | "Null" | "NULL"))
     }
 
-    /// Whether it is a mapping.
-    pub fn is_map(&self) -> bool {
-        matches!(self.value, Value::Map(_))
+    /// Its keys and their values, if it is a mapping.
+    pub fn entries(&self) -> Option<&[(Key, Node)]> {
+        if let Value::Map(entries) = &self.value { Some(entries) } else { None }
+    }
+
+    /// Its text, if it is neither a list nor a mapping.
+    pub fn text(&self) -> Option<&str> {
+        if let Value::Scalar { text, .. } = &self.value { Some(text) } else { None }
+    }
+
+    /// Its elements, if it is a list.
+    pub fn items(&self) -> Option<&[Node]> {
+        if let Value::List(items) = &self.value { Some(items) } else { None }
+    }
+
+    /// The value of a key, if it is a mapping that has it.
+    pub fn get(&self, name: &str) -> Option<&Node> {
+        self.entries()?.iter().find(|(key, _)| key.text == name).map(|(_, node)| node)
     }
 
     /// In words, for an error.
@@ -123,52 +138,34 @@ pub struct Fault {
 pub fn parse(text: &str) -> Result<Node, Vec<Fault>> {
     let mut builder = Builder::default();
     if text.len() > MAX_TEXT {
-        return Err(vec![builder.fault(Place::default(), format!("longer than {MAX_TEXT} bytes"), None)]);
+        builder.give_up(Place::default(), format!("longer than {MAX_TEXT} bytes"), None);
     }
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut parser = Parser::new_from_str(text);
     let mut documents = 0;
-    loop {
-        let (event, mark) = match parser.next_event() {
-            None => break,
-            Some(Ok((event, span))) => (event, span.start),
-            Some(Err(error)) => {
-                let mut place = Place::from(*error.marker());
-                let mut hint = None;
-                if let Some(tab) = tab_near(text, place) {
-                    place = tab;
-                    hint = Some("indent with spaces, YAML knows no tabs");
-                }
-                let fault = builder.fault(place, format!("this is no YAML: {}", error.info()), hint);
-                builder.faults.push(fault);
-                return Err(builder.faults);
-            }
-        };
-        match event {
-            Event::StreamEnd => break,
-            Event::DocumentStart(_) => {
+    while !builder.stop && builder.faults.len() < MAX_FAULTS {
+        match parser.next_event() {
+            None | Some(Ok((Event::StreamEnd, _))) => break,
+            Some(Ok((Event::DocumentStart(_), span))) => {
                 documents += 1;
                 if documents > 1 {
                     let message = "a second document begins here; a configuration is one".to_owned();
-                    let fault = builder.fault(mark.into(), message, Some("remove the line ---"));
-                    builder.faults.push(fault);
-                    return Err(builder.faults);
+                    builder.give_up(span.start.into(), message, Some("remove the line ---"));
                 }
             }
-            Event::Nothing | Event::StreamStart | Event::DocumentEnd => {}
-            event => builder.take(event, mark.into()),
-        }
-        if builder.stop || builder.faults.len() >= MAX_FAULTS {
-            return Err(builder.faults);
+            Some(Ok((event, span))) => builder.take(event, span.start.into()),
+            Some(Err(error)) => {
+                let place = Place::from(*error.marker());
+                let tab = tab_near(text, place);
+                let hint = tab.map(|_| "indent with spaces, YAML knows no tabs");
+                builder.give_up(tab.unwrap_or(place), format!("this is no YAML: {}", error.info()), hint);
+            }
         }
     }
-    match builder.root {
-        Some(root) if builder.faults.is_empty() => Ok(root),
-        None if builder.faults.is_empty() => {
-            Err(vec![builder.fault(Place::default(), "the file is empty".to_owned(), None)])
-        }
-        _ => Err(builder.faults),
+    if builder.root.is_none() && builder.faults.is_empty() {
+        builder.fault(Place::default(), "the file is empty".to_owned(), None);
     }
+    builder.root.filter(|_| builder.faults.is_empty()).ok_or(builder.faults)
 }
 
 /// The tab that indents this line, or the one before or after it.
@@ -180,21 +177,13 @@ fn tab_near(text: &str, place: Place) -> Option<Place> {
     })
 }
 
-enum Frame {
-    List {
-        place: Place,
-        anchor: usize,
-        items: Vec<Node>,
-        size: usize,
-    },
-    Map {
-        place: Place,
-        anchor: usize,
-        items: Vec<(Key, Node)>,
-        keys: BTreeSet<String>,
-        next: Option<Key>,
-        size: usize,
-    },
+/// A list or mapping whose end is still to come.
+struct Frame {
+    node: Node,
+    anchor: usize,
+    keys: BTreeSet<String>,
+    /// The key whose value comes next.
+    next: Option<Key>,
 }
 
 #[derive(Default)]
@@ -208,56 +197,45 @@ struct Builder {
 }
 
 impl Builder {
-    fn fault(&self, place: Place, message: String, hint: Option<&'static str>) -> Fault {
-        Fault { place, path: self.path(), message, hint }
+    fn fault(&mut self, place: Place, message: String, hint: Option<&'static str>) {
+        self.faults.push(Fault { place, path: self.path(), message, hint });
     }
 
     /// Of the value that is being read.
     fn path(&self) -> String {
         let mut path = String::new();
         for frame in &self.frames {
-            match frame {
-                Frame::List { items, .. } => path += &format!("[{}]", items.len()),
-                Frame::Map { next: Some(key), .. } if path.is_empty() => path += &shown(&key.text),
-                Frame::Map { next: Some(key), .. } => path += &format!(".{}", shown(&key.text)),
-                Frame::Map { next: None, .. } => {}
+            match (frame.node.items(), &frame.next) {
+                (Some(items), _) => path += &format!("[{}]", items.len()),
+                (_, Some(key)) if path.is_empty() => path += &shown(&key.text),
+                (_, Some(key)) => path += &format!(".{}", shown(&key.text)),
+                (None, None) => {}
             }
         }
         path
     }
 
     fn give_up(&mut self, place: Place, message: String, hint: Option<&'static str>) {
-        let fault = self.fault(place, message, hint);
-        self.faults.push(fault);
+        self.fault(place, message, hint);
         self.stop = true;
     }
 
     fn take(&mut self, event: Event<'_>, place: Place) {
         match event {
             Event::Scalar(text, style, anchor, tag) => {
-                let quoted = style != ScalarStyle::Plain || is_string(tag.as_deref());
+                let quoted =
+                    style != ScalarStyle::Plain || tag.as_deref().is_some_and(|tag| tag.suffix == "str");
                 self.refuse_tag(tag.as_deref(), place);
-                self.add(
-                    Node { place, value: Value::Scalar { text: text.into_owned(), quoted }, size: 1 },
-                    anchor,
-                );
+                self.add(Node::new(place, Value::Scalar { text: text.into_owned(), quoted }), anchor);
             }
             Event::SequenceStart(anchor, tag) => {
-                self.refuse_tag(tag.as_deref(), place);
-                self.open(Frame::List { place, anchor, items: Vec::new(), size: 1 }, place);
+                self.open(place, Value::List(Vec::new()), anchor, tag.as_deref())
             }
             Event::MappingStart(anchor, tag) => {
-                self.refuse_tag(tag.as_deref(), place);
-                let (items, keys) = (Vec::new(), BTreeSet::new());
-                self.open(Frame::Map { place, anchor, items, keys, next: None, size: 1 }, place);
+                self.open(place, Value::Map(Vec::new()), anchor, tag.as_deref())
             }
             Event::SequenceEnd | Event::MappingEnd => match self.frames.pop() {
-                Some(Frame::List { place, anchor, items, size }) => {
-                    self.add(Node { place, value: Value::List(items), size }, anchor);
-                }
-                Some(Frame::Map { place, anchor, items, size, .. }) => {
-                    self.add(Node { place, value: Value::Map(items), size }, anchor);
-                }
+                Some(frame) => self.add(frame.node, frame.anchor),
                 None => self.stop = true,
             },
             Event::Alias(anchor) => match self.anchors.get(&anchor) {
@@ -282,20 +260,26 @@ impl Builder {
         const CORE: &str = "tag:yaml.org,2002:";
         if let Some(tag) = tag.filter(|tag| tag.handle != CORE && tag.handle != "!!") {
             let message = format!("the YAML tag {}{} means nothing here", tag.handle, tag.suffix);
-            let fault = self.fault(place, message, Some("put a text that begins with ! in quotes"));
-            self.faults.push(fault);
+            self.fault(place, message, Some("put a text that begins with ! in quotes"));
         }
     }
 
-    fn open(&mut self, frame: Frame, place: Place) {
-        let is_key = matches!(self.frames.last(), Some(Frame::Map { next: None, .. }));
+    fn open(&mut self, place: Place, empty: Value, anchor: usize, tag: Option<&Tag>) {
+        self.refuse_tag(tag, place);
+        let is_key =
+            self.frames.last().is_some_and(|last| last.node.entries().is_some() && last.next.is_none());
         if is_key {
             let hint = Some("a text that begins with { or [ belongs in quotes");
             self.give_up(place, "a key must be a text".to_owned(), hint);
         } else if self.frames.len() >= MAX_DEPTH {
             self.give_up(place, format!("nested more than {MAX_DEPTH} deep"), None);
         } else {
-            self.frames.push(frame);
+            self.frames.push(Frame {
+                node: Node::new(place, empty),
+                anchor,
+                keys: BTreeSet::new(),
+                next: None,
+            });
         }
     }
 
@@ -317,41 +301,33 @@ impl Builder {
         if anchor != 0 {
             self.anchors.insert(anchor, node.clone());
         }
-        match self.frames.last_mut() {
-            None => self.root = Some(node),
-            Some(Frame::List { items, size, .. }) => {
-                *size += node.size;
+        let Some(Frame { node: above, keys, next, .. }) = self.frames.last_mut() else {
+            self.root = Some(node);
+            return;
+        };
+        match (&mut above.value, &*next) {
+            (Value::List(items), _) => {
+                above.size += node.size;
                 items.push(node);
             }
-            Some(Frame::Map { next: next @ None, .. }) => match node.value {
+            (Value::Map(items), Some(key)) => {
+                above.size += node.size;
+                if keys.insert(key.text.clone()) {
+                    return items.extend(next.take().map(|key| (key, node)));
+                }
+                let first = items.iter().find(|(other, _)| other.text == key.text);
+                let (place, line) = (key.place, first.map_or(0, |(other, _)| other.place.line));
+                self.fault(place, format!("this key is there already, in line {line}"), None);
+                if let Some(frame) = self.frames.last_mut() {
+                    frame.next = None;
+                }
+            }
+            _ => match node.value {
                 Value::Scalar { text, .. } => *next = Some(Key { place: node.place, text }),
                 _ => self.give_up(node.place, "a key must be a text".to_owned(), None),
             },
-            Some(Frame::Map { items, keys, next, size, .. }) => {
-                let Some(key) = next.take() else { return };
-                *size += node.size;
-                if keys.insert(key.text.clone()) {
-                    items.push((key, node));
-                } else {
-                    let first = items.iter().find(|(other, _)| other.text == key.text);
-                    let line = first.map_or(0, |(other, _)| other.place.line);
-                    let place = key.place;
-                    if let Some(Frame::Map { next, .. }) = self.frames.last_mut() {
-                        *next = Some(key);
-                    }
-                    let fault = self.fault(place, format!("this key is there already, in line {line}"), None);
-                    self.faults.push(fault);
-                    if let Some(Frame::Map { next, .. }) = self.frames.last_mut() {
-                        *next = None;
-                    }
-                }
-            }
         }
     }
-}
-
-fn is_string(tag: Option<&Tag>) -> bool {
-    tag.is_some_and(|tag| tag.suffix == "str")
 }
 
 /// How deep a value is nested; bounded by [`MAX_DEPTH`].

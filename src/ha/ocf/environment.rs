@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use crate::ha::ids::HostId;
 use crate::ha::protocol::{Action, Operation, ResourceSpec};
 
-const MAX_PARAMETERS: usize = 256;
+pub(in crate::ha) const MAX_PARAMETERS: usize = 256;
 const MAX_VALUE: usize = 64 * 1024;
 
 /// The word that a resource agent gets as its argument.
@@ -17,6 +17,22 @@ pub fn argument(action: Action) -> &'static str {
     }
 }
 
+/// Whether this can be the provider or the type of a kind.
+pub(in crate::ha) fn is_file_name(part: &str) -> bool {
+    let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    !part.is_empty() && !part.starts_with('.') && part.bytes().all(fits)
+}
+
+/// Whether this can be a part of the name of a variable.
+pub(in crate::ha) fn is_parameter(name: &str) -> bool {
+    !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+}
+
+/// Whether this can be passed in a variable.
+pub(in crate::ha) fn is_value(value: &str) -> bool {
+    value.len() <= MAX_VALUE && !value.contains('\0')
+}
+
 /// Where a resource agent is, below `resource.d` of the OCF root.
 ///
 /// # Errors
@@ -25,22 +41,17 @@ pub fn script(root: &Path, resource: &ResourceSpec) -> Result<PathBuf, String> {
     let kind = &resource.kind;
     let wrong = || format!("{kind:?} is not a resource agent: provider/type is expected");
     let (provider, name) = kind.split_once('/').ok_or_else(wrong)?;
-    let fine = |part: &str| {
-        !part.is_empty()
-            && !part.starts_with('.')
-            && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-'))
-    };
-    if !fine(provider) || !fine(name) {
+    if !is_file_name(provider) || !is_file_name(name) {
         return Err(wrong());
     }
     if resource.parameters.len() > MAX_PARAMETERS {
         return Err(format!("{} parameters are too many", resource.parameters.len()));
     }
     for (name, value) in &resource.parameters {
-        if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
+        if !is_parameter(name) {
             return Err(format!("{name:?} is not the name of a parameter"));
         }
-        if value.len() > MAX_VALUE || value.contains('\0') {
+        if !is_value(value) {
             return Err(format!("the value of parameter {name} cannot be passed on"));
         }
     }
