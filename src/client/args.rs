@@ -208,12 +208,13 @@ fn find_long(name: &str) -> Result<&'static Known, UsageError> {
     if let Some(exact) = OPTIONS.iter().find(|known| known.long == name) {
         return Ok(exact);
     }
-    let mut fits = OPTIONS.iter().filter(|known| known.in_c && known.long.starts_with(name));
-    match (fits.next(), fits.next()) {
-        (Some(only), None) if !name.is_empty() => Ok(only),
-        (Some(_), Some(_)) => {
-            let all = OPTIONS.iter().filter(|known| known.in_c && known.long.starts_with(name));
-            let candidates = all.map(|known| format!("`--{}`", known.long)).collect::<Vec<_>>().join(" or ");
+    let fits: Vec<&Known> =
+        OPTIONS.iter().filter(|known| known.in_c && known.long.starts_with(name)).collect();
+    match fits[..] {
+        [only] => Ok(only),
+        [_, _, ..] => {
+            let candidates =
+                fits.iter().map(|known| format!("`--{}`", known.long)).collect::<Vec<_>>().join(" or ");
             Err(UsageError::Ambiguous { name: name.to_owned(), candidates })
         }
         _ => Err(UsageError::Unknown(format!("--{name}"))),
@@ -258,11 +259,7 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command, UsageE
                 let value = match (known.value, letters.as_str()) {
                     (false, _) => String::new(),
                     (true, "") => next()?.ok_or_else(|| UsageError::NoValue(format!("-{letter}")))?,
-                    (true, rest) => {
-                        let rest = rest.to_owned();
-                        letters = "".chars();
-                        rest
-                    }
+                    (true, _) => letters.by_ref().collect(),
                 };
                 if let Some(command) = options.take(known, value)? {
                     return Ok(command);
@@ -287,13 +284,9 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command, UsageE
 impl Options {
     /// Takes one option; returns a command if that is all there is to do.
     fn take(&mut self, known: &Known, value: String) -> Result<Option<Command>, UsageError> {
-        let number = |max: u32| {
-            let parsed = parse_int(&value, 0, u64::from(max));
-            // The bound is below 2^32.
-            let parsed = parsed.map(|number| u32::try_from(number).unwrap_or(max));
-            parsed.map_err(|problem| UsageError::BadValue { option: known.long, problem })
-        };
-        const INT_MAX: u32 = i32::MAX.unsigned_abs();
+        let bad = |problem| UsageError::BadValue { option: known.long, problem };
+        // The bound is below 2^32.
+        let number = || parse_int(&value, 0, i32::MAX as u64).map(|number| number as u32).map_err(bad);
         match known.opt {
             Opt::Help => return Ok(Some(Command::Help)),
             Opt::Version => return Ok(Some(Command::Version)),
@@ -301,27 +294,17 @@ impl Options {
             Opt::Quiet => self.verbosity = self.verbosity.saturating_sub(1),
             Opt::Config => self.config = Some(value),
             Opt::Host => self.host = Some(value),
-            Opt::Port => {
-                let checked = parse_port(&value);
-                let problem = |problem| UsageError::BadValue { option: known.long, problem };
-                self.port = Some(checked.map_err(problem)?);
-            }
+            Opt::Port => self.port = Some(parse_port(&value).map_err(bad)?),
             Opt::ClientId => self.client_id = Some(value),
-            Opt::Archive => self.archive_ids.push(number(INT_MAX)?),
-            Opt::Iters => self.iterations = Some(number(INT_MAX)?),
-            Opt::Timeout => self.timeout = Some(number(INT_MAX)?),
+            Opt::Archive => self.archive_ids.push(number()?),
+            Opt::Iters => self.iterations = Some(number()?),
+            Opt::Timeout => self.timeout = Some(number()?),
             Opt::Lock => self.mode = Mode::Lock(Lock::Locked),
             Opt::Unlock => self.mode = Mode::Lock(Lock::Unlocked),
             Opt::LockQuit => self.mode = Mode::Lock(Lock::LockedQuit),
             Opt::Queue => self.mode = Mode::Queue,
-            Opt::Recv => {
-                self.mode = Mode::Recv;
-                self.iterations = None;
-            }
-            Opt::Drain => {
-                self.mode = Mode::Drain;
-                self.iterations = None;
-            }
+            Opt::Recv => (self.mode, self.iterations) = (Mode::Recv, None),
+            Opt::Drain => (self.mode, self.iterations) = (Mode::Drain, None),
             Opt::Fsname if self.mode == Mode::Queue => self.fsname = Some(value),
             Opt::Fsname => return Err(UsageError::FsnameWithoutQueue),
         }

@@ -37,7 +37,7 @@ use self::output::Output;
 use self::queue::{QueueError, Queuer};
 use self::settings::{Settings, Surroundings};
 use crate::config::Verbosity;
-use crate::hsm::event::{Ehlo, Features, Lock};
+use crate::hsm::event::{Ehlo, Features};
 use crate::security::{Asking, server_name};
 use crate::wire::client::{ServerMessage, parse_reply, write_lock, write_status};
 
@@ -105,18 +105,12 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Ok(Command::Version) => {
             return print(&format!("Coordinatool client version {}\n", crate::VERSION));
         }
-        Err(error) => {
-            complain(&format!("{error}\nTry `coordinatool-client --help`."));
-            return ExitCode::FAILURE;
-        }
+        Err(error) => return fail(&format!("{error}\nTry `coordinatool-client --help`.")),
     };
     let mut warnings = Vec::new();
     let settings = match Settings::resolve(&options, &System, &mut warnings) {
         Ok(settings) => settings,
-        Err(problem) => {
-            complain(&problem.to_string());
-            return ExitCode::FAILURE;
-        }
+        Err(problem) => return fail(&problem.to_string()),
     };
     start_log(settings.verbosity);
     for warning in warnings {
@@ -130,11 +124,13 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     match result.and_then(|good| finished.map(|()| good).map_err(|error| error.to_string())) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
-        Err(error) => {
-            complain(&error);
-            ExitCode::FAILURE
-        }
+        Err(error) => fail(&error),
     }
+}
+
+fn fail(why: &str) -> ExitCode {
+    complain(why);
+    ExitCode::FAILURE
 }
 
 /// Prints a text that needs no server.
@@ -175,26 +171,20 @@ fn run(options: &Options, settings: &Settings, output: &mut Output<impl Write>) 
         hai_list: None,
         features: Features::default(),
     };
-    let text = |error: &dyn std::error::Error| error.to_string();
-    let connect =
-        || target.connect(&ehlo).map_err(|error| error.to_string() + &advice(&error, &target, settings));
+    let advice = |error: &ConnectionError| advice(error, &target, settings);
+    let connect = || target.connect(&ehlo).map_err(|error| error.to_string() + &advice(&error));
     match options.mode {
-        Mode::Status => {
-            status(&mut connect()?, settings, options.iterations, output).map_err(|error| text(&*error))
-        }
-        Mode::Lock(lock) => {
-            set_lock(&mut connect()?, lock, options.iterations, output).map_err(|error| text(&*error))
+        Mode::Status | Mode::Lock(_) => {
+            let asked = ask(&mut connect()?, options, settings, output);
+            asked.map(|()| true).map_err(|error| error.to_string())
         }
         Mode::Recv | Mode::Drain => {
             let done = options.mode == Mode::Drain;
             let mut connection = connect()?;
             let ended = mover::run(&mut connection, settings, done, options.iterations, output);
-            ended.map(|()| true).map_err(|error| text(&error))
+            ended.map(|()| true).map_err(|error| error.to_string())
         }
-        Mode::Queue => {
-            let advice = |error: &ConnectionError| advice(error, &target, settings);
-            queue(&mut Queuer::new(&target, &ehlo, options.fsname.as_deref()), &advice, output)
-        }
+        Mode::Queue => queue(&mut Queuer::new(&target, &ehlo, options.fsname.as_deref()), &advice, output),
     }
 }
 
@@ -242,62 +232,36 @@ fn target(settings: &Settings, timeout: Option<Duration>) -> Result<Target, Stri
     Ok(Target { port: settings.security.port.clone(), way, ..plain })
 }
 
-/// Waits for the one answer that is due; `None` when none is wanted (`-i 0`).
-fn answer(
+/// Asks for the status, or locks, and shows the answer unless none is wanted (`-i 0`). A refusal to lock is printed and no
+/// failure, as in C.
+fn ask(
     connection: &mut Connection,
-    answers: Option<u32>,
-    patience: Duration,
-) -> Result<Option<Vec<u8>>, ConnectionError> {
-    if answers == Some(0) {
-        return Ok(None);
-    }
-    connection.receive(Some(patience)).map(Some)
-}
-
-type Outcome = Result<bool, Box<dyn std::error::Error>>;
-
-fn status(
-    connection: &mut Connection,
+    options: &Options,
     settings: &Settings,
-    answers: Option<u32>,
     output: &mut Output<impl Write>,
-) -> Outcome {
+) -> Result<(), Box<dyn std::error::Error>> {
     let mut message = Vec::new();
-    write_status(settings.verbose.into(), &mut message);
+    let name = if let Mode::Lock(lock) = options.mode {
+        write_lock(lock, &mut message);
+        "lock"
+    } else {
+        write_status(settings.verbose.into(), &mut message);
+        "status"
+    };
     connection.send(&message)?;
-    let patience = connection.patience();
-    if let Some(reply) = answer(connection, answers, patience)? {
-        match parse_reply(&reply) {
-            Ok(ServerMessage::Status(_)) => mover::show("status", &reply, output)?,
-            Ok(other) => return Err(format!("unexpected answer to status: {other:?}").into()),
-            Err(error) => return Err(error.into()),
-        }
+    if options.iterations == Some(0) {
+        return Ok(());
     }
-    Ok(true)
-}
-
-/// A refusal is printed and no failure, as in C.
-fn set_lock(
-    connection: &mut Connection,
-    lock: Lock,
-    answers: Option<u32>,
-    output: &mut Output<impl Write>,
-) -> Outcome {
-    let mut message = Vec::new();
-    write_lock(lock, &mut message);
-    connection.send(&message)?;
-    let patience = connection.patience();
-    if let Some(reply) = answer(connection, answers, patience)? {
-        match parse_reply(&reply) {
-            Ok(ServerMessage::Lock(Ok(()))) => output.text("ok\n")?,
-            Ok(ServerMessage::Lock(Err(failure))) => {
-                output.text(&format!("error locking: {}\n", failure.error))?;
-            }
-            Ok(other) => return Err(format!("unexpected answer to lock: {other:?}").into()),
-            Err(error) => return Err(error.into()),
+    let reply = connection.receive(Some(connection.patience()))?;
+    match (name, parse_reply(&reply)?) {
+        ("status", ServerMessage::Status(_)) => mover::show(name, &reply, output)?,
+        ("lock", ServerMessage::Lock(Ok(()))) => output.text("ok\n")?,
+        ("lock", ServerMessage::Lock(Err(failure))) => {
+            output.text(&format!("error locking: {}\n", failure.error))?
         }
+        (_, other) => return Err(format!("unexpected answer to {name}: {other:?}").into()),
     }
-    Ok(true)
+    Ok(())
 }
 
 fn queue(
@@ -338,13 +302,11 @@ fn queue(
                 summary.sent, summary.enqueued, summary.skipped
             );
             output.text(&line).map_err(|error| error.to_string())?;
+            return Ok(false);
         }
         // C exits with 0 after -22, which it gives for items that it cannot read.
         if let (None, Some(failure)) = (&stopped, &summary.failure) {
             return Err(format!("the server could not take all requests: {failure}"));
-        }
-        if summary.failure.is_none() && summary.sent != handled {
-            return Ok(false);
         }
     }
     match stopped {

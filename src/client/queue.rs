@@ -1,7 +1,7 @@
 //! `-Q`: requests from standard input, in messages of bounded size, whose answers are summed up to one.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::io::{self, BufRead, IsTerminal, Write};
+use std::io::{self, BufRead, IsTerminal, Read, Write};
 use std::time::{Duration, Instant};
 
 use super::connection::{Connection, ConnectionError, Target};
@@ -94,30 +94,20 @@ impl Summary {
     /// What a line of the input asks for: a request to queue, or nothing.
     fn sort(&mut self, record: Record) -> Option<ActionItem> {
         let Record { mut item, data, state } = record;
-        if item.action == Action::Cancel {
-            self.cancels += 1;
-            return None;
-        }
         match state {
-            State::Active { canceled: true, .. } => {
-                self.canceled += 1;
-                return None;
-            }
-            State::Logged(LogStatus::Failed | LogStatus::Canceled | LogStatus::Succeed) => {
-                self.ended += 1;
-                return None;
-            }
+            _ if item.action == Action::Cancel => self.cancels += 1,
+            State::Active { canceled: true, .. } => self.canceled += 1,
+            State::Logged(LogStatus::Failed | LogStatus::Canceled | LogStatus::Succeed) => self.ended += 1,
             // It comes by itself, with all of its data.
-            State::Logged(LogStatus::Waiting) => {
-                self.waiting += 1;
-                return None;
+            State::Logged(LogStatus::Waiting) => self.waiting += 1,
+            State::Active { canceled: false, .. } | State::Logged(LogStatus::Started) => {
+                if data != Data::Whole {
+                    item.extra = TRUNCATED.into();
+                }
+                return Some(item);
             }
-            State::Active { canceled: false, .. } | State::Logged(LogStatus::Started) => {}
         }
-        if data != Data::Whole {
-            item.extra = TRUNCATED.into();
-        }
-        Some(item)
+        None
     }
 
     /// What was left out, for people.
@@ -152,35 +142,11 @@ enum Input {
 /// Reads a line without keeping more than [`LINE`] bytes of it.
 fn read_line(input: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<Input> {
     line.clear();
-    let mut any = false;
-    let mut fits = true;
-    loop {
-        let chunk = match input.fill_buf() {
-            Ok(chunk) => chunk,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            Err(error) => return Err(error),
-        };
-        if chunk.is_empty() {
-            break;
-        }
-        any = true;
-        let newline = memchr::memchr(b'\n', chunk);
-        let length = newline.map_or(chunk.len(), |at| at + 1);
-        let room = LINE - line.len();
-        line.extend_from_slice(&chunk[..length.min(room)]);
-        fits &= length <= room;
-        input.consume(length);
-        if newline.is_some() {
-            break;
-        }
+    if input.by_ref().take(LINE as u64).read_until(b'\n', line)? == 0 {
+        return Ok(Input::End);
     }
-    Ok(if !any {
-        Input::End
-    } else if fits {
-        Input::Line
-    } else {
-        Input::TooLong
-    })
+    let is_whole = line.len() < LINE || line.ends_with(b"\n") || input.skip_until(b'\n')? == 0;
+    Ok(if is_whole { Input::Line } else { Input::TooLong })
 }
 
 /// A message whose answer is due.
@@ -313,12 +279,9 @@ impl<'a> Queuer<'a> {
 
     fn bad_line(&mut self, number: u64, error: &str) {
         self.summary.bad_lines += 1;
-        match self.summary.bad_lines.cmp(&SHOWN) {
-            std::cmp::Ordering::Less => tracing::error!("line {number}: {error}"),
-            std::cmp::Ordering::Equal => {
-                tracing::error!("line {number}: {error} (no more bad lines are shown)")
-            }
-            std::cmp::Ordering::Greater => {}
+        if self.summary.bad_lines <= SHOWN {
+            let last = if self.summary.bad_lines == SHOWN { " (no more bad lines are shown)" } else { "" };
+            tracing::error!("line {number}: {error}{last}");
         }
     }
 

@@ -153,11 +153,7 @@ impl Settings {
             "record_dir" => self.record_dir = Some(value.to_owned()),
             "api_socket" => self.api_socket = Some(value.to_owned()).filter(|value| !value.is_empty()),
             // The others are for the library: this client has no id unless `-I` gives it one.
-            _ => {
-                if let Some(result) = self.security.set(key, value) {
-                    return result;
-                }
-            }
+            _ => return self.security.set(key, value).unwrap_or(Ok(())),
         }
         Ok(())
     }

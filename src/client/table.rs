@@ -72,11 +72,7 @@ pub fn screen(text: &str, terminal: bool) -> String {
 
 /// What fits on a terminal of this size; 0 rows where it is not known.
 fn fitted(text: &str, rows: usize, columns: usize) -> String {
-    let cut = |line: &str| match line.char_indices().nth(columns) {
-        Some((end, _)) => line[..end].to_owned(),
-        None => line.to_owned(),
-    };
-    let lines: Vec<String> = text.lines().map(cut).collect();
+    let lines: Vec<String> = text.lines().map(|line| line.chars().take(columns).collect()).collect();
     // The cursor needs the last row.
     let most = if rows > 2 { rows - 1 } else { lines.len() };
     if lines.len() <= most {

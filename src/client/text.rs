@@ -126,14 +126,8 @@ pub fn size(bytes: u64) -> String {
 
 /// A text of an agent on one line, without anything that a terminal obeys.
 pub fn one_line(text: &str) -> String {
-    let mut line = String::with_capacity(text.len());
-    for part in text.lines().map(str::trim).filter(|part| !part.is_empty()) {
-        if !line.is_empty() {
-            line.push_str("; ");
-        }
-        line.extend(part.chars().map(|c| if c.is_control() { ' ' } else { c }));
-    }
-    line
+    let parts: Vec<&str> = text.lines().map(str::trim).filter(|part| !part.is_empty()).collect();
+    parts.join("; ").replace(char::is_control, " ")
 }
 
 #[cfg(test)]

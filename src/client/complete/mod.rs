@@ -50,16 +50,10 @@ pub fn client() -> clap::Command {
 /// Answers a shell: a word a line, a tab and what it means behind it.
 pub fn answer(program: clap::Command, args: impl Iterator<Item = OsString>) -> ExitCode {
     let words: Vec<String> = args.map(|word| word.to_string_lossy().into_owned()).collect();
-    let found = words::next(program, &words);
-    let mut out = String::new();
-    match found {
-        Next::Files => out.push_str(FILES),
-        Next::Words(candidates) => {
-            for (word, about) in candidates {
-                out.push_str(&format!("{word}\t{about}\n"));
-            }
-        }
-    }
+    let out = match words::next(program, &words) {
+        Next::Files => FILES.to_owned(),
+        Next::Words(words) => words.iter().map(|(word, about)| format!("{word}\t{about}\n")).collect(),
+    };
     // The shell may have changed its mind.
     let _ = io::stdout().write_all(out.as_bytes());
     ExitCode::SUCCESS

@@ -206,28 +206,15 @@ impl Job<'_> {
         // Lists have names twice, and files have several.
         let mut known = HashSet::new();
         for (Named { path, listed }, look) in named.into_iter().zip(looks) {
-            let found = match look {
-                Ok(found) => found,
-                Err(LookError::Directory | LookError::Special) if listed => {
-                    report.left_out += 1;
-                    continue;
-                }
-                // People write comments into lists.
-                Err(LookError::Open(_))
-                    if listed && path.as_os_str().as_encoded_bytes().starts_with(b"#") =>
-                {
-                    report.left_out += 1;
-                    continue;
-                }
-                Err(error @ LookError::Directory) => {
-                    report.fail(&path, format!("{error}: -r is for the files below it"));
-                    continue;
-                }
-                Err(error) => {
-                    report.fail(&path, error.to_string());
-                    continue;
-                }
-            };
+            // People write comments into lists.
+            let is_comment = path.as_os_str().as_encoded_bytes().starts_with(b"#");
+            let found = look.map_err(|error| match error {
+                LookError::Directory | LookError::Special if listed => report.left_out += 1,
+                LookError::Open(_) if listed && is_comment => report.left_out += 1,
+                LookError::Directory => report.fail(&path, format!("{error}: -r is for the files below it")),
+                _ => report.fail(&path, error.to_string()),
+            });
+            let Ok(found) = found else { continue };
             let obstacle = self.aim.obstacle(&found, self.archive_id);
             // A copy in another archive is not the one that is wanted.
             let elsewhere =

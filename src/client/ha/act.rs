@@ -1,6 +1,5 @@
 //! Commands that change something: handed in, then waited for.
 
-use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
@@ -9,7 +8,7 @@ use hyper::StatusCode;
 use serde_json::{Map, Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::api::{Api, ApiError};
+use super::api::{Api, ApiError, segment};
 use super::options::Acting;
 use super::text::one_line;
 use super::{Outcome, complain, say};
@@ -40,6 +39,30 @@ impl Order {
         Self { path, body: Map::new(), about: about.to_owned() }
     }
 
+    /// One to this path of the manager's API.
+    pub(super) fn at(path: &str, about: &str) -> Self {
+        Self::new(format!("/api/v1/ha/{path}"), about)
+    }
+
+    pub(super) fn host(host: &str, verb: &str) -> Self {
+        Self::at(&format!("hosts/{}/{verb}", segment(host)), host)
+    }
+
+    pub(super) fn group(group: &str, verb: &str) -> Self {
+        Self::at(&format!("groups/{}/{verb}", segment(group)), group)
+    }
+
+    /// With a parameter, if there is a value for it.
+    pub(super) fn with_some(mut self, key: &str, value: Option<impl Into<Value>>) -> Self {
+        self.body.extend(value.map(|value| (key.to_owned(), value.into())));
+        self
+    }
+
+    /// Hands it in.
+    pub(super) async fn post(self, api: &Api) -> Result<Accepted, ApiError> {
+        api.post(&self.path, &self.body.into()).await
+    }
+
     /// With a parameter.
     #[must_use]
     pub fn with(mut self, key: &str, value: impl Into<Value>) -> Self {
@@ -60,131 +83,104 @@ pub enum End {
 /// Where progress is told.
 trait Reporter {
     fn accepted(&mut self, about: &str, accepted: &Accepted, acting: &Acting);
-    fn doing(&mut self, about: &str, doing: &str);
-    /// Time passes.
-    fn tick(&mut self);
+    /// What a command does from now on; `None`: time passes.
+    fn doing(&mut self, _about: &str, _doing: Option<&str>) {}
     fn ended(&mut self, about: &str, command: CommandId, end: &End);
     fn failed(&mut self, about: &str, error: &ApiError);
 }
 
+fn reporter(json: bool, several: bool) -> Box<dyn Reporter> {
+    let terminal = io::stderr().is_terminal() && io::stdout().is_terminal();
+    let people = People { several, terminal, doing: String::new(), turn: 0, since: Instant::now() };
+    if json { Box::new(Machine) } else { Box::new(people) }
+}
+
 /// Hands in `orders` and waits for their ends, unless that is not wanted.
 pub async fn carry_out(api: &Api, orders: &[Order], acting: &Acting) -> Outcome {
-    let pending: RefCell<VecDeque<(String, CommandId)>> = RefCell::default();
-    let mut reporter: Box<dyn Reporter> =
-        if acting.json { Box::new(Machine) } else { Box::new(People::new(orders.len() > 1)) };
-    let reporter = RefCell::new(&mut reporter);
-    let misread = Cell::new(false);
+    let mut pending: VecDeque<(&str, CommandId)> = VecDeque::new();
+    let mut reporter = reporter(acting.json, orders.len() > 1);
     let work = async {
-        let mut good = true;
+        let (mut good, mut misread) = (true, false);
         for order in orders {
-            let mut body = order.body.clone();
-            if let Some(reason) = &acting.reason {
-                body.insert("reason".to_owned(), reason.clone().into());
-            }
-            if acting.dry_run {
-                body.insert("dry_run".to_owned(), true.into());
-            }
-            match api.post::<Accepted>(&order.path, &body.into()).await {
+            let full = order.clone().with_some("reason", acting.reason.clone());
+            match full.with_some("dry_run", acting.dry_run.then_some(true)).post(api).await {
                 Ok(accepted) => {
-                    reporter.borrow_mut().accepted(&order.about, &accepted, acting);
-                    if let Some(id) = accepted.command {
-                        pending.borrow_mut().push_back((order.about.clone(), id));
-                    }
+                    reporter.accepted(&order.about, &accepted, acting);
+                    pending.extend(accepted.command.map(|id| (order.about.as_str(), id)));
                 }
                 Err(error) => {
                     good = false;
-                    misread.set(
-                        misread.get() || matches!(&error, ApiError::Refused { status, .. } if *status == 422),
-                    );
-                    reporter.borrow_mut().failed(&order.about, &error);
+                    misread |= is_misread(&error);
+                    reporter.failed(&order.about, &error);
                     if nobody(&error) {
                         break;
                     }
                 }
             }
         }
-        if acting.no_wait {
-            return good;
-        }
-        loop {
-            let Some((about, id)) = pending.borrow().front().cloned() else { return good };
-            let waited = wait(api, id, |doing| match doing {
-                Some(doing) => reporter.borrow_mut().doing(&about, doing),
-                None => reporter.borrow_mut().tick(),
-            });
-            match waited.await {
-                Ok(end) => {
-                    good &= matches!(end, End::Done(_));
-                    reporter.borrow_mut().ended(&about, id, &end);
-                }
-                Err(error) => {
-                    good = false;
-                    reporter.borrow_mut().failed(&about, &error);
-                    complain(&format!(
-                        "command {id} may go on; `coordinatool-client ha wait {id}` waits for it"
-                    ));
-                }
+        while let Some((about, id)) = pending.front().copied().filter(|_| !acting.no_wait) {
+            let done = report_end(api, about, id, &mut *reporter).await;
+            if done.is_none() {
+                complain(&format!("command {id} may go on; `coordinatool-client ha wait {id}` waits for it"));
             }
-            pending.borrow_mut().pop_front();
+            good &= done == Some(true);
+            pending.pop_front();
         }
-    };
-    tokio::select! {
-        good = work => match (good, misread.get()) {
+        match (good, misread) {
             (true, _) => Outcome::Done,
-            // Only a file that the manager is to read is answered so.
             (false, true) => Outcome::BadConfiguration,
             (false, false) => Outcome::Failed,
-        },
-        _ = tokio::signal::ctrl_c() => {
-            let pending = pending.borrow();
-            if io::stderr().is_terminal() {
-                clear_line();
-            }
-            if pending.is_empty() {
-                complain("interrupted before the manager answered; `coordinatool-client ha status -v` shows whether the command goes on");
-            }
-            for (_, id) in pending.iter() {
-                complain(&format!("command {id} goes on at the manager; `coordinatool-client ha wait {id}` waits for it"));
-            }
-            Outcome::Interrupted
         }
+    };
+    if let Some(outcome) = unless_interrupted(work).await {
+        return outcome;
     }
+    if pending.is_empty() {
+        complain(
+            "interrupted before the manager answered; `coordinatool-client ha status -v` shows whether the command goes on",
+        );
+    }
+    for (_, id) in pending {
+        complain(&format!(
+            "command {id} goes on at the manager; `coordinatool-client ha wait {id}` waits for it"
+        ));
+    }
+    Outcome::Interrupted
 }
 
 /// Waits for a command that was given before.
 pub async fn wait_for(api: &Api, id: CommandId, json: bool) -> Outcome {
-    let mut reporter: Box<dyn Reporter> = if json { Box::new(Machine) } else { Box::new(People::new(false)) };
+    let mut reporter = reporter(json, false);
     // Later it is waited for a manager that restarts; but who calls must learn at once that there is none.
     if let Err(error) = api.get::<CommandStatus>(&format!("/api/v1/ha/commands/{id}")).await {
         reporter.failed("", &error);
         return Outcome::Failed;
     }
-    let ended = {
-        let told = |doing: Option<&str>| match doing {
-            Some(doing) => reporter.doing("", doing),
-            None => reporter.tick(),
-        };
-        tokio::select! {
-            ended = wait(api, id, told) => ended,
-            _ = tokio::signal::ctrl_c() => {
-                if io::stderr().is_terminal() {
-                    clear_line();
-                }
-                complain(&format!("command {id} goes on at the manager"));
-                return Outcome::Interrupted;
-            }
-        }
-    };
-    match ended {
-        Ok(end) => {
-            reporter.ended("", id, &end);
-            if matches!(end, End::Done(_)) { Outcome::Done } else { Outcome::Failed }
-        }
-        Err(error) => {
-            reporter.failed("", &error);
-            Outcome::Failed
+    match unless_interrupted(report_end(api, "", id, &mut *reporter)).await {
+        Some(Some(true)) => Outcome::Done,
+        Some(_) => Outcome::Failed,
+        None => {
+            complain(&format!("command {id} goes on at the manager"));
+            Outcome::Interrupted
         }
     }
+}
+
+/// `None` after Ctrl-C, which leaves the line of a terminal clear.
+async fn unless_interrupted<T>(work: impl Future<Output = T>) -> Option<T> {
+    tokio::select! {
+        result = work => return Some(result),
+        _ = tokio::signal::ctrl_c() => clear_line(io::stderr().is_terminal()),
+    }
+    None
+}
+
+/// Reports a command to its end: whether that is a good one; `None` if it is not known.
+async fn report_end(api: &Api, about: &str, id: CommandId, reporter: &mut dyn Reporter) -> Option<bool> {
+    let end = wait(api, id, |doing| reporter.doing(about, doing)).await;
+    let end = end.map_err(|error| reporter.failed(about, &error)).ok()?;
+    reporter.ended(about, id, &end);
+    Some(matches!(end, End::Done(_)))
 }
 
 /// Waits for the end of a command: tells each change of what it does, and `None` several times a second.
@@ -242,15 +238,22 @@ pub async fn wait(api: &Api, id: CommandId, mut tell: impl FnMut(Option<&str>)) 
 }
 
 /// Whether it is of no use to ask for anything else.
-fn nobody(error: &ApiError) -> bool {
+pub(super) fn nobody(error: &ApiError) -> bool {
     matches!(error, ApiError::NoManager { .. } | ApiError::Forbidden { .. })
+}
+
+/// Only a file that the manager is to read is answered so.
+pub(super) fn is_misread(error: &ApiError) -> bool {
+    matches!(error, ApiError::Refused { status, .. } if *status == 422)
 }
 
 const LOST: &str = "the manager is gone; waiting for it to come back";
 
-fn clear_line() {
-    // Nothing is lost if that fails.
-    let _ = write!(io::stderr(), "\r\x1b[K");
+fn clear_line(terminal: bool) {
+    if terminal {
+        // Nothing is lost if that fails.
+        let _ = write!(io::stderr(), "\r\x1b[K");
+    }
 }
 
 /// Lines for people on standard output, a turning bar on a terminal.
@@ -263,15 +266,8 @@ struct People {
 }
 
 impl People {
-    fn new(several: bool) -> Self {
-        let terminal = io::stderr().is_terminal() && io::stdout().is_terminal();
-        Self { several, terminal, doing: String::new(), turn: 0, since: Instant::now() }
-    }
-
     fn line(&self, about: &str, text: &str) {
-        if self.terminal {
-            clear_line();
-        }
+        clear_line(self.terminal);
         let text = one_line(text);
         if self.several && !about.is_empty() { say(&format!("{about}: {text}")) } else { say(&text) }
     }
@@ -291,14 +287,12 @@ impl Reporter for People {
         }
     }
 
-    fn doing(&mut self, about: &str, doing: &str) {
-        self.line(about, &format!("... {doing}"));
-        self.doing = one_line(doing);
-        self.since = Instant::now();
-    }
-
-    fn tick(&mut self) {
-        if self.terminal && !self.doing.is_empty() {
+    fn doing(&mut self, about: &str, doing: Option<&str>) {
+        if let Some(doing) = doing {
+            self.line(about, &format!("... {doing}"));
+            self.doing = one_line(doing);
+            self.since = Instant::now();
+        } else if self.terminal && !self.doing.is_empty() {
             let bar = ["|", "/", "-", "\\"][self.turn % 4];
             self.turn += 1;
             let text = format!("\r\x1b[K{bar} {} s ", self.since.elapsed().as_secs());
@@ -307,9 +301,7 @@ impl Reporter for People {
     }
 
     fn ended(&mut self, about: &str, command: CommandId, end: &End) {
-        if self.terminal {
-            clear_line();
-        }
+        clear_line(self.terminal);
         match end {
             End::Done(result) if result.is_empty() || result == "done" => self.line(about, "done"),
             End::Done(result) => self.line(about, &format!("done: {}", result.trim_start_matches("done; "))),
@@ -321,17 +313,11 @@ impl Reporter for People {
     }
 
     fn failed(&mut self, about: &str, error: &ApiError) {
-        if self.terminal {
-            clear_line();
-        }
+        clear_line(self.terminal);
         let text = error.to_string();
         // The manager's reasons name what they are about as a rule.
         let general = text.contains(about) || nobody(error);
-        if self.several && !general {
-            complain(&format!("{about}: {text}"));
-        } else {
-            complain(&text);
-        }
+        complain(&if self.several && !general { format!("{about}: {text}") } else { text });
     }
 }
 
@@ -345,10 +331,6 @@ impl Reporter for Machine {
             say(&json!({"object": about, "command": command, "consequences": consequences}).to_string());
         }
     }
-
-    fn doing(&mut self, _: &str, _: &str) {}
-
-    fn tick(&mut self) {}
 
     fn ended(&mut self, about: &str, command: CommandId, end: &End) {
         let progress = match end {

@@ -8,7 +8,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use serde::Serialize;
 
 use super::text::{hosts, moment};
-use super::{Outcome, complain, say};
+use super::{Outcome, say};
 use crate::client::table::{Table, columns};
 use crate::tls::authority::Request;
 use crate::tls::{Authority, Identity, Paths, Role};
@@ -95,10 +95,7 @@ pub fn run(command: &CaCommand) -> Outcome {
                 );
                 Outcome::Done
             }
-            Err(error) => {
-                complain(&error.to_string());
-                Outcome::Failed
-            }
+            Err(error) => Outcome::failed(error),
         },
         CaCommand::Issue(options) => issue(options),
         CaCommand::Show { dir, json } => show(dir, *json),
@@ -116,8 +113,7 @@ fn issue(options: &Issue) -> Outcome {
     let authority = match Authority::open(&options.dir) {
         Ok(authority) => authority,
         Err(error) => {
-            complain(&format!("{error}; `coordinatool-client ha ca init` makes an authority"));
-            return Outcome::Failed;
+            return Outcome::failed(format!("{error}; `coordinatool-client ha ca init` makes an authority"));
         }
     };
     let role = match options.role {
@@ -146,10 +142,7 @@ fn issue(options: &Issue) -> Outcome {
                 certificate.display(),
                 key.display()
             )),
-            Err(error) => {
-                complain(&error.to_string());
-                outcome = Outcome::Failed;
-            }
+            Err(error) => outcome = Outcome::failed(error),
         }
     }
     outcome
@@ -191,10 +184,7 @@ fn look(dir: &Path, name: &str) -> Result<Shown, String> {
 fn show(dir: &Path, json: bool) -> Outcome {
     let entries = match std::fs::read_dir(dir).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
         Ok(entries) => entries,
-        Err(error) => {
-            complain(&format!("{}: {error}", dir.display()));
-            return Outcome::Failed;
-        }
+        Err(error) => return Outcome::failed(format!("{}: {error}", dir.display())),
     };
     let mut names: Vec<String> = entries
         .iter()
@@ -202,8 +192,7 @@ fn show(dir: &Path, json: bool) -> Outcome {
         .collect();
     names.sort();
     if names.is_empty() {
-        complain(&format!("{}: no certificates", dir.display()));
-        return Outcome::Failed;
+        return Outcome::failed(format!("{}: no certificates", dir.display()));
     }
     let mut outcome = Outcome::Done;
     let mut found = Vec::new();

@@ -4,12 +4,14 @@ use std::io::{self, BufRead, IsTerminal};
 
 use serde::Deserialize;
 
-use super::act::{Order, carry_out};
+use super::act::{Order, carry_out, is_misread};
 use super::api::{Api, ApiError};
 use super::options::{Acting, Asking, EtcdCommand};
 use super::text::one_line;
 use super::{Outcome, complain, print, say};
 use crate::ha::command::Accepted;
+
+const WITHOUT: &str = "-y goes on without asking";
 
 /// Whether there is somebody to ask; says so if not.
 fn can_ask(without: &str) -> bool {
@@ -20,56 +22,59 @@ fn can_ask(without: &str) -> bool {
     can
 }
 
-/// Says what a command would do, before it is asked back about. What the manager refuses is refused before that.
-pub(super) async fn preview(api: &Api, order: &Order, without: &str) -> Outcome {
-    if !can_ask(without) {
-        return Outcome::Usage;
+/// Says what a command would do, and carries it out if the operator `agrees`. What the manager refuses is refused before
+/// anybody is asked.
+async fn ask_first(
+    api: &Api,
+    order: Order,
+    asking: Asking,
+    without: &str,
+    agrees: impl Fn() -> bool,
+) -> Outcome {
+    let orders = [order];
+    if !asking.yes && !asking.acting.dry_run {
+        if !can_ask(without) {
+            return Outcome::Usage;
+        }
+        match carry_out(api, &orders, &Acting { dry_run: true, ..Acting::default() }).await {
+            Outcome::Done if agrees() => {}
+            Outcome::Done => return Outcome::Usage,
+            other => return other,
+        }
     }
-    carry_out(api, std::slice::from_ref(order), &Acting { dry_run: true, ..Acting::default() }).await
+    carry_out(api, &orders, &asking.acting).await
 }
 
-/// Reads a line of standard input, if that is a terminal.
-fn ask(question: &str, without: &str) -> Option<String> {
-    if !can_ask(without) {
-        return None;
-    }
+/// Whether the line that is typed is one of those that are `right`; says `otherwise` if it is another.
+fn ask(question: &str, right: &[&str], otherwise: &str) -> bool {
     print(question);
     let mut answer = String::new();
-    io::stdin().lock().read_line(&mut answer).ok()?;
-    Some(answer.trim().to_owned())
+    if io::stdin().lock().read_line(&mut answer).is_err() {
+        return false;
+    }
+    let is_right = right.contains(&answer.trim());
+    if !is_right {
+        complain(otherwise);
+    }
+    is_right
 }
 
-/// Whether the operator answers for a host being off.
-pub(super) fn confirm_off(host: &str) -> bool {
-    complain(&format!(
-        "you are about to say that {host} is powered off although no device can tell.\n\
-         Its groups are then started on other hosts. If {host} still runs, two servers mount one target,\n\
-         and that destroys it. Make sure with your own eyes, or pull its power cords."
-    ));
-    let question = "Type the name of the host that is off: ";
-    match ask(question, "--yes-it-is-off says that you have made sure") {
-        Some(answer) if answer == host => true,
-        Some(_) => {
-            complain("that is another name; nothing was done");
-            false
-        }
-        None => false,
-    }
+fn go_on() -> bool {
+    ask("Go on? [y/N] ", &["y", "Y", "yes"], "nothing was done")
 }
 
-/// Whether to go on.
-fn go_on(asking: &Asking) -> bool {
-    if asking.yes {
-        return true;
-    }
-    match ask("Go on? [y/N] ", "-y goes on without asking") {
-        Some(answer) if matches!(answer.as_str(), "y" | "Y" | "yes") => true,
-        Some(_) => {
-            complain("nothing was done");
-            false
-        }
-        None => false,
-    }
+/// Has the operator answer for a host being off.
+pub(super) async fn confirm_off(api: &Api, host: &str, asking: Asking) -> Outcome {
+    let agrees = || {
+        complain(&format!(
+            "you are about to say that {host} is powered off although no device can tell.\n\
+             Its groups are then started on other hosts. If {host} still runs, two servers mount one target,\n\
+             and that destroys it. Make sure with your own eyes, or pull its power cords."
+        ));
+        ask("Type the name of the host that is off: ", &[host], "that is another name; nothing was done")
+    };
+    let without = "--yes-it-is-off says that you have made sure";
+    ask_first(api, Order::host(host, "confirm_off"), asking, without, agrees).await
 }
 
 /// What the manager says of the new file.
@@ -85,10 +90,10 @@ struct Difference {
 
 /// Shows what is different in the file, asks, and has the manager use it.
 pub(super) async fn reload(api: &Api, asking: Asking) -> Outcome {
-    let path = "/api/v1/ha/reload";
+    let order = Order::at("reload", "configuration");
     let show = !asking.acting.json;
     if asking.acting.dry_run || !asking.yes {
-        let answer = api.post::<serde_json::Value>(path, &serde_json::json!({"dry_run": true})).await;
+        let answer = api.post::<serde_json::Value>(&order.path, &serde_json::json!({"dry_run": true})).await;
         let parsed = answer.and_then(|value| {
             serde_json::from_value::<Difference>(value.clone())
                 .map(|difference| (value, difference))
@@ -96,11 +101,11 @@ pub(super) async fn reload(api: &Api, asking: Asking) -> Outcome {
         });
         let (value, difference) = match parsed {
             Ok(answer) => answer,
-            Err(error) => {
-                let bad = matches!(&error, ApiError::Refused { status, .. } if *status == 422);
+            Err(error) if is_misread(&error) => {
                 complain(&error.to_string());
-                return if bad { Outcome::BadConfiguration } else { Outcome::Failed };
+                return Outcome::BadConfiguration;
             }
+            Err(error) => return Outcome::failed(error),
         };
         if show {
             for warning in &difference.warnings {
@@ -121,45 +126,30 @@ pub(super) async fn reload(api: &Api, asking: Asking) -> Outcome {
         if asking.acting.dry_run || (difference.difference.is_empty() && show) {
             return Outcome::Done;
         }
-        if !go_on(&asking) {
+        if !can_ask(WITHOUT) || !go_on() {
             return Outcome::Usage;
         }
     }
-    carry_out(api, &[Order::new(path.to_owned(), "configuration")], &asking.acting).await
+    carry_out(api, &[order], &asking.acting).await
 }
 
 /// Asks, and has all agents obey this manager.
 pub(super) async fn takeover(api: &Api, asking: Asking) -> Outcome {
-    let order = Order::new("/api/v1/ha/takeover".to_owned(), "cluster");
-    if !asking.yes && !asking.acting.dry_run {
-        let asked = preview(api, &order, "-y goes on without asking").await;
-        if asked != Outcome::Done {
-            return asked;
-        }
+    let agrees = || {
         complain(
             "after a takeover the agents obey this manager, and no longer the one that they obeyed until now.\n\
              Make sure that the other one is gone, and that the state of this one is not a copy of it.",
         );
-        if !go_on(&asking) {
-            return Outcome::Usage;
-        }
-    }
-    carry_out(api, &[order], &asking.acting).await
+        go_on()
+    };
+    ask_first(api, Order::at("takeover", "cluster"), asking, WITHOUT, agrees).await
 }
 
 /// Asks, and has a manager go on without etcd, or with it again.
 pub(super) async fn etcd(api: &Api, command: EtcdCommand) -> Outcome {
-    let (verb, asking) = match command {
-        EtcdCommand::Detach(asking) => ("detach", asking),
-        EtcdCommand::Attach(asking) => ("attach", asking),
+    let (path, asking) = match command {
+        EtcdCommand::Detach(asking) => ("etcd/detach", asking),
+        EtcdCommand::Attach(asking) => ("etcd/attach", asking),
     };
-    let order = Order::new(format!("/api/v1/ha/etcd/{verb}"), "cluster");
-    if !asking.yes && !asking.acting.dry_run {
-        match preview(api, &order, "-y goes on without asking").await {
-            Outcome::Done if go_on(&asking) => {}
-            Outcome::Done => return Outcome::Usage,
-            other => return other,
-        }
-    }
-    carry_out(api, &[order], &asking.acting).await
+    ask_first(api, Order::at(path, "cluster"), asking, WITHOUT, go_on).await
 }

@@ -7,7 +7,7 @@ use super::options::EventsOptions;
 use super::text::{moment, now, one_line};
 use super::{Outcome, complain, say};
 use crate::ha::state::Event;
-use crate::ha::status::Status;
+use crate::ha::status::{Failure, Status};
 
 /// How long to wait before a stream that broke is asked for again.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -28,31 +28,21 @@ fn line(event: &Event) -> String {
 }
 
 fn show(event: &Event, json: bool) {
-    if json {
-        if let Ok(text) = serde_json::to_string(event) {
-            say(&text);
-        }
-    } else {
+    if !json {
         say(&line(event));
+    } else if let Ok(text) = serde_json::to_string(event) {
+        say(&text);
     }
 }
 
 fn path(object: Option<&str>, since: Option<i64>, limit: Option<u64>) -> String {
-    let mut parts = Vec::new();
-    if let Some(object) = object {
-        parts.push(format!("object={}", segment(object)));
-    }
-    if let Some(since) = since {
-        parts.push(format!("since={since}"));
-    }
-    if let Some(limit) = limit {
-        parts.push(format!("limit={limit}"));
-    }
-    if parts.is_empty() {
-        "/api/v1/ha/events".to_owned()
-    } else {
-        format!("/api/v1/ha/events?{}", parts.join("&"))
-    }
+    let parts = [
+        object.map(|object| format!("object={}", segment(object))),
+        since.map(|since| format!("since={since}")),
+        limit.map(|limit| format!("limit={limit}")),
+    ];
+    let query = parts.into_iter().flatten().collect::<Vec<_>>().join("&");
+    format!("/api/v1/ha/events{}{query}", if query.is_empty() { "" } else { "?" })
 }
 
 /// Shows events, and goes on if that is wanted.
@@ -68,10 +58,7 @@ pub async fn run(api: &Api, options: &EventsOptions) -> Outcome {
                 last = last.max(event.at);
             }
         }
-        Err(error) => {
-            complain(&error.to_string());
-            return Outcome::Failed;
-        }
+        Err(error) => return Outcome::failed(error),
     }
     if !options.follow {
         return Outcome::Done;
@@ -111,10 +98,7 @@ async fn follow(api: &Api, object: Option<&str>, mut last: i64, json: bool) -> O
                 }
                 tokio::time::sleep(AGAIN).await;
             }
-            Err(error) => {
-                complain(&error.to_string());
-                return Outcome::Failed;
-            }
+            Err(error) => return Outcome::failed(error),
         }
     }
 }
@@ -125,10 +109,7 @@ pub async fn history(api: &Api, object: &str, json: bool) -> Outcome {
     let status = api.get::<Status>("/api/v1/ha/status").await;
     let (events, status) = match (events, status) {
         (Ok(events), Ok(status)) => (events, status),
-        (Err(error), _) | (_, Err(error)) => {
-            complain(&error.to_string());
-            return Outcome::Failed;
-        }
+        (Err(error), _) | (_, Err(error)) => return Outcome::failed(error),
     };
     for event in &events {
         show(event, json);
@@ -141,34 +122,19 @@ pub async fn history(api: &Api, object: &str, json: bool) -> Outcome {
         || status.groups.iter().any(|group| group.id.as_str() == object)
         || status.hosts.iter().any(|host| host.id.as_str() == object);
     if events.is_empty() && !known {
-        complain(&format!("'{object}' is no resource, group or host, and nothing is known of it"));
-        return Outcome::Failed;
+        return Outcome::failed(format!(
+            "'{object}' is no resource, group or host, and nothing is known of it"
+        ));
     }
-    let about = |resource: &&crate::ha::status::ResourceStatus| {
-        resource.id.as_str() == object
-            || resource.failures.iter().any(|failure| failure.host.as_str() == object)
-    };
-    let mut first = true;
-    for resource in resources().filter(about) {
-        for failure in &resource.failures {
-            if resource.id.as_str() != object && failure.host.as_str() != object {
-                continue;
-            }
-            if first {
-                say("\nFailures that still count:");
-                first = false;
-            }
-            say(&format!(
-                "{}  {} of {} on {}: {}",
-                moment(failure.at),
-                failure.action,
-                resource.id,
-                failure.host,
-                one_line(&failure.what)
-            ));
+    let failures: Vec<_> = resources()
+        .flat_map(|resource| resource.failures.iter().map(|failure| (&resource.id, failure)))
+        .filter(|(resource, failure)| resource.as_str() == object || failure.host.as_str() == object)
+        .collect();
+    if !failures.is_empty() {
+        say("\nFailures that still count:");
+        for (resource, Failure { at, action, host, what, .. }) in failures {
+            say(&format!("{}  {action} of {resource} on {host}: {}", moment(*at), one_line(what)));
         }
-    }
-    if !first {
         say(&format!("`coordinatool-client ha clear {object}` forgets them"));
     }
     Outcome::Done

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::api::Api;
-use super::{Outcome, complain, print};
+use super::{Outcome, print};
 use crate::ha::ids::HostId;
 use crate::ha::status::{GroupStatus, Phase, SeenState, Status};
 
@@ -13,10 +13,7 @@ pub(super) async fn run(api: &Api) -> Outcome {
             print(&render(status.groups));
             Outcome::Done
         }
-        Err(error) => {
-            complain(&error.to_string());
-            Outcome::Failed
-        }
+        Err(error) => Outcome::failed(error),
     }
 }
 

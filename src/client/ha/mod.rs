@@ -26,13 +26,13 @@ pub use confirmation as asking;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::{CommandFactory, FromArgMatches};
+use serde_json::{Map, Value};
 
 use self::act::{Order, carry_out};
-use self::api::{Api, segment};
-use self::options::{Command, EventsCommand, Options, SOCKET};
+use self::api::Api;
+use self::options::{Asking, Command, EventsCommand, Hosts, Options, SOCKET, Target};
 use crate::client::console::{PROGRAM, complain, print, run_async, say, usage};
 use crate::client::{complete, remote};
 use crate::ha::ids::CommandId;
@@ -58,6 +58,12 @@ impl Outcome {
         complain(error);
         Outcome::Usage
     }
+
+    /// Says why it failed.
+    fn failed(error: impl ToString) -> Self {
+        complain(&error.to_string());
+        Outcome::Failed
+    }
 }
 
 impl From<Outcome> for ExitCode {
@@ -80,7 +86,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
         Ok(options) => options,
         Err(error) => return usage(&error),
     };
-    run_async(async move { run(options).await })
+    run_async(run(options))
 }
 
 /// The program `halo`.
@@ -109,20 +115,11 @@ async fn run(options: Options) -> Outcome {
         Ok(remote) => remote.map_or_else(|| Api::new(&manager_socket(options.socket)), Api::remote),
         Err(error) => return Outcome::usage(&error),
     };
-    let host =
-        |host: &str, verb: &str| Order::new(format!("/api/v1/ha/hosts/{}/{verb}", segment(host)), host);
-    let group =
-        |group: &str, verb: &str| Order::new(format!("/api/v1/ha/groups/{}/{verb}", segment(group)), group);
-    let each = |names: &[String], order: &dyn Fn(&str) -> Order| -> Vec<Order> {
-        names.iter().map(|name| order(name)).collect()
-    };
     let (orders, acting) = match options.command {
         Command::Status(options) => return status::run(&api, &options).await,
         Command::Hastat => return hastat::run(&api).await,
         Command::Events(options) => match options.clear {
-            Some(EventsCommand::Clear(acting)) => {
-                (vec![Order::new("/api/v1/ha/clear_events".to_owned(), "events")], acting)
-            }
+            Some(EventsCommand::Clear(acting)) => (vec![Order::at("clear_events", "events")], acting),
             None => return events::run(&api, &options).await,
         },
         Command::History { object, json } => return events::history(&api, &object, json).await,
@@ -135,91 +132,58 @@ async fn run(options: Options) -> Outcome {
         Command::Reload(options) => return confirmation::reload(&api, options).await,
         Command::Takeover(options) => return confirmation::takeover(&api, options).await,
         Command::Etcd(command) => return confirmation::etcd(&api, command).await,
-        Command::Manage(options) => (each(&options.groups, &|name| group(name, "manage")), options.acting),
-        Command::Unmanage(options) => {
-            (each(&options.groups, &|name| group(name, "unmanage")), options.acting)
+        Command::ConfirmOff { host, yes_it_is_off, acting } => {
+            return confirmation::confirm_off(&api, &host, Asking { acting, yes: yes_it_is_off }).await;
         }
-        Command::Activate(hosts) => match text::hosts(&hosts.hosts) {
-            Ok(names) => (each(&names, &|name| host(name, "activate")), hosts.acting),
-            Err(error) => return Outcome::usage(&error),
-        },
-        Command::Leave(hosts) => match text::hosts(&hosts.hosts) {
-            Ok(names) => (each(&names, &|name| host(name, "leave")), hosts.acting),
-            Err(error) => return Outcome::usage(&error),
-        },
-        Command::Reset(hosts) => match text::hosts(&hosts.hosts) {
-            Ok(names) => (each(&names, &|name| host(name, "reset")), hosts.acting),
-            Err(error) => return Outcome::usage(&error),
-        },
-        Command::Deactivate { hosts, force } => match text::hosts(&hosts.hosts) {
-            Ok(names) => (each(&names, &|name| host(name, "deactivate").with("force", force)), hosts.acting),
-            Err(error) => return Outcome::usage(&error),
-        },
-        Command::Fence { hosts, force } => match text::hosts(&hosts.hosts) {
-            Ok(names) => (each(&names, &|name| host(name, "fence").with("force", force)), hosts.acting),
-            Err(error) => return Outcome::usage(&error),
-        },
-        Command::Power { action, hosts } => match text::hosts(&hosts.hosts) {
-            Ok(names) => {
-                (each(&names, &|name| host(name, "power").with("action", action.word())), hosts.acting)
-            }
-            Err(error) => return Outcome::usage(&error),
-        },
-        Command::Failback { onto, acting } => (vec![host(&onto, "failback")], acting),
-        Command::ConfirmOff { host: name, yes_it_is_off, acting } => {
-            let order = host(&name, "confirm_off");
-            if !yes_it_is_off && !acting.dry_run {
-                let asked =
-                    confirmation::preview(&api, &order, "--yes-it-is-off says that you have made sure").await;
-                if asked != Outcome::Done {
-                    return asked;
-                }
-                if !confirmation::confirm_off(&name) {
-                    return Outcome::Usage;
-                }
-            }
-            (vec![order], acting)
+        Command::Activate(hosts) => return on_hosts(&api, hosts, "activate", None).await,
+        Command::Leave(hosts) => return on_hosts(&api, hosts, "leave", None).await,
+        Command::Reset(hosts) => return on_hosts(&api, hosts, "reset", None).await,
+        Command::Deactivate { hosts, force } => {
+            return on_hosts(&api, hosts, "deactivate", Some(("force", force.into()))).await;
         }
-        Command::Move { group: name, to, acting } => {
-            let order = group(&name, "move");
-            (
-                vec![match to {
-                    Some(to) => order.with("to", to),
-                    None => order,
-                }],
-                acting,
-            )
+        Command::Fence { hosts, force } => {
+            return on_hosts(&api, hosts, "fence", Some(("force", force.into()))).await;
         }
-        Command::Start(target) => {
-            let order = Order::new("/api/v1/ha/start".to_owned(), &target.target);
-            (vec![order.with("target", target.target)], target.acting)
+        Command::Power { action, hosts } => {
+            return on_hosts(&api, hosts, "power", Some(("action", action.word().into()))).await;
         }
-        Command::Stop(target) => {
-            let order = Order::new("/api/v1/ha/stop".to_owned(), &target.target);
-            (vec![order.with("target", target.target)], target.acting)
+        Command::Manage(options) => (on_groups(&options.groups, "manage"), options.acting),
+        Command::Unmanage(options) => (on_groups(&options.groups, "unmanage"), options.acting),
+        Command::Failback { onto, acting } => (vec![Order::host(&onto, "failback")], acting),
+        Command::Move { group, to, acting } => {
+            (vec![Order::group(&group, "move").with_some("to", to)], acting)
         }
-        Command::Clear(anything) => {
-            let order = Order::new("/api/v1/ha/clear".to_owned(), "all");
-            (
-                vec![match anything.target {
-                    Some(target) => order.with("target", target),
-                    None => order,
-                }],
-                anything.acting,
-            )
+        Command::Start(Target { target, acting }) => {
+            (vec![Order::at("start", &target).with("target", target)], acting)
+        }
+        Command::Stop(Target { target, acting }) => {
+            (vec![Order::at("stop", &target).with("target", target)], acting)
+        }
+        Command::Clear(what) => {
+            (vec![Order::at("clear", "all").with_some("target", what.target)], what.acting)
         }
         Command::Maintenance { object, time, end: _, acting } => {
-            let seconds = time.unwrap_or(Duration::ZERO).as_secs();
             match maintenance(&api, object.as_deref()).await {
-                Ok(order) => (vec![order.with("seconds", seconds)], acting),
-                Err(error) => {
-                    complain(&error);
-                    return Outcome::Failed;
-                }
+                Ok(order) => (vec![order.with("seconds", time.unwrap_or_default().as_secs())], acting),
+                Err(error) => return Outcome::failed(error),
             }
         }
     };
     carry_out(&api, &orders, &acting).await
+}
+
+fn on_groups(groups: &[String], verb: &str) -> Vec<Order> {
+    groups.iter().map(|group| Order::group(group, verb)).collect()
+}
+
+/// Has the same done to each of some hosts, with this parameter.
+async fn on_hosts(api: &Api, hosts: Hosts, verb: &str, parameter: Option<(&str, Value)>) -> Outcome {
+    let body: Map<_, _> = parameter.map(|(key, value)| (key.to_owned(), value)).into_iter().collect();
+    let order = |name: &String| Order { body: body.clone(), ..Order::host(name, verb) };
+    match text::hosts(&hosts.hosts) {
+        Ok(names) => carry_out(api, &names.iter().map(order).collect::<Vec<_>>(), &hosts.acting).await,
+        Err(error) => Outcome::usage(&error),
+    }
 }
 
 /// Prints a script for a shell.
@@ -230,18 +194,15 @@ fn completion(shell: clap_complete::Shell, halo: bool) -> Outcome {
 
 /// Finds out whether a name is a group or a host.
 async fn maintenance(api: &Api, object: Option<&str>) -> Result<Order, String> {
-    let Some(name) = object else {
-        return Ok(Order::new("/api/v1/ha/maintenance".to_owned(), "cluster"));
-    };
+    let Some(name) = object else { return Ok(Order::at("maintenance", "cluster")) };
     let status: crate::ha::status::Status =
         api.get("/api/v1/ha/status").await.map_err(|error| error.to_string())?;
     let is_group = status.groups.iter().any(|group| group.id.as_str() == name);
     let is_host = status.hosts.iter().any(|host| host.id.as_str() == name);
-    let kind = match (is_group, is_host) {
-        (true, false) => "groups",
-        (false, true) => "hosts",
-        (true, true) => return Err(format!("'{name}' is a group and a host")),
-        (false, false) => return Err(format!("'{name}' is neither a group nor a host")),
-    };
-    Ok(Order::new(format!("/api/v1/ha/{kind}/{}/maintenance", segment(name)), name))
+    match (is_group, is_host) {
+        (true, false) => Ok(Order::group(name, "maintenance")),
+        (false, true) => Ok(Order::host(name, "maintenance")),
+        (true, true) => Err(format!("'{name}' is a group and a host")),
+        (false, false) => Err(format!("'{name}' is neither a group nor a host")),
+    }
 }

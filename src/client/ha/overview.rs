@@ -16,9 +16,11 @@ pub fn render(status: &Status, now: i64, options: &StatusOptions, columns: usize
     let mut out = String::new();
     cluster(status, options, &mut out);
     alerts(status, now, columns, &mut out);
-    groups(status, now, options, columns, &mut out);
-    hosts(status, now, options, columns, &mut out);
-    commands(status, now, options, columns, &mut out);
+    let tables = [groups, hosts, commands].map(|table| table(status, now, options));
+    for table in tables.iter().filter(|table| !table.is_empty()) {
+        part(&mut out);
+        table.print(columns, &mut out);
+    }
     out
 }
 
@@ -134,7 +136,7 @@ fn is_normal(group: &GroupStatus) -> bool {
         })
 }
 
-fn groups(status: &Status, now: i64, options: &StatusOptions, columns: usize, out: &mut String) {
+fn groups(status: &Status, now: i64, options: &StatusOptions) -> Table {
     let mut table = Table::new(&["GROUP", "KIND", "STATE", "HOST", "NOTES"]);
     for group in &status.groups {
         if options.abnormal && is_normal(group) {
@@ -199,15 +201,11 @@ fn groups(status: &Status, now: i64, options: &StatusOptions, columns: usize, ou
             let (state, host, comment) = seen(resource);
             let name = format!("{}{}", "  ".repeat(resource.depth.min(16)), resource.id);
             let notes = resource_notes(resource, comment, now, true).join(", ");
-            let host = if state == SeenState::Stopped { String::new() } else { host };
             table.row(vec![name, resource.kind.clone(), seen_word(state).to_owned(), host, notes]);
             details(resource, now, options, &mut table);
         }
     }
-    if !table.is_empty() {
-        part(out);
-        table.print(columns, out);
-    }
+    table
 }
 
 fn resource_notes(resource: &ResourceStatus, comment: Option<&str>, now: i64, own: bool) -> Vec<String> {
@@ -260,7 +258,7 @@ fn host_state(state: HostState) -> &'static str {
     }
 }
 
-fn hosts(status: &Status, now: i64, options: &StatusOptions, columns: usize, out: &mut String) {
+fn hosts(status: &Status, now: i64, options: &StatusOptions) -> Table {
     // Hosts that look the same share a line, in the order of the first of them.
     let mut lines: Vec<(Vec<&str>, Vec<String>)> = Vec::new();
     let mut known: BTreeMap<Vec<String>, usize> = BTreeMap::new();
@@ -287,14 +285,9 @@ fn hosts(status: &Status, now: i64, options: &StatusOptions, columns: usize, out
         &["HOST", "STATE", "POWER", "NOTES"]
     });
     for (names, cells) in lines {
-        let mut row = vec![fold(&names)];
-        row.extend(cells);
-        table.row(row);
+        table.row([vec![fold(&names)], cells].concat());
     }
-    if !table.is_empty() {
-        part(out);
-        table.print(columns, out);
-    }
+    table
 }
 
 fn host_cells(host: &HostStatus, now: i64, options: &StatusOptions) -> Vec<String> {
@@ -309,14 +302,8 @@ fn host_cells(host: &HostStatus, now: i64, options: &StatusOptions) -> Vec<Strin
         notes.push(format!("maintenance until {}", moment(until)));
     }
     if host.state != HostState::Connected {
-        let detail = one_line(&host.detail);
-        if !detail.is_empty() {
-            notes.push(detail);
-        }
-        let since = lasting(now, host.since);
-        if !since.is_empty() {
-            notes.push(since.trim_start().to_owned());
-        }
+        let about = [one_line(&host.detail), lasting(now, host.since).trim_start().to_owned()];
+        notes.extend(about.into_iter().filter(|note| !note.is_empty()));
     }
     let power = host.power.as_ref().map_or(String::new(), |power| {
         let said = one_line(&power.said);
@@ -343,13 +330,12 @@ fn host_cells(host: &HostStatus, now: i64, options: &StatusOptions) -> Vec<Strin
     cells
 }
 
-fn commands(status: &Status, now: i64, options: &StatusOptions, columns: usize, out: &mut String) {
+fn commands(status: &Status, now: i64, options: &StatusOptions) -> Table {
     let goes_on = |command: &&CommandStatus| matches!(command.progress, Progress::Running { .. });
-    if options.abnormal {
-        return;
-    }
     let mut table = Table::new(&["COMMAND", "WHAT", "BY", "AGO", "HOW FAR"]);
-    for command in status.commands.iter().filter(|command| options.verbose || goes_on(command)) {
+    for command in
+        status.commands.iter().filter(|command| !options.abnormal && (options.verbose || goes_on(command)))
+    {
         let progress = match &command.progress {
             Progress::Running { doing } => format!("... {}", one_line(doing)),
             Progress::Done { result } if result.is_empty() || result == "done" => "done".to_owned(),
@@ -363,10 +349,7 @@ fn commands(status: &Status, now: i64, options: &StatusOptions, columns: usize, 
         let by = one_line(&command.by);
         table.row(vec![command.id.to_string(), what, by, ago(now, command.at), progress]);
     }
-    if !table.is_empty() {
-        part(out);
-        table.print(columns, out);
-    }
+    table
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::api::Api;
 use super::options::StatusOptions;
-use super::{Outcome, complain, overview, print, text};
+use super::{Outcome, overview, print, text};
 use crate::client::table::{columns, screen};
 use crate::ha::status::Status;
 
@@ -23,10 +23,7 @@ pub async fn run(api: &Api, options: &StatusOptions) -> Outcome {
                     print(&text);
                     Outcome::Done
                 }
-                Err(error) => {
-                    complain(&error);
-                    Outcome::Failed
-                }
+                Err(error) => Outcome::failed(error),
             };
         }
         let text = shown.unwrap_or_else(|error| format!("{error}\n"));

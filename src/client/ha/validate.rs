@@ -11,12 +11,13 @@ use tokio::process::Command;
 
 use super::options::ValidateOptions;
 use super::{Outcome, complain, print, say};
+use crate::client::hsm::render::count;
 use crate::client::table::{Table, columns};
 use crate::ha::config::{
     Config, FenceLevel, Group, Host, HostFiles, Installed, Loaded, Problem, check_host, check_installed,
     check_mode, check_unique, load,
 };
-use crate::ha::ids::{HostId, ResourceId};
+use crate::ha::ids::HostId;
 use crate::ha::ocf::metadata::Metadata;
 use crate::system::fence_path::AgentPath;
 use crate::system::files::read_whole;
@@ -127,9 +128,7 @@ impl Report {
         match &self.loaded {
             Some(loaded) => print(&summary(&loaded.config)),
             None => {
-                let count = self.problems.len();
-                let what = if count == 1 { "problem" } else { "problems" };
-                complain(&format!("{}: {count} {what}", path.display()));
+                complain(&format!("{}: {}", path.display(), count(self.problems.len() as u64, "problem")))
             }
         }
     }
@@ -161,12 +160,14 @@ impl Report {
     }
 }
 
+fn devices(level: &FenceLevel) -> Vec<&str> {
+    level.devices.iter().map(|device| device.name.as_str()).collect()
+}
+
 /// Hosts in the order of the file, with their agents and the devices of each level of fencing.
 fn hosts(config: &Config) -> Vec<Value> {
     let mut hosts: Vec<_> = config.hosts.values().collect();
     hosts.sort_by_key(|host| host.position);
-    let devices =
-        |level: &FenceLevel| level.devices.iter().map(|device| device.name.clone()).collect::<Vec<_>>();
     let one = |host: &Arc<Host>| {
         let fencing: Vec<_> = host.fencing.iter().map(devices).collect();
         json!({"host": host.id.as_str(), "address": host.address, "port": host.port, "fencing": fencing})
@@ -178,11 +179,7 @@ fn hosts(config: &Config) -> Vec<Value> {
 fn groups(config: &Config) -> Vec<Value> {
     let mut groups: Vec<_> = config.groups.values().collect();
     groups.sort_by_key(|group| group.position);
-    let one = |group: &Arc<Group>| {
-        let failover: Vec<&str> = group.failover.iter().map(HostId::as_str).collect();
-        let resources: Vec<&str> = group.members.iter().map(ResourceId::as_str).collect();
-        json!({"group": group.id.as_str(), "home": group.home.as_str(), "failover": failover, "resources": resources})
-    };
+    let one = |group: &Arc<Group>| json!({"group": group.id, "home": group.home, "failover": group.failover, "resources": group.members});
     groups.into_iter().map(one).collect()
 }
 
@@ -193,49 +190,33 @@ pub(super) fn content(path: &Path) -> Result<Vec<u8>, String> {
 
 /// Hosts with their fence devices, groups with their hosts.
 fn summary(config: &Config) -> String {
-    let count = |number: usize, what: &str| format!("{number} {what}{}", if number == 1 { "" } else { "s" });
     let mut out = format!(
         "cluster {}: {}, {}, {}\n\n",
         config.settings.cluster,
-        count(config.hosts.len(), "host"),
-        count(config.groups.len(), "group"),
-        count(config.resources.len(), "resource")
+        count(config.hosts.len() as u64, "host"),
+        count(config.groups.len() as u64, "group"),
+        count(config.resources.len() as u64, "resource")
     );
     let mut hosts: Vec<_> = config.hosts.values().collect();
     hosts.sort_by_key(|host| host.position);
     let mut table = Table::new(&["HOST", "AGENT", "FENCING"]);
     for host in hosts {
-        let levels: Vec<String> = host
-            .fencing
-            .iter()
-            .map(|level| {
-                level.devices.iter().map(|device| device.name.as_str()).collect::<Vec<_>>().join(" + ")
-            })
-            .collect();
+        let levels: Vec<String> = host.fencing.iter().map(|level| devices(level).join(" + ")).collect();
         let fencing = if levels.is_empty() { "none".to_owned() } else { levels.join(", else ") };
-        let address = match host.address.contains(':') {
-            true => format!("[{}]:{}", host.address, host.port),
-            false => format!("{}:{}", host.address, host.port),
-        };
-        table.row(vec![host.id.to_string(), address, fencing]);
+
+        table.row(vec![host.id.to_string(), host.listens(), fencing]);
     }
     table.print(columns(), &mut out);
     let mut groups: Vec<_> = config.groups.values().collect();
     groups.sort_by_key(|group| group.position);
     let mut table = Table::new(&["GROUP", "HOME", "FAILOVER", "RESOURCES"]);
     for group in groups {
-        let names = |ids: Vec<String>| ids.join(" ");
         let (home, failover) = if group.rules.floats {
             ("-".to_owned(), format!("any of {} hosts", group.hosts().count()))
         } else {
-            (group.home.to_string(), names(group.failover.iter().map(ToString::to_string).collect()))
+            (group.home.to_string(), group.failover.join(" "))
         };
-        table.row(vec![
-            group.id.to_string(),
-            home,
-            failover,
-            names(group.members.iter().map(ToString::to_string).collect()),
-        ]);
+        table.row(vec![group.id.to_string(), home, failover, group.members.join(" ")]);
     }
     out.push('\n');
     table.print(columns(), &mut out);
@@ -295,7 +276,7 @@ async fn here(loaded: &Loaded, ocf_root: &Path) -> Vec<Problem> {
         }
     }
     problems.extend(check_unique(loaded, &unique));
-    let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let name = crate::system::hostname();
     let short = name.split('.').next().unwrap_or(&name);
     let of_this = |host: &&HostId| {
         host.as_str() == name || host.as_str() == short || host.as_str().split('.').next() == Some(short)
@@ -306,22 +287,14 @@ async fn here(loaded: &Loaded, ocf_root: &Path) -> Vec<Problem> {
         ));
         return problems;
     };
-    let fstab = std::fs::read_to_string("/etc/fstab").unwrap_or_default();
-    let cache = content(Path::new("/etc/zfs/zpool.cache")).unwrap_or_default();
-    let scan = is_enabled("zfs-import-scan.service").await;
-    let ldev = if is_enabled("lustre.service").await {
-        std::fs::read_to_string("/etc/ldev.conf").unwrap_or_default()
-    } else {
-        String::new()
-    };
-    let multihost =
-        output("zpool", program::command("zpool").args(["get", "-H", "-o", "name,value", "multihost"])).await;
+    let text = |path| std::fs::read_to_string(path).unwrap_or_default();
+    let mut zpool = program::command("zpool");
     let files = HostFiles {
-        fstab: &fstab,
-        zpool_cache: &cache,
-        zfs_import_scan: scan,
-        ldev: &ldev,
-        multihost: &multihost,
+        fstab: &text("/etc/fstab"),
+        zpool_cache: &content(Path::new("/etc/zfs/zpool.cache")).unwrap_or_default(),
+        zfs_import_scan: is_enabled("zfs-import-scan.service").await,
+        ldev: &if is_enabled("lustre.service").await { text("/etc/ldev.conf") } else { String::new() },
+        multihost: &output("zpool", zpool.args(["get", "-H", "-o", "name,value", "multihost"])).await,
     };
     problems.extend(check_host(&loaded.config, host, &files));
     problems

@@ -13,8 +13,8 @@ struct Target {
     device: String,
     zfs: bool,
     mountpoint: Option<String>,
-    /// Where it is mounted, with its mount point.
-    mounted: BTreeMap<String, String>,
+    /// Where it is mounted.
+    mounted: BTreeSet<String>,
     /// Where its device is seen.
     seen: BTreeSet<String>,
     /// How it is called there.
@@ -53,29 +53,13 @@ pub fn groups(found: &[(String, Found)], ldev: &[LdevLine], mountpoints: &str) -
     let targets = targets(found, ldev);
     let names = names(&targets);
     // Pools and targets that are not in a pool, in the order of their labels.
-    let mut roots: BTreeMap<(Option<&str>, usize), Vec<usize>> = BTreeMap::new();
-    let mut order: Vec<(Option<&str>, usize)> = Vec::new();
-    for (index, target) in targets.iter().enumerate() {
-        let key = match target.pool() {
-            Some(pool) => (Some(pool), pool_host(&targets, pool, target)),
-            None => (None, index),
-        };
-        let members = roots.entry(key).or_default();
-        if members.is_empty() {
-            order.push(key);
-        }
-        members.push(index);
+    let mut roots: BTreeMap<usize, Vec<(&Target, &str)>> = BTreeMap::new();
+    let mut first: BTreeMap<(&str, usize), usize> = BTreeMap::new();
+    for (index, (target, name)) in targets.iter().zip(&names).enumerate() {
+        let of_pool = |pool| *first.entry((pool, pool_host(&targets, pool, target))).or_insert(index);
+        roots.entry(target.pool().map_or(index, of_pool)).or_default().push((target, name));
     }
-    let mut groups = Vec::new();
-    for key in order {
-        let members: Vec<(&Target, &str)> = roots
-            .get(&key)
-            .into_iter()
-            .flatten()
-            .filter_map(|index| Some((targets.get(*index)?, names.get(*index)?.as_str())))
-            .collect();
-        groups.push(group(key.0, &members, found, mountpoints));
-    }
+    let mut groups: Vec<Group> = roots.values().map(|members| group(members, found, mountpoints)).collect();
     rename_twins(&mut groups);
     groups.iter_mut().for_each(Group::depend_on_root);
     let used: BTreeSet<&str> = targets.iter().filter_map(Target::pool).collect();
@@ -92,15 +76,12 @@ pub fn groups(found: &[(String, Found)], ldev: &[LdevLine], mountpoints: &str) -
 /// stands for the pool that this target is in.
 fn pool_host(targets: &[Target], pool: &str, target: &Target) -> usize {
     let hosts = |target: &Target| -> BTreeSet<String> {
-        let mut hosts: BTreeSet<String> = target.seen.iter().chain(target.mounted.keys()).cloned().collect();
-        hosts.extend(target.local.iter().chain(&target.foreign).cloned());
-        hosts
+        target.seen.iter().chain(&target.local).chain(&target.foreign).cloned().collect()
     };
     let own = hosts(target);
-    let same = |other: &&(usize, &Target)| {
-        other.1.pool() == Some(pool) && (own.is_empty() || !hosts(other.1).is_disjoint(&own))
-    };
-    targets.iter().enumerate().collect::<Vec<_>>().iter().find(same).map_or(0, |(index, _)| *index)
+    let same =
+        |other: &Target| other.pool() == Some(pool) && (own.is_empty() || !hosts(other).is_disjoint(&own));
+    targets.iter().position(same).unwrap_or(0)
 }
 
 /// A label, and what tells targets of this label apart.
@@ -171,8 +152,8 @@ fn targets(found: &[(String, Found)], ldev: &[LdevLine]) -> Vec<Target> {
     for (key, host, mountpoint, device) in mounts {
         if let Some(target) = targets.0.get_mut(&key) {
             target.device = device;
-            target.mountpoint = Some(mountpoint.clone());
-            target.mounted.insert(host, mountpoint);
+            target.mountpoint = Some(mountpoint);
+            target.mounted.insert(host);
         }
     }
     for line in found.iter().flat_map(|(_, found)| &found.ldev).chain(ldev) {
@@ -201,17 +182,13 @@ fn names(targets: &[Target]) -> Vec<String> {
         .collect()
 }
 
-fn group(
-    pool: Option<&str>,
-    members: &[(&Target, &str)],
-    found: &[(String, Found)],
-    mountpoints: &str,
-) -> Group {
+fn group(members: &[(&Target, &str)], found: &[(String, Found)], mountpoints: &str) -> Group {
+    let pool = members.first().and_then(|(target, _)| target.pool());
     let mut notes = Vec::new();
     let first =
         |hosts: &dyn Fn(&Target) -> Option<String>| members.iter().find_map(|(target, _)| hosts(target));
     let local = first(&|target| target.local.clone());
-    let mounted = first(&|target| target.mounted.keys().next().cloned());
+    let mounted = first(&|target| target.mounted.first().cloned());
     let imported = pool.and_then(|pool| {
         let has = |found: &Found| found.pools.iter().any(|other| other == pool);
         found.iter().find(|(_, found)| has(found)).map(|(host, _)| host.clone())
@@ -227,7 +204,7 @@ fn group(
         }
     }
     for (target, name) in members {
-        let places: Vec<&str> = target.mounted.keys().map(String::as_str).collect();
+        let places: Vec<&str> = target.mounted.iter().map(String::as_str).collect();
         match places.as_slice() {
             [] if !found.is_empty() => notes.push(format!("{name} was not mounted on any host that was asked")),
             [place] if *place != home => notes.push(format!("{name} is on {place} now")),

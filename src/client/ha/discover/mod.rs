@@ -68,10 +68,7 @@ pub async fn run(options: &DiscoverOptions, verbose: bool) -> Outcome {
                     outcome = Outcome::Failed;
                 }
             }
-            Err(error) => {
-                complain(&format!("{shown}: {error}"));
-                return Outcome::Failed;
-            }
+            Err(error) => return Outcome::failed(format!("{shown}: {error}")),
         }
     }
     let slots = Arc::new(Semaphore::new(AT_ONCE));
@@ -102,10 +99,7 @@ pub async fn run(options: &DiscoverOptions, verbose: bool) -> Outcome {
                 }
                 found.push((host.clone(), seen));
             }
-            Err(error) => {
-                complain(&format!("{host}: {error}"));
-                outcome = Outcome::Failed;
-            }
+            Err(error) => outcome = Outcome::failed(format!("{host}: {error}")),
         }
     }
     let (groups, warnings) = layout::groups(&found, &lines, options.mountpoints.trim_end_matches('/'));

@@ -8,12 +8,11 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::Parser;
-use serde_json::{Map, Value};
 
-use self::options::{Command, EventsCommand, Options};
-use super::act::{End, wait};
-use super::api::{Api, ApiError, segment};
-use super::{Outcome, PROGRAM, complain, discover, print, run_async, say, socket, usage};
+use self::options::{Command, EventsCommand, Group, Host, Options};
+use super::act::{End, Order, wait};
+use super::api::{Api, ApiError};
+use super::{Outcome, PROGRAM, complain, discover, print, run_async, socket, usage};
 use crate::ha::command::Accepted;
 
 /// The program.
@@ -23,7 +22,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
         Ok(options) => options,
         Err(error) => return usage(&error),
     };
-    run_async(async move { run(options).await })
+    run_async(run(options))
 }
 
 /// Says why something failed, in HALO's words and nothing else.
@@ -33,72 +32,60 @@ fn tell(message: &str) {
     let _ = writeln!(std::io::stderr(), "{message}");
 }
 
+fn fail(message: &str) -> Outcome {
+    tell(message);
+    Outcome::Failed
+}
+
+/// Prints something of HALO's status.
+async fn show(api: &Api, text: impl Fn(&status::Cluster) -> String) -> Outcome {
+    match api.get_plain("/status").await {
+        Ok(cluster) => print(&text(&cluster)),
+        Err(error) => return Outcome::failed(error),
+    }
+    Outcome::Done
+}
+
 async fn run(options: Options) -> Outcome {
     let api = Api::new(&socket(options.socket, &["HALO_SOCKET", "COORDINATOOL_HA_SOCKET"]));
-    let (path, verb, subject, reason, force) = match options.command {
+    let of_group =
+        |verb, Group { root, reason }| (verb, Order::group(&root, verb).with_some("reason", reason));
+    let of_host = |verb, Host { name, reason }| (verb, Order::host(&name, verb).with_some("reason", reason));
+    let (verb, order) = match options.command {
         Command::Status { abnormal, event_count } => {
-            return match api.get_plain::<status::Cluster>("/status").await {
-                Ok(cluster) => {
-                    print(&status::render(&cluster, abnormal, event_count, options.verbose));
-                    Outcome::Done
-                }
-                Err(error) => failed(&error),
-            };
+            return show(&api, |cluster| status::render(cluster, abnormal, event_count, options.verbose))
+                .await;
         }
-        Command::Events { command: EventsCommand::Show } => {
-            return match api.get_plain::<status::Cluster>("/status").await {
-                Ok(cluster) => {
-                    for event in cluster.events.iter().filter(|event| event.event != "clear") {
-                        say(&event.line());
-                    }
-                    Outcome::Done
-                }
-                Err(error) => failed(&error),
-            };
-        }
+        Command::Events { command: EventsCommand::Show } => return show(&api, status::events).await,
         Command::Events { command: EventsCommand::Clear } => {
-            let empty = Value::Object(Map::new());
-            return match api.post::<Accepted>("/api/v1/ha/clear_events", &empty).await {
+            return match Order::at("clear_events", "events").post(&api).await {
                 Ok(_) => Outcome::Done,
                 Err(ApiError::Refused { errors, .. }) => {
-                    tell(&format!("Could not clear events: {}", errors.join("\n")));
-                    Outcome::Failed
+                    fail(&format!("Could not clear events: {}", errors.join("\n")))
                 }
-                Err(error) => failed(&error),
+                Err(error) => Outcome::failed(error),
             };
         }
         Command::Power(power) => return power::run(&api, &power).await,
         Command::Discover(discover) => return discover::run(&discover, options.verbose).await,
         Command::Validate => {
-            let Some(file) = options.config else {
-                tell("Must specify config file using --config.");
-                return Outcome::Failed;
-            };
+            let Some(file) = options.config else { return fail("Must specify config file using --config.") };
             return super::validate::file(&file);
         }
-        Command::Manage(group) => ("groups", "manage", group.root, group.reason, None),
-        Command::Unmanage(group) => ("groups", "unmanage", group.root, group.reason, None),
-        Command::Activate(host) => ("hosts", "activate", host.name, host.reason, None),
-        Command::Deactivate(host) => ("hosts", "deactivate", host.name, host.reason, None),
-        Command::Failback { onto, reason } => ("hosts", "failback", onto, reason, None),
-        Command::Fence { host, force } => ("hosts", "fence", host.name, host.reason, Some(force)),
-        Command::Reset(host) => ("hosts", "reset", host.name, host.reason, None),
+        Command::Manage(group) => of_group("manage", group),
+        Command::Unmanage(group) => of_group("unmanage", group),
+        Command::Activate(host) => of_host("activate", host),
+        Command::Deactivate(host) => of_host("deactivate", host),
+        Command::Failback { onto, reason } => of_host("failback", Host { name: onto, reason }),
+        Command::Fence { host, force } => ("fence", of_host("fence", host).1.with("force", force)),
+        Command::Reset(host) => of_host("reset", host),
     };
-    let mut body = Map::new();
-    if let Some(reason) = reason {
-        body.insert("reason".to_owned(), reason.into());
-    }
-    if let Some(force) = force {
-        body.insert("force".to_owned(), force.into());
-    }
-    let path = format!("/api/v1/ha/{path}/{}/{verb}", segment(&subject));
-    match api.post::<Accepted>(&path, &body.into()).await {
+    let subject = order.about.clone();
+    match order.post(&api).await {
         Err(ApiError::Refused { status, errors }) => {
-            let not_found = status == 404;
-            tell(&refusal(verb, &subject, not_found, &errors.join("\n")));
-            Outcome::Failed
+            fail(&refusal(verb, &subject, status == 404, &errors.join("\n")))
         }
-        Err(error) => failed(&error),
+        Err(error) => Outcome::failed(error),
         // As HALO does: only a fence is waited for.
         Ok(Accepted { command: Some(id), .. }) if verb == "fence" => {
             let verbose = options.verbose;
@@ -116,20 +103,12 @@ async fn run(options: Options) -> Outcome {
             };
             match ended {
                 Ok(End::Done(_)) => Outcome::Done,
-                Ok(End::Failed(reason)) => {
-                    tell(&refusal(verb, &subject, false, &reason));
-                    Outcome::Failed
-                }
-                Err(error) => failed(&error),
+                Ok(End::Failed(reason)) => fail(&refusal(verb, &subject, false, &reason)),
+                Err(error) => Outcome::failed(error),
             }
         }
         Ok(_) => Outcome::Done,
     }
-}
-
-fn failed(error: &ApiError) -> Outcome {
-    complain(&error.to_string());
-    Outcome::Failed
 }
 
 /// HALO's sentence for a refusal. The manager's reasons are such sentences already, or their ends.

@@ -4,16 +4,13 @@ use std::io::{BufRead, Read};
 use std::process::Stdio;
 use std::time::Duration;
 
-use serde_json::json;
-
 use super::options::Power;
-use super::{failed, tell};
-use crate::client::api::{Api, ApiError, segment};
-use crate::client::ha::act::{End, wait};
+use super::{fail, tell};
+use crate::client::api::Api;
+use crate::client::ha::act::{End, Order, nobody, wait};
 use crate::client::ha::options::PowerAction;
-use crate::client::ha::{Outcome, complain, say};
+use crate::client::ha::{Outcome, say};
 use crate::client::text::{hosts, one_line};
-use crate::ha::command::Accepted;
 use crate::ha::status::Status;
 use crate::system::fence_path::AgentPath;
 use crate::system::program::{self, Keep, Run, RunError};
@@ -32,20 +29,16 @@ pub(super) async fn run(api: &Api, power: &Power) -> Outcome {
     };
     if names.is_empty() {
         if power.action != PowerAction::Status || power.fence_agent.is_some() {
-            tell(&format!("Must specify host names to perform action \"{}\".", power.action.word()));
-            return Outcome::Failed;
+            return fail(&format!("Must specify host names to perform action \"{}\".", power.action.word()));
         }
         match api.get::<Status>("/api/v1/ha/status").await {
             Ok(status) => names = status.hosts.iter().map(|host| host.id.to_string()).collect(),
-            Err(error) => return failed(&error),
+            Err(error) => return Outcome::failed(error),
         }
     }
-    let agent = match &power.fence_agent {
-        None => None,
-        Some(name) => match Agent::new(name, power) {
-            Ok(agent) => Some(agent),
-            Err(error) => return Outcome::usage(&error),
-        },
+    let agent = match power.fence_agent.as_ref().map(|name| Agent::new(name, power)).transpose() {
+        Ok(agent) => agent,
+        Err(error) => return Outcome::usage(&error),
     };
     let mut outcome = Outcome::Done;
     for name in &names {
@@ -55,18 +48,15 @@ pub(super) async fn run(api: &Api, power: &Power) -> Outcome {
         };
         match (power.action, result) {
             (_, Err(Ended::NoManager(error))) => {
-                complain(&format!("{error}; -f runs a fence agent without a manager"));
-                return Outcome::Failed;
+                return Outcome::failed(format!("{error}; -f runs a fence agent without a manager"));
             }
             (PowerAction::Status, Ok(on)) => say(&format!("{name} is {}", if on { "on" } else { "off" })),
             (_, Ok(_)) => tell(&format!("{name} Fence: Success")),
             (PowerAction::Status, Err(Ended::Badly(error))) => {
-                tell(&format!("Could not determine power status for {name}, {error}"));
-                outcome = Outcome::Failed;
+                outcome = fail(&format!("Could not determine power status for {name}, {error}"));
             }
             (_, Err(Ended::Badly(error))) => {
-                tell(&format!("{name} Fence result: Failure: {error}"));
-                outcome = Outcome::Failed;
+                outcome = fail(&format!("{name} Fence result: Failure: {error}"));
             }
         }
     }
@@ -84,17 +74,13 @@ fn badly(error: impl ToString) -> Ended {
 
 /// Has the manager do it. Returns whether the host is on.
 async fn ask(api: &Api, host: &str, action: PowerAction) -> Result<bool, Ended> {
-    let path = format!("/api/v1/ha/hosts/{}/power", segment(host));
-    let accepted: Accepted =
-        api.post(&path, &json!({"action": action.word()})).await.map_err(|error| match error {
-            ApiError::NoManager { .. } | ApiError::Forbidden { .. } => Ended::NoManager(error.to_string()),
-            error => badly(error),
-        })?;
-    if let Some(id) = accepted.command {
-        match wait(api, id, |_| {}).await.map_err(badly)? {
-            End::Done(_) => {}
-            End::Failed(reason) => return Err(badly(reason)),
-        }
+    let accepted = Order::host(host, "power").with("action", action.word()).post(api).await;
+    let accepted = accepted
+        .map_err(|error| if nobody(&error) { Ended::NoManager(error.to_string()) } else { badly(error) })?;
+    if let Some(id) = accepted.command
+        && let End::Failed(reason) = wait(api, id, |_| {}).await.map_err(badly)?
+    {
+        return Err(badly(reason));
     }
     match action {
         PowerAction::On => Ok(true),

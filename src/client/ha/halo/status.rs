@@ -78,14 +78,9 @@ pub struct Event {
 impl Event {
     /// As HALO prints it.
     pub fn line(&self) -> String {
-        let comment = self.comment.as_deref().unwrap_or("");
-        format!(
-            "{} event={} object={} comment=\"{}\"",
-            self.timestamp,
-            self.event,
-            self.obj_id,
-            one_line(comment)
-        )
+        let Self { timestamp, event, obj_id, comment } = self;
+        let comment = one_line(comment.as_deref().unwrap_or(""));
+        format!("{timestamp} event={event} object={obj_id} comment=\"{comment}\"")
     }
 }
 
@@ -147,6 +142,11 @@ fn tail(events: &[Event], count: usize) -> &[Event] {
     &events[begin.max(events.len().saturating_sub(count))..]
 }
 
+/// All events, a line each.
+pub(super) fn events(cluster: &Cluster) -> String {
+    cluster.events.iter().filter(|event| event.event != "clear").map(|event| event.line() + "\n").collect()
+}
+
 /// HALO's text.
 pub fn render(cluster: &Cluster, abnormal: bool, event_count: usize, verbose: bool) -> String {
     let mut out = String::new();
@@ -189,10 +189,7 @@ pub fn render(cluster: &Cluster, abnormal: bool, event_count: usize, verbose: bo
     }
     if !abnormal && !cluster.events.is_empty() {
         out.push_str("Events: \n");
-        for event in tail(&cluster.events, event_count) {
-            out.push_str(&event.line());
-            out.push('\n');
-        }
+        out.extend(tail(&cluster.events, event_count).iter().map(|event| event.line() + "\n"));
     }
     out
 }

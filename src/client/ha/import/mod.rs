@@ -93,10 +93,7 @@ pub fn run(options: &ImportOptions) -> Outcome {
     }
     match secrets.write() {
         Ok(more) => notes.extend(more),
-        Err(error) => {
-            complain(&error);
-            return Outcome::Failed;
-        }
+        Err(error) => return Outcome::failed(error),
     }
     notes.iter().for_each(|note| complain(note));
     all.notes.push("Written by `import`. Read it all, then check it with `validate`.".to_owned());

@@ -18,25 +18,22 @@ pub(in super::super) fn cib(text: &str) -> Result<Cluster, String> {
         return Err(format!("<{}> instead of Pacemaker's <cib>", root.tag_name().name()));
     }
     let section = |name: &'static str| root.descendants().find(move |node| node.has_tag_name(name));
-    let mut cluster = Cluster::default();
-    if let Some(properties) = section("crm_config") {
-        cluster.properties = pairs(properties);
-    }
-    if let Some(defaults) = section("rsc_defaults") {
-        cluster.resource_defaults = pairs(defaults);
-    }
-    if let Some(defaults) = section("op_defaults") {
-        cluster.operation_defaults = pairs(defaults);
-    }
-    let nodes = section("nodes").into_iter().flat_map(|nodes| nodes.children());
-    cluster.nodes = nodes.filter_map(|node| node.attribute("uname").map(str::to_owned)).collect();
+    let parts = |name| section(name).into_iter().flat_map(|section| section.children());
+    let settings = |name| section(name).map(pairs).unwrap_or_default();
+    let mut cluster = Cluster {
+        properties: settings("crm_config"),
+        resource_defaults: settings("rsc_defaults"),
+        operation_defaults: settings("op_defaults"),
+        nodes: parts("nodes").filter_map(|node| node.attribute("uname").map(str::to_owned)).collect(),
+        ..Cluster::default()
+    };
     if let Some(resources) = section("resources") {
         self::resources(&mut cluster, resources);
     }
-    for node in section("constraints").into_iter().flat_map(|constraints| constraints.children()) {
+    for node in parts("constraints") {
         constraint(&mut cluster, node);
     }
-    for level in section("fencing-topology").into_iter().flat_map(|levels| levels.children()) {
+    for level in parts("fencing-topology") {
         let get = |name| level.attribute(name).unwrap_or_default();
         if level.has_attribute("target") {
             let devices = get("devices").split(',').map(|device| device.trim().to_owned()).collect();
@@ -52,7 +49,7 @@ pub(in super::super) fn cib(text: &str) -> Result<Cluster, String> {
                 .push(format!("fencing level for nodes like {which}: only levels for named nodes are read"));
         }
     }
-    for alert in section("alerts").into_iter().flat_map(|alerts| alerts.children()).filter(Node::is_element) {
+    for alert in parts("alerts").filter(Node::is_element) {
         let path = alert.attribute("path").unwrap_or_default();
         cluster.others.push(format!("alert {path}: Pacemaker's alert agents are not called"));
     }

@@ -14,11 +14,10 @@ pub(super) fn of_sets(sets: &[Vec<String>], loose: bool, mandatory: bool) -> Vec
         set.windows(2).for_each(|pair| add(&pair[0], &pair[1]));
     }
     for pair in sets.windows(2) {
-        match loose {
-            true => pair[0].iter().for_each(|first| pair[1].iter().for_each(|then| add(first, then))),
-            false => {
-                pair[0].last().zip(pair[1].first()).into_iter().for_each(|(first, then)| add(first, then))
-            }
+        if loose {
+            pair[0].iter().for_each(|first| pair[1].iter().for_each(|then| add(first, then)));
+        } else if let (Some(first), Some(then)) = (pair[0].last(), pair[1].first()) {
+            add(first, then);
         }
     }
     orders

@@ -25,11 +25,13 @@ fn a_site_is_carried_over() {
         .values()
         .filter(|group| group.clone_of.is_none())
         .map(|group| {
-            let names = |ids: &[crate::ha::ids::HostId]| {
-                ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
-            };
-            let members: Vec<String> = group.members.iter().map(ToString::to_string).collect();
-            format!("{} {} [{}]: {}", group.root, group.home, names(&group.failover), members.join(" "))
+            format!(
+                "{} {} [{}]: {}",
+                group.root,
+                group.home,
+                group.failover.join(" "),
+                group.members.join(" ")
+            )
         })
         .collect();
     assert_eq!(groups, ["mgs mds1 [mds2]: mgs mdt0", "pool1 oss1 [oss2]: pool1 ost0 ost1"], "{text}");
