@@ -79,35 +79,30 @@ impl Intents {
     pub fn start(mut self, inputs: UnboundedSender<Event>) -> io::Result<mpsc::Sender<IntentRecord>> {
         let (sender, receiver) = mpsc::channel::<IntentRecord>();
         std::thread::Builder::new().name("intents".to_owned()).spawn(move || {
-            let mut count = 0;
+            let (mut count, path) = (0, self.file.path().to_owned());
+            let mut report = |more: usize, result: io::Result<()>| {
+                count += more as u64;
+                let error = result.err().map(|error| format!("{}: {error}", path.display()));
+                error.iter().for_each(|error| {
+                    tracing::error!("an intent cannot be stored, so nothing is done: {error}")
+                });
+                let _ = inputs.send(Event::Stored { count, error });
+            };
             while let Ok(first) = receiver.recv() {
                 let batch: Vec<IntentRecord> =
                     std::iter::once(first).chain(receiver.try_iter().take(255)).collect();
-                let mut error = self.append(&batch).err();
-                if let (Some(why), true) = (&error, batch.len() > 1) {
-                    tracing::debug!("one by one: {why}");
+                match self.append(&batch) {
                     // Only the last of a report can have failed: find out which can be stored.
-                    for record in &batch {
-                        error = self.append(std::slice::from_ref(record)).err();
-                        count += 1;
-                        report(&inputs, count, error.as_ref(), self.file.path());
+                    Err(why) if batch.len() > 1 => {
+                        tracing::debug!("one by one: {why}");
+                        batch.chunks(1).for_each(|one| report(1, self.append(one)));
                     }
-                    continue;
+                    result => report(batch.len(), result),
                 }
-                count += batch.len() as u64;
-                report(&inputs, count, error.as_ref(), self.file.path());
             }
         })?;
         Ok(sender)
     }
-}
-
-fn report(inputs: &UnboundedSender<Event>, count: u64, error: Option<&io::Error>, path: &Path) {
-    let error = error.map(|error| format!("{}: {error}", path.display()));
-    if let Some(error) = &error {
-        tracing::error!("an intent cannot be stored, so nothing is done: {error}");
-    }
-    let _ = inputs.send(Event::Stored { count, error });
 }
 
 /// What still counts: the last seal, and operations of this boot that nobody has told to forget.

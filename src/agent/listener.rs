@@ -1,7 +1,6 @@
 //! Managers that connect: who they are is proven before a byte of theirs is looked at.
 
-use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
+use std::cell::Cell;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::rc::Rc;
@@ -65,15 +64,33 @@ fn bind(address: SocketAddr) -> io::Result<std::net::TcpListener> {
 }
 
 /// Accepts connections for as long as the agent runs. Without an endpoint nobody has to prove anything.
-pub async fn accept(
+pub fn start(
+    listeners: Vec<std::net::TcpListener>,
+    endpoint: Option<&Endpoint>,
+    inputs: &mpsc::Sender<Input>,
+) -> io::Result<()> {
+    let links = Rc::new(Links { last: Cell::new(0), room: Semaphore::new(MAX_LINKS) });
+    for listener in listeners {
+        let listener = TcpListener::from_std(listener)?;
+        tokio::task::spawn_local(accept(listener, endpoint.cloned(), Rc::clone(&links), inputs.clone()));
+    }
+    Ok(())
+}
+
+/// The connections of all listeners.
+struct Links {
+    last: Cell<u64>,
+    room: Semaphore,
+}
+
+async fn accept(
     listener: TcpListener,
     endpoint: Option<Endpoint>,
-    numbers: Rc<Cell<u64>>,
-    links: Arc<Semaphore>,
+    links: Rc<Links>,
     inputs: mpsc::Sender<Input>,
 ) {
     let strangers = Arc::new(Semaphore::new(MAX_STRANGERS));
-    let sources = Sources::default();
+    let mut sources = Sources::default();
     loop {
         let Ok(stranger) = Arc::clone(&strangers).acquire_owned().await else { return };
         let (stream, from) = match listener.accept().await {
@@ -92,18 +109,17 @@ pub async fn accept(
         if let Err(error) = notice_the_end(&stream) {
             tracing::debug!(%from, "no keepalives: {error}");
         }
-        let (endpoint, inputs) = (endpoint.clone(), inputs.clone());
-        let (numbers, links) = (Rc::clone(&numbers), Arc::clone(&links));
+        let (endpoint, links, inputs) = (endpoint.clone(), Rc::clone(&links), inputs.clone());
         tokio::task::spawn_local(async move {
             let stream = prove(endpoint, stream, from).await;
             drop((stranger, source));
             let Some(stream) = stream else { return };
-            let Ok(_permit) = links.try_acquire_owned() else {
+            let Ok(_permit) = links.room.try_acquire() else {
                 tracing::warn!(%from, "refused: {MAX_LINKS} connections are enough");
                 return;
             };
-            numbers.set(numbers.get() + 1);
-            serve(stream, from, LinkId(numbers.get()), inputs).await;
+            links.last.set(links.last.get() + 1);
+            serve(stream, from, LinkId(links.last.get()), inputs).await;
         });
     }
 }
@@ -118,45 +134,20 @@ fn notice_the_end(stream: &TcpStream) -> io::Result<()> {
     socket.set_tcp_user_timeout(Some(SILENCE * 2))
 }
 
-/// Addresses that strangers come from.
-#[derive(Debug, Clone, Default)]
-struct Sources(Rc<RefCell<HashMap<IpAddr, usize>>>);
+/// Addresses that strangers come from, once for each of them.
+#[derive(Debug, Default)]
+struct Sources(Vec<Rc<IpAddr>>);
 
 impl Sources {
-    /// One more from there; `None` when there are too many.
-    fn enter(&self, from: IpAddr) -> Option<Source> {
-        let mut all = self.0.borrow_mut();
-        let count = all.entry(from).or_default();
-        if *count >= MAX_FROM_ONE {
+    /// One more from there, until what is returned is dropped; `None` when there are too many.
+    fn enter(&mut self, from: IpAddr) -> Option<Rc<IpAddr>> {
+        self.0.retain(|source| Rc::strong_count(source) > 1);
+        if self.0.iter().filter(|source| ***source == from).count() >= MAX_FROM_ONE {
             return None;
         }
-        *count += 1;
-        Some(Source { all: self.clone(), from })
+        self.0.push(Rc::new(from));
+        self.0.last().cloned()
     }
-}
-
-/// A stranger, until this is dropped.
-#[derive(Debug)]
-struct Source {
-    all: Sources,
-    from: IpAddr,
-}
-
-impl Drop for Source {
-    fn drop(&mut self) {
-        let mut all = self.all.0.borrow_mut();
-        if let Some(count) = all.get_mut(&self.from) {
-            *count -= 1;
-            if *count == 0 {
-                all.remove(&self.from);
-            }
-        }
-    }
-}
-
-/// How many connections there may be, over all listeners.
-pub fn limit() -> Arc<Semaphore> {
-    Arc::new(Semaphore::new(MAX_LINKS))
 }
 
 async fn prove(endpoint: Option<Endpoint>, stream: TcpStream, from: SocketAddr) -> Option<Box<dyn Stream>> {

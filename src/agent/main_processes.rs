@@ -62,12 +62,11 @@ impl MainProcesses {
         let Some((pid, begun)) = text.trim_end().split_once(' ') else { return false };
         let Ok(pid) = pid.parse::<u32>() else { return false };
         match fs::read_to_string(format!("/proc/{pid}/stat")) {
-            Ok(stat) => match state_and_start(&stat) {
-                // What is left of a process that nobody waits for does nothing any more.
-                Some((state, start)) => start != begun || matches!(state, "Z" | "X"),
-                None => false,
-            },
-            Err(error) => error.kind() == io::ErrorKind::NotFound || error.raw_os_error() == Some(ESRCH),
+            // What is left of a process that nobody waits for does nothing any more.
+            Ok(stat) => state_and_start(&stat)
+                .is_some_and(|(state, start)| start != begun || matches!(state, "Z" | "X")),
+            // The second is what reading about a process gives that ends at this moment.
+            Err(error) => matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ESRCH)),
         }
     }
 
@@ -76,9 +75,6 @@ impl MainProcesses {
         let _ = fs::remove_file(self.path(order));
     }
 }
-
-/// What reading about a process gives that ends at this moment.
-const ESRCH: i32 = 3;
 
 /// Says that this process is the main process. It is not worth failing for.
 pub fn write_own(path: &Path) {

@@ -24,14 +24,12 @@ mod script;
 mod shell;
 mod watchdog;
 
-use std::io::Write;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::ExitCode;
 use std::rc::Rc;
 
 use clap::Parser;
-use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
 use crate::ha::agent::{Agent, Identity};
@@ -160,19 +158,7 @@ fn run(options: &Options) -> Result<(), Failure> {
             let outputs =
                 shell::Outputs { runner: Rc::new(runner), events: sender, orphans, intents, watchdog };
             let mut shell = shell::Shell::new(agent, outputs, records, alive);
-            let numbers = Rc::new(std::cell::Cell::new(0));
-            let links = listener::limit();
-            for listener in listeners {
-                let listener = TcpListener::from_std(listener)?;
-                let (endpoint, numbers, links) = (endpoint.clone(), Rc::clone(&numbers), links.clone());
-                tokio::task::spawn_local(listener::accept(
-                    listener,
-                    endpoint,
-                    numbers,
-                    links,
-                    messages.clone(),
-                ));
-            }
+            listener::start(listeners, endpoint.as_ref(), &messages)?;
             if let Some(endpoint) = endpoint {
                 tokio::task::spawn_local(look_at_certificates(endpoint));
             }
@@ -191,8 +177,7 @@ fn announce(options: &Options, host: &str, listening: &[SocketAddr]) -> std::io:
     if let Some(path) = &options.address_file {
         // Whoever waits for the file finds all of it.
         let new = path.with_extension("new");
-        let mut file = std::fs::File::create(&new)?;
-        writeln!(file, "{shown}")?;
+        std::fs::write(&new, format!("{shown}\n"))?;
         std::fs::rename(&new, path)?;
     }
     tracing::info!(target: logging::NOTICE, "agent of {host} listens on {shown}");

@@ -24,6 +24,7 @@ use crate::ha::ids::{HostId, OrderId};
 use crate::ha::ocf::{Outcome, environment as ocf};
 use crate::ha::process;
 use crate::ha::protocol::{Action, Operation};
+use crate::system::program::{Keep, Output};
 
 /// Time to find out what is to be run, and how long it may take. What comes of it later is not run any more: whoever ordered
 /// it may have given it up.
@@ -138,17 +139,17 @@ impl Runner {
         script: &Script,
         timeout: Duration,
     ) -> (Outcome, String) {
-        let (mut child, mut errors) = match self.spawn(order, operation, script, timeout) {
+        let (mut child, errors) = match self.spawn(order, operation, script, timeout) {
             Ok(spawned) => spawned,
             Err(error) => return (Outcome::NotRun(error.to_string()), error.to_string()),
         };
-        let mut tail = Tail::default();
+        let mut tail = Output::new(Keep::Last(KEPT));
         let deadline = tokio::time::Instant::now() + timeout;
         let ended = tokio::time::timeout_at(deadline, async {
             tokio::select! {
                 status = child.wait() => return status,
                 // Standard error may end long before the process does.
-                () = tail.read(&mut errors) => {}
+                () = read_all(&errors, &mut tail) => {}
             }
             child.wait().await
         });
@@ -161,8 +162,8 @@ impl Runner {
                 Outcome::TimedOut
             }
         };
-        tail.rest(&errors);
-        let said = String::from_utf8_lossy(&tail.kept).into_owned();
+        read_available(&errors, &mut tail);
+        let said = tail.text();
         if outcome == Outcome::Exited(i32::from(exec_in::FAILED_CODE))
             && let Some(why) = said.lines().last().and_then(|line| line.strip_prefix(exec_in::FAILED))
         {
@@ -265,44 +266,24 @@ fn outcome(status: ExitStatus) -> Outcome {
     }
 }
 
-/// The end of what was written.
-#[derive(Debug, Default)]
-struct Tail {
-    kept: Vec<u8>,
+/// Reads until nobody can write any more.
+async fn read_all(from: &pipe::Receiver, into: &mut Output) {
+    while from.readable().await.is_ok() && !read_available(from, into) {
+        // Who writes without end is not the only one who wants to run.
+        tokio::task::yield_now().await;
+    }
 }
 
-impl Tail {
-    /// Reads until nobody can write any more.
-    async fn read(&mut self, from: &mut pipe::Receiver) {
-        while from.readable().await.is_ok() {
-            if self.available(from) {
-                return;
-            }
-            // Who writes without end is not the only one who wants to run.
-            tokio::task::yield_now().await;
+/// Takes what is there now, without waiting for those who still could write; true at the end.
+fn read_available(from: &pipe::Receiver, into: &mut Output) -> bool {
+    let mut bytes = [0; KEPT];
+    // More than this at once would be somebody who writes without end.
+    for _ in 0..64 {
+        match from.try_read(&mut bytes) {
+            Ok(0) => return true,
+            Ok(read) => into.add(&bytes[..read]),
+            Err(error) => return error.kind() != std::io::ErrorKind::WouldBlock,
         }
     }
-
-    /// What is there now, without waiting for those who still could write.
-    fn rest(&mut self, from: &pipe::Receiver) {
-        self.available(from);
-    }
-
-    /// Takes one portion; true at the end.
-    fn available(&mut self, from: &pipe::Receiver) -> bool {
-        let mut bytes = [0; KEPT];
-        // More than this at once would be somebody who writes without end.
-        for _ in 0..64 {
-            match from.try_read(&mut bytes) {
-                Ok(0) => return true,
-                Ok(read) => {
-                    self.kept.extend_from_slice(&bytes[..read]);
-                    let surplus = self.kept.len().saturating_sub(KEPT);
-                    self.kept.drain(..surplus);
-                }
-                Err(error) => return error.kind() != std::io::ErrorKind::WouldBlock,
-            }
-        }
-        false
-    }
+    false
 }

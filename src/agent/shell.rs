@@ -173,19 +173,13 @@ impl Shell {
 
     fn send(&mut self, link: LinkId, message: &FromAgent) {
         let Some((outgoing, _)) = self.links.get(&link) else { return };
-        let frame = match frame::encode(message) {
-            Ok(frame) => frame,
-            Err(error) => {
-                tracing::error!(%link, "{error}");
-                self.close(link);
-                return self.lost.push(link);
-            }
-        };
-        if outgoing.try_send(frame).is_err() {
-            tracing::warn!(%link, "the manager does not read: its connection is closed");
-            self.close(link);
-            self.lost.push(link);
+        match frame::encode(message).map(|frame| outgoing.try_send(frame)) {
+            Ok(Ok(())) => return,
+            Ok(Err(_)) => tracing::warn!(%link, "the manager does not read: its connection is closed"),
+            Err(error) => tracing::error!(%link, "{error}"),
         }
+        self.close(link);
+        self.lost.push(link);
     }
 
     fn close(&mut self, link: LinkId) {

@@ -94,62 +94,34 @@ mod tests {
 
     #[test]
     fn what_parameters_name() {
-        // kind, parameters, device, pool, remote
-        for (kind, parameters, its_device, its_pool, remote) in [
-            (
-                "lustre/Lustre",
-                "target: /dev/mapper/ost0, mountpoint: /mnt/ost0",
-                Some("/dev/mapper/ost0"),
-                None,
-                false,
-            ),
-            ("lustre/Lustre", "target: tank/ost0, mountpoint: /mnt/ost0", Some("tank/ost0"), None, false),
-            ("llnl/lustre", "dataset: tank/ost0, mountpoint: /mnt/ost0", Some("tank/ost0"), None, false),
-            ("llnl/zpool", "pool: tank, import_options: -f", None, Some("tank"), false),
-            ("site/mount", "device: /dev/sdb1, target: /mnt/a", Some("/dev/sdb1"), None, false),
-            ("site/mount", "device: UUID=12-34, directory: /a", Some("UUID=12-34"), None, false),
-            ("site/address", "device: eth0, ip: 10.0.0.1", None, None, false),
-            ("heartbeat/iscsi", "target: iqn.2026-01.example:a, portal: 10.0.0.1", None, None, false),
-            ("heartbeat/symlink", "target: /srv/a, link: /b", None, None, false),
-            ("heartbeat/sfex", "device: /dev/sdb1, index: 2", None, None, false),
-            ("ceph/rbd", "pool: rbd, name: one", None, None, false),
-            (
-                "heartbeat/Filesystem",
-                "device: 10.8.0.5:/home, directory: /home, fstype: nfs",
-                None,
-                None,
-                true,
-            ),
-            ("heartbeat/Filesystem", "device: //server/share, directory: /s, fstype: cifs", None, None, true),
-            ("heartbeat/Filesystem", "device: volume, directory: /s, fstype: glusterfs", None, None, true),
-            (
-                "heartbeat/Filesystem",
-                "device: 10.1.0.1@tcp:/lustre, directory: /l, fstype: lustre",
-                None,
-                None,
-                true,
-            ),
-            (
-                "heartbeat/Filesystem",
-                "device: /dev/sdb, directory: /l, fstype: lustre",
-                Some("/dev/sdb"),
-                None,
-                false,
-            ),
-            (
-                "heartbeat/Filesystem",
-                "device: /dev/sdb, directory: /l, fstype: xfs",
-                Some("/dev/sdb"),
-                None,
-                false,
-            ),
-        ] {
+        let check = |kind, parameters, named: (Option<&str>, Option<&str>, bool)| {
             let spec = spec(kind, parameters);
-            assert_eq!(
-                (device(&spec), pool(&spec), is_remote(&spec)),
-                (its_device, its_pool, remote),
-                "{kind} {parameters}"
-            );
+            assert_eq!((device(&spec), pool(&spec), is_remote(&spec)), named, "{kind} {parameters}");
+        };
+        for (kind, parameters, device) in [
+            ("lustre/Lustre", "target: /dev/mapper/ost0, mountpoint: /mnt/ost0", Some("/dev/mapper/ost0")),
+            ("lustre/Lustre", "target: tank/ost0, mountpoint: /mnt/ost0", Some("tank/ost0")),
+            ("llnl/lustre", "dataset: tank/ost0, mountpoint: /mnt/ost0", Some("tank/ost0")),
+            ("site/mount", "device: /dev/sdb1, target: /mnt/a", Some("/dev/sdb1")),
+            ("site/mount", "device: UUID=12-34, directory: /a", Some("UUID=12-34")),
+            ("site/address", "device: eth0, ip: 10.0.0.1", None),
+            ("heartbeat/iscsi", "target: iqn.2026-01.example:a, portal: 10.0.0.1", None),
+            ("heartbeat/symlink", "target: /srv/a, link: /b", None),
+            ("heartbeat/sfex", "device: /dev/sdb1, index: 2", None),
+            ("ceph/rbd", "pool: rbd, name: one", None),
+            ("heartbeat/Filesystem", "device: /dev/sdb, directory: /l, fstype: lustre", Some("/dev/sdb")),
+            ("heartbeat/Filesystem", "device: /dev/sdb, directory: /l, fstype: xfs", Some("/dev/sdb")),
+        ] {
+            check(kind, parameters, (device, None, false));
+        }
+        check("llnl/zpool", "pool: tank, import_options: -f", (None, Some("tank"), false));
+        for remote in [
+            "device: 10.8.0.5:/home, directory: /home, fstype: nfs",
+            "device: //server/share, directory: /s, fstype: cifs",
+            "device: volume, directory: /s, fstype: glusterfs",
+            "device: 10.1.0.1@tcp:/lustre, directory: /l, fstype: lustre",
+        ] {
+            check("heartbeat/Filesystem", remote, (None, None, true));
         }
     }
 }

@@ -15,7 +15,8 @@ const DEPTH: usize = 16;
 #[derive(Debug, Clone)]
 pub struct Cgroups {
     base: PathBuf,
-    agent: String,
+    /// Whose.
+    pub agent: String,
     /// Version 2 knows of itself whether it is populated, and can be killed as a whole.
     unified: bool,
 }
@@ -33,11 +34,9 @@ impl Cgroups {
         let mut failed = io::Error::new(io::ErrorKind::NotFound, "no cgroup file system is mounted");
         for (mount, unified) in mounts {
             let base = mount.join(format!("coordinatool-agent-{agent}"));
-            match fs::create_dir(&base) {
-                Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-                    failed = io::Error::new(error.kind(), format!("{}: {error}", base.display()));
-                }
-                _ => return Ok(Self { base, agent: agent.to_owned(), unified }),
+            match create(&base) {
+                Ok(()) => return Ok(Self { base, agent: agent.to_owned(), unified }),
+                Err(error) => failed = error,
             }
         }
         Err(failed)
@@ -47,11 +46,6 @@ impl Cgroups {
     pub fn describe(&self) -> String {
         let version = if self.unified { 2 } else { 1 };
         format!("{} (version {version})", self.base.display())
-    }
-
-    /// Whose.
-    pub fn agent(&self) -> &str {
-        &self.agent
     }
 
     fn path(&self, order: OrderId) -> PathBuf {
@@ -64,12 +58,7 @@ impl Cgroups {
     /// When it cannot be made.
     pub fn create(&self, order: OrderId) -> io::Result<PathBuf> {
         let path = self.path(order);
-        match fs::create_dir(&path) {
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-                Err(io::Error::new(error.kind(), format!("{}: {error}", path.display())))
-            }
-            _ => Ok(path.join("cgroup.procs")),
-        }
+        create(&path).map(|()| path.join("cgroup.procs"))
     }
 
     /// Whether any process is in it, or below it. What cannot be read counts as populated.
@@ -118,12 +107,7 @@ impl Cgroups {
 fn mounted(mounts: &str) -> Vec<(PathBuf, bool)> {
     let mut found: Vec<(u8, PathBuf, bool)> = Vec::new();
     for line in mounts.lines() {
-        let mut words = line.split(' ');
-        let (Some(_), Some(path), Some(kind), Some(options)) =
-            (words.next(), words.next(), words.next(), words.next())
-        else {
-            continue;
-        };
+        let [_, path, kind, options, ..] = line.split(' ').collect::<Vec<_>>()[..] else { continue };
         let has = |wanted: &str| options.split(',').any(|option| option == wanted);
         let rank = match kind {
             "cgroup2" => 0,
@@ -137,6 +121,16 @@ fn mounted(mounts: &str) -> Vec<(PathBuf, bool)> {
     }
     found.sort();
     found.into_iter().map(|(_, path, unified)| (path, unified)).collect()
+}
+
+/// Makes a cgroup, unless it is there.
+fn create(path: &Path) -> io::Result<()> {
+    match fs::create_dir(path) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
+            Err(io::Error::new(error.kind(), format!("{}: {error}", path.display())))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn directories(path: &Path) -> Vec<PathBuf> {

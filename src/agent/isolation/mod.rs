@@ -8,6 +8,7 @@ use std::ffi::OsString;
 use std::io;
 use std::path::Path;
 
+use self::scan::Scan;
 use crate::ha::ids::OrderId;
 use crate::ha::protocol;
 
@@ -22,7 +23,7 @@ pub enum Isolation {
     /// A cgroup for each operation.
     Cgroups(cgroup::Cgroups),
     /// By their environment.
-    Scan(scan::Scan),
+    Scan(Scan),
 }
 
 impl Isolation {
@@ -38,14 +39,14 @@ impl Isolation {
                     "no cgroups ({error}): processes of operations are found by their environment, which they can \
                      change to escape"
                 );
-                Self::Scan(scan::Scan::new(agent))
+                Self::scan(agent)
             }
         }
     }
 
     /// Only a scan.
     pub fn scan(agent: &str) -> Self {
-        Self::Scan(scan::Scan::new(agent))
+        Self::Scan(Scan { agent: agent.to_owned() })
     }
 
     /// As managers are told.
@@ -70,8 +71,8 @@ impl Isolation {
     /// The variables by which its processes can be told.
     pub fn variables(&self, order: OrderId) -> [(&'static str, String); 2] {
         let agent = match self {
-            Self::Cgroups(cgroups) => cgroups.agent(),
-            Self::Scan(scan) => scan.agent(),
+            Self::Cgroups(cgroups) => &cgroups.agent,
+            Self::Scan(scan) => &scan.agent,
         };
         [(ORDER, order.to_string()), (AGENT, agent.to_owned())]
     }
@@ -80,10 +81,7 @@ impl Isolation {
     pub async fn is_populated(&self, order: OrderId) -> bool {
         match self {
             Self::Cgroups(cgroups) => cgroups.is_populated(order),
-            Self::Scan(scan) => {
-                let scan = scan.clone();
-                in_a_thread(move || scan.is_populated(order)).await.unwrap_or(true)
-            }
+            Self::Scan(scan) => in_a_thread(scan, order, Scan::is_populated).await.unwrap_or(true),
         }
     }
 
@@ -92,10 +90,7 @@ impl Isolation {
     pub async fn kill(&self, order: OrderId) {
         match self {
             Self::Cgroups(cgroups) => cgroups.kill(order),
-            Self::Scan(scan) => {
-                let scan = scan.clone();
-                let _ = in_a_thread(move || scan.kill(order)).await;
-            }
+            Self::Scan(scan) => in_a_thread(scan, order, Scan::kill).await.unwrap_or_default(),
         }
     }
 
@@ -119,6 +114,11 @@ impl Isolation {
 }
 
 /// A look at all processes takes long where there are many, and for ever at one whose memory the kernel holds locked.
-async fn in_a_thread<T: Send + 'static>(look: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-    tokio::task::spawn_blocking(look).await.ok()
+async fn in_a_thread<T: Send + 'static>(
+    scan: &Scan,
+    order: OrderId,
+    look: fn(&Scan, OrderId) -> T,
+) -> Option<T> {
+    let scan = scan.clone();
+    tokio::task::spawn_blocking(move || look(&scan, order)).await.ok()
 }

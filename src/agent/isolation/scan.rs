@@ -1,5 +1,6 @@
 //! Without cgroups: all processes that have the order in their environment.
 
+use std::collections::BTreeSet;
 use std::fs;
 
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
@@ -10,20 +11,11 @@ use crate::ha::ids::OrderId;
 /// Finds processes by their environment.
 #[derive(Debug, Clone)]
 pub struct Scan {
-    agent: String,
+    /// Whose.
+    pub agent: String,
 }
 
 impl Scan {
-    /// Of this agent.
-    pub fn new(agent: &str) -> Self {
-        Self { agent: agent.to_owned() }
-    }
-
-    /// Whose.
-    pub fn agent(&self) -> &str {
-        &self.agent
-    }
-
     /// Whether there are any of an order. One that executes a program at this moment has no environment for an instant, so
     /// that no process is believed only the second time.
     pub fn is_populated(&self, order: OrderId) -> bool {
@@ -49,11 +41,9 @@ impl Scan {
     /// All orders that have processes.
     pub fn populated(&self) -> Vec<OrderId> {
         // Twice: see above.
-        let mut orders: Vec<OrderId> =
+        let orders: BTreeSet<OrderId> =
             all().into_iter().chain(all()).filter_map(|pid| self.order_of(pid)).collect();
-        orders.sort_unstable();
-        orders.dedup();
-        orders
+        orders.into_iter().collect()
     }
 
     fn order_of(&self, pid: Pid) -> Option<OrderId> {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::departure::Departure;
 use super::event::{Effect, Effects, Event, Identity, IntentRecord};
-use super::operations::{Operation, StartedBy};
+use super::operations::Operation;
 use super::sessions::Session;
 use crate::ha::ids::{self, Epoch, LinkId, ManagerId, ManagerRun, OrderId, ResourceId};
 use crate::ha::protocol::ResourceSpec;
@@ -21,8 +21,8 @@ pub struct Agent {
     pub(super) sessions: BTreeMap<LinkId, Session>,
     /// Everything that is not over, by order.
     pub(super) operations: BTreeMap<OrderId, Operation>,
-    /// Starts whose processes may still be there, since the resource is what they left.
-    pub(super) started: BTreeMap<ResourceId, Vec<StartedBy>>,
+    /// Starts that succeeded, or may have, and whose processes may still be there: the resource is what they left.
+    pub(super) started: BTreeMap<ResourceId, Vec<OrderId>>,
     /// The last start of everything that was started in this boot, or may have been, and was not stopped since.
     pub(super) unstopped: BTreeMap<ids::Identity, (OrderId, ResourceSpec)>,
     /// Results of starts and stops that no manager has confirmed to have. One for each resource at most.
@@ -45,6 +45,13 @@ pub(super) struct Seal {
     pub(super) run: ManagerRun,
     pub(super) cluster: String,
     pub(super) batch: Option<u64>,
+}
+
+impl Seal {
+    /// Whether it keeps out who has a lower epoch, or has its epoch and is another process.
+    pub(super) fn excludes(&self, epoch: Epoch, run: ManagerRun) -> bool {
+        epoch < self.epoch || (epoch == self.epoch && run != self.run)
+    }
 }
 
 /// What shall happen once a record is stored.
@@ -113,7 +120,7 @@ impl Agent {
             "an agent first learns what was before it"
         );
         match event {
-            Event::Recovered { records, alive } => self.recover(now, records, alive),
+            Event::Recovered { records, alive } => self.recover(records, alive),
             Event::Connected { link } => self.connected(link),
             Event::Received { link, message } => self.received(now, link, message),
             Event::Disconnected { link } => self.disconnected(link),

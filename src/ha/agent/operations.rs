@@ -19,15 +19,15 @@ const MAX_OPERATIONS: usize = 256;
 pub(super) struct Operation {
     pub(super) what: protocol::Operation,
     stage: OperationStage,
-    /// What its order promised, to be checked again when it is executed.
-    order: Option<Order>,
-    /// Who gave it.
-    link: Option<LinkId>,
     /// None of its own processes is left.
     empty: bool,
 }
 
 impl Operation {
+    fn new(what: protocol::Operation, stage: OperationStage) -> Self {
+        Self { what, stage, empty: false }
+    }
+
     /// A start that an earlier run of this agent began, and whose end was not seen.
     fn is_found_start(&self) -> bool {
         self.stage == OperationStage::Found && self.what.action == Action::Start
@@ -36,8 +36,8 @@ impl Operation {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum OperationStage {
-    /// Its intent is being stored.
-    Intended,
+    /// Its intent is being stored. Who gave the order, and what that promised, is checked again when it is executed.
+    Intended(LinkId, Box<Order>),
     /// Its process runs.
     Running,
     /// An earlier run of the agent began it, and its processes are still there.
@@ -45,10 +45,6 @@ enum OperationStage {
     /// Its own process ended, others of it are left.
     Lingering(Outcome),
 }
-
-/// A start whose processes belong to the resource since it succeeded, or may have.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct StartedBy(pub(super) OrderId);
 
 fn changes(action: Action) -> bool {
     matches!(action, Action::Start | Action::Stop)
@@ -77,24 +73,10 @@ impl Agent {
         let what = order.operation.clone();
         if changes(what.action) {
             let intent = Intent { order: id, boot: self.identity.boot.clone(), operation: what.clone() };
-            let operation = Operation {
-                what,
-                stage: OperationStage::Intended,
-                order: Some(order),
-                link: Some(link),
-                empty: false,
-            };
-            self.operations.insert(id, operation);
+            self.operations.insert(id, Operation::new(what, OperationStage::Intended(link, Box::new(order))));
             self.store(IntentRecord::Intent(intent), Storing::Intent(id));
         } else {
-            let operation = Operation {
-                what: what.clone(),
-                stage: OperationStage::Running,
-                order: None,
-                link: Some(link),
-                empty: false,
-            };
-            self.operations.insert(id, operation);
+            self.operations.insert(id, Operation::new(what.clone(), OperationStage::Running));
             self.out.push(Effect::Run { order: id, operation: what });
         }
     }
@@ -102,7 +84,7 @@ impl Agent {
     /// Whether an order may be executed at this moment.
     fn may_execute(&self, now: Now, link: LinkId, order: &Order) -> Result<(), Refusal> {
         let Some(seal) = &self.seal else { return Err(Refusal::NotSealed) };
-        if order.id.epoch < seal.epoch || (order.id.epoch == seal.epoch && order.id.run != seal.run) {
+        if seal.excludes(order.id.epoch, order.id.run) {
             return Err(Refusal::Sealed(seal.epoch));
         }
         if self.obeyed != Some(link) || order.id.epoch != seal.epoch {
@@ -131,8 +113,8 @@ impl Agent {
 
     /// The intent is on disk: now, and only if everything still holds, it is executed.
     pub(super) fn intent_stored(&mut self, now: Now, id: OrderId, error: Option<&str>) {
-        let Some(operation) = self.operations.get(&id) else { return };
-        let (Some(order), Some(link)) = (operation.order.clone(), operation.link) else { return };
+        let stage = self.operations.get(&id).map(|operation| operation.stage.clone());
+        let Some(OperationStage::Intended(link, order)) = stage else { return };
         let verdict = match error {
             Some(error) => Err(Refusal::NotStored(error.to_owned())),
             None => self.may_execute(now, link, &order),
@@ -154,7 +136,6 @@ impl Agent {
         }
         if let Some(operation) = self.operations.get_mut(&id) {
             operation.stage = OperationStage::Running;
-            operation.order = None;
         }
         self.results.remove(&order.operation.resource.id);
         self.out.push(Effect::Run { order: id, operation: order.operation });
@@ -192,7 +173,7 @@ impl Agent {
         if stopped {
             // Nothing of the resource may be left: neither of this operation nor of the starts before it. A start that said
             // yes may have a child that acts only later.
-            lingering.extend(self.started.remove(&resource).unwrap_or_default().iter().map(|start| start.0));
+            lingering.extend(self.started.remove(&resource).unwrap_or_default());
         }
         let running = !changes(action) && matches!(outcome.monitored(), Monitored::Running { .. });
         operation.empty = !left_behind;
@@ -209,8 +190,7 @@ impl Agent {
             if order != id {
                 let what = protocol::Operation { action: Action::Start, ..what.clone() };
                 let stage = OperationStage::Lingering(Outcome::Exited(0));
-                self.operations
-                    .insert(order, Operation { what, stage, order: None, link: None, empty: false });
+                self.operations.insert(order, Operation::new(what, stage));
             }
             self.out.push(Effect::Kill { order });
         }
@@ -218,7 +198,7 @@ impl Agent {
             self.store(IntentRecord::Over { order: id, outcome: Some(outcome.clone()) }, Storing::Other);
         }
         if started && left_behind {
-            self.started.entry(owner(&what.resource)).or_default().push(StartedBy(id));
+            self.started.entry(owner(&what.resource)).or_default().push(id);
         }
         if let Some(before) = self.note_change(id, &what, Some(&outcome)) {
             self.forget_start(before);
@@ -239,9 +219,7 @@ impl Agent {
         if changes(action) {
             self.results.insert(resource, finished.clone());
         }
-        if let Some(link) = self.obeyed {
-            self.send(link, FromAgent::Finished(finished));
-        }
+        self.tell(FromAgent::Finished(finished));
     }
 
     /// Keeps in mind what was started and not stopped. Gives the start that need not be remembered for that any more.
@@ -266,22 +244,23 @@ impl Agent {
 
     /// What was started and not stopped, or is being started.
     pub(super) fn started_resources(&self) -> Vec<protocol::ResourceSpec> {
-        let starts = self
-            .operations
-            .values()
-            .map(|operation| &operation.what)
-            .filter(|what| what.action == Action::Start);
-        self.unstopped
-            .values()
-            .map(|(_, spec)| spec)
-            .chain(starts.map(|what| &what.resource))
-            .cloned()
-            .collect()
+        let starts = self.operations.values().map(|operation| &operation.what);
+        let starts = starts.filter(|what| what.action == Action::Start).map(|what| &what.resource);
+        self.unstopped.values().map(|(_, spec)| spec).chain(starts).cloned().collect()
+    }
+
+    /// Whether the processes of this start belong to its resource.
+    fn has_left_resource(&self, order: OrderId) -> bool {
+        self.started.values().flatten().any(|start| *start == order)
+    }
+
+    fn orders_where(&self, wanted: impl Fn(&Operation) -> bool) -> Vec<OrderId> {
+        self.operations.iter().filter(|(_, operation)| wanted(operation)).map(|(id, _)| *id).collect()
     }
 
     /// A start is not remembered any more as the last one of what was not stopped.
     fn forget_start(&mut self, order: OrderId) {
-        let needed = self.started.values().flatten().any(|started| started.0 == order)
+        let needed = self.has_left_resource(order)
             || self.results.values().any(|result| result.order == order)
             || self.operations.contains_key(&order);
         if !needed {
@@ -291,16 +270,10 @@ impl Agent {
 
     /// It runs: what an earlier run of this agent had started is the resource, and what it left belongs to it.
     fn adopt(&mut self, resource: &ResourceId, owner: &ResourceId) {
-        let found: Vec<OrderId> = self
-            .operations
-            .iter()
-            .filter(|(_, operation)| operation.what.resource.id == *resource && operation.is_found_start())
-            .map(|(id, _)| *id)
-            .collect();
-        for id in found {
+        for id in self.orders_where(|found| found.what.resource.id == *resource && found.is_found_start()) {
             self.operations.remove(&id);
             self.store(IntentRecord::Over { order: id, outcome: Some(Outcome::Exited(0)) }, Storing::Other);
-            self.started.entry(owner.clone()).or_default().push(StartedBy(id));
+            self.started.entry(owner.clone()).or_default().push(id);
             self.tell_emptied(id, resource);
         }
     }
@@ -328,9 +301,7 @@ impl Agent {
                     unstopped: false,
                 };
                 self.results.insert(resource.clone(), finished.clone());
-                if let Some(link) = self.obeyed {
-                    self.send(link, FromAgent::Finished(finished));
-                }
+                self.tell(FromAgent::Finished(finished));
                 self.tell_emptied(id, &resource);
             }
             OperationStage::Lingering(_) => {
@@ -341,17 +312,20 @@ impl Agent {
                 self.release(&resource);
             }
             // Its own process has not ended yet, so this is not the end.
-            OperationStage::Intended | OperationStage::Running => {}
+            OperationStage::Intended(..) | OperationStage::Running => {}
         }
+    }
+
+    /// To the manager that is obeyed, if there is one.
+    fn tell(&mut self, message: FromAgent) {
+        self.out.extend(self.obeyed.map(|link| Effect::Send { link, message }));
     }
 
     fn tell_emptied(&mut self, order: OrderId, resource: &ResourceId) {
         if let Some(result) = self.results.get_mut(resource).filter(|result| result.order == order) {
             result.unfinished = false;
         }
-        if let Some(link) = self.obeyed {
-            self.send(link, FromAgent::Emptied { order, resource: resource.clone() });
-        }
+        self.tell(FromAgent::Emptied { order, resource: resource.clone() });
     }
 
     /// Ends what has nothing left. What proves a stop also waits for what the starts before it had left.
@@ -359,18 +333,9 @@ impl Agent {
         let lingering = |operation: &Operation| {
             operation.what.resource.id == *resource && matches!(operation.stage, OperationStage::Lingering(_))
         };
-        let starts = self
-            .operations
-            .values()
-            .any(|operation| lingering(operation) && operation.what.action == Action::Start);
-        let over: Vec<OrderId> = self
-            .operations
-            .iter()
-            .filter(|(_, operation)| lingering(operation) && operation.empty)
-            .filter(|(_, operation)| !starts || operation.what.action == Action::Start)
-            .map(|(id, _)| *id)
-            .collect();
-        for id in over {
+        let is_start = |operation: &Operation| operation.what.action == Action::Start;
+        let starts = self.operations.values().any(|operation| lingering(operation) && is_start(operation));
+        for id in self.orders_where(|one| lingering(one) && one.empty && (!starts || is_start(one))) {
             self.operations.remove(&id);
             self.tell_emptied(id, resource);
         }
@@ -399,10 +364,8 @@ impl Agent {
 
     /// Results that no manager has confirmed.
     pub(super) fn send_results(&mut self, link: LinkId) {
-        let results: Vec<Finished> = self.results.values().cloned().collect();
-        for finished in results {
-            self.send(link, FromAgent::Finished(finished));
-        }
+        let send = |finished| Effect::Send { link, message: FromAgent::Finished(finished) };
+        self.out.extend(self.results.values().cloned().map(send));
     }
 
     pub(super) fn abandon(&mut self, order: OrderId) {
@@ -417,8 +380,8 @@ impl Agent {
             let had = self.results.values().any(|result| result.order == *order);
             self.results.retain(|_, result| result.order != *order);
             // A start that succeeded stays recorded: its processes are the resource.
-            let started = self.started.values().flatten().any(|started| started.0 == *order)
-                || self.unstopped.values().any(|(start, _)| start == order);
+            let started =
+                self.has_left_resource(*order) || self.unstopped.values().any(|(start, _)| start == order);
             if had && !started && !self.operations.contains_key(order) {
                 self.store(IntentRecord::Forgotten { order: *order }, Storing::Other);
             }

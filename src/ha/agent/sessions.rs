@@ -9,7 +9,7 @@ use crate::ha::protocol::{self, FromAgent, Hello, OLDEST_VERSION, Rejected, ToAg
 use crate::time::{Mono, Now};
 
 /// A connection.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Session {
     hello: Option<Hello>,
     /// A seal is being stored.
@@ -43,9 +43,7 @@ impl Session {
 
 impl Agent {
     pub(super) fn connected(&mut self, link: LinkId) {
-        let session =
-            Session { hello: None, sealing: false, sealed: false, next_heartbeat: None, acknowledged: None };
-        self.sessions.insert(link, session);
+        self.sessions.insert(link, Session::default());
     }
 
     pub(super) fn disconnected(&mut self, link: LinkId) {
@@ -66,8 +64,10 @@ impl Agent {
     }
 
     fn reject(&mut self, link: LinkId, why: Rejected) {
-        self.send(link, FromAgent::Rejected(why));
-        self.close(link);
+        if self.sessions.contains_key(&link) {
+            self.send(link, FromAgent::Rejected(why));
+            self.close(link);
+        }
     }
 
     pub(super) fn received(&mut self, now: Now, link: LinkId, message: ToAgent) {
@@ -141,14 +141,8 @@ impl Agent {
         if let Some(session) = self.sessions.get_mut(&link) {
             session.sealing = true;
         }
-        let record = IntentRecord::Sealed {
-            epoch: seal.epoch,
-            manager: seal.manager,
-            run: seal.run,
-            cluster: seal.cluster.clone(),
-            batch: seal.batch,
-        };
-        self.store(record, Storing::Seal(link, seal));
+        let Seal { epoch, manager, run, cluster, batch } = seal.clone();
+        self.store(IntentRecord::Sealed { epoch, manager, run, cluster, batch }, Storing::Seal(link, seal));
     }
 
     /// Lower epochs never; this one only from the process that sealed with it; other managers only after a takeover was
@@ -166,7 +160,7 @@ impl Agent {
         if seal.manager != wanted.manager && !takeover {
             return Err(Rejected::Manager { obeys: seal.manager });
         }
-        if wanted.epoch < seal.epoch || (wanted.epoch == seal.epoch && wanted.run != seal.run) {
+        if seal.excludes(wanted.epoch, wanted.run) {
             return Err(Rejected::Epoch { sealed: seal.epoch });
         }
         Ok(())
@@ -177,20 +171,11 @@ impl Agent {
             session.sealing = false;
         }
         if let Some(error) = error {
-            if self.sessions.contains_key(&link) {
-                self.reject(link, Rejected::NotStored(error.to_owned()));
-            }
-            return;
+            return self.reject(link, Rejected::NotStored(error.to_owned()));
         }
         // Another connection may have sealed higher while this was being written.
-        if let Some(present) = &self.seal
-            && (seal.epoch < present.epoch || (seal.epoch == present.epoch && seal.run != present.run))
-        {
-            let sealed = present.epoch;
-            if self.sessions.contains_key(&link) {
-                self.reject(link, Rejected::Epoch { sealed });
-            }
-            return;
+        if self.seal.as_ref().is_some_and(|present| present.excludes(seal.epoch, seal.run)) {
+            return self.reject(link, Rejected::Epoch { sealed: self.sealed() });
         }
         let epoch = seal.epoch;
         self.seal = Some(seal);
@@ -240,18 +225,14 @@ impl Agent {
 
     /// Sends the heartbeats that are due.
     pub(super) fn beat(&mut self, now: Now) {
-        let due: Vec<LinkId> = self
-            .sessions
-            .iter()
-            .filter(|(_, session)| session.next_heartbeat.is_some_and(|at| at <= now.mono))
-            .map(|(link, _)| *link)
-            .collect();
-        for link in due {
-            let Some(session) = self.sessions.get_mut(&link) else { continue };
+        for (link, session) in &mut self.sessions {
+            if session.next_heartbeat.is_none_or(|at| at > now.mono) {
+                continue;
+            }
             let interval = session.hello.as_ref().map_or(1000, |hello| hello.heartbeat_ms.max(10));
             session.next_heartbeat = Some(now.mono + Duration::from_millis(interval));
             let number = self.heartbeats.send(now.mono);
-            self.send(link, FromAgent::Heartbeat { number });
+            self.out.push(Effect::Send { link: *link, message: FromAgent::Heartbeat { number } });
         }
     }
 }

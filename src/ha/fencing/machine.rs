@@ -8,12 +8,8 @@
 /// UUIDs differ are taken for one is as unlikely as that two random UUIDs are equal.
 pub fn same_machine(one: &str, other: &str) -> Option<bool> {
     let (one, other) = (bytes(one)?, bytes(other)?);
-    let reversed: [u8; 16] = std::array::from_fn(|index| one[15 - index]);
-    let orders = [one, swapped(one), reversed, swapped(reversed), {
-        let inner = swapped(one);
-        std::array::from_fn(|index| inner[15 - index])
-    }];
-    Some(orders.contains(&other))
+    let reversed = |uuid: [u8; 16]| u128::from_be_bytes(uuid).to_le_bytes();
+    Some([one, swapped(one), reversed(one), swapped(reversed(one)), reversed(swapped(one))].contains(&other))
 }
 
 /// The system GUID in the output of `ipmitool mc guid`, in lower case.
@@ -30,18 +26,10 @@ fn swapped(uuid: [u8; 16]) -> [u8; 16] {
 }
 
 fn bytes(text: &str) -> Option<[u8; 16]> {
-    let digits = text.trim().trim_start_matches('{').trim_end_matches('}');
-    let digits: Vec<u8> = digits.bytes().filter(|&byte| byte != b'-').collect();
-    let digits: &[u8; 32] = digits.as_slice().try_into().ok()?;
-    let mut bytes = [0; 16];
-    for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
-        let pair = std::str::from_utf8(pair).ok()?;
-        if !pair.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-            return None;
-        }
-        *byte = u8::from_str_radix(pair, 16).ok()?;
-    }
-    (bytes != [0; 16] && bytes != [0xff; 16]).then_some(bytes)
+    let digits = text.trim().trim_start_matches('{').trim_end_matches('}').replace('-', "");
+    let is_hex = digits.len() == 32 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+    let uuid = u128::from_str_radix(&digits, 16).ok()?;
+    (is_hex && uuid != 0 && uuid != u128::MAX).then_some(uuid.to_be_bytes())
 }
 
 #[cfg(test)]

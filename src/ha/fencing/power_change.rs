@@ -87,18 +87,14 @@ enum Power {
 enum Phase {
     /// `status` of each device, from this one on.
     Look { next: usize },
-    /// Nothing before this time, then [`Phase::Switch`].
-    Delay { until: Mono },
     /// `off` or `on` for each device that needs it, from this one on. `failed`: one said that it failed.
     Switch { next: usize, failed: bool },
     /// `status` of each device until one is not as wanted.
     Verify { next: usize, round: Round },
-    /// Nothing before this time, then [`Phase::Verify`].
-    VerifyAgain { at: Mono, round: Round },
-    /// Nothing before this time, then [`Phase::Look`].
-    LookAgain { at: Mono },
-    /// Nothing before this time, then the next level.
-    Spare { until: Mono },
+    /// Nothing before this time, then another phase.
+    Pause { until: Mono, then: Box<Phase> },
+    /// The level has done what it can.
+    NextLevel,
 }
 
 /// How long to go on verifying.
@@ -272,45 +268,35 @@ impl PowerChange {
                 Some(self.call(next, DeviceAction::Status))
             }
             Phase::Look { .. } => self.looked(now),
-            Phase::Delay { until: at }
-            | Phase::Spare { until: at }
-            | Phase::VerifyAgain { at, .. }
-            | Phase::LookAgain { at }
-                if now < at =>
-            {
-                Some(Step::Wait(at))
-            }
-            Phase::Delay { .. } => {
-                self.phase = Phase::Switch { next: 0, failed: false };
-                None
-            }
+            Phase::Pause { until, .. } if now < until => Some(Step::Wait(until)),
+            Phase::Pause { then, .. } => self.go_to(*then),
             Phase::Switch { .. } if self.devices.iter().any(|device| device.refuses()) => self.next_level(),
             Phase::Switch { next, failed } => {
                 let Some(index) = (next..self.devices.len()).find(|&index| self.needs_switching(index))
                 else {
                     if self.devices.iter().all(|device| device.blind) {
-                        self.phase = Phase::Spare { until: self.spared_until };
-                        return None;
+                        return self.pause(self.spared_until, Phase::NextLevel);
                     }
                     let until = if failed { now } else { now + Self::VERIFY };
-                    self.phase = Phase::Verify { next: 0, round: Round { until, pause: FIRST_PAUSE } };
-                    return None;
+                    return self.go_to(Phase::Verify { next: 0, round: Round { until, pause: FIRST_PAUSE } });
                 };
                 self.phase = Phase::Switch { next: index + 1, failed };
                 let action = if self.goal == Goal::On { DeviceAction::On } else { DeviceAction::Off };
                 Some(self.call(index, action))
             }
             Phase::Verify { next, round } => self.verify(now, next, round),
-            Phase::VerifyAgain { round, .. } => {
-                self.phase = Phase::Verify { next: 0, round };
-                None
-            }
-            Phase::Spare { .. } => self.next_level(),
-            Phase::LookAgain { .. } => {
-                self.phase = Phase::Look { next: 0 };
-                None
-            }
+            Phase::NextLevel => self.next_level(),
         }
+    }
+
+    /// A move that only changes the phase.
+    fn go_to(&mut self, phase: Phase) -> Option<Step> {
+        self.phase = phase;
+        None
+    }
+
+    fn pause(&mut self, until: Mono, then: Phase) -> Option<Step> {
+        self.go_to(Phase::Pause { until, then: Box::new(then) })
     }
 
     /// All devices of the level were asked.
@@ -333,11 +319,9 @@ impl PowerChange {
                 self.spared_until = now + dumps.map(|device| device.timeout).max().unwrap_or_default();
                 if self.goal == Goal::Off && !self.delayed {
                     self.delayed = true;
-                    self.phase = Phase::Delay { until: now + delay };
-                } else {
-                    self.phase = Phase::Switch { next: 0, failed: false };
+                    return self.pause(now + delay, Phase::Switch { next: 0, failed: false });
                 }
-                None
+                self.go_to(Phase::Switch { next: 0, failed: false })
             }
         }
     }
@@ -346,8 +330,7 @@ impl PowerChange {
     fn verify(&mut self, now: Mono, next: usize, round: Round) -> Option<Step> {
         let as_wanted = next == 0 || self.is_as_wanted(next - 1);
         if self.devices.get(next).is_some_and(|device| device.blind) {
-            self.phase = Phase::Verify { next: next + 1, round };
-            return None;
+            return self.go_to(Phase::Verify { next: next + 1, round });
         }
         if as_wanted && next < self.devices.len() {
             self.phase = Phase::Verify { next: next + 1, round };
@@ -359,13 +342,11 @@ impl PowerChange {
         if now < round.until {
             let at = (now + round.pause).min(round.until);
             let pause = (round.pause * 2).min(LONGEST_PAUSE);
-            self.phase = Phase::VerifyAgain { at, round: Round { pause, ..round } };
-            return None;
+            return self.pause(at, Phase::Verify { next: 0, round: Round { pause, ..round } });
         }
         if self.may_switch() {
             let backoff = (FIRST_PAUSE * (1 << (self.attempt - 1).min(4))).min(LONGEST_PAUSE);
-            self.phase = Phase::LookAgain { at: now + backoff };
-            return None;
+            return self.pause(now + backoff, Phase::Look { next: 0 });
         }
         self.next_level()
     }
@@ -379,8 +360,7 @@ impl PowerChange {
         self.level = next;
         self.attempt = 0;
         self.devices = vec![Device::default(); self.levels[self.level].devices.len()];
-        self.phase = Phase::Look { next: 0 };
-        None
+        self.go_to(Phase::Look { next: 0 })
     }
 
     /// The device of a [`Step::Call`]: as configured when this began, whatever was reloaded since.

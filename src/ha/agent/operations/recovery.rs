@@ -3,12 +3,7 @@
 use super::*;
 
 impl Agent {
-    pub(in crate::ha::agent) fn recover(
-        &mut self,
-        _now: Now,
-        records: Vec<IntentRecord>,
-        alive: Vec<OrderId>,
-    ) {
+    pub(in crate::ha::agent) fn recover(&mut self, records: Vec<IntentRecord>, alive: Vec<OrderId>) {
         self.recovered = true;
         let mut intents: std::collections::BTreeMap<OrderId, Intent> = Default::default();
         let mut over: std::collections::BTreeMap<OrderId, Option<Outcome>> = Default::default();
@@ -46,37 +41,25 @@ impl Agent {
                 Some(Some(Outcome::Exited(0) | Outcome::Lost))
                     if intent.operation.action == Action::Start =>
                 {
-                    self.started.entry(resource).or_default().push(StartedBy(*order));
+                    self.started.entry(resource).or_default().push(*order);
                 }
                 // What it left was to be killed, and still is.
                 Some(Some(outcome)) => {
-                    let operation = Operation {
-                        what: intent.operation.clone(),
-                        stage: OperationStage::Lingering(outcome.clone()),
-                        order: None,
-                        link: None,
-                        empty: false,
-                    };
+                    let operation =
+                        Operation::new(intent.operation.clone(), OperationStage::Lingering(outcome.clone()));
                     self.operations.insert(*order, operation);
                     self.out.push(Effect::Kill { order: *order });
                 }
                 // Its end was not seen. Its code is lost, its processes are not: wait for them, kill nothing.
                 Some(None) | None => {
-                    let operation = Operation {
-                        what: intent.operation.clone(),
-                        stage: OperationStage::Found,
-                        order: None,
-                        link: None,
-                        empty: false,
-                    };
+                    let operation = Operation::new(intent.operation.clone(), OperationStage::Found);
                     self.operations.insert(*order, operation);
                     self.out.push(Effect::Watch { order: *order });
                 }
             }
         }
         for order in alive {
-            let known = intents.contains_key(&order)
-                || self.started.values().flatten().any(|started| started.0 == order);
+            let known = intents.contains_key(&order) || self.has_left_resource(order);
             if !known {
                 // A monitor of an earlier run: it changes nothing, so it may go.
                 self.out.push(Effect::Kill { order });

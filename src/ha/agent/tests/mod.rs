@@ -78,6 +78,10 @@ impl Play {
         }
     }
 
+    fn hear(&mut self, link: u64, message: ToAgent) {
+        self.event(Event::Received { link: LinkId(link), message });
+    }
+
     fn wait(&mut self, time: Duration) {
         self.now.mono += time;
         self.event(Event::Tick);
@@ -99,12 +103,11 @@ impl Play {
             fresh_ms: 3000,
             lease_ms: Some(20_000),
         };
-        self.event(Event::Received { link: LinkId(link), message: ToAgent::Hello(hello) });
+        self.hear(link, ToAgent::Hello(hello));
     }
 
     fn seal(&mut self, link: u64, epoch: u64, takeover: bool) {
-        let seal = ToAgent::Seal(Seal { epoch: Epoch(epoch), takeover });
-        self.event(Event::Received { link: LinkId(link), message: seal });
+        self.hear(link, ToAgent::Seal(Seal { epoch: Epoch(epoch), takeover }));
     }
 
     /// Connection `link` of run `link` seals with `epoch`.
@@ -117,17 +120,20 @@ impl Play {
 
     fn order(&mut self, link: u64, epoch: u64, number: u64, resource: &str, action: Action) -> OrderId {
         let id = OrderId { epoch: Epoch(epoch), run: ManagerRun(link), number };
-        let spec =
-            ResourceSpec { id: resource.into(), kind: "t/S".to_owned(), parameters: Default::default() };
-        let order = Order {
-            id,
-            boot: BootId::from("boot 1"),
-            agent: self.agent.identity.run,
-            heartbeat: self.agent.heartbeats.last,
-            operation: Operation { resource: spec, action, timeout_ms: None },
-        };
-        self.event(Event::Received { link: LinkId(link), message: ToAgent::Order(order) });
+        self.order_quoting(self.agent.heartbeats.last, link, id, resource, action);
         id
+    }
+
+    fn order_quoting(&mut self, heartbeat: u64, link: u64, id: OrderId, resource: &str, action: Action) {
+        let resource =
+            ResourceSpec { id: resource.into(), kind: "t/S".to_owned(), parameters: Default::default() };
+        let operation = Operation { resource, action, timeout_ms: None };
+        let (boot, agent) = (BootId::from("boot 1"), self.agent.identity.run);
+        self.hear(link, ToAgent::Order(Order { id, boot, agent, heartbeat, operation }));
+    }
+
+    fn rejected(&self, why: Rejected) -> bool {
+        self.sent(|message| *message == FromAgent::Rejected(why.clone()))
     }
 
     fn sent(&self, wanted: impl Fn(&FromAgent) -> bool) -> bool {
@@ -215,13 +221,9 @@ fn a_start_that_quotes_an_old_heartbeat_is_refused() {
     let number = play.agent.heartbeats.last;
     play.wait(Duration::from_millis(3500));
     play.take();
-    let spec = ResourceSpec { id: "r".into(), kind: "t/S".to_owned(), parameters: Default::default() };
     for (action, refused) in [(Action::Start, true), (Action::Stop, false)] {
         let id = OrderId { epoch: Epoch(1), run: ManagerRun(1), number: 1 + u64::from(refused) };
-        let operation = Operation { resource: spec.clone(), action, timeout_ms: None };
-        let order =
-            Order { id, boot: BootId::from("boot 1"), agent: AgentRun(1), heartbeat: number, operation };
-        play.event(Event::Received { link: LinkId(1), message: ToAgent::Order(order) });
+        play.order_quoting(number, 1, id, "r", action);
         assert_eq!(!play.ran(id), refused, "{action:?}");
     }
     assert!(matches!(play.refused(), Some(Refusal::StaleHeartbeat(3500))));
@@ -233,17 +235,10 @@ fn another_manager_is_obeyed_only_after_a_takeover() {
     play.sealed(1, 5);
     play.hello(2, 2, 2);
     play.seal(2, 9, false);
-    assert!(
-        play.sent(|message| matches!(
-            message,
-            FromAgent::Rejected(Rejected::Manager { obeys: ManagerId(1) })
-        ))
-    );
+    assert!(play.rejected(Rejected::Manager { obeys: ManagerId(1) }));
     play.hello(3, 2, 3);
     play.seal(3, 5, true);
-    assert!(
-        play.sent(|message| matches!(message, FromAgent::Rejected(Rejected::Epoch { sealed: Epoch(5) })))
-    );
+    assert!(play.rejected(Rejected::Epoch { sealed: Epoch(5) }));
     play.hello(4, 2, 4);
     play.take();
     play.seal(4, 6, true);
@@ -258,9 +253,7 @@ fn seals_survive_a_restart() {
     let mut play = Play::after(play.disk, Vec::new(), 2);
     play.hello(1, 1, 9);
     play.seal(1, 4, false);
-    assert!(
-        play.sent(|message| matches!(message, FromAgent::Rejected(Rejected::Epoch { sealed: Epoch(5) })))
-    );
+    assert!(play.rejected(Rejected::Epoch { sealed: Epoch(5) }));
     play.hello(2, 1, 9);
     play.seal(2, 5, false);
     assert!(play.sent(|message| matches!(message, FromAgent::Rejected(Rejected::Epoch { .. }))));
@@ -286,7 +279,7 @@ fn results_are_kept_until_a_manager_has_them() {
     play.hello(2, 1, 1);
     play.seal(2, 1, false);
     assert_eq!(play.finished().map(|finished| finished.order), Some(start));
-    play.event(Event::Received { link: LinkId(2), message: ToAgent::Forget { orders: vec![start] } });
+    play.hear(2, ToAgent::Forget { orders: vec![start] });
     play.event(Event::Disconnected { link: LinkId(2) });
     play.take();
     play.hello(3, 1, 1);
@@ -326,11 +319,11 @@ fn the_watchdog_is_fed_from_when_the_acknowledged_heartbeat_was_sent() {
     let (sent, number) = (play.now.mono, play.agent.heartbeats.last);
     play.wait(Duration::from_secs(5));
     play.take();
-    play.event(Event::Received { link: LinkId(1), message: ToAgent::Acknowledge { number } });
+    play.hear(1, ToAgent::Acknowledge { number });
     assert_eq!(play.take(), [Effect::FeedWatchdogUntil(sent + Duration::from_secs(20))]);
     // One that was never sent, and one again, count for nothing.
-    play.event(Event::Received { link: LinkId(1), message: ToAgent::Acknowledge { number: number + 100 } });
-    play.event(Event::Received { link: LinkId(1), message: ToAgent::Acknowledge { number } });
+    play.hear(1, ToAgent::Acknowledge { number: number + 100 });
+    play.hear(1, ToAgent::Acknowledge { number });
     assert!(play.take().is_empty());
 }
 
@@ -359,7 +352,7 @@ fn what_was_started_is_remembered_until_it_is_stopped() {
         }
         assert_eq!(asked(&mut play, 1), unstopped, "{start} {stop:?}");
         // The same when the manager has its results and the agent is restarted.
-        play.event(Event::Received { link: LinkId(1), message: ToAgent::Forget { orders } });
+        play.hear(1, ToAgent::Forget { orders });
         let mut play = Play::after(play.disk, Vec::new(), 2);
         play.sealed(1, 2);
         assert_eq!(asked(&mut play, 2), unstopped, "{start} {stop:?}, restarted");
@@ -382,7 +375,7 @@ fn a_machine_goes_down_when_its_manager_has_stopped_what_is_there() {
     play.exit(stop, Outcome::Exited(0), false);
     play.wait(Duration::from_secs(100));
     assert!(!exits(&play), "however long that takes");
-    play.event(Event::Received { link: LinkId(1), message: ToAgent::Leave });
+    play.hear(1, ToAgent::Leave);
     assert!(play.sent(|message| *message == FromAgent::Left) && !exits(&play));
     play.event(Event::Disconnected { link: LinkId(1) });
     assert!(exits(&play));

@@ -66,13 +66,9 @@ fn a_restarted_agent_waits_for_what_it_had_begun_and_kills_none_of_it() {
     play.event(Event::Emptied { order: running });
     assert_eq!(play.finished().unwrap().outcome, Outcome::Lost);
     // A stop of what an earlier run had started takes its processes along.
-    play.now.mono += Duration::from_secs(1);
-    play.event(Event::Tick);
+    play.wait(Duration::from_secs(1));
     let id = OrderId { epoch: Epoch(2), run: ManagerRun(7), number: 5 };
-    let spec = ResourceSpec { id: "done".into(), kind: "t/S".to_owned(), parameters: Default::default() };
-    let operation = Operation { resource: spec, action: Action::Stop, timeout_ms: None };
-    let order = Order { id, boot: BootId::from("boot 1"), agent: AgentRun(2), heartbeat: 1, operation };
-    play.event(Event::Received { link: LinkId(1), message: ToAgent::Order(order) });
+    play.order_quoting(1, 1, id, "done", Action::Stop);
     play.exit(id, Outcome::Exited(0), false);
     assert!(play.effects.contains(&Effect::Kill { order: done }));
 }

@@ -47,25 +47,28 @@ fn play(levels: &[FenceLevel], goal: Goal, script: &str) {
     panic!("the script has no verdict: {script}");
 }
 
+/// Plays a script in which levels of devices with these attempts are to power a host off.
+fn off(attempts: &[&[u32]], script: &str) {
+    play(&levels(attempts), Goal::Off, script);
+}
+
 #[test]
 fn what_is_off_already_is_not_touched() {
-    play(&levels(&[&[1]]), Goal::Off, "status a: off\n = off");
-    play(&levels(&[&[1, 1], &[1]]), Goal::Off, "status a: off\n status b: off\n = off");
+    off(&[&[1]], "status a: off\n = off");
+    off(&[&[1, 1], &[1]], "status a: off\n status b: off\n = off");
 }
 
 #[test]
 fn off_is_believed_when_status_says_so() {
-    play(&levels(&[&[1]]), Goal::Off, "status a: on\n off a: done\n status a: off\n = off acted");
+    off(&[&[1]], "status a: on\n off a: done\n status a: off\n = off acted");
     // Only what is not off is switched, and all are asked again.
-    play(
-        &levels(&[&[1, 1]]),
-        Goal::Off,
+    off(
+        &[&[1, 1]],
         "status a: off\n status b: on\n off b: done\n status a: off\n status b: off\n = off acted",
     );
     // A status that fails proves nothing, so the device is switched.
-    play(
-        &levels(&[&[1, 1]]),
-        Goal::Off,
+    off(
+        &[&[1, 1]],
         "status a: nothing\n status b: failed x\n off a: done\n off b: done\n status a: off\n status b: off\n = off acted",
     );
 }
@@ -89,11 +92,7 @@ fn who_cannot_tell_goes_first_and_proves_nothing() {
     let next = "status b: on\n off b: done\n status b: off\n = off acted";
     play(&alone, Goal::Off, &format!("status a: blind\n off a: done\n {next}"));
     play(&alone, Goal::Off, &format!("status a: blind\n off a: nothing\n {next}"));
-    play(
-        &levels(&[&[1]]),
-        Goal::Off,
-        "status a: blind\n off a: done\n = failed a: off: done, status: cannot tell",
-    );
+    off(&[&[1]], "status a: blind\n off a: done\n = failed a: off: done, status: cannot tell");
     play(&levels(&[&[1]]), Goal::Status, "status a: blind\n = failed a: status: cannot tell");
     // A host that writes its dump has as much time for it as the device may take.
     let kdump = FenceDevice { agent: "fence_kdump".to_owned(), ..device("a") };
@@ -104,16 +103,12 @@ fn who_cannot_tell_goes_first_and_proves_nothing() {
 
 #[test]
 fn a_slow_device_is_asked_again_until_verify_is_over() {
-    play(
-        &levels(&[&[1]]),
-        Goal::Off,
+    off(&[&[1]],
         "status a: on\n off a: done\n status a: on\n wait 1\n status a: failed x\n wait 2\n status a: on\n wait 4\n
          status a: off\n = off acted",
     );
     // A liar: 20 s, and never off.
-    play(
-        &levels(&[&[1]]),
-        Goal::Off,
+    off(&[&[1]],
         "status a: on\n off a: done\n status a: on\n wait 1\n status a: on\n wait 2\n status a: on\n wait 4\n
          status a: on\n wait 4\n status a: on\n wait 4\n status a: on\n wait 4\n status a: on\n wait 1\n status a: on\n
          = failed a: off: done, status: on",
@@ -123,45 +118,31 @@ fn a_slow_device_is_asked_again_until_verify_is_over() {
 #[test]
 fn an_off_that_failed_may_have_worked() {
     for answer in ["nothing", "failed x"] {
-        play(
-            &levels(&[&[1]]),
-            Goal::Off,
-            &format!("status a: on\n off a: {answer}\n status a: off\n = off acted"),
-        );
+        off(&[&[1]], &format!("status a: on\n off a: {answer}\n status a: off\n = off acted"));
     }
     // Or it works while nobody looks.
-    play(
-        &levels(&[&[2]]),
-        Goal::Off,
-        "status a: on\n off a: nothing\n status a: nothing\n wait 1\n status a: off\n = off acted",
-    );
+    off(&[&[2]], "status a: on\n off a: nothing\n status a: nothing\n wait 1\n status a: off\n = off acted");
 }
 
 #[test]
 fn off_is_tried_as_often_as_configured_with_backoff() {
-    play(
-        &levels(&[&[3]]),
-        Goal::Off,
+    off(&[&[3]],
         "status a: on\n off a: failed x\n status a: on\n wait 1\n status a: on\n off a: nothing\n status a: on\n
          wait 2\n status a: on\n off a: failed y\n status a: on\n = failed a: off: failed (y), status: on",
     );
     // No attempts configured are one.
-    play(
-        &levels(&[&[0]]),
-        Goal::Off,
+    off(
+        &[&[0]],
         "status a: on\n off a: failed x\n status a: nothing\n
          = failed a: off: failed (x), status: no answer in time",
     );
     // Only devices with attempts left that are not off are tried again.
-    play(
-        &levels(&[&[2, 2]]),
-        Goal::Off,
+    off(&[&[2, 2]],
         "status a: on\n status b: on\n off a: done\n off b: failed x\n status a: off\n status b: on\n wait 1\n
          status a: off\n status b: on\n off b: done\n status a: off\n status b: off\n = off acted",
     );
-    play(
-        &levels(&[&[1, 2]]),
-        Goal::Off,
+    off(
+        &[&[1, 2]],
         "status a: on\n status b: on\n off a: failed x\n off b: failed y\n status a: on\n wait 1\n
          status a: on\n status b: off\n
          = failed a: off: failed (x), status: on; b: off: failed (y), status: off",
@@ -170,21 +151,14 @@ fn off_is_tried_as_often_as_configured_with_backoff() {
 
 #[test]
 fn the_next_level_decides_when_one_fails() {
-    play(
-        &levels(&[&[1], &[], &[1, 1]]),
-        Goal::Off,
+    off(&[&[1], &[], &[1, 1]],
         "status a: failed x\n off a: failed y\n status a: failed z\n status b: on\n status c: on\n off b: done\n
          off c: done\n status b: off\n status c: off\n = off acted",
     );
     // Acted means by any level.
-    play(
-        &levels(&[&[1], &[1]]),
-        Goal::Off,
-        "status a: on\n off a: failed y\n status a: on\n status b: off\n = off acted",
-    );
-    play(
-        &levels(&[&[1], &[1]]),
-        Goal::Off,
+    off(&[&[1], &[1]], "status a: on\n off a: failed y\n status a: on\n status b: off\n = off acted");
+    off(
+        &[&[1], &[1]],
         "status a: on\n off a: failed x\n status a: on\n status b: on\n off b: failed y\n status b: on\n
          = failed a: off: failed (x), status: on; b: off: failed (y), status: on",
     );
@@ -192,22 +166,19 @@ fn the_next_level_decides_when_one_fails() {
 
 #[test]
 fn half_a_level_is_no_proof() {
-    play(
-        &levels(&[&[1, 1]]),
-        Goal::Off,
+    off(
+        &[&[1, 1]],
         "status a: off\n status b: nothing\n off b: failed x\n status a: off\n status b: nothing\n
          = failed a: status: off; b: off: failed (x), status: no answer in time",
     );
     // What was off at the first look must be off at the last one.
-    play(
-        &levels(&[&[1, 2]]),
-        Goal::Off,
+    off(
+        &[&[1, 2]],
         "status a: off\n status b: on\n off b: failed x\n status a: on\n wait 1\n status a: off\n status b: off\n = off acted",
     );
     // A level has as many attempts as its device with the most.
-    play(
-        &levels(&[&[1, 1]]),
-        Goal::Off,
+    off(
+        &[&[1, 1]],
         "status a: off\n status b: on\n off b: failed x\n status a: on\n
          = failed a: status: on; b: off: failed (x), status: not asked",
     );
