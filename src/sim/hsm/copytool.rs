@@ -45,7 +45,7 @@ pub(super) fn mdt_action(action: Action) -> mdt::Action {
 impl World {
     pub(super) fn start_mover(&mut self, mover: usize) -> Result<(), String> {
         let client = self.mount("mover");
-        let Some(state) = self.movers.get_mut(mover) else { return Ok(()) };
+        let state = &mut self.movers[mover];
         if state.shim.is_some() {
             self.unmount(client);
             return Ok(());
@@ -82,10 +82,8 @@ impl World {
     pub(super) fn shim(&mut self, mover: usize, event: Event<'_>) -> Result<(), String> {
         let mut effects = Vec::new();
         let now = self.clock().mono;
-        {
-            let Some(shim) = self.movers.get_mut(mover).and_then(|m| m.shim.as_mut()) else { return Ok(()) };
-            shim.handle(now, event, &mut effects);
-        }
+        let Some(shim) = &mut self.movers[mover].shim else { return Ok(()) };
+        shim.handle(now, event, &mut effects);
         for effect in effects {
             self.shim_effect(mover, effect)?;
         }
@@ -98,7 +96,7 @@ impl World {
     }
 
     fn shim_effect(&mut self, mover: usize, effect: Effect) -> Result<(), String> {
-        let Some(state) = self.movers.get_mut(mover) else { return Ok(()) };
+        let state = &mut self.movers[mover];
         let life = state.life;
         match effect {
             Effect::Resolve => self.after(1_000_000, Task::Resolved { mover, life }),
@@ -143,26 +141,15 @@ impl World {
     }
 
     pub(super) fn connecting(&mut self, mover: usize, life: u64, conn: u64) -> Result<(), String> {
-        if !self.lives(mover, life) {
-            return Ok(());
-        }
         if self.daemon.is_none() {
             return self.shim(mover, Event::Disconnected { conn, reason: "connection refused" });
         }
         let link = self.net.connect();
-        self.link_owner.insert(link, Owner::Mover { mover, life, conn });
-        self.link_boot.insert(link, self.boots);
+        self.link_owner.insert(link, Owner::Mover { mover, life, conn, boot: self.boots });
         self.archives.mover_came();
-        let clock = self.clock();
-        if let Some(daemon) = &mut self.daemon {
-            daemon.accept(clock, link, format!("mover{mover}:{}", link.0))?;
-        }
-        if let Some(state) = self.movers.get_mut(mover) {
-            state.links.insert(conn, link);
-            if !state.attempts.is_empty() {
-                self.report.claims += 1;
-            }
-        }
+        self.with_daemon(|daemon, clock| daemon.accept(clock, link, format!("mover{mover}:{}", link.0)))?;
+        self.movers[mover].links.insert(conn, link);
+        self.report.claims += u64::from(!self.movers[mover].attempts.is_empty());
         self.note(format_args!("mover{mover}: connected as {link:?}"));
         self.shim(mover, Event::Connected { conn })
     }
@@ -178,7 +165,7 @@ impl World {
             self.not_full(mover, &item)?;
             self.lose_host_after(item.key());
             let since = self.known_since();
-            let Some(state) = self.movers.get_mut(mover) else { return Ok(()) };
+            let state = &mut self.movers[mover];
             if item.action == Action::Cancel {
                 self.cancel(mover, item);
                 continue;
@@ -233,7 +220,7 @@ impl World {
     /// A thread of the copytool goes on: begin, copy, end.
     pub(super) fn step(&mut self, mover: usize, number: u64) -> Result<(), String> {
         let now = self.clock().mono;
-        let Some(state) = self.movers.get(mover) else { return Ok(()) };
+        let state = &self.movers[mover];
         let Some(attempt) = state.attempts.get(&number).cloned() else { return Ok(()) };
         let (life, client) = (state.life, state.client);
         let may_go_on = state.may_go_on(now, &attempt);
@@ -252,9 +239,7 @@ impl World {
                 self.one_mover_begins(mover, item)?;
                 self.not_bound(mover, item)?;
             }
-            if let Some(attempt) = self.movers.get_mut(mover).and_then(|m| m.attempts.get_mut(&number)) {
-                attempt.begun = true;
-            }
+            self.movers[mover].attempts.entry(number).and_modify(|attempt| attempt.begun = true);
             self.shim(mover, Event::Begun { key: item.key() })?;
             match item.action {
                 Action::Archive => {
@@ -272,9 +257,7 @@ impl World {
         }
         if attempt.steps > 1 {
             let (progress, c) = (state.plan.progress, state.plan.c);
-            if let Some(attempt) = self.movers.get_mut(mover).and_then(|m| m.attempts.get_mut(&number)) {
-                attempt.steps -= 1;
-            }
+            self.movers[mover].attempts.entry(number).and_modify(|attempt| attempt.steps -= 1);
             if progress && item.action != Action::Remove {
                 // Ours reports a restore under the file's own FID, so that it is not bound to this mover.
                 let fid = attempt.volatile.filter(|_| c).unwrap_or(item.fid);
@@ -296,9 +279,7 @@ impl World {
             0 => self.copy(&attempt)?,
             errno => errno,
         };
-        if let Some(attempt) = self.movers.get_mut(mover).and_then(|m| m.attempts.get_mut(&number)) {
-            attempt.error = error;
-        }
+        self.movers[mover].attempts.entry(number).and_modify(|attempt| attempt.error = error);
         self.end(mover, number)
     }
 
@@ -331,7 +312,7 @@ impl World {
 
     pub(super) fn plan_step(&mut self, mover: usize, attempt: u64) {
         let hangs = self.hangs(mover);
-        let Some(state) = self.movers.get(mover) else { return };
+        let state = &self.movers[mover];
         let (life, longest) = (state.life, state.plan.step);
         let delay = 1 + self.rng.below(longest) + hangs;
         self.after(delay, Task::Step { mover, life, attempt });
@@ -347,7 +328,7 @@ impl World {
     }
 
     pub(super) fn volatile(&mut self, mover: usize, number: u64, fid: Option<Fid>) -> Result<(), String> {
-        let Some(state) = self.movers.get_mut(mover) else { return Ok(()) };
+        let state = &mut self.movers[mover];
         let (life, client) = (state.life, state.client);
         let Some(attempt) = state.attempts.get_mut(&number) else { return Ok(()) };
         attempt.volatile = fid;
@@ -363,7 +344,7 @@ impl World {
 
     /// The copytool ends an action.
     fn end(&mut self, mover: usize, number: u64) -> Result<(), String> {
-        let Some(state) = self.movers.get(mover) else { return Ok(()) };
+        let state = &self.movers[mover];
         let Some(attempt) = state.attempts.get(&number) else { return Ok(()) };
         let fid = attempt.volatile.filter(|_| attempt.error == 0).unwrap_or(attempt.item.fid);
         let end = end_of(&attempt.item, fid, attempt.error, attempt.data_version);
@@ -373,7 +354,7 @@ impl World {
     }
 
     pub(super) fn ended(&mut self, mover: usize, number: u64, errno: i32) -> Result<(), String> {
-        let Some(state) = self.movers.get_mut(mover) else { return Ok(()) };
+        let state = &mut self.movers[mover];
         let (client, c) = (state.client, state.plan.c);
         let Some(attempt) = state.attempts.remove(&number) else { return Ok(()) };
         if let Some(volatile) = attempt.volatile {
@@ -412,7 +393,7 @@ impl World {
 
     /// An attempt that lost its right to go on: descriptors are freed, the MDT hears nothing of it.
     fn abandon(&mut self, mover: usize, number: u64) -> Result<(), String> {
-        let Some(state) = self.movers.get_mut(mover) else { return Ok(()) };
+        let state = &mut self.movers[mover];
         let client = state.client;
         let Some(attempt) = state.attempts.remove(&number) else { return Ok(()) };
         self.report.fenced += 1;
@@ -428,7 +409,7 @@ impl World {
 
     fn cancel(&mut self, mover: usize, item: ActionItem) {
         self.given_up.insert(item.key());
-        let Some(state) = self.movers.get_mut(mover) else { return };
+        let state = &mut self.movers[mover];
         let errno = match state.plan.cancels {
             OnCancel::Ignore => return,
             OnCancel::Acknowledge => ECANCELED,
@@ -444,13 +425,9 @@ impl World {
     }
 
     pub(super) fn cancel_ended(&mut self, mover: usize, item: &ActionItem) -> Result<(), String> {
-        let status = match self.movers.get(mover).map(|m| m.plan.cancels) {
-            Some(OnCancel::Acknowledge) => ECANCELED,
-            _ => ENOSYS,
-        };
-        self.shim(
-            mover,
-            Event::Ended(EndOf { key: item.key(), dfid: item.dfid, status, unheard: false, cancel: true }),
-        )
+        let status =
+            if self.movers[mover].plan.cancels == OnCancel::Acknowledge { ECANCELED } else { ENOSYS };
+        let end = EndOf { key: item.key(), dfid: item.dfid, status, unheard: false, cancel: true };
+        self.shim(mover, Event::Ended(end))
     }
 }

@@ -115,9 +115,7 @@ impl World {
             return Err(format!("the daemon's end made {fid} dirty, which is released"));
         }
         self.report.locked_by_lustre += 1;
-        for file in self.users.iter_mut().filter(|file| file.fid == Some(fid)) {
-            file.retired = true;
-        }
+        self.retire(fid);
         Ok(())
     }
 
@@ -130,38 +128,34 @@ impl World {
             return Ok(());
         }
         let mdt = mdt_index_of(item.fid).and_then(|index| self.fs.mdts().get(index as usize));
-        let record = mdt.and_then(|mdt| mdt.running().find(|r| r.record.cookie == item.cookie));
-        match record {
-            Some(running)
-                if self.fs.ledger().any(|e| {
-                    e.cookie == item.cookie && e.fid != item.fid && e.fid == running.record.dfid
-                }) =>
-            {
-                self.report.bound_by_reuse += 1;
-                Ok(())
-            }
+        let running = mdt.and_then(|mdt| mdt.running().find(|r| r.record.cookie == item.cookie));
+        let Some(dfid) = running.map(|running| running.record.dfid).filter(|dfid| *dfid != item.fid) else {
+            return Ok(());
+        };
+        if self.fs.ledger().any(|e| e.cookie == item.cookie && e.fid == dfid) {
+            self.report.bound_by_reuse += 1;
+        } else if self.scenario.redis && self.given_up.contains(&item.key())
+            || !self.scenario.store && self.boots > 1
+        {
             // The daemon has forgotten that another had it, who knows no leases, and `actions` does not show data FIDs.
-            Some(running)
-                if running.record.dfid != item.fid
-                    && (self.scenario.redis && self.given_up.contains(&item.key())
-                        || !self.scenario.store && self.boots > 1) =>
-            {
-                self.bound_unknown.insert(item.key());
-                Ok(())
-            }
-            Some(running) if running.record.dfid != item.fid => {
-                Err(format!("mover{mover} begins RESTORE {}, which is bound to another mover", item.key()))
-            }
-            _ => Ok(()),
+            self.bound_unknown.insert(item.key());
+        } else {
+            return Err(format!(
+                "mover{mover} begins RESTORE {}, which is bound to another mover",
+                item.key()
+            ));
         }
+        Ok(())
     }
 
     /// A user released a file in the very moment in which its copy was removed: nobody can read it any more.
     pub(super) fn lost_to_a_release(&mut self, fid: Fid) {
         self.note(format_args!("{fid} is lost: it was released while its copy was removed"));
         self.report.lost_to_releases += 1;
-        for file in self.users.iter_mut().filter(|file| file.fid == Some(fid)) {
-            file.retired = true;
-        }
+        self.retire(fid);
+    }
+
+    fn retire(&mut self, fid: Fid) {
+        self.users.iter_mut().filter(|file| file.fid == Some(fid)).for_each(|file| file.retired = true);
     }
 }

@@ -1,18 +1,9 @@
 //! The oracle for durability: what others have seen must survive a crash.
 
-use std::collections::BTreeSet;
-
 use super::daemon::Daemon;
 use super::world::World;
 use crate::hsm::{Action, ActionItem, RequestKey};
 use crate::sim::network::LinkId;
-
-/// What must be there when the daemon starts again.
-#[derive(Debug, Default)]
-pub(super) struct Promised {
-    /// Requests whose queueing was acknowledged, or that a mover was given, and that the daemon has not ended since.
-    pub keys: BTreeSet<RequestKey>,
-}
 
 impl World {
     /// An operator learns that requests were queued: those that were there when he queued them. What has ended since and was
@@ -26,7 +17,7 @@ impl World {
             // It may be over by now.
             if daemon.has_stored_since(&key, commit) {
                 self.report.acknowledged += 1;
-                self.promised.keys.insert(key);
+                self.promised.insert(key);
             }
         }
         Ok(())
@@ -42,7 +33,7 @@ impl World {
             return Err(format!("{key} is handed out before it is durable"));
         }
         if daemon.has_stored(&key) {
-            self.promised.keys.insert(key);
+            self.promised.insert(key);
         }
         Ok(())
     }
@@ -57,19 +48,16 @@ impl World {
     /// The daemon has ended requests: they need not be there any more.
     pub(super) fn no_longer_promised(&mut self, ended: Vec<RequestKey>) {
         for key in ended {
-            self.promised.keys.remove(&key);
+            self.promised.remove(&key);
         }
     }
 
     /// The daemon has read its store.
     pub(super) fn judge_recovery(&mut self, daemon: &Daemon) -> Result<(), String> {
-        for key in std::mem::take(&mut self.promised.keys) {
-            if !daemon.has_stored(&key) {
-                return Err(format!("{key} was acknowledged, and is gone after a crash"));
-            }
-            self.report.kept_over_crashes += 1;
-            self.promised.keys.insert(key);
+        if let Some(key) = self.promised.iter().find(|key| !daemon.has_stored(key)) {
+            return Err(format!("{key} was acknowledged, and is gone after a crash"));
         }
+        self.report.kept_over_crashes += self.promised.len() as u64;
         let counters = daemon.core.counters();
         let known: u64 = counters.pending.iter().chain(&counters.running).sum();
         if known != daemon.stored() as u64 {

@@ -129,14 +129,9 @@ impl World {
         // Movers without leases are silent when all is done.
         self.after(91 * SECOND, Task::Operator(ClientCommand::Status));
         // Half-open connections of the past are noticed by keepalive.
-        let links: Vec<_> = self.link_owner.iter().map(|(link, owner)| (*link, *owner)).collect();
-        for (link, owner) in links {
-            let stale = match owner {
-                Owner::Mover { mover, life, .. } => !self.lives(mover, life),
-                Owner::Operator => false,
-            };
-            if stale {
-                self.net.cut(self.now, link, SECOND, SECOND);
+        for (link, owner) in &self.link_owner {
+            if matches!(*owner, Owner::Mover { mover, life, .. } if !self.lives(mover, life)) {
+                self.net.cut(self.now, *link, SECOND, SECOND);
             }
         }
         Ok(())

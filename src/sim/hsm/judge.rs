@@ -8,6 +8,11 @@ use super::scenario::SECOND;
 use super::users::UserFile;
 use super::world::World;
 
+/// A request as failures name it.
+pub(super) fn named(entry: &LedgerEntry) -> String {
+    format!("MDT{} {:?} {} cookie {:#x}", entry.mdt, entry.action, entry.fid, entry.cookie)
+}
+
 impl World {
     /// Whether everything has come to its end.
     pub(super) fn finished(&self) -> bool {
@@ -53,16 +58,7 @@ impl World {
     pub(super) fn outstanding(&self) -> String {
         let mut text = String::new();
         for entry in self.fs.ledger().filter(|entry| !entry.status.is_final()) {
-            let _ = writeln!(
-                text,
-                "MDT{} {:?} {} cookie {:#x}: {:?}, sent {} times",
-                entry.mdt,
-                entry.action,
-                entry.fid,
-                entry.cookie,
-                entry.status,
-                entry.sent.len()
-            );
+            let _ = writeln!(text, "{}: {:?}, sent {} times", named(entry), entry.status, entry.sent.len());
         }
         for file in self.users.iter().filter(|file| file.reading) {
             let _ = writeln!(text, "the reader of {:?} is blocked", file.fid);
@@ -76,6 +72,11 @@ impl World {
             let _ = writeln!(text, "daemon: {:?}", daemon.core.counters());
         }
         text
+    }
+
+    /// Whether a user has cancelled a request.
+    pub(super) fn is_cancelled(&self, entry: &LedgerEntry) -> bool {
+        self.fs.ledger().any(|e| e.action == Action::Cancel && e.mdt == entry.mdt && e.cookie == entry.cookie)
     }
 
     /// Whether nobody could end a restore well any more, nor know why.
@@ -93,19 +94,16 @@ impl World {
                 RecordStatus::Succeed => self.report.succeeded += 1,
                 RecordStatus::Failed => self.report.failed += 1,
                 RecordStatus::Canceled => {
-                    let by_user = self.fs.ledger().any(|e| {
-                        e.action == Action::Cancel && e.mdt == entry.mdt && e.cookie == entry.cookie
-                    });
                     if forgotten {
                         self.report.forgotten_by_mdt += 1;
                         self.report.requested_again += u64::from(self.judge_forgotten(entry)?);
-                    } else if by_user || entry.action == Action::Cancel || self.is_bound_unknown(entry) {
+                    } else if self.is_cancelled(entry)
+                        || entry.action == Action::Cancel
+                        || self.is_bound_unknown(entry)
+                    {
                         self.report.cancelled += 1;
                     } else {
-                        return Err(format!(
-                            "MDT{} {:?} {} cookie {:#x} timed out: nobody worked on it for an hour",
-                            entry.mdt, entry.action, entry.fid, entry.cookie
-                        ));
+                        return Err(format!("{} timed out: nobody worked on it for an hour", named(entry)));
                     }
                 }
                 status => return Err(format!("{} has not ended: {status:?}", entry.fid)),

@@ -63,10 +63,7 @@ impl World {
         let link = self.net.connect();
         self.link_owner.insert(link, Owner::Operator);
         self.operator.sessions.insert(link, (command, Decoder::new(Limits::default())));
-        let clock = self.clock();
-        if let Some(daemon) = &mut self.daemon {
-            daemon.accept(clock, link, format!("operator:{}", link.0))?;
-        }
+        self.with_daemon(|daemon, clock| daemon.accept(clock, link, format!("operator:{}", link.0)))?;
         self.net.send(self.now, link, End::Peer, &bytes);
         Ok(())
     }

@@ -138,10 +138,8 @@ impl World {
 
     /// Whether the end of an action is lost with the connection: the C version's library forgets it then.
     pub(super) fn end_is_lost(&mut self, mover: usize) -> bool {
-        let lost = self
-            .movers
-            .get(mover)
-            .is_some_and(|m| m.plan.c && !m.shim.as_ref().is_some_and(|shim| shim.is_ready()));
+        let Mover { plan, shim, .. } = &self.movers[mover];
+        let lost = plan.c && !shim.as_ref().is_some_and(|shim| shim.is_ready());
         self.report.ends_unsaid += u64::from(lost);
         lost
     }

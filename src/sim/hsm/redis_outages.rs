@@ -4,7 +4,6 @@
 
 use std::time::Duration;
 
-use super::daemon::Daemon;
 use super::redis::{Backend, Loss, Redis};
 use super::scenario::{SECOND, Scenario};
 use super::tasks::Task;
@@ -113,29 +112,20 @@ impl World {
         {
             redis.make_copy();
         }
-        let behind = match &mut self.daemon {
-            Some(daemon) => daemon.tend()?,
-            None => false,
-        };
+        let behind = self.daemon.as_mut().map_or(Ok(false), |daemon| daemon.tend())?;
         let delay = if behind { SECOND / 5 } else { 2 * SECOND };
         self.after(delay, Task::Tend);
         Ok(())
-    }
-
-    /// Counts a daemon that is gone while its server did not have everything.
-    pub(super) fn redis_gone_with_work(&mut self, daemon: &mut Daemon) {
-        self.report.behind_at_end += u64::from(daemon.redis().is_some_and(|redis| redis.is_behind()));
     }
 
     /// Server and daemon were gone at the same time: what both forgot nobody knows.
     pub(super) fn forget_with_redis(&mut self) {
         self.report.redis_lost += 1;
         self.note(format_args!("redis: what it had lost is lost"));
-        let keys = std::mem::take(&mut self.promised.keys);
+        let keys = std::mem::take(&mut self.promised);
         self.given_up.extend(keys);
-        let known: Vec<_> =
-            self.fs.ledger().filter(|e| !e.status.is_final()).map(|e| (e.cookie, e.fid)).collect();
-        self.given_up.extend(known.into_iter().map(|(cookie, fid)| RequestKey { cookie, fid }));
+        let open = self.fs.ledger().filter(|e| !e.status.is_final());
+        self.given_up.extend(open.map(|e| RequestKey { cookie: e.cookie, fid: e.fid }));
         self.amnesia = self.boots;
     }
 }

@@ -9,7 +9,7 @@ use super::redis::{Backend, Redis};
 use super::scenario::SECOND;
 use super::tasks::{Task, Then};
 use super::world::{DAEMON, World};
-use crate::hsm::{Action, Effect, Event, FileState, LustreAnswer, LustreCall};
+use crate::hsm::{Action, Effect, Event, FileState, LustreAnswer, LustreCall, Now};
 use crate::sim::network::{End, LinkId};
 use crate::store::embedded::EmbeddedStore;
 use crate::store::journal::JournalOptions;
@@ -65,10 +65,18 @@ pub(super) fn answer_of(call: &LustreCall, result: Result<mdt::Answer, mdt::Errn
 }
 
 impl World {
+    /// Has the daemon do something now, if it runs.
+    pub(super) fn with_daemon(
+        &mut self,
+        act: impl FnOnce(&mut Daemon, Now) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let clock = self.clock();
+        self.daemon.as_mut().map_or(Ok(()), |daemon| act(daemon, clock))
+    }
+
     /// Gives an event to the daemon, if it is still in this life.
     pub(super) fn tell_daemon(&mut self, boot: u64, event: Event) -> Result<(), String> {
-        let clock = self.clock();
-        self.daemon.as_mut().filter(|d| d.boot == boot).map_or(Ok(()), |daemon| daemon.feed(clock, event))
+        self.with_daemon(|daemon, clock| if daemon.boot == boot { daemon.feed(clock, event) } else { Ok(()) })
     }
 
     pub(super) fn daemon_output(&mut self, output: Output) -> Result<(), String> {
@@ -77,10 +85,7 @@ impl World {
             Output::Send(link, bytes) => self.net.send(self.now, link, End::Daemon, &bytes),
             Output::Close(link) => {
                 self.net.close(self.now, link, End::Daemon);
-                let clock = self.clock();
-                if let Some(daemon) = &mut self.daemon {
-                    daemon.gone(clock, link)?;
-                }
+                self.with_daemon(|daemon, clock| daemon.gone(clock, link))?;
             }
             Output::Effect(Effect::Probe { conn }) => {
                 let delay = self.rng.below(3 * SECOND);
@@ -147,20 +152,13 @@ impl World {
         if self.boots > 1 && !self.unaided() {
             // What died between the pipe and the store, or with a daemon without a store, the operator queues again.
             let delay = self.rng.between(1, 5) * SECOND;
-            let task = self.catch_up();
-            self.after(delay, task);
+            self.after(delay, self.catch_up());
         }
         Ok(())
     }
 
     pub(super) fn register(&mut self, boot: u64) {
-        if self.daemon.as_ref().is_some_and(|d| d.boot == boot) {
-            self.call(
-                DAEMON,
-                Call::Register { receiver: 1, archives: Vec::new() },
-                Then::Registered { boot },
-            );
-        }
+        self.call(DAEMON, Call::Register { receiver: 1, archives: Vec::new() }, Then::Registered { boot });
     }
 
     /// The daemon's process is gone: cleanly, or not.
@@ -171,9 +169,9 @@ impl World {
             self.forget_unseen(&daemon);
         }
         if !self.scenario.store {
-            self.promised.keys.clear();
+            self.promised.clear();
         }
-        self.redis_gone_with_work(&mut daemon);
+        self.report.behind_at_end += u64::from(daemon.redis().is_some_and(|redis| redis.is_behind()));
         let counters = daemon.core.counters();
         self.count(&counters);
         self.report.ends_left += counters.ending * u64::from(self.scenario.store);
@@ -185,14 +183,12 @@ impl World {
         let clock = self.clock();
         if cleanly {
             self.report.stop_with_work += u64::from(queued || running);
-            let left = daemon.stop(clock)?;
-            self.keep(left);
+            self.keep(daemon.stop(clock)?);
         } else {
             self.report.crash_with_queued += u64::from(queued);
             self.report.crash_with_running += u64::from(running);
             self.report.crash_with_unsynced += u64::from(daemon.unsynced());
-            let left = daemon.leave();
-            self.keep(left);
+            self.keep(daemon.leave());
             let seed = self.rng.next_u64();
             let how = match self.rng.below(3) {
                 0 => Crash::Process,

@@ -3,6 +3,7 @@
 use lustre_sim::mdt::{self, Call, CallId, ClientId, Cred, FsEvent};
 use lustreapi_sys::Fid;
 
+use super::daemon::Daemon;
 use super::operator::ClientCommand;
 use super::redis::Loss;
 use super::scenario::SECOND;
@@ -153,52 +154,40 @@ impl World {
                 self.mdt_event(event);
             }
             Task::Answer { then, result } => return self.answer(then, result),
-            Task::Pipe { boot, bytes } => {
-                let clock = self.clock();
-                match &mut self.daemon {
-                    Some(daemon) if daemon.boot == boot => {
-                        daemon.read_pipe(clock, &bytes)?;
-                        self.note(format_args!("daemon: {} bytes from the pipe", bytes.len()));
-                    }
-                    _ => self.lost_in_the_pipe(&bytes),
-                }
+            Task::Pipe { boot, bytes } if self.is_daemon(boot) => {
+                self.with_daemon(|daemon, clock| daemon.read_pipe(clock, &bytes))?;
+                self.note(format_args!("daemon: {} bytes from the pipe", bytes.len()));
             }
+            Task::Pipe { bytes, .. } => self.lost_in_the_pipe(&bytes),
             Task::Sync { boot } => {
-                let clock = self.clock();
                 self.sync_planned = false;
-                if let Some(daemon) = self.daemon.as_mut().filter(|d| d.boot == boot) {
-                    daemon.sync(clock)?;
+                if self.is_daemon(boot) {
+                    self.with_daemon(Daemon::sync)?;
                     self.note(format_args!("daemon: synced"));
                 }
             }
-            Task::Crash { boot } => {
-                if self.is_daemon(boot) {
-                    return self.end_daemon(false);
-                }
-            }
+            // Whom it was for is gone.
+            Task::Crash { boot } | Task::Register { boot } | Task::Probed { boot, .. }
+                if !self.is_daemon(boot) => {}
+            Task::Resolved { mover, life }
+            | Task::Connecting { mover, life, .. }
+            | Task::Step { mover, life, .. }
+                if !self.lives(mover, life) => {}
+            Task::Crash { .. } => return self.end_daemon(false),
             Task::DaemonStart => return self.start_daemon(),
             Task::Register { boot } => self.register(boot),
-            Task::Probed { boot, link } => {
-                let clock = self.clock();
-                if let Some(daemon) = self.daemon.as_mut().filter(|d| d.boot == boot && d.knows(link))
-                    && self.net.is_cut(link)
-                {
-                    daemon.gone(clock, link)?;
+            Task::Probed { link, .. } => {
+                if self.daemon.as_ref().is_some_and(|daemon| daemon.knows(link)) && self.net.is_cut(link) {
+                    self.with_daemon(|daemon, clock| daemon.gone(clock, link))?;
                     self.note(format_args!("daemon: the peer of {link:?} is dead"));
                 }
             }
             Task::MoverStart { mover } => return self.start_mover(mover),
-            Task::Resolved { mover, life } => {
-                if self.lives(mover, life) {
-                    return self.shim(mover, crate::shim::Event::Resolved { servers: 1 });
-                }
+            Task::Resolved { mover, .. } => {
+                return self.shim(mover, crate::shim::Event::Resolved { servers: 1 });
             }
             Task::Connecting { mover, life, conn } => return self.connecting(mover, life, conn),
-            Task::Step { mover, life, attempt } => {
-                if self.lives(mover, life) {
-                    return self.step(mover, attempt);
-                }
-            }
+            Task::Step { mover, attempt, .. } => return self.step(mover, attempt),
             Task::Orphan { number } => return self.orphan_step(number),
             Task::User { file } => self.user(file),
             Task::Operator(command) => return self.run_command(command),

@@ -6,6 +6,7 @@
 use lustre_sim::mdt::{Action, LedgerEntry, RecordStatus};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
 
+use super::judge::named;
 use super::operator::ClientCommand;
 use super::scenario::{SECOND, Scenario};
 use super::tasks::Task;
@@ -100,10 +101,7 @@ impl World {
         if again || entry.action == Action::Cancel {
             return Ok(again);
         }
-        let cancelled = self
-            .fs
-            .ledger()
-            .any(|o| o.action == Action::Cancel && o.mdt == entry.mdt && o.cookie == entry.cookie);
+        let cancelled = self.is_cancelled(entry);
         let Some(file) = self.fs.file(entry.fid) else { return Ok(false) };
         // What was archived, or removed, after it was asked for was as good as this request; what came later undid it.
         let by_another = self.fs.ledger().any(|other| {
@@ -155,10 +153,7 @@ impl World {
         if done || excused || hidden || twice || unwanted {
             return Ok(false);
         }
-        Err(format!(
-            "MDT{} {:?} {} cookie {:#x} was forgotten by the MDT and never requested again",
-            entry.mdt, entry.action, entry.fid, entry.cookie
-        ))
+        Err(format!("{} was forgotten by the MDT and never requested again", named(entry)))
     }
 
     /// The oracle for the pace of keepalives, where nothing goes wrong.
@@ -168,14 +163,8 @@ impl World {
             && entry.status != RecordStatus::Canceled
             && entry.longest_silence > half
         {
-            return Err(format!(
-                "MDT{} {:?} {} cookie {:#x}: nothing was heard of it for {} s",
-                entry.mdt,
-                entry.action,
-                entry.fid,
-                entry.cookie,
-                entry.longest_silence / SECOND
-            ));
+            let seconds = entry.longest_silence / SECOND;
+            return Err(format!("{}: nothing was heard of it for {seconds} s", named(entry)));
         }
         Ok(())
     }

@@ -80,16 +80,11 @@ impl World {
             }
             (false, 2) if archived && !released => {
                 // Some go on with the file, and may release it while the remove still waits.
-                let retired = self.rng.one_in(2);
-                if let Some(file) = self.users.get_mut(number) {
-                    file.retired = retired;
-                }
+                self.users[number].retired = self.rng.one_in(2);
                 self.call(USERS, request(Action::Remove), Then::Nobody);
             }
             (false, 3) if self.rng.one_in(4) => {
-                if let Some(file) = self.users.get_mut(number) {
-                    file.retired = true;
-                }
+                self.users[number].retired = true;
                 if !released {
                     self.call(USERS, request(Action::Archive), Then::Nobody);
                 }
@@ -103,16 +98,12 @@ impl World {
     }
 
     fn read(&mut self, number: usize, fid: Fid) {
-        if let Some(file) = self.users.get_mut(number) {
-            file.reading = true;
-        }
+        self.users[number].reading = true;
         self.call(USERS, Call::Access { fid }, Then::Read { file: number, fid });
     }
 
     pub(super) fn created(&mut self, number: usize, fid: Fid) {
-        if let Some(file) = self.users.get_mut(number) {
-            *file = UserFile { fid: Some(fid), reading: false, retired: false };
-        }
+        self.users[number] = UserFile { fid: Some(fid), reading: false, retired: false };
     }
 
     /// A blocked read was answered.

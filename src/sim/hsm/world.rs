@@ -8,7 +8,6 @@ use lustreapi_sys::Fid;
 
 use super::archives::Archives;
 use super::daemon::Daemon;
-use super::durable::Promised;
 use super::exclusive::Began;
 use super::mover::Mover;
 use super::operator::Operator;
@@ -42,8 +41,6 @@ pub(super) struct World {
     pub net: Network,
     /// Whose connection it is, and the mover's life and number for it.
     pub link_owner: BTreeMap<LinkId, Owner>,
-    /// In which life of the daemon a mover's connection was made.
-    pub link_boot: BTreeMap<LinkId, u64>,
     pub fs: FileSystem,
     pub fs_effects: Vec<mdt::Effect>,
     pub calls: u64,
@@ -79,8 +76,9 @@ pub(super) struct World {
     pub clients: u32,
     pub users: Vec<UserFile>,
     pub operator: Operator,
-    /// What must survive crashes of the daemon.
-    pub promised: Promised,
+    /// What must survive crashes of the daemon: requests whose queueing was acknowledged, or that a mover was given, and that
+    /// the daemon has not ended since.
+    pub promised: BTreeSet<RequestKey>,
     /// What is in each file: a number for each content there ever was.
     pub contents: BTreeMap<Fid, u64>,
     pub last_content: u64,
@@ -124,10 +122,10 @@ pub(super) struct World {
     pub trace: bool,
 }
 
-/// Whose connection.
+/// Whose connection. `boot`: in which life of the daemon it was made.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Owner {
-    Mover { mover: usize, life: u64, conn: u64 },
+    Mover { mover: usize, life: u64, conn: u64, boot: u64 },
     Operator,
 }
 
@@ -167,7 +165,6 @@ impl World {
             agenda: BTreeMap::new(),
             tasks: 0,
             link_owner: BTreeMap::new(),
-            link_boot: BTreeMap::new(),
             fs,
             fs_effects: Vec::new(),
             calls: 0,
@@ -188,7 +185,7 @@ impl World {
             last_orphan: 0,
             clients: 10,
             operator: Operator::default(),
-            promised: Promised::default(),
+            promised: BTreeSet::new(),
             contents: BTreeMap::new(),
             last_content: 0,
             released: BTreeMap::new(),
@@ -336,70 +333,62 @@ impl World {
             self.note(format_args!("daemon: timer"));
             return Ok(());
         }
-        for mover in 0..self.movers.len() {
-            let now = self.now;
-            let due =
-                |m: &Mover| m.paused_until <= now && m.next_deadline().is_some_and(|at| at <= clock.mono);
-            if self.movers.get(mover).is_some_and(due) {
-                self.note(format_args!("mover{mover}: timer"));
-                self.shim(mover, crate::shim::Event::Tick)?;
-                if self.movers.get(mover).is_some_and(due) {
-                    return Err(format!("mover{mover}: the timer does not go away"));
-                }
-                return Ok(());
+        let due = |m: &Mover| {
+            m.paused_until <= clock.mono.0 && m.next_deadline().is_some_and(|at| at <= clock.mono)
+        };
+        if let Some(mover) = self.movers.iter().position(due) {
+            self.note(format_args!("mover{mover}: timer"));
+            self.shim(mover, crate::shim::Event::Tick)?;
+            if due(&self.movers[mover]) {
+                return Err(format!("mover{mover}: the timer does not go away"));
             }
+            return Ok(());
         }
         self.mdt_event(FsEvent::Tick);
         Ok(())
     }
 
     pub(super) fn arrival(&mut self, link: LinkId, end: End, arrival: Arrival) -> Result<(), String> {
-        let clock = self.clock();
         match (end, arrival) {
             (End::Daemon, Arrival::Bytes(bytes)) => {
                 self.note(format_args!("daemon: {} bytes from {link:?}", bytes.len()));
-                if self.trace {
-                    println!("{:>14} {}", "", String::from_utf8_lossy(&bytes));
-                }
-                if let Some(daemon) = &mut self.daemon {
-                    daemon.receive(clock, link, &bytes)?;
-                }
+                self.trace_bytes(&bytes);
+                self.with_daemon(|daemon, clock| daemon.receive(clock, link, &bytes))
             }
             (End::Daemon, Arrival::Broken) => {
                 self.note(format_args!("daemon: {link:?} is gone"));
-                if let Some(daemon) = &mut self.daemon {
-                    daemon.gone(clock, link)?;
-                }
+                self.with_daemon(|daemon, clock| daemon.gone(clock, link))
             }
             (End::Peer, arrival) => match self.link_owner.get(&link).copied() {
                 Some(Owner::Mover { mover, life, .. })
                     if self.lives(mover, life) && self.movers[mover].paused_until > self.now =>
                 {
-                    let until = self.movers[mover].paused_until;
-                    self.after(until - self.now, Task::Frozen { link, arrival });
+                    self.after(self.movers[mover].paused_until - self.now, Task::Frozen { link, arrival });
+                    Ok(())
                 }
-                Some(Owner::Mover { mover, life, conn }) if self.lives(mover, life) => match arrival {
+                Some(Owner::Mover { mover, life, conn, boot }) if self.lives(mover, life) => match arrival {
                     Arrival::Bytes(bytes) => {
                         self.note(format_args!("mover{mover}: {} bytes", bytes.len()));
-                        if self.trace {
-                            println!("{:>14} {}", "", String::from_utf8_lossy(&bytes));
-                        }
+                        self.trace_bytes(&bytes);
                         // What was under way when the daemon died is the dead one's, whenever it is read.
-                        let boot = self.link_boot.get(&link).copied().unwrap_or(0);
                         self.movers[mover].heard = boot;
-                        return self.shim(mover, crate::shim::Event::Received { conn, bytes: &bytes });
+                        self.shim(mover, crate::shim::Event::Received { conn, bytes: &bytes })
                     }
                     Arrival::Broken => {
                         self.note(format_args!("mover{mover}: connection {conn} is gone"));
-                        let reason = "reset";
-                        return self.shim(mover, crate::shim::Event::Disconnected { conn, reason });
+                        self.shim(mover, crate::shim::Event::Disconnected { conn, reason: "reset" })
                     }
                 },
-                Some(Owner::Operator) => return self.operator_arrival(link, arrival),
-                _ => {}
+                Some(Owner::Operator) => self.operator_arrival(link, arrival),
+                _ => Ok(()),
             },
         }
-        Ok(())
+    }
+
+    fn trace_bytes(&self, bytes: &[u8]) {
+        if self.trace {
+            println!("{:>14} {}", "", String::from_utf8_lossy(bytes));
+        }
     }
 
     /// Carries out everything that the machines want, until they want nothing more.
