@@ -17,10 +17,7 @@ fn hints(s: &mut Session, conn: u64, client: usize) -> Vec<String> {
 #[test]
 fn two_slots_five_tags() {
     for (movers, slots) in [(2, 1), (1, 2)] {
-        let mut s = Session::new(batched(10, Some(20), slots));
-        for conn in 1..=movers {
-            s.mover(conn, &format!("m{conn}"));
-        }
+        let mut s = Session::with_numbered_movers(batched(10, Some(20), slots), movers);
         let mut oid = 0;
         let mut add = |s: &mut Session, tag: &str, count: u32| {
             let items = (oid..oid + count).map(|oid| archive(oid + 1, tag)).collect();
@@ -84,12 +81,9 @@ fn two_slots_five_tags() {
 /// C (25): "batch slots given to any connection, even a status client".
 #[test]
 fn slots_are_given_to_movers_only_and_breadth_first() {
-    let mut s = Session::new(batched(10, None, 2));
-    s.mover(1, "m1");
-    s.mover(2, "m2");
+    let mut s = Session::with_numbered_movers(batched(10, None, 2), 2);
     s.connect(9);
-    s.connect(10);
-    s.ehlo(10, Ehlo::default());
+    s.join(10, Ehlo::default());
     let tags = ["a", "b", "c", "d", "e"];
     s.lustre((1u32..).zip(tags).map(|(oid, tag)| archive(oid, tag)).collect());
     assert_eq!(hints(&mut s, 9, 0), ["", ""]);
@@ -102,9 +96,7 @@ fn slots_are_given_to_movers_only_and_breadth_first() {
 
 #[test]
 fn tags_keep_together_and_others_keep_out() {
-    let mut s = Session::new(batched(10, None, 1));
-    s.mover(1, "m1");
-    s.mover(2, "m2");
+    let mut s = Session::with_numbered_movers(batched(10, None, 1), 2);
     let data = ["a", "b", "a", "c", "b\0", "a"];
     s.lustre((1u32..).zip(data).map(|(oid, tag)| archive(oid, tag)).collect());
     assert_eq!(s.work(2, ANY), [1, 3, 6]);
@@ -116,14 +108,12 @@ fn tags_keep_together_and_others_keep_out() {
 
 #[test]
 fn a_slot_takes_its_share_of_the_archives() {
-    let mut s = Session::new(batched(10, None, 2));
-    s.mover(1, "m1");
+    let mut s = Session::with_numbered_movers(batched(10, None, 2), 1);
     s.lustre((1..=10).map(|oid| archive(oid, if oid % 2 == 0 { "a" } else { "b" })).collect());
     assert_eq!(s.work(1, limits(3, 0, 0)), [1, 2, 3], "two and one");
     s.done(1, 2, 2, 0);
     assert_eq!(s.work(1, limits(3, 0, 0)), [4]);
-    let mut one = Session::new(batched(10, None, 2));
-    one.mover(1, "m1");
+    let mut one = Session::with_numbered_movers(batched(10, None, 2), 1);
     one.lustre((1..=10).map(|oid| archive(oid, "a")).collect());
     assert_eq!(one.work(1, limits(3, 0, 0)), [1, 2], "another tag may come");
 }
@@ -131,11 +121,9 @@ fn a_slot_takes_its_share_of_the_archives() {
 /// The maximal time only matters when another tag wants the slot.
 #[test]
 fn a_tag_keeps_its_slot_while_nobody_else_wants_it() {
-    let mut s = Session::new(batched(10, Some(20), 1));
-    s.mover(1, "m1");
+    let mut s = Session::with_numbered_movers(batched(10, Some(20), 1), 1);
     for oid in 1..=8 {
-        s.lustre(vec![archive(oid, "a")]);
-        assert_eq!(s.work(1, ANY), [u64::from(oid)]);
+        s.runs(archive(oid, "a"));
         s.done(1, oid.into(), oid, 0);
         s.pass(7);
     }
@@ -149,8 +137,7 @@ fn a_tag_keeps_its_slot_while_nobody_else_wants_it() {
 
 #[test]
 fn a_slot_with_running_work_does_not_fall_idle() {
-    let mut s = Session::new(batched(10, None, 1));
-    s.mover(1, "m1");
+    let mut s = Session::with_numbered_movers(batched(10, None, 1), 1);
     s.lustre(vec![archive(1, "a"), archive(2, "b")]);
     assert_eq!(s.work(1, ANY), [1]);
     assert_eq!(s.work(1, ANY), [0; 0]);
@@ -161,8 +148,7 @@ fn a_slot_with_running_work_does_not_fall_idle() {
 
 #[test]
 fn what_is_left_of_a_tag_waits_behind_the_others() {
-    let mut s = Session::new(batched(10, Some(20), 1));
-    s.mover(1, "m1");
+    let mut s = Session::with_numbered_movers(batched(10, Some(20), 1), 1);
     s.lustre((1..=3).map(|oid| archive(oid, "a")).chain([archive(4, "b"), archive(5, "c")]).collect());
     assert_eq!(s.work(1, limits(1, 0, 0)), [1]);
     s.pass(21);
@@ -181,10 +167,7 @@ fn what_is_left_of_a_tag_waits_behind_the_others() {
 /// Without data there is nothing to keep together: as in C each such request may take a slot of its own.
 #[test]
 fn requests_without_data_are_spread() {
-    let mut s = Session::new(batched(10, None, 1));
-    for conn in 1..=3 {
-        s.mover(conn, &format!("m{conn}"));
-    }
+    let mut s = Session::with_numbered_movers(batched(10, None, 1), 3);
     s.lustre(vec![archive(1, ""), archive(2, "")]);
     let mut got: Vec<u64> = (1..=3).flat_map(|conn| s.work(conn, ANY)).collect();
     got.sort_unstable();
@@ -196,8 +179,7 @@ fn requests_without_data_are_spread() {
 /// C (3): "reconnect with running batch requests writes to a freed client"; it also forgot the slot's count.
 #[test]
 fn a_mover_keeps_its_slots_during_its_grace() {
-    let mut s = Session::new(batched(100, None, 1));
-    s.mover(1, "m1");
+    let mut s = Session::with_numbered_movers(batched(100, None, 1), 1);
     s.lustre((1..=4).map(|oid| archive(oid, "a")).collect());
     assert_eq!(s.work(1, limits(2, 0, 0)), [1, 2]);
     s.disconnect(1);

@@ -2,14 +2,6 @@
 
 use super::*;
 
-fn cancel(oid: u32) -> ActionItem {
-    item(Action::Cancel, oid, u64::from(oid), "")
-}
-
-fn ended(s: &mut Session, oid: u32, errno: i32) {
-    s.event(Event::LustreEnded { key: key(oid), errno });
-}
-
 /// C (i): "cancel of a queued request leaks pending_* and pending_cancel/done_cancel never move".
 #[test]
 fn a_queued_request_ends_at_once() {
@@ -23,7 +15,7 @@ fn a_queued_request_ends_at_once() {
         (counters.pending[2], counters.pending_cancel, counters.done_cancel, counters.ending),
         (2, 0, 0, 1)
     );
-    ended(&mut s, 2, 0);
+    s.ended(2, 0);
     let counters = s.core.counters();
     assert_eq!((counters.done_cancel, counters.ending, counters.done[2]), (1, 0, 0));
 }
@@ -36,7 +28,7 @@ fn an_end_that_the_mdt_cannot_take_is_tried_again() {
         let mut s = Session::new(config());
         // Nobody knows its victim: the record at the MDT must be ended all the same.
         assert_eq!(endings(&s.lustre(vec![cancel(9)])), [(9, 125)]);
-        ended(&mut s, 9, errno);
+        s.ended(9, errno);
         assert_eq!(!endings(&s.pass(5)).is_empty(), again, "{errno}");
         assert_eq!(s.core.counters().done_cancel, counted, "{errno}");
         assert_eq!(s.core.counters().ending, u64::from(again), "{errno}");
@@ -48,8 +40,7 @@ fn a_running_request_is_cancelled_by_its_mover() {
     // What the mover answers: counts of cancels and archives, and whether it still runs.
     let cases = [(125, 1, 0, 0), (5, 1, 0, 0), (0, 0, 1, 0), (38, 0, 0, 1)];
     for (status, cancels, archives, running) in cases {
-        let mut s = Session::new(config());
-        s.mover(1, "m0");
+        let mut s = Session::with_mover(config());
         s.lustre(vec![archive(1, ""), archive(2, "")]);
         assert_eq!(s.work(1, limits(1, 0, 0)), [1]);
         assert_eq!(endings(&s.lustre(vec![cancel(1), cancel(1)])), []);
@@ -78,10 +69,8 @@ fn a_running_request_is_cancelled_by_its_mover() {
 
 #[test]
 fn a_mover_that_waits_gets_the_cancel_at_once() {
-    let mut s = Session::new(config());
-    s.mover(1, "m0");
-    s.lustre(vec![archive(1, "")]);
-    s.work(1, ANY);
+    let mut s = Session::with_mover(config());
+    s.runs(archive(1, ""));
     assert_eq!(s.work(1, ANY), [0; 0]);
     assert_eq!(cookies(&s.lustre(vec![cancel(1)]), 1), [1]);
 }
@@ -92,10 +81,8 @@ fn a_cancel_waits_for_its_mover() {
     // Back with the request, back without it, not back.
     for (back, claims) in [(true, true), (true, false), (false, false)] {
         for sent in [true, false] {
-            let mut s = Session::new(config());
-            s.mover(1, "m0");
-            s.lustre(vec![archive(1, "")]);
-            s.work(1, ANY);
+            let mut s = Session::with_mover(config());
+            s.runs(archive(1, ""));
             s.lustre(vec![cancel(1)]);
             if sent {
                 assert_eq!(s.work(1, ANY), [1]);
@@ -126,10 +113,8 @@ fn a_cancel_waits_for_its_mover() {
 
 #[test]
 fn a_redelivered_and_cancelled_request_is_not_run_again() {
-    let mut s = Session::new(config());
-    s.mover(1, "m0");
-    s.lustre(vec![archive(1, "")]);
-    s.work(1, ANY);
+    let mut s = Session::with_mover(config());
+    s.runs(archive(1, ""));
     s.lustre(vec![archive(1, ""), cancel(1)]);
     s.done(1, 1, 1, 5);
     let counters = s.core.counters();
@@ -138,8 +123,7 @@ fn a_redelivered_and_cancelled_request_is_not_run_again() {
 
 #[test]
 fn cancelling_what_keeps_a_file_lets_the_next_go() {
-    let mut s = Session::new(config());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(config());
     s.lustre(vec![archive(1, ""), item(Action::Archive, 1, 2, ""), item(Action::Archive, 1, 3, "")]);
     assert_eq!(s.work(1, ANY), [1]);
     s.done(1, 1, 1, 0);
@@ -151,16 +135,14 @@ fn cancelling_what_keeps_a_file_lets_the_next_go() {
 /// C sends a cancel with other flags than the rest never; here each pair has its turn.
 #[test]
 fn cancels_of_several_archives_are_sent_one_after_the_other() {
-    let mut s = Session::new(config());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(config());
     s.lustre((1..=3).map(|oid| archive(oid, "")).collect());
     assert_eq!(s.work(1, ANY), [1, 2, 3]);
     s.lustre(vec![cancel(1), ActionItem { flags: 1, ..cancel(2) }, cancel(3)]);
     assert_eq!(s.work(1, ANY), [1, 3]);
     assert_eq!(s.work(1, ANY), [2]);
     let long = "x".repeat(100);
-    s.lustre(vec![archive(4, "")]);
-    s.work(1, ANY);
+    s.runs(archive(4, ""));
     s.lustre(vec![ActionItem { data: long.as_bytes().into(), ..cancel(4) }]);
     assert_eq!(s.work(1, Recv { max_bytes: 172, ..ANY }), [4], "its data is not worth an answer");
 }

@@ -4,130 +4,103 @@ use lustreapi_sys::abi::{HS_ARCHIVED, HS_EXISTS, HS_RELEASED};
 
 use super::*;
 
-pub(super) fn asking() -> Session {
-    Session::new(HsmConfig { ask_lustre: true, ..config() })
-}
-
-/// What is asked: `alive` and `state` with the cookie.
-pub(super) fn asked(effects: &[Effect]) -> Vec<(&'static str, u64)> {
-    let ask = |effect: &Effect| match effect {
-        Effect::AskLustre(LustreCall::KeepAlive { key, .. }) => Some(("alive", key.cookie)),
-        Effect::AskLustre(LustreCall::State { key, .. }) => Some(("state", key.cookie)),
-        _ => None,
-    };
-    effects.iter().filter_map(ask).collect()
-}
-
-pub(super) fn alive(s: &mut Session, oid: u32, errno: i32) -> Vec<Effect> {
-    s.event(Event::LustreAnswered(LustreAnswer::KeptAlive { key: key(oid), number: u64::MAX, errno }))
-}
-
-pub(super) fn state(s: &mut Session, oid: u32, states: u32) -> Vec<Effect> {
-    let state = Ok(FileState { states: states | HS_EXISTS, archive_id: 1 });
-    s.event(Event::LustreAnswered(LustreAnswer::State { key: key(oid), number: u64::MAX, state }))
-}
-
-fn no_state(s: &mut Session, oid: u32, errno: i32) -> Vec<Effect> {
-    s.event(Event::LustreAnswered(LustreAnswer::State { key: key(oid), number: u64::MAX, state: Err(errno) }))
+/// A mover waits for the REMOVE of file 1, about which the MDT is being asked.
+fn asked_about_remove() -> Session {
+    let mut s = Session::with_mover(asking());
+    s.lustre(vec![remove(1, "")]);
+    s.recv(1, ANY);
+    s
 }
 
 #[test]
 fn a_remove_is_sent_once_the_mdt_has_confirmed_it() {
-    let mut s = asking();
-    s.mover(1, "m0");
-    assert_eq!(asked(&s.lustre(vec![remove(1, "")])), [], "nobody wants it yet");
+    let mut s = Session::with_mover(asking());
+    assert_eq!(questions(&s.lustre(vec![remove(1, "")])), [], "nobody wants it yet");
     let effects = s.recv(1, ANY);
-    assert_eq!(asked(&effects), [("alive", 1), ("state", 1)]);
+    assert_eq!(questions(&effects), [("alive", 1), ("state", 1)]);
     assert_eq!(cookies(&effects, 1), [0; 0]);
-    assert_eq!(cookies(&alive(&mut s, 1, 0), 1), [0; 0], "one answer is not enough");
-    assert_eq!(cookies(&state(&mut s, 1, HS_ARCHIVED), 1), [1]);
+    assert_eq!(cookies(&s.alive(1, 0), 1), [0; 0], "one answer is not enough");
+    assert_eq!(cookies(&s.state(1, HS_ARCHIVED), 1), [1]);
     assert_eq!(s.core.counters().asking, 0);
 }
 
 #[test]
 fn a_remove_of_a_released_file_ends_with_an_error() {
-    let mut s = asking();
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(asking());
     s.lustre(vec![remove(1, ""), remove(2, "")]);
     s.recv(1, ANY);
-    state(&mut s, 1, HS_ARCHIVED | HS_RELEASED);
-    let effects = alive(&mut s, 1, 0);
+    s.state(1, HS_ARCHIVED | HS_RELEASED);
+    let effects = s.alive(1, 0);
     assert_eq!(endings(&effects), [(1, EBUSY)]);
     assert_eq!(cookies(&effects, 1), [0; 0]);
     assert!(s.store.contains(&StoreOp::Remove { key: key(1) }), "it is over");
-    alive(&mut s, 2, 0);
+    s.alive(2, 0);
     assert_eq!(
-        cookies(&no_state(&mut s, 2, ENOENT), 1),
+        cookies(&s.answer_state(2, Err(ENOENT)), 1),
         [2],
         "the other file is gone: only its copy is left"
     );
-    s.event(Event::LustreEnded { key: key(1), errno: 0 });
+    s.ended(1, 0);
     let counters = s.core.counters();
     assert_eq!((counters.refused_removes, counters.done_cancel), (1, 0));
 }
 
 #[test]
 fn without_a_lustre_nobody_is_asked() {
-    let mut s = Session::new(config());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(config());
     s.lustre(vec![remove(1, "")]);
     let effects = s.recv(1, ANY);
-    assert_eq!((asked(&effects), cookies(&effects, 1)), (vec![], vec![1]));
+    assert_eq!((questions(&effects), cookies(&effects, 1)), (vec![], vec![1]));
 }
 
 #[test]
 fn what_an_mdt_does_not_answer_waits_alone() {
-    let mut s = asking();
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(asking());
     s.lustre(vec![remove(1, ""), remove(2, ""), archive(3, ""), restore(4, "")]);
     assert_eq!(s.work(1, ANY), [4, 3], "restores and archives are not asked about");
-    assert_eq!(asked(&s.recv(1, ANY)), [], "the questions are under way");
-    alive(&mut s, 1, EAGAIN);
-    no_state(&mut s, 1, EAGAIN);
-    alive(&mut s, 2, 0);
-    assert_eq!(cookies(&state(&mut s, 2, 0), 1), [2], "the other one went on");
+    assert_eq!(questions(&s.recv(1, ANY)), [], "the questions are under way");
+    s.alive(1, EAGAIN);
+    s.answer_state(1, Err(EAGAIN));
+    s.alive(2, 0);
+    assert_eq!(cookies(&s.state(2, 0), 1), [2], "the other one went on");
     s.recv(1, ANY);
-    assert_eq!(asked(&s.pass(1)), [("alive", 1), ("state", 1)], "asked again");
-    alive(&mut s, 1, EAGAIN);
-    state(&mut s, 1, 0);
-    assert_eq!(asked(&s.pass_ms(1900)), [], "with a longer pause");
-    assert_eq!(asked(&s.pass_ms(200)), [("alive", 1), ("state", 1)]);
-    alive(&mut s, 1, 0);
-    assert_eq!(cookies(&state(&mut s, 1, 0), 1), [1]);
+    assert_eq!(questions(&s.pass(1)), [("alive", 1), ("state", 1)], "asked again");
+    s.alive(1, EAGAIN);
+    s.state(1, 0);
+    assert_eq!(questions(&s.pass_ms(1900)), [], "with a longer pause");
+    assert_eq!(questions(&s.pass_ms(200)), [("alive", 1), ("state", 1)]);
+    s.alive(1, 0);
+    assert_eq!(cookies(&s.state(1, 0), 1), [1]);
 }
 
 #[test]
 fn lost_answers_are_asked_for_again() {
-    let mut s = asking();
-    s.mover(1, "m0");
-    s.lustre(vec![remove(1, "")]);
-    s.recv(1, ANY);
-    state(&mut s, 1, 0);
-    assert_eq!(asked(&s.pass(599)), []);
-    assert_eq!(asked(&s.pass(2)), [("alive", 1), ("state", 1)]);
-    assert_eq!(cookies(&alive(&mut s, 1, 0), 1), [0; 0], "the state is too old");
-    assert_eq!(cookies(&state(&mut s, 1, 0), 1), [1]);
+    let mut s = asked_about_remove();
+    s.state(1, 0);
+    assert_eq!(questions(&s.pass(599)), []);
+    assert_eq!(questions(&s.pass(2)), [("alive", 1), ("state", 1)]);
+    assert_eq!(cookies(&s.alive(1, 0), 1), [0; 0], "the state is too old");
+    assert_eq!(cookies(&s.state(1, 0), 1), [1]);
 }
 
 #[test]
 fn answers_count_for_a_short_time_only() {
     for (seconds, sent) in [(9, true), (11, false)] {
-        let mut s = asking();
-        s.mover(1, "m0");
+        let mut s = Session::with_mover(asking());
         s.lustre(vec![remove(1, ""), remove(2, "")]);
         s.recv(1, limits(0, 0, 1));
         for oid in [1, 2] {
-            alive(&mut s, oid, 0);
-            state(&mut s, oid, 0);
+            s.alive(oid, 0);
+            s.state(oid, 0);
         }
         s.pass(seconds);
         s.done(1, 1, 1, 0);
         let effects = s.recv(1, limits(0, 0, 1));
         assert_eq!(cookies(&effects, 1), if sent { vec![2] } else { vec![] }, "after {seconds} s");
-        assert_eq!(asked(&effects).is_empty(), sent);
+        assert_eq!(questions(&effects).is_empty(), sent);
         if !sent {
-            state(&mut s, 2, HS_RELEASED);
-            assert_eq!(endings(&alive(&mut s, 2, 0)), [(2, EBUSY)]);
+            s.state(2, HS_RELEASED);
+            assert_eq!(endings(&s.alive(2, 0)), [(2, EBUSY)]);
         }
     }
 }
@@ -135,14 +108,13 @@ fn answers_count_for_a_short_time_only() {
 /// What the next mover needs is known when it asks, so that throughput does not hang on answers.
 #[test]
 fn removes_are_asked_about_ahead() {
-    let mut s = asking();
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(asking());
     s.lustre((1..=200).map(|oid| remove(oid, "")).collect());
     let effects = s.recv(1, limits(0, 0, 4));
-    assert_eq!(asked(&effects).len(), 2 * 64, "not all of the queue");
+    assert_eq!(questions(&effects).len(), 2 * 64, "not all of the queue");
     for oid in 1..=64 {
-        alive(&mut s, oid, 0);
-        state(&mut s, oid, 0);
+        s.alive(oid, 0);
+        s.state(oid, 0);
     }
     let mut sent = vec![1];
     sent.extend(s.work(1, limits(0, 0, 4)));
@@ -153,34 +125,28 @@ fn removes_are_asked_about_ahead() {
         sent.extend(work);
     }
     assert_eq!(sent, (1..=64).collect::<Vec<u64>>(), "in order");
-    assert!(asked(&s.visible).len() > 2 * 100, "and so on");
+    assert!(questions(&s.visible).len() > 2 * 100, "and so on");
 }
 
 #[test]
 fn a_user_may_cancel_it_while_it_is_asked_about() {
-    let mut s = asking();
-    s.mover(1, "m0");
-    s.lustre(vec![remove(1, "")]);
-    s.recv(1, ANY);
-    state(&mut s, 1, 0);
-    assert_eq!(endings(&alive(&mut s, 1, ECANCELED)), [(1, ECANCELED)]);
+    let mut s = asked_about_remove();
+    s.state(1, 0);
+    assert_eq!(endings(&s.alive(1, ECANCELED)), [(1, ECANCELED)]);
 
     s.lustre(vec![remove(2, "")]);
-    s.lustre(vec![item(Action::Cancel, 2, 2, "")]);
-    assert_eq!(cookies(&alive(&mut s, 2, 0), 1), [0; 0]);
-    state(&mut s, 2, 0);
+    s.lustre(vec![cancel(2)]);
+    assert_eq!(cookies(&s.alive(2, 0), 1), [0; 0]);
+    s.state(2, 0);
     assert_eq!(s.core.counters().pending, [0; 3]);
 }
 
 /// Whether it is asked for anew is decided elsewhere; this one is not sent.
 #[test]
 fn a_remove_that_its_mdt_does_not_know_is_not_sent() {
-    let mut s = asking();
-    s.mover(1, "m0");
-    s.lustre(vec![remove(1, "")]);
-    s.recv(1, ANY);
-    state(&mut s, 1, 0);
-    let effects = alive(&mut s, 1, ENOENT);
+    let mut s = asked_about_remove();
+    s.state(1, 0);
+    let effects = s.alive(1, ENOENT);
     assert_eq!(cookies(&effects, 1), [0; 0]);
     assert_eq!(endings(&effects), []);
     assert_eq!(s.core.counters().doubtful, 1);
@@ -189,14 +155,12 @@ fn a_remove_that_its_mdt_does_not_know_is_not_sent() {
 /// Nobody wants it yet, and a keepalive finds that the MDT does not know it.
 #[test]
 fn what_ended_before_is_never_asked_for_again() {
-    let mut s = asking();
-    s.mover(1, "m0");
-    s.lustre(vec![archive(1, "")]);
-    assert_eq!(s.work(1, ANY), [1]);
+    let mut s = Session::with_mover(asking());
+    s.runs(archive(1, ""));
     s.done(1, 1, 1, 0);
     s.lustre(vec![archive(1, ""), archive(2, "")]);
-    alive(&mut s, 1, ENOENT);
-    alive(&mut s, 2, ENOENT);
+    s.alive(1, ENOENT);
+    s.alive(2, ENOENT);
     let counters = s.core.counters();
     assert_eq!((counters.late_deliveries, counters.doubtful), (1, 1), "the other one is another matter");
 }
@@ -206,40 +170,28 @@ fn what_ended_before_is_never_asked_for_again() {
 #[test]
 fn an_archive_from_before_a_remove_is_done_only_when_the_mdt_wants_it() {
     for known in [true, false] {
-        let mut s = asking();
-        s.mover(1, "m0");
+        let mut s = Session::with_mover(asking());
         s.lustre(vec![item(Action::Remove, 1, 3, "")]);
         assert_eq!(s.work(1, ANY), [0; 0]);
-        let (number, errno) = (u64::MAX, 0);
-        let key = RequestKey { cookie: 3, fid: fid(1) };
-        s.event(Event::LustreAnswered(LustreAnswer::KeptAlive { key, number, errno }));
-        let state = Ok(FileState { states: HS_EXISTS | HS_ARCHIVED, archive_id: 1 });
-        assert_eq!(
-            cookies(&s.event(Event::LustreAnswered(LustreAnswer::State { key, number, state })), 1),
-            [3]
-        );
+        s.alive(of_file(1, 3), 0);
+        assert_eq!(cookies(&s.state(of_file(1, 3), HS_ARCHIVED), 1), [3]);
         s.lustre(vec![item(Action::Archive, 1, 2, "")]);
         s.done(1, 3, 1, 0);
         assert_eq!(s.work(1, ANY), [0; 0], "{known}");
-        let key = RequestKey { cookie: 2, fid: fid(1) };
-        let errno = if known { 0 } else { ENOENT };
-        let answer = Event::LustreAnswered(LustreAnswer::KeptAlive { key, number: u64::MAX, errno });
-        assert_eq!(cookies(&s.event(answer), 1), if known { vec![2] } else { vec![] });
-        assert_eq!(s.core.counters().pending.iter().sum::<u64>(), 0, "{known}");
+        let effects = s.alive(of_file(1, 2), if known { 0 } else { ENOENT });
+        assert_eq!(cookies(&effects, 1), if known { vec![2] } else { vec![] });
+        assert_eq!(s.waiting(), 0, "{known}");
         assert_eq!(s.core.counters().doubtful, 0, "{known}");
     }
 }
 
 #[test]
 fn a_restore_asks_nothing_and_waits_for_no_archive() {
-    let mut s = asking();
-    s.mover(1, "m0");
-    let restore = ActionItem { fid: fid(1), dfid: fid(1), ..restore(2, "") };
-    s.lustre(vec![archive(1, "")]);
-    assert_eq!(s.work(1, ANY), [1]);
-    s.lustre(vec![restore]);
+    let mut s = Session::with_mover(asking());
+    s.runs(archive(1, ""));
+    s.lustre(vec![item(Action::Restore, 1, 2, "")]);
     let effects = s.recv(1, ANY);
-    assert_eq!((asked(&effects), cookies(&effects, 1)), (vec![], vec![2]));
+    assert_eq!((questions(&effects), cookies(&effects, 1)), (vec![], vec![2]));
 }
 
 #[test]
@@ -253,19 +205,18 @@ fn what_comes_again_after_its_end_runs_only_when_the_mdt_wants_it() {
         (restore, true, ENOENT, false),
         (restore, false, ENOENT, false),
     ] {
-        let mut s = asking();
-        s.mover(1, "m0");
+        let mut s = Session::with_mover(asking());
         s.lustre(vec![make(1, "")]);
         s.recv(1, ANY);
-        alive(&mut s, 1, 0);
-        state(&mut s, 1, 0);
+        s.alive(1, 0);
+        s.state(1, 0);
         s.done(1, 1, 1, 0);
         s.recv(1, ANY);
         let effects = s.lustre(vec![make(1, "")]);
         assert_eq!(cookies(&effects, 1), [0; 0]);
-        assert!(asked(&effects).contains(&("alive", 1)));
-        state(&mut s, 1, if released { HS_RELEASED } else { 0 });
-        let effects = alive(&mut s, 1, errno);
+        assert!(questions(&effects).contains(&("alive", 1)));
+        s.state(1, if released { HS_RELEASED } else { 0 });
+        let effects = s.alive(1, errno);
         assert_eq!(cookies(&effects, 1), if sent { vec![1] } else { vec![] });
         let waits = released && !sent;
         let counters = s.core.counters();
@@ -276,10 +227,7 @@ fn what_comes_again_after_its_end_runs_only_when_the_mdt_wants_it() {
 
 #[test]
 fn requests_set_aside_are_shown() {
-    let mut s = asking();
-    s.mover(1, "m0");
-    s.lustre(vec![remove(1, "")]);
-    s.recv(1, ANY);
+    let mut s = asked_about_remove();
     s.connect(9);
     let status: serde_json::Value = serde_json::from_str(&s.status(9, 6)).unwrap();
     assert_eq!(status["waiting_remove"][0]["hai_cookie"], 1);
@@ -289,20 +237,18 @@ fn requests_set_aside_are_shown() {
 /// An MDT that is away is not asked about everything that is queued.
 #[test]
 fn a_limit_on_what_is_asked_about() {
-    let mut s = asking();
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(asking());
     s.lustre((1..=5000).map(|oid| remove(oid, "")).collect());
     s.lustre(vec![archive(6000, "")]);
     s.recv(1, limits(0, 0, 100));
     // Not through the session, which checks everything each time.
-    let mut effects = Effects::default();
     for oid in 1..=5000 {
         let key = key(oid);
         for answer in [
             LustreAnswer::KeptAlive { key, number: u64::MAX, errno: EAGAIN },
             LustreAnswer::State { key, number: u64::MAX, state: Err(EAGAIN) },
         ] {
-            s.core.handle(s.now, Event::LustreAnswered(answer), &mut effects);
+            s.core_only(Event::LustreAnswered(answer));
         }
     }
     s.core.check();
@@ -330,7 +276,7 @@ fn answer_all(s: &mut Session, mut effects: Vec<Effect>, logged: bool) -> (Vec<u
             }
             call => call.answer(0),
         };
-        effects.extend(s.event(Event::LustreAnswered(answer)));
+        effects.extend(s.hear(answer));
     }
     looked_up.sort_unstable();
     (looked_up, others)
@@ -340,9 +286,8 @@ fn answer_all(s: &mut Session, mut effects: Vec<Effect>, logged: bool) -> (Vec<u
 #[test]
 fn what_was_purged_before_a_start_is_ended_and_not_sent() {
     for purged in [true, false] {
-        let mut s = asking();
-        let requests = vec![(restore(1, ""), None), (archive(2, ""), None), (remove(3, ""), None)];
-        s.event(Event::Recovered { requests, suspect: false });
+        let mut s = Session::new(asking());
+        s.recover(vec![(restore(1, ""), None), (archive(2, ""), None), (remove(3, ""), None)], false);
         s.mover(1, "m0");
         let effects = s.recv(1, ANY);
         assert_eq!(cookies(&effects, 1), [0; 0]);
@@ -353,42 +298,27 @@ fn what_was_purged_before_a_start_is_ended_and_not_sent() {
         assert_eq!((sent > 0, endings(&effects).len()), (!purged, if purged { 3 } else { 0 }), "{effects:?}");
         // Once the log is known to have one, the others of its MDT need no question; what comes now needs none at all.
         let more = vec![(restore(4, ""), None)];
-        s.event(Event::Recovered { requests: more, suspect: false });
+        s.recover(more, false);
         let (looked_up, _) = answer_all(&mut s, Vec::new(), true);
         assert_eq!(looked_up, [0; 0]);
-        assert_eq!(asked(&s.lustre(vec![restore(5, "")])), []);
+        assert_eq!(questions(&s.lustre(vec![restore(5, "")])), []);
     }
-}
-
-/// The number of the questions among these effects.
-fn number(effects: &[Effect]) -> u64 {
-    let of = |effect: &Effect| match effect {
-        Effect::AskLustre(LustreCall::KeepAlive { number, .. }) => Some(*number),
-        _ => None,
-    };
-    effects.iter().find_map(of).unwrap()
 }
 
 #[test]
 fn an_answer_to_an_older_question_does_not_count_for_a_younger_one() {
-    let mut s = asking();
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(asking());
     s.recv(1, ANY);
-    let first = number(&s.lustre(vec![remove(1, "")]));
+    let first = first_number(&s.lustre(vec![remove(1, "")])).unwrap();
     // It ends, comes again, and is asked about anew; only then the MDT answers the first question.
-    s.lustre(vec![item(Action::Cancel, 1, 1, "")]);
-    s.event(Event::LustreEnded { key: key(1), errno: 0 });
-    let second = number(&s.lustre(vec![remove(1, "")]));
+    s.lustre(vec![cancel(1)]);
+    s.ended(1, 0);
+    let second = first_number(&s.lustre(vec![remove(1, "")])).unwrap();
     assert!(second > first);
     let clean = Ok(FileState { states: HS_ARCHIVED | HS_EXISTS, archive_id: 1 });
     let answer = |s: &mut Session, number| {
-        let mut effects =
-            s.event(Event::LustreAnswered(LustreAnswer::KeptAlive { key: key(1), number, errno: 0 }));
-        effects.extend(s.event(Event::LustreAnswered(LustreAnswer::State {
-            key: key(1),
-            number,
-            state: clean,
-        })));
+        let mut effects = s.hear(LustreAnswer::KeptAlive { key: key(1), number, errno: 0 });
+        effects.extend(s.hear(LustreAnswer::State { key: key(1), number, state: clean }));
         effects.iter().filter(|effect| matches!(effect, Effect::Work { .. })).count()
     };
     assert_eq!(answer(&mut s, first), 0, "that was said of the one that has ended");

@@ -4,201 +4,108 @@ use super::*;
 use crate::hsm::views::RequestState;
 use crate::hsm::views::reason::Reason;
 
+/// The request of file 1 waits for this alone, and goes to the mover at connection 1 once that is removed.
+#[track_caller]
+fn is_kept_by(mut s: Session, want: &str, remove: impl FnOnce(&mut Session) -> Vec<Effect>) {
+    assert_eq!(s.why(1), [want]);
+    let explanation = &s.core.explain(&Find::Request(key(1)))[0];
+    let text = explanation.reasons[0].text(s.now.wall);
+    assert!(text.len() > 10 && !text.contains("{"), "{text}");
+    assert_eq!(cookies(&remove(&mut s), 1), [1], "{want}");
+    assert_eq!(s.why(1), ["running"]);
+}
+
 /// Every obstacle is named, and what is named keeps the request: once it is gone, the request goes to the mover.
 #[test]
 fn an_obstacle_that_is_named_and_removed_was_the_one() {
-    type Make = fn() -> Session;
-    type Remove = fn(&mut Session) -> Vec<Effect>;
-    let cases: Vec<(&[&str], Make, Remove)> = vec![
-        (
-            &["no_mover"],
-            || {
-                let mut s = Session::new(config());
-                s.mover_for(9, "other", &[2]);
-                s.recv(9, ANY);
-                s.lustre(vec![archive(1, "")]);
-                s
-            },
-            |s| {
-                s.mover(1, "m0");
-                s.recv(1, ANY)
-            },
-        ),
-        (
-            &["locked"],
-            || {
-                let mut s = Session::new(config());
-                s.mover(1, "m0");
-                s.recv(1, ANY);
-                s.lock(1, Lock::Locked);
-                s.lustre(vec![archive(1, "")]);
-                s
-            },
-            |s| s.lock(1, Lock::Unlocked),
-        ),
-        (
-            &["host_absent"],
-            || {
-                let mut s =
-                    Session::new(HsmConfig { host_mappings: vec![any("tag=a", &["m0"])], ..config() });
-                s.mover(9, "other");
-                s.recv(9, ANY);
-                s.lustre(vec![archive(1, "tag=a")]);
-                s
-            },
-            |s| {
-                s.mover(1, "m0");
-                s.recv(1, ANY)
-            },
-        ),
-        (
-            &["hosts_absent"],
-            || {
-                let mapping = any("tag=a", &["m0", "m1"]);
-                let mut s = Session::new(HsmConfig { host_mappings: vec![mapping], ..config() });
-                s.mover(9, "other");
-                s.recv(9, ANY);
-                s.lustre(vec![archive(1, "tag=a")]);
-                s
-            },
-            |s| {
-                s.mover(1, "m1");
-                s.recv(1, ANY)
-            },
-        ),
-        (
-            &["not_served"],
-            || {
-                let mut s =
-                    Session::new(HsmConfig { host_mappings: vec![any("tag=a", &["m0"])], ..config() });
-                s.mover_for(1, "m0", &[2]);
-                s.recv(1, ANY);
-                s.lustre(vec![archive(1, "tag=a")]);
-                s
-            },
-            |s| {
-                s.disconnect(1);
-                s.mover_for(1, "m0", &[1, 2]);
-                s.recv(1, ANY)
-            },
-        ),
-        (
-            &["mover_not_asking"],
-            || {
-                let mut s = Session::new(config());
-                s.mover(1, "m0");
-                s.lustre(vec![archive(1, "")]);
-                s
-            },
-            |s| s.recv(1, ANY),
-        ),
-        (
-            &["mover_full"],
-            || {
-                let mut s = Session::new(config());
-                s.mover(1, "m0");
-                s.lustre(vec![archive(8, ""), archive(1, "")]);
-                assert_eq!(s.work(1, limits(1, 9, 9)), [8]);
-                s.recv(1, limits(1, 9, 9));
-                s
-            },
-            |s| s.done(1, 8, 8, 0),
-        ),
-        (
-            &["file_busy"],
-            || {
-                let mut s = Session::new(config());
-                s.mover(1, "m0");
-                s.lustre(vec![item(Action::Archive, 1, 8, "")]);
-                assert_eq!(s.work(1, ANY), [8]);
-                s.recv(1, ANY);
-                s.lustre(vec![archive(1, "")]);
-                s
-            },
-            |s| s.done(1, 8, 1, 0),
-        ),
-        (
-            &["too_large"],
-            || {
-                let mut s = Session::new(config());
-                s.mover(9, "small");
-                s.recv(9, Recv { max_bytes: 172, ..ANY });
-                s.lustre(vec![archive(1, &"x".repeat(100))]);
-                s
-            },
-            |s| {
-                s.mover(1, "m0");
-                s.recv(1, ANY)
-            },
-        ),
-        (
-            &["settling"],
-            || {
-                let mut s = Session::new(HsmConfig { settle: Duration::from_secs(30), ..config() });
-                let requests = vec![(ActionItem { timestamp: 5, ..archive(1, "") }, None)];
-                s.event(Event::Recovered { requests, suspect: true });
-                s.mover(1, "m0");
-                s.recv(1, ANY);
-                s
-            },
-            |s| s.pass(30),
-        ),
-        (
-            &["draining"],
-            || {
-                let mut s = Session::new(config());
-                s.mover(1, "m0");
-                s.recv(1, ANY);
-                s.order(Order::Drain { mover: "m0".into(), on: true });
-                s.lustre(vec![archive(1, "")]);
-                s
-            },
-            |s| s.order(Order::Drain { mover: "m0".into(), on: false }).1,
-        ),
-        (
-            &["slot_held"],
-            || {
-                let mut s = Session::new(HsmConfig { batch: batch(10, Some(20), 1), ..config() });
-                s.mover(1, "m0");
-                s.lustre(vec![archive(8, "tag=a")]);
-                assert_eq!(s.work(1, ANY), [8]);
-                s.recv(1, ANY);
-                s.lustre(vec![archive(1, "tag=b")]);
-                s
-            },
-            |s| {
-                s.done(1, 8, 8, 0);
-                s.pass(10)
-            },
-        ),
-        (
-            &["batch_full"],
-            || {
-                let mut s = Session::new(HsmConfig { batch: batch(10, None, 2), ..config() });
-                s.mover(1, "m0");
-                s.lustre(vec![archive(8, "tag=a"), archive(1, "tag=a")]);
-                assert_eq!(s.work(1, limits(2, 0, 0)), [8]);
-                s.recv(1, limits(2, 0, 0));
-                s
-            },
-            |s| s.done(1, 8, 8, 0),
-        ),
-    ];
-    for (want, make, remove) in cases {
-        let mut s = make();
-        assert_eq!(s.why(1), want);
-        let explanation = &s.core.explain(&Find::Request(key(1)))[0];
-        let text = explanation.reasons[0].text(s.now.wall);
-        assert!(text.len() > 10 && !text.contains("{"), "{text}");
-        assert_eq!(cookies(&remove(&mut s), 1), [1], "{want:?}");
-        assert_eq!(s.why(1), ["running"]);
+    let mapped = |hosts| Session::new(HsmConfig { host_mappings: vec![any("tag=a", hosts)], ..config() });
+    let comes = |s: &mut Session, id| {
+        s.mover(1, id);
+        s.recv(1, ANY)
+    };
+
+    let mut s = Session::new(config());
+    s.mover_for(9, "other", &[2]);
+    s.recv(9, ANY);
+    s.lustre(vec![archive(1, "")]);
+    is_kept_by(s, "no_mover", |s| comes(s, "m0"));
+
+    let mut s = Session::with_mover(config());
+    s.recv(1, ANY);
+    s.lock(1, Lock::Locked);
+    s.lustre(vec![archive(1, "")]);
+    is_kept_by(s, "locked", |s| s.lock(1, Lock::Unlocked));
+
+    for (want, hosts, host) in [("host_absent", &["m0"][..], "m0"), ("hosts_absent", &["m0", "m1"], "m1")] {
+        let mut s = mapped(hosts);
+        s.mover(9, "other");
+        s.recv(9, ANY);
+        s.lustre(vec![archive(1, "tag=a")]);
+        is_kept_by(s, want, |s| comes(s, host));
     }
+
+    let mut s = mapped(&["m0"]);
+    s.mover_for(1, "m0", &[2]);
+    s.recv(1, ANY);
+    s.lustre(vec![archive(1, "tag=a")]);
+    is_kept_by(s, "not_served", |s| {
+        s.disconnect(1);
+        s.mover_for(1, "m0", &[1, 2]);
+        s.recv(1, ANY)
+    });
+
+    let mut s = Session::with_mover(config());
+    s.lustre(vec![archive(1, "")]);
+    is_kept_by(s, "mover_not_asking", |s| s.recv(1, ANY));
+
+    let mut s = Session::with_mover(config());
+    s.lustre(vec![archive(8, ""), archive(1, "")]);
+    assert_eq!(s.work(1, limits(1, 9, 9)), [8]);
+    s.recv(1, limits(1, 9, 9));
+    is_kept_by(s, "mover_full", |s| s.done(1, 8, 8, 0));
+
+    let mut s = Session::with_mover(config());
+    s.runs(item(Action::Archive, 1, 8, ""));
+    s.recv(1, ANY);
+    s.lustre(vec![archive(1, "")]);
+    is_kept_by(s, "file_busy", |s| s.done(1, 8, 1, 0));
+
+    let mut s = Session::new(config());
+    s.mover(9, "small");
+    s.recv(9, ONE);
+    s.lustre(vec![archive(1, &"x".repeat(100))]);
+    is_kept_by(s, "too_large", |s| comes(s, "m0"));
+
+    let mut s = Session::new(HsmConfig { settle: Duration::from_secs(30), ..config() });
+    s.recover(vec![(ActionItem { timestamp: 5, ..archive(1, "") }, None)], true);
+    comes(&mut s, "m0");
+    is_kept_by(s, "settling", |s| s.pass(30));
+
+    let mut s = Session::with_mover(config());
+    s.recv(1, ANY);
+    s.order(Order::Drain { mover: "m0".into(), on: true });
+    s.lustre(vec![archive(1, "")]);
+    is_kept_by(s, "draining", |s| s.order(Order::Drain { mover: "m0".into(), on: false }).1);
+
+    let mut s = Session::with_mover(HsmConfig { batch: batch(10, Some(20), 1), ..config() });
+    s.runs(archive(8, "tag=a"));
+    s.recv(1, ANY);
+    s.lustre(vec![archive(1, "tag=b")]);
+    is_kept_by(s, "slot_held", |s| {
+        s.done(1, 8, 8, 0);
+        s.pass(10)
+    });
+
+    let mut s = Session::with_mover(HsmConfig { batch: batch(10, None, 2), ..config() });
+    s.lustre(vec![archive(8, "tag=a"), archive(1, "tag=a")]);
+    assert_eq!(s.work(1, limits(2, 0, 0)), [8]);
+    s.recv(1, limits(2, 0, 0));
+    is_kept_by(s, "batch_full", |s| s.done(1, 8, 8, 0));
 }
 
 #[test]
 fn what_runs_says_where() {
-    let mut s = Session::new(config());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(config());
     s.lustre(vec![archive(1, "tag=a")]);
     s.pass(7);
     s.work(1, ANY);
@@ -213,7 +120,7 @@ fn what_runs_says_where() {
     assert_eq!(running(&s).reasons, std::slice::from_ref(&away));
     assert!(away.text(s.now.wall).contains("keeps its requests for another 10 min"));
     s.mover_with(2, "m0", vec![archive(1, "tag=a")]);
-    s.lustre(vec![item(Action::Cancel, 1, 1, "")]);
+    s.lustre(vec![cancel(1)]);
     assert_eq!(running(&s).cancel, Some(false));
     s.recv(2, ANY);
     assert_eq!(running(&s).cancel, Some(true));
@@ -221,8 +128,7 @@ fn what_runs_says_where() {
 
 #[test]
 fn all_requests_of_a_file_are_explained() {
-    let mut s = Session::new(config());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(config());
     s.lustre((1..=3).map(|cookie| item(Action::Archive, 1, cookie, "")).collect());
     assert_eq!(s.work(1, ANY), [1]);
     let all = s.core.explain(&Find::File(fid(1)));

@@ -3,26 +3,23 @@
 use super::super::Attributes;
 use super::*;
 
-fn retrying(limit: u32) -> Session {
-    let backoff = Duration::from_secs(60);
-    Session::new(HsmConfig { retry_limit: limit, retry_backoff: backoff, ..config() })
+fn retrying(limit: u32) -> HsmConfig {
+    HsmConfig { retry_limit: limit, retry_backoff: Duration::from_secs(60), ..config() }
 }
 
 /// The MDT answers the last question for a request.
 fn answer(s: &mut Session, key: RequestKey, errno: i32) -> Vec<Effect> {
-    let asked = s.visible.iter().rev().find_map(|effect| match effect {
-        Effect::AskLustre(LustreCall::Request { item, number }) if item.key() == key => Some(*number),
+    let asked = calls(&s.visible).rev().find_map(|call| match call {
+        LustreCall::Request { item, number } if item.key() == key => Some(*number),
         _ => None,
     });
-    s.event(Event::LustreAnswered(LustreAnswer::Requested { key, number: asked.unwrap_or(0), errno }))
+    s.hear(LustreAnswer::Requested { key, number: asked.unwrap_or(0), errno })
 }
 
 /// One request is given to the mover and fails.
 fn fail(s: &mut Session, what: ActionItem, errno: i32) -> Vec<Effect> {
-    let cookie = what.cookie;
-    s.lustre(vec![what.clone()]);
-    assert_eq!(s.work(1, ANY), [cookie]);
-    s.message(1, Message::Done(Done { cookie, dfid: what.fid, status: errno }))
+    s.runs(what.clone());
+    s.message(1, Message::Done(Done { cookie: what.cookie, dfid: what.fid, status: errno }))
 }
 
 #[test]
@@ -31,8 +28,7 @@ fn what_failed_is_kept_or_not() {
     let cases = [(EIO, true), (121, true), (38, true), (16, true), (2, false), (125, false)];
     for (errno, kept) in cases {
         for limit in [0, 1] {
-            let mut s = retrying(limit);
-            s.mover(1, "m0");
+            let mut s = Session::with_mover(retrying(limit));
             fail(&mut s, archive(1, "tag=a"), errno);
             assert_eq!(s.core.dead_letters().len(), usize::from(kept), "{errno}");
             assert_eq!(notes(&s).len(), usize::from(kept), "{errno}");
@@ -44,12 +40,11 @@ fn what_failed_is_kept_or_not() {
 
 #[test]
 fn the_answer_to_another_question_is_not_taken() {
-    let mut s = retrying(1);
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(retrying(1));
     fail(&mut s, archive(1, ""), EIO);
     s.pass(60);
     // A mover had it as well, and its request was asked for again later.
-    s.event(Event::LustreAnswered(LustreAnswer::Requested { key: key(1), number: u64::MAX, errno: 0 }));
+    s.answer_request(1, 0);
     assert!(s.core.dead_letters()[0].asking);
     answer(&mut s, key(1), 0);
     assert!(s.core.dead_letters().is_empty());
@@ -57,8 +52,7 @@ fn the_answer_to_another_question_is_not_taken() {
 
 #[test]
 fn attempts_grow_apart_and_end() {
-    let mut s = retrying(3);
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(retrying(3));
     fail(&mut s, archive(1, "tag=a"), EIO);
     for (attempt, seconds) in [(1u64, 60), (2, 120), (3, 240)] {
         assert_eq!(asked(&s.pass(seconds - 1)), [0; 0], "{attempt}");
@@ -67,11 +61,7 @@ fn attempts_grow_apart_and_end() {
         assert!(letters[0].retry.is_some());
         let effects = s.pass(1);
         assert_eq!(asked(&effects), [if attempt == 1 { 1 } else { 98 + attempt }], "{attempt}");
-        let Some(Effect::AskLustre(LustreCall::Request { item, .. })) =
-            effects.iter().find(|effect| matches!(effect, Effect::AskLustre(_)))
-        else {
-            panic!("asked");
-        };
+        let Some(LustreCall::Request { item, .. }) = calls(&effects).next() else { panic!("asked") };
         assert_eq!((&*item.data, item.action, item.archive_id), (&b"tag=a"[..], Action::Archive, 1));
         let key = item.key();
         assert!(s.core.dead_letters()[0].asking);
@@ -96,8 +86,7 @@ fn attempts_grow_apart_and_end() {
 #[test]
 fn success_a_cancel_and_a_lost_file_end_the_matter() {
     for how in ["success", "cancel of what waits", "cancel", "operator", "file gone", "forgotten"] {
-        let mut s = retrying(1);
-        s.mover(1, "m0");
+        let mut s = Session::with_mover(retrying(1));
         fail(&mut s, archive(1, ""), EIO);
         s.pass(60);
         let again = item(Action::Archive, 1, 7, "");
@@ -139,8 +128,7 @@ fn success_a_cancel_and_a_lost_file_end_the_matter() {
 /// Other actions and archives are other matters.
 #[test]
 fn each_action_has_attempts_of_its_own() {
-    let mut s = retrying(0);
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(retrying(0));
     fail(&mut s, item(Action::Archive, 1, 1, ""), EIO);
     fail(&mut s, item(Action::Restore, 1, 2, ""), EIO);
     fail(&mut s, ActionItem { archive_id: 2, ..item(Action::Archive, 1, 3, "") }, EIO);
@@ -154,8 +142,7 @@ fn each_action_has_attempts_of_its_own() {
 
 #[test]
 fn an_mdt_that_is_away_is_asked_later() {
-    let mut s = retrying(1);
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(retrying(1));
     fail(&mut s, restore(1, ""), EIO);
     assert_eq!(asked(&s.pass(60)), [1]);
     for errno in [11, 107, 110] {
@@ -169,8 +156,7 @@ fn an_mdt_that_is_away_is_asked_later() {
 
 #[test]
 fn an_operator_tries_again() {
-    let mut s = retrying(0);
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(retrying(0));
     for oid in 1..=100 {
         fail(&mut s, archive(oid, if oid <= 90 { "tag=a" } else { "tag=b" }), EIO);
     }
@@ -197,8 +183,7 @@ fn an_operator_tries_again() {
 /// A user was faster: the MDT is not asked for what is there.
 #[test]
 fn what_is_there_again_is_not_asked_for() {
-    let mut s = retrying(1);
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(retrying(1));
     fail(&mut s, archive(1, ""), EIO);
     s.lustre(vec![item(Action::Archive, 1, 9, "")]);
     assert_eq!(asked(&s.pass(1000)), [0; 0]);
@@ -207,8 +192,7 @@ fn what_is_there_again_is_not_asked_for() {
 
 #[test]
 fn what_failed_survives_a_restart() {
-    let mut s = retrying(2);
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(retrying(2));
     fail(&mut s, archive(1, "tag=a"), EIO);
     s.pass(30);
     let odd = ActionItem {
@@ -220,12 +204,11 @@ fn what_failed_survives_a_restart() {
         extra: "\"hai_x\":1".into(),
         ..archive(2, "")
     };
-    s.lustre(vec![odd.clone()]);
-    s.work(1, ANY);
+    s.runs(odd.clone());
     s.done(1, 2, 20, EIO);
     let before = s.core.dead_letters();
-    let stored: Vec<_> = notes(&s).into_iter().collect();
-    let mut next = retrying(2);
+    let stored = records(&s);
+    let mut next = Session::new(retrying(2));
     next.now = s.now;
     next.event(Event::RecoveredNotes(stored.clone()));
     let after = next.core.dead_letters();
@@ -235,36 +218,27 @@ fn what_failed_survives_a_restart() {
         assert_eq!((same.failures, same.retry, &same.attempts), (1, letter.retry, &letter.attempts));
     }
     assert_eq!(asked(&next.pass(30)), [1]);
-    let effects = next.pass(30);
-    let item = effects.iter().find_map(|effect| match effect {
-        Effect::AskLustre(LustreCall::Request { item, .. }) => Some(item),
-        _ => None,
-    });
-    let want = ActionItem { timestamp: item.unwrap().timestamp, ..odd };
-    assert_eq!(**item.unwrap(), want, "with all that belongs to it");
+    let item = requested(&next.pass(30)).remove(0);
+    assert_eq!(item, ActionItem { timestamp: item.timestamp, ..odd }, "with all that belongs to it");
     // What cannot be read does no harm, and stays.
     for value in ["", "{}", "rubbish", "{\"version\":2}"] {
-        let mut odd = retrying(2);
-        odd.event(Event::RecoveredNotes(vec![(stored[0].0.clone(), value.into())]));
+        let odd = Session::with_records(retrying(2), vec![(stored[0].0.clone(), value.into())]);
         assert!(odd.core.dead_letters().is_empty() && odd.store.is_empty());
     }
-    let mut other = retrying(2);
-    other.event(Event::RecoveredNotes(vec![("letter/other".into(), stored[0].1.clone())]));
+    let other = Session::with_records(retrying(2), vec![("letter/other".into(), stored[0].1.clone())]);
     assert!(other.core.dead_letters().is_empty());
 }
 
 #[test]
 fn the_list_is_bounded() {
-    let mut s = Session::new(HsmConfig { dead_letters: 3, ..config() });
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(HsmConfig { dead_letters: 3, ..config() });
     for oid in 1..=5 {
         fail(&mut s, archive(oid, ""), EIO);
     }
     let kept: Vec<_> = s.core.dead_letters().iter().map(|letter| letter.key.cookie).collect();
     assert_eq!((kept, notes(&s).len()), (vec![3, 4, 5], 3));
     assert_eq!(s.core.counters().letters_dropped, 2);
-    let mut none = Session::new(HsmConfig { dead_letters: 0, ..config() });
-    none.mover(1, "m0");
+    let mut none = Session::with_mover(HsmConfig { dead_letters: 0, ..config() });
     fail(&mut none, archive(1, ""), EIO);
     assert!(none.core.dead_letters().is_empty() && notes(&none).is_empty());
 }
@@ -272,18 +246,15 @@ fn the_list_is_bounded() {
 /// A request of which only the beginning of the data is known would come back as another one.
 #[test]
 fn truncated_data_is_not_asked_for() {
-    let mut s = retrying(3);
-    s.mover(1, "m0");
-    let cut = ActionItem { extra: "\"hai_data_truncated\":true".into(), ..archive(1, "tag=a") };
-    fail(&mut s, cut, EIO);
+    let mut s = Session::with_mover(retrying(3));
+    fail(&mut s, truncated(archive(1, "tag=a")), EIO);
     assert_eq!(asked(&s.pass(100_000)), [0; 0]);
     assert_eq!(s.core.dead_letters().len(), 1);
 }
 
 #[test]
 fn history_tells_what_ended_and_how() {
-    let mut s = Session::new(HsmConfig { history_size: 4, ..config() });
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(HsmConfig { history_size: 4, ..config() });
     s.lustre(vec![archive(1, "tag=a"), restore(2, ""), archive(3, ""), archive(4, ""), archive(5, "")]);
     s.pass(10);
     assert_eq!(s.work(1, ANY), [2, 1, 3, 4, 5]);
@@ -292,7 +263,7 @@ fn history_tells_what_ended_and_how() {
     s.done(1, 1, 1, EIO);
     s.done(1, 3, 3, 0);
     s.done(1, 4, 4, 2);
-    s.lustre(vec![archive(6, ""), item(Action::Cancel, 6, 6, "")]);
+    s.lustre(vec![archive(6, ""), cancel(6)]);
     let find = |query: HistoryQuery| -> Vec<_> {
         s.core.history(&query).iter().map(|ended| (ended.key.cookie, ended.outcome, ended.status)).collect()
     };
@@ -345,8 +316,7 @@ fn what_nobody_could_take_is_kept() {
 /// The list is read in parts, and counts need no walk over it.
 #[test]
 fn failed_requests_are_listed_in_parts_and_counted() {
-    let mut s = retrying(0);
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(retrying(0));
     let count = 600;
     s.core_only(Event::Lustre { items: (1..=count).map(|oid| archive(oid, "")).collect() });
     let mut failed = 0;
@@ -379,22 +349,16 @@ fn failed_requests_are_listed_in_parts_and_counted() {
 /// Bytes count for movers where sizes are known, and are looked up when that is wanted.
 #[test]
 fn bytes_are_counted_where_they_are_known() {
-    let mut s = Session::new(config());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(config());
     s.lustre(vec![ActionItem { extent_length: 1000, ..archive(1, "") }, archive(2, "")]);
     s.work(1, ANY);
     s.done(1, 1, 1, 0);
     s.done(1, 2, 2, 0);
     assert_eq!(s.walk(0).0.movers[0].bytes, [(Action::Archive, 1, 1000)]);
-    let mut s = Session::new(HsmConfig { count_bytes: true, ..config() });
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(HsmConfig { count_bytes: true, ..config() });
     let effects = s.lustre(vec![restore(1, ""), restore(2, ""), remove(3, "")]);
     let file = Attributes { size: 7, ..Attributes::default() };
-    let found = effects.iter().find_map(|effect| match effect {
-        Effect::LookUp { keys, .. } => Some(keys.iter().map(|key| (*key, Some(file.clone()))).collect()),
-        _ => None,
-    });
-    s.event(Event::LookedUp(found.unwrap()));
+    s.event(Event::LookedUp(looked_up(&effects).into_iter().map(|key| (key, Some(file.clone()))).collect()));
     s.work(1, ANY);
     s.done(1, 1, 1, 0);
     s.done(1, 2, 2, EIO);

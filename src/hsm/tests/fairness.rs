@@ -6,9 +6,6 @@ use super::*;
 use crate::hsm::config::{Priorities, ShareBy};
 use crate::hsm::{Attributes, Wanted};
 
-/// One item of four bytes fits.
-const ONE: Recv = Recv { max_archive: None, max_restore: None, max_remove: None, max_bytes: 172 };
-
 fn by_hint(weights: &[(&str, u32)]) -> HsmConfig {
     let share_weights = weights.iter().map(|&(name, weight)| (name.to_owned(), weight)).collect();
     HsmConfig { fair_share: Some(ShareBy::Hint("u=".into())), share_weights, ..config() }
@@ -31,22 +28,13 @@ fn take(s: &mut Session, count: usize) -> Vec<u64> {
     (0..count).flat_map(|_| s.work(1, ONE)).collect()
 }
 
-fn asked(effects: &[Effect]) -> Vec<RequestKey> {
-    let keys = |effect: &Effect| match effect {
-        Effect::LookUp { keys, .. } => Some(keys.clone()),
-        _ => None,
-    };
-    effects.iter().filter_map(keys).flatten().collect()
-}
-
 fn owned(uid: u32) -> Option<Attributes> {
     Some(Attributes { uid, gid: uid + 100, ..Attributes::default() })
 }
 
 #[test]
 fn one_request_waits_for_one_turn_whatever_another_share_has_queued() {
-    let mut s = Session::new(by_hint(&[]));
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(by_hint(&[]));
     s.lustre((1..=500).map(|oid| restore(oid, "u=a")).collect());
     assert_eq!(take(&mut s, 3), [1, 2, 3]);
     s.pass(60);
@@ -62,8 +50,7 @@ fn one_request_waits_for_one_turn_whatever_another_share_has_queued() {
 
 #[test]
 fn shares_take_turns_by_weight() {
-    let mut s = Session::new(by_hint(&[("b", 3)]));
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(by_hint(&[("b", 3)]));
     s.lustre((1..=400).map(|oid| restore(oid, if oid % 2 == 0 { "u=a" } else { "u=b" })).collect());
     let given = take(&mut s, 200);
     let of_b = given.iter().filter(|&cookie| cookie % 2 == 1).count();
@@ -83,8 +70,7 @@ fn shares_take_turns_by_weight() {
 /// A share that always has but one request is no better off than one with many, and a pause saves nothing up.
 #[test]
 fn neither_trickling_nor_pausing_pays() {
-    let mut s = Session::new(by_hint(&[]));
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(by_hint(&[]));
     s.lustre((1..=500).map(|oid| restore(oid, "u=a")).collect());
     let mut next = 1000;
     let mut of_b = 0;
@@ -98,8 +84,7 @@ fn neither_trickling_nor_pausing_pays() {
     }
     assert!((49..=51).contains(&of_b), "{of_b} of 100");
     // b did nothing while a was served: it does not get more than every other turn afterwards.
-    let mut s = Session::new(by_hint(&[]));
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(by_hint(&[]));
     s.lustre((1..=300).map(|oid| restore(oid, "u=a")).collect());
     take(&mut s, 100);
     s.lustre((1000..1100).map(|oid| restore(oid, "u=b")).collect());
@@ -111,8 +96,7 @@ fn neither_trickling_nor_pausing_pays() {
 /// Users that come with one request each do not keep away the one who was there first.
 #[test]
 fn a_stream_of_newcomers_starves_nobody() {
-    let mut s = Session::new(by_hint(&[]));
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(by_hint(&[]));
     s.lustre((1..=50).map(|oid| restore(oid, "u=a")).collect());
     let mut served = 0;
     for round in 0..100 {
@@ -128,8 +112,7 @@ fn a_stream_of_newcomers_starves_nobody() {
 /// What a share has with other flags or for another archive is the same share's.
 #[test]
 fn a_share_has_one_turn_for_all_its_queues() {
-    let mut s = Session::new(by_hint(&[]));
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(by_hint(&[]));
     let other = |item: ActionItem| ActionItem { archive_id: 2, flags: 1, ..item };
     s.lustre((1..=20).map(|oid| restore(oid, "u=a")).collect());
     s.lustre((21..=40).map(|oid| other(restore(oid, "u=a"))).collect());
@@ -141,10 +124,9 @@ fn a_share_has_one_turn_for_all_its_queues() {
 
 #[test]
 fn users_are_looked_up_and_never_waited_for() {
-    let mut s = Session::new(by_user());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(by_user());
     let effects = s.lustre(vec![restore(1, ""), restore(2, ""), restore(3, "")]);
-    assert_eq!(asked(&effects), [key(1), key(2), key(3)]);
+    assert_eq!(looked_up(&effects), [key(1), key(2), key(3)]);
     let wanted = effects.iter().find_map(|effect| match effect {
         Effect::LookUp { wanted, .. } => Some(*wanted),
         _ => None,
@@ -162,8 +144,7 @@ fn users_are_looked_up_and_never_waited_for() {
 
 #[test]
 fn unknown_owners_are_one_share() {
-    let mut s = Session::new(by_user());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(by_user());
     s.lustre((1..=10).map(|oid| restore(oid, "")).collect());
     let mut found: Vec<_> = (1..=5).map(|oid| (key(oid), None)).collect();
     found.extend((6..=10).map(|oid| (key(oid), owned(1))));
@@ -178,13 +159,13 @@ fn unknown_owners_are_one_share() {
 #[test]
 fn lookups_are_bounded_and_the_newest_are_among_them() {
     let mut s = Session::new(by_user());
-    let mut keys = asked(&s.lustre((1..=1500).map(|oid| restore(oid, "")).collect()));
+    let mut keys = looked_up(&s.lustre((1..=1500).map(|oid| restore(oid, "")).collect()));
     assert_eq!(keys.len(), 512);
     assert!(keys.iter().filter(|key| key.cookie > 1400).count() >= 50, "some of the newest");
     let mut seen = 0;
     while !keys.is_empty() {
         seen += keys.len();
-        keys = asked(&s.event(Event::LookedUp(keys.iter().map(|&key| (key, owned(1))).collect())));
+        keys = looked_up(&s.event(Event::LookedUp(keys.iter().map(|&key| (key, owned(1))).collect())));
         assert!(keys.len() <= 512);
     }
     assert_eq!(seen, 1500, "each is looked up once");
@@ -194,25 +175,24 @@ fn lookups_are_bounded_and_the_newest_are_among_them() {
 #[test]
 fn recovered_requests_are_looked_up_later() {
     let mut s = Session::new(by_user());
-    let effects = s.event(Event::Recovered { requests: vec![(restore(1, ""), None)], suspect: false });
-    assert_eq!(asked(&effects), []);
-    assert_eq!(asked(&s.pass(1)), [key(1)]);
+    let effects = s.recover(vec![(restore(1, ""), None)], false);
+    assert_eq!(looked_up(&effects), []);
+    assert_eq!(looked_up(&s.pass(1)), [key(1)]);
 }
 
 #[test]
 fn a_new_rule_for_shares_holds_for_what_waits() {
-    let mut s = Session::new(config());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(config());
     s.lustre((1..=100).map(|oid| restore(oid, "u=a")).collect());
     s.lustre(vec![restore(200, "u=b")]);
-    s.event(Event::Reconfigured(Box::new(by_hint(&[]))));
+    s.reconfigure(by_hint(&[]));
     s.pass(1);
     let given = take(&mut s, 2);
     assert!(given.contains(&200), "{given:?}");
     for cookie in given {
         s.done(1, cookie, cookie as u32, 0);
     }
-    s.event(Event::Reconfigured(Box::new(config())));
+    s.reconfigure(config());
     s.pass(1);
     assert_eq!(s.core.counters().classes, 1);
     assert_eq!(take(&mut s, 3).len(), 3);
@@ -220,8 +200,7 @@ fn a_new_rule_for_shares_holds_for_what_waits() {
 
 #[test]
 fn shares_are_forgotten() {
-    let mut s = Session::new(by_hint(&[]));
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(by_hint(&[]));
     for oid in 1..=200 {
         s.lustre(vec![restore(oid, &format!("u=x{oid}"))]);
         assert_eq!(take(&mut s, 1), [u64::from(oid)]);
@@ -232,11 +211,10 @@ fn shares_are_forgotten() {
 
 #[test]
 fn blocked_readers_go_first_and_bulk_restores_last() {
-    let mut s = Session::new(with_priorities(Priorities {
+    let mut s = Session::with_mover(with_priorities(Priorities {
         bulk_hint: Some("class=bulk".into()),
         ..Priorities::default()
     }));
-    s.mover(1, "m0");
     s.lustre(vec![
         archive(1, ""),
         remove(2, ""),
@@ -244,9 +222,7 @@ fn blocked_readers_go_first_and_bulk_restores_last() {
         restore(4, ""),
         blocked(restore(5, "")),
     ]);
-    let one = Recv { max_bytes: 172, ..ANY };
-    let given: Vec<u64> = (0..5).flat_map(|_| s.work(1, one)).collect();
-    assert_eq!(given, [5, 4, 3, 2, 1]);
+    assert_eq!(take(&mut s, 5), [5, 4, 3, 2, 1]);
 }
 
 /// Each lane's head start is all that it has: what has waited for longer goes first.
@@ -257,8 +233,7 @@ fn nothing_waits_for_ever_behind_what_is_more_urgent() {
     for (item, seconds) in cases {
         for (wait, first) in [(seconds - 1, 2), (seconds + 1, 1)] {
             let priorities = Priorities { bulk_hint: Some("class=bulk".into()), ..Priorities::default() };
-            let mut s = Session::new(with_priorities(priorities));
-            s.mover(1, "m0");
+            let mut s = Session::with_mover(with_priorities(priorities));
             s.lustre(vec![item.clone()]);
             s.pass(wait);
             s.lustre(vec![blocked(restore(2, ""))]);
@@ -270,8 +245,7 @@ fn nothing_waits_for_ever_behind_what_is_more_urgent() {
 /// Without `priorities` a flag changes nothing.
 #[test]
 fn by_default_all_restores_are_alike() {
-    let mut s = Session::new(config());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(config());
     s.lustre(vec![restore(1, "")]);
     s.pass(1);
     s.lustre(vec![blocked(restore(2, ""))]);
@@ -281,9 +255,10 @@ fn by_default_all_restores_are_alike() {
 #[test]
 fn before_the_flag_existed_a_restore_without_data_may_count_as_blocked() {
     for (blocked_without_data, first) in [(false, 1), (true, 2)] {
-        let mut s =
-            Session::new(with_priorities(Priorities { blocked_without_data, ..Priorities::default() }));
-        s.mover(1, "m0");
+        let mut s = Session::with_mover(with_priorities(Priorities {
+            blocked_without_data,
+            ..Priorities::default()
+        }));
         s.lustre(vec![restore(1, "x")]);
         s.pass(1);
         s.lustre(vec![restore(2, "")]);
@@ -294,8 +269,7 @@ fn before_the_flag_existed_a_restore_without_data_may_count_as_blocked() {
 #[test]
 fn what_a_share_has_beyond_a_number_is_bulk() {
     let priorities = Priorities { bulk_restores: 3, ..Priorities::default() };
-    let mut s = Session::new(HsmConfig { priorities: Some(priorities), ..by_hint(&[]) });
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(HsmConfig { priorities: Some(priorities), ..by_hint(&[]) });
     s.lustre((1..=10).map(|oid| restore(oid, "u=a")).collect());
     s.lustre((11..=13).map(|oid| restore(oid, "u=b")).collect());
     let given = take(&mut s, 13);
@@ -309,8 +283,7 @@ fn a_lane_with_a_weight_gets_it_however_late_the_others_are() {
     let mut weights = [0; 5];
     weights[4] = 20;
     let priorities = Priorities { weights, ..Priorities::default() };
-    let mut s = Session::new(with_priorities(priorities));
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(with_priorities(priorities));
     s.lustre((1..=200).map(|oid| restore(oid, "")).collect());
     s.lustre((1001..=1200).map(|oid| archive(oid, "")).collect());
     let given = take(&mut s, 100);
@@ -323,8 +296,7 @@ fn a_lane_with_a_weight_gets_it_however_late_the_others_are() {
 
 #[test]
 fn archives_go_first_while_the_file_system_is_nearly_full() {
-    let mut s = Session::new(HsmConfig { archives_first_when_full: Some(90), ..config() });
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(HsmConfig { archives_first_when_full: Some(90), ..config() });
     s.lustre((1..=10).map(|oid| restore(oid, "")).collect());
     s.lustre((11..=20).map(|oid| archive(oid, "")).collect());
     let mut first = |percent: u8| {
@@ -344,8 +316,7 @@ fn archives_go_first_while_the_file_system_is_nearly_full() {
 #[test]
 fn every_request_is_served_within_a_bound_of_turns() {
     let shares = 40u32;
-    let mut s = Session::new(by_hint(&[("s0", 10)]));
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(by_hint(&[("s0", 10)]));
     let mut owners = BTreeMap::new();
     let mut oid = 0u32;
     for share in 0..shares {

@@ -51,7 +51,7 @@ fn those_who_follow_are_told_everything_once() {
     s.order(Order::Limit { mover: "m1".into(), most: Some(3) });
     let want = ["m2 Trial", "m2 Released", "m2 Drained(true)", "m1 Limited(Some(3))"];
     assert_eq!(happened(&mut s), want);
-    s.lustre(vec![archive(4, ""), item(Action::Cancel, 4, 4, "")]);
+    s.lustre(vec![archive(4, ""), cancel(4)]);
     assert_eq!(happened(&mut s), ["4 Admitted", "4 cancelled 125"]);
     s.core.watch(false);
     s.lustre(vec![archive(5, "")]);

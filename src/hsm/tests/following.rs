@@ -87,7 +87,6 @@ struct World {
     running: [BTreeMap<RequestKey, Fid>; MOVERS],
     known: BTreeSet<RequestKey>,
     cookie: u64,
-    locked_by: u64,
 }
 
 impl World {
@@ -101,8 +100,13 @@ impl World {
             running: Default::default(),
             known: BTreeSet::new(),
             cookie: 100,
-            locked_by: 1,
         }
+    }
+
+    /// Does something, and all that follows from it.
+    fn play(&mut self, act: impl FnOnce(&mut Session) -> Vec<Effect>) {
+        let effects = act(&mut self.s);
+        self.absorb(effects);
     }
 
     /// Plays the movers and the MDT.
@@ -116,8 +120,7 @@ impl World {
                             if self.running[mover].remove(&item.key()).is_some() {
                                 let (cookie, dfid) = (item.cookie, item.dfid);
                                 let done = Message::Done(Done { cookie, dfid, status: 125 });
-                                let more = self.s.message(conn.0, done);
-                                self.absorb(more);
+                                self.play(|s| s.message(conn.0, done));
                             }
                         } else {
                             self.running[mover].insert(item.key(), item.dfid);
@@ -125,8 +128,7 @@ impl World {
                     }
                 }
                 Effect::EndAtLustre { item, .. } => {
-                    let more = self.s.event(Event::LustreEnded { key: item.key(), errno: 0 });
-                    self.absorb(more);
+                    self.play(|s| s.ended(item.key(), 0));
                 }
                 Effect::AskLustre(call) => {
                     let more = match &call {
@@ -134,19 +136,15 @@ impl World {
                             self.cookie += 1;
                             let again = ActionItem { cookie: self.cookie, ..(**item).clone() };
                             self.known.insert(again.key());
-                            let more = self.s.event(Event::LustreAnswered(call.answer(0)));
-                            self.absorb(more);
+                            self.play(|s| s.hear(call.answer(0)));
                             self.s.lustre(vec![again])
                         }
-                        LustreCall::State { key, number } => {
-                            let state = Ok(super::super::FileState::default());
-                            self.s.event(Event::LustreAnswered(LustreAnswer::State {
-                                key: *key,
-                                number: *number,
-                                state,
-                            }))
-                        }
-                        _ => self.s.event(Event::LustreAnswered(call.answer(0))),
+                        LustreCall::State { key, number } => self.s.hear(LustreAnswer::State {
+                            key: *key,
+                            number: *number,
+                            state: Ok(FileState::default()),
+                        }),
+                        _ => self.s.hear(call.answer(0)),
                     };
                     self.absorb(more);
                 }
@@ -169,15 +167,19 @@ impl World {
 
     fn disconnect(&mut self, mover: usize) {
         if let Some(conn) = self.conns[mover].take() {
-            let effects = self.s.disconnect(conn);
-            self.absorb(effects);
+            self.play(|s| s.disconnect(conn));
         }
+    }
+
+    /// It comes anew, for all archives and with nothing to do.
+    fn reconnect(&mut self, mover: usize) {
+        self.disconnect(mover);
+        self.connect(mover, false);
     }
 
     fn recv(&mut self, mover: usize, recv: Recv) {
         if let Some(conn) = self.conns[mover] {
-            let effects = self.s.recv(conn, recv);
-            self.absorb(effects);
+            self.play(|s| s.recv(conn, recv));
         }
     }
 
@@ -185,16 +187,14 @@ impl World {
         let Some(conn) = self.conns[mover] else { return };
         if let Some((key, dfid)) = self.running[mover].pop_first() {
             let done = Message::Done(Done { cookie: key.cookie, dfid, status });
-            let effects = self.s.message(conn, done);
-            self.absorb(effects);
+            self.play(|s| s.message(conn, done));
         }
     }
 
     fn pass_ms(&mut self, ms: u64) {
         // In parts, so that what is asked meanwhile is answered.
         for _ in 0..ms.div_ceil(500) {
-            let effects = self.s.pass_ms(500);
-            self.absorb(effects);
+            self.play(|s| s.pass_ms(500));
         }
     }
 
@@ -213,15 +213,13 @@ impl World {
                     items.push(ActionItem { archive_id: archive_id.into(), ..new });
                 }
                 self.known.extend(items.iter().map(ActionItem::key));
-                let effects = self.s.lustre(items);
-                self.absorb(effects);
+                self.play(|s| s.lustre(items));
             }
             Step::Cancel(at) => {
                 let key = self.known.iter().nth(usize::from(*at)).copied();
                 if let Some(key) = key {
                     let cancel = ActionItem { fid: key.fid, ..item(Action::Cancel, 0, key.cookie, "") };
-                    let effects = self.s.lustre(vec![ActionItem { dfid: key.fid, ..cancel }]);
-                    self.absorb(effects);
+                    self.play(|s| s.lustre(vec![ActionItem { dfid: key.fid, ..cancel }]));
                 }
             }
             Step::Connect(mover, some) => self.connect(usize::from(*mover), *some),
@@ -235,37 +233,26 @@ impl World {
             Step::Done(mover, errno) => self.done(usize::from(*mover), i32::from(*errno)),
             Step::Pass(ms) => self.pass_ms((*ms).into()),
             Step::Lock(on) => {
-                let effects = self.s.lock(self.locked_by, if *on { Lock::Locked } else { Lock::Unlocked });
-                self.absorb(effects);
+                self.play(|s| s.lock(1, if *on { Lock::Locked } else { Lock::Unlocked }));
             }
             Step::Drain(mover, on) => {
                 let order = Order::Drain { mover: format!("m{mover}"), on: *on };
-                let (_, effects) = self.s.order(order);
-                self.absorb(effects);
+                self.play(|s| s.order(order).1);
             }
             Step::Operator(what) => {
                 let mover = Some(format!("m{what}"));
+                let cancel = |select| Order::Cancel { select, preview: false, examples: 1 };
                 let order = match what {
-                    0..=1 => Order::Cancel {
-                        select: Select { mover, ..Select::default() },
-                        preview: false,
-                        examples: 1,
-                    },
-                    2 => Order::Cancel {
-                        select: Select { hint: Some("p=a".into()), ..Select::default() },
-                        preview: false,
-                        examples: 1,
-                    },
+                    0..=1 => cancel(Select { mover, ..Select::default() }),
+                    2 => cancel(Select { hint: Some("p=a".into()), ..Select::default() }),
                     3 => Order::Retry { select: Select::default() },
                     4 => Order::Forget { select: Select { mover, ..Select::default() } },
                     _ => Order::Release { mover: "m0".into() },
                 };
-                let (_, effects) = self.s.order(order);
-                self.absorb(effects);
+                self.play(|s| s.order(order).1);
             }
             Step::Reconfigure(number) => {
-                let effects = self.s.event(Event::Reconfigured(Box::new(configured(*number))));
-                self.absorb(effects);
+                self.play(|s| s.reconfigure(configured(*number)));
             }
         }
     }
@@ -284,8 +271,7 @@ impl World {
             Reason::NoMover { .. } => {
                 // Whoever is there serves the wrong archives.
                 let mover = self.conns.iter().position(Option::is_none).unwrap_or(3);
-                self.disconnect(mover);
-                self.connect(mover, false);
+                self.reconnect(mover);
             }
             // Whoever serves the archive will do.
             Reason::Refused { .. } => {}
@@ -295,8 +281,7 @@ impl World {
             Reason::HostsAbsent { movers } => self.connect(self.mover(&movers[0]), false),
             Reason::NotServed { mover, .. } => {
                 let mover = self.mover(mover);
-                self.disconnect(mover);
-                self.connect(mover, false);
+                self.reconnect(mover);
             }
             Reason::Running { mover, .. }
             | Reason::FileBusy { mover, .. }
@@ -306,8 +291,7 @@ impl World {
                 let mover = self.mover(mover);
                 if self.conns[mover].is_none() || self.running[mover].is_empty() {
                     // It asked for less than it could do.
-                    self.disconnect(mover);
-                    self.connect(mover, false);
+                    self.reconnect(mover);
                     return wide(self, mover);
                 }
                 // A cancel may have to reach it first.
@@ -332,15 +316,12 @@ impl World {
             },
             Reason::ArchivePaused(paused) => {
                 // Somebody has made room.
-                let (reply, effects) = self.s.order(Order::Resume { archive_id: paused.archive_id });
-                assert_eq!(reply, OperatorReply::Done);
-                self.absorb(effects);
+                self.play(|s| s.obeys(Order::Resume { archive_id: paused.archive_id }));
             }
             Reason::Settling { until } | Reason::Quarantined { until, .. } => self.until(*until),
             Reason::TooLarge { .. } => {
                 for mover in 0..MOVERS {
-                    self.disconnect(mover);
-                    self.connect(mover, false);
+                    self.reconnect(mover);
                     wide(self, mover);
                 }
             }

@@ -90,10 +90,7 @@ fn a_value_is_hashed_once() {
                 s.mover(other, &format!("a{other}"));
             }
         }
-        assert!(s.store.iter().any(|op| match op {
-            StoreOp::Put(item) => *item.data == *format!("x,grouping={value},y").as_bytes(),
-            _ => false,
-        }));
+        assert!(puts(&s).any(|item| *item.data == *format!("x,grouping={value},y").as_bytes()));
     }
 }
 
@@ -103,7 +100,7 @@ fn data_that_was_cut_short_is_not_hashed() {
     s.mover(1, "a0");
     s.mover(2, "a1");
     s.mover(3, "a2");
-    s.lustre(vec![ActionItem { extra: "\"hai_data_truncated\":true".into(), ..archive(1, "g=tes") }]);
+    s.lustre(vec![truncated(archive(1, "g=tes"))]);
     let effects = s.recv(1, ANY);
     assert_eq!(&*list(&effects, 1).unwrap().items[0].data, b"g=tes");
 }
@@ -116,7 +113,7 @@ fn a_new_configuration_moves_what_waits() {
     assert_eq!(s.work(1, ANY), [2]);
     assert_eq!(s.work(1, ANY), [0; 0]);
     let new = HsmConfig { host_mappings: vec![any("tag=n0", &["a1"])], ..config() };
-    assert_eq!(cookies(&s.event(Event::Reconfigured(Box::new(new))), 1), [1]);
+    assert_eq!(cookies(&s.reconfigure(new), 1), [1]);
 }
 
 /// Of two requests for one file the second waited behind the first; a new configuration sends it elsewhere.
@@ -130,7 +127,7 @@ fn a_new_configuration_lets_go_what_waited_for_another_class() {
     s.lock(1, Lock::Locked);
     s.done(1, 1, 1, 0);
     let new = HsmConfig { host_mappings: vec![any("tag=n0", &["a0"])], ..config() };
-    s.event(Event::Reconfigured(Box::new(new)));
+    s.reconfigure(new);
     s.lock(1, Lock::Unlocked);
     s.mover(2, "a0");
     assert_eq!(s.work(2, limits(1, 0, 0)).len(), 1);

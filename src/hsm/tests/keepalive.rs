@@ -2,50 +2,15 @@
 
 use super::*;
 
-/// A timeout of 400 s: every request is kept alive each 100 s.
-pub(super) fn watched() -> HsmConfig {
-    HsmConfig { request_timeout: Duration::from_secs(400), ..config() }
-}
-
-/// Cookies kept alive by these effects.
-pub(super) fn kept(effects: &[Effect]) -> Vec<u64> {
-    let cookie = |effect: &Effect| match effect {
-        Effect::AskLustre(LustreCall::KeepAlive { key, .. }) => Some(key.cookie),
-        _ => None,
-    };
-    effects.iter().filter_map(cookie).collect()
-}
-
-/// Requests for which the MDT is asked anew.
-pub(super) fn requested(effects: &[Effect]) -> Vec<ActionItem> {
-    let item = |effect: &Effect| match effect {
-        Effect::AskLustre(LustreCall::Request { item, .. }) => Some((**item).clone()),
-        _ => None,
-    };
-    effects.iter().filter_map(item).collect()
-}
-
-/// Files whose state is asked for.
-pub(super) fn looked(effects: &[Effect]) -> Vec<u64> {
-    let cookie = |effect: &Effect| match effect {
-        Effect::AskLustre(LustreCall::State { key, .. }) => Some(key.cookie),
-        _ => None,
-    };
-    effects.iter().filter_map(cookie).collect()
-}
-
 impl Session {
-    pub(super) fn alive(&mut self, oid: u32, errno: i32) -> Vec<Effect> {
-        self.event(Event::LustreAnswered(LustreAnswer::KeptAlive { key: key(oid), number: u64::MAX, errno }))
-    }
-
     /// Lets time pass second by second and answers each keepalive with 0. Returns the times of those of each cookie.
     pub(super) fn live(&mut self, seconds: u64) -> std::collections::BTreeMap<u64, Vec<u64>> {
         let mut times = std::collections::BTreeMap::<u64, Vec<u64>>::new();
         for _ in 0..seconds {
-            for cookie in kept(&self.pass(1)) {
-                times.entry(cookie).or_default().push(self.now.mono.0 / SECOND);
-                self.alive(cookie as u32, 0);
+            for call in calls(&self.pass(1)) {
+                let LustreCall::KeepAlive { key, .. } = *call else { continue };
+                times.entry(key.cookie).or_default().push(self.now.mono.0 / SECOND);
+                self.alive(key, 0);
             }
         }
         times
@@ -68,21 +33,13 @@ fn what_waits_is_kept_alive_every_quarter_of_the_timeout() {
     assert_eq!(s.work(1, limits(1, 0, 0)), [1]);
     s.lustre(vec![item(Action::Archive, 1, 4, "")]);
     assert_eq!(s.core.counters().waiting_for_file, 1);
-    let mut times = std::collections::BTreeMap::<u64, Vec<u64>>::new();
-    for _ in 0..1000 {
-        for effect in s.pass(1) {
-            if let Effect::AskLustre(LustreCall::KeepAlive { key, .. }) = effect {
-                times.entry(key.cookie).or_default().push(s.now.mono.0 / SECOND);
-                s.event(Event::LustreAnswered(LustreAnswer::KeptAlive { key, number: u64::MAX, errno: 0 }));
-            }
-        }
-    }
+    let times = s.live(1000);
     assert_eq!(times.keys().copied().collect::<Vec<_>>(), [1, 2, 3, 4]);
     for (cookie, times) in &times {
         assert!((9..=12).contains(&times.len()), "{cookie}: {times:?}");
         assert!(longest_gap(from, times) <= 105, "{cookie}: {times:?}");
     }
-    assert_eq!(s.core.counters().pending.iter().sum::<u64>(), 3, "they outlive the timeout");
+    assert_eq!(s.waiting(), 3, "they outlive the timeout");
 }
 
 #[test]
@@ -95,21 +52,18 @@ fn many_are_spread_and_new_ones_do_not_delay_the_old() {
         // The slab grows in the middle of rounds.
         if second < 200 && second % 20 == 0 {
             let first = second as u32 * 50 + 1;
-            let mut effects = Effects::default();
-            let items = (first..first + 1000).map(|oid| archive(oid, "")).collect();
-            s.core.handle(s.now, Event::Lustre { items }, &mut effects);
+            s.core_only(Event::Lustre { items: (first..first + 1000).map(|oid| archive(oid, "")).collect() });
         }
         s.now.mono += Duration::from_secs(1);
         let mut in_second = 0;
         while s.core.next_deadline().is_some_and(|at| at <= s.now.mono) {
-            let mut effects = Effects::default();
-            s.core.handle(s.now, Event::Tick, &mut effects);
+            let effects = s.core_only(Event::Tick);
             s.now.mono.0 += 1000;
-            for cookie in kept(&effects.visible) {
+            for cookie in kept(&effects) {
                 in_second += 1;
                 times.entry(cookie).or_default().push(s.now.mono.0 / SECOND - from);
                 let answer = LustreAnswer::KeptAlive { key: key(cookie as u32), number: u64::MAX, errno: 0 };
-                s.core.handle(s.now, Event::LustreAnswered(answer), &mut Effects::default());
+                s.core_only(Event::LustreAnswered(answer));
             }
         }
         most = most.max(in_second);
@@ -128,7 +82,7 @@ fn the_rate_is_a_limit_and_so_is_what_one_mdt_leaves_unanswered() {
     let mut s = Session::new(HsmConfig { keepalive_rate: 50, ..watched() });
     s.lustre((1..=3000).map(|oid| archive(oid, "")).collect());
     // A daemon that starts sends them at once, but not faster than this.
-    s.event(Event::Recovered { requests: Vec::new(), suspect: false });
+    s.recover(Vec::new(), false);
     let mut sent = 0;
     for _ in 0..10 {
         let cookies = kept(&s.pass(1));
@@ -157,7 +111,7 @@ fn nothing_is_sent_when_there_is_nothing_or_it_is_off() {
     let mut s = Session::new(watched());
     s.lustre(vec![archive(1, "")]);
     assert!(s.core.next_deadline().is_some());
-    s.lustre(vec![item(Action::Cancel, 1, 1, "")]);
+    s.lustre(vec![cancel(1)]);
     assert_eq!(s.core.next_deadline(), None, "no timer without a reason");
     let mut off = Session::new(config());
     off.lustre(vec![archive(1, "")]);
@@ -192,11 +146,8 @@ fn what_runs_is_kept_alive_while_its_mover_lives() {
         [(false, Stays, 1000, 10), (true, Stays, 1000, 10), (true, Hangs, 1000, 0), (false, Away, 500, 5)];
     for (lease, fate, seconds, want) in cases {
         let mut s = Session::new(watched());
-        s.connect(1);
-        let features = crate::hsm::event::Features { lease, ..Default::default() };
-        s.ehlo(1, Ehlo { id: Some("m0".into()), features, ..Ehlo::default() });
-        s.lustre(vec![archive(1, "")]);
-        assert_eq!(s.work(1, ANY), [1]);
+        s.join(1, Ehlo { features: Features { lease, ..Features::default() }, ..ours("m0", None) });
+        s.runs(archive(1, ""));
         if fate == Away {
             s.disconnect(1);
         }
@@ -216,10 +167,9 @@ fn what_runs_is_kept_alive_while_its_mover_lives() {
 
 #[test]
 fn what_runs_for_too_long_is_left_to_its_copytool() {
-    let mut s = Session::new(HsmConfig { keepalive_running_max: Duration::from_secs(1000), ..watched() });
-    s.mover(1, "m0");
-    s.lustre(vec![archive(1, "")]);
-    assert_eq!(s.work(1, ANY), [1]);
+    let mut s =
+        Session::with_mover(HsmConfig { keepalive_running_max: Duration::from_secs(1000), ..watched() });
+    s.runs(archive(1, ""));
     assert!(s.live(900).remove(&1).unwrap_or_default().len() >= 8);
     s.live(300);
     assert_eq!(s.live(1000).remove(&1), None);
@@ -233,8 +183,7 @@ fn what_runs_for_too_long_is_left_to_its_copytool() {
 #[test]
 fn a_cancelled_request_is_ended() {
     for running in [false, true] {
-        let mut s = Session::new(watched());
-        s.mover(1, "m0");
+        let mut s = Session::with_mover(watched());
         s.lustre(vec![archive(1, "tag=a")]);
         if running {
             assert_eq!(s.work(1, ANY), [1]);
@@ -254,8 +203,8 @@ fn a_cancelled_request_is_ended() {
         let counters = s.core.counters();
         assert_eq!((counters.pending[2], counters.running[2], counters.found_cancelled), (0, 0, 1));
         // The cancel itself comes at last.
-        s.lustre(vec![item(Action::Cancel, 1, 1, "")]);
-        s.event(Event::LustreEnded { key: key(1), errno: ENOENT });
+        s.lustre(vec![cancel(1)]);
+        s.ended(1, ENOENT);
         assert_eq!(s.core.counters().ending, 0);
     }
 }
@@ -263,8 +212,7 @@ fn a_cancelled_request_is_ended() {
 #[test]
 fn an_mdt_that_cannot_say_changes_nothing() {
     for errno in [EAGAIN, 4, 5, 38, 107, 110, 1] {
-        let mut s = Session::new(watched());
-        s.mover(1, "m0");
+        let mut s = Session::with_mover(watched());
         s.lustre(vec![archive(1, "")]);
         assert_eq!(kept(&s.pass(101)), [1]);
         s.alive(1, errno);
@@ -277,8 +225,7 @@ fn an_mdt_that_cannot_say_changes_nothing() {
 /// An answer for what has ended meanwhile, or for what nobody asked.
 #[test]
 fn late_answers_are_harmless() {
-    let mut s = Session::new(watched());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(watched());
     s.lustre(vec![archive(1, "")]);
     assert_eq!(kept(&s.pass(101)), [1]);
     assert_eq!(s.work(1, ANY), [1]);

@@ -14,8 +14,7 @@ fn max(max: u32) -> Limit {
 
 #[test]
 fn a_limit_keeps_only_its_own() {
-    let mut s = Session::new(hints(&[("project=", Some("a"), max(2))]));
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(hints(&[("project=", Some("a"), max(2))]));
     s.lustre((1..=5).map(|oid| archive(oid, "project=a")).collect());
     s.lustre(vec![
         archive(6, "project=b"),
@@ -45,9 +44,11 @@ fn a_limit_keeps_only_its_own() {
 
 #[test]
 fn values_have_limits_of_their_own() {
-    let mut s =
-        Session::new(hints(&[("p=", None, max(1)), ("p=", Some("big"), max(3)), ("q=", None, max(2))]));
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(hints(&[
+        ("p=", None, max(1)),
+        ("p=", Some("big"), max(3)),
+        ("q=", None, max(2)),
+    ]));
     let data =
         ["p=a", "p=a", "p=b", "p=big", "p=big", "p=big", "p=big", "p=c,q=z", "p=d,q=z", "p=e,q=z", "q=z"];
     s.lustre((1u32..).zip(data).map(|(oid, data)| restore(oid, data)).collect());
@@ -66,11 +67,8 @@ fn values_have_limits_of_their_own() {
 /// What one project has queued does not delay what another queues later.
 #[test]
 fn a_great_queue_at_its_limit_lets_others_pass() {
-    let mut s = Session::new(hints(&[("p=", Some("a"), max(1))]));
-    s.mover(1, "m0");
-    let mut effects = Effects::default();
-    let items = (1..=50_000).map(|oid| restore(oid, "p=a")).collect();
-    s.core.handle(s.now, Event::Lustre { items }, &mut effects);
+    let mut s = Session::with_mover(hints(&[("p=", Some("a"), max(1))]));
+    s.core_only(Event::Lustre { items: (1..=50_000).map(|oid| restore(oid, "p=a")).collect() });
     assert_eq!(s.work(1, limits(0, 9, 0)), [1]);
     let mut effects = s.recv(1, limits(0, 9, 0));
     for _ in 0..400 {
@@ -91,8 +89,7 @@ fn room_that_is_not_used_goes_to_others() {
     for how in ["cancelled", "no mover", "file busy"] {
         let mut s = Session::new(hints(&[("p=", None, max(1))]));
         s.mover_for(1, "m0", &[1]);
-        s.lustre(vec![archive(1, "p=a")]);
-        assert_eq!(s.work(1, ANY), [1]);
+        s.runs(archive(1, "p=a"));
         let second = match how {
             "no mover" => ActionItem { archive_id: 2, ..archive(2, "p=a") },
             "file busy" => item(Action::Archive, 9, 2, "p=a"),
@@ -106,7 +103,7 @@ fn room_that_is_not_used_goes_to_others() {
         s.disconnect(2);
         s.done(1, 1, 1, 0);
         if how == "cancelled" {
-            s.lustre(vec![item(Action::Cancel, 2, 2, "")]);
+            s.lustre(vec![cancel(2)]);
         }
         s.recv(1, ANY);
         s.pass(3);
@@ -117,8 +114,7 @@ fn room_that_is_not_used_goes_to_others() {
 #[test]
 fn rates_of_hints() {
     let rate = Rate { count: 60, per: Duration::from_secs(3600) };
-    let mut s = Session::new(hints(&[("p=", None, Limit { rate: Some(rate), ..Limit::default() })]));
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(hints(&[("p=", None, Limit { rate: Some(rate), ..Limit::default() })]));
     s.lustre((1..=3).map(|oid| archive(oid, "p=a")).collect());
     assert_eq!(s.work(1, ANY), [1]);
     s.done(1, 1, 1, 0);
@@ -136,16 +132,14 @@ fn rates_of_hints() {
 
 #[test]
 fn a_limit_that_is_gone_lets_everybody_in_order() {
-    let mut s = Session::new(hints(&[("p=", None, max(1))]));
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(hints(&[("p=", None, max(1))]));
     s.lustre((1..=3000).map(|oid| restore(oid, "p=a")).collect());
     assert_eq!(s.work(1, limits(0, 1, 0)), [1]);
     assert_eq!(s.work(1, limits(0, 2, 0)), [0; 0]);
     s.pass(1);
-    let mut effects = Effects::default();
-    s.core.handle(s.now, Event::Reconfigured(Box::new(config())), &mut effects);
+    s.core_only(Event::Reconfigured(Box::new(config())));
     for _ in 0..20 {
-        s.core.handle(s.now, Event::Tick, &mut effects);
+        s.core_only(Event::Tick);
     }
     s.core.check();
     s.done(1, 1, 1, 0);
@@ -159,13 +153,12 @@ fn a_limit_that_is_gone_lets_everybody_in_order() {
 #[test]
 fn every_way_out_gives_the_room_back() {
     for how in ["cancel", "mover gone", "claimed without", "redelivered"] {
-        let mut s = Session::new(hints(&[("p=", None, max(1))]));
-        s.mover(1, "m0");
+        let mut s = Session::with_mover(hints(&[("p=", None, max(1))]));
         s.lustre(vec![archive(1, "p=a"), archive(2, "p=a")]);
         assert_eq!(s.work(1, ANY), [1]);
         match how {
             "cancel" => {
-                s.lustre(vec![item(Action::Cancel, 1, 1, "")]);
+                s.lustre(vec![cancel(1)]);
                 s.work(1, ANY);
                 s.done(1, 1, 1, 125);
             }

@@ -2,12 +2,10 @@
 
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_EXISTS, HS_RELEASED};
 
-use super::keepalive::watched;
 use super::*;
-use crate::hsm::FileState;
 
-fn asking() -> Session {
-    let mut s = Session::new(HsmConfig { ask_lustre: true, ..watched() });
+fn session() -> Session {
+    let mut s = Session::new(with_lustre());
     s.connect(9);
     s.mover(1, "m0");
     s
@@ -66,7 +64,7 @@ impl Session {
                         call.answer(0)
                     }
                 };
-                effects.extend(self.event(Event::LustreAnswered(answer)));
+                effects.extend(self.hear(answer));
             }
         }
         others
@@ -77,7 +75,7 @@ impl Session {
 #[test]
 fn what_only_a_list_knows_is_neither_done_nor_asked_for() {
     for waits in [true, false] {
-        let mut s = asking();
+        let mut s = session();
         if waits {
             s.recv(1, ANY);
         }
@@ -86,7 +84,7 @@ fn what_only_a_list_knows_is_neither_done_nor_asked_for() {
         // A mover looks for work, or nobody does until the next round of keepalives.
         let effects = s.answer(effects, 1000, |_| false);
         assert_eq!(cookies(&effects, 1), [0; 0], "{waits}");
-        assert!(!effects.iter().any(|effect| matches!(effect, Effect::AskLustre(_))), "{waits}: {effects:?}");
+        assert_eq!(calls(&effects).count(), 0, "{waits}: {effects:?}");
         assert_eq!(s.core.counters().pending, [0; 3], "{waits}");
     }
 }
@@ -94,15 +92,14 @@ fn what_only_a_list_knows_is_neither_done_nor_asked_for() {
 /// The next daemon knows from the store that it must ask.
 #[test]
 fn a_restart_does_not_make_a_request_of_it() {
-    let mut s = asking();
+    let mut s = session();
     s.queue(9, vec![ActionItem { extra: "\"x\":1".into(), ..remove(2, "") }, remove(4, "")]);
-    let put = |op: &StoreOp| if let StoreOp::Put(item) = op { Some((item.clone(), None)) } else { None };
-    let requests: Vec<_> = s.store.iter().filter_map(put).collect();
+    let requests: Vec<_> = puts(&s).map(|item| (item.clone(), None)).collect();
     assert_eq!(requests.len(), 2);
-    let mut s = asking();
-    s.event(Event::Recovered { requests, suspect: false });
+    let mut s = session();
+    s.recover(requests, false);
     let effects = s.answer(Vec::new(), 1000, |cookie| cookie == 2);
-    assert!(!effects.iter().any(|effect| matches!(effect, Effect::AskLustre(_))), "{effects:?}");
+    assert_eq!(calls(&effects).count(), 0, "{effects:?}");
     let effects = s.recv(1, ANY);
     let effects = s.answer(effects, 1, |_| true);
     let work = list(&effects, 1).unwrap();
@@ -112,34 +109,28 @@ fn a_restart_does_not_make_a_request_of_it() {
 /// Found by the simulator: the daemon and the MDT have restarted since it was handed in. It is as wanted as any other.
 #[test]
 fn what_is_in_the_log_is_asked_for_again() {
-    let mut s = asking();
+    let mut s = session();
     let item = ActionItem { extra: "\"hai_from_list\":true".into(), ..remove(2, "") };
-    s.event(Event::Recovered { requests: vec![(item, None)], suspect: false });
+    s.recover(vec![(item, None)], false);
     let effects = s.answer_with(Vec::new(), 1000, &[2], |_| false);
-    let asked = |effect: &&Effect| matches!(effect, Effect::AskLustre(LustreCall::Request { .. }));
-    assert_eq!(effects.iter().filter(asked).count(), 1, "{effects:?}");
+    assert_eq!(asked(&effects).len(), 1, "{effects:?}");
 }
 
 #[test]
 fn what_the_mdt_has_is_done_and_is_then_as_good_as_any() {
-    let mut s = asking();
+    let mut s = session();
     s.queue(9, all());
     s.answer(Vec::new(), 200, |_| true);
     // It restarts: archives and removes are asked for again, as if they had come through the pipe.
     let effects = s.answer(Vec::new(), 1000, |_| false);
-    let again = effects.iter().filter_map(|effect| match effect {
-        Effect::AskLustre(LustreCall::Request { item, .. }) => Some(item.cookie),
-        _ => None,
-    });
-    assert_eq!(again.collect::<Vec<_>>(), [2], "the archive is done already, a restore comes by itself");
+    assert_eq!(asked(&effects), [2], "the archive is done already, a restore comes by itself");
 }
 
 /// A list says nothing of what is here: it is older.
 #[test]
 fn what_is_here_stays_as_it_is() {
-    let mut s = asking();
-    s.lustre(vec![restore(1, "")]);
-    assert_eq!(s.work(1, ANY), [1]);
+    let mut s = session();
+    s.runs(restore(1, ""));
     assert_eq!(
         *replies(&s.queue(9, vec![restore(1, "")]), 9)[0],
         Reply::Queue { enqueued: 0, skipped: 1, status: 0, error: "" }

@@ -1,19 +1,9 @@
 //! What the MDT has forgotten.
 
-use super::keepalive::{kept, looked, requested, watched};
 use super::*;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_EXISTS, HS_RELEASED};
 
 impl Session {
-    pub(super) fn answer_request(&mut self, oid: u32, errno: i32) -> Vec<Effect> {
-        self.event(Event::LustreAnswered(LustreAnswer::Requested { key: key(oid), number: u64::MAX, errno }))
-    }
-
-    pub(super) fn answer_state(&mut self, oid: u32, state: Result<u32, i32>) -> Vec<Effect> {
-        let state = state.map(|states| FileState { states, archive_id: 1 });
-        self.event(Event::LustreAnswered(LustreAnswer::State { key: key(oid), number: u64::MAX, state }))
-    }
-
     /// The MDT does not know it, and there is something left to do.
     pub(super) fn suspect(&mut self, oid: u32, state: Result<u32, i32>) {
         self.alive(oid, ENOENT);
@@ -36,17 +26,12 @@ impl Session {
     pub(super) fn forget(&mut self, oid: u32) -> Vec<Effect> {
         self.forget_with(oid, Err(EAGAIN))
     }
-
-    pub(super) fn waiting(&self) -> u64 {
-        self.core.counters().pending.iter().sum()
-    }
 }
 
 #[test]
 fn what_the_mdt_forgot_is_requested_again_with_all_of_its_data() {
     for action in [Action::Archive, Action::Remove] {
-        let mut s = Session::new(watched());
-        s.mover(1, "m0");
+        let mut s = Session::with_mover(watched());
         let old = ActionItem {
             extent_offset: 4096,
             extent_length: 8192,
@@ -125,8 +110,7 @@ fn the_mdt_may_take_its_time_or_refuse() {
 #[test]
 fn one_that_comes_back_while_it_is_requested_again_stays() {
     for errno in [0, EPERM, EAGAIN] {
-        let mut s = Session::new(watched());
-        s.mover(1, "m0");
+        let mut s = Session::with_mover(watched());
         assert_eq!(s.work(1, ANY), [0; 0]);
         s.connect(2);
         s.lock(2, Lock::Locked);
@@ -143,8 +127,7 @@ fn one_that_comes_back_while_it_is_requested_again_stays() {
 fn a_restore_waits_until_it_comes_again() {
     // After how long it comes again, if it does.
     for back in [Some(10), Some(300), None] {
-        let mut s = Session::new(watched());
-        s.mover(1, "m0");
+        let mut s = Session::with_mover(watched());
         s.lustre(vec![restore(1, "tag=a")]);
         let released = HS_EXISTS | HS_ARCHIVED | HS_RELEASED;
         let state = if back == Some(10) { Err(EAGAIN) } else { Ok(released) };
@@ -214,10 +197,8 @@ fn what_is_done_is_not_requested_again() {
 /// anything else that users want for it is done.
 #[test]
 fn what_a_lost_mover_may_have_ended_is_looked_at_first() {
-    let mut s = Session::new(watched());
-    s.mover(1, "m0");
-    s.lustre(vec![archive(1, "")]);
-    assert_eq!(s.work(1, ANY), [1]);
+    let mut s = Session::with_mover(watched());
+    s.runs(archive(1, ""));
     s.alive(1, ENOENT);
     s.event(Event::Disconnected { conn: ConnId(1) });
     s.mover(2, "m0");
@@ -230,8 +211,7 @@ fn what_a_lost_mover_may_have_ended_is_looked_at_first() {
 /// It comes again while its file is looked at: it is the MDT's.
 #[test]
 fn what_comes_again_while_it_is_looked_at_stays() {
-    let mut s = Session::new(watched());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(watched());
     s.lustre(vec![restore(1, "")]);
     s.alive(1, ENOENT);
     s.pass_ms(1);
@@ -253,10 +233,8 @@ fn what_runs_is_not_taken_from_its_mover() {
         (Action::Restore, 125, false),
     ];
     for (action, status, look) in cases {
-        let mut s = Session::new(watched());
-        s.mover(1, "m0");
-        s.lustre(vec![item(action, 1, 1, "tag=a")]);
-        assert_eq!(s.work(1, ANY), [1]);
+        let mut s = Session::with_mover(watched());
+        s.runs(item(action, 1, 1, "tag=a"));
         s.alive(1, ENOENT);
         s.alive(1, ENOENT);
         s.pass(60);
@@ -280,10 +258,8 @@ fn what_runs_is_not_taken_from_its_mover() {
 /// A restore that was sent again while it ran is run again when it fails.
 #[test]
 fn a_running_restore_is_redelivered() {
-    let mut s = Session::new(watched());
-    s.mover(1, "m0");
-    s.lustre(vec![restore(1, "")]);
-    assert_eq!(s.work(1, ANY), [1]);
+    let mut s = Session::with_mover(watched());
+    s.runs(restore(1, ""));
     s.alive(1, ENOENT);
     s.lustre(vec![restore(1, "")]);
     s.done(1, 1, 1, ENOENT);
@@ -294,12 +270,12 @@ fn a_running_restore_is_redelivered() {
 
 #[test]
 fn a_lost_request_can_be_cancelled_and_claimed() {
-    for cancel in [true, false] {
+    for cancelled in [true, false] {
         let mut s = Session::new(watched());
         s.lustre(vec![archive(1, "")]);
         s.forget(1);
-        if cancel {
-            assert_eq!(endings(&s.lustre(vec![item(Action::Cancel, 1, 1, "")])), [(1, 125)]);
+        if cancelled {
+            assert_eq!(endings(&s.lustre(vec![cancel(1)])), [(1, 125)]);
         } else {
             s.mover_with(1, "m0", vec![archive(1, "")]);
             assert_eq!(s.core.counters().running[2], 1);
@@ -307,20 +283,18 @@ fn a_lost_request_can_be_cancelled_and_claimed() {
         // Whatever the MDT says now is too late.
         s.answer_request(1, 0);
         assert_eq!(s.core.counters().doubtful, 0);
-        assert_eq!(s.core.counters().running[2], u64::from(!cancel));
+        assert_eq!(s.core.counters().running[2], u64::from(!cancelled));
     }
 }
 
 /// The one that was let go for a file is in doubt: the next one must not wait for it.
 #[test]
 fn a_lost_request_keeps_nobody_waiting() {
-    let mut s = Session::new(watched());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(watched());
     s.lustre(vec![archive(1, ""), item(Action::Archive, 1, 2, ""), item(Action::Archive, 1, 3, "")]);
     assert_eq!(s.work(1, ANY), [1]);
     s.done(1, 1, 1, 0);
-    let second = RequestKey { cookie: 2, fid: fid(1) };
-    s.event(Event::LustreAnswered(LustreAnswer::KeptAlive { key: second, number: u64::MAX, errno: ENOENT }));
+    s.alive(of_file(1, 2), ENOENT);
     assert_eq!(s.core.counters().doubtful, 1);
     assert_eq!(s.work(1, ANY), [3]);
 }
@@ -332,7 +306,7 @@ fn a_new_configuration_reaches_lost_requests() {
     s.lustre(vec![archive(1, "tag=n0")]);
     s.suspect(1, Ok(HS_EXISTS));
     let new = HsmConfig { host_mappings: vec![any("tag=n0", &["m0"])], ..watched() };
-    s.event(Event::Reconfigured(Box::new(new)));
+    s.reconfigure(new);
     s.pass(30);
     s.alive(1, 0);
     s.mover(2, "m1");
@@ -346,21 +320,18 @@ fn a_new_configuration_reaches_lost_requests() {
 #[test]
 fn an_archive_that_the_mdt_forgot_twice_is_requested_twice() {
     for told in [true, false] {
-        let mut s = Session::new(watched());
-        s.mover(1, "m0");
+        let mut s = Session::with_mover(watched());
         for cookie in [1, 2] {
-            s.lustre(vec![ActionItem { fid: fid(1), dfid: fid(1), ..archive(cookie, "") }]);
-            assert_eq!(s.work(1, ANY), [u64::from(cookie)]);
+            s.runs(ActionItem { fid: fid(1), dfid: fid(1), ..archive(cookie, "") });
             let done = Done { cookie: cookie.into(), dfid: fid(1), status: ENOENT };
             s.message(1, if told { Message::Unheard(done) } else { Message::Done(done) });
             let asked = looked(&s.pass_ms(1)).len();
             assert_eq!(asked, usize::from(told || cookie == 1), "{told} {cookie}");
             if asked == 1 {
-                let key = RequestKey { cookie: cookie.into(), fid: fid(1) };
-                let state = Ok(FileState { states: HS_EXISTS, archive_id: 1 });
-                s.event(Event::LustreAnswered(LustreAnswer::State { key, number: u64::MAX, state }));
+                let key = of_file(1, cookie.into());
+                s.state(key, 0);
                 assert_eq!(requested(&s.pass_ms(1)).len(), 1);
-                s.event(Event::LustreAnswered(LustreAnswer::Requested { key, number: u64::MAX, errno: 0 }));
+                s.answer_request(key, 0);
             }
         }
     }
@@ -372,16 +343,13 @@ fn an_older_answer_does_not_end_a_doubt() {
     s.lustre(vec![archive(1, "")]);
     let mut first = None;
     for _ in 0..110 {
-        first = first.or(s.pass(1).iter().find_map(|effect| match effect {
-            Effect::AskLustre(LustreCall::KeepAlive { number, .. }) => Some(*number),
-            _ => None,
-        }));
+        first = first.or(first_number(&s.pass(1)));
     }
     let number = first.unwrap();
     // The MDT restarts meanwhile, and says to somebody else that it knows nothing.
     s.alive(1, ENOENT);
     assert_eq!(s.core.counters().doubtful, 1);
-    s.event(Event::LustreAnswered(LustreAnswer::KeptAlive { key: key(1), number, errno: 0 }));
+    s.hear(LustreAnswer::KeptAlive { key: key(1), number, errno: 0 });
     assert_eq!(s.core.counters().doubtful, 1, "it knew it when it was asked, before that");
     s.alive(1, 0);
     assert_eq!(s.core.counters().doubtful, 0);
@@ -392,19 +360,14 @@ fn an_older_answer_does_not_end_a_doubt() {
 #[test]
 fn a_remove_ends_only_archives_of_before() {
     for (cookie, again) in [(4, false), (6, true)] {
-        let mut s = Session::new(watched());
-        s.mover(1, "m0");
-        s.lustre(vec![item(Action::Remove, 1, 5, "")]);
-        assert_eq!(s.work(1, ANY), [5]);
+        let mut s = Session::with_mover(watched());
+        s.runs(item(Action::Remove, 1, 5, ""));
         s.lustre(vec![item(Action::Archive, 1, cookie, "")]);
         s.done(1, 5, 1, 0);
-        let key = RequestKey { cookie, fid: fid(1) };
-        let number = u64::MAX;
         for _ in 0..2 {
-            s.event(Event::LustreAnswered(LustreAnswer::KeptAlive { key, number, errno: ENOENT }));
+            s.alive(of_file(1, cookie), ENOENT);
             s.pass_ms(1);
-            let state = Ok(FileState { states: HS_EXISTS, archive_id: 1 });
-            s.event(Event::LustreAnswered(LustreAnswer::State { key, number, state }));
+            s.state(of_file(1, cookie), 0);
             s.pass(30);
         }
         assert_eq!(requested(&s.visible).len(), usize::from(again), "{cookie}");
@@ -416,14 +379,11 @@ fn a_remove_ends_only_archives_of_before() {
 /// restarted once more, though its file was released.
 #[test]
 fn a_restore_that_came_again_waits_for_its_mdt() {
-    let mut s = Session::new(watched());
-    s.mover(1, "m0");
-    s.lustre(vec![restore(1, "")]);
-    s.work(1, ANY);
+    let mut s = Session::with_mover(watched());
+    s.runs(restore(1, ""));
     s.done(1, 1, 1, 5);
     s.lustre(vec![restore(1, "")]);
     s.suspect(1, Ok(HS_EXISTS | HS_ARCHIVED | HS_RELEASED));
     assert_eq!((s.waiting(), s.core.counters().doubtful), (1, 1));
-    s.lustre(vec![restore(1, "")]);
-    assert_eq!(s.work(1, ANY), [1]);
+    s.runs(restore(1, ""));
 }

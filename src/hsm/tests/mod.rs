@@ -12,9 +12,9 @@ mod following;
 mod golden;
 mod hosts;
 mod keepalive;
-
 mod limits;
 mod listed;
+mod mdt;
 mod mdt_restarts;
 mod mover_policy;
 mod movers;
@@ -41,12 +41,15 @@ use lustreapi_sys::Fid;
 
 use super::action::{Action, ActionItem, RequestKey};
 use super::config::{BatchConfig, HostChoice, HostMapping, HsmConfig};
-use super::effect::{Effect, Effects, Reply, StoreOp, WorkList};
-use super::event::{ConnId, Done, Ehlo, Event, Lock, Message, Queue, Recv};
+use super::effect::{Effect, Effects, EhloReply, Reply, StoreOp, WorkList};
+use super::event::{ConnId, Done, Ehlo, Event, Features, Lock, Message, Queue, Recv};
 use super::operator::{AskId, CancelReport, OperatorReply, Order};
 use super::time::{Mono, Now, Wall};
 use super::views::{Find, HistoryQuery, Outcome, Select};
 use super::{Coordinator, FileState, LustreAnswer, LustreCall, StatusCursor, TopWalk};
+use mdt::{
+    asked, asking, calls, first_number, kept, looked, of_file, questions, requested, watched, with_lustre,
+};
 
 pub(super) const SECOND: u64 = 1_000_000_000;
 
@@ -79,6 +82,21 @@ pub(super) fn remove(oid: u32, data: &str) -> ActionItem {
     item(Action::Remove, oid, u64::from(oid), data)
 }
 
+fn cancel(oid: u32) -> ActionItem {
+    item(Action::Cancel, oid, u64::from(oid), "")
+}
+
+/// As a listing shows it: with the beginning of its data only.
+fn truncated(item: ActionItem) -> ActionItem {
+    ActionItem { extra: "\"hai_data_truncated\":true".into(), ..item }
+}
+
+/// What a mover with our library says of itself.
+fn ours(id: &str, hai_list: Option<Vec<ActionItem>>) -> Ehlo {
+    let features = Features { lease: true, ..Features::default() };
+    Ehlo { id: Some(id.into()), hai_list, features, ..Ehlo::default() }
+}
+
 pub(super) fn any(tag: &str, hosts: &[&str]) -> HostMapping {
     let hosts = hosts.iter().map(|&host| host.into()).collect();
     HostMapping { tag: tag.into(), hosts, choice: HostChoice::Any }
@@ -100,7 +118,10 @@ pub(super) fn config() -> HsmConfig {
 pub(super) const ANY: Recv =
     Recv { max_archive: None, max_restore: None, max_remove: None, max_bytes: 1 << 20 };
 
-pub(super) fn limits(archive: u32, restore: u32, remove: u32) -> Recv {
+/// One item of four bytes fits.
+const ONE: Recv = Recv { max_bytes: 172, ..ANY };
+
+pub(super) const fn limits(archive: u32, restore: u32, remove: u32) -> Recv {
     Recv { max_archive: Some(archive), max_restore: Some(restore), max_remove: Some(remove), ..ANY }
 }
 
@@ -108,6 +129,34 @@ impl Session {
     pub(super) fn new(config: HsmConfig) -> Self {
         let now = Now { mono: Mono(100_000 * SECOND), wall: Wall(1_795_217_766_551_745_936) };
         Self { core: Coordinator::new(config, 1, now), now, store: Vec::new(), visible: Vec::new(), asks: 0 }
+    }
+
+    /// With mover m0 at connection 1.
+    fn with_mover(config: HsmConfig) -> Self {
+        let mut s = Self::new(config);
+        s.mover(1, "m0");
+        s
+    }
+
+    /// With m1 at connection 2 as well.
+    fn with_two_movers(config: HsmConfig) -> Self {
+        let mut s = Self::with_mover(config);
+        s.mover(2, "m1");
+        s
+    }
+
+    /// With so many movers: m1 at connection 1, and so on.
+    fn with_numbered_movers(config: HsmConfig, count: u64) -> Self {
+        let mut s = Self::new(config);
+        (1..=count).for_each(|conn| drop(s.mover(conn, &format!("m{conn}"))));
+        s
+    }
+
+    /// With the records of an earlier run.
+    fn with_records(config: HsmConfig, records: Vec<(String, String)>) -> Self {
+        let mut s = Self::new(config);
+        s.event(Event::RecoveredNotes(records));
+        s
     }
 
     pub(super) fn event(&mut self, event: Event) -> Vec<Effect> {
@@ -151,11 +200,15 @@ impl Session {
         self.message(conn, Message::Ehlo(ehlo))
     }
 
+    /// A peer connects and says who it is.
+    fn join(&mut self, conn: u64, ehlo: Ehlo) -> Vec<Effect> {
+        self.connect(conn);
+        self.ehlo(conn, ehlo)
+    }
+
     /// Connects a mover that serves these archives.
     pub(super) fn mover_for(&mut self, conn: u64, id: &str, archive_ids: &[u32]) -> Vec<Effect> {
-        self.connect(conn);
-        let archive_ids = archive_ids.to_vec();
-        self.ehlo(conn, Ehlo { id: Some(id.into()), archive_ids, ..Ehlo::default() })
+        self.join(conn, Ehlo { id: Some(id.into()), archive_ids: archive_ids.to_vec(), ..Ehlo::default() })
     }
 
     pub(super) fn mover(&mut self, conn: u64, id: &str) -> Vec<Effect> {
@@ -164,8 +217,7 @@ impl Session {
 
     /// Connects a mover that says it still runs `items`.
     pub(super) fn mover_with(&mut self, conn: u64, id: &str, items: Vec<ActionItem>) -> Vec<Effect> {
-        self.connect(conn);
-        self.ehlo(conn, Ehlo { id: Some(id.into()), hai_list: Some(items), ..Ehlo::default() })
+        self.join(conn, Ehlo { id: Some(id.into()), hai_list: Some(items), ..Ehlo::default() })
     }
 
     pub(super) fn recv(&mut self, conn: u64, recv: Recv) -> Vec<Effect> {
@@ -181,6 +233,28 @@ impl Session {
         self.event(Event::Lustre { items })
     }
 
+    /// A request comes, and is all that the mover at connection 1 gets when it asks.
+    #[track_caller]
+    fn runs(&mut self, item: ActionItem) {
+        let cookie = item.cookie;
+        self.lustre(vec![item]);
+        assert_eq!(self.work(1, ANY), [cookie]);
+    }
+
+    /// A store hands over requests, with their movers.
+    fn recover(&mut self, requests: Vec<(ActionItem, Option<&str>)>, suspect: bool) -> Vec<Effect> {
+        let requests = requests.into_iter().map(|(item, mover)| (item, mover.map(str::to_owned))).collect();
+        self.event(Event::Recovered { requests, suspect })
+    }
+
+    fn reconfigure(&mut self, config: HsmConfig) -> Vec<Effect> {
+        self.event(Event::Reconfigured(Box::new(config)))
+    }
+
+    fn waiting(&self) -> u64 {
+        self.core.counters().pending.iter().sum()
+    }
+
     pub(super) fn queue(&mut self, conn: u64, items: Vec<ActionItem>) -> Vec<Effect> {
         self.message(conn, Message::Queue(Queue { items: Some(items), ..Queue::default() }))
     }
@@ -191,16 +265,6 @@ impl Session {
 
     pub(super) fn lock(&mut self, conn: u64, lock: Lock) -> Vec<Effect> {
         self.message(conn, Message::Lock(Some(lock)))
-    }
-
-    /// The MDT has a request of before the start, and its log as well.
-    pub(super) fn still_there(&mut self, oid: u32) -> Vec<Effect> {
-        let (key, number) = (key(oid), u64::MAX);
-        let mut effects =
-            self.event(Event::LustreAnswered(LustreAnswer::KeptAlive { key, number, errno: 0 }));
-        let logged = LustreAnswer::Logged { key, number, logged: Ok(Some(Action::Archive)) };
-        effects.extend(self.event(Event::LustreAnswered(logged)));
-        effects
     }
 
     /// What came of an order, and what else happened until then.
@@ -219,6 +283,13 @@ impl Session {
             all.extend(self.event(Event::Tick));
         }
         panic!("no answer to an order");
+    }
+
+    /// What follows from an order that is carried out.
+    fn obeys(&mut self, order: Order) -> Vec<Effect> {
+        let (reply, effects) = self.order(order);
+        assert_eq!(reply, OperatorReply::Done);
+        effects
     }
 
     /// What a cancel hits.
@@ -304,6 +375,22 @@ pub(super) fn replies(effects: &[Effect], to: u64) -> Vec<&Reply> {
     effects.iter().filter_map(of).collect()
 }
 
+fn ehlo_reply(effects: &[Effect], conn: u64) -> Option<EhloReply> {
+    replies(effects, conn).into_iter().find_map(|reply| match reply {
+        Reply::Ehlo(reply) => Some(reply.clone()),
+        _ => None,
+    })
+}
+
+/// Requests whose owners are asked for.
+fn looked_up(effects: &[Effect]) -> Vec<RequestKey> {
+    let keys = |effect: &Effect| match effect {
+        Effect::LookUp { keys, .. } => Some(keys.clone()),
+        _ => None,
+    };
+    effects.iter().filter_map(keys).flatten().collect()
+}
+
 /// Command, status and text of an error answered to `conn`.
 pub(super) fn error(effects: &[Effect], to: u64) -> Option<(&'static str, i32, &'static str)> {
     replies(effects, to).into_iter().find_map(|reply| match reply {
@@ -333,15 +420,6 @@ pub(super) fn key(oid: u32) -> RequestKey {
     RequestKey { cookie: u64::from(oid), fid: fid(oid) }
 }
 
-/// What the MDT is asked for again: the cookies of the failed requests.
-pub(super) fn asked(effects: &[Effect]) -> Vec<u64> {
-    let of = |effect: &Effect| match effect {
-        Effect::AskLustre(LustreCall::Request { item, .. }) => Some(item.cookie),
-        _ => None,
-    };
-    effects.iter().filter_map(of).collect()
-}
-
 /// Names and values of notes as the store would have them.
 pub(super) fn notes(s: &Session) -> std::collections::BTreeMap<String, String> {
     let mut notes = std::collections::BTreeMap::new();
@@ -357,4 +435,14 @@ pub(super) fn notes(s: &Session) -> std::collections::BTreeMap<String, String> {
         }
     }
     notes
+}
+
+/// The same for the next session.
+fn records(s: &Session) -> Vec<(String, String)> {
+    notes(s).into_iter().collect()
+}
+
+/// The requests that the store was given.
+fn puts(s: &Session) -> impl Iterator<Item = &ActionItem> {
+    s.store.iter().filter_map(|op| if let StoreOp::Put(item) = op { Some(item) } else { None })
 }

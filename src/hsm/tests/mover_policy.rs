@@ -4,9 +4,7 @@ use super::*;
 use crate::hsm::config::{Limit, Limits, QuarantineConfig, Rate};
 
 fn drain(s: &mut Session, mover: &str, on: bool) -> Vec<Effect> {
-    let (reply, effects) = s.order(Order::Drain { mover: mover.into(), on });
-    assert_eq!(reply, OperatorReply::Done);
-    effects
+    s.obeys(Order::Drain { mover: mover.into(), on })
 }
 
 fn view(s: &Session, id: &str) -> crate::hsm::views::mover_views::MoverView {
@@ -25,15 +23,8 @@ fn a_lock_lasts_over_a_restart() {
         let mut s = Session::new(config());
         s.connect(1);
         locks.iter().for_each(|lock| drop(s.lock(1, *lock)));
-        let mut notes = std::collections::BTreeMap::new();
-        for op in s.store {
-            if let StoreOp::Note { name, value } = op {
-                notes.insert(name, value);
-            }
-        }
-        let notes = notes.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
-        let mut s = Session::new(config());
-        s.event(Event::RecoveredNotes(notes));
+        let notes = records(&s);
+        let mut s = Session::with_records(config(), notes);
         s.mover(1, "m0");
         s.lustre(vec![archive(1, "")]);
         assert_eq!(s.work(1, ANY).is_empty(), locked, "{locks:?}");
@@ -42,13 +33,11 @@ fn a_lock_lasts_over_a_restart() {
 
 #[test]
 fn a_drained_mover_finishes_and_gets_nothing_new() {
-    let mut s = Session::new(config());
-    s.mover(1, "m0");
-    s.lustre(vec![archive(1, "")]);
-    assert_eq!(s.work(1, ANY), [1]);
+    let mut s = Session::with_mover(config());
+    s.runs(archive(1, ""));
     drain(&mut s, "m0", true);
     assert_eq!(notes(&s).keys().collect::<Vec<_>>(), ["drain/m0"]);
-    s.lustre(vec![archive(2, ""), item(Action::Cancel, 1, 1, "")]);
+    s.lustre(vec![archive(2, ""), cancel(1)]);
     assert_eq!(s.work(1, ANY), [1], "cancels reach it");
     s.done(1, 1, 1, 0);
     assert_eq!(s.work(1, ANY), [0; 0]);
@@ -68,9 +57,8 @@ fn draining_survives_restarts_and_reconnects() {
     let mut s = Session::new(config());
     drain(&mut s, "m0", true);
     assert_eq!(s.core.drained(), ["m0"], "also one that is not here");
-    let stored: Vec<_> = notes(&s).into_iter().collect();
-    let mut s = Session::new(config());
-    s.event(Event::RecoveredNotes(stored));
+    let stored = records(&s);
+    let mut s = Session::with_records(config(), stored);
     s.lustre(vec![archive(1, "")]);
     for conn in 1..4 {
         s.mover(conn, "m0");
@@ -88,9 +76,7 @@ fn draining_survives_restarts_and_reconnects() {
 #[test]
 fn host_mappings_and_batches_of_a_drained_mover() {
     let mappings = vec![any("tag=n0", &["m0"]), any("tag=n1", &["m0", "m1"])];
-    let mut s = Session::new(HsmConfig { host_mappings: mappings, ..config() });
-    s.mover(1, "m0");
-    s.mover(2, "m1");
+    let mut s = Session::with_two_movers(HsmConfig { host_mappings: mappings, ..config() });
     drain(&mut s, "m0", true);
     s.lustre(vec![archive(1, "tag=n0"), archive(2, "tag=n1")]);
     assert_eq!(s.work(1, ANY), [0; 0]);
@@ -98,8 +84,7 @@ fn host_mappings_and_batches_of_a_drained_mover() {
     assert_eq!(s.why(1), ["draining"]);
     assert_eq!(cookies(&drain(&mut s, "m0", false), 1), [1]);
 
-    let mut s = Session::new(HsmConfig { batch: batch(10, None, 1), ..config() });
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(HsmConfig { batch: batch(10, None, 1), ..config() });
     s.lustre((1..=4).map(|oid| archive(oid, "tag=a")).collect());
     assert_eq!(s.work(1, limits(1, 0, 0)), [1]);
     s.mover(2, "m1");
@@ -127,6 +112,13 @@ fn ends(s: &mut Session, conn: u64, first: u32, errnos: &[i32]) {
     }
 }
 
+/// Of two movers, m0 has just gone into quarantine.
+fn quarantined() -> Session {
+    let mut s = Session::with_two_movers(strict(1));
+    ends(&mut s, 1, 1, &[EIO]);
+    s
+}
+
 #[test]
 fn errors_that_lead_to_quarantine() {
     // Errors of m0, whether there is another that can do its work, whether it is in quarantine then.
@@ -141,16 +133,13 @@ fn errors_that_lead_to_quarantine() {
         (&[EIO, EIO, EIO], Some(&[1]), false),
     ];
     for (errnos, other, want) in cases {
-        let mut s = Session::new(strict(3));
-        s.mover(1, "m0");
+        let mut s = Session::with_mover(strict(3));
         if let Some(ids) = other {
             s.mover_for(2, "m1", ids);
         }
         ends(&mut s, 1, 1, errnos);
         assert_eq!(view(&s, "m0").quarantined.is_some(), *want, "{errnos:?} {other:?}");
-        let mut off = Session::new(strict(0));
-        off.mover(1, "m0");
-        off.mover(2, "m1");
+        let mut off = Session::with_two_movers(strict(0));
         ends(&mut off, 1, 1, errnos);
         assert_eq!(view(&off, "m0").quarantined, None);
     }
@@ -159,9 +148,7 @@ fn errors_that_lead_to_quarantine() {
 /// A mover whose archive is not mounted fails with ENOENT. That may be the file's as well, so it is shown, and no quarantine.
 #[test]
 fn what_may_be_the_files_fault_is_shown_as_failed() {
-    let mut s = Session::new(strict(3));
-    s.mover(1, "m0");
-    s.mover(2, "m1");
+    let mut s = Session::with_two_movers(strict(3));
     ends(&mut s, 1, 1, &[2, 2, 2, 125, 0]);
     let seen = view(&s, "m0");
     assert_eq!((seen.failed, seen.quarantined, seen.recent.0), (3, None, 0));
@@ -170,9 +157,7 @@ fn what_may_be_the_files_fault_is_shown_as_failed() {
 
 #[test]
 fn errors_of_long_ago_do_not_count() {
-    let mut s = Session::new(strict(3));
-    s.mover(1, "m0");
-    s.mover(2, "m1");
+    let mut s = Session::with_two_movers(strict(3));
     ends(&mut s, 1, 1, &[EIO, EIO]);
     s.pass(601);
     ends(&mut s, 1, 3, &[EIO, EIO]);
@@ -183,9 +168,7 @@ fn errors_of_long_ago_do_not_count() {
 
 #[test]
 fn a_quarantine_ends_with_a_trial() {
-    let mut s = Session::new(strict(2));
-    s.mover(1, "m0");
-    s.mover(2, "m1");
+    let mut s = Session::with_two_movers(strict(2));
     ends(&mut s, 1, 1, &[EIO, EIO]);
     s.lustre((10..=12).map(|oid| archive(oid, "")).collect());
     assert_eq!(s.work(1, ANY), [0; 0]);
@@ -201,7 +184,7 @@ fn a_quarantine_ends_with_a_trial() {
     // The next one is cancelled by its user, which proves nothing; the one after it is done.
     assert_eq!(cookies(&s.pass(1), 1), [11]);
     s.recv(1, ANY);
-    assert_eq!(cookies(&s.lustre(vec![item(Action::Cancel, 11, 11, "")]), 1), [11]);
+    assert_eq!(cookies(&s.lustre(vec![cancel(11)]), 1), [11]);
     s.done(1, 11, 11, 125);
     assert_eq!(s.work(1, ANY), [12]);
     s.done(1, 12, 12, 0);
@@ -215,10 +198,7 @@ fn a_quarantine_ends_with_a_trial() {
 #[test]
 fn a_quarantine_ends_when_the_mover_is_needed_or_an_operator_says_so() {
     for how in ["disconnect", "drain", "release"] {
-        let mut s = Session::new(strict(1));
-        s.mover(1, "m0");
-        s.mover(2, "m1");
-        ends(&mut s, 1, 1, &[EIO]);
+        let mut s = quarantined();
         s.lustre(vec![archive(9, "")]);
         assert_eq!(s.work(1, ANY), [0; 0], "{how}");
         let effects = match how {
@@ -230,18 +210,10 @@ fn a_quarantine_ends_when_the_mover_is_needed_or_an_operator_says_so() {
     }
 }
 
-/// All notes of a session, for the next one.
-fn kept(s: &Session) -> Vec<(String, String)> {
-    notes(s).into_iter().collect()
-}
-
 #[test]
 fn a_quarantine_lasts_over_a_restart() {
-    let mut s = Session::new(strict(1));
-    s.mover(1, "m0");
-    s.mover(2, "m1");
-    ends(&mut s, 1, 1, &[EIO]);
-    let (stored, began) = (kept(&s), s.now);
+    let s = quarantined();
+    let (stored, began) = (records(&s), s.now);
     // Half of its time is over when the daemon comes back.
     let mut s = Session::new(strict(1));
     s.now = Now { mono: Mono(7 * SECOND), wall: began.wall_at(began.mono + Duration::from_secs(450)) };
@@ -253,7 +225,7 @@ fn a_quarantine_lasts_over_a_restart() {
     s.mover(2, "m1");
     assert_eq!(cookies(&s.pass(449), 1), [0; 0]);
     assert_eq!(cookies(&s.pass(1), 1), [9], "on trial");
-    assert!(kept(&s).iter().any(|(name, value)| name == "quarantine/m0" && value.starts_with("trial")));
+    assert!(records(&s).iter().any(|(name, value)| name == "quarantine/m0" && value.starts_with("trial")));
     // It fails again: for twice as long, since the one before counts.
     s.done(1, 9, 9, EIO);
     s.lustre(vec![archive(10, "")]);
@@ -261,43 +233,33 @@ fn a_quarantine_lasts_over_a_restart() {
     assert_eq!(cookies(&s.pass(1799), 1), [0; 0]);
     assert_eq!(cookies(&s.pass(1), 1), [10]);
     s.done(1, 10, 10, 0);
-    assert!(!kept(&s).iter().any(|(name, _)| name.starts_with("quarantine/")), "{:?}", kept(&s));
+    assert!(!records(&s).iter().any(|(name, _)| name.starts_with("quarantine/")), "{:?}", records(&s));
 }
 
 /// Others had time to come back, and nobody did: the one in quarantine is all there is.
 #[test]
 fn a_quarantine_of_before_ends_when_nobody_else_comes() {
-    let mut s = Session::new(strict(1));
-    s.mover(1, "m0");
-    s.mover(2, "m1");
-    ends(&mut s, 1, 1, &[EIO]);
-    let stored = kept(&s);
-    let mut s = Session::new(strict(1));
-    s.event(Event::RecoveredNotes(stored.clone()));
+    let s = quarantined();
+    let stored = records(&s);
+    let mut s = Session::with_records(strict(1), stored.clone());
     s.lustre(vec![archive(9, "")]);
     s.mover(1, "m0");
     s.recv(1, ANY);
     assert_eq!(cookies(&s.pass(59), 1), [0; 0]);
     assert_eq!(cookies(&s.pass(1), 1), [9]);
     // Where there are no quarantines any more, it is over at once.
-    let mut s = Session::new(config());
-    s.event(Event::RecoveredNotes(stored));
+    let s = Session::with_records(config(), stored);
     assert!(s.walk(0).0.movers.is_empty());
 }
 
 #[test]
 fn operators_limit_movers_and_that_lasts() {
-    let limit = |s: &mut Session, most| {
-        let (reply, effects) = s.order(Order::Limit { mover: "m0".into(), most });
-        assert_eq!(reply, OperatorReply::Done);
-        effects
-    };
+    let limit = |s: &mut Session, most| s.obeys(Order::Limit { mover: "m0".into(), most });
     let mut s = Session::new(config());
     limit(&mut s, Some(2));
-    let stored = kept(&s);
+    let stored = records(&s);
     assert_eq!(stored, [("limit/m0".to_owned(), "max=2".to_owned())]);
-    let mut s = Session::new(config());
-    s.event(Event::RecoveredNotes(stored));
+    let mut s = Session::with_records(config(), stored);
     assert_eq!(view(&s, "m0").limit, Some(2), "it is shown before it comes");
     s.mover(1, "m0");
     s.lustre((1..=5).map(|oid| archive(oid, "")).collect());
@@ -306,7 +268,7 @@ fn operators_limit_movers_and_that_lasts() {
     assert_eq!(s.why(3), ["mover_limit"]);
     assert!(view(&s, "m0").limited);
     assert_eq!(cookies(&limit(&mut s, None), 1), [3, 4, 5]);
-    assert!(kept(&s).is_empty());
+    assert!(records(&s).is_empty());
     let (reply, _) = s.order(Order::Limit { mover: String::new(), most: Some(1) });
     assert!(matches!(reply, OperatorReply::Refused(_)));
 }
@@ -314,14 +276,9 @@ fn operators_limit_movers_and_that_lasts() {
 /// The last one that can do the work never goes into quarantine, whatever it does.
 #[test]
 fn never_all_movers() {
-    let mut s = Session::new(strict(1));
+    let mut s = Session::with_numbered_movers(strict(1), 3);
     for conn in 1..=3 {
-        s.mover(conn, &format!("m{conn}"));
-    }
-    let mut oid = 0;
-    for conn in 1..=3 {
-        oid += 1;
-        ends(&mut s, conn, oid, &[EIO]);
+        ends(&mut s, conn, conn as u32, &[EIO]);
     }
     let held: Vec<_> =
         s.walk(0).0.movers.iter().filter(|view| view.quarantined.is_some()).map(|v| v.id.clone()).collect();
@@ -338,8 +295,7 @@ fn limits_of_movers() {
     for (id, limit, want) in
         [("m0", max(2), 2), ("*", max(3), 3), ("m1", max(1), 5), ("m0", max(0), 0), ("m0", max(9), 5)]
     {
-        let mut s = Session::new(limited(id, limit));
-        s.mover(1, "m0");
+        let mut s = Session::with_mover(limited(id, limit));
         s.lustre((1..=5).map(|oid| if oid % 2 == 0 { restore(oid, "") } else { archive(oid, "") }).collect());
         assert_eq!(s.work(1, ANY).len(), want, "{id}");
         assert_eq!(view(&s, "m0").limited, want < 5, "{id}");
@@ -355,8 +311,7 @@ fn limits_of_movers() {
 #[test]
 fn rates_and_bytes_of_movers() {
     let rate = Rate { count: 2, per: Duration::from_secs(1) };
-    let mut s = Session::new(limited("m0", Limit { rate: Some(rate), ..Limit::default() }));
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(limited("m0", Limit { rate: Some(rate), ..Limit::default() }));
     s.lustre((1..=5).map(|oid| archive(oid, "")).collect());
     assert_eq!(s.work(1, ANY), [1, 2]);
     assert_eq!(s.work(1, ANY), [0; 0]);
@@ -368,8 +323,7 @@ fn rates_and_bytes_of_movers() {
     assert_eq!(s.work(1, ANY), [4, 5]);
 
     let part = |oid, bytes| ActionItem { extent_length: bytes, ..archive(oid, "") };
-    let mut s = Session::new(limited("m0", Limit { bytes: Some(100), ..Limit::default() }));
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(limited("m0", Limit { bytes: Some(100), ..Limit::default() }));
     s.lustre(vec![part(1, 60), part(2, 60), part(3, 500), part(4, 1)]);
     assert_eq!(s.work(1, ANY), [1, 2], "it is over the limit now");
     s.recv(1, ANY);
@@ -381,10 +335,9 @@ fn rates_and_bytes_of_movers() {
 
 #[test]
 fn a_new_configuration_counts_at_once() {
-    let mut s = Session::new(limited("m0", Limit { max: Some(1), ..Limit::default() }));
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(limited("m0", Limit { max: Some(1), ..Limit::default() }));
     s.lustre((1..=3).map(|oid| archive(oid, "")).collect());
     assert_eq!(s.work(1, ANY), [1]);
     s.recv(1, ANY);
-    assert_eq!(cookies(&s.event(Event::Reconfigured(Box::new(config()))), 1), [2, 3]);
+    assert_eq!(cookies(&s.reconfigure(config()), 1), [2, 3]);
 }

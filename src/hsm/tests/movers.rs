@@ -1,26 +1,16 @@
 //! Connections, identities, grace, leases and who may say that something is done.
 
 use super::*;
-use crate::hsm::effect::EhloReply;
-use crate::hsm::event::Features;
 
 fn leased(id: &str, items: Vec<ActionItem>) -> Ehlo {
     let features = Features { binary_data: true, lease: true };
     Ehlo { id: Some(id.into()), hai_list: Some(items), features, ..Ehlo::default() }
 }
 
-fn ehlo_reply(effects: &[Effect], conn: u64) -> Option<EhloReply> {
-    replies(effects, conn).into_iter().find_map(|reply| match reply {
-        Reply::Ehlo(reply) => Some(reply.clone()),
-        _ => None,
-    })
-}
-
 /// C (15): "a half-open mover blocks its own id".
 #[test]
 fn a_second_connection_takes_over_when_the_first_is_dead() {
-    let mut s = Session::new(config());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(config());
     s.lustre(vec![archive(1, ""), archive(2, "")]);
     assert_eq!(s.work(1, limits(1, 0, 0)), [1]);
     s.connect(2);
@@ -50,9 +40,7 @@ fn a_second_connection_takes_over_when_the_first_is_dead() {
 /// C (27): "`done` without ownership check closes others' work, counter 4294967295".
 #[test]
 fn only_the_owner_ends_a_request() {
-    let mut s = Session::new(config());
-    s.mover(1, "m0");
-    s.mover(2, "m1");
+    let mut s = Session::with_two_movers(config());
     s.lustre(vec![archive(1, ""), archive(2, "")]);
     assert_eq!(s.work(1, limits(1, 0, 0)), [1]);
     for (conn, cookie, oid) in [(2, 1, 1), (1, 2, 2), (1, 7, 7)] {
@@ -77,11 +65,8 @@ fn truncated_cookies_of_c_movers_are_understood() {
     ];
     for (cookie, sent) in cases {
         for dfid in [1, 50] {
-            let mut s = Session::new(config());
-            s.mover(1, "m0");
-            s.mover(2, "m1");
-            s.lustre(vec![ActionItem { dfid: fid(dfid), ..item(Action::Archive, 1, cookie, "") }]);
-            assert_eq!(s.work(1, ANY), [cookie]);
+            let mut s = Session::with_two_movers(config());
+            s.runs(ActionItem { dfid: fid(dfid), ..item(Action::Archive, 1, cookie, "") });
             s.done(2, sent, dfid, 0);
             assert_eq!(s.core.counters().running[2], 1, "not another's");
             s.done(1, sent, dfid, 0);
@@ -93,10 +78,8 @@ fn truncated_cookies_of_c_movers_are_understood() {
 /// The data FID that a redelivery brought is known as well.
 #[test]
 fn a_later_data_fid_is_an_alias() {
-    let mut s = Session::new(config());
-    s.mover(1, "m0");
-    s.lustre(vec![restore(1, "")]);
-    s.work(1, ANY);
+    let mut s = Session::with_mover(config());
+    s.runs(restore(1, ""));
     s.lustre(vec![ActionItem { dfid: fid(60), ..restore(1, "") }]);
     s.done(1, 1, 60, 0);
     assert_eq!(s.core.counters().done[0], 1);
@@ -105,8 +88,7 @@ fn a_later_data_fid_is_an_alias() {
 /// C (26): "reconnect loses `current_*`: the mover gets twice its max, counter -16".
 #[test]
 fn limits_hold_across_reconnects() {
-    let mut s = Session::new(config());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(config());
     s.lustre((1..=6).map(|oid| archive(oid, "")).collect());
     assert_eq!(s.work(1, limits(3, 0, 0)), [1, 2, 3]);
     s.disconnect(1);
@@ -120,13 +102,11 @@ fn limits_hold_across_reconnects() {
 #[test]
 fn what_a_returning_mover_does_not_claim_goes_back_to_the_end() {
     for hai_list in [None, Some(Vec::new())] {
-        let mut s = Session::new(config());
-        s.mover(1, "m0");
+        let mut s = Session::with_mover(config());
         s.lustre((1..=4).map(|oid| archive(oid, "")).collect());
         assert_eq!(s.work(1, limits(3, 0, 0)), [1, 2, 3]);
         s.disconnect(1);
-        s.connect(2);
-        s.ehlo(2, Ehlo { id: Some("m0".into()), hai_list, ..Ehlo::default() });
+        s.join(2, Ehlo { id: Some("m0".into()), hai_list, ..Ehlo::default() });
         assert_eq!(s.work(2, ANY), [4, 1, 2, 3]);
         assert_eq!(s.core.counters().requeued, 3);
     }
@@ -153,32 +133,26 @@ fn a_mover_may_bring_what_we_do_not_know() {
 fn a_claim_waits_for_another_request_of_its_file() {
     let second = || item(Action::Archive, 1, 9, "");
     for known in [true, false] {
-        let mut s = Session::new(config());
-        s.mover(1, "m0");
-        s.lustre(vec![archive(1, "")]);
-        assert_eq!(s.work(1, ANY), [1]);
+        let mut s = Session::with_mover(config());
+        s.runs(archive(1, ""));
         if known {
             s.lustre(vec![second()]);
         }
-        s.connect(2);
-        let reply = ehlo_reply(&s.ehlo(2, leased("m1", vec![second()])), 2).unwrap();
+        let reply = ehlo_reply(&s.join(2, leased("m1", vec![second()])), 2).unwrap();
         assert_eq!(reply.refused, [second().key()]);
         assert_eq!(s.core.counters().running, [0, 0, 1]);
         // It was not lost by that, and a mover that cannot be stopped goes on.
-        s.connect(3);
-        s.ehlo(3, Ehlo { id: Some("m2".into()), hai_list: Some(vec![second()]), ..Ehlo::default() });
+        s.mover_with(3, "m2", vec![second()]);
         assert_eq!(s.core.counters().running, [0, 0, 2]);
     }
 }
 
 #[test]
 fn claims_of_what_another_has_are_refused() {
-    let mut s = Session::new(config());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(config());
     s.lustre(vec![archive(1, ""), archive(2, "")]);
     assert_eq!(s.work(1, limits(1, 0, 0)), [1]);
-    s.connect(2);
-    let reply = ehlo_reply(&s.ehlo(2, leased("m1", vec![archive(1, ""), archive(2, "")])), 2).unwrap();
+    let reply = ehlo_reply(&s.join(2, leased("m1", vec![archive(1, ""), archive(2, "")])), 2).unwrap();
     assert_eq!(reply, EhloReply { lease_ms: 60_000, refused: vec![key(1)] });
     assert_eq!(s.core.counters().running[2], 2, "the queued one is its own");
     // A C mover cannot be told; its done is ignored.
@@ -191,11 +165,8 @@ fn claims_of_what_another_has_are_refused() {
 /// C (34): "grace < 1 s becomes 1 s, wall clock used".
 #[test]
 fn grace_is_exact_and_on_the_monotonic_clock() {
-    let mut s = Session::new(HsmConfig { client_grace: Duration::from_millis(250), ..config() });
-    s.mover(1, "m0");
-    s.mover(2, "m1");
-    s.lustre(vec![archive(1, "")]);
-    assert_eq!(s.work(1, ANY), [1]);
+    let mut s = Session::with_two_movers(HsmConfig { client_grace: Duration::from_millis(250), ..config() });
+    s.runs(archive(1, ""));
     assert_eq!(s.work(2, ANY), [0; 0]);
     s.disconnect(1);
     s.now.wall = Wall(s.now.wall.0 + 3_600_000_000_000);
@@ -213,11 +184,9 @@ fn work_of_a_leased_mover_waits_for_the_lease() {
             lease: Duration::from_secs(10),
             ..config()
         });
-        s.connect(1);
-        s.ehlo(1, Ehlo { id: id.clone(), ..leased("", Vec::new()) });
+        s.join(1, Ehlo { id: id.clone(), ..leased("", Vec::new()) });
         s.mover(2, "m1");
-        s.lustre(vec![archive(1, "")]);
-        assert_eq!(s.work(1, ANY), [1]);
+        s.runs(archive(1, ""));
         assert_eq!(s.work(2, ANY), [0; 0]);
         s.pass(8);
         let effects = s.message(1, Message::Lease { serial: 7 });
@@ -232,13 +201,11 @@ fn work_of_a_leased_mover_waits_for_the_lease() {
 #[test]
 fn an_anonymous_mover_loses_its_work_at_once() {
     let mut s = Session::new(config());
-    s.connect(1);
-    s.ehlo(1, Ehlo::default());
+    s.join(1, Ehlo::default());
     s.lustre((1..=3).map(|oid| archive(oid, "")).collect());
     assert_eq!(s.work(1, limits(2, 0, 0)), [1, 2]);
     s.disconnect(1);
-    s.connect(2);
-    s.ehlo(2, Ehlo::default());
+    s.join(2, Ehlo::default());
     assert_eq!(s.work(2, ANY), [3, 1, 2]);
     assert_eq!(s.clients(2).len(), 1);
     assert!(!s.store.iter().any(|op| matches!(op, StoreOp::Assign { .. })));
@@ -247,8 +214,7 @@ fn an_anonymous_mover_loses_its_work_at_once() {
 /// More than one step can do goes back in slices, and nothing is lost on the way.
 #[test]
 fn a_great_deal_of_work_goes_back_in_slices() {
-    let mut s = Session::new(HsmConfig { client_grace: Duration::from_secs(1), ..config() });
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(HsmConfig { client_grace: Duration::from_secs(1), ..config() });
     s.lustre((1..=3000).map(|oid| archive(oid, "")).collect());
     for _ in 0..30 {
         s.recv(1, ANY);
@@ -270,10 +236,8 @@ fn a_great_deal_of_work_goes_back_in_slices() {
 fn redelivery_runs_a_failed_attempt_again() {
     let cases = [(0, 0), (5, 1)];
     for (status, pending) in cases {
-        let mut s = Session::new(config());
-        s.mover(1, "m0");
-        s.lustre(vec![archive(1, "")]);
-        s.work(1, ANY);
+        let mut s = Session::with_mover(config());
+        s.runs(archive(1, ""));
         s.lustre(vec![archive(1, "")]);
         s.done(1, 1, 1, status);
         assert_eq!(s.core.counters().pending[2], pending);

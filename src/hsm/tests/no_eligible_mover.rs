@@ -1,6 +1,5 @@
 //! Work that no mover can take.
 
-use super::keepalive::watched;
 use super::*;
 use crate::hsm::Stranded;
 
@@ -32,7 +31,7 @@ fn live(s: &mut Session, seconds: u64) -> Vec<Effect> {
     let mut effects = Vec::new();
     for _ in 0..seconds / 20 {
         let more = s.pass(20);
-        for cookie in super::keepalive::kept(&more) {
+        for cookie in kept(&more) {
             effects.extend(s.alive(cookie as u32, 0));
         }
         effects.extend(more);
@@ -44,8 +43,7 @@ fn live(s: &mut Session, seconds: u64) -> Vec<Effect> {
 fn what_has_no_mover_is_shown_and_what_has_one_is_not() {
     let mappings = vec![any("tag=n0", &["m7"]), any("tag=n1", &["m7", "m0"]), hash("g=", None, &["m8"])];
     let mut s = Session::new(HsmConfig { host_mappings: mappings, ..slow() });
-    s.connect(1);
-    s.ehlo(1, Ehlo { id: Some("m0".into()), archive_ids: vec![1], ..Ehlo::default() });
+    s.mover_for(1, "m0", &[1]);
     // It is busy and at its limit, but it serves archive 1.
     s.lustre(vec![of_archive(1, 1)]);
     assert_eq!(s.work(1, limits(1, 1, 1)), [1]);
@@ -71,8 +69,7 @@ fn what_has_no_mover_is_shown_and_what_has_one_is_not() {
     assert_eq!(shown, want);
     assert_eq!(s.core.counters().stranded, 5);
     // Seen at once when a mover comes.
-    s.connect(2);
-    s.ehlo(2, Ehlo { id: Some("m7".into()), archive_ids: vec![1, 2], ..Ehlo::default() });
+    s.mover_for(2, "m7", &[1, 2]);
     s.recv(2, limits(1, 1, 1));
     assert_eq!(stranded(&s), [(Action::Archive, 1, vec!["m8".to_owned()], 1)]);
     live(&mut s, 40);
@@ -83,8 +80,7 @@ fn what_has_no_mover_is_shown_and_what_has_one_is_not() {
 fn it_is_ended_after_a_time_and_the_rest_is_not() {
     for timeout in [0, 3 * DAY] {
         let mut s = Session::new(HsmConfig { stranded_timeout: Duration::from_secs(timeout), ..slow() });
-        s.connect(1);
-        s.ehlo(1, Ehlo { id: Some("m0".into()), archive_ids: vec![1], ..Ehlo::default() });
+        s.mover_for(1, "m0", &[1]);
         s.lustre(vec![of_archive(1, 1), of_archive(2, 2)]);
         assert_eq!(endings(&live(&mut s, 2 * DAY)), []);
         s.lustre(vec![of_archive(3, 2)]);
@@ -92,7 +88,7 @@ fn it_is_ended_after_a_time_and_the_rest_is_not() {
         let effects = live(&mut s, DAY + 60);
         let ended = if timeout > 0 { vec![(2, 110)] } else { Vec::new() };
         assert_eq!(endings(&effects), ended);
-        s.event(Event::LustreEnded { key: key(2), errno: 0 });
+        s.ended(2, 0);
         assert_eq!(s.core.counters().stranded_ended, ended.len() as u64);
         assert_eq!(s.core.counters().done_cancel, 0, "nobody cancelled anything");
         assert_eq!(s.core.counters().pending[2], 3 - ended.len() as u64);
@@ -133,12 +129,7 @@ fn too_many_are_ended_the_last_ones_first() {
 #[test]
 fn a_great_many_are_ended_in_slices() {
     let mut s = Session::new(HsmConfig { stranded_max: 10, ..slow() });
-    let mut effects = Effects::default();
-    s.core.handle(
-        s.now,
-        Event::Lustre { items: (1..=2000).map(|oid| archive(oid, "")).collect() },
-        &mut effects,
-    );
+    s.core_only(Event::Lustre { items: (1..=2000).map(|oid| archive(oid, "")).collect() });
     let ended = endings(&live(&mut s, 140));
     assert_eq!(ended.len(), 1990);
     assert_eq!(s.core.counters().pending[2], 10);

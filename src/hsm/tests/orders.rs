@@ -10,9 +10,8 @@ fn of(change: impl FnOnce(&mut Select)) -> Select {
 
 /// Two movers, one request running on each, six waiting.
 fn busy() -> Session {
-    let mut s = Session::new(HsmConfig { host_mappings: vec![any("tag=n1", &["m1"])], ..config() });
-    s.mover(1, "m0");
-    s.mover(2, "m1");
+    let mut s =
+        Session::with_two_movers(HsmConfig { host_mappings: vec![any("tag=n1", &["m1"])], ..config() });
     s.lustre(vec![archive(1, "tag=n1"), restore(2, "tag=a")]);
     assert_eq!(s.work(2, limits(1, 0, 0)), [1]);
     assert_eq!(s.work(1, limits(0, 1, 0)), [2]);
@@ -73,7 +72,7 @@ fn a_cancel_hits_what_is_selected_and_nothing_else() {
             "{select:?}"
         );
         assert_eq!(s.core.counters().pending_cancel, running.len() as u64);
-        assert_eq!(s.core.counters().pending.iter().sum::<u64>(), 6 - waiting.len() as u64);
+        assert_eq!(s.waiting(), 6 - waiting.len() as u64);
         for &cookie in running {
             let conn = if cookie == 1 { 2 } else { 1 };
             let effects = s.recv(conn, ANY);
@@ -103,7 +102,7 @@ fn orders_that_make_no_sense_are_refused() {
     refused(&mut s, Order::Forget { select: of(|s| s.user = Some(1)) });
     refused(&mut s, Order::Drain { mover: String::new(), on: true });
     refused(&mut s, Order::Release { mover: "m0".into() });
-    assert_eq!(s.core.counters().pending.iter().sum::<u64>(), 6);
+    assert_eq!(s.waiting(), 6);
 }
 
 #[test]
@@ -143,11 +142,8 @@ fn a_great_cancel_goes_in_slices_and_spares_what_comes_meanwhile() {
 /// A request whose mover goes away after an operator's cancel is nobody else's.
 #[test]
 fn a_cancelled_request_is_fenced_off() {
-    let mut s = Session::new(config());
-    s.mover(1, "m0");
-    s.mover(2, "m1");
-    s.lustre(vec![archive(1, "")]);
-    assert_eq!(s.work(1, ANY), [1]);
+    let mut s = Session::with_two_movers(config());
+    s.runs(archive(1, ""));
     s.work(2, ANY);
     s.cancel(of(|select| select.fids = vec![fid(1)]), false);
     // The same once more changes nothing.
@@ -163,8 +159,7 @@ fn a_cancelled_request_is_fenced_off() {
 #[test]
 fn cancelling_what_is_held_or_holds_harms_nobody() {
     for cancelled in [1, 2, 3] {
-        let mut s = Session::new(config());
-        s.mover(1, "m0");
+        let mut s = Session::with_mover(config());
         s.lustre((1..=3).map(|cookie| item(Action::Archive, 1, cookie, "")).collect());
         assert_eq!(s.work(1, ANY), [1]);
         s.cancel(of(|select| select.cookie = Some(cancelled)), false);

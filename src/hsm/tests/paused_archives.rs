@@ -4,16 +4,8 @@ use super::*;
 use crate::hsm::paused::PausedArchive;
 
 const MINUTE: u64 = 60;
-
-fn session(change: impl FnOnce(&mut HsmConfig)) -> Session {
-    let mut of = config();
-    change(&mut of);
-    Session::new(of)
-}
-
-fn one() -> Recv {
-    limits(1, 1, 1)
-}
+/// One request of each kind.
+const EACH: Recv = limits(1, 1, 1);
 
 fn paused(s: &Session) -> PausedArchive {
     let mut all = s.core.paused_archives();
@@ -26,7 +18,7 @@ fn take_again(s: &mut Session, effects: Vec<Effect>) -> usize {
     let mut taken = 0;
     for effect in effects {
         if let Effect::AskLustre(call @ LustreCall::Request { item, .. }) = &effect {
-            s.event(Event::LustreAnswered(call.answer(0)));
+            s.hear(call.answer(0));
             s.lustre(vec![ActionItem { cookie: item.cookie + 1000, ..(**item).clone() }]);
             taken += 1;
         }
@@ -37,14 +29,13 @@ fn take_again(s: &mut Session, effects: Vec<Effect>) -> usize {
 /// The queue stays, restores go on, one request is tried at a time with growing pauses, and nothing has failed in the end.
 #[test]
 fn a_full_archive_pauses_instead_of_failing_its_queue() {
-    let mut s = session(|_| ());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(config());
     s.lustre((1..=50).map(|oid| archive(oid, "")).collect());
     s.lustre(vec![restore(60, "")]);
-    assert_eq!(s.work(1, one()), [60, 1]);
+    assert_eq!(s.work(1, EACH), [60, 1]);
     s.done(1, 1, 1, ENOSPC);
     s.done(1, 60, 60, 0);
-    assert_eq!(s.work(1, one()), [0; 0], "no other request of it is given out");
+    assert_eq!(s.work(1, EACH), [0; 0], "no other request of it is given out");
     assert_eq!(s.why(2), ["archive_paused", "behind"][..1]);
     let state = paused(&s);
     assert_eq!(
@@ -54,10 +45,10 @@ fn a_full_archive_pauses_instead_of_failing_its_queue() {
     assert_eq!(cookies(&s.lustre(vec![restore(61, "")]), 1), [61], "restores go on");
     s.done(1, 61, 61, 0);
     s.lustre(vec![ActionItem { archive_id: 2, ..archive(70, "") }]);
-    assert_eq!(s.work(1, one()), [70], "and so do other archives");
+    assert_eq!(s.work(1, EACH), [70], "and so do other archives");
     s.done(1, 70, 70, 0);
 
-    s.recv(1, one());
+    s.recv(1, EACH);
     let mut tried = 2;
     for minutes in [1, 2, 4, 8, 16, 32, 60, 60] {
         let effects = s.pass(minutes * MINUTE - 1);
@@ -66,7 +57,7 @@ fn a_full_archive_pauses_instead_of_failing_its_queue() {
         let effects = s.pass(1);
         assert_eq!(cookies(&effects, 1), [tried], "one request after {minutes} min");
         take_again(&mut s, effects);
-        assert_eq!(s.work(1, one()), [0; 0]);
+        assert_eq!(s.work(1, EACH), [0; 0]);
         s.done(1, tried, tried as u32, ENOSPC);
         tried += 1;
     }
@@ -78,7 +69,7 @@ fn a_full_archive_pauses_instead_of_failing_its_queue() {
     assert_eq!(s.core.paused_archives(), []);
     let mut done = 1;
     loop {
-        let work = s.work(1, one());
+        let work = s.work(1, EACH);
         if work.is_empty() {
             let effects = s.pass(60 * MINUTE);
             done += cookies(&effects, 1).len();
@@ -102,18 +93,19 @@ fn a_full_archive_pauses_instead_of_failing_its_queue() {
 #[test]
 fn a_mover_that_alone_cannot_write_leaves_the_archive_to_others() {
     for batching in [false, true] {
-        let mut s = session(|of| of.batch = if batching { batch(3600, None, 2) } else { None });
+        let mut s =
+            Session::new(HsmConfig { batch: if batching { batch(3600, None, 2) } else { None }, ..config() });
         s.mover(1, "bad");
         s.mover(2, "good");
         s.lustre((1..=20).map(|oid| archive(oid, if oid % 2 == 0 { "t=a" } else { "t=b" })).collect());
-        let work = s.work(1, one());
+        let work = s.work(1, EACH);
         assert_eq!(work.len(), 1);
         s.done(1, work[0], work[0] as u32, ENOSPC);
         assert!(!paused(&s).whole);
-        assert_eq!(s.work(1, one()), [0; 0]);
+        assert_eq!(s.work(1, EACH), [0; 0]);
         let mut done = 0;
         loop {
-            let work = s.work(2, one());
+            let work = s.work(2, EACH);
             if work.is_empty() {
                 break;
             }
@@ -132,18 +124,18 @@ fn a_mover_that_alone_cannot_write_leaves_the_archive_to_others() {
 /// A mover that never works again must not be the only one that is let try.
 #[test]
 fn movers_take_turns_in_trying() {
-    let mut s = session(|_| ());
+    let mut s = Session::new(config());
     let names = ["m0", "m1", "m2"];
     for (conn, name) in (1..).zip(names) {
         s.mover(conn, name);
     }
     s.lustre((1..=30).map(|oid| archive(oid, "")).collect());
     for conn in 1..=3 {
-        let work = s.work(conn, one());
+        let work = s.work(conn, EACH);
         s.done(conn, work[0], work[0] as u32, ENOSPC);
         assert_eq!(s.core.paused_archives()[0].whole, conn == 3);
     }
-    (1..=3).for_each(|conn| drop(s.recv(conn, one())));
+    (1..=3).for_each(|conn| drop(s.recv(conn, EACH)));
     let mut turns = Vec::new();
     for _ in 0..6 {
         let effects = s.pass(3600);
@@ -154,7 +146,7 @@ fn movers_take_turns_in_trying() {
         for conn in 1..=3 {
             for cookie in cookies(&effects, conn) {
                 s.done(conn, cookie, cookie as u32, ENOSPC);
-                s.recv(conn, one());
+                s.recv(conn, EACH);
             }
         }
     }
@@ -166,11 +158,10 @@ fn movers_take_turns_in_trying() {
 /// Errors that may be one file's matter are the archive's after three in a row.
 #[test]
 fn one_file_without_rights_pauses_nothing() {
-    let mut s = session(|_| ());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(config());
     let fail = |s: &mut Session, oid: u32, errno| {
         s.lustre(vec![archive(oid, "")]);
-        assert_eq!(s.work(1, one()), [u64::from(oid)]);
+        assert_eq!(s.work(1, EACH), [u64::from(oid)]);
         s.done(1, oid.into(), oid, errno);
     };
     fail(&mut s, 1, EACCES);
@@ -188,29 +179,27 @@ fn one_file_without_rights_pauses_nothing() {
 /// A file that was removed shows nothing; the next request does, at once.
 #[test]
 fn a_try_that_shows_nothing_is_followed_by_another() {
-    let mut s = session(|_| ());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(config());
     s.lustre((1..=5).map(|oid| archive(oid, "")).collect());
-    s.work(1, one());
+    s.work(1, EACH);
     s.done(1, 1, 1, ENOSPC);
-    s.recv(1, one());
+    s.recv(1, EACH);
     assert_eq!(cookies(&s.pass(MINUTE), 1), [2]);
     s.done(1, 2, 2, 2);
-    assert_eq!(s.work(1, one()), [3]);
+    assert_eq!(s.work(1, EACH), [3]);
     s.done(1, 3, 3, 5);
-    assert_eq!(s.work(1, one()), [0; 0], "any other error is a failure");
+    assert_eq!(s.work(1, EACH), [0; 0], "any other error is a failure");
     assert!(s.core.dead_letters().iter().any(|letter| letter.errno == 5 && letter.retry.is_none()));
 }
 
 #[test]
 fn an_operator_resumes_and_a_pause_outlasts_a_restart() {
-    let mut s = session(|_| ());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(config());
     s.lustre(vec![archive(1, ""), archive(2, "")]);
-    s.work(1, one());
+    s.work(1, EACH);
     s.done(1, 1, 1, ENOSPC);
     let (before, stored) = (paused(&s), notes(&s));
-    let mut next = session(|_| ());
+    let mut next = Session::new(config());
     next.now = s.now;
     next.event(Event::RecoveredNotes(
         stored.into_iter().filter(|(name, _)| name.starts_with("paused/")).collect(),
@@ -223,7 +212,7 @@ fn an_operator_resumes_and_a_pause_outlasts_a_restart() {
     next.done(1, 7, 7, 0);
     assert_eq!(next.work(1, ANY), [8]);
 
-    assert_eq!(s.work(1, one()), [0; 0]);
+    assert_eq!(s.work(1, EACH), [0; 0]);
     let (reply, effects) = s.order(Order::Resume { archive_id: 1 });
     assert_eq!((reply, cookies(&effects, 1)), (OperatorReply::Done, vec![2]));
     assert!(!notes(&s).contains_key("paused/1"));
@@ -233,11 +222,10 @@ fn an_operator_resumes_and_a_pause_outlasts_a_restart() {
 /// Without pauses everything fails as it comes, as in the C version.
 #[test]
 fn pauses_can_be_turned_off() {
-    let mut s = session(|of| of.archive_pause = Duration::ZERO);
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(HsmConfig { archive_pause: Duration::ZERO, ..config() });
     s.lustre((1..=5).map(|oid| archive(oid, "")).collect());
     for oid in 1..=5 {
-        assert_eq!(s.work(1, one()), [u64::from(oid)]);
+        assert_eq!(s.work(1, EACH), [u64::from(oid)]);
         s.done(1, oid.into(), oid, ENOSPC);
     }
     assert_eq!(s.core.letter_counts(), (5, 5));
@@ -246,11 +234,10 @@ fn pauses_can_be_turned_off() {
 /// All failures are counted, not only those that are remembered.
 #[test]
 fn failures_beyond_the_list_are_counted() {
-    let mut s = session(|of| of.dead_letters = 3);
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(HsmConfig { dead_letters: 3, ..config() });
     for oid in 1..=10 {
         s.lustre(vec![archive(oid, "")]);
-        s.work(1, one());
+        s.work(1, EACH);
         s.done(1, oid.into(), oid, 5);
     }
     assert_eq!((s.core.letter_counts(), s.core.counters().letters_unlisted), ((3, 3), 7));
@@ -261,8 +248,7 @@ fn failures_beyond_the_list_are_counted() {
 /// A mover without a limit has taken more than the list holds before the first one fails.
 #[test]
 fn retries_that_do_not_fit_into_the_list_are_counted() {
-    let mut s = session(|of| of.dead_letters = 3);
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(HsmConfig { dead_letters: 3, ..config() });
     s.lustre((1..=10).map(|oid| archive(oid, "")).collect());
     assert_eq!(s.work(1, limits(10, 10, 10)).len(), 10);
     for oid in 1..=10 {

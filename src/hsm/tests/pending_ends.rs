@@ -1,17 +1,11 @@
 //! Ends that are owed to the MDTs.
 
-use lustreapi_sys::abi::{HS_ARCHIVED, HS_EXISTS, HS_RELEASED};
+use lustreapi_sys::abi::{HS_ARCHIVED, HS_RELEASED};
 
-use super::keepalive::watched;
 use super::*;
-use crate::hsm::FileState;
 
-fn asking() -> HsmConfig {
-    HsmConfig { ask_lustre: true, ..watched() }
-}
-
-fn cancel(oid: u32) -> ActionItem {
-    item(Action::Cancel, oid, u64::from(oid), "")
+fn impatient() -> HsmConfig {
+    HsmConfig { stranded_timeout: Duration::from_secs(60), ..with_lustre() }
 }
 
 /// Names of the ends that the store says are owed.
@@ -21,10 +15,10 @@ fn owed(s: &Session) -> Vec<String> {
 
 /// A daemon that starts with what the store of this one holds; with the notes come these requests.
 fn restarted(s: &Session, requests: Vec<ActionItem>) -> Session {
-    let mut next = Session::new(asking());
+    let mut next = Session::new(with_lustre());
     let requests = requests.into_iter().map(|item| (item, None)).collect();
-    next.event(Event::Recovered { requests, suspect: false });
-    next.event(Event::RecoveredNotes(notes(s).into_iter().collect()));
+    next.recover(requests, false);
+    next.event(Event::RecoveredNotes(records(s)));
     // It is the same store.
     next.store = s.store.clone();
     next
@@ -32,7 +26,7 @@ fn restarted(s: &Session, requests: Vec<ActionItem>) -> Session {
 
 /// Each way in which a request ends without a mover, and what its MDT is to be told of file 1.
 fn ended(how: &str) -> (Session, Action, i32) {
-    let mut s = Session::new(asking());
+    let mut s = Session::new(with_lustre());
     let (action, errno) = match how {
         "cancel of what waits" => {
             s.lustre(vec![archive(1, ""), cancel(1)]);
@@ -52,17 +46,12 @@ fn ended(how: &str) -> (Session, Action, i32) {
             s.mover(1, "m0");
             s.lustre(vec![remove(1, "")]);
             s.work(1, ANY);
-            let state = FileState { states: HS_EXISTS | HS_ARCHIVED | HS_RELEASED, archive_id: 1 };
-            let (key, number) = (key(1), u64::MAX);
-            s.event(Event::LustreAnswered(LustreAnswer::KeptAlive { key, number, errno: 0 }));
-            s.event(Event::LustreAnswered(LustreAnswer::State { key, number, state: Ok(state) }));
+            s.alive(1, 0);
+            s.state(1, HS_ARCHIVED | HS_RELEASED);
             (Action::Remove, EBUSY)
         }
         _ => {
-            s.event(Event::Reconfigured(Box::new(HsmConfig {
-                stranded_timeout: Duration::from_secs(60),
-                ..asking()
-            })));
+            s.reconfigure(impatient());
             s.lustre(vec![restore(1, "")]);
             s.pass(120);
             (Action::Restore, 110)
@@ -87,7 +76,7 @@ fn an_end_is_owed_until_the_mdt_has_it_over_restarts() {
             .position(|op| matches!(op, StoreOp::Note { name, .. } if name.starts_with("owed")));
         let gone = s.store.iter().position(|op| *op == StoreOp::Remove { key: key(1) });
         assert!(gone.is_none_or(|gone| note.unwrap() < gone), "{how}");
-        s.event(Event::LustreEnded { key: key(1), errno: EAGAIN });
+        s.ended(1, EAGAIN);
         assert_eq!(owed(&s).len(), 1, "{how}");
 
         // What a cancel was about is not known any more.
@@ -102,10 +91,10 @@ fn an_end_is_owed_until_the_mdt_has_it_over_restarts() {
             })
             .collect();
         assert_eq!(told, [(key(1), action, errno)], "{how}");
-        next.event(Event::LustreEnded { key: key(1), errno: EAGAIN });
+        next.ended(1, EAGAIN);
         assert_eq!(endings(&next.pass(5)), [(1, errno)], "{how}");
         assert_eq!(owed(&next).len(), 1, "{how}");
-        next.event(Event::LustreEnded { key: key(1), errno: 0 });
+        next.ended(1, 0);
         assert_eq!(owed(&next), [""; 0], "{how}");
         assert_eq!((next.core.counters().ending, endings(&next.pass(20))), (0, vec![]), "{how}");
     }
@@ -113,12 +102,12 @@ fn an_end_is_owed_until_the_mdt_has_it_over_restarts() {
 
 #[test]
 fn a_full_store_is_given_nothing_new() {
-    let mut s = Session::new(asking());
+    let mut s = Session::new(with_lustre());
     s.lustre(vec![archive(1, "")]);
     s.event(Event::StoreFull(true));
     let before = s.store.len();
     assert_eq!(endings(&s.lustre(vec![cancel(1)])), [(1, 125)]);
-    s.event(Event::LustreEnded { key: key(1), errno: 0 });
+    s.ended(1, 0);
     assert_eq!(s.store[before..], [StoreOp::Remove { key: key(1) }]);
 }
 
@@ -126,7 +115,7 @@ fn a_full_store_is_given_nothing_new() {
 fn an_end_that_the_mdt_refuses_is_owed_no_longer() {
     for errno in [2, 22] {
         let (mut s, ..) = ended(WAYS[0]);
-        s.event(Event::LustreEnded { key: key(1), errno });
+        s.ended(1, errno);
         assert_eq!(owed(&s), [""; 0], "{errno}");
     }
 }
@@ -136,22 +125,14 @@ fn an_end_that_the_mdt_refuses_is_owed_no_longer() {
 fn what_is_owed_its_end_cannot_be_claimed() {
     let (s, ..) = ended(WAYS[0]);
     let mut next = restarted(&s, Vec::new());
-    let features = crate::hsm::event::Features { lease: true, ..Default::default() };
-    next.connect(1);
-    let hai_list = Some(vec![archive(1, "")]);
-    let effects = next.ehlo(1, Ehlo { id: Some("m0".into()), hai_list, features, ..Ehlo::default() });
-    let refused = replies(&effects, 1).into_iter().any(|reply| match reply {
-        Reply::Ehlo(reply) => reply.refused == [key(1)],
-        _ => false,
-    });
-    assert!(refused, "{effects:?}");
+    let effects = next.join(1, ours("m0", Some(vec![archive(1, "")])));
+    assert_eq!(ehlo_reply(&effects, 1).unwrap().refused, [key(1)], "{effects:?}");
 }
 
 /// The error of an archive would lock a file that was archived and released since.
 #[test]
 fn an_archive_is_ended_harmlessly_after_a_restart() {
-    let mut s =
-        Session::new(HsmConfig { ask_lustre: true, stranded_timeout: Duration::from_secs(60), ..watched() });
+    let mut s = Session::new(impatient());
     s.lustre(vec![archive(1, "")]);
     s.pass(120);
     assert_eq!(endings(&s.visible), [(1, 110)]);
@@ -163,20 +144,16 @@ fn an_archive_is_ended_harmlessly_after_a_restart() {
 #[test]
 fn no_archive_is_given_out_while_the_end_of_another_is_owed() {
     for (next, waits) in [(Action::Archive, true), (Action::Restore, false)] {
-        let mut s = Session::new(asking());
-        s.mover(1, "m0");
+        let mut s = Session::with_mover(with_lustre());
         s.lustre(vec![archive(1, ""), cancel(1)]);
         assert_eq!(endings(&s.visible), [(1, 125)]);
         s.lustre(vec![item(next, 1, 2, "")]);
-        let key = RequestKey { cookie: 2, fid: fid(1) };
-        let state = Ok(FileState { states: HS_EXISTS, archive_id: 1 });
-        let answer = || Event::LustreAnswered(LustreAnswer::State { key, number: u64::MAX, state });
         assert_eq!(s.work(1, ANY), if waits { vec![] } else { vec![2] });
-        assert_eq!(cookies(&s.event(answer()), 1), [0; 0]);
-        s.event(Event::LustreEnded { key: super::key(1), errno: EAGAIN });
+        assert_eq!(cookies(&s.state(of_file(1, 2), 0), 1), [0; 0]);
+        s.ended(1, EAGAIN);
         s.pass(40);
-        assert_eq!(cookies(&s.event(answer()), 1), [0; 0], "it is still owed");
-        s.event(Event::LustreEnded { key: super::key(1), errno: 0 });
+        assert_eq!(cookies(&s.state(of_file(1, 2), 0), 1), [0; 0], "it is still owed");
+        s.ended(1, 0);
         assert_eq!(cookies(&s.pass(40), 1), if waits { vec![2] } else { vec![] });
     }
 }
@@ -185,10 +162,8 @@ fn no_archive_is_given_out_while_the_end_of_another_is_owed() {
 #[test]
 fn what_was_cancelled_and_ended_unheard_is_ended_by_us() {
     for (unheard, told) in [(true, vec![(1, 38)]), (false, vec![])] {
-        let mut s = Session::new(asking());
-        s.mover(1, "m0");
-        s.lustre(vec![restore(1, "")]);
-        s.work(1, ANY);
+        let mut s = Session::with_mover(with_lustre());
+        s.runs(restore(1, ""));
         s.cancel(Select::default(), false);
         let done = Done { cookie: 1, dfid: fid(1), status: 2 };
         s.message(1, if unheard { Message::Unheard(done) } else { Message::Done(done) });
@@ -209,7 +184,7 @@ fn a_note_whose_request_is_there_means_nothing() {
 
 #[test]
 fn notes_that_cannot_be_read_do_no_harm() {
-    let mut s = Session::new(asking());
+    let mut s = Session::new(with_lustre());
     let good = "1 23 125 0 1";
     for (name, value) in [
         ("owed/[0x200000401:0x1:0x0]/0x1", "2 23 125 0 1"),

@@ -1,7 +1,6 @@
 //! Admission, order, limits and sharing.
 
 use super::*;
-use crate::hsm::event::Features;
 
 /// C (k): "same cookie with another dfid is queued twice".
 #[test]
@@ -14,8 +13,7 @@ fn a_request_is_known_by_cookie_and_file() {
     let reply = s.queue(9, vec![first, moved, other_mdt]);
     assert_eq!(*replies(&reply, 9)[0], Reply::Queue { enqueued: 2, skipped: 1, status: 0, error: "" });
     assert_eq!(s.core.counters().duplicates, 1);
-    let puts = s.store.iter().filter(|op| matches!(op, StoreOp::Put(_))).count();
-    assert_eq!(puts, 2);
+    assert_eq!(puts(&s).count(), 2);
 }
 
 /// C gives all requests of one list the same time, and order is lost at a restart (defect 21).
@@ -25,14 +23,8 @@ fn timestamps_rise_strictly_even_when_the_clock_is_set_back() {
     s.lustre((1..=3).map(|oid| archive(oid, "")).collect());
     s.now.wall = Wall(s.now.wall.0 - 5_000_000_000);
     s.lustre(vec![archive(4, "")]);
-    let times: Vec<i64> = s
-        .store
-        .iter()
-        .map(|op| match op {
-            StoreOp::Put(item) => item.timestamp,
-            other => panic!("{other:?}"),
-        })
-        .collect();
+    let times: Vec<i64> = puts(&s).map(|item| item.timestamp).collect();
+    assert_eq!(times.len(), s.store.len(), "nothing else is stored");
     assert!(times.windows(2).all(|pair| pair[0] < pair[1]), "{times:?}");
 }
 
@@ -70,8 +62,7 @@ fn what_queue_refuses() {
 /// A full store does not keep Lustre's requests out; they are stored when there is room.
 #[test]
 fn lustre_is_served_while_the_store_is_full() {
-    let mut s = Session::new(config());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(config());
     s.event(Event::StoreFull(true));
     s.lustre(vec![archive(1, ""), archive(2, ""), archive(3, "")]);
     assert_eq!(s.work(1, limits(2, 0, 0)), [1, 2]);
@@ -95,12 +86,9 @@ fn lustre_is_served_while_the_store_is_full() {
 
 #[test]
 fn store_operations_follow_a_request() {
-    let mut s = Session::new(config());
-    s.mover(1, "m0");
-    s.connect(2);
-    s.ehlo(2, Ehlo::default());
-    s.lustre(vec![archive(1, "")]);
-    s.work(1, ANY);
+    let mut s = Session::with_mover(config());
+    s.join(2, Ehlo::default());
+    s.runs(archive(1, ""));
     s.disconnect(1);
     s.pass(601);
     assert_eq!(s.work(2, ANY), [1], "an anonymous mover");
@@ -113,8 +101,7 @@ fn store_operations_follow_a_request() {
 
 #[test]
 fn restores_go_first_but_nothing_starves() {
-    let mut s = Session::new(config());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(config());
     s.lustre(vec![archive(1, ""), remove(2, ""), restore(3, "")]);
     assert_eq!(s.work(1, ANY), [3, 2, 1]);
     for oid in 1..=3 {
@@ -134,8 +121,7 @@ fn restores_go_first_but_nothing_starves() {
 /// One answer is for one archive id and one value of the flags.
 #[test]
 fn an_answer_is_for_one_archive_and_flags() {
-    let mut s = Session::new(config());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(config());
     let with = |item: ActionItem, archive_id, flags| ActionItem { archive_id, flags, ..item };
     s.lustre(vec![
         with(restore(1, ""), 1, 0),
@@ -184,8 +170,7 @@ fn an_item_that_is_too_large_is_left_to_others() {
 /// C's figure: each item costs 144 bytes and its data.
 #[test]
 fn answers_fit_the_buffer() {
-    let mut s = Session::new(config());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(config());
     assert_eq!(error(&s.recv(1, Recv { max_bytes: 171, ..ANY }), 1), Some(("recv", 22, "Buffer too small")));
     s.lustre((1..=9).map(|oid| archive(oid, "12345678")).collect());
     for (max_bytes, want) in [(172, 1), (3 * 152, 2), (2 * 152 + 172, 3)] {
@@ -195,8 +180,7 @@ fn answers_fit_the_buffer() {
 
 #[test]
 fn limits_are_on_what_runs() {
-    let mut s = Session::new(config());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(config());
     s.lustre((1..=5).map(|oid| archive(oid, "")).collect());
     assert_eq!(s.work(1, limits(2, 0, 0)), [1, 2]);
     assert_eq!(s.work(1, limits(2, 0, 0)), [0; 0]);
@@ -207,10 +191,7 @@ fn limits_are_on_what_runs() {
 /// Movers are counted, not connections: in C a status client took its share.
 #[test]
 fn work_is_shared_among_movers() {
-    let mut s = Session::new(config());
-    for conn in 1..=4 {
-        s.mover(conn, &format!("m{conn}"));
-    }
+    let mut s = Session::with_numbered_movers(config(), 4);
     for conn in 10..20 {
         s.connect(conn);
     }
@@ -229,16 +210,14 @@ fn work_is_shared_among_movers() {
 /// C (23): "QUEUE and disconnects wake nobody".
 #[test]
 fn every_cause_wakes_who_waits() {
-    let mut s = Session::new(config());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(config());
     s.connect(9);
     // A queue command.
     assert_eq!(s.work(1, ANY), [0; 0]);
     let effects = s.queue(9, vec![archive(1, "")]);
     assert_eq!(cookies(&effects, 1), [1]);
     // A disconnect of an anonymous mover.
-    s.connect(2);
-    s.ehlo(2, Ehlo::default());
+    s.join(2, Ehlo::default());
     s.lustre(vec![archive(2, "")]);
     assert_eq!(s.work(2, ANY), [2]);
     assert_eq!(s.work(1, ANY), [0; 0]);
@@ -263,8 +242,7 @@ fn every_cause_wakes_who_waits() {
 
 #[test]
 fn lock_and_quit_waits_for_what_runs() {
-    let mut s = Session::new(config());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(config());
     s.lustre(vec![archive(1, ""), archive(2, "")]);
     assert_eq!(s.work(1, limits(1, 0, 0)), [1]);
     assert!(!s.lock(1, Lock::LockedQuit).contains(&Effect::Terminate));
@@ -295,11 +273,8 @@ fn one_request_runs_for_a_file() {
         (Action::Remove, Action::Remove, true),
     ];
     for (first, second, waits) in cases {
-        let mut s = Session::new(config());
-        s.mover(1, "m0");
-        s.mover(2, "m1");
-        s.lustre(vec![item(first, 1, 1, "")]);
-        assert_eq!(s.work(1, ANY), [1]);
+        let mut s = Session::with_two_movers(config());
+        s.runs(item(first, 1, 1, ""));
         assert_eq!(s.work(2, ANY), [0; 0]);
         let effects = s.lustre(vec![item(second, 1, 2, "")]);
         assert_eq!(cookies(&effects, 2).is_empty(), waits, "{second} after {first}");
@@ -313,8 +288,7 @@ fn one_request_runs_for_a_file() {
 
 #[test]
 fn what_waits_for_a_file_keeps_its_order() {
-    let mut s = Session::new(config());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(config());
     s.lustre((1..=4).map(|cookie| item(Action::Archive, 1, cookie, "")).chain([archive(9, "")]).collect());
     assert_eq!(s.work(1, ANY), [1, 9]);
     for next in 2..=4 {
@@ -331,8 +305,7 @@ fn what_waits_for_a_file_keeps_its_order() {
 /// A thousand requests for one file cost a bounded amount of work at a time.
 #[test]
 fn many_requests_for_one_file() {
-    let mut s = Session::new(config());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(config());
     s.lustre(
         (1..=1000).map(|cookie| item(Action::Restore, 1, cookie, "")).chain([restore(2000, "")]).collect(),
     );
@@ -364,9 +337,8 @@ fn archive_zero_is_for_movers_of_all_archives_if_there_are_any() {
 fn data_that_is_not_utf8_goes_to_our_movers_first() {
     let mut s = Session::new(config());
     s.mover(1, "theirs");
-    s.connect(2);
     let features = Features { binary_data: true, lease: false };
-    s.ehlo(2, Ehlo { id: Some("ours".into()), features, ..Ehlo::default() });
+    s.join(2, Ehlo { id: Some("ours".into()), features, ..Ehlo::default() });
     s.recv(1, limits(1, 1, 1));
     s.recv(2, limits(1, 1, 1));
     // The one that waits longest would be next, were it not for the data.

@@ -1,6 +1,5 @@
 //! Comparing with what the MDTs list.
 
-use super::keepalive::{kept, watched};
 use super::*;
 use crate::hsm::reconcile::{Adopt, Listed, ListedStatus, Listing, Reconcile, Reconciled};
 use ListedStatus::{Cancelled, Cancelling, Ended, Started, Waiting};
@@ -67,8 +66,7 @@ fn what_is_missing_is_adopted_if_the_mdt_knows_it() {
         (Cancelling, ECANCELED, true, true, true),
     ];
     for (status, errno, asked, adopted, cancelled) in cases {
-        let mut s = Session::new(watched());
-        s.mover(1, "m0");
+        let mut s = Session::with_mover(watched());
         assert_eq!(s.work(1, ANY), [0; 0]);
         let record = Listed { truncated: true, ..listed(archive(1, "tag=a"), status) };
         let mut effects = s.compare(vec![record]);
@@ -86,16 +84,14 @@ fn what_is_missing_is_adopted_if_the_mdt_knows_it() {
         if adopted && !cancelled {
             let work = list(&effects, 1).unwrap();
             assert_eq!(&*work.items[0].extra, r#""hai_data_truncated":true"#);
-            let put = |op: &StoreOp| matches!(op, StoreOp::Put(item) if item.key() == key(1));
-            assert!(s.store.iter().any(put), "it is durable");
+            assert!(puts(&s).any(|item| item.key() == key(1)), "it is durable");
         }
     }
 }
 
 #[test]
 fn what_is_here_keeps_its_data() {
-    let mut s = Session::new(watched());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(watched());
     s.lustre(vec![archive(1, "tag=a long text")]);
     let effects = s.compare(vec![Listed { truncated: true, ..listed(archive(1, "tag=a"), Started) }]);
     assert_eq!(reports(&effects)[0].known, 1);
@@ -128,10 +124,8 @@ fn nobody_elses_requests_are_adopted() {
 
 #[test]
 fn what_ended_meanwhile_is_not_adopted() {
-    let mut s = Session::new(watched());
-    s.mover(1, "m0");
-    s.lustre(vec![archive(1, "")]);
-    s.work(1, ANY);
+    let mut s = Session::with_mover(watched());
+    s.runs(archive(1, ""));
     s.begin(true, Adopt::All);
     s.done(1, 1, 1, 0);
     // The list is older than that.
@@ -167,10 +161,8 @@ fn what_is_gone_there_is_looked_into_before_it_is_dropped() {
         assert_eq!(report.examples.len(), usize::from(differs), "{:?}", report.examples);
     }
     // What runs stays with its mover, whose end tells.
-    let mut s = Session::new(watched());
-    s.mover(1, "m0");
-    s.lustre(vec![archive(1, "")]);
-    s.work(1, ANY);
+    let mut s = Session::with_mover(watched());
+    s.runs(archive(1, ""));
     s.compare(vec![listed(archive(1, ""), Ended)]);
     s.alive(1, ENOENT);
     assert_eq!(s.core.counters().running[2], 1);
@@ -193,10 +185,8 @@ fn what_the_mdt_calls_cancelled_ends_here_as_well() {
         }
     }
     // What runs is cancelled at its mover.
-    let mut s = Session::new(watched());
-    s.mover(1, "m0");
-    s.lustre(vec![restore(1, "")]);
-    s.work(1, ANY);
+    let mut s = Session::with_mover(watched());
+    s.runs(restore(1, ""));
     s.recv(1, ANY);
     s.compare(vec![listed(restore(1, ""), Cancelled)]);
     let effects = s.alive(1, 0);

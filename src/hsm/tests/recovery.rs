@@ -6,17 +6,11 @@ fn stored(oid: u32, data: &str, second: i64) -> ActionItem {
     ActionItem { timestamp: 1_795_217_000_000_000_000 + second * 1_000_000_000, ..archive(oid, data) }
 }
 
-fn recover(s: &mut Session, requests: Vec<(ActionItem, Option<&str>)>, suspect: bool) -> Vec<Effect> {
-    let requests = requests.into_iter().map(|(item, mover)| (item, mover.map(str::to_owned))).collect();
-    s.event(Event::Recovered { requests, suspect })
-}
-
 /// C (h): "SIGTERM loses assignments" and running requests were given to another mover before the first was back.
 #[test]
 fn movers_have_their_grace_to_come_back() {
     let mut s = Session::new(HsmConfig { client_grace: Duration::from_secs(10), ..config() });
-    recover(
-        &mut s,
+    s.recover(
         vec![(stored(1, "", 1), Some("m0")), (stored(2, "", 2), None), (stored(3, "", 3), Some("m1"))],
         true,
     );
@@ -37,8 +31,8 @@ fn movers_have_their_grace_to_come_back() {
 #[test]
 fn order_survives() {
     let mut s = Session::new(config());
-    recover(&mut s, vec![(stored(3, "", 1), None), (stored(1, "", 2), None)], false);
-    recover(&mut s, vec![(stored(2, "", 3), None)], false);
+    s.recover(vec![(stored(3, "", 1), None), (stored(1, "", 2), None)], false);
+    s.recover(vec![(stored(2, "", 3), None)], false);
     s.lustre(vec![archive(4, "")]);
     s.mover(1, "m0");
     let effects = s.recv(1, ANY);
@@ -50,7 +44,7 @@ fn order_survives() {
 #[test]
 fn suspect_requests_wait_for_claims() {
     let mut s = Session::new(HsmConfig { settle: Duration::from_secs(12), ..config() });
-    recover(&mut s, (1..=3).map(|oid| (stored(oid, "", oid.into()), None)).collect(), true);
+    s.recover((1..=3).map(|oid| (stored(oid, "", oid.into()), None)).collect(), true);
     s.mover(5, "other");
     s.lustre(vec![archive(4, ""), archive(5, "")]);
     assert_eq!(s.work(5, limits(1, 0, 0)), [4]);
@@ -74,15 +68,14 @@ fn suspect_requests_wait_for_claims() {
 fn a_store_is_suspect_until_movers_could_claim() {
     for (settle, suspect, noted) in [(12, true, true), (12, false, false), (0, true, false)] {
         let mut s = Session::new(HsmConfig { settle: Duration::from_secs(settle), ..config() });
-        recover(&mut s, vec![(stored(1, "", 1), Some("m0")), (stored(2, "", 1), None)], suspect);
+        s.recover(vec![(stored(1, "", 1), Some("m0")), (stored(2, "", 1), None)], suspect);
         assert_eq!(notes(&s).contains_key(crate::hsm::SETTLING), noted);
         s.pass(11);
         assert_eq!(notes(&s).contains_key(crate::hsm::SETTLING), noted);
         s.pass(2);
         assert_eq!(notes(&s).len(), 0);
     }
-    let mut s = Session::new(config());
-    s.event(Event::RecoveredNotes(vec![(crate::hsm::SETTLING.into(), "1".into())]));
+    Session::with_records(config(), vec![(crate::hsm::SETTLING.into(), "1".into())]);
 }
 
 /// A store that lost its last changes may name the mover before the one that has it: that one coming back without it says
@@ -91,7 +84,7 @@ fn a_store_is_suspect_until_movers_could_claim() {
 fn what_a_suspect_store_gives_to_the_wrong_mover_can_be_claimed_by_the_right_one() {
     for (suspect, claimed) in [(true, true), (true, false), (false, false)] {
         let mut s = Session::new(HsmConfig { settle: Duration::from_secs(12), ..config() });
-        recover(&mut s, vec![(stored(1, "", 1), Some("m0"))], suspect);
+        s.recover(vec![(stored(1, "", 1), Some("m0"))], suspect);
         s.mover(1, "m0");
         assert_eq!(s.work(1, ANY).is_empty(), suspect, "what nobody can claim needs not wait");
         if claimed {
@@ -109,14 +102,10 @@ fn what_a_suspect_store_gives_to_the_wrong_mover_can_be_claimed_by_the_right_one
 /// The MDT asks for it again, or knows it after all: it could be claimed before, and still can.
 #[test]
 fn doubts_do_not_let_go_what_could_be_claimed() {
-    let config =
-        HsmConfig { settle: Duration::from_secs(12), ask_lustre: true, ..super::keepalive::watched() };
-    let mut s = Session::new(config);
-    s.mover(1, "m0");
-    recover(&mut s, vec![(stored(1, "", 1), None)], true);
+    let mut s = Session::with_mover(HsmConfig { settle: Duration::from_secs(12), ..with_lustre() });
+    s.recover(vec![(stored(1, "", 1), None)], true);
     s.work(1, ANY);
-    let unknown = LustreAnswer::KeptAlive { key: key(1), number: u64::MAX, errno: 2 };
-    s.event(Event::LustreAnswered(unknown));
+    s.alive(1, ENOENT);
     assert_eq!(s.core.counters().doubtful, 1);
     // Delivered again.
     assert_eq!(cookies(&s.lustre(vec![archive(1, "")]), 1), [0; 0]);
@@ -130,24 +119,16 @@ fn doubts_do_not_let_go_what_could_be_claimed() {
 fn odd_records_do_no_harm() {
     let mut s = Session::new(config());
     let cancel = item(Action::Cancel, 9, 9, "");
-    recover(&mut s, vec![(stored(1, "", 1), None), (stored(1, "", 1), Some("m0")), (cancel, None)], false);
+    s.recover(vec![(stored(1, "", 1), None), (stored(1, "", 1), Some("m0")), (cancel, None)], false);
     let anywhere = ActionItem { archive_id: 0, action: Action::Remove, ..stored(2, "", 2) };
-    recover(
-        &mut s,
+    s.recover(
         vec![(anywhere, Some("")), (ActionItem { timestamp: i64::MAX, ..stored(3, "", 0) }, None)],
         false,
     );
     assert_eq!(s.store, [StoreOp::Remove { key: key(9) }]);
     assert_eq!(s.core.counters().pending, [0, 1, 2]);
     s.lustre(vec![archive(4, ""), archive(5, "")]);
-    let times: Vec<i64> = s
-        .store
-        .iter()
-        .filter_map(|op| match op {
-            StoreOp::Put(item) => Some(item.timestamp),
-            _ => None,
-        })
-        .collect();
+    let times: Vec<i64> = puts(&s).map(|item| item.timestamp).collect();
     assert!(times[0] < times[1] && times[1] < i64::MAX);
 }
 

@@ -2,15 +2,9 @@
 
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_EXISTS, HS_RELEASED};
 
-use super::keepalive::{looked, requested, watched};
 use super::*;
-use crate::hsm::FileState;
 
 const ARCHIVED: u32 = HS_EXISTS | HS_ARCHIVED;
-
-fn asking() -> HsmConfig {
-    HsmConfig { ask_lustre: true, ..watched() }
-}
 
 /// A REMOVE of file 1 with this cookie.
 fn again(cookie: u64) -> ActionItem {
@@ -20,14 +14,8 @@ fn again(cookie: u64) -> ActionItem {
 impl Session {
     /// What the MDT says of the request of file 1 with this cookie.
     fn says(&mut self, cookie: u64, alive: i32, states: u32) -> Vec<Effect> {
-        let key = RequestKey { cookie, fid: fid(1) };
-        let mut all = self.event(Event::LustreAnswered(LustreAnswer::KeptAlive {
-            key,
-            number: u64::MAX,
-            errno: alive,
-        }));
-        let state = Ok(FileState { states, archive_id: 1 });
-        all.extend(self.event(Event::LustreAnswered(LustreAnswer::State { key, number: u64::MAX, state })));
+        let mut all = self.alive(of_file(1, cookie), alive);
+        all.extend(self.answer_state(of_file(1, cookie), Ok(states)));
         all.extend(self.pass_ms(1));
         all
     }
@@ -39,7 +27,7 @@ impl Session {
     }
 
     fn told(&mut self, cookie: u64, errno: i32) -> Vec<Effect> {
-        let mut all = self.event(Event::LustreEnded { key: RequestKey { cookie, fid: fid(1) }, errno });
+        let mut all = self.ended(of_file(1, cookie), errno);
         all.extend(self.pass_ms(1));
         all
     }
@@ -50,13 +38,18 @@ impl Session {
     }
 }
 
-/// A mover has removed the copy of file 1, and its MDT had restarted: it was asked for the REMOVE again.
-fn removed_and_asked_again() -> Session {
-    let mut s = Session::new(asking());
-    s.mover(1, "m0");
+/// A mover runs the REMOVE of file 1.
+fn removing() -> Session {
+    let mut s = Session::with_mover(with_lustre());
     s.lustre(vec![remove(1, "")]);
     s.recv(1, ANY);
     assert_eq!(cookies(&s.says(1, 0, ARCHIVED), 1), [1]);
+    s
+}
+
+/// A mover has removed the copy of file 1, and its MDT had restarted: it was asked for the REMOVE again.
+fn removed_and_asked_again() -> Session {
+    let mut s = removing();
     assert_eq!(looked(&s.unheard(1, ENOENT)), [1]);
     assert_eq!(requested(&s.says(1, ENOENT, ARCHIVED)).len(), 1);
     assert_eq!(s.known(), 1, "until the MDT has taken it");
@@ -91,12 +84,11 @@ fn a_restart_remembers_it() {
         if arrived {
             s.lustre(vec![again(100)]);
         }
-        let mut next = Session::new(asking());
+        let mut next = Session::new(with_lustre());
         if arrived {
-            let requests = vec![(ActionItem { timestamp: 1, ..again(100) }, None)];
-            next.event(Event::Recovered { requests, suspect: false });
+            next.recover(vec![(ActionItem { timestamp: 1, ..again(100) }, None)], false);
         }
-        next.event(Event::RecoveredNotes(notes(&s).into_iter().collect()));
+        next.event(Event::RecoveredNotes(records(&s)));
         next.store = s.store;
         next.mover(1, "m0");
         if !arrived {
@@ -113,8 +105,7 @@ fn a_restart_remembers_it() {
 #[test]
 fn an_archive_in_between_makes_the_next_remove_a_mover_s() {
     let mut s = removed_and_asked_again();
-    s.lustre(vec![item(Action::Archive, 1, 50, "")]);
-    assert_eq!(s.work(1, ANY), [50]);
+    s.runs(item(Action::Archive, 1, 50, ""));
     assert_eq!(notes(&s).len(), 0);
     s.lustre(vec![again(100)]);
     s.done(1, 50, 1, 0);
@@ -137,11 +128,7 @@ fn another_archive_s_copy_is_still_there() {
 fn the_mdt_is_told_until_it_has_taken_it() {
     // What it said to the mover, and to the first try of ours.
     for (first, second) in [(EAGAIN, EAGAIN), (107, ENOENT), (EAGAIN, 0)] {
-        let mut s = Session::new(asking());
-        s.mover(1, "m0");
-        s.lustre(vec![remove(1, "")]);
-        s.recv(1, ANY);
-        s.says(1, 0, ARCHIVED);
+        let mut s = removing();
         assert_eq!(endings(&s.unheard(1, first)), [(1, 0)], "the same request is ended");
         let mut then = s.told(1, second);
         then.extend(s.pass(2));
@@ -170,11 +157,7 @@ fn a_file_that_was_released_meanwhile_is_not_ended_with_success() {
     s.lustre(vec![again(100)]);
     assert_eq!(endings(&s.says(100, 0, ARCHIVED | HS_RELEASED)), [(100, EBUSY)]);
 
-    let mut s = Session::new(asking());
-    s.mover(1, "m0");
-    s.lustre(vec![remove(1, "")]);
-    s.recv(1, ANY);
-    s.says(1, 0, ARCHIVED);
+    let mut s = removing();
     s.unheard(1, ENOENT);
     assert_eq!(requested(&s.says(1, ENOENT, ARCHIVED | HS_RELEASED)), []);
     assert_eq!((s.known(), notes(&s).len()), (0, 0));
@@ -213,11 +196,7 @@ fn what_nobody_asks_for_again_is_forgotten_in_the_end() {
 /// C movers cannot say it: for them an ENOENT may be their copytool's own.
 #[test]
 fn a_plain_error_says_nothing_about_the_copy() {
-    let mut s = Session::new(asking());
-    s.mover(1, "m0");
-    s.lustre(vec![remove(1, "")]);
-    s.recv(1, ANY);
-    s.says(1, 0, ARCHIVED);
+    let mut s = removing();
     s.done(1, 1, 1, ENOENT);
     s.pass_ms(1);
     s.says(1, ENOENT, ARCHIVED);

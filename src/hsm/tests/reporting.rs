@@ -15,38 +15,23 @@ const F1: &str = "[0x200000401:0x1:0x0]";
 
 #[test]
 fn the_lines_of_a_request() {
-    let mut s = Session::new(HsmConfig {
+    let mut s = Session::with_mover(HsmConfig {
         host_mappings: vec![any("one", &["m0"]), any("two", &["m0", "m1"])],
         ..reporting(0)
     });
-    s.mover(1, "m0");
+    let any = vec![format!("j: new {F1}"), format!("j: sent {F1} m0"), format!("j: done {F1} 0")];
+    let mut mapped = any.clone();
+    mapped.insert(1, format!("j: assign {F1} m0"));
     let cases = [
-        ("cr=j", vec![format!("j: new {F1}"), format!("j: sent {F1} m0"), format!("j: done {F1} 0")]),
-        (
-            "one,cr=j",
-            vec![
-                format!("j: new {F1}"),
-                format!("j: assign {F1} m0"),
-                format!("j: sent {F1} m0"),
-                format!("j: done {F1} 0"),
-            ],
-        ),
-        (
-            "two,cr=j",
-            vec![
-                format!("j: new {F1}"),
-                format!("j: assign {F1} m0"),
-                format!("j: sent {F1} m0"),
-                format!("j: done {F1} 0"),
-            ],
-        ),
+        ("cr=j", any),
+        ("one,cr=j", mapped.clone()),
+        ("two,cr=j", mapped),
         ("cr=not/safe", vec![]),
         ("", vec![]),
     ];
     for (data, want) in cases {
         s.visible.clear();
-        s.lustre(vec![archive(1, data)]);
-        s.work(1, ANY);
+        s.runs(archive(1, data));
         s.done(1, 1, 1, 0);
         assert_eq!(reports(&s.visible), want, "{data}");
     }
@@ -57,8 +42,7 @@ fn the_lines_of_a_request() {
 fn a_name_that_may_be_cut_short_is_no_name() {
     for (data, reported) in [("cr=re", false), ("cr=r,", true), ("g=cr=", false)] {
         let mut s = Session::new(reporting(0));
-        let cut = ActionItem { extra: "\"hai_data_truncated\":true".into(), ..archive(1, data) };
-        s.lustre(vec![cut]);
+        s.lustre(vec![truncated(archive(1, data))]);
         assert_eq!(!reports(&s.visible).is_empty(), reported, "{data}");
     }
 }
@@ -66,27 +50,22 @@ fn a_name_that_may_be_cut_short_is_no_name() {
 /// run_tests.sh 61: removed 1 to 2 intervals after its last request ended, not while one is there.
 #[test]
 fn files_are_removed_when_nothing_reports_to_them() {
-    let mut s = Session::new(reporting(1000));
-    s.mover(1, "m0");
-    s.lustre(vec![archive(1, "cr=j")]);
-    s.work(1, ANY);
+    let mut s = Session::with_mover(reporting(1000));
+    s.runs(archive(1, "cr=j"));
     s.pass_ms(5500);
     s.visible.clear();
     s.done(1, 1, 1, 0);
     s.pass_ms(1900);
     // A new request keeps it.
-    s.lustre(vec![archive(2, "cr=j")]);
-    s.work(1, ANY);
+    s.runs(archive(2, "cr=j"));
     s.pass(10);
     assert!(!reports(&s.visible).contains(&"j removed".to_owned()));
     s.done(1, 2, 2, 0);
     assert_eq!(reports(&s.pass_ms(1000)), [""; 0]);
     assert_eq!(reports(&s.pass_ms(1000)), ["j removed"]);
     assert_eq!(s.core.next_deadline(), None, "no timer without a reason");
-    let mut never = Session::new(reporting(0));
-    never.mover(1, "m0");
-    never.lustre(vec![archive(1, "cr=j")]);
-    never.work(1, ANY);
+    let mut never = Session::with_mover(reporting(0));
+    never.runs(archive(1, "cr=j"));
     never.done(1, 1, 1, 0);
     assert_eq!(never.core.next_deadline(), None);
 }
@@ -111,8 +90,7 @@ fn progress_of_waiting_restores() {
 /// More than one step's worth of restores is reported on in slices, each once.
 #[test]
 fn progress_in_slices() {
-    let mut s = Session::new(reporting(1000));
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(reporting(1000));
     s.lustre((1..=3000).map(|oid| restore(oid, "cr=j")).collect());
     s.now.mono += Duration::from_secs(1);
     s.visible.clear();

@@ -2,13 +2,11 @@
 
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_RELEASED, HSM_FORCE_ACTION};
 
-use super::dispatch_checks::{alive, asked, asking, state};
 use super::*;
 
-fn duplicate() -> (Session, ActionItem) {
-    let mut s = asking();
-    s.mover(1, "m0");
-    let second = ActionItem { cookie: 100, ..archive(1, "") };
+fn duplicate(flags: u64) -> (Session, ActionItem) {
+    let mut s = Session::with_mover(asking());
+    let second = ActionItem { cookie: 100, flags, ..archive(1, "") };
     s.lustre(vec![archive(1, ""), second.clone()]);
     assert_eq!(s.work(1, ANY), [1]);
     s.recv(1, ANY);
@@ -16,9 +14,7 @@ fn duplicate() -> (Session, ActionItem) {
 }
 
 fn state_of_second(s: &mut Session, states: u32, archive_id: u32) -> Vec<Effect> {
-    let key = RequestKey { cookie: 100, fid: fid(1) };
-    let state = Ok(FileState { states: states | HS_EXISTS, archive_id });
-    s.event(Event::LustreAnswered(LustreAnswer::State { key, number: u64::MAX, state }))
+    s.file_state(of_file(1, 100), Ok(FileState { states: states | HS_EXISTS, archive_id }))
 }
 
 #[test]
@@ -30,9 +26,9 @@ fn a_held_archive_is_sent_only_when_there_is_something_to_archive() {
         (HS_ARCHIVED, 2, 0, true),
         (0, 0, 16, true),
     ] {
-        let (mut s, _) = duplicate();
+        let (mut s, _) = duplicate(0);
         let effects = s.done(1, 1, 1, status);
-        assert_eq!(asked(&effects), [("state", 100)]);
+        assert_eq!(questions(&effects), [("state", 100)]);
         assert_eq!(cookies(&effects, 1), [0; 0]);
         let effects = state_of_second(&mut s, states, archive_id);
         assert_eq!(cookies(&effects, 1), if sent { vec![100] } else { vec![] }, "{states:#x} {archive_id}");
@@ -42,50 +38,39 @@ fn a_held_archive_is_sent_only_when_there_is_something_to_archive() {
 
 #[test]
 fn a_forced_archive_is_sent() {
-    let mut s = asking();
-    s.mover(1, "m0");
-    let second = ActionItem { cookie: 100, flags: HSM_FORCE_ACTION, ..archive(1, "") };
-    s.lustre(vec![archive(1, ""), second]);
-    assert_eq!(s.work(1, ANY), [1]);
-    s.recv(1, ANY);
-    assert_eq!(asked(&s.done(1, 1, 1, 0)), [("state", 100)]);
+    let (mut s, _) = duplicate(HSM_FORCE_ACTION);
+    assert_eq!(questions(&s.done(1, 1, 1, 0)), [("state", 100)]);
     assert_eq!(cookies(&state_of_second(&mut s, HS_ARCHIVED, 1), 1), [100]);
 }
 
 /// Another may have archived the file before the restart.
 #[test]
 fn a_recovered_archive_is_asked_about() {
-    let mut s = asking();
-    s.event(Event::Recovered {
-        requests: vec![(archive(1, ""), None), (archive(2, ""), None)],
-        suspect: false,
-    });
+    let mut s = Session::new(asking());
+    s.recover(vec![(archive(1, ""), None), (archive(2, ""), None)], false);
     s.mover(1, "m0");
-    assert_eq!(asked(&s.recv(1, ANY)), [("alive", 1), ("state", 1), ("alive", 2), ("state", 2)]);
+    assert_eq!(questions(&s.recv(1, ANY)), [("alive", 1), ("state", 1), ("alive", 2), ("state", 2)]);
     s.still_there(1);
     s.still_there(2);
-    assert_eq!(endings(&state(&mut s, 1, HS_ARCHIVED | HS_RELEASED)), [(1, EALREADY)]);
-    assert_eq!(cookies(&state(&mut s, 2, 0), 1), [2]);
+    assert_eq!(endings(&s.state(1, HS_ARCHIVED | HS_RELEASED)), [(1, EALREADY)]);
+    assert_eq!(cookies(&s.state(2, 0), 1), [2]);
 }
 
 /// Its mover died after the MDT had taken its end, before we heard of it.
 #[test]
 fn an_archive_that_lost_its_mover_is_not_repeated_when_it_was_done() {
-    let mut s = asking();
-    s.mover(1, "m0");
-    s.mover(2, "m1");
-    s.lustre(vec![archive(1, "")]);
-    assert_eq!(s.work(1, ANY), [1]);
+    let mut s = Session::with_two_movers(asking());
+    s.runs(archive(1, ""));
     s.recv(2, ANY);
     s.disconnect(1);
-    assert_eq!(asked(&s.pass(601)), [("state", 1)]);
-    assert_eq!(endings(&state(&mut s, 1, HS_ARCHIVED)), [(1, EALREADY)]);
+    assert_eq!(questions(&s.pass(601)), [("state", 1)]);
+    assert_eq!(endings(&s.state(1, HS_ARCHIVED)), [(1, EALREADY)]);
 }
 
 /// The error of an ARCHIVE makes an archived file dirty, and a released one unreadable.
 #[test]
 fn a_cancel_of_what_may_be_archived_does_not_make_the_file_dirty() {
-    let (mut s, second) = duplicate();
+    let (mut s, second) = duplicate(0);
     s.done(1, 1, 1, 0);
     let cancel = |item: &ActionItem| ActionItem { action: Action::Cancel, ..item.clone() };
     assert_eq!(endings(&s.lustre(vec![cancel(&second)])), [(100, EALREADY)]);
@@ -100,7 +85,7 @@ fn a_cancel_of_what_may_be_archived_does_not_make_the_file_dirty() {
 #[test]
 fn the_cancel_of_a_queued_archive_is_harmless() {
     for queued in [true, false] {
-        let mut s = Session::new(HsmConfig { ask_lustre: true, ..config() });
+        let mut s = Session::new(asking());
         s.connect(1);
         if queued {
             s.queue(1, vec![archive(1, "")]);
@@ -108,12 +93,8 @@ fn the_cancel_of_a_queued_archive_is_harmless() {
             s.lustre(vec![archive(1, "")]);
         }
         let effects = s.lustre(vec![ActionItem { action: Action::Cancel, ..archive(1, "") }]);
-        let ends = effects.iter().filter_map(|effect| match effect {
-            Effect::EndAtLustre { errno, .. } => Some(*errno),
-            _ => None,
-        });
         // EALREADY leaves the file as it is.
-        assert_eq!(ends.collect::<Vec<_>>(), [if queued { 114 } else { 125 }]);
+        assert_eq!(endings(&effects), [(1, if queued { 114 } else { 125 })]);
     }
 }
 
@@ -121,13 +102,12 @@ fn the_cancel_of_a_queued_archive_is_harmless() {
 #[test]
 fn the_cancel_of_an_archive_is_harmless_while_a_mover_has_another_one() {
     for (other, errno) in [(Action::Archive, 114), (Action::Remove, 125)] {
-        let mut s = Session::new(HsmConfig { ask_lustre: true, ..config() });
-        s.mover(1, "m0");
+        let mut s = Session::with_mover(asking());
         s.lustre(vec![item(other, 1, 1, "")]);
         s.work(1, ANY);
         if other == Action::Remove {
-            alive(&mut s, 1, 0);
-            state(&mut s, 1, HS_ARCHIVED);
+            s.alive(1, 0);
+            s.state(1, HS_ARCHIVED);
         }
         assert_eq!(s.core.counters().running.iter().sum::<u64>(), 1);
         s.lustre(vec![item(Action::Archive, 1, 2, "")]);
@@ -138,14 +118,13 @@ fn the_cancel_of_an_archive_is_harmless_while_a_mover_has_another_one() {
 /// What another request did to the file makes earlier answers worthless.
 #[test]
 fn an_archive_that_stopped_since_makes_answers_old() {
-    let mut s = asking();
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(asking());
     let again = ActionItem { fid: fid(2), dfid: fid(2), ..archive(3, "") };
     s.lustre(vec![remove(1, ""), remove(2, "")]);
     s.recv(1, limits(1, 0, 1));
     for oid in [1, 2] {
-        alive(&mut s, oid, 0);
-        state(&mut s, oid, 0);
+        s.alive(oid, 0);
+        s.state(oid, 0);
     }
     s.lustre(vec![again]);
     assert_eq!(s.work(1, limits(1, 0, 1)), [3], "the archive of the file of 2 is first");
@@ -154,5 +133,5 @@ fn an_archive_that_stopped_since_makes_answers_old() {
     s.done(1, 1, 1, 0);
     let effects = s.recv(1, limits(1, 0, 1));
     assert_eq!(cookies(&effects, 1), [0; 0]);
-    assert_eq!(asked(&effects), [("alive", 2), ("state", 2)]);
+    assert_eq!(questions(&effects), [("alive", 2), ("state", 2)]);
 }

@@ -8,12 +8,11 @@ fn chunks(s: &mut Session, cursor: StatusCursor, limit: usize, out: &mut Vec<u8>
 
 #[test]
 fn slices_make_the_same_answer() {
-    let mut s = Session::new(HsmConfig {
+    let mut s = Session::with_mover(HsmConfig {
         batch: batch(10, None, 2),
         host_mappings: vec![any("tag=n0", &["a0"]), any("tag=n1", &["a1", "a2"])],
         ..config()
     });
-    s.mover(1, "m0");
     let data = ["", "a", "b", "tag=n0", "tag=n1", "c", "d\0"];
     s.lustre((1..=70).map(|oid| archive(oid, data[oid as usize % 7])).collect());
     s.lustre((80..=90).map(|oid| restore(oid, "")).collect());
@@ -42,8 +41,7 @@ fn slices_make_the_same_answer() {
 /// C: the whole server was blocked, and crashed in a third of the runs with big queues.
 #[test]
 fn an_answer_survives_what_happens_meanwhile() {
-    let mut s = Session::new(config());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(config());
     s.connect(2);
     s.lustre((1..=100).map(|oid| archive(oid, "")).collect());
     for stop in (200..6000).step_by(137) {
@@ -52,7 +50,7 @@ fn an_answer_survives_what_happens_meanwhile() {
         let done = chunks(&mut s, cursor, stop, &mut out);
         // What is next in the list leaves, others come.
         let work = s.work(1, limits(5, 0, 0));
-        s.lustre(vec![item(Action::Cancel, 60, 60, ""), archive(60, "")]);
+        s.lustre(vec![cancel(60), archive(60, "")]);
         if !done {
             while !chunks(&mut s, cursor, 500, &mut out) {}
         }
@@ -102,8 +100,7 @@ fn data_is_shown_as_c_shows_it() {
 #[test]
 fn what_a_mover_runs_is_shown_though_its_first_request_ends_meanwhile() {
     for stop in (1..600).step_by(10) {
-        let mut s = Session::new(config());
-        s.mover(1, "m0");
+        let mut s = Session::with_mover(config());
         s.lustre(vec![archive(1, ""), archive(2, "")]);
         s.work(1, ANY);
         let cursor = status_cursor(&s.message(1, Message::Status { verbose: 6 }));

@@ -4,8 +4,6 @@ use super::*;
 use crate::hsm::config::{HostRule, Locating, ShareBy, TapeRules};
 use crate::hsm::{Located, Location, Sought};
 
-const ONE: Recv = Recv { max_archive: None, max_restore: None, max_remove: None, max_bytes: 172 };
-
 /// No waiting, one tape for each mover.
 fn rules() -> TapeRules {
     TapeRules { wait: Duration::ZERO, wait_most: 1000, max: Duration::from_secs(100), per_mover: 1 }
@@ -48,10 +46,20 @@ fn finish(s: &mut Session, conn: u64, cookies: &[u64]) {
     }
 }
 
+/// The first mover asks so often, and each time finishes what it gets.
+fn one_by_one(s: &mut Session, times: usize, recv: Recv) -> Vec<u64> {
+    let mut given = Vec::new();
+    for _ in 0..times {
+        let next = s.work(1, recv);
+        finish(s, 1, &next);
+        given.extend(next);
+    }
+    given
+}
+
 #[test]
 fn nothing_is_given_out_before_it_is_located() {
-    let mut s = Session::new(with_rules(rules()));
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(with_rules(rules()));
     let asked = sought(&s.lustre(vec![restore(1, "x"), archive(2, "")]));
     let want = Sought {
         key: key(1),
@@ -72,8 +80,7 @@ fn a_locator_that_fails_or_is_silent_costs_a_bounded_time() {
     for (answer, seconds) in
         [(Some(Located::Failed), 0), (Some(Located::At(Location::default())), 0), (None, 60)]
     {
-        let mut s = Session::new(with_rules(rules()));
-        s.mover(1, "m0");
+        let mut s = Session::with_mover(with_rules(rules()));
         s.lustre(vec![restore(1, "")]);
         assert_eq!(s.work(1, ANY), [0; 0]);
         let mut effects = Vec::new();
@@ -94,8 +101,7 @@ fn a_locator_that_fails_or_is_silent_costs_a_bounded_time() {
 #[test]
 fn with_retry_a_failure_is_asked_again() {
     let rule = Locating { retry: true, tapes: rules(), ..Locating::default() };
-    let mut s = Session::new(HsmConfig { client_grace: Duration::from_secs(30), ..locating(rule) });
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(HsmConfig { client_grace: Duration::from_secs(30), ..locating(rule) });
     s.lustre(vec![restore(1, "")]);
     s.event(Event::Located(vec![(key(1), Located::Failed)]));
     assert_eq!(s.work(1, ANY), [0; 0]);
@@ -108,9 +114,7 @@ fn with_retry_a_failure_is_asked_again() {
 
 #[test]
 fn one_tape_is_with_one_mover_and_read_in_order() {
-    let mut s = Session::new(with_rules(rules()));
-    s.mover(1, "m0");
-    s.mover(2, "m1");
+    let mut s = Session::with_two_movers(with_rules(rules()));
     restores(&mut s, "A", &[5, 3, 9, 1]);
     assert_eq!(s.work(1, limits(0, 2, 0)), [1, 3], "in the order of the tape");
     assert_eq!(s.work(2, ANY), [0; 0], "the tape is with the other");
@@ -119,13 +123,7 @@ fn one_tape_is_with_one_mover_and_read_in_order() {
     // What lies before what was read is read in the next round.
     restores(&mut s, "A", &[2, 7]);
     finish(&mut s, 1, &[3, 5]);
-    let mut given = Vec::new();
-    for _ in 0..3 {
-        let next = s.work(1, limits(0, 1, 0));
-        finish(&mut s, 1, &next);
-        given.extend(next);
-    }
-    assert_eq!(given, [7, 9, 2]);
+    assert_eq!(one_by_one(&mut s, 3, limits(0, 1, 0)), [7, 9, 2]);
     // Nothing is left of it: the other may have it next.
     let effects = restores(&mut s, "A", &[11]);
     assert_eq!(cookies(&effects, 2), [11]);
@@ -133,9 +131,7 @@ fn one_tape_is_with_one_mover_and_read_in_order() {
 
 #[test]
 fn different_tapes_go_to_different_movers() {
-    let mut s = Session::new(with_rules(rules()));
-    s.mover(1, "m0");
-    s.mover(2, "m1");
+    let mut s = Session::with_two_movers(with_rules(rules()));
     s.lustre((1..=9).map(|oid| restore(oid, "")).collect());
     let tape = |oid: u32| ["A", "B", "C"][oid as usize % 3];
     s.event(Event::Located((1..=9).map(|oid| (key(oid), on(tape(oid), oid.into()))).collect()));
@@ -156,8 +152,7 @@ fn different_tapes_go_to_different_movers() {
 #[test]
 fn a_tape_gathers_requests_before_it_is_mounted() {
     let gather = TapeRules { wait: Duration::from_secs(20), wait_most: 4, ..rules() };
-    let mut s = Session::new(with_rules(gather));
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(with_rules(gather));
     s.work(1, ANY);
     restores(&mut s, "A", &[8]);
     s.pass(10);
@@ -181,8 +176,7 @@ fn a_tape_gathers_requests_before_it_is_mounted() {
 /// A tape with work without end does not keep another waiting for longer than its time.
 #[test]
 fn no_tape_starves_others() {
-    let mut s = Session::new(with_rules(rules()));
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(with_rules(rules()));
     restores(&mut s, "A", &(1..=200).collect::<Vec<_>>());
     restores(&mut s, "B", &[1001, 1002]);
     let mut given = Vec::new();
@@ -201,9 +195,7 @@ fn no_tape_starves_others() {
 /// Alone, a tape is not taken off for its time being over.
 #[test]
 fn a_tape_stays_while_no_other_waits() {
-    let mut s = Session::new(with_rules(rules()));
-    s.mover(1, "m0");
-    s.mover(2, "m1");
+    let mut s = Session::with_two_movers(with_rules(rules()));
     s.work(2, ANY);
     restores(&mut s, "A", &(1..=100).collect::<Vec<_>>());
     let mut of = [0, 0];
@@ -221,8 +213,7 @@ fn a_tape_stays_while_no_other_waits() {
 
 #[test]
 fn a_mover_may_have_several_tapes() {
-    let mut s = Session::new(with_rules(TapeRules { per_mover: 2, ..rules() }));
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(with_rules(TapeRules { per_mover: 2, ..rules() }));
     for (tape, oid) in [("A", 1), ("B", 2), ("C", 3)] {
         restores(&mut s, tape, &[oid]);
     }
@@ -232,8 +223,8 @@ fn a_mover_may_have_several_tapes() {
 /// What a mover that is gone had of a tape, and the tape, go to another.
 #[test]
 fn a_tape_of_a_mover_that_is_gone_goes_to_another() {
-    let mut s = Session::new(HsmConfig { client_grace: Duration::from_secs(30), ..with_rules(rules()) });
-    s.mover(1, "m0");
+    let mut s =
+        Session::with_mover(HsmConfig { client_grace: Duration::from_secs(30), ..with_rules(rules()) });
     restores(&mut s, "A", &[1, 2, 3]);
     assert_eq!(s.work(1, limits(0, 1, 0)), [1]);
     s.mover(2, "m1");
@@ -257,9 +248,11 @@ fn hosts_are_ignored_preferred_or_strict() {
         ("m0", HostRule::Strict, [vec![1], vec![]]),
         ("m9", HostRule::Strict, [vec![], vec![]]),
     ] {
-        let mut s = Session::new(locating(Locating { host: rule, tapes: rules(), ..Locating::default() }));
-        s.mover(1, "m0");
-        s.mover(2, "m1");
+        let mut s = Session::with_two_movers(locating(Locating {
+            host: rule,
+            tapes: rules(),
+            ..Locating::default()
+        }));
         s.lustre(vec![restore(1, "")]);
         s.event(Event::Located(vec![(key(1), at_host(host))]));
         let second = s.work(2, ANY);
@@ -271,8 +264,7 @@ fn hosts_are_ignored_preferred_or_strict() {
 #[test]
 fn a_strict_host_that_stays_away_is_asked_for_again() {
     let rule = Locating { host: HostRule::Strict, tapes: rules(), ..Locating::default() };
-    let mut s = Session::new(HsmConfig { client_grace: Duration::from_secs(30), ..locating(rule) });
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(HsmConfig { client_grace: Duration::from_secs(30), ..locating(rule) });
     s.lustre(vec![restore(1, "")]);
     s.event(Event::Located(vec![(key(1), at_host("m9"))]));
     assert_eq!(s.work(1, ANY), [0; 0]);
@@ -296,26 +288,20 @@ fn removes_are_located_where_configured() {
 /// Within the turns of shares, a tape that is mounted is read to its end.
 #[test]
 fn a_mounted_tape_serves_all_who_want_something_on_it() {
-    let mut s =
-        Session::new(HsmConfig { fair_share: Some(ShareBy::Hint("u=".into())), ..with_rules(rules()) });
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(HsmConfig {
+        fair_share: Some(ShareBy::Hint("u=".into())),
+        ..with_rules(rules())
+    });
     s.lustre((1..=20).map(|oid| restore(oid, if oid % 2 == 0 { "u=a" } else { "u=b" })).collect());
     let tape = |oid: u32| if oid <= 10 { "A" } else { "B" };
     s.event(Event::Located((1..=20).map(|oid| (key(oid), on(tape(oid), oid.into()))).collect()));
-    let given: Vec<u64> = (0..20)
-        .flat_map(|_| {
-            let next = s.work(1, ONE);
-            finish(&mut s, 1, &next);
-            next
-        })
-        .collect();
+    let given = one_by_one(&mut s, 20, ONE);
     assert_eq!(given, (1..=20).collect::<Vec<u64>>(), "one tape after the other, each in its order");
 }
 
 #[test]
 fn tapes_are_forgotten_and_cancels_find_what_is_on_them() {
-    let mut s = Session::new(with_rules(TapeRules { wait: Duration::from_secs(5), ..rules() }));
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(with_rules(TapeRules { wait: Duration::from_secs(5), ..rules() }));
     restores(&mut s, "A", &[1, 2]);
     s.lustre(vec![restore(3, "")]);
     for oid in 1..=3 {
@@ -336,19 +322,11 @@ fn tapes_are_forgotten_and_cancels_find_what_is_on_them() {
 /// A request that is too large for the mover of its tape goes to another mover.
 #[test]
 fn what_is_too_large_leaves_its_tape() {
-    let mut s = Session::new(with_rules(rules()));
-    s.mover(1, "m0");
-    s.mover(2, "m1");
+    let mut s = Session::with_two_movers(with_rules(rules()));
     let long = "x".repeat(100);
     s.lustre(vec![restore(1, ""), restore(2, &long), restore(3, "")]);
     s.event(Event::Located((1..=3).map(|oid| (key(oid), on("A", oid.into()))).collect()));
-    let mut given = Vec::new();
-    for _ in 0..2 {
-        let next = s.work(1, ONE);
-        finish(&mut s, 1, &next);
-        given.extend(next);
-    }
-    assert_eq!(given, [1, 3]);
+    assert_eq!(one_by_one(&mut s, 2, ONE), [1, 3]);
     assert_eq!(s.work(2, ANY), [2]);
 }
 
@@ -356,9 +334,7 @@ fn what_is_too_large_leaves_its_tape() {
 #[test]
 fn what_keeps_a_tape_is_explained() {
     let wait = Duration::from_secs(10);
-    let mut s = Session::new(with_rules(TapeRules { wait, ..rules() }));
-    s.mover(1, "m0");
-    s.mover(2, "m1");
+    let mut s = Session::with_two_movers(with_rules(TapeRules { wait, ..rules() }));
     assert_eq!(s.work(1, ONE), [0; 0]);
     assert_eq!(s.work(2, ONE), [0; 0]);
     s.lustre(vec![restore(1, "")]);
@@ -381,12 +357,12 @@ fn what_keeps_a_tape_is_explained() {
 /// Found by the simulator: a mover left for good while a request that was located there was held for its file, in no queue.
 #[test]
 fn the_host_of_a_held_request_is_not_forgotten() {
-    let mut s =
-        Session::new(locating(Locating { host: HostRule::Strict, removes: true, ..Locating::default() }));
-    s.mover(1, "m0");
-    s.mover(2, "m1");
-    s.lustre(vec![archive(1, "")]);
-    assert_eq!(s.work(1, ANY), [1]);
+    let mut s = Session::with_two_movers(locating(Locating {
+        host: HostRule::Strict,
+        removes: true,
+        ..Locating::default()
+    }));
+    s.runs(archive(1, ""));
     s.lustre(vec![item(Action::Remove, 1, 9, "")]);
     let second = item(Action::Remove, 1, 9, "").key();
     s.event(Event::Located(vec![(second, at_host("m1"))]));

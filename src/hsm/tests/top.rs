@@ -1,7 +1,6 @@
 //! What is going on: found in steps, whole all the same.
 
 use super::super::Attributes;
-use super::super::config::BatchConfig;
 use super::super::config::ShareBy;
 use super::super::views::mover_views::OwnerLoad;
 use super::super::views::top::{LOOK, LOOK_MOVERS};
@@ -16,8 +15,7 @@ fn owners(of: &[OwnerLoad]) -> Vec<(&str, &str, u64, u64, u64)> {
 /// As many queues as there are hints and archives: each step looks at so many, and nothing is missed.
 #[test]
 fn many_queues_are_looked_at_in_steps() {
-    let batch = Some(BatchConfig { idle: Duration::from_secs(10), max: None, slots: 1 });
-    let mut s = Session::new(HsmConfig { batch, ..config() });
+    let mut s = Session::new(HsmConfig { batch: batch(10, None, 1), ..config() });
     let count = 3 * LOOK;
     let items = (0..count).map(|n| archive(n + 1, &format!("tag=t{n}"))).collect();
     s.core_only(Event::Lustre { items });
@@ -56,14 +54,10 @@ fn many_movers_are_looked_at_in_steps() {
 fn owners_are_those_of_shares() {
     let mut s = Session::new(HsmConfig { fair_share: Some(ShareBy::User), ..config() });
     let effects = s.lustre((1..=5).map(|oid| archive(oid, "")).collect());
-    let asked = effects.iter().find_map(|effect| match effect {
-        Effect::LookUp { keys, .. } => Some(keys.clone()),
-        _ => None,
-    });
     assert_eq!(owners(&s.walk(10).0.top.owners), [("unknown", "unknown", 5, 0, 0)]);
     let user =
         |key: &RequestKey| Attributes { uid: if key.fid.oid > 2 { 12 } else { 7 }, ..Attributes::default() };
-    let found = asked.unwrap().iter().map(|key| (*key, Some(user(key)))).collect();
+    let found = looked_up(&effects).iter().map(|key| (*key, Some(user(key)))).collect();
     s.event(Event::LookedUp(found));
     assert_eq!(owners(&s.walk(10).0.top.owners), [("user", "12", 3, 0, 0), ("user", "7", 2, 0, 0)]);
     s.mover(1, "m0");
@@ -80,8 +74,7 @@ fn owners_are_those_of_shares() {
 /// A drained mover that was never seen is shown: somebody has to know why it will get nothing.
 #[test]
 fn drained_movers_are_shown_although_they_never_came() {
-    let mut s = Session::new(config());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(config());
     s.order(Order::Drain { mover: "m9".into(), on: true });
     let shown = |s: &Session| -> Vec<(String, bool, bool)> {
         let movers = s.walk(0).0.movers;

@@ -2,7 +2,6 @@
 
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_RELEASED};
 
-use super::keepalive::{kept, looked, requested, watched};
 use super::*;
 
 /// The MDT restarted and the copy ended before a keepalive could tell.
@@ -24,10 +23,8 @@ fn an_end_with_enoent_is_looked_into_once() {
         (Remove, Err(ENOENT), true),
     ];
     for (action, state, again) in cases {
-        let mut s = Session::new(watched());
-        s.mover(1, "m0");
-        s.lustre(vec![item(action, 1, 1, "")]);
-        assert_eq!(s.work(1, ANY), [1]);
+        let mut s = Session::with_mover(watched());
+        s.runs(item(action, 1, 1, ""));
         s.done(1, 1, 1, ENOENT);
         assert_eq!(looked(&s.pass_ms(1)), [1]);
         s.answer_state(1, state);
@@ -35,8 +32,7 @@ fn an_end_with_enoent_is_looked_into_once() {
         s.answer_request(1, 0);
         assert_eq!(s.waiting(), 0, "{action} {state:?}");
         // A copytool that always says so is believed the second time.
-        s.lustre(vec![item(action, 1, 2, "")]);
-        assert_eq!(s.work(1, ANY), [2]);
+        s.runs(item(action, 1, 2, ""));
         s.done(1, 2, 1, ENOENT);
         assert_eq!(looked(&s.pass_ms(1)), [0; 0], "{action} {state:?}");
         assert_eq!(s.waiting(), 0);
@@ -47,10 +43,8 @@ fn an_end_with_enoent_is_looked_into_once() {
 fn what_cannot_be_looked_into_stays_ended() {
     // The answer, and after how many seconds it is given up.
     for (errno, patience) in [(38, 0), (107, 400)] {
-        let mut s = Session::new(watched());
-        s.mover(1, "m0");
-        s.lustre(vec![archive(1, "")]);
-        assert_eq!(s.work(1, ANY), [1]);
+        let mut s = Session::with_mover(watched());
+        s.runs(archive(1, ""));
         s.done(1, 1, 1, ENOENT);
         for _ in 0..patience + 200 {
             for cookie in looked(&s.pass(1)) {
@@ -78,9 +72,8 @@ fn is_heard(s: &mut Session) {
 #[test]
 fn a_recovered_restore_that_failed_is_asked_about() {
     for heard in [true, false] {
-        let mut s = Session::new(HsmConfig { ask_lustre: true, ..watched() });
-        let requests = vec![(ActionItem { timestamp: 1, ..restore(7, "") }, Some("m0".to_owned()))];
-        s.event(Event::Recovered { requests, suspect: false });
+        let mut s = Session::new(with_lustre());
+        s.recover(vec![(ActionItem { timestamp: 1, ..restore(7, "") }, Some("m0"))], false);
         s.mover_with(1, "m0", vec![restore(7, "")]);
         s.done(1, 7, 7, 5);
         assert!(!s.store.contains(&StoreOp::Remove { key: key(7) }));
@@ -101,18 +94,28 @@ fn a_recovered_restore_that_failed_is_asked_about() {
     }
 }
 
+/// A mover claims a restore and fails it; the MDT still has it, so that the mover gets it again.
+fn claimed_and_run_again() -> Session {
+    let mut s = Session::new(with_lustre());
+    s.lustre(vec![restore(7, "")]);
+    s.mover_with(1, "m0", vec![restore(7, "")]);
+    fails_unheard(&mut s, 1);
+    s
+}
+
+fn fails_unheard(s: &mut Session, conn: u64) {
+    s.done(conn, 7, 7, 5);
+    assert!(!s.store.contains(&StoreOp::Remove { key: key(7) }));
+    assert_eq!(kept(&s.pass_ms(1)), [7]);
+    s.alive(7, 0);
+    assert_eq!(s.work(conn, ANY), [7]);
+}
+
 /// Found by the simulator: a restore failed, came again from its restarted MDT, and was claimed by the mover that had not
 /// heard that its end was known. Its second word of the same end was taken for that of the new attempt.
 #[test]
 fn what_failed_after_a_claim_is_asked_about() {
-    let mut s = Session::new(HsmConfig { ask_lustre: true, ..watched() });
-    s.lustre(vec![restore(7, "")]);
-    s.mover_with(1, "m0", vec![restore(7, "")]);
-    s.done(1, 7, 7, 5);
-    assert!(!s.store.contains(&StoreOp::Remove { key: key(7) }));
-    assert_eq!(kept(&s.pass_ms(1)), [7]);
-    s.alive(7, 0);
-    assert_eq!(s.work(1, ANY), [7]);
+    let mut s = claimed_and_run_again();
     // This one was given out.
     s.done(1, 7, 7, 5);
     is_heard(&mut s);
@@ -122,20 +125,10 @@ fn what_failed_after_a_claim_is_asked_about() {
 /// answer to its first end. Its second word of that end was taken for that of the new attempt.
 #[test]
 fn what_failed_after_its_mover_came_back_is_asked_about() {
-    let mut s = Session::new(HsmConfig { ask_lustre: true, ..watched() });
-    s.lustre(vec![restore(7, "")]);
-    s.mover_with(1, "m0", vec![restore(7, "")]);
-    s.done(1, 7, 7, 5);
-    s.pass_ms(1);
-    s.alive(7, 0);
-    assert_eq!(s.work(1, ANY), [7]);
+    let mut s = claimed_and_run_again();
     s.disconnect(1);
     s.mover_with(2, "m0", vec![restore(7, "")]);
-    s.done(2, 7, 7, 5);
-    assert!(!s.store.contains(&StoreOp::Remove { key: key(7) }));
-    assert_eq!(kept(&s.pass_ms(1)), [7]);
-    s.alive(7, 0);
-    assert_eq!(s.work(2, ANY), [7]);
+    fails_unheard(&mut s, 2);
     s.done(2, 7, 7, 5);
     is_heard(&mut s);
 }
@@ -145,10 +138,8 @@ fn what_failed_after_its_mover_came_back_is_asked_about() {
 #[test]
 fn what_comes_again_while_its_end_is_looked_into_is_asked_about() {
     for knows in [true, false] {
-        let mut s = Session::new(watched());
-        s.mover(1, "m0");
-        s.lustre(vec![archive(1, "")]);
-        assert_eq!(s.work(1, ANY), [1]);
+        let mut s = Session::with_mover(watched());
+        s.runs(archive(1, ""));
         s.done(1, 1, 1, ENOENT);
         assert_eq!(looked(&s.pass_ms(1)), [1]);
         s.lustre(vec![archive(1, "")]);
@@ -171,8 +162,7 @@ fn what_comes_again_while_its_end_is_looked_into_is_asked_about() {
 fn a_restore_whose_end_was_refused_is_run_once_more_and_then_ended() {
     for (told, status) in [(true, ENOENT), (false, ENOENT), (false, 22)] {
         for knows in [true, false] {
-            let mut s = Session::new(HsmConfig { ask_lustre: true, ..watched() });
-            s.mover(1, "m0");
+            let mut s = Session::with_mover(with_lustre());
             s.lustre(vec![restore(7, "")]);
             let fail = |s: &mut Session| {
                 assert_eq!(s.work(1, ANY), [7]);
@@ -201,8 +191,7 @@ fn a_restore_whose_end_was_refused_is_run_once_more_and_then_ended() {
 #[test]
 fn a_restore_that_comes_again_is_run_however_often_its_end_was_refused() {
     for (before, after) in [(true, false), (false, true)] {
-        let mut s = Session::new(HsmConfig { ask_lustre: true, ..watched() });
-        s.mover(1, "m0");
+        let mut s = Session::with_mover(with_lustre());
         s.lustre(vec![restore(7, "")]);
         for attempt in 0..3 {
             assert_eq!(s.work(1, ANY), [7], "{attempt}");
@@ -227,10 +216,8 @@ fn what_a_restarting_mdt_cut_off_is_asked_about() {
     for (status, unheard, known) in
         [(5, true, false), (5, false, false), (108, true, true), (107, false, true), (5, true, true)]
     {
-        let mut s = Session::new(watched());
-        s.mover(1, "m0");
-        s.lustre(vec![archive(1, "")]);
-        assert_eq!(s.work(1, ANY), [1]);
+        let mut s = Session::with_mover(watched());
+        s.runs(archive(1, ""));
         let done = Done { cookie: 1, dfid: fid(1), status };
         s.message(1, if unheard { Message::Unheard(done) } else { Message::Done(done) });
         assert_eq!(kept(&s.pass_ms(1)), [1], "does the MDT still have it? {status}");
@@ -253,9 +240,8 @@ fn what_a_restarting_mdt_cut_off_is_asked_about() {
 #[test]
 fn an_error_that_the_mdt_has_heard_of_is_final() {
     let mut s = Session::new(watched());
-    super::bound_restores::ours(&mut s, 1, "m0");
-    s.lustre(vec![archive(1, "")]);
-    assert_eq!(s.work(1, ANY), [1]);
+    s.join(1, ours("m0", None));
+    s.runs(archive(1, ""));
     s.done(1, 1, 1, 5);
     assert_eq!((s.waiting(), s.core.counters().doubtful, s.core.dead_letters().len()), (0, 0, 1));
 }
@@ -263,11 +249,9 @@ fn an_error_that_the_mdt_has_heard_of_is_final() {
 /// Who always fails with EIO has failed.
 #[test]
 fn the_second_error_of_the_same_kind_counts() {
-    let mut s = Session::new(watched());
-    s.mover(1, "m0");
+    let mut s = Session::with_mover(watched());
     for cookie in [1, 2] {
-        s.lustre(vec![item(Action::Archive, 1, cookie, "")]);
-        assert_eq!(s.work(1, ANY), [cookie]);
+        s.runs(item(Action::Archive, 1, cookie, ""));
         s.done(1, cookie, 1, 5);
         if cookie == 1 {
             s.pass_ms(1);
