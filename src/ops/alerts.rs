@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::flow::{ClassLoad, Mover, Stranded, Top};
-use super::status::{Counters, Lock, Store};
+use super::status::{Lock, Store};
+use crate::hsm::Counters;
 use crate::hsm::paused::PausedArchive;
 use crate::hsm::reason::Reason;
 use crate::hsm::time::Wall;

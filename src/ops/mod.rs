@@ -11,6 +11,7 @@ mod select;
 mod status;
 mod text;
 
+pub use crate::hsm::Counters;
 pub use crate::hsm::reconcile::Reconciled;
 pub use alerts::{Alert, Facts, Severity, alerts, store_alerts};
 pub use event::{Event, Kind as EventKind};
@@ -20,5 +21,5 @@ pub use flow::{
 };
 pub use request::{AtMdt, Attempt, Ended, Explanation, FileReport, Position, Reason, Request};
 pub use select::{Select, action};
-pub use status::{Counters, Counts, History, Lock, Status, Store};
+pub use status::{Counts, History, Lock, Status, Store};
 pub use text::{Cookie, Data, FidText};

@@ -10,7 +10,7 @@ use super::Context;
 use crate::hsm::Coordinator;
 use crate::hsm::listing::{BySequence, ListCursor};
 use crate::lustre::tunables::Remark;
-use crate::ops::MdtLoad;
+use crate::ops::{MdtLoad, Top};
 use crate::server::handle::Stopping;
 
 /// How long Lustre may take to say where sequences are.
@@ -23,6 +23,13 @@ pub struct Mdts {
     pub loads: Vec<MdtLoad>,
     /// What keeps MDTs from handing out requests.
     pub obstacles: Vec<Remark>,
+}
+
+impl Mdts {
+    /// Adds it to what is going on.
+    pub fn shown_in(self, top: Top) -> Top {
+        Top { mdts: self.loads, obstacles: self.obstacles.iter().map(ToString::to_string).collect(), ..top }
+    }
 }
 
 /// Counts all requests, in pieces small enough for the loop.

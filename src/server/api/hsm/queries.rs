@@ -113,9 +113,7 @@ pub async fn top(State(context): State<Context>, Query(wanted): Query<WantedTop>
     let walk = context.walk(tags).await?;
     let paused = context.core.look(|core, _| core.paused_archives()).await?;
     let mdts = super::mdts::gather(&context).await?;
-    let obstacles = mdts.obstacles.iter().map(ToString::to_string).collect();
-    let top = Top { mdts: mdts.loads, obstacles, ..Top::from(&walk.top).with_paused(&paused) };
-    Ok(good(StatusCode::OK, top))
+    Ok(good(StatusCode::OK, mdts.shown_in(Top::from(&walk.top).with_paused(&paused))))
 }
 
 /// `GET /api/v1/hsm/movers`

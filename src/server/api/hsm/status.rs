@@ -7,10 +7,7 @@ use serde_json::Value;
 use super::super::envelope::good;
 use super::super::revision::{self, Revised};
 use super::{Answer, Context, mdts};
-use crate::hsm::Stranded as CoreStranded;
 use crate::hsm::missing::MissingCopies;
-use crate::hsm::operator::CancelReport as CoreReport;
-use crate::hsm::overview::Overview;
 use crate::hsm::paused::PausedArchive as CorePaused;
 use crate::hsm::time::Wall;
 use crate::lustre::tunables::Remark;
@@ -19,43 +16,63 @@ use crate::ops::{
     alerts, store_alerts,
 };
 use crate::server::handle::Stopping;
-use crate::server::shell::{Shell, StoreState};
-use crate::store::Health;
+use crate::server::shell::Shell;
 
 /// Batch tags in a status.
 const TAGS: usize = 20;
 
 /// What is read in the loop in one go, so that it fits together. Queues and movers are gone through before, in steps.
 struct Moment {
-    counters: crate::hsm::Counters,
-    overview: Overview,
-    letters: (u64, u64),
-    history: (usize, usize),
-    orders: Vec<CoreReport>,
-    stranded: Vec<CoreStranded>,
+    /// Without those, and without alerts.
+    status: Status,
+    /// What else alerts are made of.
+    given_up: u64,
     paused: Vec<CorePaused>,
     missing: MissingCopies,
     waiting_at_mdts: u64,
     refused: Vec<(String, String)>,
-    store: StoreState,
-    health: Health,
 }
 
 fn moment(shell: &Shell) -> Moment {
-    let (store, health) = (shell.store_state(), shell.store_health());
-    shell.look(|core, now| Moment {
-        counters: core.counters(),
-        overview: core.overview(now),
-        letters: core.letter_counts(),
-        history: core.history_kept(),
-        orders: core.orders().into_iter().map(|(_, report)| report).collect(),
-        stranded: core.stranded(),
-        paused: core.paused_archives(),
-        missing: core.missing_copies(),
-        waiting_at_mdts: core.waiting_at_mdts().values().sum(),
-        refused: core.refused_movers(now).into_iter().map(|refused| (refused.id, refused.peer)).collect(),
-        store,
-        health,
+    let (state, health) = (shell.store_state(), shell.store_health());
+    shell.look(|core, now| {
+        let (counters, overview, paused) = (core.counters(), core.overview(now), core.paused_archives());
+        let ((given_up, dead_letters), (kept, most)) = (core.letter_counts(), core.history_kept());
+        let store = Store {
+            kind: String::new(),
+            full: overview.store_full,
+            behind: state.behind,
+            unstored: state.unstored as u64,
+            trouble: health.trouble,
+            spilled_bytes: health.spilled_bytes,
+            not_for_c: health.not_for_c,
+            set_aside: health.quarantined,
+            warnings: health.warnings,
+        };
+        let status = Status {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            now: overview.now,
+            lock: overview.lock.into(),
+            store,
+            queued: Counts::from(counters.pending),
+            running: Counts::from(counters.running),
+            done: Counts::from(counters.done),
+            counters,
+            dead_letters,
+            history: History { kept: kept as u64, most: most as u64 },
+            stranded: core.stranded().iter().map(Stranded::from).collect(),
+            paused: paused.iter().map(PausedArchive::from).collect(),
+            orders: core.orders().iter().map(|(_, order)| CancelReport::new(order, now.wall)).collect(),
+            ..Status::default()
+        };
+        Moment {
+            status,
+            given_up,
+            paused,
+            missing: core.missing_copies(),
+            waiting_at_mdts: core.waiting_at_mdts().values().sum(),
+            refused: core.refused_movers(now).into_iter().map(|refused| (refused.id, refused.peer)).collect(),
+        }
     })
 }
 
@@ -94,63 +111,30 @@ fn obstacle(remark: &Remark) -> (Severity, String) {
 pub async fn gather(context: &Context) -> Result<Status, Stopping> {
     let walk = context.walk(TAGS).await?;
     let mdts = mdts::gather(context).await?;
-    let moment = context.core.with(moment).await?;
-    let movers: Vec<Mover> = walk.movers.iter().map(Mover::from).collect();
-    let (given_up, letters) = moment.letters;
-    let (top, counters) = (Top::from(&walk.top).with_paused(&moment.paused), moment.counters.into());
-    let top =
-        Top { mdts: mdts.loads, obstacles: mdts.obstacles.iter().map(ToString::to_string).collect(), ..top };
-    let stranded: Vec<Stranded> = moment.stranded.iter().map(Stranded::from).collect();
-    let lock = moment.overview.lock.into();
-    let now = Wall(moment.overview.now);
+    let Moment { mut status, given_up, paused, missing, waiting_at_mdts, refused } =
+        context.core.with(moment).await?;
     let obstacles: Vec<(Severity, String)> = mdts.obstacles.iter().map(obstacle).collect();
-    let facts = Facts {
-        lock,
-        store_full: moment.overview.store_full,
-        store_behind: moment.store.behind,
-        counters: &counters,
-        movers: &movers,
-        top: &top,
+    status.fsname = context.fsname.to_string();
+    status.started = context.started;
+    status.store.kind = context.store.to_string();
+    status.movers = walk.movers.iter().map(Mover::from).collect();
+    status.top = mdts.shown_in(Top::from(&walk.top).with_paused(&paused));
+    status.alerts = alerts(&Facts {
+        lock: status.lock,
+        store_full: status.store.full,
+        store_behind: status.store.behind,
+        counters: &status.counters,
+        movers: &status.movers,
+        top: &status.top,
         given_up,
-        stranded: &stranded,
-        paused: &moment.paused,
-        now,
-        missing: (moment.missing.count, &moment.missing.files),
-        waiting_at_mdts: moment.waiting_at_mdts,
-        refused: &moment.refused,
+        stranded: &status.stranded,
+        paused: &paused,
+        now: Wall(status.now),
+        missing: (missing.count, &missing.files),
+        waiting_at_mdts,
+        refused: &refused,
         obstacles: &obstacles,
-    };
-    let store = Store {
-        kind: context.store.to_string(),
-        full: moment.overview.store_full,
-        behind: moment.store.behind,
-        unstored: moment.store.unstored as u64,
-        trouble: moment.health.trouble,
-        spilled_bytes: moment.health.spilled_bytes,
-        not_for_c: moment.health.not_for_c,
-        set_aside: moment.health.quarantined,
-        warnings: moment.health.warnings,
-    };
-    let mut alerts = alerts(&facts);
-    alerts.extend(store_alerts(&store));
-    Ok(Status {
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        fsname: context.fsname.to_string(),
-        now: moment.overview.now,
-        started: context.started,
-        alerts,
-        lock,
-        store,
-        queued: Counts::from(moment.counters.pending),
-        running: Counts::from(moment.counters.running),
-        done: Counts::from(moment.counters.done),
-        counters,
-        dead_letters: letters,
-        history: History { kept: moment.history.0 as u64, most: moment.history.1 as u64 },
-        stranded: stranded.clone(),
-        paused: moment.paused.iter().map(PausedArchive::from).collect(),
-        orders: moment.orders.iter().map(|order| CancelReport::new(order, now)).collect(),
-        movers,
-        top,
-    })
+    });
+    status.alerts.extend(store_alerts(&status.store));
+    Ok(status)
 }
