@@ -11,7 +11,7 @@ use super::{Outcome, Run, Stop, print, print_json, render};
 use crate::client::api::Api;
 use crate::client::table::{Table, columns, folded, screen};
 use crate::client::text::{one_line, span};
-use crate::ops::{Counts, Load, Lock, NamedLoad, OwnerLoad, Severity, Status, Top};
+use crate::ops::{Counts, Load, Lock, OwnerLoad, Severity, Status, Top};
 
 /// How often a watched status is shown anew.
 const WATCH: Duration = Duration::from_secs(2);
@@ -167,21 +167,17 @@ fn cells(load: &Load) -> Vec<String> {
 
 const COLUMNS: [&str; 6] = ["WAITING", "RUNNING", "OLDEST", "DONE", "FAILED", "PER S"];
 
-fn table(first: &str, rows: impl Iterator<Item = (String, Load)>, columns: usize, out: &mut String) {
-    table_with_notes(first, rows.map(|(name, load)| (name, load, String::new())), columns, out);
-}
-
-/// The same with a note at the end of each row.
-fn table_with_notes(
+/// Loads under their names, each with a note.
+fn table<'a>(
     first: &str,
-    rows: impl Iterator<Item = (String, Load, String)>,
+    rows: impl Iterator<Item = (String, &'a Load, String)>,
     columns: usize,
     out: &mut String,
 ) {
     let header: Vec<&str> = std::iter::once(first).chain(COLUMNS).chain(["NOTE"]).collect();
     let mut table = Table::new(&header);
     for (name, load, note) in rows {
-        table.row(std::iter::once(name).chain(cells(&load)).chain([note]).collect());
+        table.row(std::iter::once(name).chain(cells(load)).chain([note]).collect());
     }
     if !table.is_empty() {
         if !out.is_empty() {
@@ -252,14 +248,12 @@ fn loads(top: &Top, columns: usize) -> String {
     let classes = top.classes.iter().map(|class| {
         let name = format!("{} {}", class.action, class.archive_id);
         let note = class.paused.map(|errno| format!("paused: {}", render::errno(errno)));
-        (name, class.load.clone(), note.unwrap_or_default())
+        (name, &class.load, note.unwrap_or_default())
     });
-    table_with_notes("ACTION, ARCHIVE", classes, columns, &mut out);
-    let named = |list: &[NamedLoad]| -> Vec<(String, Load)> {
-        list.iter().map(|one| (one_line(&one.name), one.load.clone())).collect()
-    };
-    table("MOVER", named(&top.movers).into_iter(), columns, &mut out);
-    table("OWNER", top.owners.iter().map(|one| (owner(one), one.load.clone())), columns, &mut out);
+    table("ACTION, ARCHIVE", classes, columns, &mut out);
+    let movers = top.movers.iter().map(|one| (one_line(&one.name), &one.load, String::new()));
+    table("MOVER", movers, columns, &mut out);
+    table("OWNER", top.owners.iter().map(|one| (owner(one), &one.load, String::new())), columns, &mut out);
     if top.more_owners > 0 {
         out.push_str(&format!("and {} more\n", top.more_owners));
     }

@@ -102,6 +102,11 @@ pub(super) fn print_json(value: &impl serde::Serialize) -> Result<(), Stop> {
     Ok(())
 }
 
+/// What an answer says that is also shown as it came.
+fn read_answer<T: serde::de::DeserializeOwned>(answer: &serde_json::Value) -> Result<T, Stop> {
+    T::deserialize(answer).map_err(|error| ApiError::Strange(error.to_string()).into())
+}
+
 /// All subcommands with what they do, for the help of the program.
 pub fn subcommands() -> Vec<(String, String)> {
     let command = Options::command();

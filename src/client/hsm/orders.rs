@@ -10,7 +10,7 @@ use super::options::{
 };
 use super::render::{self, count};
 use super::selection::query;
-use super::{Outcome, Run, Stop, complain, print, print_json};
+use super::{Outcome, Run, Stop, complain, print, print_json, read_answer};
 use crate::client::api::{Api, ApiError, segment};
 use crate::client::table::columns;
 use crate::client::text::now;
@@ -68,11 +68,6 @@ async fn cancel_order(api: &Api, select: &Select, preview: bool, examples: usize
     Ok(api.post_waiting("/api/v1/hsm/cancel", &body, LONG).await?)
 }
 
-fn read(report: &Value) -> Result<CancelReport, Stop> {
-    serde_json::from_value(report.clone())
-        .map_err(|error| Stop::Failed(format!("the daemon's answer cannot be read: {error}")))
-}
-
 fn describe(report: &CancelReport) -> String {
     let mut text = format!(
         "{}: {} waiting, {} running",
@@ -104,7 +99,7 @@ pub async fn cancel(api: &Api, options: CancelOptions) -> Run {
     let json = options.plain.json;
     if !options.yes {
         let value = cancel_order(api, &select, true, options.examples).await?;
-        let report = read(&value)?;
+        let report: CancelReport = read_answer(&value)?;
         match json {
             true => print_json(&value)?,
             false if report.selected == 0 => print("no such request is here\n"),
@@ -122,7 +117,7 @@ pub async fn cancel(api: &Api, options: CancelOptions) -> Run {
         }
     }
     let value = cancel_order(api, &select, false, if options.yes { options.examples } else { 0 }).await?;
-    let report = read(&value)?;
+    let report: CancelReport = read_answer(&value)?;
     if json {
         print_json(&value)?;
     } else if report.selected == 0 {

@@ -56,9 +56,7 @@ pub async fn history(api: &Api, options: &HistoryOptions) -> Run {
     add("failed", options.failed.then(|| "true".to_owned()));
     let path = format!("/api/v1/hsm/history{}", query(&crate::ops::Select::default(), &more));
     if options.plain.json {
-        let all: Value = api.get(&path).await?;
-        print_json(&all)?;
-        return Ok(some(&all));
+        return list_as_json(api, &path).await;
     }
     let all: Vec<Ended> = api.get(&path).await?;
     let status: Status = api.get("/api/v1/hsm/status").await?;
@@ -71,8 +69,11 @@ pub async fn history(api: &Api, options: &HistoryOptions) -> Run {
     Ok(if all.is_empty() { Outcome::Nothing } else { Outcome::Done })
 }
 
-fn some(list: &Value) -> Outcome {
-    if list.as_array().is_some_and(|list| !list.is_empty()) { Outcome::Done } else { Outcome::Nothing }
+/// Prints a list as the daemon gives it: 3 when it is empty.
+async fn list_as_json(api: &Api, path: &str) -> Run {
+    let list: Value = api.get(path).await?;
+    print_json(&list)?;
+    Ok(if list.as_array().is_some_and(|list| !list.is_empty()) { Outcome::Done } else { Outcome::Nothing })
 }
 
 /// Requests that a terminal is shown in one table, whose columns are as wide as they need.
@@ -81,13 +82,9 @@ const SCREENS: usize = 500;
 /// `requests`: printed as they come, there may be millions.
 pub async fn requests(api: &Api, options: &RequestsOptions) -> Run {
     let select = options.which.resolve()?;
-    let mut more = Vec::new();
-    if let Some(state) = &options.state {
-        more.push(("state", state.clone()));
-    }
-    if let Some(limit) = options.limit {
-        more.push(("limit", limit.to_string()));
-    }
+    let state = options.state.clone().map(|state| ("state", state));
+    let more: Vec<_> =
+        state.into_iter().chain(options.limit.map(|limit| ("limit", limit.to_string()))).collect();
     let path = format!("/api/v1/hsm/requests{}", query(&select, &more));
     let columns = columns();
     let mut screen: Vec<Request> = Vec::new();
@@ -138,9 +135,7 @@ pub async fn requests(api: &Api, options: &RequestsOptions) -> Run {
 pub async fn movers(api: &Api, plain: Plain) -> Run {
     let path = "/api/v1/hsm/movers";
     if plain.json {
-        let all: Value = api.get(path).await?;
-        print_json(&all)?;
-        return Ok(some(&all));
+        return list_as_json(api, path).await;
     }
     let all: Vec<Mover> = api.get(path).await?;
     // Whoever asks for the status over the movers' port is a peer, too.
@@ -156,9 +151,7 @@ pub async fn movers(api: &Api, plain: Plain) -> Run {
 pub async fn dead_letters(api: &Api, plain: Plain) -> Run {
     let path = "/api/v1/hsm/dead-letters";
     if plain.json {
-        let all: Value = api.get(path).await?;
-        print_json(&all)?;
-        return Ok(some(&all));
+        return list_as_json(api, path).await;
     }
     let all: Vec<DeadLetter> = api.get(path).await?;
     if all.is_empty() {

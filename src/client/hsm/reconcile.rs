@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use super::options::ReconcileOptions;
 use super::render::count;
 use super::selection::query;
-use super::{Outcome, Run, Stop, print, print_json};
+use super::{Outcome, Run, Stop, print, print_json, read_answer};
 use crate::client::api::Api;
 use crate::client::text::one_line;
 use crate::ops::{Reconciled, Select};
@@ -21,14 +21,12 @@ const PART: usize = 64 << 10;
 
 /// `reconcile`: 1 when an MDT could not be asked about something.
 pub async fn reconcile(api: &Api, options: &ReconcileOptions) -> Run {
-    let input: Box<dyn Read + Send> = if options.file == Path::new("-") {
-        Box::new(io::stdin())
+    let (input, source): (Box<dyn Read + Send>, _) = if options.file == Path::new("-") {
+        (Box::new(io::stdin()), "standard input".to_owned())
     } else {
-        let open = File::open(&options.file);
-        Box::new(open.map_err(|error| Stop::Usage(format!("{}: {error}", options.file.display())))?)
+        let wrong = |error| Stop::Usage(format!("{}: {error}", options.file.display()));
+        (Box::new(File::open(&options.file).map_err(wrong)?), name(&options.file))
     };
-    let source =
-        if options.file == Path::new("-") { "standard input".to_owned() } else { name(&options.file) };
     let mut more = vec![("source", source), ("all_mdts", options.all_mdts.to_string())];
     if let Some(adopt) = &options.adopt {
         more.push(("adopt", adopt.clone()));
@@ -38,8 +36,7 @@ pub async fn reconcile(api: &Api, options: &ReconcileOptions) -> Run {
     std::thread::spawn(move || read(input, &send));
     let path = format!("/api/v1/hsm/reconcile{}", query(&Select::default(), &more));
     let value: Value = api.post_text(&path, parts).await?;
-    let found: Reconciled = serde_json::from_value(value.clone())
-        .map_err(|error| Stop::Failed(format!("the daemon's answer cannot be read: {error}")))?;
+    let found: Reconciled = read_answer(&value)?;
     if options.plain.json {
         print_json(&value)?;
     } else {

@@ -42,19 +42,26 @@ fn took(from: i64, to: i64) -> String {
     if time.as_secs() < 10 { format!("{:.1} s", time.as_secs_f64()) } else { span(time) }
 }
 
-/// Requests, one a row.
-pub fn requests(requests: &[Request], columns: usize) -> String {
-    let mut table = Table::new(&["FID", "COOKIE", "ACTION", "ARCHIVE", "STATE", "MOVER", "AGE", "DATA"]);
-    for request in requests {
-        table.row(request_row(request));
-    }
-    let mut out = String::new();
+/// Rows under a header.
+fn table<const N: usize>(
+    header: [&str; N],
+    rows: impl Iterator<Item = [String; N]>,
+    columns: usize,
+) -> String {
+    let (mut table, mut out) = (Table::new(&header), String::new());
+    rows.for_each(|row| table.row(row.into()));
     table.print(columns, &mut out);
     out
 }
 
-fn request_row(request: &Request) -> Vec<String> {
-    vec![
+/// Requests, one a row.
+pub fn requests(requests: &[Request], columns: usize) -> String {
+    let header = ["FID", "COOKIE", "ACTION", "ARCHIVE", "STATE", "MOVER", "AGE", "DATA"];
+    table(header, requests.iter().map(request_row), columns)
+}
+
+fn request_row(request: &Request) -> [String; 8] {
+    [
         request.fid.to_string(),
         request.cookie.to_string(),
         one_line(&request.action),
@@ -68,8 +75,7 @@ fn request_row(request: &Request) -> Vec<String> {
 
 /// A request on one line of its own, with fixed columns: there may be too many to measure all of them.
 pub fn request_line(request: &Request) -> String {
-    let [fid, cookie, action, archive, state, mover, age, data] =
-        request_row(request).try_into().unwrap_or_else(|_| std::array::from_fn(|_| String::new()));
+    let [fid, cookie, action, archive, state, mover, age, data] = request_row(request);
     let line =
         format!("{fid:<30} {cookie:<12} {action:<8} {archive:>3}  {state:<9} {mover:<12} {age:>12}  {data}");
     line.trim_end().to_owned()
@@ -210,13 +216,13 @@ fn user(uid: u32) -> String {
 
 /// Requests that ended, one a row.
 pub fn history(history: &[Ended], columns: usize) -> String {
-    let mut table = Table::new(&[
+    let header = [
         "ENDED", "FID", "COOKIE", "ACTION", "ARCHIVE", "USER", "SIZE", "MOVER", "WAITED", "RAN", "RESULT",
         "DATA",
-    ]);
-    for ended in history {
+    ];
+    let row = |ended: &Ended| {
         let sent = ended.sent.unwrap_or(ended.ended);
-        table.row(vec![
+        [
             moment(ended.ended),
             ended.fid.to_string(),
             ended.cookie.to_string(),
@@ -229,11 +235,9 @@ pub fn history(history: &[Ended], columns: usize) -> String {
             ended.sent.map(|sent| took(sent, ended.ended)).unwrap_or_default(),
             result(ended),
             data(&ended.data),
-        ]);
-    }
-    let mut out = String::new();
-    table.print(columns, &mut out);
-    out
+        ]
+    };
+    table(header, history.iter().map(row), columns)
 }
 
 /// What there is to be found in a history, and what not.
@@ -244,7 +248,7 @@ pub fn remembered(history: History, started: i64) -> String {
 
 /// Movers, one a row.
 pub fn movers(movers: &[Mover], now: i64, columns: usize) -> String {
-    let mut table = Table::new(&[
+    let header = [
         "MOVER",
         "STATE",
         "ARCHIVES",
@@ -256,8 +260,8 @@ pub fn movers(movers: &[Mover], now: i64, columns: usize) -> String {
         "FAILED",
         "BATCHES",
         "NOTE",
-    ]);
-    for mover in movers {
+    ];
+    let row = |mover: &Mover| {
         let archives: Vec<String> = mover.archive_ids.iter().map(ToString::to_string).collect();
         let slots: Vec<String> =
             mover.slots.iter().map(|slot| slot.as_ref().map_or_else(|| "-".to_owned(), data)).collect();
@@ -266,7 +270,7 @@ pub fn movers(movers: &[Mover], now: i64, columns: usize) -> String {
             Some(most) => format!("{}/{most}", running[kind]),
             None => running[kind].to_string(),
         };
-        table.row(vec![
+        [
             one_line(&mover.id),
             mover.state().to_owned(),
             if archives.is_empty() { "any".to_owned() } else { archives.join(",") },
@@ -278,11 +282,9 @@ pub fn movers(movers: &[Mover], now: i64, columns: usize) -> String {
             mover.failed.to_string(),
             slots.join(" "),
             note(mover, now),
-        ]);
-    }
-    let mut out = String::new();
-    table.print(columns, &mut out);
-    out
+        ]
+    };
+    table(header, movers.iter().map(row), columns)
 }
 
 fn note(mover: &Mover, now: i64) -> String {
@@ -316,10 +318,8 @@ fn note(mover: &Mover, now: i64) -> String {
 
 /// Requests that failed, one a row.
 pub fn letters(letters: &[DeadLetter], now: i64, columns: usize) -> String {
-    let mut table = Table::new(&[
-        "FAILED", "FID", "COOKIE", "ACTION", "ARCHIVE", "MOVER", "TIMES", "ERROR", "NEXT", "DATA",
-    ]);
-    for letter in letters {
+    let header = ["FAILED", "FID", "COOKIE", "ACTION", "ARCHIVE", "MOVER", "TIMES", "ERROR", "NEXT", "DATA"];
+    let row = |letter: &DeadLetter| {
         let next = match (letter.asking, letter.retry, letter.refused) {
             _ if letter.missing.is_some() => {
                 format!("NO COPY of {}", one_line(letter.missing.as_deref().unwrap_or_default()))
@@ -329,7 +329,7 @@ pub fn letters(letters: &[DeadLetter], now: i64, columns: usize) -> String {
             (_, None, Some(refused)) => format!("the MDT refused: {}", errno(refused)),
             (_, None, None) => "given up".to_owned(),
         };
-        table.row(vec![
+        [
             format!("{} ago", ago(now, letter.failed)),
             letter.fid.to_string(),
             letter.cookie.to_string(),
@@ -340,11 +340,9 @@ pub fn letters(letters: &[DeadLetter], now: i64, columns: usize) -> String {
             errno(letter.errno),
             next,
             data(&letter.data),
-        ]);
-    }
-    let mut out = String::new();
-    table.print(columns, &mut out);
-    out
+        ]
+    };
+    table(header, letters.iter().map(row), columns)
 }
 
 #[cfg(test)]
