@@ -1,6 +1,7 @@
 //! `errno` values that mean something here, as Linux numbers them.
 
 pub(super) const ENOENT: i32 = 2;
+pub(super) const EBUSY: i32 = 16;
 pub(super) const ENOSYS: i32 = 38;
 pub(super) const ECANCELED: i32 = 125;
 /// Those with which the MDT may take the same end later: EINTR, EIO, EAGAIN, EBUSY, ENODEV, ENOTCONN, ESHUTDOWN,

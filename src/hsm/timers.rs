@@ -1,4 +1,6 @@
 //! What the coordinator wakes up for. Timers that are due at the same time come in this order.
+//!
+//! That order goes to and fro between the parts, so it is one list for all. The coordinator hands each timer to the `due` of its part.
 
 /// What is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

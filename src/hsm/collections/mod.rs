@@ -1,11 +1,13 @@
 //! Containers that know nothing of what they hold.
 
+mod capped;
 mod deadlines;
 pub(crate) mod index;
 mod recent;
 mod slab;
 mod window;
 
+pub(super) use capped::capped;
 pub(super) use deadlines::Deadlines;
 pub(super) use index::{Index, NIL, Near, near};
 pub(super) use recent::Recent;

@@ -2,11 +2,12 @@
 
 use super::Coordinator;
 use crate::hsm::action::{Action, ActionItem, Kind};
+use crate::hsm::dispatch::At;
 use crate::hsm::effect::{Effects, Reply};
 use crate::hsm::event::{ConnId, Queue};
 use crate::hsm::table::{Handle, LISTED, RECOVERED, REDELIVERED, State};
+use crate::hsm::views::Line;
 use crate::hsm::views::feed::RequestChange;
-use crate::time::Mono;
 
 /// Whether the client that read a request from `active_requests` saw only the first bytes of its data.
 fn is_truncated(item: &ActionItem) -> bool {
@@ -88,7 +89,7 @@ impl Coordinator {
 
     /// A new request enters its queue.
     fn enqueue_admitted(&mut self, handle: Handle, effects: &mut Effects) {
-        self.views.report_assign(&self.cx, &self.movers, &self.dispatch, handle, effects);
+        self.report(handle, Line::Assign, effects);
         if self.mdt.came_bound(&mut self.cx, handle) {
             return;
         }
@@ -99,7 +100,7 @@ impl Coordinator {
         } else if !self.mdt.check_if_copy_gone(&mut self.cx, handle, effects)
             && !self.dispatch.joins_limited(&mut self.cx, handle)
         {
-            self.dispatch.enqueue(&mut self.cx, &mut self.movers, handle, false);
+            self.dispatch.enqueue(&mut self.cx, &mut self.movers, handle, At::Back);
         }
     }
 
@@ -145,26 +146,17 @@ impl Coordinator {
             self.store(handle, item, effects);
         }
         self.views.request_changed(&self.cx, &self.movers, handle, None, RequestChange::Admitted);
-        self.views.report_new(&self.cx, handle, effects);
+        self.report(handle, Line::New, effects);
         Some(handle)
     }
 
     /// Adds a request that is not there; it is loose.
     pub(super) fn insert(&mut self, item: &ActionItem, kind: Kind) -> Handle {
-        let data = self.cx.table.intern(&item.data, is_truncated(item));
-        let class = self.dispatch.class_of_new(&mut self.cx, &mut self.movers, item, kind, data);
-        let handle = self.cx.table.add(item, kind, self.queued_at(item.timestamp), class, data);
-        self.dispatch.admitted(&mut self.cx, handle);
+        let handle = self.dispatch.admit(&mut self.cx, &mut self.movers, item, kind, is_truncated(item));
         self.mdt.admitted(&mut self.cx, handle);
         self.views.admitted(&mut self.cx, handle);
         self.cx.counts.admitted += 1;
         self.cx.counts.pending[kind.at()] += 1;
         handle
-    }
-
-    /// When a request with this timestamp came, on the clock of deadlines.
-    fn queued_at(&self, timestamp: i64) -> Mono {
-        let age = self.cx.now.wall.0.saturating_sub(timestamp).max(0) as u64;
-        Mono(self.cx.now.mono.0.saturating_sub(age))
     }
 }

@@ -6,6 +6,7 @@ use crate::hsm::effect::{Effect, Effects};
 use crate::hsm::operator::{AskId, CancelReport, OperatorReply};
 use crate::hsm::selection::Select;
 use crate::hsm::table::{CANCELLING, Cursor, Handle, State};
+use crate::hsm::views::Line;
 
 /// How many cancels may go on at the same time, and examples that one may show.
 const MOST_CANCELS: usize = 16;
@@ -150,7 +151,7 @@ impl Coordinator {
     fn cancel_waiting(&mut self, handle: Handle, effects: &mut Effects) {
         let item = self.cx.table.item(handle, true);
         tracing::info!(key = %item.key(), "an operator cancelled it while it waited");
-        self.views.report_cancel(&self.cx, handle, effects);
+        self.report(handle, Line::Cancel, effects);
         self.end_waiting(handle, item, true, effects);
     }
 

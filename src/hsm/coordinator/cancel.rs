@@ -9,6 +9,7 @@ use crate::hsm::effect::Effects;
 use crate::hsm::errno::{EALREADY, ECANCELED};
 use crate::hsm::outcome::Outcome;
 use crate::hsm::table::{CANCELLING, Handle, State};
+use crate::hsm::views::Line;
 
 impl Coordinator {
     /// A cancel in a KUC list. Its cookie and FID are those of its victim.
@@ -28,7 +29,7 @@ impl Coordinator {
             tracing::info!(%key, "the same cancel again");
             return;
         }
-        self.views.report_cancel(&self.cx, handle, effects);
+        self.report(handle, Line::Cancel, effects);
         let request = self.cx.table.at(handle);
         let (state, owner) = (request.state, request.owner);
         if state == State::Running {
@@ -62,8 +63,7 @@ impl Coordinator {
     fn end_loose(&mut self, handle: Handle, item: ActionItem, errno: i32, effects: &mut Effects) {
         let fid = self.cx.table.at(handle).fid;
         self.views.set_outcome(handle, Outcome::Cancelled, ECANCELED);
-        self.mdt.clear_failure(self.cx.table.target(handle), effects);
-        self.mdt.end_cancelled(&self.cx, item, errno, effects);
+        self.mdt.end_cancelled(&self.cx, handle, item, errno, effects);
         self.forget(handle, effects);
         self.dispatch.release_file(&mut self.cx, &mut self.movers, fid);
     }

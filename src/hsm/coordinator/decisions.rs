@@ -2,12 +2,15 @@
 
 use super::Coordinator;
 use crate::hsm::context::SLICE;
+use crate::hsm::dispatch::At;
 use crate::hsm::effect::Effects;
 use crate::hsm::errno::ECANCELED;
 use crate::hsm::lustre_call::LustreAnswer;
 use crate::hsm::mdt::{AHEAD, Decision};
 use crate::hsm::outcome::Outcome;
 use crate::hsm::table::{Handle, RECOVERED, State};
+use crate::hsm::timers::Timer;
+use crate::hsm::views::Line;
 
 impl Coordinator {
     /// Two may have the same question about one request at the same time: the check before dispatch hears an answer first.
@@ -37,7 +40,7 @@ impl Coordinator {
             }
             Decision::Requeue(handle) => {
                 self.unqueue(handle);
-                self.queue_again(handle, true, effects);
+                self.queue_again(handle, At::Front, effects);
                 self.mdt.arm_lost(&mut self.cx);
             }
             Decision::RunAgain(handle) => {
@@ -45,7 +48,7 @@ impl Coordinator {
                 self.dispatch.renew_class(&mut self.cx, &mut self.movers, handle);
                 self.cx.counts.requeued += 1;
                 self.unassign(handle, effects);
-                self.queue_again(handle, false, effects);
+                self.queue_again(handle, At::Back, effects);
             }
             Decision::LookInto(handle, lost) => {
                 let fid = self.cx.table.at(handle).fid;
@@ -75,7 +78,7 @@ impl Coordinator {
                 self.mdt.not_alive(&mut self.cx, target, effects);
             }
             Decision::End(handle, errno) => {
-                self.views.report_done(&self.cx, handle, self.cx.table.dfid(handle), errno, effects);
+                self.report(handle, Line::Done(self.cx.table.dfid(handle), errno), effects);
                 self.end_undone(handle, errno, effects);
             }
         }
@@ -84,7 +87,7 @@ impl Coordinator {
     fn back_from_check(&mut self, handle: Handle) {
         if self.cx.table.at(handle).state == State::Checking {
             self.unqueue(handle);
-            self.dispatch.enqueue_in_order(&mut self.cx, &mut self.movers, handle, AHEAD);
+            self.dispatch.enqueue(&mut self.cx, &mut self.movers, handle, At::InOrder(AHEAD));
         }
     }
 
@@ -92,14 +95,15 @@ impl Coordinator {
     pub(super) fn end_undone(&mut self, handle: Handle, errno: i32, effects: &mut Effects) {
         let outcome = if errno == ECANCELED { Outcome::Cancelled } else { Outcome::Dropped };
         self.views.set_outcome(handle, outcome, errno);
-        let errno = self.mdt.harmless_error(&self.cx, handle, errno);
-        self.mdt.end(&self.cx, self.cx.table.item(handle, true), errno, effects);
+        self.mdt.end_undone(&self.cx, handle, errno, effects);
         self.drop_waiting(handle, effects);
     }
 
-    pub(super) fn checks_due(&mut self, effects: &mut Effects) {
+    pub(super) fn mdt_due(&mut self, timer: Timer, effects: &mut Effects) {
+        let now = self.cx.now.mono;
         for _ in 0..SLICE {
-            let Some(decision) = self.mdt.check_due(&mut self.cx, effects) else { break };
+            let lives = |mover| self.movers.lives(mover, now);
+            let Some(decision) = self.mdt.due(&mut self.cx, timer, lives, effects) else { break };
             self.carry_out(decision, effects);
         }
     }

@@ -7,7 +7,8 @@ use crate::hsm::errno::ENOSYS;
 use crate::hsm::event::{ConnId, Done};
 use crate::hsm::mdt::{AfterEnd, LostRequest};
 use crate::hsm::outcome::{Blame, Outcome};
-use crate::hsm::table::{Handle, REDELIVERED, State};
+use crate::hsm::table::{Handle, REDELIVERED};
+use crate::hsm::views::Line;
 
 impl Coordinator {
     /// `unacknowledged`: the copytool succeeded, but the MDT did not take its end.
@@ -19,7 +20,7 @@ impl Coordinator {
         unacknowledged: bool,
         effects: &mut Effects,
     ) {
-        match self.find_done(mover, &done) {
+        match self.cx.table.find_running(done.cookie, done.dfid, mover) {
             Some(handle) if unacknowledged && self.keeps_removed(handle) => {
                 self.removed_unacknowledged(handle, mover, done, effects);
             }
@@ -35,20 +36,6 @@ impl Coordinator {
         effects.reply(conn, Reply::Done);
     }
 
-    /// What the sender of a `done` runs under the names it gives.
-    fn find_done(&self, mover: u32, done: &Done) -> Option<Handle> {
-        let own = |handle: &Handle| {
-            let request = self.cx.table.at(*handle);
-            request.state == State::Running && request.owner == mover
-        };
-        self.cx
-            .table
-            .find_any(done.cookie, done.dfid)
-            .filter(own)
-            .or_else(|| self.cx.table.find_alias(done.cookie, done.dfid).filter(own))
-            .or_else(|| self.cx.table.find_truncated(done.cookie, done.dfid, mover))
-    }
-
     /// Whether it matters that the work of a request is done though the MDT does not know: an archive is made again, a
     /// restore is sent again, but nobody can remove a copy twice.
     fn keeps_removed(&self, handle: Handle) -> bool {
@@ -62,9 +49,8 @@ impl Coordinator {
             %key, status = done.status, mover = %self.movers.at(mover).id,
             "the copy is removed, and the MDT has not taken the end: it is told again"
         );
-        self.views.report_done(&self.cx, handle, done.dfid, done.status, effects);
-        self.movers.drop_cancel(&mut self.cx, handle);
-        self.movers.count_end(&self.cx, mover, true);
+        self.report(handle, Line::Done(done.dfid, done.status), effects);
+        self.movers.said_done(&mut self.cx, handle, mover, true);
         self.judge_mover(mover, handle, 0, Blame::No);
         self.cx.table.set(handle, REDELIVERED, false);
         match self.mdt.unacknowledged_remove(&self.cx, handle, done.status, effects) {
@@ -90,9 +76,8 @@ impl Coordinator {
             return;
         }
         tracing::debug!(%key, mover = %self.movers.at(mover).id, status = done.status, "done");
-        self.views.report_done(&self.cx, handle, done.dfid, done.status, effects);
-        self.movers.drop_cancel(&mut self.cx, handle);
-        self.movers.count_end(&self.cx, mover, done.status == 0);
+        self.report(handle, Line::Done(done.dfid, done.status), effects);
+        self.movers.said_done(&mut self.cx, handle, mover, done.status == 0);
         if cancelled.is_some() {
             self.mdt.clear_failure(self.cx.table.target(handle), effects);
         } else if !self.is_final(handle, done.status, unacknowledged, effects) {
@@ -134,8 +119,7 @@ impl Coordinator {
             self.look_into_end(handle, mover, lost, effects);
             return false;
         }
-        let blame =
-            if unacknowledged { Blame::No } else { self.judge_archive(mover, handle, status, effects) };
+        let blame = if unacknowledged { Blame::No } else { self.judge_archive(handle, status, effects) };
         self.judge_mover(mover, handle, status, blame);
         let name = &self.movers.at(mover).id;
         match self.mdt.ended_by_mover(&mut self.cx, handle, name, status, blame, effects) {

@@ -31,7 +31,7 @@ impl Coordinator {
         }
         assert_eq!(total, self.cx.table.len());
         assert_eq!(pending, self.cx.counts.pending, "pending counts");
-        assert_eq!((pending, running), self.views.flow_totals(), "counts by archive");
+        assert_eq!((pending, running), self.inspect().flow_totals(), "counts by archive");
         assert_eq!(running, self.cx.counts.running, "running counts");
         let ended = self.cx.counts.admitted - self.cx.counts.ended;
         assert_eq!(total, ended, "admitted = waiting + running + ended");

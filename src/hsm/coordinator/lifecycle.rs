@@ -1,8 +1,11 @@
 //! Requests that start on a mover, stop, go back, and are forgotten.
 
 use super::Coordinator;
+use crate::hsm::dispatch::{At, DueStep, Overdue};
 use crate::hsm::effect::{Effects, StoreOp};
 use crate::hsm::table::{Handle, LOST_AT_MDT, MOVED, Request, STORED, State};
+use crate::hsm::timers::Timer;
+use crate::hsm::views::Line;
 use crate::hsm::views::feed::RequestChange;
 
 impl Coordinator {
@@ -45,16 +48,16 @@ impl Coordinator {
         if self.must_settle(handle) {
             self.cx.table.let_settle(handle);
         } else if !lost_at_mdt || !self.mdt.look_into_requeued(&mut self.cx, handle) {
-            self.dispatch.enqueue(&mut self.cx, &mut self.movers, handle, false);
+            self.dispatch.enqueue(&mut self.cx, &mut self.movers, handle, At::Back);
         }
-        self.views.report_assign(&self.cx, &self.movers, &self.dispatch, handle, effects);
+        self.report(handle, Line::Assign, effects);
         self.dispatch.release_file(&mut self.cx, &mut self.movers, fid);
     }
 
     /// Forgets a loose request: it has ended.
     pub(super) fn forget(&mut self, handle: Handle, effects: &mut Effects) {
         let let_go = self.cx.table.clear_released(handle);
-        self.views.ended(&mut self.cx, &self.movers, &self.dispatch, &self.mdt, handle);
+        self.views.ended(&mut self.cx, &self.movers, &self.dispatch, self.mdt.view(), handle);
         let request = self.cx.table.at(handle);
         let (key, kind, class) = (request.key(), request.kind, request.class);
         if request.has(STORED) {
@@ -85,6 +88,10 @@ impl Coordinator {
         self.dispatch.release_file(&mut self.cx, &mut self.movers, fid);
     }
 
+    pub(super) fn report(&mut self, handle: Handle, line: Line, effects: &mut Effects) {
+        self.views.report(&self.cx, &self.movers, &self.dispatch, handle, line, effects);
+    }
+
     /// A loose request waits for its file.
     pub(super) fn wait_for_file(&mut self, handle: Handle) {
         self.cx.table.wait_for_file(handle);
@@ -110,18 +117,22 @@ impl Coordinator {
         self.dispatch.refresh_class(&self.cx, self.cx.table.at(handle).class);
     }
 
-    /// Ends what no mover can take.
-    pub(super) fn end_unserved(&mut self, effects: &mut Effects) {
-        let mut scan = self.dispatch.scan_unserved();
-        while let Some((handle, errno)) = self.dispatch.next_unserved(&mut self.cx, &self.movers, &mut scan) {
-            self.mdt.given_up(&mut self.cx, handle, errno, effects);
-            self.end_undone(handle, errno, effects);
+    pub(super) fn dispatch_due(&mut self, timer: Timer, effects: &mut Effects) {
+        let mut step = DueStep::default();
+        while let Some(due) = self.dispatch.due(&mut self.cx, &mut self.movers, timer, &mut step) {
+            match due {
+                Overdue::Unlocated(handle, rank) => self.reclassify(handle, rank, effects),
+                Overdue::Unserved(handle, errno) => {
+                    self.mdt.given_up(&mut self.cx, handle, errno, effects);
+                    self.end_undone(handle, errno, effects);
+                }
+            }
         }
     }
 
     /// A loose request that was here before goes to wherever it has to wait.
-    pub(super) fn queue_again(&mut self, handle: Handle, front: bool, effects: &mut Effects) {
-        self.views.report_assign(&self.cx, &self.movers, &self.dispatch, handle, effects);
+    pub(super) fn queue_again(&mut self, handle: Handle, at: At, effects: &mut Effects) {
+        self.report(handle, Line::Assign, effects);
         if self.must_settle(handle) {
             return self.cx.table.let_settle(handle);
         }
@@ -129,7 +140,7 @@ impl Coordinator {
         if self.cx.table.is_kept_by_file(request.fid, request.kind) {
             self.wait_for_file(handle);
         } else if !self.mdt.check_if_copy_gone(&mut self.cx, handle, effects) {
-            self.dispatch.enqueue(&mut self.cx, &mut self.movers, handle, front);
+            self.dispatch.enqueue(&mut self.cx, &mut self.movers, handle, at);
         }
     }
 }

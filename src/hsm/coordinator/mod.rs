@@ -172,28 +172,24 @@ impl Coordinator {
 
     fn expire(&mut self, effects: &mut Effects) {
         for _ in 0..TIMERS_PER_CALL {
-            let (cx, movers) = (&mut self.cx, &mut self.movers);
-            let now = cx.now.mono;
-            let Some(timer) = cx.timers.pop(now) else { return };
+            let Some(timer) = self.cx.timers.pop(self.cx.now.mono) else { return };
             match timer {
                 Timer::Slice => {}
                 Timer::Settle => self.settle(effects),
                 Timer::Grace(mover) => self.grace_ended(mover, effects),
-                Timer::Probe(host) => movers.probe_ended(cx, host, effects),
-                Timer::Policy => self.policies_due(),
-                Timer::Archives => movers.pauses_due(cx),
-                Timer::PendingEnd => self.mdt.ends_due(cx, effects),
-                Timer::Checks => self.checks_due(effects),
-                Timer::Bound => self.mdt.bound_due(cx, effects),
-                Timer::KeepAlive => self.mdt.keepalive_step(cx, |mover| movers.lives(mover, now), effects),
-                Timer::LostRequest => self.mdt.lost_due(cx, effects),
-                Timer::Retry => self.mdt.retry_due(cx, effects),
-                Timer::Slot(mover, slot) => self.dispatch.slot_expired(cx, movers, mover, slot as usize),
-                Timer::Limits => self.dispatch.limits_due(cx, movers),
-                Timer::Tape(tape) => self.dispatch.tape_due(cx, movers, tape),
-                Timer::NoEligibleMover => self.end_unserved(effects),
-                Timer::Locations => self.locations_due(effects),
-                Timer::Report => self.views.report_interval(cx, movers, &self.dispatch, effects),
+                Timer::Probe(_) | Timer::Policy | Timer::Archives => self.movers_due(timer, effects),
+                Timer::PendingEnd
+                | Timer::Checks
+                | Timer::Bound
+                | Timer::KeepAlive
+                | Timer::LostRequest
+                | Timer::Retry => self.mdt_due(timer, effects),
+                Timer::Slot(..)
+                | Timer::Limits
+                | Timer::Tape(_)
+                | Timer::NoEligibleMover
+                | Timer::Locations => self.dispatch_due(timer, effects),
+                Timer::Report => self.views.due(&self.cx, &self.movers, &self.dispatch, effects),
             }
         }
     }

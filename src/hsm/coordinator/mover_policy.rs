@@ -3,9 +3,10 @@
 use super::Coordinator;
 use crate::hsm::effect::Effects;
 use crate::hsm::errno::ENOENT;
-use crate::hsm::movers::{ArchiveHealth, MoverChange};
+use crate::hsm::movers::{ArchiveHealth, MoverChange, PolicyDue};
 use crate::hsm::outcome::Blame;
 use crate::hsm::table::Handle;
+use crate::hsm::timers::Timer;
 
 impl Coordinator {
     pub(super) fn policy_changed(&mut self, name: &str, change: Option<MoverChange>) {
@@ -14,53 +15,44 @@ impl Coordinator {
         }
         if let Some(mover) = self.movers.mover_named(name) {
             self.movers.review_pauses_later();
-            self.dispatch.capacity_changed(&mut self.cx, &mut self.movers, mover);
+            self.dispatch.capacities_changed(&mut self.cx, &mut self.movers, [mover]);
         }
     }
 
-    pub(super) fn policies_due(&mut self) {
-        while let Some((name, change)) = self.movers.policy_due(&mut self.cx) {
-            self.policy_changed(&name, change);
-        }
-        if self.movers.review_recovered(&self.cx) {
-            self.review_quarantines();
+    pub(super) fn movers_due(&mut self, timer: Timer, effects: &mut Effects) {
+        while let Some(due) = self.movers.due(&mut self.cx, timer, effects) {
+            match due {
+                PolicyDue::Of(name, change) => self.policy_changed(&name, change),
+                PolicyDue::Quarantines => return self.review_quarantines(),
+            }
         }
     }
 
     /// A mover has gone or is drained: those in quarantine that are needed now come back.
     pub(super) fn review_quarantines(&mut self) {
         for mover in self.movers.quarantined() {
-            if self.dispatch.own_queue(&self.movers, mover) > 0 || !self.movers.can_spare(mover) {
-                let name = self.movers.at(mover).id.clone();
-                tracing::warn!(mover = %name, "no other mover is left that could do its work: its quarantine is over");
-                self.movers.end_quarantine(&name);
-                self.policy_changed(&name, Some(MoverChange::Released));
+            if self.movers.release_if_needed(mover, self.dispatch.own_queue(&self.movers, mover) > 0) {
+                self.policy_changed(&self.movers.at(mover).id.clone(), Some(MoverChange::Released));
             }
         }
     }
 
     /// What the end of a request that nobody cancelled says of its mover.
     pub(super) fn judge_mover(&mut self, mover: u32, handle: Handle, errno: i32, blame: Blame) {
-        self.movers.count_result(&self.cx, mover, handle, errno, self.dispatch.size_of(&self.cx, handle));
+        let size = self.dispatch.size_of(&self.cx, handle);
         let needed = self.dispatch.own_queue(&self.movers, mover) > 0;
-        if let Some(change) = self.movers.judge_mover(&mut self.cx, mover, handle, errno, blame, needed) {
+        if let Some(change) = self.movers.judge_mover(&mut self.cx, handle, errno, size, blame, needed) {
             self.policy_changed(&self.movers.at(mover).id.clone(), Some(change));
         }
     }
 
     /// What it says of the archive.
-    pub(super) fn judge_archive(
-        &mut self,
-        mover: u32,
-        handle: Handle,
-        errno: i32,
-        effects: &mut Effects,
-    ) -> Blame {
+    pub(super) fn judge_archive(&mut self, handle: Handle, errno: i32, effects: &mut Effects) -> Blame {
         // Whether the file is there has been looked at before, where that can be known.
         if errno == ENOENT && !self.mdt.can_look_into(&self.cx) {
             return Blame::No;
         }
-        match self.movers.judge_archive(&mut self.cx, mover, handle, errno) {
+        match self.movers.judge_archive(&mut self.cx, handle, errno) {
             ArchiveHealth::Unchanged(blame) => blame,
             ArchiveHealth::Failed(requests) => {
                 self.mdt.retry_given_up(&mut self.cx, &requests, effects);

@@ -44,27 +44,25 @@ impl Coordinator {
             Order::Forget { select } => {
                 reply = OperatorReply::Letters(self.mdt.forget_failed(&mut self.cx, &select, effects))
             }
-            Order::Drain { mover, on } => {
-                if self.movers.drain(&self.cx, &mover, on, effects)? {
-                    self.policy_changed(&mover, Some(MoverChange::Drained(on)));
-                    self.review_quarantines();
-                }
-            }
-            Order::Limit { mover, most } => {
-                if self.movers.limit_by_order(&mover, most, effects)? {
-                    self.policy_changed(&mover, Some(MoverChange::Limited(most)));
-                }
-            }
-            Order::Release { mover } => {
-                self.movers.release(&mover)?;
-                self.policy_changed(&mover, Some(MoverChange::Released));
-            }
+            Order::Drain { mover, on } => self.order_mover(&mover, MoverChange::Drained(on), effects)?,
+            Order::Limit { mover, most } => self.order_mover(&mover, MoverChange::Limited(most), effects)?,
+            Order::Release { mover } => self.order_mover(&mover, MoverChange::Released, effects)?,
             Order::Resume { archive_id } => {
                 let movers = self.movers.resume(&mut self.cx, archive_id)?;
                 self.dispatch.capacities_changed(&mut self.cx, &mut self.movers, movers);
             }
         }
         Ok(Some(reply))
+    }
+
+    fn order_mover(&mut self, name: &str, change: MoverChange, effects: &mut Effects) -> Result<(), String> {
+        if self.movers.order(&self.cx, name, change, effects)? {
+            self.policy_changed(name, Some(change));
+            if let MoverChange::Drained(_) = change {
+                self.review_quarantines();
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn set_lock(&mut self, conn: ConnId, lock: Option<Lock>, effects: &mut Effects) {
@@ -89,17 +87,6 @@ impl Coordinator {
         if lock == Lock::Unlocked {
             self.dispatch.wake_everyone(&self.movers);
         }
-    }
-
-    /// A record of an earlier run. Returns whether it was about a lock.
-    pub(super) fn recovered_lock(&mut self, record: &str) -> bool {
-        if record == LOCKED {
-            tracing::warn!(
-                "locked since before the restart: nothing is handed out (`coordinatool-client --unlock`)"
-            );
-            self.cx.lock = Lock::Locked;
-        }
-        record == LOCKED
     }
 
     /// After `lock` 2: stops as soon as nothing runs.

@@ -40,37 +40,38 @@ impl Coordinator {
 
     /// Copytools that were refused lately.
     pub fn refused_movers(&self, now: Now) -> Vec<RefusedMover> {
-        self.movers.refused_movers(now)
+        self.movers.view().refused_movers(now)
     }
 
     /// Names of drained movers.
     pub fn drained(&self) -> Vec<String> {
-        self.movers.drained()
+        let drained = self.movers.view().policies.after(None).filter(|(_, policy)| policy.drained);
+        drained.map(|(name, _)| name.to_owned()).collect()
     }
 
     /// Archives to which movers cannot write.
     pub fn paused_archives(&self) -> Vec<PausedArchive> {
-        self.movers.paused_archives(&self.cx)
+        self.movers.view().paused_archives(&self.cx)
     }
 
     /// Requests that no connected mover can take, by class; those that have been so only since the last look are missing.
     pub fn stranded(&self) -> Vec<NoEligibleMover> {
-        self.dispatch.unserved(&self.cx, &self.movers)
+        self.dispatch.view().unserved(&self.cx, &self.movers)
     }
 
     /// Requests that the MDTs had not handed over when they were compared last, by the sequence of their FIDs and action.
     pub fn waiting_at_mdts(&self) -> &BTreeMap<(u64, Action), u64> {
-        self.mdt.waiting_at_mdts()
+        self.mdt.view().waiting_at_mdts()
     }
 
     /// Released files whose copies are missing, as far as restores have shown it. Costs the number of failed requests.
     pub fn missing_copies(&self) -> MissingCopies {
-        self.mdt.missing_copies()
+        self.mdt.view().missing_copies()
     }
 
     /// How many failed requests are given up, and how many are kept in all; those that are tried right now left out.
     pub fn letter_counts(&self) -> (u64, u64) {
-        self.mdt.failed_counts()
+        self.mdt.view().failed_counts()
     }
 
     /// A part of the failed requests that are selected, the oldest failure first, from behind `after` (0 for the first),
@@ -81,27 +82,27 @@ impl Coordinator {
         select: &Select,
         trying: bool,
     ) -> (Vec<FailedRequest>, Option<u64>) {
-        self.mdt.failed_part(&self.cx, after, select, trying)
+        self.mdt.view().failed_part(&self.cx, after, select, trying)
     }
 
     /// Requests that ended, the last first. Costs the length of the history.
     pub fn history(&self, query: &HistoryQuery) -> Vec<Ended> {
-        self.views.history(query)
+        self.inspect().history(query)
     }
 
     /// How many ended requests are remembered, and how many at most.
     pub fn history_kept(&self) -> (usize, usize) {
-        self.views.history_kept(&self.cx)
+        self.inspect().history_kept()
     }
 
     /// What went through, by action and archive id (`u32::MAX` for those beyond 4096).
     pub fn flows(&self) -> Vec<(Action, u32, Flow)> {
-        self.views.flows()
+        self.inspect().flows()
     }
 
     /// Requests that failed on movers, by errno.
     pub fn errors(&self) -> Vec<(i32, u64)> {
-        self.views.errors()
+        self.inspect().errors()
     }
 
     /// Has each end kept for a record; [`Self::unrecorded`] must be emptied after each event then.
@@ -133,7 +134,7 @@ impl Coordinator {
     pub fn dead_letters(&self) -> Vec<FailedRequest> {
         let (mut all, mut after) = (Vec::new(), Some(0));
         while let Some(from) = after {
-            let (part, next) = self.mdt.failed_part(&self.cx, from, &Select::default(), false);
+            let (part, next) = self.mdt.view().failed_part(&self.cx, from, &Select::default(), false);
             all.extend(part);
             after = next;
         }
@@ -152,16 +153,17 @@ impl Coordinator {
 
     /// What was counted so far.
     pub fn counters(&self) -> Counters {
-        let mut counts = Counters { connected: self.movers.connections().len() as u64, ..self.cx.counts };
+        let mut counts = Counters { connected: self.movers.view().connected.len() as u64, ..self.cx.counts };
         self.cx.table.count(&mut counts);
-        self.dispatch.count(&mut counts);
-        self.mdt.count(&mut counts);
+        self.dispatch.view().count(&mut counts);
+        self.mdt.view().count(&mut counts);
         counts
     }
 
     pub(super) fn inspect(&self) -> Inspector<'_> {
         let Self { cx, movers, dispatch, mdt, views, .. } = self;
-        Inspector { cx, movers, dispatch, mdt, views, read_so_far: self.read_so_far() }
+        let (roster, queues, mdt) = (movers.view(), dispatch.view(), mdt.view());
+        Inspector { cx, movers, roster, dispatch, queues, mdt, views, read_so_far: self.read_so_far() }
     }
 
     /// Appends the next part of a running answer to `status`, about `limit` bytes of it. Returns whether the answer is

@@ -2,21 +2,21 @@
 
 use super::Coordinator;
 use crate::hsm::action::RequestKey;
-use crate::hsm::context::SLICE;
-use crate::hsm::dispatch::Rank;
+use crate::hsm::dispatch::{At, Rank};
 use crate::hsm::effect::{Effect, Effects};
 use crate::hsm::lookup::{Attributes, Located};
 use crate::hsm::table::{Handle, Request, State};
+use crate::hsm::views::Line;
 
 impl Coordinator {
     /// Moves a request into the class where it belongs with this rank.
-    fn reclassify(&mut self, handle: Handle, rank: Rank, effects: &mut Effects) {
+    pub(super) fn reclassify(&mut self, handle: Handle, rank: Rank, effects: &mut Effects) {
         let Some(new) = self.dispatch.other_class(&mut self.cx, handle, rank) else { return };
         let Request { state, fid, .. } = *self.cx.table.at(handle);
         if matches!(state, State::Lost | State::Bound) {
             return self.dispatch.set_class(&mut self.cx, handle, new);
         }
-        let moves = self.dispatch.classes().at(new).key.place != self.dispatch.key_of(&self.cx, handle).place;
+        let place = self.dispatch.key_of(&self.cx, handle).place;
         self.withdraw(handle);
         let let_go = self.cx.table.clear_released(handle);
         self.dispatch.set_class(&mut self.cx, handle, new);
@@ -30,9 +30,9 @@ impl Coordinator {
             State::Checking => self.mdt.check_first(&mut self.cx, handle, effects),
             State::Limited if self.dispatch.set_aside_if_limited(&mut self.cx, handle) => {}
             _ => {
-                self.dispatch.enqueue_by_age(&mut self.cx, &mut self.movers, handle);
-                if moves {
-                    self.views.report_assign(&self.cx, &self.movers, &self.dispatch, handle, effects);
+                self.dispatch.enqueue(&mut self.cx, &mut self.movers, handle, At::ByAge);
+                if self.dispatch.key_of(&self.cx, handle).place != place {
+                    self.report(handle, Line::Assign, effects);
                 }
             }
         }
@@ -77,15 +77,6 @@ impl Coordinator {
                 self.reclassify(handle, rank, effects);
                 self.dispatch.review_tape_of(rank);
             }
-        }
-    }
-
-    pub(super) fn locations_due(&mut self, effects: &mut Effects) {
-        let mut left = SLICE;
-        while let Some((handle, rank)) =
-            self.dispatch.locations_due(&mut self.cx, &mut self.movers, &mut left)
-        {
-            self.reclassify(handle, rank, effects);
         }
     }
 }

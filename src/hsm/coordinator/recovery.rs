@@ -1,9 +1,12 @@
 //! Requests of an earlier run.
 
 use super::Coordinator;
+use super::orders::LOCKED;
 use super::persistence::take_from_list;
 use crate::hsm::action::{ActionItem, Kind};
+use crate::hsm::dispatch::At;
 use crate::hsm::effect::{Effects, StoreOp};
+use crate::hsm::event::Lock;
 use crate::hsm::table::{ASSIGNED, CLAIMED, Handle, LISTED, RECOVERED, STORED};
 use crate::hsm::timers::Timer;
 
@@ -45,13 +48,12 @@ impl Coordinator {
             self.cx.recovered_timestamp(item.timestamp);
             let listed = take_from_list(&mut item);
             let handle = self.insert(&item, kind);
-            self.cx.table.set(handle, STORED, true);
-            self.cx.table.set(handle, RECOVERED, true);
+            self.cx.table.set(handle, STORED | RECOVERED, true);
             self.cx.table.set(handle, LISTED, listed);
             match mover.filter(|mover| !mover.is_empty()) {
                 Some(mover) => self.recovered_running(handle, &mover),
                 None if suspect => self.cx.table.let_settle(handle),
-                None => self.queue_again(handle, false, effects),
+                None => self.queue_again(handle, At::Back, effects),
             }
         }
     }
@@ -87,7 +89,7 @@ impl Coordinator {
             *left -= 1;
             let handle = self.cx.table.settling().tail;
             self.unqueue(handle);
-            self.queue_again(handle, true, effects);
+            self.queue_again(handle, At::Front, effects);
         }
     }
 
@@ -96,16 +98,17 @@ impl Coordinator {
         for (name, value) in records {
             if let Some(mover) = self.movers.recover_policy(&mut self.cx, &name, &value) {
                 self.policy_changed(mover, None);
-                continue;
-            }
-            if self.mdt.recover(&mut self.cx, &name, &value)
-                || self.movers.recover(&mut self.cx, &name, &value)
-                || self.recovered_lock(&name)
-                || name == SETTLING
+            } else if name == LOCKED {
+                tracing::warn!(
+                    "locked since before the restart: nothing is handed out (`coordinatool-client --unlock`)"
+                );
+                self.cx.lock = Lock::Locked;
+            } else if name != SETTLING
+                && !self.mdt.recover(&mut self.cx, &name, &value)
+                && !self.movers.recover(&mut self.cx, &name, &value)
             {
-                continue;
+                tracing::warn!(name, value, "this record of an earlier run means nothing to this version");
             }
-            tracing::warn!(name, value, "this record of an earlier run means nothing to this version");
         }
     }
 }

@@ -7,7 +7,9 @@ use crate::hsm::dispatch::{Blocked, Draft};
 use crate::hsm::effect::{Effect, Effects, WorkList};
 use crate::hsm::event::Lock;
 use crate::hsm::mdt::Mdt;
+use crate::hsm::movers::Answer;
 use crate::hsm::table::{Handle, Request};
+use crate::hsm::views::Line;
 use crate::hsm::views::feed::RequestChange;
 
 /// What cannot be sent, and cannot be asked about now, stays in its queue.
@@ -29,11 +31,11 @@ impl Coordinator {
     /// Answers a mover that waits, if there is anything for it. Returns whether it was answered.
     fn serve(&mut self, mover: u32, effects: &mut Effects) -> bool {
         // Each request that it is given would move it among those that wait.
-        let Some((conn, max_bytes, since)) = self.movers.stop_waiting(mover) else { return false };
+        let Some(answer) = self.movers.stop_waiting(&mut self.cx, mover) else { return false };
+        let Answer { conn, max_bytes, since, cancels: mut items } = answer;
         self.mdt.allow_checks();
         // A lock does not keep cancels, since they stop work. They go alone, so that nothing that is to be begun stands
         // between them and the mover's threads.
-        let mut items = self.movers.take_cancels(&mut self.cx, mover, max_bytes);
         if items.is_empty() && self.cx.lock == Lock::Unlocked {
             items = self.draft_work(mover, max_bytes, effects);
         }
@@ -116,7 +118,7 @@ impl Coordinator {
             return draft.set_aside();
         }
         self.dispatch.give(&self.cx, draft, handle);
-        self.views.report_sent(&self.cx, &self.movers, &self.dispatch, handle, mover, effects);
+        self.report(handle, Line::Sent(mover), effects);
         self.start(handle, mover, effects);
         self.movers.try_archive(&mut self.cx, handle, mover);
         let item = self.cx.table.item(handle, false);

@@ -17,24 +17,26 @@ impl Coordinator {
     }
 
     /// What the mover says that it still runs stays its own; the rest of what it had goes back to the queue.
-    pub(super) fn welcome(&mut self, Hello { conn, mover, running }: Hello, effects: &mut Effects) {
-        assert!(!self.dispatch.capacity(mover).is_available(), "a mover is available only once it is known");
+    pub(super) fn welcome(&mut self, mut hello: Hello, effects: &mut Effects) {
+        let mover = hello.mover;
+        assert!(
+            !self.dispatch.view().capacities.at(mover).is_available(),
+            "a mover is available only once it is known"
+        );
         let named = self.movers.at(mover).host != NIL;
         if named {
             self.views.mover_changed(&self.cx, &self.movers.at(mover).id, MoverChange::Connected);
         }
         let before = self.cx.table.sequence();
         let mut refused = Vec::new();
-        for item in running {
+        for item in std::mem::take(&mut hello.running) {
             let key = item.key();
             if !self.claim_one(mover, item, effects) {
                 refused.push(key);
             }
         }
-        self.movers.retire(mover, before);
-        self.movers.answer_ehlo(&self.cx, conn, mover, refused, effects);
+        self.movers.welcome(&self.cx, &hello, before, refused, effects);
         if named {
-            self.movers.may_write_again(mover);
             self.dispatch.place_mover(&mut self.cx, &mut self.movers, mover);
         }
     }
@@ -69,11 +71,7 @@ impl Coordinator {
             }
             self.cx.table.add_alias(handle, dfid);
             self.withdraw(handle);
-            self.start(handle, mover, effects);
-            self.cx.table.set(handle, CLAIMED, true);
-            // It was handed out, whatever list it came from as well.
-            self.cx.table.set(handle, LISTED, false);
-            self.views.request_changed(&self.cx, &self.movers, handle, None, RequestChange::Claimed);
+            self.start_claimed(handle, mover, effects);
             return true;
         }
         if self.mdt.has_ended(key) {
@@ -89,11 +87,17 @@ impl Coordinator {
             return false;
         }
         if let Some(handle) = self.admit(item, 0, effects) {
-            self.start(handle, mover, effects);
-            self.cx.table.set(handle, CLAIMED, true);
-            self.views.request_changed(&self.cx, &self.movers, handle, None, RequestChange::Claimed);
+            self.start_claimed(handle, mover, effects);
         }
         true
+    }
+
+    fn start_claimed(&mut self, handle: Handle, mover: u32, effects: &mut Effects) {
+        self.start(handle, mover, effects);
+        self.cx.table.set(handle, CLAIMED, true);
+        // It was handed out, whatever list it came from as well.
+        self.cx.table.set(handle, LISTED, false);
+        self.views.request_changed(&self.cx, &self.movers, handle, None, RequestChange::Claimed);
     }
 
     /// Whether another request of the file was handed out since the mover lost its lease, so that it may not go on with this
@@ -146,10 +150,7 @@ impl Coordinator {
         if host != NIL {
             self.views.mover_changed(&self.cx, &self.movers.at(mover).id, MoverChange::Gone);
         }
-        self.movers.forget(&mut self.cx, mover, effects);
-        if host != NIL && self.dispatch.host_queue(host).is_unused() {
-            self.movers.forget_host(host);
-        }
+        self.movers.forget(&mut self.cx, mover, self.dispatch.view().hosts.at(host).is_unused(), effects);
     }
 
     /// Puts requests of movers that are gone, or that came back without them, into the queue again.

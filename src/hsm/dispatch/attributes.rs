@@ -128,7 +128,7 @@ impl Dispatch {
         if let Some(file) = self.file_of(handle) {
             return Some(file.user);
         }
-        let share = self.classes.at(cx.table.at(handle).class).key.share;
+        let share = self.key_of(cx, handle).share;
         match (share != NIL).then(|| &self.shares.at(share).owner) {
             Some(Owner::User(uid)) => Some(*uid),
             _ => None,

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Dispatch;
-use super::queues::RunQueue;
+use super::queues::{RunQueue, set_member};
 use crate::hsm::action::Kind;
 use crate::hsm::collections::NIL;
 use crate::hsm::context::Context;
@@ -21,7 +21,7 @@ use crate::time::Mono;
 const PASSED_OVER: usize = 64;
 
 /// What makes requests one batch.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct TagKey {
     /// Interned data as movers see it, without NULs at the end.
     pub label: u32,
@@ -30,7 +30,7 @@ pub struct TagKey {
 }
 
 /// A batch.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Tag {
     pub key: TagKey,
     /// What is queued.
@@ -52,8 +52,13 @@ pub struct Tag {
 }
 
 impl Tag {
+    /// As many of its slots as are looked at in one go: mover and number.
+    fn first_slots(&self) -> Vec<(u32, usize)> {
+        self.slots.iter().take(PASSED_OVER).map(|(&mover, &slot)| (mover, slot as usize)).collect()
+    }
+
     /// Whether it has work for another slot.
-    pub fn wants_slot(&self) -> bool {
+    pub(super) fn wants_slot(&self) -> bool {
         let slots = self.slots.len() as u64;
         if self.spread { self.queued > slots } else { self.queued > 0 && slots == 0 }
     }
@@ -73,7 +78,7 @@ pub struct Slot {
 impl Slot {
     pub(super) const FREE: Slot = Slot { tag: NIL, lapsed: false, idle_at: Mono(0), max_at: None };
 
-    pub fn is_free(&self) -> bool {
+    pub(super) fn is_free(&self) -> bool {
         self.tag == NIL || self.lapsed
     }
 }
@@ -102,19 +107,7 @@ impl Dispatch {
             return tag;
         }
         cx.table.hold_data(label);
-        let tag = Tag {
-            key,
-            run_queue: RunQueue::default(),
-            classes: BTreeSet::new(),
-            refs: 0,
-            queued: 0,
-            running: 0,
-            slots: BTreeMap::new(),
-            waiting: None,
-            moved: 0,
-            spread: cx.table.data(label).bytes.is_empty(),
-        };
-        self.tags.insert(key, tag)
+        self.tags.insert(key, Tag { key, spread: cx.table.data(label).bytes.is_empty(), ..Tag::default() })
     }
 
     pub(super) fn forget_tag_if_unused(&mut self, cx: &mut Context, tag: u32) {
@@ -136,7 +129,10 @@ impl Dispatch {
         let entry = self.tags.at_mut(tag);
         entry.queued = entry.queued.wrapping_add_signed(change);
         if change > 0 {
-            self.refresh_slots(cx, movers, tag);
+            // There is work for the tag: its slots begin a new idle time.
+            for (mover, slot) in entry.first_slots() {
+                self.refresh_slot(cx, movers, mover, slot);
+            }
             self.place_tag(cx, movers, tag);
             return;
         }
@@ -144,15 +140,6 @@ impl Dispatch {
         self.update_waiting(cx, tag);
         if idle {
             self.review_tag(cx, movers, tag);
-        }
-    }
-
-    /// There is work for the tag: its slots begin a new idle time.
-    fn refresh_slots(&mut self, cx: &mut Context, movers: &mut Movers, tag: u32) {
-        let slots: Vec<(u32, u32)> =
-            self.tags.at(tag).slots.iter().take(PASSED_OVER).map(|(&mover, &slot)| (mover, slot)).collect();
-        for (mover, slot) in slots {
-            self.refresh_slot(cx, movers, mover, slot as usize);
         }
     }
 
@@ -191,18 +178,10 @@ impl Dispatch {
         if wants == waiting.is_some() {
             return;
         }
-        let since = match waiting {
-            Some(since) => since,
-            None => cx.table.next_sequence(),
-        };
+        let since = waiting.unwrap_or_else(|| cx.table.next_sequence());
         self.tags.at_mut(tag).waiting = wants.then_some(since);
-        self.queues_mut(key.place).update(key.archive_id, |run_queue| {
-            if wants {
-                run_queue.tags.insert((since, tag))
-            } else {
-                run_queue.tags.remove(&(since, tag))
-            };
-        });
+        let queues = self.queues_mut(key.place);
+        queues.update(key.archive_id, |run_queue| set_member(&mut run_queue.tags, (since, tag), wants));
     }
 
     /// Gives the tag a slot if it wants one and one is free.
@@ -330,7 +309,7 @@ impl Dispatch {
     }
 
     /// Looks at a slot after its time has come or its tag's work has changed.
-    pub fn slot_expired(&mut self, cx: &mut Context, movers: &mut Movers, mover: u32, slot: usize) {
+    pub(super) fn slot_expired(&mut self, cx: &mut Context, movers: &mut Movers, mover: u32, slot: usize) {
         let now = cx.now.mono;
         let Some(&entry) = self.capacities.at(mover).slots.get(slot) else {
             return;
@@ -369,12 +348,10 @@ impl Dispatch {
 
     /// The tag lost work: its slot may be free for others.
     pub(super) fn review_tag(&mut self, cx: &mut Context, movers: &mut Movers, tag: u32) {
-        let slots: Vec<(u32, u32)> =
-            self.tags.at(tag).slots.iter().take(PASSED_OVER).map(|(&mover, &slot)| (mover, slot)).collect();
-        for (mover, slot) in slots {
-            let entry = self.capacities.at(mover).slots[slot as usize];
+        for (mover, slot) in self.tags.at(tag).first_slots() {
+            let entry = self.capacities.at(mover).slots[slot];
             if entry.tag == tag && entry.idle_at <= cx.now.mono {
-                self.slot_expired(cx, movers, mover, slot as usize);
+                self.slot_expired(cx, movers, mover, slot);
             }
         }
     }

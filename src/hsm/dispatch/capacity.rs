@@ -50,7 +50,7 @@ pub struct MoverSet {
 }
 
 impl MoverSet {
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.connected == 0 && self.waiting.iter().all(BTreeSet::is_empty) && self.free.is_empty()
     }
 }
@@ -69,7 +69,7 @@ pub struct AvailableMovers {
 impl AvailableMovers {
     /// How many connected movers serve this archive. Archive 0 is served by movers of all archives, and by everyone when
     /// there is none: then the MDT knew only that we take any.
-    pub fn serving(&self, archive_id: u32) -> u32 {
+    pub(super) fn serving(&self, archive_id: u32) -> u32 {
         if archive_id == 0 && self.all.connected == 0 {
             return self.everyone.connected;
         }
@@ -114,16 +114,17 @@ impl Dispatch {
         }
     }
 
-    /// The same after a change, and lets it have what it may.
-    pub fn capacity_changed(&mut self, cx: &mut Context, movers: &mut Movers, mover: u32) {
-        self.place_mover(cx, movers, mover);
-        self.review_tapes_of(mover);
-        self.wake_mover(mover);
-    }
-
-    pub fn capacities_changed(&mut self, cx: &mut Context, movers: &mut Movers, changed: Vec<u32>) {
+    /// The same after a change, and lets each have what it may.
+    pub fn capacities_changed(
+        &mut self,
+        cx: &mut Context,
+        movers: &mut Movers,
+        changed: impl IntoIterator<Item = u32>,
+    ) {
         for mover in changed {
-            self.capacity_changed(cx, movers, mover);
+            self.place_mover(cx, movers, mover);
+            self.review_tapes_of(mover);
+            self.wake_mover(mover);
         }
     }
 
@@ -166,8 +167,11 @@ impl Dispatch {
         self.fresh_movers.remove(&mover);
         self.later_movers.remove(&mover);
         *self.capacities.at_mut(mover) = Capacity::default();
-        for set in self.sets.iter_mut().filter(|set| set.shown_at == host) {
-            set.shown_at = NIL;
+        for &set in &self.hosts.at(host).sets {
+            let set = &mut self.sets[set as usize];
+            if set.shown_at == host {
+                set.shown_at = NIL;
+            }
         }
         false
     }
@@ -204,23 +208,9 @@ impl Dispatch {
                 set.connected = if new.connected { set.connected + 1 } else { set.connected - 1 };
             }
             for kind in 0..3 {
-                if old.waiting[kind] != new.waiting[kind] {
-                    if let Some((load, since)) = old.waiting[kind] {
-                        set.waiting[kind].remove(&(load, since, mover));
-                    }
-                    if let Some((load, since)) = new.waiting[kind] {
-                        set.waiting[kind].insert((load, since, mover));
-                    }
-                }
+                move_mover(&mut set.waiting[kind], mover, old.waiting[kind], new.waiting[kind]);
             }
-            if old.free != new.free {
-                if let Some((used, order)) = old.free {
-                    set.free.remove(&(used, order, mover));
-                }
-                if let Some((used, order)) = new.free {
-                    set.free.insert((used, order, mover));
-                }
-            }
+            move_mover(&mut set.free, mover, old.free, new.free);
         };
         change(&mut self.available.everyone);
         let served_all = self.available.all.connected > 0;
@@ -264,5 +254,23 @@ impl Dispatch {
                 }
             }
         }
+    }
+}
+
+/// Moves a mover from one rank to another; with `None` it is not in the set.
+fn move_mover(
+    set: &mut BTreeSet<(u64, u64, u32)>,
+    mover: u32,
+    old: Option<(u64, u64)>,
+    new: Option<(u64, u64)>,
+) {
+    if old == new {
+        return;
+    }
+    if let Some((first, second)) = old {
+        set.remove(&(first, second, mover));
+    }
+    if let Some((first, second)) = new {
+        set.insert((first, second, mover));
     }
 }

@@ -49,12 +49,7 @@ pub struct Source {
 }
 
 impl Dispatch {
-    /// The run queues from which a mover may take requests that need no slot.
-    fn run_queues(&self, movers: &Movers, mover: u32) -> Vec<&RunQueue> {
-        self.run_queues_but(movers, mover, &[])
-    }
-
-    /// The same without those of some archives.
+    /// The run queues from which a mover may take requests that need no slot, without those of some archives.
     pub(super) fn run_queues_but(&self, movers: &Movers, mover: u32, without: &[u32]) -> Vec<&RunQueue> {
         let entry = movers.at(mover);
         let served = |queues, ids, unknown| served(queues, ids, unknown, without);
@@ -95,7 +90,7 @@ impl Dispatch {
     ) -> (Option<Pick>, [bool; PRIORITIES]) {
         let entry = movers.at(mover);
         let max_bytes = entry.recv.map_or(0, |recv| recv.max_bytes);
-        let mut run_queues = self.run_queues(movers, mover);
+        let mut run_queues = self.run_queues_but(movers, mover, &[]);
         let tags = self.open_tags(movers, mover);
         run_queues.extend(tags.iter().map(|&tag| &self.tags.at(tag).run_queue));
         let held = self.capacities.at(mover).tapes.iter().map(|&tape| self.tapes.at(tape));
@@ -138,7 +133,7 @@ impl Dispatch {
                     small.map(|&(_, _, handle)| handle)
                 };
                 if let Some(handle) = oversized.filter(|&handle| !blocked(cx, handle)) {
-                    let priority = self.classes.at(cx.table.at(handle).class).key.priority;
+                    let priority = self.key_of(cx, handle).priority;
                     let due = cx.table.due(handle);
                     // It was first once already.
                     candidates.add(priority, due, (0, due, 0), Pick::Oversized(handle));
@@ -190,8 +185,7 @@ impl Dispatch {
         let entry = movers.at(mover);
         let mut sources = Vec::with_capacity(4);
         let mut add = |place, tag| {
-            let (priority, share) = (Priority::of(kind), NIL);
-            let key = ClassKey { kind, archive_id, flags, place, tag, priority, share, tape: NIL };
+            let key = ClassKey::new((kind, archive_id, flags), place, tag);
             let takers = self.takers(&key);
             let class = self.classes.find(&key).filter(|&class| !self.classes.at(class).list.is_empty());
             if let Some(class) = class {
@@ -301,16 +295,7 @@ impl Dispatch {
 
 /// What a mover may take of a tape that it has.
 pub(super) fn tape_source(tape: u32, kind: Kind, archive_id: u32, flags: u64) -> Source {
-    let key = ClassKey {
-        kind,
-        archive_id,
-        flags,
-        place: Place::Any,
-        tag: NIL,
-        priority: Priority::of(kind),
-        share: NIL,
-        tape,
-    };
+    let key = ClassKey { tape, ..ClassKey::new((kind, archive_id, flags), Place::Any, NIL) };
     Source { key, what: SourceKind::Tape(tape), left: u32::MAX }
 }
 

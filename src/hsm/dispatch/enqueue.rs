@@ -3,43 +3,40 @@
 use lustreapi_sys::Fid;
 
 use super::Dispatch;
+use super::queues::set_member;
 use crate::hsm::collections::NIL;
 use crate::hsm::context::Context;
 use crate::hsm::movers::Movers;
 use crate::hsm::table::{Handle, Request, State};
 
+/// Where a request enters its queue.
+#[derive(Debug, Clone, Copy)]
+pub enum At {
+    Back,
+    Front,
+    /// At the front if it is older than the first, else at the back.
+    ByAge,
+    /// Near the front, behind at most so many that came before it.
+    InOrder(u32),
+}
+
 impl Dispatch {
-    /// Puts a loose request into its queue, about where its age belongs.
-    pub fn enqueue_by_age(&mut self, cx: &mut Context, movers: &mut Movers, handle: Handle) {
-        let list = self.classes.at(cx.table.at(handle).class).list;
-        let older = |other: Handle| other != NIL && cx.table.due(handle) < cx.table.due(other);
-        self.enqueue(cx, movers, handle, older(list.head));
-    }
-
     /// Puts a loose request into its queue.
-    pub fn enqueue(&mut self, cx: &mut Context, movers: &mut Movers, handle: Handle, front: bool) {
-        let class = cx.table.at(handle).class;
-        let before = if front { self.classes.at(class).list.head } else { NIL };
-        self.enqueue_before(cx, movers, handle, before);
-    }
-
-    /// Puts a loose request back near the head of its queue, behind at most `steps` that came before it.
-    pub fn enqueue_in_order(&mut self, cx: &mut Context, movers: &mut Movers, handle: Handle, steps: u32) {
-        let request = cx.table.at(handle);
-        let timestamp = request.timestamp;
-        let mut at = self.classes.at(request.class).list.head;
-        for _ in 0..steps {
-            if at == NIL || cx.table.at(at).timestamp > timestamp {
-                break;
-            }
-            at = cx.table.at(at).next;
-        }
-        self.enqueue_before(cx, movers, handle, at);
-    }
-
-    fn enqueue_before(&mut self, cx: &mut Context, movers: &mut Movers, handle: Handle, before: Handle) {
-        let Request { state, class, .. } = *cx.table.at(handle);
+    pub fn enqueue(&mut self, cx: &mut Context, movers: &mut Movers, handle: Handle, at: At) {
+        let Request { state, class, timestamp, .. } = *cx.table.at(handle);
         assert_eq!(state, State::Loose, "only a loose request can be queued");
+        let head = self.classes.at(class).list.head;
+        let before = match at {
+            At::Front => head,
+            At::ByAge if head != NIL && cx.table.due(handle) < cx.table.due(head) => head,
+            At::Back | At::ByAge => NIL,
+            At::InOrder(most) => {
+                let stops = |&(other, steps): &(Handle, u32)| {
+                    steps == most || cx.table.at(other).timestamp > timestamp
+                };
+                cx.table.list_from(head).zip(0..).find(stops).map_or(NIL, |(other, _)| other)
+            }
+        };
         cx.table.enter(handle, State::Queued);
         cx.table.link(&mut self.classes.at_mut(class).list, before, handle);
         self.count_in_share(cx, class, 1);
@@ -70,18 +67,7 @@ impl Dispatch {
                 let key = self.classes.at(class).key;
                 self.tape_unqueued(cx, &key, handle);
             }
-            State::Oversized => {
-                let key = self.classes.at(class).key;
-                let (due, cost) = (cx.table.due(handle), cx.table.cost(handle));
-                let linked = cx.table.at(handle).linked;
-                self.update_run_queues(&key, |run_queue| {
-                    let oversized = &mut run_queue.oversized[key.kind.at()];
-                    oversized.by_cost.remove(&(cost, linked, handle));
-                    oversized.by_time.remove(&(due, linked, handle));
-                });
-                self.count_in_share(cx, class, -1);
-                self.count_queued(cx, movers, class, -1);
-            }
+            State::Oversized => self.list_oversized(cx, movers, handle, false),
             _ => self.leave_limited(cx, handle),
         }
         cx.table.leave(handle);
@@ -92,23 +78,29 @@ impl Dispatch {
         let mut class = 0;
         while let Some(handle) = cx.table.release_next(fid, class) {
             class = cx.table.at(handle).class + 1;
-            self.enqueue(cx, movers, handle, true);
+            self.enqueue(cx, movers, handle, At::Front);
         }
+    }
+
+    /// Puts an oversized request where movers find it, or takes it from there.
+    fn list_oversized(&mut self, cx: &mut Context, movers: &mut Movers, handle: Handle, listed: bool) {
+        let (due, cost, key) = (cx.table.due(handle), cx.table.cost(handle), *self.key_of(cx, handle));
+        let Request { linked, class, .. } = *cx.table.at(handle);
+        self.update_run_queues(&key, |run_queue| {
+            let oversized = &mut run_queue.oversized[key.kind.at()];
+            set_member(&mut oversized.by_cost, (cost, linked, handle), listed);
+            set_member(&mut oversized.by_time, (due, linked, handle), listed);
+        });
+        let change = if listed { 1 } else { -1 };
+        self.count_in_share(cx, class, change);
+        self.count_queued(cx, movers, class, change);
     }
 
     /// A loose request is too large for the buffer of a mover that met it: it waits for another.
     pub(super) fn set_oversized(&mut self, cx: &mut Context, movers: &mut Movers, handle: Handle) {
         cx.table.enter(handle, State::Oversized);
-        let (due, cost) = (cx.table.due(handle), cx.table.cost(handle));
-        let Request { linked, class, .. } = *cx.table.at(handle);
-        let key = self.classes.at(class).key;
-        self.update_run_queues(&key, |run_queue| {
-            let oversized = &mut run_queue.oversized[key.kind.at()];
-            oversized.by_cost.insert((cost, linked, handle));
-            oversized.by_time.insert((due, linked, handle));
-        });
-        self.count_in_share(cx, class, 1);
-        self.count_queued(cx, movers, class, 1);
+        self.list_oversized(cx, movers, handle, true);
+        let (key, cost) = (*self.key_of(cx, handle), cx.table.cost(handle));
         cx.counts.oversized += 1;
         self.wake_for_oversized(cx, movers, &key, cost);
         let key = cx.table.at(handle).key();

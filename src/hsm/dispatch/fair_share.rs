@@ -17,9 +17,10 @@ use crate::hsm::lookup::Attributes;
 use crate::hsm::table::{Handle, hint_value, without_nuls};
 
 /// Who a share belongs to.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum Owner {
     /// Not known, or not known yet.
+    #[default]
     Unknown,
     User(u32),
     Group(u32),
@@ -70,7 +71,7 @@ const MOST_BEHIND: u64 = 4 * TURN;
 /// Shares without requests that are remembered because they had more than their turn.
 const MOST_IDLE: usize = 65_536;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Share {
     pub owner: Owner,
     weight: u64,
@@ -108,7 +109,7 @@ impl Default for Shares {
 }
 
 impl Shares {
-    pub fn at(&self, share: u32) -> &Share {
+    pub(super) fn at(&self, share: u32) -> &Share {
         self.entries.at(share)
     }
 
@@ -117,12 +118,12 @@ impl Shares {
     }
 
     /// How many are remembered.
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.entries.len()
     }
 
     /// When the share's next turn in this priority class is.
-    pub fn turn(&self, share: u32, priority: Priority) -> u64 {
+    pub(super) fn turn(&self, share: u32, priority: Priority) -> u64 {
         if share == NIL { 0 } else { self.at(share).turns[priority.at()] }
     }
 
@@ -130,16 +131,7 @@ impl Shares {
         if let Some(share) = self.entries.find(&owner) {
             return share;
         }
-        let share = Share {
-            owner: owner.clone(),
-            weight: 1,
-            version: 0,
-            refs: 0,
-            restores: 0,
-            turns: self.clock,
-            queued: [0; PRIORITIES],
-            idle: false,
-        };
+        let share = Share { owner: owner.clone(), weight: 1, turns: self.clock, ..Share::default() };
         self.entries.insert(owner, share)
     }
 
@@ -190,7 +182,7 @@ impl Shares {
     }
 
     /// Begins to forget a share that nothing refers to.
-    pub fn rest(&mut self, share: u32) {
+    pub(super) fn rest(&mut self, share: u32) {
         let entry = self.at_mut(share);
         if entry.refs == 0 && !entry.idle {
             entry.idle = true;
@@ -205,7 +197,7 @@ impl Shares {
     ///
     /// # Panics
     /// When they differ.
-    pub fn check(&self, queued: &BTreeMap<(u32, usize), u32>, restores: &BTreeMap<u32, u32>) {
+    pub(super) fn check(&self, queued: &BTreeMap<(u32, usize), u32>, restores: &BTreeMap<u32, u32>) {
         let mut active = [0; PRIORITIES];
         for id in self.entries.ids() {
             let share = self.at(id);
@@ -242,7 +234,7 @@ impl Shares {
         }
         let caught_up = entry.turns.iter().zip(&self.clock).all(|(turn, clock)| turn <= clock);
         if caught_up || self.idle.len() >= MOST_IDLE {
-            let owner = std::mem::replace(&mut self.at_mut(share).owner, Owner::Unknown);
+            let owner = std::mem::take(&mut self.at_mut(share).owner);
             self.entries.remove(&owner);
         } else {
             self.idle.push_back(share);
@@ -298,7 +290,7 @@ impl Dispatch {
 
     /// Whether the request is in the share of the unknown for want of a look at its file.
     pub(super) fn lacks_share(&self, cx: &Context, handle: Handle) -> bool {
-        let share = self.classes.at(cx.table.at(handle).class).key.share;
+        let share = self.key_of(cx, handle).share;
         cx.config.shares_by_file() && share != NIL && self.shares.at(share).owner == Owner::Unknown
     }
 

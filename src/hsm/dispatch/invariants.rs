@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Dispatch;
 use super::queues::{ClassKey, RunQueue, RunQueues};
-use super::tapes::PENDING;
 use crate::hsm::action::{KINDS, Kind};
 use crate::hsm::collections::NIL;
 use crate::hsm::context::Context;
@@ -58,8 +57,7 @@ impl Dispatch {
         let mut running: BTreeMap<u32, u32> = BTreeMap::new();
         for handle in cx.table.handles() {
             let request = cx.table.at(handle);
-            let tape = self.classes.at(request.class).key.tape;
-            if tape != NIL && tape != PENDING {
+            if let Some(tape) = self.key_of(cx, handle).known_tape() {
                 *queued.entry(tape).or_insert(0) += usize::from(request.state == State::Queued);
                 *running.entry(tape).or_insert(0) += u32::from(request.state == State::Running);
             }

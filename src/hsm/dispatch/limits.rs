@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::Dispatch;
+use super::enqueue::At;
+use super::{Dispatch, QueuesView};
 use crate::hsm::bucket::Bucket;
 use crate::hsm::collections::Deadlines;
 use crate::hsm::config::Limit;
@@ -125,32 +126,23 @@ impl Dispatch {
         (bucket.room(rate, cx.now.mono) == 0).then(|| Some(bucket.open_at(rate)))
     }
 
-    /// The limit that keeps a request from being sent now.
-    pub fn limit_reached(&self, cx: &Context, handle: Handle) -> Option<Reached> {
+    /// The limit that keeps a request from being sent now, and until when where that is only a matter of time.
+    fn limit_reached(&self, cx: &Context, handle: Handle) -> Option<(Group, Option<Mono>)> {
         if cx.config.limits.hints.is_empty() && cx.config.limits.users.is_empty() {
             return None;
         }
         self.groups_of(cx, handle).into_iter().find_map(|group| {
             let until = self.is_full(cx, &group)?;
-            let running = self.limited.usage.get(&group).map_or(0, |usage| usage.running);
-            Some(Reached { group, running, until })
+            Some((group, until))
         })
-    }
-
-    /// The limit for which a request is set aside.
-    pub fn limited_by(&self, cx: &Context, handle: Handle) -> Option<Reached> {
-        let group = self.limited.waiting.get(&handle)?.clone();
-        let until = self.is_full(cx, &group).flatten();
-        let running = self.limited.usage.get(&group).map_or(0, |usage| usage.running);
-        Some(Reached { group, running, until })
     }
 
     /// Sets a loose request aside if a limit is reached. Returns whether it did.
     pub fn set_aside_if_limited(&mut self, cx: &mut Context, handle: Handle) -> bool {
-        let Some(reached) = self.limit_reached(cx, handle) else {
+        let Some((group, until)) = self.limit_reached(cx, handle) else {
             return false;
         };
-        self.set_aside(cx, handle, reached.group, reached.until);
+        self.set_aside(cx, handle, group, until);
         true
     }
 
@@ -261,9 +253,13 @@ impl Dispatch {
                 usage.running = usage.running.saturating_sub(1);
                 usage.bytes = usage.bytes.saturating_sub(bytes);
             }
-            self.let_in(cx, movers, &group);
-            self.forget_usage(cx, &group);
+            self.review_limit(cx, movers, &group);
         }
+    }
+
+    fn review_limit(&mut self, cx: &mut Context, movers: &mut Movers, group: &Group) {
+        self.let_in(cx, movers, group);
+        self.forget_usage(cx, group);
     }
 
     /// Lets the oldest of what waits for a limit go, one for each that it has room for.
@@ -293,7 +289,7 @@ impl Dispatch {
         // The oldest is to be first, and each goes to the front.
         for handle in oldest.into_iter().rev() {
             self.take_out(cx, movers, handle);
-            self.enqueue(cx, movers, handle, true);
+            self.enqueue(cx, movers, handle, At::Front);
         }
         // Those who were let in may find no mover, or be cancelled: then others are to have the room.
         if self.limited.usage.get(group).is_some_and(|usage| !usage.waiting.is_empty()) {
@@ -315,7 +311,7 @@ impl Dispatch {
             };
             *left -= 1;
             self.take_out(cx, movers, handle);
-            self.enqueue(cx, movers, handle, true);
+            self.enqueue(cx, movers, handle, At::Front);
         }
     }
 
@@ -323,8 +319,7 @@ impl Dispatch {
     pub(super) fn review_limits(&mut self, cx: &mut Context, movers: &mut Movers) {
         let groups: Vec<Group> = self.limited.usage.keys().cloned().collect();
         for group in groups {
-            self.let_in(cx, movers, &group);
-            self.forget_usage(cx, &group);
+            self.review_limit(cx, movers, &group);
         }
     }
 
@@ -346,12 +341,23 @@ impl Dispatch {
     }
 
     /// Limits whose time has come.
-    pub fn limits_due(&mut self, cx: &mut Context, movers: &mut Movers) {
+    pub(super) fn limits_due(&mut self, cx: &mut Context, movers: &mut Movers) {
         while let Some(group) = self.limited.wakes.pop(cx.now.mono) {
-            self.let_in(cx, movers, &group);
-            self.forget_usage(cx, &group);
+            self.review_limit(cx, movers, &group);
         }
         cx.timers.arm(Timer::Limits, self.limited.wakes.next());
+    }
+}
+
+impl QueuesView<'_> {
+    /// The limit for which a request is set aside, or would be.
+    pub fn limit_reached(&self, cx: &Context, handle: Handle) -> Option<Reached> {
+        let (group, until) = match self.dispatch.limited.waiting.get(&handle) {
+            Some(group) => (group.clone(), self.dispatch.is_full(cx, group).flatten()),
+            None => self.dispatch.limit_reached(cx, handle)?,
+        };
+        let running = self.dispatch.limited.usage.get(&group).map_or(0, |usage| usage.running);
+        Some(Reached { group, running, until })
     }
 }
 

@@ -6,10 +6,10 @@ use std::collections::VecDeque;
 
 use rustc_hash::FxHashMap;
 
-use super::Dispatch;
 use super::priorities::Rank;
 use super::queues::ClassKey;
 use super::tapes::PENDING;
+use super::{Dispatch, Overdue};
 use crate::hsm::action::RequestKey;
 use crate::hsm::collections::NIL;
 use crate::hsm::config::HostRule;
@@ -55,7 +55,7 @@ pub struct Locations {
 
 impl Locations {
     /// Where the request lies on its tape; the end for one of which that is not known.
-    pub fn position(&self, handle: Handle) -> u64 {
+    pub(super) fn position(&self, handle: Handle) -> u64 {
         self.known.get(&handle).map_or(u64::MAX, |known| known.position)
     }
 
@@ -185,16 +185,15 @@ impl Dispatch {
         }
         let key = self.classes.at(request.class).key;
         let rule = cx.config.locating.as_ref().map_or(HostRule::Ignore, |locating| locating.host);
-        let mut place = location.host.as_ref().filter(good).and_then(|host| match rule {
+        let host = location.host.as_ref().filter(good).and_then(|host| match rule {
             HostRule::Ignore => None,
-            HostRule::Strict => movers.pin_located(host).map(Place::Host),
+            HostRule::Strict => movers.pin_located(host),
             HostRule::Soft => {
                 let mover = movers.at(movers.mover_named(host)?);
-                (mover.is_connected() && mover.serves(key.archive_id))
-                    .then(|| Place::Host(movers.pin_host(host)))
+                (mover.is_connected() && mover.serves(key.archive_id)).then(|| movers.pin_located(host))?
             }
         });
-        let mut tape = NIL;
+        let (mut tape, mut place) = (NIL, host.map(Place::Host));
         if let Some(name) = location.tape.as_ref().filter(good) {
             // All of one tape is for the same movers.
             tape = self.tapes.intern(key.archive_id, name, place.unwrap_or(Place::Any));
@@ -206,29 +205,29 @@ impl Dispatch {
     }
 
     /// The next request whose location has been waited for long enough.
-    pub fn locations_due(
+    pub(super) fn locations_due(
         &mut self,
         cx: &mut Context,
         movers: &mut Movers,
-        left: &mut usize,
-    ) -> Option<(Handle, Rank)> {
+        looked_at: &mut usize,
+    ) -> Option<Overdue> {
         let now = cx.now.mono;
-        while *left > 0 && self.locations.again.front().is_some_and(|&(at, _, _)| at <= now) {
-            *left -= 1;
+        while *looked_at < SLICE && self.locations.again.front().is_some_and(|&(at, _, _)| at <= now) {
+            *looked_at += 1;
             if let Some((_, handle, generation)) = self.locations.again.pop_front() {
                 self.locations.waiting.push_back((handle, generation));
             }
         }
         let retry = cx.config.locating.as_ref().is_some_and(|locating| locating.retry);
-        while *left > 0 && self.locations.overdue.front().is_some_and(|&(at, _, _)| at <= now) {
-            *left -= 1;
+        while *looked_at < SLICE && self.locations.overdue.front().is_some_and(|&(at, _, _)| at <= now) {
+            *looked_at += 1;
             let Some((_, handle, generation)) = self.locations.overdue.pop_front() else { break };
             let same = cx.table.at(handle).generation == generation;
             if !retry && same && self.locations.is_pending(handle) {
                 let key = cx.table.at(handle).key();
                 tracing::warn!(%key, "the locator does not answer: placed without it");
-                if let Some(placed) = self.settle_location(cx, movers, handle, &Location::default()) {
-                    return Some(placed);
+                if let Some((handle, rank)) = self.settle_location(cx, movers, handle, &Location::default()) {
+                    return Some(Overdue::Unlocated(handle, rank));
                 }
             }
         }

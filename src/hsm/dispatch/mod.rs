@@ -2,6 +2,20 @@
 //!
 //! It is never given effects, so it can answer nobody and store nothing, and it knows no MDT. Others may read its classes,
 //! batches and tapes; they are changed only here.
+//!
+//! Its face:
+//! - the life of a request: `admit`, `enqueue`, `joins_limited`, `set_aside_if_limited`, `release_file`, `take_out`,
+//!   `started`, `stopped`, `removed`
+//! - its class: `renew_class`, `next_to_reclassify`, `other_class`, `set_class`, `refresh_class`
+//! - its owner and location: `look_up`, `looked_up`, `locate`, `located`, `review_tape_of`
+//! - movers: `mover_added`, `await_mover`, `place_mover`, `refresh_mover`, `capacities_changed`, `mover_left`,
+//!   `mover_expired`
+//! - who is served: `wake_mover`, `wake_class`, `wake_everyone`, `begin_round`, `next_mover`
+//! - with what: `first_for`, `begin_kind`, `next_for`, `give`, `end_kind`
+//! - time and circumstances: `due`, `review`, `limits_slice`, `reconfigure`, `space_used`
+//! - rules and facts (reads): `key_of`, `user_of`, `size_of`, `own_queue`, `hosts_at`, `serves_archive`, `slot_limit`,
+//!   `has_room_for_tape`, `has_reviews`, `has_lookups`, `check`
+//! - what is only shown: `view`
 
 mod attributes;
 mod batches;
@@ -33,6 +47,8 @@ use crate::hsm::config::HsmConfig;
 use crate::hsm::context::Context;
 use crate::hsm::movers::Movers;
 use crate::hsm::table::{Cursor, Handle, Place};
+use crate::hsm::timers::Timer;
+use crate::time::Mono;
 use attributes::Lookups;
 use batches::Tag;
 use capacity::{AvailableMovers, Capacity};
@@ -40,14 +56,16 @@ use fair_share::Shares;
 use host_mapping::{HostQueue, HostSet};
 use limits::Limited;
 use locations::Locations;
-use no_eligible_mover::Unserved;
+use no_eligible_mover::{Scan, Unserved};
 use priorities::Deficits;
 use queues::{Class, RunQueues};
 use tapes::Tapes;
 
 pub(super) use batches::TagKey;
 pub(super) use choice::Blocked;
+pub(super) use enqueue::At;
 pub(super) use fair_share::Owner;
+pub(super) use inspection::QueuesView;
 pub use no_eligible_mover::NoEligibleMover;
 pub(super) use priorities::Rank;
 pub(super) use queues::ClassKey;
@@ -86,37 +104,49 @@ pub(super) struct Dispatch {
     later_movers: BTreeSet<u32>,
 }
 
+/// A request that has waited for too long.
+pub(super) enum Overdue {
+    /// For a mover that can take it: it is to be ended with this error.
+    Unserved(Handle, i32),
+    /// For the locator: this is where it stands without.
+    Unlocated(Handle, Rank),
+}
+
+/// How far the work for one timer is.
+#[derive(Default)]
+pub(super) struct DueStep {
+    scan: Option<Scan>,
+    looked_at: usize,
+}
+
 impl Dispatch {
-    /// The class of a request that comes in with this data.
-    pub fn class_of_new(
+    /// Adds a request to the table, in the class where it belongs; it is loose. `truncated`: only the beginning of its data is known.
+    pub fn admit(
         &mut self,
         cx: &mut Context,
         movers: &mut Movers,
         item: &ActionItem,
         kind: Kind,
-        data: u32,
-    ) -> u32 {
+        truncated: bool,
+    ) -> Handle {
+        let data = cx.table.intern(&item.data, truncated);
         self.plan(cx, movers, data);
         let share = self.share_of_new(cx, data);
         let priority = self.priority_of(cx, kind, item.flags, data, share);
         let tape = if cx.config.locates(kind) { PENDING } else { NIL };
-        self.class_for(
-            cx,
-            (kind, item.archive_id, item.flags),
-            data,
-            Rank { priority, share, tape, place: None },
-        )
-    }
-
-    /// A request has entered the table.
-    pub fn admitted(&mut self, cx: &mut Context, handle: Handle) {
-        if cx.config.locates(cx.table.at(handle).kind) {
+        let rank = Rank { priority, share, tape, place: None };
+        let class = self.class_for(cx, (kind, item.archive_id, item.flags), data, rank);
+        // When it came, on the clock of deadlines.
+        let age = cx.now.wall.0.saturating_sub(item.timestamp).max(0) as u64;
+        let handle = cx.table.add(item, kind, Mono(cx.now.mono.0.saturating_sub(age)), class, data);
+        if tape == PENDING {
             self.locate_later(cx, handle);
         }
         if self.lacks_owner(cx, handle) {
             self.look_up_later(cx, handle);
         }
         self.arm_unserved(cx);
+        handle
     }
 
     /// A mover has it from now on.
@@ -163,6 +193,28 @@ impl Dispatch {
         self.forget_location(handle);
         self.release_class(cx, class);
         self.disarm_unserved(cx);
+    }
+
+    /// Does what is due; to be called with the same `step` until it returns `None`.
+    pub fn due(
+        &mut self,
+        cx: &mut Context,
+        movers: &mut Movers,
+        timer: Timer,
+        step: &mut DueStep,
+    ) -> Option<Overdue> {
+        match timer {
+            Timer::Slot(mover, slot) => self.slot_expired(cx, movers, mover, slot as usize),
+            Timer::Limits => self.limits_due(cx, movers),
+            Timer::Tape(tape) => self.tape_due(cx, movers, tape),
+            Timer::NoEligibleMover => {
+                let scan = step.scan.get_or_insert_with(|| self.scan_unserved());
+                return self.next_unserved(cx, movers, scan);
+            }
+            Timer::Locations => return self.locations_due(cx, movers, &mut step.looked_at),
+            _ => unreachable!("{timer:?} is another part's"),
+        }
+        None
     }
 
     /// The configuration was `old` until now.

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::Dispatch;
 use super::queues::ClassKey;
+use super::{Dispatch, Overdue, QueuesView};
 use crate::hsm::action::Action;
 use crate::hsm::context::Context;
 use crate::hsm::movers::Movers;
@@ -79,23 +79,6 @@ pub struct Scan {
 }
 
 impl Dispatch {
-    pub fn unserved(&self, cx: &Context, movers: &Movers) -> Vec<NoEligibleMover> {
-        let known = self
-            .unserved
-            .of
-            .iter()
-            .filter(|(id, entry)| self.has_no_eligible_mover(movers, **id, &entry.key));
-        known
-            .map(|(&id, entry)| NoEligibleMover {
-                action: entry.key.kind.action(),
-                archive_id: entry.key.archive_id,
-                hosts: self.hosts_of(movers, entry.key.place),
-                requests: self.queued_in(id),
-                lasted: cx.now.mono.since(entry.since),
-            })
-            .collect()
-    }
-
     fn queued_in(&self, class: u32) -> u64 {
         u64::from(self.classes.at(class).list.len)
     }
@@ -143,18 +126,18 @@ impl Dispatch {
     }
 
     /// Begins to look at some classes.
-    pub fn scan_unserved(&mut self) -> Scan {
+    pub(super) fn scan_unserved(&mut self) -> Scan {
         let (class, end) = (self.unserved.at.take().unwrap_or(0), self.classes.capacity());
         Scan { class, until: end.min(class.saturating_add(CLASSES_PER_STEP)), end, ended: 0, since: None }
     }
 
     /// The next request that is to be ended, and with what error; `None` ends the step.
-    pub fn next_unserved(
+    pub(super) fn next_unserved(
         &mut self,
         cx: &mut Context,
         movers: &Movers,
         scan: &mut Scan,
-    ) -> Option<(Handle, i32)> {
+    ) -> Option<Overdue> {
         while scan.class < scan.until {
             scan.since = scan.since.or_else(|| self.look_at_class(cx, movers, scan.class));
             if let Some((handle, errno)) =
@@ -166,7 +149,7 @@ impl Dispatch {
                 scan.ended += 1;
                 tracing::warn!(key = %cx.table.at(handle).key(), errno, "no mover can take this request: ended");
                 cx.counts.stranded_ended += 1;
-                return Some((handle, errno));
+                return Some(Overdue::Unserved(handle, errno));
             }
             if scan.since.take().is_some() {
                 self.unserved.counting += self.queued_in(scan.class);
@@ -233,5 +216,22 @@ impl Dispatch {
         }
         let waited = cx.now.mono.since(since) >= TOLD_AFTER;
         (most > 0 && list.len > most && waited).then_some((list.tail, ENODEV))
+    }
+}
+
+impl QueuesView<'_> {
+    pub fn unserved(&self, cx: &Context, movers: &Movers) -> Vec<NoEligibleMover> {
+        let dispatch = self.dispatch;
+        let known = dispatch.unserved.of.iter();
+        known
+            .filter(|(id, entry)| dispatch.has_no_eligible_mover(movers, **id, &entry.key))
+            .map(|(&id, entry)| NoEligibleMover {
+                action: entry.key.kind.action(),
+                archive_id: entry.key.archive_id,
+                hosts: dispatch.hosts_of(movers, entry.key.place),
+                requests: dispatch.queued_in(id),
+                lasted: cx.now.mono.since(entry.since),
+            })
+            .collect()
     }
 }

@@ -177,13 +177,13 @@ struct Candidate<P> {
 }
 
 impl<P> Candidates<P> {
-    pub fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self { by_priority: [const { None }; PRIORITIES] }
     }
 
     /// Adds what could be taken from a priority class: when the first of the priority class is due, and the turn, due time and
     /// timestamp of what would be taken. Of equals the first added is kept.
-    pub fn add(&mut self, priority: Priority, due: u64, order: (u64, u64, i64), pick: P) {
+    pub(super) fn add(&mut self, priority: Priority, due: u64, order: (u64, u64, i64), pick: P) {
         match &mut self.by_priority[priority.at()] {
             Some(best) => {
                 best.due = best.due.min(due);
@@ -197,7 +197,7 @@ impl<P> Candidates<P> {
     }
 
     /// The priority classes that have something.
-    pub fn waiting(&self) -> [bool; PRIORITIES] {
+    pub(super) fn waiting(&self) -> [bool; PRIORITIES] {
         [0, 1, 2, 3, 4].map(|priority: usize| self.by_priority[priority].is_some())
     }
 

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::tapes::PENDING;
 use crate::hsm::action::Kind;
 use crate::hsm::collections::NIL;
 use crate::hsm::config::{PRIORITIES, Priority};
@@ -33,13 +34,23 @@ impl ClassKey {
         (self.kind, self.archive_id, self.flags)
     }
 
+    /// The key of a plain class.
+    pub(super) fn new((kind, archive_id, flags): ListKey, place: Place, tag: u32) -> Self {
+        Self { kind, archive_id, flags, place, tag, priority: Priority::of(kind), share: NIL, tape: NIL }
+    }
+
+    /// Their tape, if they are on one and it is known which.
+    pub(super) fn known_tape(&self) -> Option<u32> {
+        Some(self.tape).filter(|&tape| tape != NIL && tape != PENDING)
+    }
+
     /// The class for requests that only priorities, shares and tapes tell apart from these.
-    pub fn plain(&self) -> Self {
+    pub(super) fn plain(&self) -> Self {
         Self { priority: Priority::of(self.kind), share: NIL, tape: NIL, ..*self }
     }
 
     /// Whether no priority, share or tape tells these requests apart from others.
-    pub fn is_plain(&self) -> bool {
+    pub(super) fn is_plain(&self) -> bool {
         *self == self.plain()
     }
 }
@@ -102,7 +113,7 @@ impl PriorityQueue {
     }
 
     /// When the first of all requests is due.
-    pub fn due(&self) -> Option<u64> {
+    pub(super) fn due(&self) -> Option<u64> {
         let plain =
             self.by_turn.first().filter(|(sort_key, _)| sort_key.turn == 0).map(|(first, _)| first.due);
         let shared = self.by_due.first().map(|&(due, _)| due);
@@ -130,6 +141,15 @@ pub(super) fn resort(
     }
 }
 
+/// Puts something into a set, or takes it out.
+pub(super) fn set_member<T: Ord>(set: &mut BTreeSet<T>, value: T, member: bool) {
+    if member {
+        set.insert(value);
+    } else {
+        set.remove(&value);
+    }
+}
+
 /// Classes that differ in priority, share and tape only; the plain one is not here.
 #[derive(Debug, Default)]
 pub struct Group {
@@ -141,7 +161,7 @@ pub struct Group {
 }
 
 impl Group {
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.queued == 0
             && self.by_priority.iter().chain(&self.tapes).all(|priority| priority.by_turn.is_empty())
     }
@@ -161,7 +181,7 @@ pub struct RunQueue {
 }
 
 impl RunQueue {
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.by_priority.iter().chain(&self.tapes).all(|priority| priority.by_turn.is_empty())
             && self.oversized.iter().all(|oversized| oversized.by_cost.is_empty())
             && self.tags.is_empty()
@@ -188,7 +208,7 @@ impl RunQueues {
         }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
 }

@@ -1,11 +1,9 @@
 //! Classes of requests, and the run queues in which movers find them.
 
-use std::collections::BTreeSet;
-
 use super::Dispatch;
 use super::priorities::Rank;
-use super::queues::{Class, ClassKey, ListKey, RunQueue, SortKey, resort};
-use super::tapes::{PENDING, TapeState};
+use super::queues::{Class, ClassKey, ListKey, RunQueue, SortKey, resort, set_member};
+use super::tapes::TapeState;
 use crate::hsm::collections::NIL;
 use crate::hsm::context::Context;
 use crate::hsm::table::List;
@@ -111,25 +109,12 @@ impl Dispatch {
             return;
         }
         self.classes.at_mut(id).listed = listed;
-        let change = |classes: &mut BTreeSet<u32>| {
-            if listed {
-                classes.insert(id)
-            } else {
-                classes.remove(&id)
-            };
-        };
         if key.tag != NIL {
-            change(&mut self.tags.at_mut(key.tag).classes);
-            return;
+            return set_member(&mut self.tags.at_mut(key.tag).classes, id, listed);
         }
-        if key.tape != NIL && key.tape != PENDING {
-            change(&mut self.tapes.at_mut(key.tape).classes);
+        if let Some(tape) = key.known_tape() {
+            set_member(&mut self.tapes.at_mut(tape).classes, id, listed);
         }
-        let entry = (key.place, key.kind as u8, id);
-        if listed {
-            self.shown.insert(entry)
-        } else {
-            self.shown.remove(&entry)
-        };
+        set_member(&mut self.shown, (key.place, key.kind as u8, id), listed);
     }
 }

@@ -216,7 +216,7 @@ impl Dispatch {
 
     /// A request is about to leave its tag's queue for the mover: the slot begins a new idle time.
     fn keep_slot(&mut self, cx: &mut Context, movers: &mut Movers, mover: u32, handle: Handle) {
-        let tag = self.classes.at(cx.table.at(handle).class).key.tag;
+        let tag = self.key_of(cx, handle).tag;
         if tag != NIL
             && let Some(&slot) = self.tags.at(tag).slots.get(&mover)
         {

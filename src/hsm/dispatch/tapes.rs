@@ -19,9 +19,10 @@ use crate::time::Mono;
 pub const PENDING: u32 = 0;
 
 /// Who may have a tape.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum TapeState {
     /// Nobody asks for anything on it.
+    #[default]
     Idle,
     /// It waits for more requests.
     Gathering,
@@ -36,7 +37,7 @@ pub enum TapeState {
 /// Where a request lies: (position, timestamp, request).
 type Spot = (u64, i64, Handle);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Tape {
     pub archive_id: u32,
     pub name: Box<str>,
@@ -71,19 +72,7 @@ pub struct Tapes {
 }
 
 fn tape(archive_id: u32, name: &str, place: Place) -> Tape {
-    Tape {
-        archive_id,
-        name: name.into(),
-        state: TapeState::Idle,
-        place,
-        by_priority: ByPriority::default(),
-        classes: BTreeSet::new(),
-        order: BTreeSet::new(),
-        cursor: (0, i64::MIN, 0),
-        floor: 0,
-        refs: 0,
-        running: 0,
-    }
+    Tape { archive_id, name: name.into(), place, cursor: (0, i64::MIN, 0), ..Tape::default() }
 }
 
 impl Default for Tapes {
@@ -95,34 +84,34 @@ impl Default for Tapes {
 }
 
 impl Tapes {
-    pub fn at(&self, tape: u32) -> &Tape {
+    pub(super) fn at(&self, tape: u32) -> &Tape {
         self.entries.at(tape)
     }
 
-    pub fn at_mut(&mut self, tape: u32) -> &mut Tape {
+    pub(super) fn at_mut(&mut self, tape: u32) -> &mut Tape {
         self.entries.at_mut(tape)
     }
 
     /// How many are known.
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.entries.len() - 1
     }
 
     /// The tape of this name and archive; a new one may be had by movers of this place.
-    pub fn intern(&mut self, archive_id: u32, name: &str, place: Place) -> u32 {
+    pub(super) fn intern(&mut self, archive_id: u32, name: &str, place: Place) -> u32 {
         let key = (archive_id, name.into());
         self.entries.find(&key).unwrap_or_else(|| self.entries.insert(key, tape(archive_id, name, place)))
     }
 
     /// A class refers to the tape.
-    pub fn hold(&mut self, tape: u32) {
+    pub(super) fn hold(&mut self, tape: u32) {
         if tape != NIL {
             self.at_mut(tape).refs += 1;
         }
     }
 
     /// A class refers to it no longer.
-    pub fn release(&mut self, tape: u32) {
+    pub(super) fn release(&mut self, tape: u32) {
         if tape != NIL {
             self.at_mut(tape).refs -= 1;
             self.review_later(tape);
@@ -139,7 +128,7 @@ impl Tapes {
     ///
     /// # Panics
     /// When they differ.
-    pub fn check(
+    pub(super) fn check(
         &self,
         queued: &BTreeMap<u32, usize>,
         running: &BTreeMap<u32, u32>,
@@ -170,12 +159,12 @@ impl Tapes {
     }
 
     /// Whether a class of this tape lies where movers find it.
-    pub fn is_offered(&self, tape: u32) -> bool {
+    pub(super) fn is_offered(&self, tape: u32) -> bool {
         tape == NIL || matches!(self.at(tape).state, TapeState::Ready | TapeState::Mounted { .. })
     }
 
     /// The request that comes next on the tape, of those that go into one answer.
-    pub fn next(&self, tape: u32, list_key: ListKey) -> Option<Handle> {
+    pub(super) fn next(&self, tape: u32, list_key: ListKey) -> Option<Handle> {
         let entry = self.at(tape);
         let first = (list_key, (0, i64::MIN, 0));
         let last = (list_key, (u64::MAX, i64::MAX, u32::MAX));
@@ -199,10 +188,7 @@ impl Dispatch {
 
     /// A request has entered the queue of this class.
     pub(super) fn tape_queued(&mut self, cx: &mut Context, key: &ClassKey, handle: Handle) {
-        let tape = key.tape;
-        if tape == NIL || tape == PENDING {
-            return;
-        }
+        let Some(tape) = key.known_tape() else { return };
         let spot = self.spot(cx, handle);
         self.tapes.lingering.remove(&tape);
         let entry = self.tapes.at_mut(tape);
@@ -224,10 +210,7 @@ impl Dispatch {
 
     /// A request leaves the queue of this class.
     pub(super) fn tape_unqueued(&mut self, cx: &Context, key: &ClassKey, handle: Handle) {
-        let tape = key.tape;
-        if tape == NIL || tape == PENDING {
-            return;
-        }
+        let Some(tape) = key.known_tape() else { return };
         let spot = self.spot(cx, handle);
         self.tapes.at_mut(tape).order.remove(&(key.list_key(), spot));
         self.tapes.review_later(tape);
@@ -235,10 +218,7 @@ impl Dispatch {
 
     /// A request of this class begins (`1`) or ends (`-1`) on a mover.
     pub(super) fn count_on_tape(&mut self, key: &ClassKey, change: i32) {
-        let tape = key.tape;
-        if tape == NIL || tape == PENDING {
-            return;
-        }
+        let Some(tape) = key.known_tape() else { return };
         let entry = self.tapes.at_mut(tape);
         entry.running = entry.running.wrapping_add_signed(change);
         self.tapes.review_later(tape);
@@ -309,7 +289,7 @@ impl Dispatch {
     }
 
     /// The time of a tape has come.
-    pub fn tape_due(&mut self, cx: &mut Context, movers: &Movers, tape: u32) {
+    pub(super) fn tape_due(&mut self, cx: &mut Context, movers: &Movers, tape: u32) {
         let entry = self.tapes.at(tape);
         let queued = !entry.order.is_empty();
         match entry.state {

@@ -48,7 +48,7 @@ enum Stage {
 }
 
 #[derive(Debug)]
-struct Bound {
+pub(super) struct Bound {
     stage: Stage,
     /// The mover that it is still assigned to in the store, so that nobody else gets it after a crash.
     mover: Option<Box<str>>,
@@ -62,23 +62,19 @@ struct Bound {
 /// Restores that are being ended and requested again.
 #[derive(Debug, Default)]
 pub struct BoundRestores {
-    of: BTreeMap<Handle, Bound>,
+    pub(super) of: BTreeMap<Handle, Bound>,
     due: Deadlines<Handle>,
     asked: Questions<Handle>,
 }
 
 impl BoundRestores {
-    pub fn contains(&self, handle: Handle) -> bool {
-        self.of.contains_key(&handle)
-    }
-
-    pub fn remove(&mut self, handle: Handle) {
+    pub(super) fn remove(&mut self, handle: Handle) {
         self.of.remove(&handle);
         self.due.clear(&handle);
         self.asked.withdraw(&handle);
     }
 
-    pub fn check(&self) {
+    pub(super) fn check(&self) {
         let is_due = |handle, bound: &Bound| bound.stage != Stage::Ending && self.asked.get(handle).is_none();
         assert!(self.of.iter().all(|(handle, bound)| is_due(handle, bound) == self.due.is_set(handle)));
         let open = self.of.values().filter(|bound| bound.stage != Stage::Ending).count();
@@ -108,11 +104,6 @@ impl Mdt {
     pub fn unbind(&mut self, cx: &mut Context, handle: Handle, mover: String, effects: &mut Effects) {
         self.add_bound(cx, handle, Stage::Ending, Some(mover.into()));
         self.end_bound(cx, handle, effects);
-    }
-
-    /// All bound restores, in a fixed order.
-    pub fn bound_restores(&self) -> impl Iterator<Item = Handle> {
-        self.bound.of.keys().copied()
     }
 
     /// Whether the mover that has a bound restore may still claim it.
@@ -231,7 +222,7 @@ impl Mdt {
     }
 
     /// The time has come to ask again.
-    pub fn bound_due(&mut self, cx: &mut Context, effects: &mut Effects) {
+    pub(super) fn bound_due(&mut self, cx: &mut Context, effects: &mut Effects) {
         for _ in 0..SLICE {
             let Some(handle) = self.bound.due.pop(cx.now.mono) else { break };
             let Some(bound) = self.bound.of.get_mut(&handle) else { continue };

@@ -6,7 +6,6 @@
 //! it waits; others do not.
 
 use std::collections::BTreeSet;
-use std::ops::Bound;
 use std::time::Duration;
 
 use lustreapi_sys::Fid;
@@ -102,7 +101,7 @@ impl Checks {
     }
 
     /// How many requests wait for answers.
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.again.len()
     }
 
@@ -111,7 +110,7 @@ impl Checks {
         self.again.is_set(&handle)
     }
 
-    pub fn check(&self, table: &Table) {
+    pub(super) fn check(&self, table: &Table) {
         let (mut known, mut asking) = (0, 0);
         for handle in table.handles() {
             let Some(check) = self.of.get(&handle) else { continue };
@@ -156,7 +155,7 @@ impl LateArchives {
         after < self.since || self.last(fid).is_some()
     }
 
-    pub fn add(&mut self, fid: Fid, at: Mono) {
+    pub(super) fn add(&mut self, fid: Fid, at: Mono) {
         if let Some(lost_at_mdt) = self.files.add(fid, at) {
             self.since = lost_at_mdt;
         }
@@ -194,7 +193,7 @@ impl Mdt {
     /// With what error a request may be ended at the MDT: that of an ARCHIVE marks a file dirty that is archived by now, and
     /// if it is released as well nothing brings its data back (Lustre `hsm_cdt_request_completed`, since LU-19829). A mover
     /// that has another one of the file may have ended it already, and not be heard.
-    pub fn harmless_error(&self, cx: &Context, handle: Handle, errno: i32) -> i32 {
+    pub(super) fn harmless_error(&self, cx: &Context, handle: Handle, errno: i32) -> i32 {
         let subject = self.subject(cx, handle);
         let mut running = cx.table.running_for(cx.table.at(handle).fid);
         let with_mover = subject.kind == Kind::Archive && running.any(|other| other.kind == Kind::Archive);
@@ -363,7 +362,7 @@ impl Mdt {
     }
 
     /// Asks again about one request whose time has come; `None` when there is none.
-    pub fn check_due(&mut self, cx: &mut Context, effects: &mut Effects) -> Option<Decision> {
+    pub(super) fn check_due(&mut self, cx: &mut Context, effects: &mut Effects) -> Option<Decision> {
         let due = self.checks.again.pop(cx.now.mono);
         cx.timers.arm(Timer::Checks, self.checks.again.next());
         let handle = due?;
@@ -387,11 +386,6 @@ impl Mdt {
             self.checks.of.withdraw(&handle);
             self.checks.again.clear(&handle);
         }
-    }
-
-    /// Requests that are set aside for their check, from here on.
-    pub fn checked_from(&self, from: Bound<Handle>) -> impl Iterator<Item = Handle> {
-        self.checks.aside.range((from, Bound::Unbounded)).copied()
     }
 }
 

@@ -27,7 +27,7 @@ pub struct Topics {
 }
 
 impl Topics {
-    pub fn any(self) -> bool {
+    pub(super) fn any(self) -> bool {
         self.alive || self.state || self.logged
     }
 }
@@ -55,7 +55,7 @@ pub struct Subject {
 
 impl Subject {
     /// What must be known before it may be sent.
-    pub fn questions(&self) -> Topics {
+    pub(super) fn questions(&self) -> Topics {
         let state = match self.kind {
             Kind::Remove => true,
             Kind::Archive => self.may_be_archived || self.must_wait,

@@ -13,7 +13,8 @@ use crate::hsm::selection::Select;
 use crate::hsm::table::fits_data;
 use crate::time::{Mono, Now, Wall};
 
-const PREFIX: &str = "letter/";
+/// Kind of the records in the store.
+pub(super) const RECORD: &str = "letter";
 
 /// What is being done about a failed request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,7 +82,7 @@ struct Record {
 }
 
 impl Failure {
-    pub fn new(item: ActionItem, truncated: bool) -> Self {
+    pub(super) fn new(item: ActionItem, truncated: bool) -> Self {
         Self {
             item,
             truncated,
@@ -97,7 +98,7 @@ impl Failure {
     }
 
     /// Another attempt failed.
-    pub fn failed(&mut self, item: ActionItem, truncated: bool, attempt: Attempt) {
+    pub(super) fn failed(&mut self, item: ActionItem, truncated: bool, attempt: Attempt) {
         // Full data that an earlier attempt had is worth more than the beginning of it.
         if !truncated || self.truncated {
             self.item = item;
@@ -112,7 +113,7 @@ impl Failure {
     }
 
     /// Whether an order is about it.
-    pub fn fits(&self, target: &Target, select: &Select) -> bool {
+    pub(super) fn fits(&self, target: &Target, select: &Select) -> bool {
         let (fid, kind, archive_id) = target;
         let last = self.attempts.back().map(|attempt| attempt.mover.as_str());
         (select.fids.is_empty() || select.fids.contains(fid))
@@ -123,7 +124,7 @@ impl Failure {
             && select.hint.as_deref().is_none_or(|hint| fits_data(&self.item.data, hint))
     }
 
-    pub fn view(&self, now: Now) -> FailedRequest {
+    pub(super) fn view(&self, now: Now) -> FailedRequest {
         let last = self.attempts.back();
         FailedRequest {
             key: self.item.key(),
@@ -143,15 +144,11 @@ impl Failure {
         }
     }
 
-    pub(super) fn is_record(name: &str) -> bool {
-        name.starts_with(PREFIX)
-    }
-
     pub(super) fn record_name((fid, kind, archive_id): &Target) -> String {
-        format!("{PREFIX}{fid}/{}/{archive_id}", kind.action())
+        format!("{RECORD}/{fid}/{}/{archive_id}", kind.action())
     }
 
-    pub fn to_record(&self, now: Now) -> String {
+    pub(super) fn to_record(&self, now: Now) -> String {
         let item = &self.item;
         let (stage, due) = match self.stage {
             Stage::Waiting(due) => ("waiting", now.wall_at(due).0),
@@ -191,7 +188,7 @@ impl Failure {
         serde_json::to_string(&record).unwrap_or_default()
     }
 
-    pub fn from_record(value: &str, now: Now) -> Result<(Target, Self), String> {
+    pub(super) fn from_record(value: &str, now: Now) -> Result<(Target, Self), String> {
         let record: Record = serde_json::from_str(value).map_err(|error| error.to_string())?;
         if record.version != 1 {
             return Err(format!("version {} is not known", record.version));
@@ -231,16 +228,13 @@ impl Failure {
             failed: Wall(failed),
         });
         let failure = Self {
-            truncated: record.truncated,
             missing: record.missing,
             attempts: attempts.take(MOST_ATTEMPTS).collect(),
             failures: record.failures,
             spared: record.spared.min(record.failures),
-            asks: 0,
             refused: record.refused,
             stage,
-            order: 0,
-            item,
+            ..Self::new(item, record.truncated)
         };
         Ok(((failure.item.fid, kind, failure.item.archive_id), failure))
     }

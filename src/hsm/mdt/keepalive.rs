@@ -127,7 +127,7 @@ impl Mdt {
     }
 
     /// Keeps the next requests alive.
-    pub fn keepalive_step(
+    pub(super) fn keepalive_step(
         &mut self,
         cx: &mut Context,
         mover_lives: impl Fn(u32) -> bool,
@@ -253,16 +253,12 @@ impl Mdt {
             ENOENT => self.unknown_at_mdt(cx, handle, number, effects),
             _ => {
                 cx.counts.unanswered += 1;
-                self.log_unanswered(cx, key, errno);
+                if self.may_log(cx) {
+                    tracing::warn!(%key, errno, "an MDT does not answer keepalives: requests there may be timed out");
+                }
                 self.not_answered(cx, handle, number);
                 Decision::Wait
             }
-        }
-    }
-
-    fn log_unanswered(&mut self, cx: &Context, key: RequestKey, errno: i32) {
-        if self.may_log(cx) {
-            tracing::warn!(%key, errno, "an MDT does not answer keepalives: requests there may be timed out");
         }
     }
 

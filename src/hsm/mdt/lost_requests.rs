@@ -1,14 +1,13 @@
 //! Requests of which the MDT may know nothing: what is done about each, and when.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lustreapi_sys::Fid;
-use rustc_hash::FxHashMap;
 
 use super::questions::Questions;
 use crate::hsm::action::Kind;
-use crate::hsm::collections::{Deadlines, Window};
+use crate::hsm::collections::{Deadlines, Near, Recent, Window};
 use crate::hsm::table::Handle;
 use crate::time::Mono;
 
@@ -16,8 +15,6 @@ use crate::time::Mono;
 const MOST: usize = 16_384;
 /// How long the MDT may take to take a request again.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(7 * 86_400);
-/// Requests remembered that movers ended with ENOENT and that were looked into.
-const MOST_LOOKED_INTO: usize = 65_536;
 
 /// What is done about a request that may be lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,27 +78,23 @@ type Looked = (Fid, Kind, bool);
 
 /// What was looked into lately: the next such end is final, or a copytool that always says so would be asked for ever.
 #[derive(Debug, Default)]
-pub struct LookedInto {
-    ring: VecDeque<(Looked, Mono)>,
-    last: FxHashMap<Looked, Mono>,
+pub struct LookedInto(Recent<Looked, Mono>);
+
+impl Near for Looked {
+    fn near(&self) -> u64 {
+        self.0.near()
+    }
 }
 
 impl LookedInto {
     /// Whether this was looked into not long ago. If not, it is now.
-    pub fn again(&mut self, what: Looked, now: Mono) -> bool {
+    pub(super) fn again(&mut self, what: Looked, now: Mono) -> bool {
         const LONG_AGO: Duration = Duration::from_secs(86_400);
-        if self.last.get(&what).is_some_and(|&at| now.since(at) < LONG_AGO) {
-            return true;
+        let again = self.0.get(&what).is_some_and(|at| now.since(at) < LONG_AGO);
+        if !again {
+            self.0.add(what, now);
         }
-        self.last.insert(what, now);
-        self.ring.push_back((what, now));
-        if self.ring.len() > MOST_LOOKED_INTO
-            && let Some((what, at)) = self.ring.pop_front()
-            && self.last.get(&what) == Some(&at)
-        {
-            self.last.remove(&what);
-        }
-        false
+        again
     }
 }
 
@@ -130,7 +123,7 @@ impl Elsewhere {
 }
 
 impl LostRequests {
-    pub fn is_full(&self) -> bool {
+    pub(super) fn is_full(&self) -> bool {
         self.of.len() >= MOST
     }
 
@@ -139,7 +132,7 @@ impl LostRequests {
         self.of.get(&handle).is_some_and(|lost| now.since(lost.since) < GIVE_UP_AFTER)
     }
 
-    pub fn remove(&mut self, handle: Handle) {
+    pub(super) fn remove(&mut self, handle: Handle) {
         self.of.remove(&handle);
         self.due.clear(&handle);
         self.asked.withdraw(&handle);
@@ -147,12 +140,12 @@ impl LostRequests {
 
     /// Takes the answer to a question asked in one of these stages. Returns the stage; `None` when somebody else asked, or it
     /// is older than the question.
-    pub fn answered(&mut self, handle: Handle, number: u64, stages: &[Stage]) -> Option<Stage> {
+    pub(super) fn answered(&mut self, handle: Handle, number: u64, stages: &[Stage]) -> Option<Stage> {
         let stage = self.of.get(&handle).map(|lost| lost.stage).filter(|stage| stages.contains(stage))?;
         self.asked.take(&handle, number).map(|()| stage)
     }
 
-    pub fn check(&self) {
+    pub(super) fn check(&self) {
         let is_followed = |handle| self.due.is_set(handle) != self.asked.get(handle).is_some();
         assert!(self.of.keys().all(is_followed), "what is not asked about has its time");
         assert_eq!(self.of.len(), self.due.len() + self.asked.len(), "questions under way");

@@ -5,15 +5,13 @@
 //! failed request is kept until the file is restored or an operator forgets it, whatever else fails.
 
 use super::Mdt;
+use super::retries::Then;
 use crate::hsm::action::{Kind, RequestKey};
 use crate::hsm::context::Context;
 use crate::hsm::effect::Effects;
 use crate::hsm::errno::ENOENT;
 use crate::hsm::lustre_call::LustreCall;
 use crate::hsm::table::Handle;
-
-/// Files that are told by name.
-const MOST_NAMED: usize = 3;
 
 /// Files whose copies are missing.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -32,8 +30,9 @@ impl Mdt {
         if kind != Kind::Restore || status != ENOENT || !cx.config.ask_lustre {
             return;
         }
-        if self.found_no_copy(cx, handle, effects) {
-            let target = cx.table.target(handle);
+        self.keep_failed(cx, handle, "", ENOENT, Then::NoCopy, effects);
+        let target = cx.table.target(handle);
+        if self.failed.all.contains_key(&target) {
             let number = self.failed.sought.ask(&mut cx.table, key, target);
             effects.ask(LustreCall::Released { key, number });
         }
@@ -57,23 +56,16 @@ impl Mdt {
                     "DATA LOST: this file is released, and the archive has no copy of it. Look for the copy elsewhere; `lfs \
                      hsm_set --lost` makes readers fail at once"
                 );
-                self.copy_is_missing(cx, target, path, effects);
+                if let Some(failure) = self.failed.all.get_mut(&target) {
+                    failure.missing = Some(path);
+                    self.failed.expendable.remove(&failure.order);
+                    self.store_failure(cx, &target, effects);
+                }
             }
             Ok(None) | Err(ENOENT) => self.clear_failure(target, effects),
             Err(errno) => {
                 tracing::warn!(%key, errno, "no copy was found, and its MDT does not say whether that matters")
             }
         }
-    }
-
-    pub fn missing_copies(&self) -> MissingCopies {
-        let mut missing = MissingCopies::default();
-        for path in self.failed.all.values().filter_map(|failure| failure.missing.as_ref()) {
-            missing.count += 1;
-            if missing.files.len() < MOST_NAMED {
-                missing.files.push(path.clone());
-            }
-        }
-        missing
     }
 }

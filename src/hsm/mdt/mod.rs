@@ -1,11 +1,26 @@
 //! All that is asked of, told to and owed to MDTs.
 //!
 //! It knows no mover and no queue: where an answer moves or ends a request, it returns a [`Decision`].
+//!
+//! Its face:
+//! - the life of a request: `admitted`, `came_bound`, `redelivered`, `take_out`, `started`, `stopped`, `removed`
+//! - before it is sent: `allow_checks`, `check_first`, `check_if_copy_gone`, `look_ahead`, `lost_before_dispatch`,
+//!   `forget_check`
+//! - a mover has ended it: `unacknowledged_end`, `unacknowledged_remove`, `ended_by_mover`, `look_for_copy`, `copy_removed`
+//! - it ends here: `end`, `end_undone`, `end_cancelled`, `unbind`
+//! - it may be lost: `look_into`, `look_into_requeued`, `arm_lost`, `keep_alive_soon`, `reconcile`, `reconcile_slice`
+//! - it has failed: `given_up`, `not_alive`, `clear_failure`, `retry_given_up`, `retry_failed`, `forget_failed`
+//! - the MDT speaks: `check_answered`, `lustre_answered`, `lustre_ended`, `told_timeout`
+//! - time and the store: `due`, `recover`
+//! - rules (reads): `may_send`, `is_blocked`, `has_ended`, `is_copy_gone`, `can_look_into`, `cancel_error`, `may_be_claimed`,
+//!   `mover_of_bound`, `check`
+//! - what is only shown: `view`
 
 mod bound_restores;
 mod dispatch_checks;
 mod dispatch_rules;
 mod failed_request;
+mod inspection;
 mod keepalive;
 mod lost_requests;
 mod missing_copies;
@@ -22,11 +37,11 @@ use std::collections::BTreeMap;
 use crate::hsm::action::{Action, ActionItem, Kind, RequestKey};
 use crate::hsm::collections::Recent;
 use crate::hsm::context::Context;
-use crate::hsm::counters::Counters;
 use crate::hsm::effect::Effects;
 use crate::hsm::lustre_call::LustreAnswer;
 use crate::hsm::outcome::Outcome;
 use crate::hsm::table::{ENDED_BEFORE, Handle, State};
+use crate::hsm::timers::Timer;
 use bound_restores::BoundRestores;
 use dispatch_checks::{Checks, LateArchives};
 use keepalive::KeepAlive;
@@ -37,6 +52,7 @@ use retries::Failures;
 
 pub(super) use dispatch_checks::AHEAD;
 pub use failed_request::FailedRequest;
+pub(super) use inspection::MdtView;
 pub(super) use lost_requests::LostRequest;
 pub use missing_copies::MissingCopies;
 pub(super) use unacknowledged_ends::AfterEnd;
@@ -89,6 +105,10 @@ pub enum Decision {
 }
 
 impl Mdt {
+    pub fn view(&self) -> MdtView<'_> {
+        MdtView(self)
+    }
+
     /// A request has entered the table.
     pub fn admitted(&mut self, cx: &mut Context, handle: Handle) {
         if self.tombstones.remove(&cx.table.at(handle).key()) {
@@ -140,9 +160,33 @@ impl Mdt {
 
     /// Takes up a record of an earlier run. Returns whether it was one of this part.
     pub fn recover(&mut self, cx: &mut Context, name: &str, value: &str) -> bool {
-        self.recovered_failure(cx, name, value)
-            || self.recovered_removed(name, value)
-            || self.recovered_end(cx, name, value)
+        match name.split_once('/') {
+            Some((failed_request::RECORD, _)) => self.recovered_failure(cx, name, value),
+            Some((removed_copies::RECORD, fid)) => self.recovered_removed(name, fid, value),
+            Some((pending_ends::RECORD, key)) => self.recovered_end(cx, key, value),
+            _ => return false,
+        }
+        true
+    }
+
+    /// Does what is due; to be called again while it returns something.
+    pub fn due(
+        &mut self,
+        cx: &mut Context,
+        timer: Timer,
+        mover_lives: impl Fn(u32) -> bool,
+        effects: &mut Effects,
+    ) -> Option<Decision> {
+        match timer {
+            Timer::PendingEnd => self.ends_due(cx, effects),
+            Timer::Checks => return self.check_due(cx, effects),
+            Timer::Bound => self.bound_due(cx, effects),
+            Timer::KeepAlive => self.keepalive_step(cx, mover_lives, effects),
+            Timer::LostRequest => self.lost_due(cx, effects),
+            Timer::Retry => self.retry_due(cx, effects),
+            _ => unreachable!("{timer:?} is another part's"),
+        }
+        None
     }
 
     /// An answer goes to whoever has asked that question.
@@ -174,15 +218,6 @@ impl Mdt {
         }
     }
 
-    /// Fills in the gauges of this part.
-    pub fn count(&self, counts: &mut Counters) {
-        counts.ending = self.pending_ends.len() as u64;
-        counts.asking = self.checks.len() as u64;
-        counts.doubtful = self.lost.of.len() as u64;
-        counts.letters = self.failed.all.len() as u64;
-        counts.letters_unlisted = self.failed.unlisted;
-    }
-
     /// # Panics
     /// When an invariant is broken.
     pub fn check(&self, cx: &Context) {
@@ -195,7 +230,7 @@ impl Mdt {
             let state = cx.table.at(handle).state;
             assert_eq!(state == State::Lost, self.lost.of.contains_key(&handle));
             assert_eq!(state == State::Checking, self.checks.aside.contains(&handle));
-            assert_eq!(state == State::Bound, self.bound.contains(handle));
+            assert_eq!(state == State::Bound, self.bound.of.contains_key(&handle));
         }
     }
 }

@@ -30,7 +30,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// How often it is told in one life of the daemon.
 const MOST_TRIES: u32 = 720;
 /// Kind of the records in the store.
-const RECORD: &str = "owed";
+pub(super) const RECORD: &str = "owed";
 /// First word of their values.
 const VERSION: &str = "1";
 
@@ -66,11 +66,11 @@ impl PendingEnd {
 }
 
 impl PendingEnds {
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.of.len()
     }
 
-    pub fn contains(&self, key: &RequestKey) -> bool {
+    pub(super) fn contains(&self, key: &RequestKey) -> bool {
         self.of.contains_key(key)
     }
 
@@ -94,7 +94,7 @@ impl PendingEnds {
 
     /// # Panics
     /// When an invariant is broken.
-    pub fn check(&self) {
+    pub(super) fn check(&self) {
         assert!(self.again.iter().all(|key| self.of.contains_key(key)), "what is to be ended again is known");
         let harmful = self.of.iter().filter(|(_, end)| end.is_harmful());
         let harmful: BTreeSet<_> = harmful.map(|(key, _)| (key.fid, key.cookie)).collect();
@@ -137,9 +137,22 @@ impl Mdt {
         self.end_at_lustre(cx, item, errno, true, effects);
     }
 
-    /// The same for one that was cancelled, with the error of [`Self::cancel_error`].
-    pub fn end_cancelled(&mut self, cx: &Context, item: ActionItem, errno: i32, effects: &mut Effects) {
+    /// The same for one that waits, with this error if that does no harm.
+    pub fn end_undone(&mut self, cx: &Context, handle: Handle, errno: i32, effects: &mut Effects) {
+        self.end(cx, cx.table.item(handle, true), self.harmless_error(cx, handle, errno), effects);
+    }
+
+    /// The same for one that was cancelled, with the error of [`Self::cancel_error`]: it is not asked for again.
+    pub fn end_cancelled(
+        &mut self,
+        cx: &Context,
+        handle: Handle,
+        item: ActionItem,
+        errno: i32,
+        effects: &mut Effects,
+    ) {
         let key = item.key();
+        self.clear_failure(cx.table.target(handle), effects);
         self.end(cx, item, errno, effects);
         if let Some(end) = self.pending_ends.of.get_mut(&key) {
             end.cancelled = true;
@@ -230,7 +243,7 @@ impl Mdt {
     }
 
     /// Gives ends once more.
-    pub fn ends_due(&mut self, cx: &mut Context, effects: &mut Effects) {
+    pub(super) fn ends_due(&mut self, cx: &mut Context, effects: &mut Effects) {
         let forget = |key| StoreOp::Note { name: record_name(key), value: None };
         effects.store.extend(self.pending_ends.void.drain(..).map(forget));
         for _ in 0..SLICE {
@@ -245,21 +258,18 @@ impl Mdt {
         }
     }
 
-    /// Takes up a record of an earlier run; returns whether it was one of these. The end is given as soon as the store was read.
-    pub(super) fn recovered_end(&mut self, cx: &mut Context, name: &str, value: &str) -> bool {
-        let Some(name) = name.strip_prefix(RECORD).and_then(|rest| rest.strip_prefix('/')) else {
-            return false;
-        };
+    /// Takes up a record of an earlier run. The end is given as soon as the store was read.
+    pub(super) fn recovered_end(&mut self, cx: &mut Context, name: &str, value: &str) {
         let Some((key, (item, errno))) = key_of(name).and_then(|key| Some((key, from_record(key, value)?)))
         else {
             tracing::error!(name, value, "this record of an end that is owed to an MDT cannot be read");
-            return true;
+            return;
         };
         cx.timers.set(Timer::PendingEnd, cx.now.mono);
         if cx.table.find(key).is_some() {
             // A crash came before it was forgotten, so nobody saw that it was to end.
             self.pending_ends.void.push(key);
-            return true;
+            return;
         }
         // What happened to the file meanwhile is not known, nor what a cancel was about: no other error leaves an archived
         // file as it is.
@@ -270,6 +280,5 @@ impl Mdt {
         let cancelled = errno == ECANCELED;
         self.pending_ends.insert(key, PendingEnd { item, errno, cancelled, recorded: true, tries: 0 });
         self.pending_ends.again.insert(key);
-        true
     }
 }

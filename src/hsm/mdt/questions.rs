@@ -19,43 +19,43 @@ impl<K, V> Default for Questions<K, V> {
 
 impl<K: Ord, V> Questions<K, V> {
     /// Returns the number that the question is to carry.
-    pub fn ask(&mut self, table: &mut Table, key: K, value: V) -> u64 {
+    pub(super) fn ask(&mut self, table: &mut Table, key: K, value: V) -> u64 {
         let number = table.next_sequence();
         self.0.insert(key, (number, value));
         number
     }
 
     /// The question for which an answer with this number counts. It stays open.
-    pub fn answered_by(&mut self, key: &K, number: u64) -> Option<&mut V> {
+    pub(super) fn answered_by(&mut self, key: &K, number: u64) -> Option<&mut V> {
         self.0.get_mut(key).filter(|(asked, _)| number >= *asked).map(|(_, value)| value)
     }
 
     /// Closes the question for which an answer counts.
-    pub fn take(&mut self, key: &K, number: u64) -> Option<V> {
+    pub(super) fn take(&mut self, key: &K, number: u64) -> Option<V> {
         self.answered_by(key, number)?;
         self.withdraw(key)
     }
 
     /// Closes a question only if the answer is its very own.
-    pub fn take_own(&mut self, key: &K, number: u64) -> Option<V> {
+    pub(super) fn take_own(&mut self, key: &K, number: u64) -> Option<V> {
         self.0.get(key).filter(|(asked, _)| number == *asked)?;
         self.withdraw(key)
     }
 
     /// No answer counts any more.
-    pub fn withdraw(&mut self, key: &K) -> Option<V> {
+    pub(super) fn withdraw(&mut self, key: &K) -> Option<V> {
         self.0.remove(key).map(|(_, value)| value)
     }
 
-    pub fn retain(&mut self, keep: impl Fn(&V) -> bool) {
+    pub(super) fn retain(&mut self, keep: impl Fn(&V) -> bool) {
         self.0.retain(|_, (_, value)| keep(value));
     }
 
-    pub fn get(&self, key: &K) -> Option<&V> {
+    pub(super) fn get(&self, key: &K) -> Option<&V> {
         self.0.get(key).map(|(_, value)| value)
     }
 
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.0.len()
     }
 }

@@ -95,45 +95,31 @@ impl Run {
 
 impl Mdt {
     pub fn reconcile(&mut self, cx: &Context, ask: AskId, step: Reconcile, effects: &mut Effects) {
+        if let Reconcile::Begin(listing) = step {
+            return self.begin_reconciling(cx, ask, listing, effects);
+        }
+        let reading = self.reconciling.take_if(|run| run.ask == ask && run.phase == Phase::Reading);
+        let Some(mut run) = reading else { return };
         match step {
-            Reconcile::Begin(listing) => self.begin_reconciling(cx, ask, listing, effects),
+            Reconcile::Begin(_) => {}
             Reconcile::Part(records) => {
-                let Some(mut run) = self.reading(ask) else { return };
-                for record in records {
-                    self.listed(cx, &mut run, record);
-                }
-                self.reconciling = Some(run);
+                records.into_iter().for_each(|record| self.listed(cx, &mut run, record))
             }
             Reconcile::Elsewhere(count) => {
-                let Some(mut run) = self.reading(ask) else { return };
                 run.report.listed += count;
                 run.report.other_file_systems += count;
-                self.reconciling = Some(run);
             }
-            Reconcile::End => {
-                let Some(mut run) = self.reading(ask) else { return };
-                run.phase = Phase::Comparing(Cursor::default());
-                self.reconciling = Some(run);
-            }
+            Reconcile::End => run.phase = Phase::Comparing(Cursor::default()),
             Reconcile::Abort(reason) => {
-                let Some(run) = self.reading(ask) else { return };
                 tracing::warn!(
                     source = run.listing.source,
                     reason,
                     "a listing was cut off: nothing comes of it"
                 );
-                refuse(ask, reason, effects);
+                return refuse(ask, reason, effects);
             }
         }
-    }
-
-    pub fn waiting_at_mdts(&self) -> &BTreeMap<(u64, Action), u64> {
-        &self.waiting_at_mdts
-    }
-
-    /// Takes the run that is reading for this order.
-    fn reading(&mut self, ask: AskId) -> Option<Box<Run>> {
-        self.reconciling.take_if(|run| run.ask == ask && run.phase == Phase::Reading)
+        self.reconciling = Some(run);
     }
 
     fn begin_reconciling(&mut self, cx: &Context, ask: AskId, listing: Listing, effects: &mut Effects) {

@@ -28,7 +28,7 @@ const MOST: usize = 65_536;
 /// For how long: as long as an MDT may take to take a request again.
 const KEPT: Duration = Duration::from_secs(7 * 86_400);
 /// Kind of the records in the store.
-const RECORD: &str = "removed";
+pub(super) const RECORD: &str = "removed";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Gone {
@@ -59,7 +59,7 @@ impl RemovedCopies {
 
     /// # Panics
     /// When an invariant is broken.
-    pub fn check(&self) {
+    pub(super) fn check(&self) {
         let ages: BTreeSet<_> = self.of.iter().map(|(&fid, gone)| (gone.since, fid)).collect();
         assert_eq!(ages, self.by_age, "copies that are gone, by age");
         assert!(self.of.len() <= MOST);
@@ -104,11 +104,8 @@ impl Mdt {
         self.removed.of.get(&fid).is_some_and(|gone| gone.archive_id == archive_id && gone.since >= oldest)
     }
 
-    /// Takes up a record of an earlier run; returns whether it was one of these.
-    pub(super) fn recovered_removed(&mut self, name: &str, value: &str) -> bool {
-        let Some(fid) = name.strip_prefix(RECORD).and_then(|rest| rest.strip_prefix('/')) else {
-            return false;
-        };
+    /// Takes up a record of an earlier run.
+    pub(super) fn recovered_removed(&mut self, name: &str, fid: &str, value: &str) {
         let gone = value.split_once(' ').and_then(|(archive_id, since)| {
             Some(Gone { archive_id: archive_id.parse().ok()?, since: since.parse().ok()? })
         });
@@ -120,7 +117,6 @@ impl Mdt {
                 "this record of a copy that is gone cannot be read, or is one too many"
             ),
         }
-        true
     }
 
     /// A mover has removed the copy, and the MDT answered its end with this errno: it is told once more, or asked for the
@@ -146,10 +142,7 @@ impl Mdt {
         errno: i32,
         effects: &mut Effects,
     ) -> Decision {
-        let Some(handle) = cx.table.find(key) else { return Decision::Wait };
-        if self.lost.answered(handle, u64::MAX, &[Stage::End]).is_none() {
-            return Decision::Wait;
-        }
+        let Some(handle) = self.lost_answered(cx, key, u64::MAX, Stage::End) else { return Decision::Wait };
         let later = LATER.contains(&errno) || errno == ENOSYS;
         match errno {
             0 => {

@@ -102,7 +102,7 @@ impl Mdt {
     }
 
     /// Asks what is due.
-    pub fn lost_due(&mut self, cx: &mut Context, effects: &mut Effects) {
+    pub(super) fn lost_due(&mut self, cx: &mut Context, effects: &mut Effects) {
         while self.lost.asked.len() < MOST_ASKED {
             let Some(handle) = self.lost.due.pop(cx.now.mono) else { break };
             let Some(lost) = self.lost.of.get(&handle) else { continue };
@@ -214,6 +214,17 @@ impl Mdt {
         }
     }
 
+    /// Takes the answer to the question of this stage. Returns the request, if that is what it waited for.
+    pub(super) fn lost_answered(
+        &mut self,
+        cx: &Context,
+        key: RequestKey,
+        number: u64,
+        stage: Stage,
+    ) -> Option<Handle> {
+        cx.table.find(key).filter(|&handle| self.lost.answered(handle, number, &[stage]).is_some())
+    }
+
     /// The MDT is asked once more, after a while.
     fn confirm(&mut self, cx: &mut Context, handle: Handle) {
         let after = cx.keepalive_interval().map_or(CONFIRM_AFTER, |at| at.min(CONFIRM_AFTER));
@@ -316,10 +327,7 @@ impl Mdt {
         number: u64,
         logged: Result<Option<Action>, i32>,
     ) -> Decision {
-        let Some(handle) = cx.table.find(key) else { return Decision::Wait };
-        if self.lost.answered(handle, number, &[Stage::Logged]).is_none() {
-            return Decision::Wait;
-        }
+        let Some(handle) = self.lost_answered(cx, key, number, Stage::Logged) else { return Decision::Wait };
         let action = cx.table.at(handle).kind.action();
         match logged {
             Ok(Some(logged)) if logged == action => {
@@ -345,12 +353,7 @@ impl Mdt {
         errno: i32,
         effects: &mut Effects,
     ) -> Decision {
-        let Some(handle) = cx.table.find(key) else {
-            return Decision::Wait;
-        };
-        if self.lost.answered(handle, number, &[Stage::Request]).is_none() {
-            return Decision::Wait;
-        }
+        let Some(handle) = self.lost_answered(cx, key, number, Stage::Request) else { return Decision::Wait };
         let back = self.lost.of.get(&handle).is_some_and(|lost| lost.back);
         let later = LATER.contains(&errno) || errno == ENOSYS;
         match errno {

@@ -7,12 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use lustreapi_sys::Fid;
-
 use super::Mdt;
-use super::failed_request::{FailedRequest, Failure, Stage};
+use super::failed_request::{Failure, Stage};
 use super::questions::Questions;
-use crate::hsm::action::{Kind, RequestKey, Target};
+use crate::hsm::action::{RequestKey, Target};
 use crate::hsm::collections::Deadlines;
 use crate::hsm::context::Context;
 use crate::hsm::effect::Effects;
@@ -26,9 +24,6 @@ use crate::time::Wall;
 
 /// Attempts that are remembered for each.
 pub(super) const MOST_ATTEMPTS: usize = 8;
-
-/// Failed requests looked at in one step.
-const LOOK: usize = 512;
 
 /// How many requests are asked for at the same time.
 const MOST_ASKED: usize = 64;
@@ -62,16 +57,16 @@ pub(super) enum Then {
 pub struct Failures {
     pub all: BTreeMap<Target, Failure>,
     /// By when they failed first.
-    order: BTreeMap<u64, Target>,
+    pub order: BTreeMap<u64, Target>,
     /// Those of them that may be dropped when there are too many: what is lost is not forgotten for what only failed.
-    expendable: BTreeSet<u64>,
+    pub expendable: BTreeSet<u64>,
     /// How many that were given up were dropped since an operator forgot all of them.
     pub unlisted: u64,
     next: u64,
     due: Deadlines<Target>,
     /// How many are given up, and how many are being tried again.
-    dead: usize,
-    alive: usize,
+    pub dead: usize,
+    pub alive: usize,
     /// What the MDTs are asked for.
     asking: Questions<RequestKey, Target>,
     /// Restores that found no copy, and whose files are being looked at.
@@ -126,35 +121,9 @@ impl Failures {
 }
 
 impl Mdt {
-    /// How many attempts at this action failed for the file, as far as is known.
-    pub fn failed_before(&self, fid: Fid, kind: Kind, archive_id: u32) -> u32 {
-        self.failed.all.get(&(fid, kind, archive_id)).map_or(0, |failure| failure.failures)
-    }
-
     /// A request is given up that no mover has failed: an operator may want it tried again.
     pub fn given_up(&mut self, cx: &mut Context, handle: Handle, errno: i32, effects: &mut Effects) {
         self.keep_failed(cx, handle, "", errno, Then::GiveUp, effects);
-    }
-
-    /// A restore has found no copy. Returns whether that is kept.
-    pub(super) fn found_no_copy(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) -> bool {
-        self.keep_failed(cx, handle, "", ENOENT, Then::NoCopy, effects);
-        self.failed.all.contains_key(&cx.table.target(handle))
-    }
-
-    /// The file of a failed restore is released, and its copy is nowhere.
-    pub(super) fn copy_is_missing(
-        &mut self,
-        cx: &Context,
-        target: Target,
-        path: String,
-        effects: &mut Effects,
-    ) {
-        if let Some(failure) = self.failed.all.get_mut(&target) {
-            failure.missing = Some(path);
-            self.failed.expendable.remove(&failure.order);
-            self.store_failure(cx, &target, effects);
-        }
     }
 
     pub(super) fn keep_failed(
@@ -215,8 +184,7 @@ impl Mdt {
             Stage::Waiting(_) => cx.counts.retries_planned += 1,
             _ => {}
         }
-        self.failed.set_stage(target, stage);
-        self.store_failure(cx, &target, effects);
+        self.move_failure(cx, target, stage, effects);
         self.arm_retries(cx);
     }
 
@@ -227,8 +195,7 @@ impl Mdt {
             let given_up = |failure: &&mut Failure| failure.stage == Stage::Dead && !failure.truncated;
             if let Some(failure) = self.failed.all.get_mut(target).filter(given_up) {
                 failure.spared = failure.failures;
-                self.failed.set_stage(*target, Stage::Waiting(due));
-                self.store_failure(cx, target, effects);
+                self.move_failure(cx, *target, Stage::Waiting(due), effects);
             }
         }
         self.arm_retries(cx);
@@ -243,8 +210,7 @@ impl Mdt {
         };
         let again = failure.failures - failure.spared <= limit && !failure.truncated;
         let stage = if again { Stage::Waiting(cx.now.mono) } else { Stage::Dead };
-        self.failed.set_stage(target, stage);
-        self.store_failure(cx, &target, effects);
+        self.move_failure(cx, target, stage, effects);
         self.arm_retries(cx);
     }
 
@@ -270,18 +236,20 @@ impl Mdt {
         }
     }
 
-    fn store_failure(&self, cx: &Context, target: &Target, effects: &mut Effects) {
+    fn move_failure(&mut self, cx: &Context, target: Target, stage: Stage, effects: &mut Effects) {
+        self.failed.set_stage(target, stage);
+        self.store_failure(cx, &target, effects);
+    }
+
+    pub(super) fn store_failure(&self, cx: &Context, target: &Target, effects: &mut Effects) {
         if let Some(failure) = self.failed.all.get(target) {
             let value = failure.to_record(cx.now);
             effects.record(Failure::record_name(target), Some(value));
         }
     }
 
-    /// A record of an earlier run. Returns whether it was a failed request.
-    pub(super) fn recovered_failure(&mut self, cx: &mut Context, name: &str, value: &str) -> bool {
-        if !Failure::is_record(name) {
-            return false;
-        }
+    /// Takes up a record of an earlier run.
+    pub(super) fn recovered_failure(&mut self, cx: &mut Context, name: &str, value: &str) {
         match Failure::from_record(value, cx.now) {
             Ok((target, failure)) if Failure::record_name(&target) == name => {
                 if self.failed.all.len() < cx.config.dead_letters {
@@ -293,7 +261,6 @@ impl Mdt {
             Ok(_) => tracing::error!(name, value, "a record on a failed request has another's name"),
             Err(error) => tracing::error!(name, value, error, "cannot read a record on a failed request"),
         }
-        true
     }
 
     fn arm_retries(&mut self, cx: &mut Context) {
@@ -302,7 +269,7 @@ impl Mdt {
     }
 
     /// Asks the MDT for what is due.
-    pub fn retry_due(&mut self, cx: &mut Context, effects: &mut Effects) {
+    pub(super) fn retry_due(&mut self, cx: &mut Context, effects: &mut Effects) {
         while self.failed.asking.len() < MOST_ASKED {
             let Some(target) = self.failed.due.pop(cx.now.mono) else { break };
             // Somebody else has asked for it meanwhile.
@@ -356,8 +323,7 @@ impl Mdt {
             if stage == Stage::Dead {
                 tracing::warn!(%key, errno, "the MDT does not take the request again");
             }
-            self.failed.set_stage(target, stage);
-            self.store_failure(cx, &target, effects);
+            self.move_failure(cx, target, stage, effects);
         }
         self.arm_retries(cx);
         true
@@ -401,36 +367,5 @@ impl Mdt {
         }
         self.arm_retries(cx);
         count
-    }
-
-    pub fn failed_counts(&self) -> (u64, u64) {
-        (self.failed.dead as u64, (self.failed.all.len() - self.failed.alive) as u64)
-    }
-
-    pub fn failed_part(
-        &self,
-        cx: &Context,
-        after: u64,
-        select: &Select,
-        trying: bool,
-    ) -> (Vec<FailedRequest>, Option<u64>) {
-        let mut last = None;
-        let mut found = Vec::new();
-        for (&number, target) in self.failed.order.range(after.saturating_add(1)..).take(LOOK) {
-            last = Some(number);
-            if let Some(failure) = self.failed.all.get(target)
-                && (trying || failure.stage != Stage::Alive)
-                && failure.fits(target, select)
-            {
-                found.push(failure.view(cx.now));
-            }
-        }
-        (found, last)
-    }
-
-    /// Attempts at what this request does that failed.
-    pub fn attempts(&self, cx: &Context, handle: Handle) -> Vec<Attempt> {
-        let failure = self.failed.all.get(&cx.table.target(handle));
-        failure.map_or_else(Vec::new, |failure| failure.attempts.iter().cloned().collect())
     }
 }

@@ -92,8 +92,8 @@ impl Movers {
         }
     }
 
-    /// Forgets a mover that is away and has nothing left.
-    pub fn forget(&mut self, cx: &mut Context, mover: u32, effects: &mut Effects) {
+    /// Forgets a mover that is away and has nothing left, and its name if nothing is queued for that (`unused`).
+    pub fn forget(&mut self, cx: &mut Context, mover: u32, unused: bool, effects: &mut Effects) {
         cx.timers.clear(&Timer::Grace(mover));
         self.forget_movable(mover, effects);
         let entry = self.entries.at(mover);
@@ -104,6 +104,9 @@ impl Movers {
         self.remove(mover);
         if host != NIL {
             self.hosts.at_mut(host).mover = NIL;
+            if unused {
+                self.forget_host(host);
+            }
         }
     }
 }

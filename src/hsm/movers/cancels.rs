@@ -55,7 +55,7 @@ impl Movers {
     }
 
     /// Cancels for one answer: of one archive id and flags, as many as fit into the buffer.
-    pub fn take_cancels(&mut self, cx: &mut Context, mover: u32, max_bytes: u64) -> Vec<ActionItem> {
+    pub(super) fn take_cancels(&mut self, cx: &mut Context, mover: u32, max_bytes: u64) -> Vec<ActionItem> {
         let (mut items, mut used): (Vec<ActionItem>, u64) = (Vec::new(), 0);
         let mut waiting = std::mem::take(&mut self.entries.at_mut(mover).cancels);
         let mut others = VecDeque::new();

@@ -28,7 +28,7 @@ impl Movers {
     }
 
     /// The host of this name, which is never forgotten from now on.
-    pub fn pin_host(&mut self, name: &str) -> u32 {
+    fn pin_host(&mut self, name: &str) -> u32 {
         let host = self.intern_host(name);
         self.hosts.at_mut(host).pinned = true;
         host
@@ -40,10 +40,10 @@ impl Movers {
             .then(|| self.pin_host(name))
     }
 
-    /// Forgets a name for which nothing is queued, unless something else refers to it.
-    pub fn forget_host(&mut self, host: u32) {
+    /// Forgets a name without a mover, unless something else refers to it.
+    pub(super) fn forget_host(&mut self, host: u32) {
         let entry = self.hosts.at_mut(host);
-        if !entry.pinned && entry.mover == NIL && !self.claims.contains_key(&host) {
+        if !entry.pinned && !self.claims.contains_key(&host) {
             let name = std::mem::take(&mut entry.name);
             self.hosts.remove(&name);
         }

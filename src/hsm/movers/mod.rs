@@ -2,6 +2,22 @@
 //!
 //! It knows no queue and no MDT: where a mover may be given more or less from now on, that is returned. Others may read a
 //! [`Mover`]; it is changed only here.
+//!
+//! Its face:
+//! - a peer comes: `connect`, `peer_named`, `ehlo`, `ehlo_bad_archive_id`, `answer_early`, `relink_active`, `welcome`,
+//!   `renew_lease`
+//! - it asks and works: `recv`, `stop_waiting`, `keep_waiting`, `started`, `try_archive`, `cancel`, `drop_cancel`,
+//!   `said_done`, `count_done`, `stopped`
+//! - it goes: `disconnect`, `begin_grace`, `successor`, `retire`, `next_retired`, `renew_grace`, `forget`
+//! - what it may be given: `order`, `resume`, `judge_mover`, `judge_archive`, `release_if_needed`, `review_pauses_later`
+//! - the same, for dispatch: `refresh_allowance`, `charge_mover`, `discharge_mover`, `review_pauses`
+//! - names: `name_hosts`, `intern_host`, `pin_located`, `add_absent`
+//! - time and the store: `due`, `persist`, `recover`, `recover_policy`
+//! - who is there (reads): `at`, `host`, `of_connection`, `mover_named`, `connected_of`, `connected_movers`, `everyone`,
+//!   `is_introduced`, `lives`
+//! - rules (reads): `policy`, `is_barred`, `mover_opens`, `quarantined`, `is_kept_from`, `kept_from`, `is_closed`,
+//!   `leaves_batches`, `may_be_bound`, `cancel_of`, `check`
+//! - what is only shown: `view`
 
 mod absence;
 mod cancels;
@@ -26,6 +42,7 @@ use crate::hsm::context::Context;
 use crate::hsm::effect::Effects;
 use crate::hsm::event::{ConnId, Ehlo};
 use crate::hsm::table::{Handle, State};
+use crate::hsm::timers::Timer;
 use cancels::Cancel;
 use hosts::Host;
 use paused_archives::Pauses;
@@ -40,7 +57,7 @@ pub(super) use quarantine::Quarantine;
 pub use refused::RefusedMover;
 pub(super) use registry::Mover;
 pub use registry::MoverChange;
-pub(super) use sessions::{Hello, SMALLEST_BUFFER};
+pub(super) use sessions::{Answer, Hello, SMALLEST_BUFFER};
 
 /// All peers and movers.
 #[derive(Debug, Default)]
@@ -64,7 +81,34 @@ pub(super) struct Movers {
     pauses: Pauses,
 }
 
+/// What is only shown of the movers, lent for reading.
+pub(super) struct MoversView<'a> {
+    /// By the order in which they came.
+    pub connected: &'a BTreeMap<u64, u32>,
+    /// By the order in which they left.
+    pub absent: &'a BTreeMap<u64, u32>,
+    pub policies: &'a Policies,
+    movers: &'a Movers,
+}
+
+/// What time has changed of what movers may be given.
+pub(super) enum PolicyDue {
+    /// The allowance of the mover of this name, and perhaps more.
+    Of(Box<str>, Option<MoverChange>),
+    /// Movers have had their time to come back after a restart: those in quarantine may be needed. This comes last.
+    Quarantines,
+}
+
 impl Movers {
+    pub fn view(&self) -> MoversView<'_> {
+        MoversView {
+            connected: &self.connected,
+            absent: &self.disconnected,
+            policies: &self.policies,
+            movers: self,
+        }
+    }
+
     pub fn at(&self, mover: u32) -> &Mover {
         self.entries.at(mover)
     }
@@ -73,18 +117,8 @@ impl Movers {
         self.conns.get(&conn).copied()
     }
 
-    /// Those that are connected, by the order in which they came.
-    pub fn connections(&self) -> &BTreeMap<u64, u32> {
-        &self.connected
-    }
-
     pub fn connected_movers(&self) -> impl Iterator<Item = u32> {
         self.connected.values().copied()
-    }
-
-    /// Those that are away, by the order in which they left.
-    pub fn absent(&self) -> &BTreeMap<u64, u32> {
-        &self.disconnected
     }
 
     /// All records: connected ones, then the others.
@@ -107,8 +141,9 @@ impl Movers {
         self.abort_try(cx, handle);
     }
 
-    /// It has sent a `done`, whatever comes of that.
-    pub fn count_end(&mut self, cx: &Context, mover: u32, good: bool) {
+    /// It has sent a `done`, whatever comes of that: a cancel is too late.
+    pub fn said_done(&mut self, cx: &mut Context, handle: Handle, mover: u32, good: bool) {
+        self.drop_cancel(cx, handle);
         self.entries.at_mut(mover).pace.add(PACE, cx.now.mono, good);
     }
 
@@ -116,6 +151,17 @@ impl Movers {
     pub fn count_done(&mut self, cx: &mut Context, mover: u32, kind: Kind) {
         cx.counts.done[kind.at()] += 1;
         self.entries.at_mut(mover).done[kind.at()] += 1;
+    }
+
+    /// Does what is due; to be called until it returns `None`.
+    pub fn due(&mut self, cx: &mut Context, timer: Timer, effects: &mut Effects) -> Option<PolicyDue> {
+        match timer {
+            Timer::Probe(host) => self.probe_ended(cx, host, effects),
+            Timer::Archives => self.pauses_due(cx),
+            Timer::Policy => return self.policy_due(cx),
+            _ => unreachable!("{timer:?} is another part's"),
+        }
+        None
     }
 
     /// Takes up a record of an earlier run that is no policy. Returns whether it was one of this part.

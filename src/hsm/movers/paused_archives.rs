@@ -14,13 +14,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::Movers;
 use super::registry::Mover;
+use super::{Movers, MoversView};
 use crate::hsm::action::{Kind, Target};
 use crate::hsm::collections::NIL;
 use crate::hsm::context::Context;
 use crate::hsm::effect::Effects;
-use crate::hsm::errno::{ECANCELED, ENOENT, ENOSYS};
+use crate::hsm::errno::{EBUSY, ECANCELED, ENOENT, ENOSYS};
 use crate::hsm::outcome::Blame;
 use crate::hsm::table::Handle;
 use crate::hsm::timers::Timer;
@@ -32,8 +32,6 @@ const FULL: [i32; 3] = [30, 28, 122];
 const PERHAPS: [i32; 7] = [1, ENOENT, 6, 13, 19, 107, 116];
 /// So many of these in a row are the archive's matter.
 const ENOUGH: usize = 3;
-/// The file changed while it was archived.
-const EBUSY: i32 = 16;
 /// Pauses grow up to this, unless `archive_pause_ms` is longer.
 const LONGEST: Duration = Duration::from_secs(3600);
 /// When several movers have failed, the one that has not tried for longest may go first for this time.
@@ -68,7 +66,7 @@ struct Failed {
     may: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Pause {
     errno: i32,
     since: Wall,
@@ -155,13 +153,7 @@ pub enum ArchiveHealth {
 
 impl Movers {
     /// A mover has ended a request that nobody cancelled. What does that say of the archive?
-    pub fn judge_archive(
-        &mut self,
-        cx: &mut Context,
-        mover: u32,
-        handle: Handle,
-        errno: i32,
-    ) -> ArchiveHealth {
+    pub fn judge_archive(&mut self, cx: &mut Context, handle: Handle, errno: i32) -> ArchiveHealth {
         let quiet = self.pauses.of.is_empty() && self.pauses.suspects.is_empty();
         let request = cx.table.at(handle);
         if request.kind != Kind::Archive || cx.config.archive_pause.is_zero() || (quiet && errno == 0) {
@@ -169,7 +161,7 @@ impl Movers {
         }
         let (archive_id, given, target) =
             (cx.table.archive_id(handle), request.linked, cx.table.target(handle));
-        let name: Box<str> = (*self.entries.at(mover).id).into();
+        let name: Box<str> = (*self.entries.at(request.owner).id).into();
         let pause = self.pauses.of.get(&archive_id).filter(|pause| pause.movers.contains_key(&name));
         let (listed, later) = (pause.is_some(), pause.is_some_and(|pause| given > pause.began));
         // Another mover may have failed since this one was let try.
@@ -182,6 +174,7 @@ impl Movers {
             }
             return ArchiveHealth::Unchanged(Blame::No);
         }
+        // EBUSY: the file changed while it was archived.
         if [ECANCELED, EBUSY, ENOSYS].contains(&errno) {
             return ArchiveHealth::Unchanged(Blame::No);
         }
@@ -215,16 +208,7 @@ impl Movers {
             "the mover cannot write to this archive: it gets one request at a time, after a while"
         );
         let (began, now) = (cx.table.sequence(), cx.now);
-        let new = || Pause {
-            errno,
-            since: now.wall,
-            began,
-            times: 0,
-            due: None,
-            trial: NIL,
-            movers: BTreeMap::new(),
-            others: false,
-        };
+        let new = || Pause { since: now.wall, trial: NIL, ..Pause::default() };
         let pause = self.pauses.of.entry(archive_id).or_insert_with(new);
         pause.errno = errno;
         pause.began = began;
@@ -334,7 +318,7 @@ impl Movers {
     }
 
     /// A mover has come: what kept it from writing may have been mended.
-    pub fn may_write_again(&mut self, mover: u32) {
+    pub(super) fn may_write_again(&mut self, mover: u32) {
         let name = &*self.entries.at(mover).id;
         for pause in self.pauses.of.values_mut() {
             if let Some(failed) = pause.movers.get_mut(name) {
@@ -350,7 +334,7 @@ impl Movers {
     }
 
     /// Pauses whose time has come.
-    pub fn pauses_due(&mut self, cx: &mut Context) {
+    pub(super) fn pauses_due(&mut self, cx: &mut Context) {
         let now = cx.now.mono;
         let here: BTreeSet<&str> =
             self.connected.values().map(|&mover| &*self.entries.at(mover).id).collect();
@@ -370,18 +354,6 @@ impl Movers {
                 self.pause_changed(cx, archive_id);
             }
         }
-    }
-
-    pub fn paused_archives(&self, cx: &Context) -> Vec<PausedArchive> {
-        let view = |(&archive_id, pause): (&u32, &Pause)| PausedArchive {
-            archive_id,
-            errno: pause.errno,
-            since: pause.since,
-            until: pause.due.filter(|_| pause.is_closed()).map(|at| cx.now.wall_at(at)),
-            movers: pause.movers.keys().map(ToString::to_string).collect(),
-            whole: !pause.others,
-        };
-        self.pauses.of.iter().map(view).collect()
     }
 
     /// Records what has become of pauses in this step.
@@ -435,5 +407,19 @@ impl Movers {
         self.pauses.of.insert(archive_id, pause);
         self.pause_changed(cx, archive_id);
         true
+    }
+}
+
+impl MoversView<'_> {
+    pub fn paused_archives(&self, cx: &Context) -> Vec<PausedArchive> {
+        let view = |(&archive_id, pause): (&u32, &Pause)| PausedArchive {
+            archive_id,
+            errno: pause.errno,
+            since: pause.since,
+            until: pause.due.filter(|_| pause.is_closed()).map(|at| cx.now.wall_at(at)),
+            movers: pause.movers.keys().map(ToString::to_string).collect(),
+            whole: !pause.others,
+        };
+        self.movers.pauses.of.iter().map(view).collect()
     }
 }

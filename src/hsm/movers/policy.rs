@@ -11,22 +11,16 @@ use hashbrown::HashMap;
 use hashbrown::hash_map::EntryRef;
 use rustc_hash::FxBuildHasher;
 
-use super::Movers;
 use super::quarantine::Quarantine;
-use super::registry::MoverChange;
-use crate::hsm::action::Kind;
+use super::{Movers, PolicyDue};
+use crate::hsm::action::{Kind, Target};
 use crate::hsm::bucket::Bucket;
-use crate::hsm::collections::{Deadlines, NIL, Window};
+use crate::hsm::collections::{Deadlines, NIL, Window, capped};
 use crate::hsm::context::Context;
-use crate::hsm::effect::Effects;
+use crate::hsm::errno::ECANCELED;
 use crate::hsm::table::Handle;
 use crate::hsm::timers::Timer;
 use crate::time::Mono;
-
-const DRAIN: &str = "drain/";
-
-/// Names for which operators may have decided something at the same time.
-pub const MOST_NAMED: usize = 4096;
 
 /// What is known of a mover by its name, also while it is away.
 #[derive(Debug, Default)]
@@ -52,18 +46,17 @@ pub struct Policy {
 const MOST_KINDS: usize = 64;
 
 impl Policy {
-    /// Counts an error that the mover told. Beyond so many different ones they are somebody's invention.
-    pub(super) fn count_error(&mut self, errno: i32) {
-        let known = self.errors.contains_key(&errno) || self.errors.len() < MOST_KINDS;
-        *self.errors.entry(if known { errno } else { i32::MAX }).or_insert(0) += 1;
-    }
-
-    /// Counts what the mover moved.
-    pub fn count_bytes(&mut self, kind: Kind, archive_id: u32, bytes: u64) {
-        let key = (kind, archive_id);
-        let known = self.moved.contains_key(&key) || self.moved.len() < MOST_KINDS;
-        let count = self.moved.entry(if known { key } else { (kind, u32::MAX) }).or_insert(0);
-        *count = count.saturating_add(bytes);
+    /// Counts the error that the mover told, or the bytes that it moved.
+    pub(super) fn count(&mut self, (_, kind, archive_id): Target, errno: i32, size: Option<u64>) {
+        if errno != 0 {
+            *self.errors.entry(capped(&self.errors, MOST_KINDS, errno, i32::MAX)).or_insert(0) += 1;
+            // Whoever's fault it is: a mover whose archive is not mounted fails with ENOENT.
+            self.failed += u64::from(errno != ECANCELED);
+        } else if let Some(bytes) = size.filter(|_| kind != Kind::Remove) {
+            let key = capped(&self.moved, MOST_KINDS, (kind, archive_id), (kind, u32::MAX));
+            let count = self.moved.entry(key).or_insert(0);
+            *count = count.saturating_add(bytes);
+        }
     }
 
     /// Whether it has to be kept, and shown, although the mover is not known.
@@ -90,7 +83,7 @@ pub struct Policies {
 }
 
 impl Policies {
-    pub fn get(&self, name: &str) -> Option<&Policy> {
+    pub(super) fn get(&self, name: &str) -> Option<&Policy> {
         self.by_name.get(name)
     }
 
@@ -102,11 +95,11 @@ impl Policies {
     }
 
     /// For how many names operators have decided something.
-    pub fn named(&self) -> usize {
+    pub(super) fn named(&self) -> usize {
         self.after(None).filter(|(_, policy)| policy.drained || policy.most.is_some()).count()
     }
 
-    pub fn get_mut(&mut self, name: &str) -> &mut Policy {
+    pub(super) fn get_mut(&mut self, name: &str) -> &mut Policy {
         match self.by_name.entry_ref(name) {
             EntryRef::Occupied(there) => there.into_mut(),
             EntryRef::Vacant(new) => {
@@ -208,7 +201,7 @@ impl Movers {
                 policy.bucket.take(rate, now);
             }
         }
-        self.begin_trial(handle, &name);
+        self.move_trial(&name, NIL, handle);
         self.refresh_allowance(cx, mover);
     }
 
@@ -222,7 +215,8 @@ impl Movers {
             let policy = self.policies.get_mut(&name);
             policy.bytes = policy.bytes.saturating_sub(bytes);
         }
-        self.abort_trial(handle, &name);
+        // If nothing was decided by it, another is to decide.
+        self.move_trial(&name, handle, NIL);
         self.refresh_allowance(cx, mover);
     }
 
@@ -233,56 +227,14 @@ impl Movers {
     }
 
     /// The next mover whose time has come, and what that has changed besides its allowance.
-    pub fn policy_due(&mut self, cx: &mut Context) -> Option<(Box<str>, Option<MoverChange>)> {
+    pub(super) fn policy_due(&mut self, cx: &mut Context) -> Option<PolicyDue> {
         let due = self.policies.wakes.pop(cx.now.mono);
         cx.timers.arm(Timer::Policy, self.policies.wakes.next());
-        let (name, _) = due?;
-        let change = self.quarantine_over(cx, &name);
-        Some((name, change))
-    }
-
-    /// The policies of the names that come after this one.
-    pub fn policies_after(&self, name: Option<&str>) -> impl Iterator<Item = (&str, &Policy)> {
-        self.policies.after(name)
-    }
-
-    /// An operator drains a mover, or gives it work again. Returns whether that is a change, or why not.
-    pub fn drain(
-        &mut self,
-        cx: &Context,
-        name: &str,
-        on: bool,
-        effects: &mut Effects,
-    ) -> Result<bool, String> {
-        if name.is_empty() {
-            return Err("a mover without an id cannot be drained".to_owned());
-        }
-        let drained = self.policies.get(name).is_some_and(|policy| policy.drained);
-        if drained == on {
-            return Ok(false);
-        }
-        if on && self.policies.named() >= MOST_NAMED {
-            return Err(format!("{MOST_NAMED} movers are drained or limited already"));
-        }
-        self.policies.get_mut(name).drained = on;
-        let value = on.then(|| format!("since={}", cx.now.wall.0));
-        effects.record(format!("{DRAIN}{name}"), value);
-        Ok(true)
-    }
-
-    /// A record of an earlier run. Returns whether it was about a drained mover.
-    pub(super) fn recovered_drain(&mut self, name: &str) -> bool {
-        let Some(name) = name.strip_prefix(DRAIN).filter(|name| !name.is_empty()) else {
-            return false;
+        let Some((name, _)) = due else {
+            return self.policies.review_at.take_if(|at| *at <= cx.now.mono).map(|_| PolicyDue::Quarantines);
         };
-        tracing::warn!(mover = name, "this mover is drained: it gets nothing until an operator lets it");
-        self.policies.get_mut(name).drained = true;
-        true
-    }
-
-    pub fn drained(&self) -> Vec<String> {
-        let drained = self.policies.after(None).filter(|(_, policy)| policy.drained);
-        drained.map(|(name, _)| name.to_string()).collect()
+        let change = self.quarantine_over(cx, &name);
+        Some(PolicyDue::Of(name, change))
     }
 
     /// A mover is forgotten: what is known of it as well, unless that was somebody's decision or still matters.

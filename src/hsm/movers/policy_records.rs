@@ -1,19 +1,23 @@
-//! What of movers' policies survives a restart besides drains: quarantines, and limits that operators set.
+//! What of movers' policies survives a restart: quarantines, and what operators order.
 //!
 //! A quarantine is kept by wall clock, with how many there were in a row. Its record is written in the step that changes it.
 
 use std::time::Duration;
 
-use super::Movers;
-use super::policy::MOST_NAMED;
 use super::quarantine::Quarantine;
+use super::{MoverChange, Movers};
 use crate::hsm::collections::NIL;
 use crate::hsm::context::Context;
 use crate::hsm::effect::Effects;
 use crate::time::{Mono, Wall};
 
-const QUARANTINE: &str = "quarantine/";
-const LIMIT: &str = "limit/";
+/// Kinds of records: `KIND/MOVER`.
+const DRAIN: &str = "drain";
+const QUARANTINE: &str = "quarantine";
+const LIMIT: &str = "limit";
+
+/// Names for which operators may have decided something at the same time.
+const MOST_NAMED: usize = 4096;
 
 /// After a restart, movers have so much time to come before one in quarantine is let go because nobody else is there.
 const COMING_BACK: Duration = Duration::from_secs(60);
@@ -44,23 +48,19 @@ impl Movers {
             let policy = self.policies.get(&name);
             let wall = |at| cx.now.wall_at(at);
             let value = policy.and_then(|policy| Some(to_record(policy.quarantine?, policy.times, wall)));
-            effects.record(format!("{QUARANTINE}{name}"), value);
+            effects.record(format!("{QUARANTINE}/{name}"), value);
         }
     }
 
-    /// A record of an earlier run. Returns whether it was about a quarantine.
-    fn recovered_quarantine(&mut self, cx: &mut Context, record: &str, value: &str) -> bool {
-        let Some(name) = record.strip_prefix(QUARANTINE).filter(|name| !name.is_empty()) else {
-            return false;
-        };
+    fn recovered_quarantine(&mut self, cx: &mut Context, record: &str, name: &str, value: &str) {
         let Some((until, times)) = from_record(value) else {
             tracing::error!(record, value, "cannot read a record on a quarantine");
-            return true;
+            return;
         };
         if cx.config.quarantine.errors == 0 {
             tracing::info!(mover = name, "there are no quarantines any more: this one is over");
             self.policies.changed.insert(name.into());
-            return true;
+            return;
         }
         let left = until.map_or(0, |until| u64::try_from(until.0.saturating_sub(cx.now.wall.0)).unwrap_or(0));
         // A clock that was wrong must not keep a mover out for longer than any quarantine lasts.
@@ -81,57 +81,73 @@ impl Movers {
         }
         self.policies.review_at = Some(now + COMING_BACK);
         self.wake_mover_at(cx, now + COMING_BACK, name);
-        true
-    }
-
-    /// Whether movers have just had their time to come back after a restart.
-    pub fn review_recovered(&mut self, cx: &Context) -> bool {
-        self.policies.review_at.take_if(|at| *at <= cx.now.mono).is_some()
     }
 
     /// Takes up a record of an earlier run. Returns the mover, if it was about the policy for one.
     pub fn recover_policy<'a>(&mut self, cx: &mut Context, record: &'a str, value: &str) -> Option<&'a str> {
-        let known = self.recovered_drain(record)
-            || self.recovered_quarantine(cx, record, value)
-            || self.recovered_limit(record, value);
-        record.split_once('/').filter(|_| known).map(|(_, mover)| mover)
+        let (kind, name) = record.split_once('/').filter(|(_, name)| !name.is_empty())?;
+        match kind {
+            QUARANTINE => self.recovered_quarantine(cx, record, name, value),
+            DRAIN => {
+                tracing::warn!(
+                    mover = name,
+                    "this mover is drained: it gets nothing until an operator lets it"
+                );
+                self.policies.get_mut(name).drained = true;
+            }
+            LIMIT => match value.strip_prefix("max=").and_then(|most| most.parse::<u32>().ok()) {
+                Some(most) => {
+                    tracing::warn!(
+                        mover = name,
+                        most,
+                        "an operator limited what this mover runs at the same time"
+                    );
+                    self.policies.get_mut(name).most = Some(most);
+                }
+                None => tracing::error!(record, value, "cannot read a record on a limit"),
+            },
+            _ => return None,
+        }
+        Some(name)
     }
 
-    /// An operator limits how many requests a mover runs at the same time, or ends that. Returns whether that is a change, or
-    /// why not.
-    pub fn limit_by_order(
+    /// An operator has a mover drained, limited, or released from quarantine. Returns whether that is a change, or why not.
+    pub fn order(
         &mut self,
+        cx: &Context,
         name: &str,
-        most: Option<u32>,
+        change: MoverChange,
         effects: &mut Effects,
     ) -> Result<bool, String> {
+        let policy = self.policies.get(name);
+        let before = policy.map_or((false, None), |policy| (policy.drained, policy.most));
+        let (verb, kind, value, after) = match change {
+            MoverChange::Drained(on) => {
+                ("drained", DRAIN, on.then(|| format!("since={}", cx.now.wall.0)), (on, before.1))
+            }
+            MoverChange::Limited(most) => {
+                ("limited", LIMIT, most.map(|most| format!("max={most}")), (before.0, most))
+            }
+            MoverChange::Released if policy.is_some_and(|policy| policy.quarantine.is_some()) => {
+                self.end_quarantine(name);
+                return Ok(true);
+            }
+            MoverChange::Released => return Err(format!("mover {name} is not in quarantine")),
+            _ => unreachable!("no operator orders {change:?}"),
+        };
         if name.is_empty() {
-            return Err("a mover without an id cannot be limited".to_owned());
+            return Err(format!("a mover without an id cannot be {verb}"));
         }
-        if self.policies.get(name).and_then(|policy| policy.most) == most {
+        if after == before {
             return Ok(false);
         }
-        if most.is_some() && self.policies.named() >= MOST_NAMED {
+        if value.is_some() && self.policies.named() >= MOST_NAMED {
             return Err(format!("{MOST_NAMED} movers are drained or limited already"));
         }
-        self.policies.get_mut(name).most = most;
-        let value = most.map(|most| format!("max={most}"));
-        effects.record(format!("{LIMIT}{name}"), value);
+        let policy = self.policies.get_mut(name);
+        (policy.drained, policy.most) = after;
+        effects.record(format!("{kind}/{name}"), value);
         Ok(true)
-    }
-
-    /// A record of an earlier run. Returns whether it was about a limit of an operator.
-    fn recovered_limit(&mut self, record: &str, value: &str) -> bool {
-        let Some(name) = record.strip_prefix(LIMIT).filter(|name| !name.is_empty()) else {
-            return false;
-        };
-        let Some(most) = value.strip_prefix("max=").and_then(|most| most.parse().ok()) else {
-            tracing::error!(record, value, "cannot read a record on a limit");
-            return true;
-        };
-        tracing::warn!(mover = name, most, "an operator limited what this mover runs at the same time");
-        self.policies.get_mut(name).most = Some(most);
-        true
     }
 }
 

@@ -9,16 +9,12 @@ use std::time::Duration;
 use super::Movers;
 use super::policy::Policy;
 use super::registry::MoverChange;
-use crate::hsm::action::Kind;
 use crate::hsm::collections::NIL;
 use crate::hsm::context::Context;
-use crate::hsm::errno::{ECANCELED, ENOENT, ENOSYS};
+use crate::hsm::errno::{EBUSY, ECANCELED, ENOENT, ENOSYS};
 use crate::hsm::outcome::Blame;
 use crate::hsm::table::Handle;
 use crate::time::Mono;
-
-/// The file changed while it was archived.
-const EBUSY: i32 = 16;
 
 /// A quarantine becomes twice as long each time that the trial fails, up to so many times as long.
 const LONGEST: u32 = 16;
@@ -37,21 +33,20 @@ impl Movers {
     pub fn judge_mover(
         &mut self,
         cx: &mut Context,
-        mover: u32,
         handle: Handle,
         errno: i32,
+        size: Option<u64>,
         blame: Blame,
         needed: bool,
     ) -> Option<MoverChange> {
-        if errno != 0 && errno != ECANCELED {
-            // Whoever's fault it is: a mover whose archive is not mounted fails with ENOENT.
-            self.policies.get_mut(&self.entries.at(mover).id).failed += 1;
-        }
+        let mover = cx.table.at(handle).owner;
+        let policy = self.policies.get_mut(&self.entries.at(mover).id);
+        policy.count(cx.table.target(handle), errno, size);
+        // EBUSY: the file changed while it was archived.
         if blame == Blame::Yes || [ECANCELED, ENOENT, ENOSYS, EBUSY].contains(&errno) {
             return None;
         }
         let (length, now) = (cx.config.quarantine.window, cx.now.mono);
-        let policy = self.policies.get_mut(&self.entries.at(mover).id);
         policy.window.add(length, now, errno == 0);
         if errno == 0 && policy.quarantine.is_none() {
             return None;
@@ -73,38 +68,22 @@ impl Movers {
         (fails && !needed && self.can_spare(mover)).then(|| self.begin_quarantine(cx, &name))
     }
 
-    /// Counts the error that a mover told, or the bytes that it moved.
-    pub fn count_result(&mut self, cx: &Context, mover: u32, handle: Handle, errno: i32, size: Option<u64>) {
-        let name = &self.entries.at(mover).id;
-        let (_, kind, archive_id) = cx.table.target(handle);
-        if errno != 0 {
-            self.policies.get_mut(name).count_error(errno);
-        } else if kind != Kind::Remove
-            && let Some(bytes) = size
-        {
-            self.policies.get_mut(name).count_bytes(kind, archive_id, bytes);
-        }
-    }
-
     /// Whether others can do everything that a mover does.
-    pub fn can_spare(&self, mover: u32) -> bool {
+    fn can_spare(&self, mover: u32) -> bool {
         let entry = self.entries.at(mover);
         if entry.host == NIL {
             return false;
         }
-        let healthy = |other: &&u32| {
-            let peer = self.entries.at(**other);
-            let policy = self.policy(**other);
-            **other != mover
-                && peer.is_mover
-                && policy.is_none_or(|policy| !policy.drained && policy.quarantine.is_none())
+        let healthy = |&other: &u32| {
+            other != mover
+                && self.entries.at(other).is_mover
+                && self.policy(other).is_none_or(|policy| !policy.drained && policy.quarantine.is_none())
         };
-        let others: Vec<u32> = self.connected.values().filter(healthy).copied().collect();
-        let serves = |id: u32| others.iter().any(|&other| self.entries.at(other).serves(id));
+        let others = || self.connected_movers().filter(healthy).map(|other| self.entries.at(other));
         if entry.archive_ids.is_empty() {
-            others.iter().any(|&other| self.entries.at(other).archive_ids.is_empty())
+            others().any(|other| other.archive_ids.is_empty())
         } else {
-            entry.archive_ids.iter().all(|&id| serves(id))
+            entry.archive_ids.iter().all(|&id| others().any(|other| other.serves(id)))
         }
     }
 
@@ -128,7 +107,7 @@ impl Movers {
         cx.config.quarantine.time.saturating_mul(LONGEST)
     }
 
-    pub fn end_quarantine(&mut self, name: &str) {
+    pub(super) fn end_quarantine(&mut self, name: &str) {
         let policy = self.policies.get_mut(name);
         policy.quarantine = None;
         policy.times = 0;
@@ -148,28 +127,22 @@ impl Movers {
         Some(MoverChange::Trial)
     }
 
-    /// A mover on trial is given its request.
-    pub(super) fn begin_trial(&mut self, handle: Handle, name: &str) {
-        if self.policies.get(name).is_some_and(|policy| policy.quarantine == Some(Quarantine::Trial(NIL))) {
-            self.policies.get_mut(name).quarantine = Some(Quarantine::Trial(handle));
+    /// The request that decides a trial is `new` if it was `old`. `NIL`: the mover is still to be given one.
+    pub(super) fn move_trial(&mut self, name: &str, old: Handle, new: Handle) {
+        if self.policies.get(name).is_some_and(|policy| policy.quarantine == Some(Quarantine::Trial(old))) {
+            self.policies.get_mut(name).quarantine = Some(Quarantine::Trial(new));
         }
     }
 
-    /// A request has left its mover, and nothing was decided by it: another is to decide.
-    pub(super) fn abort_trial(&mut self, handle: Handle, name: &str) {
-        if self.policies.get(name).is_some_and(|policy| policy.quarantine == Some(Quarantine::Trial(handle)))
-        {
-            self.policies.get_mut(name).quarantine = Some(Quarantine::Trial(NIL));
+    /// Ends the quarantine of a mover whose work nobody else can do. `needed`: requests wait for it alone. Returns whether it did.
+    pub fn release_if_needed(&mut self, mover: u32, needed: bool) -> bool {
+        let needed = needed || !self.can_spare(mover);
+        if needed {
+            let name = self.entries.at(mover).id.clone();
+            tracing::warn!(mover = %name, "no other mover is left that could do its work: its quarantine is over");
+            self.end_quarantine(&name);
         }
-    }
-
-    /// An operator ends a quarantine. Returns why not.
-    pub fn release(&mut self, name: &str) -> Result<(), String> {
-        if self.policies.get(name).is_none_or(|policy| policy.quarantine.is_none()) {
-            return Err(format!("mover {name} is not in quarantine"));
-        }
-        self.end_quarantine(name);
-        Ok(())
+        needed
     }
 
     /// Connected movers that are in quarantine.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::Movers;
+use super::{Movers, MoversView};
 use crate::hsm::context::Context;
 use crate::hsm::event::{ConnId, Ehlo};
 use crate::time::{Mono, Now};
@@ -44,9 +44,11 @@ impl Movers {
             self.refused.insert(id.clone(), (refused, now));
         }
     }
+}
 
+impl MoversView<'_> {
     pub fn refused_movers(&self, now: Now) -> Vec<RefusedMover> {
-        let lately = self.refused.values().filter(|(_, at)| now.mono.since(*at) < TOLD);
+        let lately = self.movers.refused.values().filter(|(_, at)| now.mono.since(*at) < TOLD);
         lately.map(|(refused, _)| refused.clone()).collect()
     }
 }

@@ -23,7 +23,7 @@ pub struct Mover {
     pub(super) conn: Option<ConnId>,
     /// Its name, `NIL` for anonymous peers.
     pub host: u32,
-    pub said_ehlo: bool,
+    pub(super) said_ehlo: bool,
     /// It identified itself or asked for work.
     pub is_mover: bool,
     /// What it asked for last.

@@ -25,6 +25,16 @@ pub struct Hello {
     pub running: Vec<ActionItem>,
 }
 
+/// What an answer to `recv` begins with.
+pub struct Answer {
+    pub conn: ConnId,
+    pub max_bytes: u64,
+    /// Since when the mover has waited.
+    pub since: u64,
+    /// These count as sent.
+    pub cancels: Vec<ActionItem>,
+}
+
 impl Movers {
     pub fn ehlo_bad_archive_id(&mut self, conn: ConnId, mover: u32, effects: &mut Effects) {
         let error = if self.entries.at(mover).said_ehlo {
@@ -71,7 +81,7 @@ impl Movers {
     }
 
     /// The first peer still lives.
-    pub fn probe_ended(&mut self, cx: &Context, host: u32, effects: &mut Effects) {
+    pub(super) fn probe_ended(&mut self, cx: &Context, host: u32, effects: &mut Effects) {
         let Some((conn, ehlo)) = self.claims.remove(&host) else {
             return;
         };
@@ -153,9 +163,7 @@ impl Movers {
         recv: Recv,
         effects: &mut Effects,
     ) -> Option<bool> {
-        let entry = self.entries.at(mover);
-        let claiming = entry.host == NIL && entry.said_ehlo && self.is_claiming_mover(mover);
-        if !entry.said_ehlo || entry.waiting.is_some() || claiming {
+        if !self.is_introduced(mover) || self.entries.at(mover).waiting.is_some() {
             let error = "Client must send EHLO first and not already be in RECV";
             effects.refuse(conn, "recv", 22, error);
             return None;
@@ -171,25 +179,31 @@ impl Movers {
         Some(!std::mem::replace(&mut entry.is_mover, true))
     }
 
-    /// Whether this peer waits for the answer to its `ehlo`.
-    pub fn is_claiming_mover(&self, mover: u32) -> bool {
-        self.claims.values().any(|(conn, _)| Some(*conn) == self.entries.at(mover).conn)
+    /// Whether this peer has said who it is, and does not wait for another with its id to prove dead.
+    pub fn is_introduced(&self, mover: u32) -> bool {
+        let entry = self.entries.at(mover);
+        entry.said_ehlo
+            && (entry.host != NIL || !self.claims.values().any(|(conn, _)| Some(*conn) == entry.conn))
     }
 
-    /// Answers an `ehlo` with a lease, and with what the mover may not go on with.
-    pub fn answer_ehlo(
+    /// Answers an `ehlo` with what the mover may not go on with. What came to it up to sequence number `before`, and was not
+    /// claimed since, goes back to the queue.
+    pub fn welcome(
         &mut self,
         cx: &Context,
-        conn: ConnId,
-        mover: u32,
-        mut refused: Vec<RequestKey>,
+        hello: &Hello,
+        before: u64,
+        refused: Vec<RequestKey>,
         effects: &mut Effects,
     ) {
+        let Hello { conn, mover, .. } = *hello;
+        self.retire(mover, before);
         let lease_ms = self.grant_lease(cx, mover);
-        if !self.entries.at(mover).features.lease {
-            refused.clear();
-        }
+        let refused = if self.entries.at(mover).features.lease { refused } else { Vec::new() };
         effects.reply(conn, Reply::Ehlo(EhloReply { lease_ms, refused }));
+        if self.entries.at(mover).host != NIL {
+            self.may_write_again(mover);
+        }
     }
 
     /// Answers an `ehlo` that is taken up only later.
@@ -202,13 +216,15 @@ impl Movers {
         effects: &mut Effects,
     ) {
         self.entries.at_mut(mover).features = ehlo.features;
-        self.answer_ehlo(cx, conn, mover, Vec::new(), effects);
+        let lease_ms = self.grant_lease(cx, mover);
+        effects.reply(conn, Reply::Ehlo(EhloReply { lease_ms, refused: Vec::new() }));
     }
 
-    /// A mover that waits is about to be answered: where, with how many bytes at most, and since when it has waited.
-    pub fn stop_waiting(&mut self, mover: u32) -> Option<(ConnId, u64, u64)> {
+    /// A mover that waits is about to be answered.
+    pub fn stop_waiting(&mut self, cx: &mut Context, mover: u32) -> Option<Answer> {
         let entry = self.entries.at_mut(mover);
-        Some((entry.conn?, entry.recv?.max_bytes, entry.waiting.take()?))
+        let (conn, max_bytes, since) = (entry.conn?, entry.recv?.max_bytes, entry.waiting.take()?);
+        Some(Answer { conn, max_bytes, since, cancels: self.take_cancels(cx, mover, max_bytes) })
     }
 
     /// There was nothing for it: it keeps its place.

@@ -25,7 +25,7 @@ impl ByFile {
     }
 
     /// The request with this identity.
-    pub fn find(&self, slab: &RequestSlab, fid: Fid, cookie: u64) -> Option<Handle> {
+    pub(super) fn find(&self, slab: &RequestSlab, fid: Fid, cookie: u64) -> Option<Handle> {
         let first = self.first(slab, fid)?;
         if slab.at(first).cookie == cookie {
             return Some(first);
@@ -34,7 +34,7 @@ impl ByFile {
     }
 
     /// Adds a request that is not there.
-    pub fn insert(&mut self, slab: &RequestSlab, handle: Handle) {
+    pub(super) fn insert(&mut self, slab: &RequestSlab, handle: Handle) {
         let request = slab.at(handle);
         if self.first(slab, request.fid).is_some() {
             self.others.insert((request.fid, request.cookie), handle);
@@ -44,7 +44,7 @@ impl ByFile {
     }
 
     /// Removes a request that is there.
-    pub fn remove(&mut self, slab: &RequestSlab, handle: Handle) {
+    pub(super) fn remove(&mut self, slab: &RequestSlab, handle: Handle) {
         let (fid, cookie) = (slab.at(handle).fid, slab.at(handle).cookie);
         if !self.first.remove(fid.near(), handle) {
             self.others.remove(&(fid, cookie));
@@ -58,15 +58,9 @@ impl ByFile {
     }
 
     /// Requests of a file, at most so many.
-    pub fn all(&self, slab: &RequestSlab, fid: Fid, most: usize) -> Vec<Handle> {
+    pub(super) fn all(&self, slab: &RequestSlab, fid: Fid, most: usize) -> Vec<Handle> {
         let others = self.others.range((fid, 0)..=(fid, u64::MAX)).map(|(_, &handle)| handle);
         self.first(slab, fid).into_iter().chain(others).take(most).collect()
-    }
-
-    /// Whether nothing is left in it beside the index.
-    #[cfg(test)]
-    pub fn others(&self) -> usize {
-        self.others.len()
     }
 }
 
@@ -107,6 +101,6 @@ mod tests {
             let (_, handle) = known.remove(at);
             requests.remove(handle);
         }
-        assert_eq!(requests.by_file.others(), 0);
+        assert_eq!(requests.by_file.others.len(), 0);
     }
 }

@@ -14,9 +14,10 @@ const CHUNK: usize = 4096;
 pub const NO_REPORT: u64 = u64::MAX;
 
 /// Which movers may take a request, archive ids aside.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum Place {
     /// Any.
+    #[default]
     Any,
     /// The mover with this id (an index of hosts).
     Host(u32),
@@ -47,36 +48,12 @@ pub struct Data {
 /// All data.
 #[derive(Debug, Default)]
 pub(super) struct DataTable {
-    entries: Entries,
+    /// In chunks, so that none has to be moved when there are more.
+    chunks: Vec<Vec<Data>>,
+    /// Ids below this were given out at some time.
+    capacity: usize,
     index: Index,
     free: Vec<u32>,
-}
-
-/// In chunks, so that none has to be moved when there are more.
-#[derive(Debug, Default)]
-struct Entries {
-    chunks: Vec<Vec<Data>>,
-    len: usize,
-}
-
-impl Entries {
-    fn at(&self, id: u32) -> &Data {
-        &self.chunks[id as usize / CHUNK][id as usize % CHUNK]
-    }
-
-    fn at_mut(&mut self, id: u32) -> &mut Data {
-        &mut self.chunks[id as usize / CHUNK][id as usize % CHUNK]
-    }
-
-    fn push(&mut self, data: Data) {
-        if self.len.is_multiple_of(CHUNK) {
-            self.chunks.push(Vec::with_capacity(CHUNK));
-        }
-        if let Some(chunk) = self.chunks.last_mut() {
-            chunk.push(data);
-            self.len += 1;
-        }
-    }
 }
 
 /// Data that ends in a number comes in sequence as well.
@@ -88,24 +65,23 @@ fn hash_data(bytes: &[u8], truncated: bool) -> u64 {
 }
 
 impl DataTable {
-    pub fn at(&self, id: u32) -> &Data {
-        self.entries.at(id)
+    pub(super) fn at(&self, id: u32) -> &Data {
+        &self.chunks[id as usize / CHUNK][id as usize % CHUNK]
     }
 
-    pub fn at_mut(&mut self, id: u32) -> &mut Data {
-        self.entries.at_mut(id)
+    pub(super) fn at_mut(&mut self, id: u32) -> &mut Data {
+        &mut self.chunks[id as usize / CHUNK][id as usize % CHUNK]
     }
 
     /// Takes a reference to the entry for these bytes.
-    pub fn intern(&mut self, bytes: &[u8], truncated: bool) -> u32 {
+    pub(super) fn intern(&mut self, bytes: &[u8], truncated: bool) -> u32 {
         let hash = hash_data(bytes, truncated);
-        let entries = &self.entries;
         let found = self.index.find(hash, |at| {
-            let data = entries.at(at);
+            let data = self.at(at);
             data.truncated == truncated && *data.bytes == *bytes
         });
         if let Some(id) = found {
-            self.entries.at_mut(id).refs += 1;
+            self.hold(id);
             return id;
         }
         let data = Data {
@@ -120,13 +96,17 @@ impl DataTable {
         };
         let id = match self.free.pop() {
             Some(id) => {
-                *self.entries.at_mut(id) = data;
+                *self.at_mut(id) = data;
                 id
             }
             None => {
-                let id = u32::try_from(self.entries.len).unwrap_or(NIL);
+                let id = u32::try_from(self.capacity).unwrap_or(NIL);
                 assert!(id < NIL, "more than 4 billion different data");
-                self.entries.push(data);
+                if self.capacity.is_multiple_of(CHUNK) {
+                    self.chunks.push(Vec::with_capacity(CHUNK));
+                }
+                self.chunks[self.capacity / CHUNK].push(data);
+                self.capacity += 1;
                 id
             }
         };
@@ -135,12 +115,12 @@ impl DataTable {
     }
 
     /// Takes another reference.
-    pub fn hold(&mut self, id: u32) {
+    pub(super) fn hold(&mut self, id: u32) {
         self.at_mut(id).refs += 1;
     }
 
     /// Gives a reference back.
-    pub fn release(&mut self, id: u32) {
+    pub(super) fn release(&mut self, id: u32) {
         let data = self.at_mut(id);
         data.refs -= 1;
         if data.refs > 0 {
@@ -159,15 +139,9 @@ impl DataTable {
         }
     }
 
-    /// What movers see of this data.
-    pub fn sent(&self, id: u32) -> &[u8] {
-        let data = self.at(id);
-        if data.sent == NIL { &data.bytes } else { &self.at(data.sent).bytes }
-    }
-
     /// How many entries are in use.
-    pub fn len(&self) -> usize {
-        self.entries.len - self.free.len()
+    pub(super) fn len(&self) -> usize {
+        self.capacity - self.free.len()
     }
 }
 
@@ -178,7 +152,8 @@ impl Table {
 
     /// What movers see of a request's data.
     pub fn sent_data(&self, handle: Handle) -> &[u8] {
-        self.data.sent(self.at(handle).data)
+        let data = self.data(self.at(handle).data);
+        if data.sent == NIL { &data.bytes } else { &self.data(data.sent).bytes }
     }
 
     /// The entry for what movers see of this data, without NULs at the end.

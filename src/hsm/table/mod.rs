@@ -1,6 +1,18 @@
 //! The requests, their data, and the one request that runs for a file.
 //!
 //! Others may read a [`Request`]; only the table changes it. Classes and movers are mere numbers here.
+//!
+//! Its face:
+//! - the life of a request: `add`, `add_alias`, `set`, `set_class`, `enter`, `leave`, `start`, `stop`, `remove`
+//! - its data: `intern`, `hold_data`, `release_data`, `plan`, `set_report`
+//! - where it waits here: `wait_for_file`, `release_next`, `clear_released`, `let_settle`, `persist_later`,
+//!   `take_unpersisted`
+//! - lists and order: `link`, `unlink`, `bookmark`, `resume`, `next_sequence`
+//! - finding (reads): `find`, `find_alias`, `find_any`, `find_running`, `of_file`, `running_for`, `next_of_file`,
+//!   `file_waits_from`, `settling`, `list_from`
+//! - of one request (reads): `at`, `item`, `target`, `archive_id`, `flags`, `dfid`, `rare`, `due`, `cost`, `data`,
+//!   `sent_data`, `label`, `is_kept_by_file`
+//! - of all (reads): `len`, `capacity`, `sequence`, `has_unpersisted`, `count`, `handles`, `walk`, `check`
 
 mod by_file;
 mod data;
@@ -95,7 +107,7 @@ impl Table {
 
     /// Bytes that the request needs in a mover's buffer.
     pub fn cost(&self, handle: Handle) -> u64 {
-        ITEM_BYTES + self.data.sent(self.at(handle).data).len() as u64
+        ITEM_BYTES + self.sent_data(handle).len() as u64
     }
 
     /// The request as a mover or the store is to see it.
@@ -103,7 +115,7 @@ impl Table {
         let request = self.at(handle);
         let (archive_id, flags) = *self.headers.at(request.class);
         let rare = self.rare(handle);
-        let data = if original { &*self.data.at(request.data).bytes } else { self.data.sent(request.data) };
+        let data = if original { &*self.data.at(request.data).bytes } else { self.sent_data(handle) };
         ActionItem {
             action: request.kind.action(),
             fid: request.fid,

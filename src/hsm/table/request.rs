@@ -3,7 +3,7 @@
 use lustreapi_sys::Fid;
 use smallvec::SmallVec;
 
-use crate::hsm::action::{Kind, RequestKey};
+use crate::hsm::action::{ActionItem, Kind, RequestKey};
 use crate::hsm::selection::RequestState;
 use crate::time::Mono;
 
@@ -129,6 +129,20 @@ pub struct Rare {
     pub extra: Box<str>,
     /// Data FIDs other than `dfid` under which it was delivered again.
     pub(super) aliases: Vec<Fid>,
+}
+
+impl Rare {
+    pub(super) fn of(item: &ActionItem) -> Box<Self> {
+        let ActionItem { dfid, extent_offset, extent_length, gid, .. } = *item;
+        Box::new(Self {
+            dfid,
+            extent_offset,
+            extent_length,
+            gid,
+            extra: item.extra.clone(),
+            aliases: Vec::new(),
+        })
+    }
 }
 
 impl State {

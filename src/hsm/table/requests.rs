@@ -35,9 +35,21 @@ impl Table {
         self.by_file.all(&self.slab, fid, most)
     }
 
+    /// What `owner` runs under the names that it gives.
+    pub fn find_running(&self, cookie: u64, dfid: Fid, owner: u32) -> Option<Handle> {
+        let own = |handle: &Handle| {
+            let request = self.at(*handle);
+            request.state == State::Running && request.owner == owner
+        };
+        self.find_any(cookie, dfid)
+            .filter(own)
+            .or_else(|| self.find_alias(cookie, dfid).filter(own))
+            .or_else(|| self.find_truncated(cookie, dfid, owner))
+    }
+
     /// What runs on `owner` under this FID or data FID, with a cookie of the same low half: C movers truncate
     /// cookies.
-    pub fn find_truncated(&self, cookie: u64, dfid: Fid, owner: u32) -> Option<Handle> {
+    fn find_truncated(&self, cookie: u64, dfid: Fid, owner: u32) -> Option<Handle> {
         let same = |handle: &Handle| {
             let request = self.at(*handle);
             request.owner == owner && request.cookie as u32 == cookie as u32
@@ -70,15 +82,7 @@ impl Table {
             && item.gid == 0
             && item.extra.is_empty();
         if !usual {
-            let rare = Rare {
-                dfid: item.dfid,
-                extent_offset: item.extent_offset,
-                extent_length: item.extent_length,
-                gid: item.gid,
-                extra: item.extra.clone(),
-                aliases: Vec::new(),
-            };
-            self.rare.insert(handle, Box::new(rare));
+            self.rare.insert(handle, Rare::of(item));
             self.slab.at_mut(handle).set(RARE, true);
             if item.dfid != item.fid {
                 self.aliases.entry((item.cookie, item.dfid)).or_insert(handle);
@@ -91,27 +95,19 @@ impl Table {
     pub fn add_alias(&mut self, handle: Handle, dfid: Fid) {
         const MOST: usize = 8;
         let request = self.slab.at_mut(handle);
-        let (cookie, fid, running) = (request.cookie, request.fid, request.state == State::Running);
+        let Request { cookie, fid, kind, state, .. } = *request;
         if dfid == fid {
             return;
         }
         request.set(RARE, true);
-        let rare = self.rare.entry(handle).or_insert_with(|| {
-            Box::new(Rare {
-                dfid: fid,
-                extent_offset: 0,
-                extent_length: u64::MAX,
-                gid: 0,
-                extra: Box::default(),
-                aliases: Vec::new(),
-            })
-        });
+        let usual = || Rare::of(&ActionItem::new(kind.action(), fid, cookie, 0));
+        let rare = self.rare.entry(handle).or_insert_with(usual);
         if rare.dfid == dfid || rare.aliases.contains(&dfid) || rare.aliases.len() >= MOST {
             return;
         }
         rare.aliases.push(dfid);
         self.aliases.entry((cookie, dfid)).or_insert(handle);
-        if running {
+        if state == State::Running {
             self.running.entry(dfid).or_default().push(handle);
         }
     }
@@ -254,12 +250,7 @@ mod tests {
         requests.slab.insert_before(&mut list, handles[1], handles[0]);
         requests.slab.unlink(&mut list, handles[3]);
         requests.slab.insert_before(&mut list, NIL, handles[3]);
-        let mut seen = Vec::new();
-        let mut at = list.head;
-        while at != NIL {
-            seen.push(at);
-            at = requests.at(at).next;
-        }
+        let seen: Vec<_> = requests.list_from(list.head).collect();
         assert_eq!(seen, handles);
         assert_eq!((list.head, list.tail, list.len), (handles[0], handles[3], 4));
         for handle in seen {

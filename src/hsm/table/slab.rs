@@ -41,20 +41,20 @@ pub struct RequestSlab {
 }
 
 impl RequestSlab {
-    pub fn at(&self, handle: Handle) -> &Request {
+    pub(super) fn at(&self, handle: Handle) -> &Request {
         &self.chunks[(handle >> CHUNK_BITS) as usize][handle as usize & (CHUNK - 1)]
     }
 
-    pub fn at_mut(&mut self, handle: Handle) -> &mut Request {
+    pub(super) fn at_mut(&mut self, handle: Handle) -> &mut Request {
         &mut self.chunks[(handle >> CHUNK_BITS) as usize][handle as usize & (CHUNK - 1)]
     }
 
-    pub fn len(&self) -> u64 {
+    pub(super) fn len(&self) -> u64 {
         self.live
     }
 
     /// Handles below this were given out at some time.
-    pub fn capacity(&self) -> u32 {
+    pub(super) fn capacity(&self) -> u32 {
         u32::try_from(self.chunks.len() << CHUNK_BITS).unwrap_or(u32::MAX)
     }
 
@@ -123,11 +123,8 @@ impl RequestSlab {
         list.len += 1;
     }
 
-    pub fn unlink(&mut self, list: &mut List, handle: Handle) {
-        let (prev, next) = {
-            let request = self.at(handle);
-            (request.prev, request.next)
-        };
+    pub(super) fn unlink(&mut self, list: &mut List, handle: Handle) {
+        let Request { prev, next, .. } = *self.at(handle);
         match prev {
             NIL => list.head = next,
             prev => self.at_mut(prev).next = next,

@@ -29,7 +29,7 @@ impl Inspector<'_> {
 
     fn explain_one(&self, handle: Handle) -> Explanation {
         let request = self.cx.table.at(handle);
-        let tag = self.dispatch.classes().at(request.class).key.tag;
+        let tag = self.queues.classes.at(request.class).key.tag;
         let position = (request.state == State::Queued).then(|| self.position(handle));
         let mut reasons = Vec::new();
         self.reasons(handle, &mut reasons);
@@ -55,7 +55,7 @@ impl Inspector<'_> {
 
     /// The place of a queued request in its queue.
     fn position(&self, handle: Handle) -> Position {
-        let list = self.dispatch.classes().at(self.cx.table.at(handle).class).list;
+        let list = self.queues.classes.at(self.cx.table.at(handle).class).list;
         let of = u64::from(list.len);
         let steps = |next: &dyn Fn(Handle) -> Handle| {
             let (mut at, mut steps) = (next(handle), 0);
@@ -94,8 +94,7 @@ impl Inspector<'_> {
             reasons.push(Reason::Locked { quitting: self.cx.lock == Lock::LockedQuit });
         }
         if state == State::Settling {
-            let until =
-                self.cx.timers.at(&Timer::Settle).map_or(self.cx.now.wall, |at| self.cx.now.wall_at(at));
+            let until = self.time_of(Timer::Settle).unwrap_or(self.cx.now.wall);
             return reasons.push(Reason::Settling { until });
         }
         if state == State::Lost {
@@ -114,14 +113,12 @@ impl Inspector<'_> {
             }
             return;
         }
-        if let Some(reached) =
-            self.dispatch.limited_by(self.cx, handle).or_else(|| self.dispatch.limit_reached(self.cx, handle))
-        {
+        if let Some(reached) = self.queues.limit_reached(self.cx, handle) {
             let until = reached.until.map(|at| self.cx.now.wall_at(at));
             reasons.push(Reason::Limit { name: reached.group.name(), running: reached.running, until });
         }
         if state != State::Limited {
-            self.why_no_mover(handle, self.dispatch.classes().at(class).key, kind, reasons);
+            self.why_no_mover(handle, self.queues.classes.at(class).key, kind, reasons);
         }
     }
 
@@ -137,8 +134,7 @@ impl Inspector<'_> {
 
     fn away(&self, mover: u32) -> Reason {
         let entry = self.movers.at(mover);
-        let until =
-            self.cx.timers.at(&Timer::Grace(mover)).map_or(self.cx.now.wall, |at| self.cx.now.wall_at(at));
+        let until = self.time_of(Timer::Grace(mover)).unwrap_or(self.cx.now.wall);
         Reason::MoverAway { mover: entry.id.to_string(), since: entry.disconnected_at, until }
     }
 
@@ -160,7 +156,7 @@ impl Inspector<'_> {
     /// No connected mover serves the archive; one that is refused may.
     fn why_nobody_serves(&self, archive_id: u32, reasons: &mut Vec<Reason>) {
         reasons.push(Reason::NoMover { archive_id });
-        let refused = self.movers.refused_movers(self.cx.now).into_iter();
+        let refused = self.roster.refused_movers(self.cx.now).into_iter();
         let serves = |ids: &[u32]| ids.is_empty() || ids.contains(&archive_id);
         let refused = refused.filter(|refused| serves(&refused.archive_ids));
         reasons.extend(
@@ -198,12 +194,8 @@ impl Inspector<'_> {
         let (kept, serving): (Vec<u32>, Vec<u32>) =
             serving.into_iter().partition(|&mover| self.movers.is_kept_from(mover, kind, key.archive_id));
         if !kept.is_empty() {
-            let paused = self
-                .movers
-                .paused_archives(self.cx)
-                .into_iter()
-                .find(|paused| paused.archive_id == key.archive_id);
-            reasons.extend(paused.map(Reason::ArchivePaused));
+            let mut all = self.roster.paused_archives(self.cx).into_iter();
+            reasons.extend(all.find(|paused| paused.archive_id == key.archive_id).map(Reason::ArchivePaused));
         }
         if serving.is_empty() {
             return;
@@ -211,17 +203,17 @@ impl Inspector<'_> {
         let Some(serving) = self.why_tape(key, serving, reasons) else { return };
         let candidates = match key.tag {
             NIL => serving,
-            tag if self.dispatch.tags().at(tag).slots.is_empty() => {
+            tag if self.queues.tags.at(tag).slots.is_empty() => {
                 return self.why_no_slot(&serving, reasons);
             }
-            tag => self.dispatch.tags().at(tag).slots.keys().copied().filter(present).collect(),
+            tag => self.queues.tags.at(tag).slots.keys().copied().filter(present).collect(),
         };
         if candidates.is_empty() && key.tag == NIL {
             return;
         }
         if candidates.is_empty() {
             // Whoever has the batch's slot is away, and keeps it for a while.
-            let away = self.dispatch.tags().at(key.tag).slots.keys().take(MOST);
+            let away = self.queues.tags.at(key.tag).slots.keys().take(MOST);
             return reasons.extend(away.map(|&mover| self.away(mover)));
         }
         let cost = self.cx.table.cost(handle);
@@ -247,11 +239,11 @@ impl Inspector<'_> {
             reasons.push(Reason::Locating);
             return None;
         }
-        let entry = self.dispatch.tape(key.tape);
+        let entry = self.queues.tape(key.tape);
         let tape = entry.name.to_string();
         match entry.state {
             TapeState::Idle | TapeState::Gathering => {
-                let until = self.cx.timers.at(&Timer::Tape(key.tape)).map(|at| self.cx.now.wall_at(at));
+                let until = self.time_of(Timer::Tape(key.tape));
                 reasons.push(Reason::TapeGathers { tape, until });
                 None
             }
@@ -282,7 +274,7 @@ impl Inspector<'_> {
                 Reason::HostAbsent { mover: entry.name.to_string(), since: since.filter(|at| at.0 > 0) }
             }
             Place::Set(set) => {
-                let hosts = self.dispatch.sets()[set as usize].hosts.iter().take(MOST);
+                let hosts = self.queues.sets[set as usize].hosts.iter().take(MOST);
                 let movers = hosts.map(|&host| self.movers.host(host).name.to_string()).collect();
                 Reason::HostsAbsent { movers }
             }
@@ -293,17 +285,12 @@ impl Inspector<'_> {
     fn obstacle(&self, mover: u32, key: ClassKey, kind: Kind, cost: u64) -> Option<Reason> {
         let entry = self.movers.at(mover);
         let name = || entry.id.to_string();
-        if let Some(policy) = self.movers.policy(mover) {
-            match policy.quarantine {
-                _ if policy.drained => return Some(Reason::Draining { mover: name() }),
-                Some(Quarantine::Until(at)) => {
-                    return Some(Reason::Quarantined { mover: name(), until: self.cx.now.wall_at(at) });
-                }
-                Some(Quarantine::Trial(given)) if given != NIL => {
-                    return Some(Reason::OnTrial { mover: name() });
-                }
-                _ => {}
-            }
+        if let Some(barred) = self.why_barred(mover) {
+            return Some(barred);
+        }
+        let quarantine = self.movers.policy(mover).and_then(|policy| policy.quarantine);
+        if matches!(quarantine, Some(Quarantine::Trial(given)) if given != NIL) {
+            return Some(Reason::OnTrial { mover: name() });
         }
         let Some(recv) = entry.recv else {
             return Some(Reason::MoverNotAsking { mover: name() });
@@ -320,7 +307,7 @@ impl Inspector<'_> {
                 },
             });
         }
-        let of_tag = self.dispatch.capacity(mover).running_of(key.tag);
+        let of_tag = self.queues.capacities.at(mover).running_of(key.tag);
         if key.tag != NIL && of_tag >= self.dispatch.slot_limit(self.movers, mover) {
             return Some(Reason::BatchFull {
                 mover: name(),
@@ -334,30 +321,37 @@ impl Inspector<'_> {
         entry.waiting.is_none().then(|| Reason::MoverNotAsking { mover: name() })
     }
 
+    /// What keeps a mover from work for a long time.
+    fn why_barred(&self, mover: u32) -> Option<Reason> {
+        let policy = self.movers.policy(mover)?;
+        match policy.quarantine {
+            _ if policy.drained => Some(Reason::Draining { mover: self.name(mover) }),
+            Some(Quarantine::Until(at)) => {
+                Some(Reason::Quarantined { mover: self.name(mover), until: self.cx.now.wall_at(at) })
+            }
+            _ => None,
+        }
+    }
+
+    /// When a timer is due, if it is set.
+    fn time_of(&self, timer: Timer) -> Option<Wall> {
+        self.cx.timers.at(&timer).map(|at| self.cx.now.wall_at(at))
+    }
+
     /// Who has the slots that a batch waits for.
     fn why_no_slot(&self, serving: &[u32], reasons: &mut Vec<Reason>) {
         let before = reasons.len();
         for &mover in serving {
-            if let Some(policy) = self.movers.policy(mover).filter(|_| self.movers.is_barred(mover)) {
-                let until = match policy.quarantine {
-                    Some(Quarantine::Until(at)) if !policy.drained => Some(self.cx.now.wall_at(at)),
-                    _ => None,
-                };
-                let name = self.name(mover);
-                reasons.push(match until {
-                    Some(until) => Reason::Quarantined { mover: name, until },
-                    None => Reason::Draining { mover: name },
-                });
-            }
+            reasons.extend(self.why_barred(mover));
             for slot in
-                self.dispatch.capacity(mover).slots.iter().filter(|slot| slot.tag != NIL && !slot.lapsed)
+                self.queues.capacities.at(mover).slots.iter().filter(|slot| slot.tag != NIL && !slot.lapsed)
             {
-                let tag = self.dispatch.tags().at(slot.tag);
+                let tag = self.queues.tags.at(slot.tag);
                 let idle = tag.queued == 0 && tag.running == 0;
                 let until = if idle { Some(slot.idle_at) } else { slot.max_at };
                 reasons.push(Reason::SlotHeld {
                     mover: self.name(mover),
-                    tag: self.cx.table.data(tag.key.label).bytes[..].into(),
+                    tag: self.label(slot.tag).into(),
                     until: until.map(|at| self.cx.now.wall_at(at)),
                 });
             }

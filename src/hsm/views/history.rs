@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use super::Views;
 use super::feed::RequestChange;
 use super::mover_views::Flow;
-use super::request_log::{End, log_ended};
+use super::request_log::log_ended;
 use super::requests::{Ended, HistoryQuery};
+use super::{Inspector, Views};
 use crate::hsm::action::{Action, Kind};
-use crate::hsm::collections::{NIL, PACE, Window};
+use crate::hsm::collections::{NIL, PACE, Window, capped};
 use crate::hsm::context::Context;
 use crate::hsm::dispatch::{Dispatch, Owner};
 use crate::hsm::errno::ENOENT;
-use crate::hsm::mdt::Mdt;
+use crate::hsm::mdt::MdtView;
 use crate::hsm::movers::Movers;
 use crate::hsm::outcome::Outcome;
 use crate::hsm::table::Handle;
@@ -33,9 +33,9 @@ const MOST_KINDS: usize = 4096;
 pub struct NextEnd {
     handle: Handle,
     /// The mover that had it last, when it was sent there and for how long.
-    ran: Option<(Arc<str>, Duration)>,
-    outcome: Outcome,
-    status: i32,
+    pub ran: Option<(Arc<str>, Duration)>,
+    pub outcome: Outcome,
+    pub status: i32,
 }
 
 impl Default for NextEnd {
@@ -70,9 +70,15 @@ pub struct Tally {
 
 impl History {
     fn flow_key(&self, kind: Kind, archive_id: u32) -> (Kind, u32) {
-        // Beyond that, archive ids are somebody's invention: they are counted together.
-        let known = self.flows.len() < MOST_KINDS || self.flows.contains_key(&(kind, archive_id));
-        (kind, if known { archive_id } else { u32::MAX })
+        capped(&self.flows, MOST_KINDS, (kind, archive_id), (kind, u32::MAX))
+    }
+
+    /// What is known of the end of this request; what was known of another is forgotten.
+    fn next_end_of(&mut self, handle: Handle) -> &mut NextEnd {
+        if self.next_end.handle != handle {
+            self.next_end = NextEnd { handle, ..NextEnd::default() };
+        }
+        &mut self.next_end
     }
 }
 
@@ -101,13 +107,8 @@ impl Views {
     pub fn stopped(&mut self, cx: &Context, movers: &Movers, handle: Handle) {
         let request = cx.table.at(handle);
         let since = request.queued + Duration::from_millis(u64::from(request.waited_ms));
-        let ran = Duration::from_nanos(cx.now.mono.0.saturating_sub(since.0));
         let mover = movers.at(request.owner).id.clone();
-        let next_end = &mut self.history.next_end;
-        if next_end.handle != handle {
-            *next_end = NextEnd { handle, ..NextEnd::default() };
-        }
-        next_end.ran = Some((mover, ran));
+        self.history.next_end_of(handle).ran = Some((mover, cx.now.mono.since(since)));
         let flow = self.flow(cx, handle);
         flow.running = flow.running.saturating_sub(1);
         flow.waiting += 1;
@@ -115,10 +116,7 @@ impl Views {
 
     /// Says how a request ends that is about to be forgotten. Whoever does not say so drops it.
     pub fn set_outcome(&mut self, handle: Handle, outcome: Outcome, status: i32) {
-        let next_end = &mut self.history.next_end;
-        if next_end.handle != handle {
-            *next_end = NextEnd { handle, ..NextEnd::default() };
-        }
+        let next_end = self.history.next_end_of(handle);
         next_end.outcome = outcome;
         next_end.status = status;
     }
@@ -136,17 +134,13 @@ impl Views {
         cx: &mut Context,
         movers: &Movers,
         dispatch: &Dispatch,
-        mdt: &Mdt,
+        mdt: MdtView<'_>,
         handle: Handle,
     ) {
         self.report_ended(cx, handle);
-        let next_end = std::mem::take(&mut self.history.next_end);
-        let next_end = if next_end.handle == handle { next_end } else { NextEnd::default() };
-        let ran_ms = next_end.ran.as_ref().map(|(_, ran)| u64::try_from(ran.as_millis()).unwrap_or(u64::MAX));
+        let next_end = std::mem::take(self.history.next_end_of(handle));
+        log_ended(cx, handle, &next_end);
         let mover = next_end.ran.as_ref().map(|(mover, _)| mover);
-        let end =
-            End { mover: mover.map(|id| &**id), outcome: next_end.outcome, errno: next_end.status, ran_ms };
-        log_ended(cx, handle, end);
         let change = RequestChange::Ended { outcome: next_end.outcome, status: next_end.status };
         self.request_changed(cx, movers, handle, mover, change);
         let request = cx.table.at(handle);
@@ -174,7 +168,7 @@ impl Views {
             ended: cx.now.wall,
             outcome: next_end.outcome,
             status: next_end.status,
-            failed_before: mdt.failed_before(key.fid, kind, archive_id),
+            failed_before: mdt.failed_before(cx, handle),
             user: dispatch.user_of(cx, handle),
             size: dispatch.size_of(cx, handle),
         };
@@ -208,8 +202,7 @@ impl Views {
         }
         if next_end.outcome == Outcome::Done && next_end.status != 0 {
             let errors = &mut self.history.errors;
-            let known = errors.contains_key(&next_end.status) || errors.len() < MOST_KINDS;
-            *errors.entry(if known { next_end.status } else { i32::MAX }).or_insert(0) += 1;
+            *errors.entry(capped(errors, MOST_KINDS, next_end.status, i32::MAX)).or_insert(0) += 1;
         }
     }
 
@@ -218,7 +211,7 @@ impl Views {
         if share == NIL || next_end.outcome != Outcome::Done {
             return;
         }
-        let (owners, owner) = (&mut self.history.owners, dispatch.owner(share));
+        let (owners, owner) = (&mut self.history.owners, dispatch.view().owner(share));
         if !owners.contains_key(owner) {
             if owners.len() >= MOST_KINDS {
                 return;
@@ -237,7 +230,9 @@ impl Views {
     pub fn unrecorded(&mut self) -> Option<&mut Vec<Ended>> {
         self.history.unrecorded.as_mut()
     }
+}
 
+impl Inspector<'_> {
     pub fn history(&self, query: &HistoryQuery) -> Vec<Ended> {
         let fits = |ended: &&Ended| {
             query.fid.is_none_or(|fid| ended.key.fid == fid)
@@ -246,25 +241,25 @@ impl Views {
                 && (!query.failed || ended.outcome != Outcome::Done || ended.status != 0)
         };
         let most = if query.most == 0 { usize::MAX } else { query.most };
-        self.history.ring.iter().rev().filter(fits).take(most).cloned().collect()
+        self.views.history.ring.iter().rev().filter(fits).take(most).cloned().collect()
     }
 
-    pub fn history_kept(&self, cx: &Context) -> (usize, usize) {
-        (self.history.ring.len(), cx.config.history_size)
+    pub fn history_kept(&self) -> (usize, usize) {
+        (self.views.history.ring.len(), self.cx.config.history_size)
     }
 
     pub fn flows(&self) -> Vec<(Action, u32, Flow)> {
-        self.history.flows.iter().map(|(&(kind, id), flow)| (kind.action(), id, flow.clone())).collect()
+        self.views.history.flows.iter().map(|(&(kind, id), flow)| (kind.action(), id, flow.clone())).collect()
     }
 
     pub fn errors(&self) -> Vec<(i32, u64)> {
-        self.history.errors.iter().map(|(&errno, &count)| (errno, count)).collect()
+        self.views.history.errors.iter().map(|(&errno, &count)| (errno, count)).collect()
     }
 
     /// How many requests wait and run, by kind; used by the check of invariants.
     pub fn flow_totals(&self) -> ([u64; 3], [u64; 3]) {
         let mut totals = ([0; 3], [0; 3]);
-        for ((kind, _), flow) in &self.history.flows {
+        for ((kind, _), flow) in &self.views.history.flows {
             totals.0[kind.at()] += flow.waiting;
             totals.1[kind.at()] += flow.running;
         }

@@ -1,4 +1,13 @@
 //! What operators and users are shown. It reads the other parts, and decides nothing.
+//!
+//! Its face:
+//! - what happens: `admitted`, `started`, `stopped`, `set_outcome`, `set_unknown_at_mdt`, `ended`, `request_changed`,
+//!   `mover_changed`
+//! - who takes it: `watch`, `take_happened`, `record_ends`, `unrecorded`
+//! - reporting files: `report`, `due`, `report_slice`
+//! - answers to `status`: `start_status`, `resume_status`, `suspend_status`
+//!
+//! Questions are put to an [`Inspector`].
 
 mod explain;
 pub mod feed;
@@ -16,9 +25,9 @@ mod status_runs;
 pub(super) mod top;
 
 use crate::hsm::context::Context;
-use crate::hsm::dispatch::Dispatch;
-use crate::hsm::mdt::Mdt;
-use crate::hsm::movers::Movers;
+use crate::hsm::dispatch::{Dispatch, QueuesView};
+use crate::hsm::mdt::MdtView;
+use crate::hsm::movers::{Movers, MoversView};
 use feed::Feed;
 use history::History;
 use reporting::Reports;
@@ -26,6 +35,7 @@ use status_runs::StatusRuns;
 
 pub use super::outcome::{Attempt, Outcome};
 pub use super::selection::{RequestState, RequestView, Select};
+pub(super) use reporting::Line;
 pub use requests::{Ended, Explanation, Find, HistoryQuery, Position};
 pub use top::TopWalk;
 
@@ -42,8 +52,10 @@ pub(super) struct Views {
 pub(super) struct Inspector<'a> {
     pub cx: &'a Context,
     pub movers: &'a Movers,
+    pub roster: MoversView<'a>,
     pub dispatch: &'a Dispatch,
-    pub mdt: &'a Mdt,
+    pub queues: QueuesView<'a>,
+    pub mdt: MdtView<'a>,
     pub views: &'a Views,
     /// How many requests the store handed over so far, while it is being read.
     pub read_so_far: Option<u64>,
@@ -52,6 +64,6 @@ pub(super) struct Inspector<'a> {
 impl Inspector<'_> {
     /// What the requests of a batch have in common.
     fn label(&self, tag: u32) -> &[u8] {
-        &self.cx.table.data(self.dispatch.tags().at(tag).key.label).bytes
+        &self.cx.table.data(self.queues.tags.at(tag).key.label).bytes
     }
 }

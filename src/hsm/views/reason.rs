@@ -301,9 +301,7 @@ impl Text<'_> {
     fn left(&self, then: Wall) -> String {
         spoken(Duration::from_nanos(then.0.saturating_sub(self.now.0).max(0) as u64))
     }
-}
 
-impl Text<'_> {
     fn paused(&self, paused: &PausedArchive, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let PausedArchive { archive_id, errno, since, until, movers, .. } = paused;
         let error = std::io::Error::from_raw_os_error(*errno).to_string();

@@ -14,6 +14,19 @@ use crate::hsm::movers::Movers;
 use crate::hsm::table::{Bookmark, Handle, NO_REPORT, Place, REPORTED, report_name};
 use crate::hsm::timers::Timer;
 
+/// What has happened to a request.
+#[derive(Debug, Clone, Copy)]
+pub enum Line {
+    New,
+    /// It was placed in a queue: told if that is the queue of one mover.
+    Assign,
+    /// It goes to this mover: after `assign` for what any mover of a mapping could have taken.
+    Sent(u32),
+    /// It has ended under this data FID, with this status.
+    Done(Fid, i32),
+    Cancel,
+}
+
 /// A reporting file in use.
 #[derive(Debug, Default)]
 struct File {
@@ -141,85 +154,44 @@ impl Views {
         }
     }
 
-    fn report(
+    /// Writes a line to the reporting file of a request, if it has one.
+    pub fn report(
         &mut self,
         cx: &Context,
+        movers: &Movers,
+        dispatch: &Dispatch,
         handle: Handle,
-        line: impl FnOnce(Fid) -> String,
+        line: Line,
         effects: &mut Effects,
     ) {
         if !cx.table.at(handle).has(REPORTED) {
             return;
         }
-        let report = cx.table.data(cx.table.at(handle).data).report;
-        let line = line(cx.table.dfid(handle));
-        if let Some((_, file)) = self.reports.get(report) {
+        let dfid = cx.table.dfid(handle);
+        let mut write = |line| self.write_report(cx, handle, line, effects);
+        match (line, dispatch.key_of(cx, handle).place) {
+            (Line::New, _) => write(format!("new {dfid}")),
+            (Line::Assign, Place::Host(host)) => write(format!("assign {dfid} {}", movers.host(host).name)),
+            (Line::Assign, _) => {}
+            (Line::Sent(mover), place) => {
+                if let Place::Set(_) = place {
+                    write(format!("assign {dfid} {}", movers.at(mover).id));
+                }
+                write(format!("sent {dfid} {}", movers.at(mover).id));
+            }
+            (Line::Done(dfid, status), _) => write(format!("done {dfid} {status}")),
+            (Line::Cancel, _) => write(format!("cancel {dfid}")),
+        }
+    }
+
+    fn write_report(&mut self, cx: &Context, handle: Handle, line: String, effects: &mut Effects) {
+        if let Some((_, file)) = self.reports.get(cx.table.data(cx.table.at(handle).data).report) {
             effects.visible.push(Effect::Report { name: file.name.clone(), line });
         }
     }
 
-    pub fn report_new(&mut self, cx: &Context, handle: Handle, effects: &mut Effects) {
-        self.report(cx, handle, |dfid| format!("new {dfid}"), effects);
-    }
-
-    /// `assign`: placed in the queue of one mover.
-    pub fn report_assign(
-        &mut self,
-        cx: &Context,
-        movers: &Movers,
-        dispatch: &Dispatch,
-        handle: Handle,
-        effects: &mut Effects,
-    ) {
-        let class = cx.table.at(handle).class;
-        if let Place::Host(host) = dispatch.classes().at(class).key.place {
-            let line = |dfid| format!("assign {dfid} {}", movers.host(host).name);
-            self.report(cx, handle, line, effects);
-        }
-    }
-
-    /// `sent`, after `assign` for what any mover of a mapping could have taken.
-    pub fn report_sent(
-        &mut self,
-        cx: &Context,
-        movers: &Movers,
-        dispatch: &Dispatch,
-        handle: Handle,
-        mover: u32,
-        effects: &mut Effects,
-    ) {
-        let class = cx.table.at(handle).class;
-        if let Place::Set(_) = dispatch.classes().at(class).key.place {
-            let line = |dfid| format!("assign {dfid} {}", movers.at(mover).id);
-            self.report(cx, handle, line, effects);
-        }
-        let line = |dfid| format!("sent {dfid} {}", movers.at(mover).id);
-        self.report(cx, handle, line, effects);
-    }
-
-    pub fn report_done(
-        &mut self,
-        cx: &Context,
-        handle: Handle,
-        dfid: Fid,
-        status: i32,
-        effects: &mut Effects,
-    ) {
-        self.report(cx, handle, |_| format!("done {dfid} {status}"), effects);
-    }
-
-    pub fn report_cancel(&mut self, cx: &Context, handle: Handle, effects: &mut Effects) {
-        self.report(cx, handle, |dfid| format!("cancel {dfid}"), effects);
-    }
-
     /// An interval is over: reports on the restores that wait and removes files without requests.
-    pub fn report_interval(
-        &mut self,
-        cx: &Context,
-        movers: &Movers,
-        dispatch: &Dispatch,
-        effects: &mut Effects,
-    ) {
+    pub fn due(&mut self, cx: &Context, movers: &Movers, dispatch: &Dispatch, effects: &mut Effects) {
         for id in self.reports.ended.clone() {
             let file = self.reports.files.at_mut(id);
             file.left -= 1;
@@ -231,7 +203,7 @@ impl Views {
         let mut walk =
             Walk { up_to: cx.table.sequence(), found: !self.reports.ended.is_empty(), ..Walk::default() };
         if self.reports.in_use > 0 {
-            for &(place, kind, class) in dispatch.shown() {
+            for &(place, kind, class) in dispatch.view().shown {
                 if kind != Kind::Restore as u8 {
                     continue;
                 }
@@ -240,7 +212,7 @@ impl Views {
                     Place::Any | Place::Set(_) => "global_queue".to_owned(),
                 };
                 *walk.totals.entry(name.clone()).or_insert(0) +=
-                    u64::from(dispatch.classes().at(class).list.len);
+                    u64::from(dispatch.view().classes.at(class).list.len);
                 walk.classes.push_back((class, name));
             }
         }
@@ -271,9 +243,9 @@ impl Views {
                     walk.position = 0;
                     walk.name = name;
                 }
-                if dispatch.classes().in_use(class) && dispatch.classes().at(class).key.kind == Kind::Restore
-                {
-                    at = dispatch.classes().at(class).list.head;
+                let classes = dispatch.view().classes;
+                if classes.in_use(class) && classes.at(class).key.kind == Kind::Restore {
+                    at = classes.at(class).list.head;
                 }
                 continue;
             }
@@ -288,9 +260,9 @@ impl Views {
             if request.has(REPORTED) {
                 walk.found = true;
                 let total = walk.totals.get(&walk.name).copied().unwrap_or(0);
-                let (name, position) = (walk.name.clone(), walk.position);
-                let line = |dfid| format!("progress {dfid} {name} {position}/{total}");
-                self.report(cx, handle, line, effects);
+                let line =
+                    format!("progress {} {} {}/{total}", cx.table.dfid(handle), walk.name, walk.position);
+                self.write_report(cx, handle, line, effects);
             }
         }
         walk.at = (at != NIL).then(|| cx.table.bookmark(at));

@@ -7,36 +7,25 @@ use crate::hsm::table::{Handle, Place, State, fits_data};
 use crate::time::Wall;
 
 impl Inspector<'_> {
-    /// The host that alone may have the request.
-    fn only_host(&self, handle: Handle) -> Option<&str> {
-        match self.dispatch.key_of(self.cx, handle).place {
-            Place::Host(host) => Some(&self.movers.host(host).name),
-            _ => None,
+    /// The mover that runs the request, or that alone may have it.
+    fn mover_of(&self, handle: Handle) -> Option<&str> {
+        match (self.cx.table.at(handle).owner, self.dispatch.key_of(self.cx, handle).place) {
+            (NIL, Place::Host(host)) => Some(&self.movers.host(host).name),
+            (NIL, _) => None,
+            (owner, _) => Some(&self.movers.at(owner).id),
         }
     }
 
     /// Whether an order is about this request.
     pub fn selected(&self, handle: Handle, select: &Select) -> bool {
         let request = self.cx.table.at(handle);
-        let running = request.state == State::Running;
-        if select.running.is_some_and(|wanted| wanted != running)
-            || !(select.fids.is_empty() || select.fids.contains(&request.fid))
-            || select.cookie.is_some_and(|cookie| cookie != request.cookie)
-            || select.action.is_some_and(|action| action != request.kind.action())
-        {
-            return false;
-        }
-        let class = self.dispatch.classes().at(request.class).key;
-        if select.archive_id.is_some_and(|id| id != class.archive_id) {
-            return false;
-        }
-        if let Some(mover) = &select.mover {
-            let owner = (request.owner != NIL).then(|| &*self.movers.at(request.owner).id);
-            if owner.or_else(|| self.only_host(handle)) != Some(mover.as_str()) {
-                return false;
-            }
-        }
-        select.user.is_none_or(|user| self.dispatch.user_of(self.cx, handle) == Some(user))
+        select.running.is_none_or(|running| running == (request.state == State::Running))
+            && (select.fids.is_empty() || select.fids.contains(&request.fid))
+            && select.cookie.is_none_or(|cookie| cookie == request.cookie)
+            && select.action.is_none_or(|action| action == request.kind.action())
+            && select.archive_id.is_none_or(|id| id == self.cx.table.archive_id(handle))
+            && select.mover.as_deref().is_none_or(|mover| self.mover_of(handle) == Some(mover))
+            && select.user.is_none_or(|user| self.dispatch.user_of(self.cx, handle) == Some(user))
             && select
                 .hint
                 .as_deref()
@@ -46,9 +35,7 @@ impl Inspector<'_> {
     /// What an answer shows of a request.
     pub fn request_view(&self, handle: Handle) -> RequestView {
         let request = self.cx.table.at(handle);
-        let class = self.dispatch.classes().at(request.class).key;
-        let age = self.cx.now.mono.0.saturating_sub(request.queued.0);
-        let owner = (request.owner != NIL).then(|| self.movers.at(request.owner).id.to_string());
+        let class = self.queues.classes.at(request.class).key;
         RequestView {
             key: request.key(),
             action: request.kind.action(),
@@ -56,9 +43,9 @@ impl Inspector<'_> {
             flags: class.flags,
             data: self.cx.table.data(request.data).bytes[..].into(),
             queued: Wall(request.timestamp),
-            age: std::time::Duration::from_nanos(age),
+            age: self.cx.now.mono.since(request.queued),
             state: request.state.view(),
-            mover: owner.or_else(|| self.only_host(handle).map(str::to_owned)),
+            mover: self.mover_of(handle).map(str::to_owned),
         }
     }
 }

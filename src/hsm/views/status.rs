@@ -64,7 +64,7 @@ impl Inspector<'_> {
     }
 
     fn status_step(&self, now: Now, part: &mut Part<'_>, step: Step) {
-        let (table, dispatch) = (&self.cx.table, self.dispatch);
+        let (table, queues) = (&self.cx.table, &self.queues);
         // The record of a client that has left may be another's by now.
         let client = |mover, serial| Some(self.movers.at(mover)).filter(|entry| entry.serial == serial);
         let list = |head| (head != NIL).then_some(Step::List(head));
@@ -106,30 +106,30 @@ impl Inspector<'_> {
                     self.status_entry(part, table.at(at).kind, at);
                 }
             }
-            Step::Class(class) => part.then.extend(list(dispatch.classes().at(class).list.head)),
+            Step::Class(class) => part.then.extend(list(queues.classes.at(class).list.head)),
             Step::Classes(place, kind, from) => {
                 let range = (place, kind as u8, from)..=(place, kind as u8, u32::MAX);
-                if let Some(&(_, _, class)) = dispatch.shown().range(range).next() {
+                if let Some(&(_, _, class)) = queues.shown.range(range).next() {
                     part.look -= 1;
                     part.then.extend([Step::Class(class), Step::Classes(place, kind, class + 1)]);
                 }
             }
             Step::Tag(tag) => {
-                let entry = dispatch.tags().at(tag);
+                let entry = queues.tags.at(tag);
                 if entry.moved <= part.run.up_to {
                     part.then.extend(entry.classes.iter().map(|&class| Step::Class(class)));
                     part.then.push(Step::OversizedOf(tag, Unbounded));
                 }
             }
             Step::Tags(place, from) => {
-                if let Some(&at) = dispatch.run_queue_at(place).tags.range((from, Unbounded)).next() {
+                if let Some(&at) = queues.run_queue_at(place).tags.range((from, Unbounded)).next() {
                     part.look -= 1;
-                    part.then.extend(dispatch.tags().at(at.1).slots.is_empty().then_some(Step::Tag(at.1)));
+                    part.then.extend(queues.tags.at(at.1).slots.is_empty().then_some(Step::Tag(at.1)));
                     part.then.push(Step::Tags(place, Excluded(at)));
                 }
             }
             Step::OversizedAt(place, kind, from) => {
-                let all = dispatch.run_queue_at(place).oversized[kind.at()].by_time.range((from, Unbounded));
+                let all = queues.run_queue_at(place).oversized[kind.at()].by_time.range((from, Unbounded));
                 self.status_set(
                     part,
                     kind,
@@ -138,8 +138,7 @@ impl Inspector<'_> {
             }
             Step::OversizedOf(tag, from) => {
                 let kind = Kind::Archive;
-                let all =
-                    dispatch.tags().at(tag).run_queue.oversized[kind.at()].by_time.range((from, Unbounded));
+                let all = queues.tags.at(tag).run_queue.oversized[kind.at()].by_time.range((from, Unbounded));
                 self.status_set(part, kind, all.map(|&at| (at.2, Step::OversizedOf(tag, Excluded(at)))));
             }
             Step::WaitsForFile(kind, from) => {
@@ -184,7 +183,7 @@ impl Inspector<'_> {
         object.int_or_nothing("pending_cancel", self.cx.counts.pending_cancel as i64);
         write_counts(&mut object, "done", self.cx.counts.done);
         object.int_or_nothing("done_cancel", self.cx.counts.done_cancel as i64);
-        object.int_or_nothing("clients_connected", self.movers.connections().len() as i64);
+        object.int_or_nothing("clients_connected", self.roster.connected.len() as i64);
         let locked = match self.cx.lock {
             Lock::Unlocked => 0,
             Lock::Locked => 1,
@@ -196,15 +195,15 @@ impl Inspector<'_> {
             object.int("recovering", requests as i64);
         }
         then.push(Step::Array(", \"clients\""));
-        let connected = self.movers.connections().values().rev();
-        let clients = connected.chain(self.movers.absent().values().rev());
+        let connected = self.roster.connected.values().rev();
+        let clients = connected.chain(self.roster.absent.values().rev());
         then.extend(clients.map(|&mover| Step::Client(mover, self.movers.at(mover).serial)));
         then.push(Step::EndArray);
         if run.verbose {
             for (kind, key) in waiting_keys() {
                 then.push(Step::Array(key));
                 self.status_place(Place::Any, kind, then);
-                for (set, entry) in self.dispatch.sets().iter().enumerate() {
+                for (set, entry) in self.queues.sets.iter().enumerate() {
                     if entry.shown_at == NIL && entry.moved <= run.up_to {
                         self.status_place(Place::Set(set as u32), kind, then);
                     }
@@ -242,11 +241,7 @@ impl Inspector<'_> {
         let status = match (entry.is_connected(), entry.waiting) {
             (false, _) => "disconnected",
             (true, Some(_)) => "waiting",
-            (true, None)
-                if entry.said_ehlo && (entry.host != NIL || !self.movers.is_claiming_mover(mover)) =>
-            {
-                "ready"
-            }
+            (true, None) if self.movers.is_introduced(mover) => "ready",
             (true, None) => "init",
         };
         object.string("status", status.as_bytes());
@@ -258,8 +253,8 @@ impl Inspector<'_> {
                 then.push(Step::Array(key));
                 if entry.host != NIL {
                     self.status_place(Place::Host(entry.host), kind, then);
-                    for &set in &self.dispatch.host_queue(entry.host).sets {
-                        let of = &self.dispatch.sets()[set as usize];
+                    for &set in &self.queues.hosts.at(entry.host).sets {
+                        let of = &self.queues.sets[set as usize];
                         if of.shown_at == entry.host && of.moved <= run.up_to {
                             self.status_place(Place::Set(set), kind, then);
                         }
@@ -273,7 +268,7 @@ impl Inspector<'_> {
         }
         then.push(Step::Text(", \"batches\": ["));
         then.extend(
-            (0..self.dispatch.capacity(mover).slots.len()).map(|slot| Step::Slot(mover, serial, slot)),
+            (0..self.queues.capacities.at(mover).slots.len()).map(|slot| Step::Slot(mover, serial, slot)),
         );
         then.push(Step::ClientEnd(mover, serial));
     }
@@ -283,7 +278,7 @@ impl Inspector<'_> {
             part.out.extend_from_slice(b", ");
         }
         let mut object = ObjectWriter::new(part.out, true);
-        let (capacity, same) = (self.dispatch.capacity(mover), self.movers.at(mover).serial == serial);
+        let (capacity, same) = (self.queues.capacities.at(mover), self.movers.at(mover).serial == serial);
         let slot = capacity.slots.get(slot).filter(|slot| same && slot.tag != NIL);
         if let Some(slot) = slot {
             let label = self.label(slot.tag);
@@ -298,7 +293,7 @@ impl Inspector<'_> {
             let key = if part.out.ends_with(b"{") { "\"waiting_archive\"" } else { ", \"waiting_archive\"" };
             part.then.push(Step::Array(key));
             // A tag with several slots is shown in the first.
-            let is_first = |tag: &u32| self.dispatch.tags().at(*tag).slots.keys().next() == Some(&mover);
+            let is_first = |tag: &u32| self.queues.tags.at(*tag).slots.keys().next() == Some(&mover);
             part.then.extend(slot.map(|slot| slot.tag).filter(is_first).map(Step::Tag));
             part.then.push(Step::EndArray);
         }

@@ -41,14 +41,6 @@ enum Stage {
     Done,
 }
 
-/// What one owner has here.
-#[derive(Debug, Default)]
-struct Having {
-    waiting: u64,
-    running: u64,
-    oldest: Option<Duration>,
-}
-
 /// A walk over queues, batches and movers, carried on by [`crate::hsm::Coordinator::top_step`]. What is found belongs to the moment
 /// of its step: a request that moves meanwhile may be seen twice or not at all.
 #[derive(Debug, Default)]
@@ -61,9 +53,9 @@ pub struct TopWalk {
     tags: BTreeMap<u32, (TagKey, TagLoad)>,
     oldest: BTreeMap<(Kind, u32), Option<Duration>>,
     own: BTreeMap<u32, Option<Duration>>,
-    owners: BTreeMap<Owner, Having>,
+    owners: BTreeMap<Owner, Load>,
     /// Those with the most work, by how much.
-    first_owners: BTreeMap<(u64, Reverse<Owner>), Having>,
+    first_owners: BTreeMap<(u64, Reverse<Owner>), Load>,
     owners_with_work: usize,
     /// All movers and peers, connected ones first.
     pub movers: Vec<MoverView>,
@@ -99,8 +91,7 @@ impl TopWalk {
 
 impl Inspector<'_> {
     fn age(&self, handle: Handle, now: Now) -> Option<Duration> {
-        let age = |handle| now.mono.0.saturating_sub(self.cx.table.at(handle).queued.0);
-        (handle != NIL).then(|| Duration::from_nanos(age(handle)))
+        (handle != NIL).then(|| now.mono.since(self.cx.table.at(handle).queued))
     }
 
     pub fn top_step(&self, walk: &mut TopWalk, now: Now) -> bool {
@@ -123,12 +114,12 @@ impl Inspector<'_> {
     }
 
     fn walk_tags(&self, walk: &mut TopWalk, from: u32) -> Stage {
-        let end = self.dispatch.tags().capacity();
+        let end = self.queues.tags.capacity();
         let stop = end.min(from.saturating_add(LOOK));
         for id in from..stop {
-            let entry = self.dispatch.tags().at(id);
+            let entry = self.queues.tags.at(id);
             let work = entry.queued + entry.running;
-            if work == 0 || !self.dispatch.tags().in_use(id) {
+            if work == 0 || !self.queues.tags.in_use(id) {
                 continue;
             }
             walk.with_work += 1;
@@ -142,12 +133,12 @@ impl Inspector<'_> {
         }
         for &(_, Reverse(id)) in &walk.picked {
             // One that went in an earlier step of ours has nothing any more.
-            if !self.dispatch.tags().in_use(id) {
+            if !self.queues.tags.in_use(id) {
                 continue;
             }
-            let entry = self.dispatch.tags().at(id);
+            let entry = self.queues.tags.at(id);
             let load = TagLoad {
-                tag: self.cx.table.data(entry.key.label).bytes[..].into(),
+                tag: self.label(id).into(),
                 archive_id: entry.key.archive_id,
                 waiting: entry.queued,
                 running: entry.running,
@@ -160,10 +151,10 @@ impl Inspector<'_> {
     }
 
     fn walk_classes(&self, walk: &mut TopWalk, from: u32, now: Now) -> Stage {
-        let end = self.dispatch.classes().capacity();
+        let end = self.queues.classes.capacity();
         let stop = end.min(from.saturating_add(LOOK));
-        for id in (from..stop).filter(|&id| self.dispatch.classes().in_use(id)) {
-            let class = self.dispatch.classes().at(id);
+        for id in (from..stop).filter(|&id| self.queues.classes.in_use(id)) {
+            let class = self.queues.classes.at(id);
             let (key, age) = (class.key, self.age(class.list.head, now));
             let oldest = walk.oldest.entry((key.kind, key.archive_id)).or_default();
             *oldest = age.max(*oldest);
@@ -173,14 +164,14 @@ impl Inspector<'_> {
             }
             // The id of a batch that is gone may be another's by now.
             if let Some((of, load)) = walk.tags.get_mut(&key.tag)
-                && *of == self.dispatch.tags().at(key.tag).key
+                && *of == self.queues.tags.at(key.tag).key
             {
                 load.oldest = age.max(load.oldest);
             }
             if key.share != NIL {
-                let owner = self.dispatch.owner(key.share);
+                let owner = self.queues.owner(key.share);
                 if !walk.owners.contains_key(owner) {
-                    walk.owners.insert(owner.clone(), Having::default());
+                    walk.owners.insert(owner.clone(), Load::default());
                 }
                 if let Some(having) = walk.owners.get_mut(owner) {
                     having.waiting += u64::from(class.refs - class.running);
@@ -193,7 +184,7 @@ impl Inspector<'_> {
     }
 
     fn walk_movers(&self, walk: &mut TopWalk, connected: bool, after: Bound<u64>, now: Now) -> Stage {
-        let movers = if connected { self.movers.connections() } else { self.movers.absent() };
+        let movers = if connected { self.roster.connected } else { self.roster.absent };
         let mut last = None;
         for (&order, &mover) in movers.range((after, Bound::Unbounded)).take(LOOK_MOVERS) {
             last = Some(order);
@@ -221,7 +212,7 @@ impl Inspector<'_> {
 
     fn walk_awaited(&self, walk: &mut TopWalk, after: Option<Box<str>>, now: Now) -> Stage {
         let mut last = None;
-        for (name, policy) in self.movers.policies_after(after.as_deref()).take(LOOK_MOVERS) {
+        for (name, policy) in self.roster.policies.after(after.as_deref()).take(LOOK_MOVERS) {
             last = Some(name.into());
             if policy.matters() && self.movers.mover_named(name).is_none() {
                 let nobody = MoverView { id: name.to_owned(), is_mover: true, ..MoverView::default() };
@@ -243,27 +234,25 @@ impl Inspector<'_> {
             };
             (key.0.action(), key.1, load)
         });
-        let mut order: Vec<u32> = walk.picked.iter().rev().map(|&(_, Reverse(id))| id).collect();
-        order.retain(|id| walk.tags.contains_key(id));
+        let picked = walk.picked.iter().rev().filter_map(|(_, Reverse(id))| walk.tags.remove(id));
+        let tags: Vec<TagLoad> = picked.map(|(_, load)| load).collect();
         let owners = std::mem::take(&mut walk.first_owners);
         let more_owners = walk.owners_with_work - owners.len();
         let owners = owners.into_iter().rev().map(|((_, Reverse(owner)), having)| {
             let tally = self.views.history.owners.get(&owner);
             let load = Load {
-                waiting: having.waiting,
-                running: having.running,
-                oldest: having.oldest,
                 done: tally.map_or(0, |tally| tally.done),
                 failed: tally.map_or(0, |tally| tally.failed),
                 rate: tally.map_or(0.0, |tally| rate(tally.pace, now)),
+                ..having
             };
             OwnerLoad { kind: owner.kind(), name: owner.name(), load }
         });
         walk.top = Top {
             classes: classes.collect(),
             movers: std::mem::take(&mut walk.loads),
-            more_tags: walk.with_work.saturating_sub(order.len()),
-            tags: order.into_iter().filter_map(|id| walk.tags.remove(&id)).map(|(_, load)| load).collect(),
+            more_tags: walk.with_work.saturating_sub(tags.len()),
+            tags,
             owners: owners.collect(),
             more_owners,
         };
@@ -288,7 +277,7 @@ impl Inspector<'_> {
             done: entry.done,
             own_queue: self.dispatch.own_queue(self.movers, mover),
             cancels: entry.cancels.len() as u64,
-            slots: self.dispatch.capacity(mover).slots.iter().map(|entry| slot(entry.tag)).collect(),
+            slots: self.queues.capacities.at(mover).slots.iter().map(|entry| slot(entry.tag)).collect(),
             limited: entry.allowance == Some(0) && !held_back,
             lease_until: entry.lease_until.map(|at| now.wall_at(at)),
             ..MoverView::default()
