@@ -132,6 +132,7 @@ fn requests_are_listed_once_each_and_filtered() {
     assert_eq!(count("?hint=tag%3Dt0"), COUNT / 5);
     assert_eq!(count("?hint=tag%3D&limit=7"), 7);
     assert_eq!(count("?state=running"), running.len() as u32);
+    assert_eq!(["asking", "doubtful", "bound"].map(|state| count(&format!("?state={state}"))), [0; 3]);
     assert_eq!(count("?running=false"), COUNT - running.len() as u32);
     assert_eq!(count(&format!("?fid={},{}", fid(1), fid(2)).replace(['[', ']'], "")), 2);
     let one = &list("?cookie=0x7")[0];

@@ -19,6 +19,7 @@ pub use flow::{
     ByteCount, CancelReport, ClassLoad, DeadLetter, ErrorCount, Load, MdtLoad, Mover, NamedLoad, OwnerLoad,
     PausedArchive, Stranded, TagLoad, Top,
 };
+pub(crate) use request::STATES;
 pub use request::{AtMdt, Attempt, Ended, Explanation, FileReport, Position, Reason, Request};
 pub use select::{Select, action};
 pub use status::{Counts, History, Lock, Status, Store};

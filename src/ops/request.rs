@@ -8,6 +8,10 @@ use crate::hsm::time::Wall;
 use crate::hsm::views;
 pub use crate::hsm::views::Position;
 
+/// The states of requests, in the order in which they are shown.
+pub(crate) const STATES: [&str; 9] =
+    ["queued", "oversized", "held", "limited", "asking", "doubtful", "bound", "settling", "running"];
+
 /// A request.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]

@@ -187,20 +187,17 @@ fn table<'a>(
     }
 }
 
-/// States of requests in the order of their columns, as the API calls them.
-const STATES: [&str; 9] =
-    ["queued", "oversized", "held", "limited", "asking", "doubtful", "bound", "settling", "running"];
-
 /// Requests by MDT, action and state.
 fn mdts(top: &Top, columns: usize, out: &mut String) {
-    let states: Vec<String> = STATES.iter().map(|state| state.to_uppercase()).collect();
+    let states: Vec<String> = crate::ops::STATES.iter().map(|state| state.to_uppercase()).collect();
     let first = ["MDT", "ACTION", "STILL THERE"];
     let header: Vec<&str> = first.into_iter().chain(states.iter().map(String::as_str)).collect();
     let mut table = Table::new(&header);
     let some = |count: u64| if count > 0 { count.to_string() } else { String::new() };
     for load in &top.mdts {
         let mdt = load.mdt.map_or_else(|| "unknown".to_owned(), |mdt| format!("MDT{mdt:04x}"));
-        let states = STATES.iter().map(|state| some(load.states.get(*state).copied().unwrap_or(0)));
+        let states =
+            crate::ops::STATES.iter().map(|state| some(load.states.get(*state).copied().unwrap_or(0)));
         table.row([mdt, one_line(&load.action), some(load.at_mdt)].into_iter().chain(states).collect());
     }
     if !table.is_empty() {

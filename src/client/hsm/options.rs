@@ -290,7 +290,7 @@ pub struct RequestsOptions {
     #[command(flatten)]
     pub which: Selection,
     /// Only in this state
-    #[arg(long, value_name = "STATE", value_parser = ["queued", "oversized", "held", "limited", "settling", "running"])]
+    #[arg(long, value_name = "STATE", value_parser = crate::ops::STATES)]
     pub state: Option<String>,
     /// At most so many
     #[arg(short = 'n', long, value_name = "N")]

@@ -57,9 +57,8 @@ impl Wanted {
 /// `GET /api/v1/hsm/requests?...`: in no order, each at most once, one a line within the envelope.
 pub async fn requests(State(context): State<Context>, Query(wanted): Query<Wanted>) -> Answer {
     let select = wanted.select().map_err(invalid)?;
-    let known = ["queued", "oversized", "held", "limited", "settling", "running"];
-    if let Some(state) = wanted.state.as_deref().filter(|state| !known.contains(state)) {
-        return Err(invalid(format!("state: {state:?} is none of {}", known.join(", "))));
+    if let Some(state) = wanted.state.as_deref().filter(|state| !crate::ops::STATES.contains(state)) {
+        return Err(invalid(format!("state: {state:?} is none of {}", crate::ops::STATES.join(", "))));
     }
     let (send, receive) = channel(2);
     tokio::spawn(async move {
