@@ -40,7 +40,13 @@ pub fn find(site: &Site) -> Vec<Alert> {
         // One more that fails is news, also to who has muted this.
         let kind = format!("{source} {what} {} {}", ids.len(), ids.first()?);
         let about = About { part: Part::Lustre, subject: server, page: "/storage" };
-        let text = format!("{what}: {components}; this concerns {concerned}");
+        let verb = match (what, nodes.len()) {
+            ("failed", 1) => "has",
+            ("failed", _) => "have",
+            (_, 1) => "is",
+            _ => "are",
+        };
+        let text = format!("{components} {verb} {what}; this concerns {concerned}");
         let alert = about.alert(if is_critical { Critical } else { Warning }, &kind, text);
         let advice = match is_critical {
             true => "Nothing makes up for it. See to it before the target is failed over or checked.",
@@ -125,23 +131,23 @@ mod tests {
         let both = "this concerns a-OST0000, b-OST0001";
         for (linux, array, wanted) in [
             ("", "", String::new()),
-            ("sda=failed dm-0=degraded", "", "warning failed: disk sda; this concerns a-OST0000".into()),
+            ("sda=failed dm-0=degraded", "", "warning disk sda has failed; this concerns a-OST0000".into()),
             (
                 "sda=failed sdb=failed dm-0=failed",
                 "",
-                "critical failed: disk sda, disk sdb; this concerns a-OST0000".into(),
+                "critical disk sda, disk sdb have failed; this concerns a-OST0000".into(),
             ),
-            ("sdz=failed", "", "warning failed: disk sdz; this concerns no mounted target".into()),
+            ("sdz=failed", "", "warning disk sdz has failed; this concerns no mounted target".into()),
             // The target on it is on the other server, whose own way to it is well.
-            ("sdc=failed", "", "warning failed: disk sdc; this concerns no mounted target".into()),
-            ("", "d1=failed raid=degraded", format!("warning failed: disk d1; {both}")),
-            ("", "d1=failed d2=failed raid=failed", format!("critical failed: disk d1, disk d2; {both}")),
-            ("", "psu=failed", format!("warning failed: supply psu; {both}")),
+            ("sdc=failed", "", "warning disk sdc has failed; this concerns no mounted target".into()),
+            ("", "d1=failed raid=degraded", format!("warning disk d1 has failed; {both}")),
+            ("", "d1=failed d2=failed raid=failed", format!("critical disk d1, disk d2 have failed; {both}")),
+            ("", "psu=failed", format!("warning supply psu has failed; {both}")),
             (
                 "",
                 "d1=degraded v2=failed",
                 format!(
-                    "warning degraded: disk d1; {both}|critical failed: volume v2; this concerns b-OST0001"
+                    "warning disk d1 is degraded; {both}|critical volume v2 has failed; this concerns b-OST0001"
                 ),
             ),
         ] {

@@ -50,7 +50,7 @@ fn a_disk_that_only_a_plugin_knows_tells_whom_it_concerns() {
     write(page.directory.join("answer"), answer);
     let (_observer, address) = page.observe_own_directory();
     page.start(&format!("observe: oss1={address}"));
-    let alert = "failed: disk &lt;script&gt; (pulled); this concerns a-OST0000";
+    let alert = "disk &lt;script&gt; (pulled) has failed; this concerns a-OST0000";
     page.shows("/fs?name=a", alert);
     for path in ["/storage?components=oss1+failed", "/target?name=a-OST0000"] {
         assert!(!page.shows(path, ", plugin array").contains("<script>"), "{path}");

@@ -27,7 +27,7 @@ pub const HOSTS: [&str; 4] = ["mds1", "mds2", "oss1", "oss2"];
 /// Each at home on the host of the same place.
 pub const GROUPS: [&str; 4] = ["testfs0-MDT0000", "testfs0-MDT0001", "testfs0-OST0000", "testfs0-OST0001"];
 /// An address of each page.
-pub const PAGES: [(&str, &str); 14] = [
+pub const PAGES: [(&str, &str); 15] = [
     ("dashboard", "/"),
     ("file-system", "/fs?name=testfs0"),
     ("heat", "/heat"),
@@ -36,6 +36,7 @@ pub const PAGES: [(&str, &str); 14] = [
     ("target", "/target?name=testfs0-OST0001"),
     ("servers", "/servers"),
     ("server", "/server?name=oss1"),
+    ("storage", "/storage"),
     ("widget", "/widget?figure=write&chart=area&by=server"),
     ("hsm", "/hsm"),
     ("ha", "/ha"),
