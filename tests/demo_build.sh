@@ -21,7 +21,8 @@ build() {
 	shift
 	# In a log, only what is wrong.
 	[[ -t 2 ]] || options+=(--quiet)
-	cargo build --no-default-features --features "$roles" -p coordinatool -p harness "${options[@]}" --lib "${@/#/--bin=}"
+	# rustc's allocator, jemalloc, is faster with huge pages.
+	MALLOC_CONF=thp:always,metadata_thp:always cargo build --no-default-features --features "$roles" -p coordinatool -p harness "${options[@]}" --lib "${@/#/--bin=}"
 	# shellcheck disable=SC2034 # Used by who sources this.
 	programs=${CARGO_TARGET_DIR:-target}/debug
 }
@@ -29,3 +30,4 @@ build() {
 # For a quick build: nobody debugs a demo, or builds it again and again.
 export CARGO_PROFILE_DEV_DEBUG=${CARGO_PROFILE_DEV_DEBUG-false} CARGO_INCREMENTAL=${CARGO_INCREMENTAL-0}
 export CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=false CARGO_PROFILE_DEV_OVERFLOW_CHECKS=false CARGO_PROFILE_DEV_PANIC=abort
+export CARGO_PROFILE_DEV_CODEGEN_UNITS=2 CARGO_PROFILE_DEV_BUILD_OVERRIDE_CODEGEN_UNITS=1
