@@ -7,7 +7,7 @@
 //! - reporting files: `report`, `due`, `report_slice`
 //! - answers to `status`: `start_status`, `resume_status`, `suspend_status`
 //!
-//! Questions are put to an [`Inspector`].
+//! Questions are put to an `Inspector`.
 
 mod explain;
 pub mod feed;
