@@ -28,9 +28,12 @@ if ! command -v cargo >/dev/null; then
 	exit 1
 fi
 
+# rustc's allocator, jemalloc, is faster with huge pages. Not for the tests: redis has the same one.
+build() { MALLOC_CONF=thp:always,metadata_thp:always cargo build --workspace "$@"; }
+
 # The integration tests start these as separate processes, so they must be built first.
 # (With --examples, crates get the features that the tests ask of them: otherwise most would be built twice.)
-cargo build --workspace --lib --bins --examples
+build --lib --bins --examples
 export COORDINATOOL_TEST_BUILT=1
 
 # Tests that cannot run here append a line to this file; each must be listed, with its reason, in tests/skipped.txt.
@@ -41,7 +44,7 @@ mkdir -p target
 if (($#)); then
 	cargo test --workspace "$@"
 else
-	cargo build --workspace --tests
+	build --tests
 	tests/side_by_side.sh
 	cargo test --workspace --doc
 fi
