@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test ends with what is wrong")]
 
 use std::fs;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::Path;
 use std::process::Command;
 
@@ -15,7 +15,7 @@ struct Server(tempfile::TempDir);
 impl Server {
     fn new() -> Self {
         let server = Self(tempfile::tempdir().unwrap());
-        fs::create_dir(server.0.path().join("bin")).unwrap();
+        fs::DirBuilder::new().mode(0o755).create(server.0.path().join("bin")).unwrap();
         server
     }
 
