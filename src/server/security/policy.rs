@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use crate::config::{Permission, keys};
+use crate::config::Permission;
+use crate::config::suggest::did_you_mean;
 use crate::hsm::effect::Reply;
 use crate::hsm::event::Message;
 use crate::tls::{Peer, Role};
@@ -37,8 +38,7 @@ impl FromStr for Access {
         let all = [Self::ReadOnly, Self::Mover, Self::Admin];
         let lower = text.to_ascii_lowercase().replace('-', "_");
         all.into_iter().find(|access| access.to_string() == lower).ok_or_else(|| {
-            let near = keys::nearest_of(&lower, ["read_only", "mover", "admin"]);
-            let hint = near.map(|near| format!(", did you mean `{near}`?")).unwrap_or_default();
+            let hint = did_you_mean(&lower, ["read_only", "mover", "admin"]);
             format!("`{text}` is not a role: read_only, mover or admin{hint}")
         })
     }
