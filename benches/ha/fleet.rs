@@ -86,6 +86,7 @@ impl Seen {
                 hosts.remove(host);
                 Outcome::Exited(0)
             }
+            Action::Query | Action::Change => Outcome::NotRun("no jobs are played".to_owned()),
             Action::Probe | Action::Monitor { .. } => {
                 self.looks.fetch_add(1, Ordering::Relaxed);
                 if self.watch.load(Ordering::Relaxed) {

@@ -72,9 +72,8 @@ pub fn program(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     if args.get(1).is_some_and(|word| word == "ha") {
         return ha::main(args.into_iter().skip(1));
     }
-    // Certificates are the same for high availability and for movers.
     #[cfg(feature = "client")]
-    if args.get(1).is_some_and(|word| word == "ca") {
+    if args.get(1).is_some_and(|word| ha::WITHOUT_HA.iter().any(|own| word == own)) {
         return ha::main(std::iter::once("ha".into()).chain(args.into_iter().skip(1)));
     }
     if args.get(1).is_some_and(|word| word == "psk") {

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::config::Config;
 use super::ids::{CommandId, GroupId, HostId, ReplyToken, ResourceId};
+use super::jobs::order::{JobOrder, Steering};
 
 /// One command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -104,6 +105,20 @@ pub enum Command {
     },
     /// Begin the list of events anew.
     ClearEvents,
+    /// Something that takes jobs.
+    Jobs {
+        /// What.
+        order: Box<JobOrder>,
+        /// The configuration that is used from now on, where the order rests on a new one.
+        config: Option<Box<Config>>,
+    },
+    /// Pause, resume, cancel or retry a command that has jobs.
+    Steer {
+        /// Which.
+        command: CommandId,
+        /// What.
+        steering: Steering,
+    },
 }
 
 /// What to do with a host's power.

@@ -37,6 +37,9 @@ use crate::client::console::{PROGRAM, complain, print, run_async, say, usage};
 use crate::client::{complete, remote};
 use crate::ha::ids::CommandId;
 
+/// Subcommands that may be typed without `ha`: they are not about failover alone.
+pub(super) const WITHOUT_HA: [&str; 5] = ["ca", "fs", "param", "site", "storage"];
+
 /// How the program ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {

@@ -6,6 +6,7 @@ use super::event::{Effect, Intent, IntentRecord};
 use super::machine::{Agent, Storing};
 use crate::ha::config::Resource;
 use crate::ha::ids::{LinkId, OrderId, ResourceId};
+use crate::ha::jobs::task;
 use crate::ha::ocf::{Monitored, Outcome};
 use crate::ha::process::owner;
 use crate::ha::protocol::{self, Action, Finished, FromAgent, Order, Refusal, Unfinished};
@@ -13,6 +14,8 @@ use crate::time::Now;
 
 /// Operations that may be under way at the same time.
 const MAX_OPERATIONS: usize = 256;
+/// So many of them may be tasks: these may hang, and must leave room for monitors.
+const MAX_TASKS: usize = 64;
 
 /// An operation that is not over.
 #[derive(Debug)]
@@ -46,10 +49,6 @@ enum OperationStage {
     Lingering(Outcome),
 }
 
-fn changes(action: Action) -> bool {
-    matches!(action, Action::Start | Action::Stop)
-}
-
 impl Agent {
     /// A manager wants something done.
     pub(super) fn ordered(&mut self, now: Now, link: LinkId, order: Order) {
@@ -60,7 +59,7 @@ impl Agent {
             .operations
             .iter()
             .filter(|(_, operation)| operation.what.resource.id == order.operation.resource.id)
-            .find(|(_, operation)| changes(order.operation.action) || !operation.is_found_start())
+            .find(|(_, operation)| order.operation.action.changes() || !operation.is_found_start())
             .map(|(id, _)| *id);
         if let Some(busy) = busy {
             return self.refuse(link, order.id, Refusal::Busy(busy));
@@ -69,9 +68,14 @@ impl Agent {
             let reason = format!("more than {MAX_OPERATIONS} operations at once");
             return self.refuse(link, order.id, Refusal::Unacceptable(reason));
         }
+        let is_task = |what: &protocol::Operation| what.resource.kind == task::KIND;
+        if is_task(&order.operation) && self.orders_where(|other| is_task(&other.what)).len() >= MAX_TASKS {
+            let reason = format!("more than {MAX_TASKS} tasks at once");
+            return self.refuse(link, order.id, Refusal::Unacceptable(reason));
+        }
         let id = order.id;
-        let what = order.operation.clone();
-        if changes(what.action) {
+        let what = task::without_secrets(&order.operation);
+        if what.action.changes() {
             let intent = Intent { order: id, boot: self.identity.boot.clone(), operation: what.clone() };
             self.operations.insert(id, Operation::new(what, OperationStage::Intended(link, Box::new(order))));
             self.store(IntentRecord::Intent(intent), Storing::Intent(id));
@@ -93,10 +97,11 @@ impl Agent {
         if order.boot != self.identity.boot || order.agent != self.identity.run {
             return Err(Refusal::OtherRun);
         }
-        if order.operation.action == Action::Start && self.departure.is_some() {
+        let needs_proofs = matches!(order.operation.action, Action::Start | Action::Change);
+        if needs_proofs && self.departure.is_some() {
             return Err(Refusal::OtherRun);
         }
-        if order.operation.action == Action::Start {
+        if needs_proofs {
             let fresh = self.sessions.get(&link).map(super::sessions::Session::fresh).unwrap_or_default();
             let age = self.heartbeats.sent_at(order.heartbeat).map(|sent| now.mono.since(sent));
             if age.is_none_or(|age| age > fresh) {
@@ -164,7 +169,7 @@ impl Agent {
             lingering.push(id);
         }
         let stopped = match action {
-            Action::Start => false,
+            Action::Start | Action::Query | Action::Change => false,
             Action::Stop => outcome.succeeded(),
             Action::Probe | Action::Monitor { .. } => {
                 matches!(outcome.monitored(), Monitored::Stopped | Monitored::NotInstalled)
@@ -175,7 +180,8 @@ impl Agent {
             // yes may have a child that acts only later.
             lingering.extend(self.started.remove(&resource).unwrap_or_default());
         }
-        let running = !changes(action) && matches!(outcome.monitored(), Monitored::Running { .. });
+        let looks = matches!(action, Action::Probe | Action::Monitor { .. });
+        let running = looks && matches!(outcome.monitored(), Monitored::Running { .. });
         operation.empty = !left_behind;
         let unfinished = !lingering.is_empty();
         if unfinished {
@@ -194,7 +200,7 @@ impl Agent {
             }
             self.out.push(Effect::Kill { order });
         }
-        if changes(action) {
+        if action.changes() {
             self.store(IntentRecord::Over { order: id, outcome: Some(outcome.clone()) }, Storing::Other);
         }
         if started && left_behind {
@@ -203,7 +209,7 @@ impl Agent {
         if let Some(before) = self.note_change(id, &what, Some(&outcome)) {
             self.forget_start(before);
         }
-        let unstopped = !changes(action) && self.unstopped.contains_key(&Resource::identify(&what.resource));
+        let unstopped = looks && self.unstopped.contains_key(&Resource::identify(&what.resource));
         let finished = Finished {
             order: id,
             resource: resource.clone(),
@@ -216,7 +222,7 @@ impl Agent {
             unique,
             unstopped,
         };
-        if changes(action) {
+        if action.changes() {
             self.results.insert(resource, finished.clone());
         }
         self.tell(FromAgent::Finished(finished));
@@ -343,7 +349,9 @@ impl Agent {
 
     /// Whether a start or stop is not over.
     pub(super) fn is_changing_anything(&self) -> bool {
-        self.operations.values().any(|operation| changes(operation.what.action))
+        self.operations
+            .values()
+            .any(|operation| matches!(operation.what.action, Action::Start | Action::Stop))
     }
 
     /// Everything that is not over, for a manager that seals.
@@ -369,7 +377,11 @@ impl Agent {
     }
 
     pub(super) fn abandon(&mut self, order: OrderId) {
-        let running = |operation: &Operation| operation.stage == OperationStage::Running;
+        let running = |operation: &Operation| {
+            let is_found_task =
+                operation.stage == OperationStage::Found && operation.what.action == Action::Change;
+            operation.stage == OperationStage::Running || is_found_task
+        };
         if self.operations.get(&order).is_some_and(running) {
             self.out.push(Effect::Kill { order });
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::Permission;
+use crate::ha::file_system::FileSystem;
 use crate::ha::ids::{GroupId, HostId, Identity, ResourceId};
 use crate::ha::process::Check;
 use crate::ha::protocol::ResourceSpec;
@@ -25,6 +26,8 @@ pub struct Config {
     pub resources: BTreeMap<ResourceId, Arc<Resource>>,
     /// All groups.
     pub groups: BTreeMap<GroupId, Arc<Group>>,
+    /// File systems, by their names. Their targets are among the resources.
+    pub file_systems: BTreeMap<String, Arc<FileSystem>>,
     /// Who is told what happens.
     pub notify: Vec<Arc<Notify>>,
     /// Where it names etcd: all of it as JSON that [`super::load()`] reads, without comments and keys `x-`, for successors.

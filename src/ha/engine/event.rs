@@ -7,7 +7,8 @@ use crate::ha::command::{Accepted, Denied, Request};
 use crate::ha::config::{Config, FenceDevice};
 use crate::ha::fencing::{DeviceAction, DeviceAnswer};
 use crate::ha::ids::{CallId, HostId, LinkId, ManagerId, ManagerRun, ReplyToken};
-use crate::ha::protocol::{Action, FromAgent, ToAgent};
+use crate::ha::jobs::task::Query;
+use crate::ha::protocol::{FromAgent, ToAgent};
 use crate::ha::state::{Record, State};
 
 /// What a run of the manager starts with.
@@ -77,6 +78,15 @@ pub enum Event {
     },
     /// An operator wants something.
     Request(Request),
+    /// Somebody has a question for an agent. Answered by [`Effect::Answer`].
+    Query {
+        /// Where the answer goes.
+        token: ReplyToken,
+        /// For the agent of this host.
+        host: HostId,
+        /// What.
+        query: Box<Query>,
+    },
     /// Time has passed.
     Tick,
 }
@@ -145,6 +155,13 @@ pub enum Effect {
         /// What.
         answer: Result<Accepted, Denied>,
     },
+    /// Pass on what an agent has answered to [`Event::Query`].
+    Answer {
+        /// To whom.
+        token: ReplyToken,
+        /// JSON, or why there is none.
+        answer: Result<String, Denied>,
+    },
 }
 
 /// How long the disk may take until nothing is done any more of what was decided before: things may have changed since.
@@ -157,9 +174,7 @@ impl Effect {
             Self::CallDevice { action, .. } => {
                 matches!(action, DeviceAction::Off | DeviceAction::On | DeviceAction::Unfence)
             }
-            Self::Send { message: ToAgent::Order(order), .. } => {
-                matches!(order.operation.action, Action::Start | Action::Stop)
-            }
+            Self::Send { message: ToAgent::Order(order), .. } => order.operation.action.changes(),
             _ => false,
         }
     }

@@ -96,6 +96,8 @@ pub(super) struct AgentFacts {
     pub(super) boot: BootId,
     pub(super) run: AgentRun,
     pub(super) program: String,
+    /// Of the protocol.
+    pub(super) version: u32,
     pub(super) isolation: Isolation,
     pub(super) system_uuid: Option<String>,
     pub(super) watchdog: Option<Duration>,

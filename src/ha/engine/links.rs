@@ -8,7 +8,7 @@ use super::machine::Engine;
 use super::monitors::spread;
 use super::timers::Timer;
 use crate::ha::ids::{HostId, LinkId};
-use crate::ha::protocol::{FromAgent, Hello, Seal, ToAgent, Unfinished, VERSION, Welcome};
+use crate::ha::protocol::{Action, FromAgent, Hello, Seal, ToAgent, Unfinished, VERSION, Welcome};
 use crate::ha::state::Record;
 use crate::time::Now;
 
@@ -176,6 +176,7 @@ impl Engine {
     /// Nothing is known any more of what runs on a host.
     pub(super) fn forget_knowledge(&mut self, now: Now, id: &HostId) {
         self.eligibility.forget_host(id);
+        self.give_up_queries(id);
         self.orders.retain(|_, order| order.host != *id);
         self.unfinished.remove(id);
         for subject in self.subjects.values_mut() {
@@ -224,7 +225,10 @@ impl Engine {
             (Stage::Up, FromAgent::Left) => self.host_left(now, &id),
             (Stage::Up, FromAgent::Finished(finished)) => {
                 self.sign_of_life(now, &id);
-                self.finished(now, &id, link, finished);
+                match finished.action {
+                    Action::Query => self.query_answered(finished),
+                    _ => self.finished(now, &id, link, finished),
+                }
             }
             (Stage::Up, FromAgent::Emptied { order, .. }) => {
                 self.sign_of_life(now, &id);
@@ -232,6 +236,7 @@ impl Engine {
             }
             (Stage::Up, FromAgent::Refused { order, reason }) => {
                 self.sign_of_life(now, &id);
+                self.query_refused(order, &reason);
                 self.order_refused(now, &id, order, &reason);
             }
             // Leftovers of an earlier stage, or nonsense: they change nothing.
@@ -272,6 +277,7 @@ impl Engine {
             boot: welcome.boot,
             run: welcome.agent,
             program: welcome.program,
+            version: welcome.version,
             isolation: welcome.isolation,
             system_uuid: welcome.system_uuid,
             watchdog: welcome.watchdog_ms.map(Duration::from_millis),
@@ -372,6 +378,7 @@ impl Engine {
             self.links.remove(&link);
             self.effect(Effect::Close { link });
         }
+        self.give_up_queries(id);
         self.orders.retain(|_, order| order.host != *id);
         self.unfinished.remove(id);
         for timer in [

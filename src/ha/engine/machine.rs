@@ -14,6 +14,7 @@ use super::hosts::HostEntry;
 use super::interrupted_moves::InterruptedMoves;
 use super::knowledge::{Subject, SubjectId};
 use super::orders::Given;
+use super::queries::Asked;
 use super::succession::Succession;
 use super::timers::{Timer, Timers};
 use crate::ha::command::Goal;
@@ -60,6 +61,7 @@ pub struct Engine {
     pub(super) groups: BTreeMap<GroupId, GroupEntry>,
     pub(super) groups_of: BTreeMap<HostId, BTreeSet<GroupId>>,
     pub(super) orders: BTreeMap<OrderId, Given>,
+    pub(super) queries: BTreeMap<OrderId, Asked>,
     /// Every operation that some resource on a host counts as unfinished, so that it need not be looked for among all of
     /// them each time that an order is done. May name some that no resource counts any more.
     pub(super) unfinished: BTreeMap<HostId, BTreeSet<OrderId>>,
@@ -148,6 +150,7 @@ impl Engine {
             groups: BTreeMap::new(),
             groups_of: BTreeMap::new(),
             orders: BTreeMap::new(),
+            queries: BTreeMap::new(),
             unfinished: BTreeMap::new(),
             power: BTreeMap::new(),
             calls: BTreeMap::new(),
@@ -203,6 +206,7 @@ impl Engine {
             Event::Received { link, message } => self.received(now, link, message),
             Event::Fenced { call, answer } => self.device_answered(now, call, answer),
             Event::Request(request) => self.requested(now, request),
+            Event::Query { token, host, query } => self.pass_on(token, &host, &query),
             Event::Tick => {}
         }
         while time && let Some(timer) = self.timers.due(now.mono) {

@@ -101,6 +101,7 @@ impl Engine {
             Action::Start => resource.start_timeout,
             Action::Stop => resource.stop_timeout,
             Action::Probe | Action::Monitor { .. } => resource.monitor_timeout,
+            Action::Query | Action::Change => None,
         }?;
         u64::try_from(timeout.as_millis()).ok()
     }
@@ -146,6 +147,7 @@ impl Engine {
         };
         match given.action {
             Action::Probe | Action::Monitor { .. } => self.monitored(now, &given, host, &finished),
+            Action::Query | Action::Change => {}
             Action::Start => {
                 let ok = finished.outcome.succeeded();
                 if ok {
@@ -431,6 +433,7 @@ impl Engine {
                         known.stop_refused = Some(refused);
                     }
                 }
+                Action::Query | Action::Change => {}
                 // What runs is not broken because its agent has no time to look.
                 Action::Probe | Action::Monitor { .. } if running => {}
                 Action::Probe | Action::Monitor { .. } => {

@@ -14,6 +14,8 @@ pub fn argument(action: Action) -> &'static str {
         Action::Start => "start",
         Action::Stop => "stop",
         Action::Probe | Action::Monitor { .. } => "monitor",
+        Action::Query => "query",
+        Action::Change => "change",
     }
 }
 

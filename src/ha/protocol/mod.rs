@@ -24,7 +24,9 @@ use super::ids::{AgentRun, BootId, Epoch, HostId, ManagerId, ManagerRun, OrderId
 use super::ocf::Outcome;
 
 /// The protocol's version. Either side speaks the lower of both, down to [`OLDEST_VERSION`].
-pub const VERSION: u32 = 2;
+pub const VERSION: u32 = 3;
+/// From this version on an agent knows [`Action::Query`] and [`Action::Change`]. An older one is never sent them.
+pub const RUNS_TASKS: u32 = 3;
 /// From this version on an agent tells that its machine goes down ([`FromAgent::Leaving`]).
 pub const SAYS_GOODBYE: u32 = 2;
 /// The oldest version that is still understood.
@@ -169,6 +171,17 @@ pub enum Action {
         /// The interval in milliseconds, for `OCF_RESKEY_CRM_meta_interval`. 0: what the meta-data advises.
         interval_ms: u64,
     },
+    /// Answer a [`super::jobs::task::Query`].
+    Query,
+    /// Make a [`super::jobs::task::Change`].
+    Change,
+}
+
+impl Action {
+    /// Whether it changes something: then an intent is stored first, and the result is kept until the manager has it.
+    pub fn changes(self) -> bool {
+        matches!(self, Self::Start | Self::Stop | Self::Change)
+    }
 }
 
 /// From the agent.
@@ -285,7 +298,8 @@ pub struct Finished {
     /// Whether processes of it are still there: then it is unfinished until `Emptied`. A successful start leaves the
     /// resource's own processes behind, which do not count.
     pub unfinished: bool,
-    /// What follows the last `ocf-exit-reason:` on standard error, and its last lines; bounded.
+    /// What follows the last `ocf-exit-reason:` on standard error, and its last lines; bounded. Of a query that has
+    /// succeeded: its answer.
     pub reason: String,
     /// How long it took, in milliseconds.
     pub took_ms: u64,

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{Lineage, Position};
 use crate::ha::command::{Goal, Progress};
 use crate::ha::ids::{BootId, CommandId, Epoch, FenceId, GroupId, HostId, Identity, ManagerId, ResourceId};
+use crate::ha::jobs::order::ParameterChange;
 use crate::ha::protocol::ResourceSpec;
 use crate::ha::status::Failure;
 
@@ -368,6 +369,9 @@ pub struct State {
     pub joined: BTreeMap<HostId, BootId>,
     /// Armed watchdogs, with etcd.
     pub watchdogs: BTreeMap<HostId, Watchdog>,
+    /// The last changes of the parameters of each file system, oldest first.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub parameters: BTreeMap<String, Vec<ParameterChange>>,
 }
 
 /// A command as it is kept.

@@ -3,12 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
+use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::ha::command::{Accepted, Command, Denied};
+use crate::ha::command::{Accepted, Command, Denied, DeniedKind};
 use crate::ha::config::Config;
 use crate::ha::election::Member;
-use crate::ha::ids::CommandId;
+use crate::ha::engine::Engine;
+use crate::ha::ids::{CommandId, HostId};
+use crate::ha::jobs::task::Query;
 use crate::ha::state::Event;
 use crate::ha::status::{CommandStatus, Status};
 
@@ -67,12 +70,11 @@ impl Snapshot {
 }
 
 /// A question to the loop.
-#[derive(Debug)]
 pub(super) enum Ask {
     Status(oneshot::Sender<Arc<Snapshot>>),
     Events(EventFilter, oneshot::Sender<(Vec<Event>, u64)>),
-    Command(CommandId, oneshot::Sender<Option<CommandStatus>>),
-    Config(oneshot::Sender<Box<Config>>),
+    Read(Box<dyn FnOnce(&Engine) + Send>),
+    Query(HostId, Box<Query>, oneshot::Sender<Result<String, Denied>>),
     Do(Order, oneshot::Sender<Result<Accepted, Denied>>),
 }
 
@@ -128,7 +130,7 @@ impl Manager {
     /// # Errors
     /// See [`Manager::status`].
     pub async fn command(&self, id: CommandId) -> Result<Option<CommandStatus>, Stopping> {
-        self.ask(|answer| Ask::Command(id, answer)).await
+        self.read(move |engine| engine.command_status(id)).await
     }
 
     /// The configuration in force.
@@ -136,7 +138,50 @@ impl Manager {
     /// # Errors
     /// See [`Manager::status`].
     pub async fn config(&self) -> Result<Config, Stopping> {
-        self.ask(Ask::Config).await.map(|config| *config)
+        self.read(|engine| engine.config().clone()).await
+    }
+
+    /// What `read` makes of the engine. It must be quick: the loop waits for it.
+    ///
+    /// # Errors
+    /// See [`Manager::status`].
+    pub async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Engine) -> T + Send + 'static,
+    ) -> Result<T, Stopping> {
+        self.ask(|answer| Ask::Read(Box::new(|engine| drop(answer.send(read(engine)))))).await
+    }
+
+    /// Asks the agent of a host.
+    ///
+    /// # Errors
+    /// When there is no such host, it is not connected, its agent is too old, or the query fails. The message names the host.
+    pub async fn query<T: DeserializeOwned>(&self, host: &HostId, query: Query) -> Result<T, Denied> {
+        let denied = |message| Denied { kind: DeniedKind::Conflict, message };
+        let answer = self.ask(|answer| Ask::Query(host.clone(), Box::new(query), answer)).await;
+        let answer = answer.map_err(|stopping| denied(stopping.to_string()))??;
+        serde_json::from_str(&answer).map_err(|error| denied(format!("the answer of {host}: {error}")))
+    }
+
+    /// Asks the agents of several hosts the same, side by side. The answers are in the order of the hosts.
+    pub async fn query_all<T: DeserializeOwned + Send + 'static>(
+        &self,
+        hosts: impl IntoIterator<Item = HostId>,
+        query: &Query,
+    ) -> Vec<(HostId, Result<T, Denied>)> {
+        let ask = |host: HostId| {
+            let (manager, query) = (self.clone(), query.clone());
+            tokio::spawn(async move {
+                let answer = manager.query(&host, query).await;
+                (host, answer)
+            })
+        };
+        let asked: Vec<_> = hosts.into_iter().map(ask).collect();
+        let mut answers = Vec::new();
+        for one in asked {
+            answers.extend(one.await);
+        }
+        answers
     }
 
     /// Has something done. The answer comes when what was decided is durable; the command goes on whether anybody waits

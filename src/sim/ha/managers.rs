@@ -429,6 +429,7 @@ impl World {
                 self.call_device(number, call, &host, &device, action);
             }
             Effect::Reply { token, answer } => self.judge_reply(number, token, answer),
+            Effect::Answer { .. } => {}
         }
     }
 

@@ -82,7 +82,9 @@ impl World {
         let plan = match operation.action {
             Action::Start => self.plan_start(host, &thing),
             Action::Stop => self.plan_stop(host, &thing),
-            Action::Probe | Action::Monitor { .. } => self.plan_monitor(host, &thing),
+            Action::Probe | Action::Monitor { .. } | Action::Query | Action::Change => {
+                self.plan_monitor(host, &thing)
+            }
         };
         let timeout = operation.timeout_ms.map_or(ADVISED.as_nanos() as u64, |millis| millis * MILLI);
         let cgroup = Cgroup {

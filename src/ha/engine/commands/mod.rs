@@ -319,6 +319,7 @@ impl Engine {
                 then: Then::Reload(config),
                 ..Plan::new("reload", "cluster")
             }),
+            Command::Jobs { .. } | Command::Steer { .. } => conflict("There are no jobs."),
             Command::ClearEvents => Ok(Plan {
                 what: "clear the events".to_owned(),
                 consequences: vec!["events up to now are not shown any more".to_owned()],

@@ -371,6 +371,7 @@ impl Play {
                 };
                 vec![Event::Fenced { call, answer }]
             }
+            Effect::Answer { .. } => Vec::new(),
             Effect::Reply { answer, .. } => {
                 self.replies.push_back(answer);
                 Vec::new()

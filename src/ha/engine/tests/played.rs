@@ -135,6 +135,8 @@ impl Played {
             Action::Start => "start",
             Action::Stop => "stop",
             Action::Probe | Action::Monitor { .. } => "monitor",
+            Action::Query => "query",
+            Action::Change => "change",
         };
         if action != "monitor" && self.full {
             let reason = Refusal::NotStored("no space left on device".to_owned());

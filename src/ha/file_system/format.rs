@@ -1,0 +1,200 @@
+//! Which device may be formatted, and how far a new target is.
+//!
+//! `mkfs.lustre` runs `mke2fs`, which writes the label, and then writes `CONFIGS/mountdata`. The label is `scratch:OST0003` until
+//! `mount.lustre` changes it to `scratch-OST0003`, which it does after the MGS has registered the target (`main` in
+//! `lustre/utils/mkfs_lustre.c`, `label_lustre` in `lustre/utils/mount_lustre.c`). A server may die between any two of these. The
+//! label of an MGT is `MGS` from the beginning, so the device alone does not tell: the agent keeps a [`FormatIntent`].
+
+use serde::{Deserialize, Serialize};
+
+use super::device::{DeviceName, Signature};
+use super::{FileSystem, Role, Target};
+
+/// The label of an MGT.
+pub const MGS: &str = "MGS";
+
+/// A target that is to be made.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Format {
+    /// On which device.
+    pub device: DeviceName,
+    /// Its label once it is registered.
+    pub label: String,
+    /// For `mkfs.lustre`, without the device and `--reformat`.
+    pub arguments: Vec<String>,
+    /// Where it is mounted.
+    pub mountpoint: String,
+}
+
+impl Format {
+    /// That of a target, if it is ours to format.
+    pub fn of(system: &FileSystem, target: &Target) -> Option<Self> {
+        let (own, serial) = (target.format.as_ref()?, target.serial.clone()?);
+        let mut arguments: Vec<String> = target.is_mgs.then(|| "--mgs".to_owned()).into_iter().collect();
+        if target.role != Role::Mgt {
+            let role = if target.role == Role::Mdt { "--mdt" } else { "--ost" };
+            arguments.extend([role.to_owned(), format!("--fsname={}", system.name)]);
+            arguments.push(format!("--index={}", target.index));
+        }
+        arguments.extend(addresses(system, target));
+        arguments.extend(own.iter().cloned());
+        Some(Self {
+            device: DeviceName { serial, path: target.device.clone() },
+            label: label(target).to_owned(),
+            arguments,
+            mountpoint: target.mountpoint.clone(),
+        })
+    }
+}
+
+/// The label of a target that is registered.
+pub fn label(target: &Target) -> &str {
+    if target.role == Role::Mgt { MGS } else { &target.name }
+}
+
+/// What tells `mkfs.lustre` and `tunefs.lustre` where a target and its MGS are.
+pub fn addresses(system: &FileSystem, target: &Target) -> Vec<String> {
+    let mgs = if target.is_mgs { Vec::new() } else { system.nodes(&system.mgs) };
+    let mgs = mgs.into_iter().map(|node| format!("--mgsnode={node}"));
+    mgs.chain(system.nodes(target).into_iter().map(|node| format!("--servicenode={node}"))).collect()
+}
+
+/// The label before the first mount.
+fn unregistered(label: &str) -> String {
+    label.rsplit_once('-').map_or_else(|| label.to_owned(), |(system, target)| format!("{system}:{target}"))
+}
+
+/// What an agent stores before it writes to a device, and keeps across boots.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FormatIntent {
+    /// What it makes, with the serial of the device.
+    pub format: Format,
+    /// How far it is.
+    pub stage: Stage,
+}
+
+/// How far an agent has come with a device. Each is stored before what it names begins, or after that has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Stage {
+    /// `mkfs.lustre` was about to run.
+    Formatting,
+    /// The first mount has failed. The MGS may have registered the target, but nothing was written to it.
+    MountFailed,
+    /// The first mount was about to run, and its end was not seen.
+    Mounting,
+    /// The first mount has succeeded.
+    Mounted,
+}
+
+/// What is on a device.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Content {
+    /// What `blkid` finds.
+    pub signature: Option<Signature>,
+    /// `tunefs.lustre` finds Lustre's data.
+    pub has_mountdata: bool,
+    /// See [`super::device::Device::in_use`].
+    pub in_use: Option<String>,
+    /// It is mounted on [`Format::mountpoint`].
+    pub is_mounted: bool,
+}
+
+/// How far a new target is.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Condition {
+    /// Nothing is on its device.
+    Blank,
+    /// This agent has formatted it, not to the end or with other arguments, and it never held data: it may be formatted again.
+    Unused,
+    /// It waits for its first mount.
+    Formatted {
+        /// That was tried before, so the MGS may know the index from it.
+        tried: bool,
+    },
+    /// It was mounted.
+    Registered,
+    /// Nothing may be done with it: why.
+    Refused(String),
+}
+
+/// How far a target is, by its device and by the intent that is stored for the serial of that.
+pub fn examine(wanted: &Format, content: &Content, intent: Option<&FormatIntent>) -> Condition {
+    let path = &wanted.device.path;
+    let in_use = |how| Condition::Refused(format!("{path} is in use: {how}"));
+    let Some(signature) = &content.signature else {
+        return content.in_use.as_ref().map_or(Condition::Blank, in_use);
+    };
+    let foreign =
+        || Condition::Refused(format!("{path} holds {signature}, which was not made for this target"));
+    let Some(FormatIntent { format: made, stage }) = intent else { return foreign() };
+    let is_fresh = signature.label == unregistered(&made.label);
+    if !is_fresh && signature.label != made.label {
+        return foreign();
+    }
+    let was_mounted = *stage >= Stage::Mounting;
+    if made.label == wanted.label && (*stage == Stage::Mounted || (was_mounted && content.is_mounted)) {
+        return Condition::Registered;
+    }
+    if let Some(how) = &content.in_use {
+        return in_use(how);
+    }
+    let is_as_wanted = made.label == wanted.label && made.arguments == wanted.arguments;
+    match (is_as_wanted && content.has_mountdata, is_fresh && !was_mounted) {
+        (true, _) => Condition::Formatted { tried: *stage != Stage::Formatting || !is_fresh },
+        (false, true) => Condition::Unused,
+        (false, false) => Condition::Refused(format!(
+            "{path} holds {signature}, which may have been mounted: it is not formatted again"
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn format(label: &str, argument: &str) -> Format {
+        let device = DeviceName { serial: "s1".to_owned(), path: "/dev/a".to_owned() };
+        let (label, arguments) = (label.to_owned(), vec![argument.to_owned()]);
+        Format { device, label, arguments, mountpoint: "/mnt/a".to_owned() }
+    }
+
+    #[test]
+    fn only_what_is_ours_and_never_held_data_is_formatted_again() {
+        use Stage::{Formatting, MountFailed, Mounted, Mounting};
+        // The label on the device and its flags; the label, argument and stage of the intent; what follows.
+        for (label, flags, intent, expected) in [
+            ("", "", None, "Blank"),
+            ("", "", Some(("fs-OST0001", "a", Mounted)), "Blank"),
+            ("", "used", None, "in use"),
+            ("data", "", None, "holds data (ext4)"),
+            ("fs:OST0001", "whole", None, "not made for"),
+            ("old-OST0007", "whole", Some(("fs-OST0001", "a", Formatting)), "holds old-OST0007"),
+            ("fs:OST0001", "", Some(("fs-OST0001", "a", Formatting)), "Unused"),
+            ("fs:OST0001", "used", Some(("fs-OST0001", "a", Formatting)), "in use"),
+            ("fs:OST0001", "whole", Some(("fs-OST0001", "a", Formatting)), "tried: false"),
+            ("fs:OST0001", "whole", Some(("fs-OST0001", "b", MountFailed)), "Unused"),
+            ("fs:OST0002", "whole", Some(("fs-OST0002", "b", Formatting)), "Unused"),
+            ("fs:OST0001", "whole", Some(("fs-OST0001", "a", Mounting)), "tried: true"),
+            ("fs:OST0001", "whole", Some(("fs-OST0001", "b", Mounting)), "not formatted again"),
+            ("fs-OST0001", "whole", Some(("fs-OST0001", "a", Mounting)), "tried: true"),
+            ("fs-OST0001", "", Some(("fs-OST0001", "a", Formatting)), "not formatted again"),
+            ("fs-OST0001", "whole used mounted", Some(("fs-OST0001", "a", Mounting)), "Registered"),
+            ("fs-OST0001", "whole", Some(("fs-OST0001", "b", Mounted)), "Registered"),
+            ("fs-OST0002", "whole", Some(("fs-OST0002", "b", Mounted)), "not formatted again"),
+        ] {
+            let content = Content {
+                signature: (!label.is_empty())
+                    .then(|| Signature { kind: "ext4".to_owned(), label: label.to_owned() }),
+                has_mountdata: flags.contains("whole"),
+                in_use: flags.contains("used").then(|| "mounted".to_owned()),
+                is_mounted: flags.contains("mounted"),
+            };
+            let stored = intent
+                .map(|(label, argument, stage)| FormatIntent { format: format(label, argument), stage });
+            let found = format!("{:?}", examine(&format("fs-OST0001", "a"), &content, stored.as_ref()));
+            assert!(found.contains(expected), "{label} {flags} {intent:?}: {found}");
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! File systems as they are now, for people and programs.
+
+use serde::{Deserialize, Serialize};
+
+use super::Role;
+use crate::ha::ids::{HostId, ResourceId};
+
+/// A file system.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileSystemStatus {
+    /// Lustre's `fsname`.
+    pub name: String,
+    /// Whether the configuration in force has it. Others were only found on the servers, or in a draft.
+    pub configured: bool,
+    /// What a client mounts, where that is known.
+    pub source: Option<String>,
+    /// The name of the target that holds its MGS, where that is known.
+    pub mgs: Option<String>,
+    /// Its targets, in the order in which they start.
+    pub targets: Vec<TargetStatus>,
+}
+
+/// A target.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TargetStatus {
+    /// `scratch-OST0003`.
+    pub name: String,
+    /// What it is for.
+    pub role: Role,
+    /// How far it is.
+    pub state: TargetState,
+    /// Where it is mounted now.
+    pub location: Option<HostId>,
+    /// Where it may run, home first.
+    pub hosts: Vec<HostId>,
+    /// The resource that mounts it, if one does.
+    pub resource: Option<ResourceId>,
+    /// Its block device or dataset.
+    pub device: String,
+    /// The WWN or serial number of that.
+    pub serial: Option<String>,
+    /// Where it is mounted when it runs.
+    pub mountpoint: String,
+}
+
+/// How far a target is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TargetState {
+    /// It is not in service yet: `fs create` or `fs extend` makes it.
+    New,
+    /// It is mounted.
+    Running,
+    /// It is mounted, and gets no new objects.
+    Retiring,
+    /// It is mounted nowhere.
+    Stopped,
+    /// It was taken out of its file system.
+    Retired,
+    /// It starts, stops, has failed, or a host cannot say: its group tells.
+    Unknown,
+}
+
+impl std::fmt::Display for TargetState {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.pad(match self {
+            Self::New => "new",
+            Self::Running => "running",
+            Self::Retiring => "retiring",
+            Self::Stopped => "stopped",
+            Self::Retired => "retired",
+            Self::Unknown => "unknown",
+        })
+    }
+}

@@ -1,0 +1,83 @@
+//! Tests of the manager's loop.
+
+use std::time::Duration;
+
+use super::*;
+use crate::ha::config;
+use crate::ha::engine::LostState;
+use crate::ha::engine::commit_gate::tests::{call, order};
+use crate::ha::fencing::DeviceAnswer;
+use crate::ha::ids::{ManagerId, ManagerRun};
+use crate::ha::state::State;
+
+const CONFIG: &str = "\
+hosts:
+- hostname: h
+resources:
+- {name: r, kind: heartbeat/Dummy, parameters: {state: /run/r}}
+resource_groups:
+- {root: r, home_host: h}
+";
+
+/// A shell whose disk never answers, and what it tells its engine.
+fn shell() -> (Shell, mpsc::Receiver<Event>) {
+    let config = config::load(CONFIG, "test").unwrap().config;
+    let (state, lost) = (State::default(), LostState::Absent);
+    let start = Start { config, manage: true, state, lost, new_manager: ManagerId(1), run: ManagerRun(1) };
+    let (journal, received) = threads::channel();
+    std::mem::forget(received);
+    let (events, told) = mpsc::channel(16);
+    let (_, reports) = mpsc::unbounded_channel();
+    let agents = AgentPath::new("".as_ref(), "".as_ref());
+    (
+        Shell::new(
+            Parts {
+                start,
+                endpoint: None,
+                agents,
+                store: Store::File(journal),
+                clock: Clock::new(),
+                reports,
+            },
+            events,
+        )
+        .0,
+        told,
+    )
+}
+
+#[tokio::test(flavor = "current_thread")]
+async fn what_was_decided_long_ago_is_not_done() {
+    let local = tokio::task::LocalSet::new();
+    let work = async {
+        let (mut shell, mut told) = shell();
+        let connect = |link| {
+            let (host, address) = ("h".into(), "127.0.0.1".to_owned());
+            Effect::Connect { link: LinkId(link), host, address, port: 1, timeout: Duration::from_secs(60) }
+        };
+        // The first has waited for a minute, the second for no time.
+        for number in [1, 2] {
+            shell.clock = Clock::starting(Duration::from_secs(60 * (number - 1)));
+            shell.gate.begin(shell.clock.now());
+            shell.hand_out(Effects {
+                records: Vec::new(),
+                effects: vec![connect(number), call(number, 60), order(number)],
+            });
+        }
+        assert!(shell.status().alerts.iter().any(|alert| alert.text.contains("the disk has not answered")));
+        shell.reported(Report::Durable(2));
+        let mut answers = BTreeMap::new();
+        while answers.len() < 2 {
+            match told.recv().await.unwrap() {
+                Event::Fenced { call, answer } => drop(answers.insert(call.0, answer)),
+                Event::Disconnected { link, .. } => assert_eq!(link, LinkId(1)),
+                other => assert!(matches!(other, Event::ConnectFailed { .. }), "{other:?}"),
+            }
+        }
+        assert_eq!(answers[&1], DeviceAnswer::TimedOut);
+        assert!(matches!(&answers[&2], DeviceAnswer::Failed(why) if why.contains("not installed")));
+        assert!(!shell.links.contains_key(&LinkId(1)) && shell.links.contains_key(&LinkId(2)));
+        assert_eq!(shell.gate.alert(shell.clock.now()), None);
+    };
+    local.run_until(work).await;
+}
