@@ -2,6 +2,7 @@
 
 pub mod device;
 pub mod format;
+pub mod llog;
 pub mod status;
 
 use std::collections::BTreeMap;

@@ -1,0 +1,187 @@
+//! The configuration logs of an MGS, as `lctl --device MGS llog_print LOG` prints them.
+//!
+//! A record is one line, `- { index: 11, event: set_param, device: general, parameter: osc.*.max_dirty_mb, value: 128 }`. That looks
+//! like YAML, but nothing in it is quoted (`class_config_yaml_output` in `lustre/obdclass/obd_config.c`; the names of events and
+//! fields are `lcfg_data_table` in `lustre_cfg.h`). Only parameters hold free text, and they come last. Other lines are passed over.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// The log that `set_param -P` writes to: one for all file systems of an MGS.
+pub const PARAMS: &str = "params";
+
+/// The arguments of `lctl` that print a log.
+pub fn print(log: &str) -> Vec<String> {
+    ["--device", "MGS", "llog_print", log].map(str::to_owned).into()
+}
+
+/// The two commands that set a parameter for good.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Method {
+    /// `lctl set_param -P`.
+    SetParam,
+    /// `lctl conf_param`.
+    ConfParam,
+}
+
+/// A record that sets a parameter.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Assignment<'a> {
+    /// What has written it.
+    pub method: Method,
+    /// The device that `conf_param` meant; empty for `sys.` parameters.
+    pub device: &'a str,
+    /// `osc.*.max_dirty_mb`; of `conf_param` without the device, `osc.max_dirty_mb`.
+    pub name: &'a str,
+    /// As it was typed.
+    pub value: &'a str,
+}
+
+/// One line.
+struct Record<'a> {
+    fields: &'a str,
+    /// All that follows `parameter: `.
+    parameter: Option<&'a str>,
+}
+
+impl<'a> Record<'a> {
+    fn read(line: &'a str) -> Option<Self> {
+        let body = line.trim().strip_prefix("- { ")?.strip_suffix(" }")?;
+        Some(match body.split_once(", parameter: ") {
+            Some((fields, parameter)) => Self { fields, parameter: Some(parameter) },
+            None => Self { fields: body, parameter: None },
+        })
+    }
+
+    fn field(&self, name: &str) -> Option<&'a str> {
+        self.fields.split(", ").find_map(|field| field.strip_prefix(name)?.strip_prefix(": "))
+    }
+
+    fn assignment(&self) -> Option<Assignment<'a>> {
+        // `security` has a parameter too, but its rules are no values of anything.
+        let is_setting =
+            |event| matches!(event, "set_param" | "conf_param" | "set_timeout" | "set_ldlm_timeout");
+        let text = self.parameter.filter(|_| self.field("event").is_some_and(is_setting))?;
+        let device = self.field("device").unwrap_or_default();
+        // The form tells the method, not the event: 2.10 calls the records of `conf_param` `set_param`.
+        if let Some((name, value)) = text.split_once(", value: ").filter(|(name, _)| !name.contains('=')) {
+            return Some(Assignment { method: Method::SetParam, device, name, value });
+        }
+        let (name, value) = text.split_once('=')?;
+        // `sys.jobid_var` has its value twice (`mgs_write_log_sys` in `lustre/mgs/mgs_llog.c`).
+        let once = value.split_once(", value: ").filter(|(first, second)| first == second);
+        Some(Assignment {
+            method: Method::ConfParam,
+            device,
+            name,
+            value: once.map_or(value, |(first, _)| first),
+        })
+    }
+}
+
+/// The records of a log that set parameters, oldest first.
+pub fn assignments(text: &str) -> impl Iterator<Item = Assignment<'_>> {
+    text.lines().filter_map(Record::read).filter_map(|record| record.assignment())
+}
+
+/// The MDTs and OSTs of a client's log, by names such as `testfs0-OST0005`, each with its NIDs in the order in which they are tried.
+pub fn targets(text: &str) -> BTreeMap<String, Vec<String>> {
+    let mut nodes: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    let mut devices: BTreeMap<&str, &str> = BTreeMap::new();
+    let mut targets: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for record in text.lines().filter_map(Record::read) {
+        let Some(node) = record.field("node") else { continue };
+        let target = match (record.field("event"), record.field("device")) {
+            (Some("add_uuid"), _) => {
+                // A small NID is followed by its number, `10.0.0.1@tcp(0x200000a000001)`.
+                let nid = record.field("nid").and_then(|nid| nid.split('(').next());
+                nodes.entry(node).or_default().extend(nid);
+                continue;
+            }
+            (Some("setup"), Some(device)) => {
+                let target = record.field("UUID").and_then(|uuid| uuid.strip_suffix("_UUID"));
+                devices.extend(target.map(|target| (device, target)));
+                target
+            }
+            (Some("add_conn"), Some(device)) => devices.get(device).copied(),
+            _ => None,
+        };
+        let Some(target) = target else { continue };
+        let known = targets.entry(target.to_owned()).or_default();
+        for nid in nodes.get(node).into_iter().flatten() {
+            if !known.iter().any(|other| other == nid) {
+                known.push((*nid).to_owned());
+            }
+        }
+    }
+    targets
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn nids(text: &str) -> Vec<String> {
+        targets(text).into_iter().map(|(name, nids)| format!("{name} {}", nids.join(" "))).collect()
+    }
+
+    #[test]
+    fn a_real_clients_log_names_its_targets() {
+        let log = include_str!("../../../tests/data/lustre/llog_print.client.txt");
+        let expected = [
+            "testfs0-MDT0000 192.168.77.1@tcp",
+            "testfs0-MDT0001 192.168.77.1@tcp",
+            "testfs0-OST0000 192.168.77.1@tcp 192.168.77.2@tcp",
+            "testfs0-OST0001 192.168.77.2@tcp 192.168.77.1@tcp",
+            "testfs0-OST0005 192.168.77.1@tcp 192.168.77.2@tcp",
+        ];
+        assert_eq!(nids(log), expected);
+        assert_eq!(assignments(log).count(), 0);
+    }
+
+    #[test]
+    fn a_node_may_have_several_nids_and_large_ones() {
+        let log = "- { index: 1, event: add_uuid, nid: 10.0.0.1@o2ib(0x500000a000001), node: 10.0.0.1@o2ib }
+            - { index: 2, event: add_uuid, node: 10.0.0.1@o2ib, nid: fd00::1@tcp }
+            - { index: 3, event: setup, device: a-OST000a-osc, UUID: a-OST000a_UUID, node: 10.0.0.1@o2ib }
+            - { index: 4, event: add_conn, device: a-OST000b-osc, node: 10.0.0.1@o2ib }";
+        assert_eq!(nids(log), ["a-OST000a 10.0.0.1@o2ib fd00::1@tcp"]);
+    }
+
+    #[test]
+    fn a_real_log_of_parameters_is_read() {
+        let log = include_str!("../../../tests/data/lustre/llog_print.params.txt");
+        let found: Vec<_> = assignments(log).map(|found| (found.name, found.value)).collect();
+        assert_eq!((found.len(), found[1]), (5, ("mdt.*.hsm.max_requests", "1000")));
+    }
+
+    #[test]
+    fn values_are_free_text_in_every_form() {
+        for (record, expected) in [
+            (
+                "set_param, device: general, parameter: a.*.b, value: x, value: {y: z=1} }",
+                "SetParam general a.*.b x, value: {y: z=1} }",
+            ),
+            ("set_param, device: general, parameter: a, value: ", "SetParam general a "),
+            (
+                "conf_param, device: a-OST0000-osc, parameter: osc.active=0",
+                "ConfParam a-OST0000-osc osc.active 0",
+            ),
+            (
+                "set_param, device: a-MDT0000, parameter: mdt.nosquash_nids=1@tcp, 2@tcp",
+                "ConfParam a-MDT0000 mdt.nosquash_nids 1@tcp, 2@tcp",
+            ),
+            ("set_timeout, num: 0x000028, parameter: sys.timeout=40", "ConfParam  sys.timeout 40"),
+            ("conf_param, parameter: sys.jobid_var=JOB, value: JOB", "ConfParam  sys.jobid_var JOB"),
+            ("security, device: a, parameter: srpc.flavor.default=krb5p", ""),
+            ("set_param, device: general", ""),
+        ] {
+            let line = format!("- {{ index: 2, event: {record} }}");
+            let found =
+                assignments(&line).map(|a| format!("{:?} {} {} {}", a.method, a.device, a.name, a.value));
+            assert_eq!(found.collect::<String>(), expected);
+        }
+    }
+}
