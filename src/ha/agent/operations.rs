@@ -324,7 +324,9 @@ impl Agent {
 
     /// To the manager that is obeyed, if there is one.
     fn tell(&mut self, message: FromAgent) {
-        self.out.extend(self.obeyed.map(|link| Effect::Send { link, message }));
+        if let Some(link) = self.obeyed {
+            self.send(link, message);
+        }
     }
 
     fn tell_emptied(&mut self, order: OrderId, resource: &ResourceId) {
@@ -372,8 +374,9 @@ impl Agent {
 
     /// Results that no manager has confirmed.
     pub(super) fn send_results(&mut self, link: LinkId) {
-        let send = |finished| Effect::Send { link, message: FromAgent::Finished(finished) };
-        self.out.extend(self.results.values().cloned().map(send));
+        for finished in self.results.values().cloned().collect::<Vec<_>>() {
+            self.send(link, FromAgent::Finished(finished));
+        }
     }
 
     pub(super) fn abandon(&mut self, order: OrderId) {

@@ -5,7 +5,9 @@ use std::time::Duration;
 use super::event::{Effect, IntentRecord};
 use super::machine::{Agent, Seal, Storing};
 use crate::ha::ids::LinkId;
-use crate::ha::protocol::{self, FromAgent, Hello, OLDEST_VERSION, Rejected, ToAgent, VERSION, Welcome};
+use crate::ha::protocol::{
+    self, Action, FromAgent, Hello, OLDEST_VERSION, RUNS_TASKS, Rejected, ToAgent, VERSION, Welcome,
+};
 use crate::time::{Mono, Now};
 
 /// A connection.
@@ -59,7 +61,17 @@ impl Agent {
         self.out.push(Effect::Close { link });
     }
 
-    pub(super) fn send(&mut self, link: LinkId, message: FromAgent) {
+    pub(super) fn send(&mut self, link: LinkId, mut message: FromAgent) {
+        // An older manager could not read what another has ordered.
+        let hello = self.sessions.get(&link).and_then(|session| session.hello.as_ref());
+        if hello.is_some_and(|hello| hello.version < RUNS_TASKS) {
+            let is_task = |action| matches!(action, Action::Query | Action::Change);
+            match &mut message {
+                FromAgent::Finished(finished) if is_task(finished.action) => return,
+                FromAgent::Sealed { unfinished, .. } => unfinished.retain(|left| !is_task(left.action)),
+                _ => {}
+            }
+        }
         self.out.push(Effect::Send { link, message });
     }
 

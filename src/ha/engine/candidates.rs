@@ -67,6 +67,7 @@ impl Engine {
         for (subject, host) in all {
             self.schedule_first_look(now, subject, &host);
         }
+        self.take_file_systems(now);
         self.touch_all();
     }
 

@@ -3,7 +3,8 @@
 use super::machine::Engine;
 use crate::ha::file_system::status::{FileSystemStatus, TargetState, TargetStatus};
 use crate::ha::file_system::{FileSystem, Target};
-use crate::ha::ids::HostId;
+use crate::ha::ids::{HostId, ResourceId};
+use crate::ha::jobs::plan;
 
 impl Engine {
     /// A file system, of the configuration in force or of one that was only read.
@@ -13,19 +14,37 @@ impl Engine {
             configured: self.config.file_systems.contains_key(&system.name),
             source: system.source(),
             mgs: Some(system.mgs.name.clone()),
-            targets: system.targets.iter().map(|target| self.target_status(target)).collect(),
+            targets: system.targets.iter().map(|target| self.target_status(system, target)).collect(),
         }
     }
 
     /// Where a target is mounted.
     pub fn target_location(&self, target: &Target) -> Option<&HostId> {
-        let (_, subject) = self.subject_of(&target.resource)?;
+        self.resource_location(&target.resource)
+    }
+
+    pub(super) fn resource_location(&self, resource: &ResourceId) -> Option<&HostId> {
+        let (_, subject) = self.subject_of(resource)?;
         subject.on.iter().find(|(_, known)| known.is_running() && !known.is_changing()).map(|(host, _)| host)
     }
 
-    fn target_status(&self, target: &Target) -> TargetStatus {
+    fn target_status(&self, system: &FileSystem, target: &Target) -> TargetStatus {
         let location = self.target_location(target).cloned();
-        let state = if location.is_some() { TargetState::Running } else { TargetState::Unknown };
+        let mut changes = self.state.parameters.get(&system.name).into_iter().flatten();
+        let limit = changes.rfind(|change| change.setting.name == plan::create_limit(target));
+        let is_stopped = self.subject_of(&target.resource).is_some_and(|(_, subject)| {
+            subject.on.iter().all(|(host, known)| self.is_down(host, known) || known.left_stopped)
+        });
+        let state = match location {
+            _ if plan::is_new(target, &self.state) => TargetState::New,
+            _ if self.state.retired.contains(&target.name) => TargetState::Retired,
+            Some(_) if limit.is_some_and(|change| change.setting.value.as_deref() == Some("0")) => {
+                TargetState::Retiring
+            }
+            Some(_) => TargetState::Running,
+            None if is_stopped => TargetState::Stopped,
+            None => TargetState::Unknown,
+        };
         TargetStatus {
             name: target.name.clone(),
             role: target.role,

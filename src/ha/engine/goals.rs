@@ -25,7 +25,7 @@ impl Engine {
         }
     }
 
-    fn set_progress(&mut self, id: CommandId, progress: Progress) {
+    pub(super) fn set_progress(&mut self, id: CommandId, progress: Progress) {
         let Some(command) = self.state.commands.get(&id) else {
             self.goals.remove(&id);
             return;
@@ -200,7 +200,7 @@ impl Engine {
         self.groups.get(group).map(|entry| entry.waits_for.join("; ")).unwrap_or_default()
     }
 
-    fn doing(&self, group: &GroupId) -> String {
+    pub(super) fn doing(&self, group: &GroupId) -> String {
         let Some(entry) = self.groups.get(group) else { return format!("{group} is gone") };
         let phase = match entry.phase {
             Phase::Unknown => "is being looked for",
@@ -255,7 +255,7 @@ impl Engine {
             .iter()
             .filter(|(_, command)| matches!(command.progress, Progress::Running { .. }))
             .map(|(id, _)| *id)
-            .filter(|id| !self.state.goals.contains_key(id))
+            .filter(|id| !self.state.goals.contains_key(id) && !self.state.jobs.contains_key(id))
             .collect();
         for id in open {
             let reason =

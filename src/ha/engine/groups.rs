@@ -60,6 +60,9 @@ impl Engine {
     /// Looks at a group and gives the orders that it needs next.
     pub(super) fn reconcile(&mut self, now: Now, id: &GroupId) {
         let Some(group) = self.config.groups.get(id).cloned() else { return };
+        if !self.is_steady(id) {
+            self.touch_jobs(now);
+        }
         let mut waits = Vec::new();
         let phase = self.next_steps(now, &group, &mut waits);
         // Nothing tells it when one of all its hosts, or another group, makes room.
@@ -256,7 +259,7 @@ impl Engine {
     }
 
     /// For all that is known, it is not active there.
-    fn is_down(&self, host: &HostId, known: &Known) -> bool {
+    pub(super) fn is_down(&self, host: &HostId, known: &Known) -> bool {
         known.does_not_run() || self.hosts.get(host).is_some_and(|host| host.off.is_some())
     }
 }

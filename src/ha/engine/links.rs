@@ -177,6 +177,7 @@ impl Engine {
     pub(super) fn forget_knowledge(&mut self, now: Now, id: &HostId) {
         self.eligibility.forget_host(id);
         self.give_up_queries(id);
+        self.forget_steps_on(now, id);
         self.orders.retain(|_, order| order.host != *id);
         self.unfinished.remove(id);
         for subject in self.subjects.values_mut() {
@@ -226,17 +227,20 @@ impl Engine {
             (Stage::Up, FromAgent::Finished(finished)) => {
                 self.sign_of_life(now, &id);
                 match finished.action {
-                    Action::Query => self.query_answered(finished),
+                    Action::Query => self.query_answered(now, finished),
+                    Action::Change => self.step_finished(now, &id, link, finished),
                     _ => self.finished(now, &id, link, finished),
                 }
             }
             (Stage::Up, FromAgent::Emptied { order, .. }) => {
                 self.sign_of_life(now, &id);
+                self.step_emptied(now, order);
                 self.emptied(now, &id, order);
             }
             (Stage::Up, FromAgent::Refused { order, reason }) => {
                 self.sign_of_life(now, &id);
-                self.query_refused(order, &reason);
+                self.query_refused(now, order, &reason);
+                self.step_refused(now, order, &reason);
                 self.order_refused(now, &id, order, &reason);
             }
             // Leftovers of an earlier stage, or nonsense: they change nothing.
@@ -333,7 +337,11 @@ impl Engine {
         self.spare(now, id);
         self.forget_knowledge(now, id);
         for left in unfinished {
-            self.note_unfinished(now, id, &left);
+            match left.action {
+                Action::Query => {}
+                Action::Change => self.note_unfinished_step(now, id, &left),
+                _ => self.note_unfinished(now, id, &left),
+            }
         }
         self.judge_host(now, id);
         self.unfence_if_needed(now, id);

@@ -12,6 +12,7 @@ use super::fences::{Need, PowerRun};
 use super::groups::GroupEntry;
 use super::hosts::HostEntry;
 use super::interrupted_moves::InterruptedMoves;
+use super::jobs::JobsEntry;
 use super::knowledge::{Subject, SubjectId};
 use super::orders::Given;
 use super::queries::Asked;
@@ -75,6 +76,7 @@ pub struct Engine {
     /// Hosts that their devices have called on in this run, so that they can tell the difference.
     pub(super) called_on: BTreeSet<HostId>,
     pub(super) goals: BTreeMap<CommandId, Goal>,
+    pub(super) jobs: JobsEntry,
     /// Moves that an earlier run of the manager began.
     pub(super) interrupted_moves: InterruptedMoves,
     /// When so many hosts were gone last that nothing was fenced.
@@ -159,6 +161,7 @@ impl Engine {
             checks: BTreeMap::new(),
             called_on: BTreeSet::new(),
             goals: BTreeMap::new(),
+            jobs: JobsEntry::default(),
             interrupted_moves: BTreeMap::new(),
             cut_off_at: None,
             retries: BTreeMap::new(),
@@ -185,6 +188,7 @@ impl Engine {
         engine.begin_succession(now);
         engine.recover_intents(now);
         engine.end_interrupted_commands();
+        engine.resume_jobs(now);
         engine.resume_moves();
         engine.schedule_maintenance(now);
         engine.settle(now);
@@ -250,6 +254,7 @@ impl Engine {
             Timer::Devices(host) => self.check_devices(now, &host),
             Timer::Takeover => self.touch_all(),
             Timer::Succession => self.end_succession(),
+            Timer::Jobs => self.follow_jobs(now),
             Timer::Clock => self.keep_time(now),
             Timer::Maintenance => self.end_maintenance(now),
         }

@@ -27,6 +27,7 @@ mod goals;
 mod groups;
 mod hosts;
 mod interrupted_moves;
+mod jobs;
 mod knowledge;
 mod leases;
 mod links;

@@ -70,7 +70,7 @@ impl Engine {
         if flags.is_some_and(|flags| flags.unmanaged || flags.maintenance_until.is_some()) {
             return false;
         }
-        if self.state.maintenance_until.is_some() {
+        if self.state.maintenance_until.is_some() || self.is_held(group) {
             return false;
         }
         let Some(group) = self.config.groups.get(group) else { return false };

@@ -120,7 +120,7 @@ impl Engine {
 
     /// Off-proof: its fence device said "off" after the need arose, lately, and nothing was heard of the host since (which
     /// would have taken the proof away). The outer `None`: there is no such proof to renew.
-    fn missing_off_proof(
+    pub(super) fn missing_off_proof(
         &self,
         host: &HostId,
         entry: &HostEntry,

@@ -1,17 +1,27 @@
 //! Questions to agents, which change nothing.
 
 use super::event::Effect;
+use super::jobs::Topic;
 use super::machine::Engine;
 use crate::ha::command::{Denied, DeniedKind};
 use crate::ha::ids::{HostId, OrderId, ReplyToken};
 use crate::ha::jobs::task::Query;
-use crate::ha::protocol::{Finished, RUNS_TASKS, Refusal};
+use crate::ha::protocol::{Finished, Operation, RUNS_TASKS, Refusal};
+use crate::time::{Mono, Now};
 
 /// A query without an answer.
 #[derive(Debug)]
 pub(super) struct Asked {
     host: HostId,
-    token: ReplyToken,
+    asker: Asker,
+}
+
+/// Who waits for an answer.
+#[derive(Debug)]
+pub(super) enum Asker {
+    Operator(ReplyToken),
+    /// What they have asked, and when.
+    Jobs(Topic, Mono),
 }
 
 impl Engine {
@@ -34,34 +44,45 @@ impl Engine {
             return self.effect(Effect::Answer { token, answer: Err(Denied { kind, message }) });
         }
         let name = format!("query {}-{}", self.state.epoch, self.next_order);
-        if let Some(order) = self.send_order(host, query.operation(name.into())) {
-            self.queries.insert(order, Asked { host: host.clone(), token });
+        self.ask(host, query.operation(name.into()), Asker::Operator(token));
+    }
+
+    pub(super) fn ask(&mut self, host: &HostId, query: Operation, asker: Asker) {
+        if let Some(order) = self.send_order(host, query) {
+            self.queries.insert(order, Asked { host: host.clone(), asker });
         }
     }
 
-    pub(super) fn query_answered(&mut self, finished: Finished) {
+    pub(super) fn query_answered(&mut self, now: Now, finished: Finished) {
         let Finished { order, outcome, reason, .. } = finished;
-        self.end_query(
-            order,
-            if outcome.succeeded() { Ok(reason) } else { Err(outcome.with_reason(&reason)) },
-        );
+        let answer = if outcome.succeeded() { Ok(reason) } else { Err(outcome.with_reason(&reason)) };
+        self.end_query(now, order, answer);
     }
 
-    pub(super) fn query_refused(&mut self, order: OrderId, why: &Refusal) {
-        self.end_query(order, Err(format!("its agent refuses: {why:?}")));
+    pub(super) fn query_refused(&mut self, now: Now, order: OrderId, why: &Refusal) {
+        self.end_query(now, order, Err(format!("its agent refuses: {why:?}")));
     }
 
     pub(super) fn give_up_queries(&mut self, host: &HostId) {
         let lost = self.queries.iter().filter(|(_, asked)| asked.host == *host);
         for order in lost.map(|(order, _)| *order).collect::<Vec<_>>() {
-            self.end_query(order, Err("the connection was lost".to_owned()));
+            if let Some(Asked { asker: Asker::Operator(token), .. }) = self.queries.remove(&order) {
+                self.pass_back(token, Err(format!("{host}: the connection was lost")));
+            }
         }
     }
 
-    fn end_query(&mut self, order: OrderId, answer: Result<String, String>) {
-        let Some(Asked { host, token }) = self.queries.remove(&order) else { return };
-        let answer =
-            answer.map_err(|why| Denied { kind: DeniedKind::Conflict, message: format!("{host}: {why}") });
+    fn end_query(&mut self, now: Now, order: OrderId, answer: Result<String, String>) {
+        let Some(Asked { host, asker }) = self.queries.remove(&order) else { return };
+        let answer = answer.map_err(|why| format!("{host}: {why}"));
+        match asker {
+            Asker::Operator(token) => self.pass_back(token, answer),
+            Asker::Jobs(topic, asked) => self.jobs_answered(now, &host, (topic, asked), answer),
+        }
+    }
+
+    fn pass_back(&mut self, token: ReplyToken, answer: Result<String, String>) {
+        let answer = answer.map_err(|message| Denied { kind: DeniedKind::Conflict, message });
         self.effect(Effect::Answer { token, answer });
     }
 }

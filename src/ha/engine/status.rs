@@ -27,6 +27,7 @@ impl Engine {
         let mut alerts = self.alerts();
         alerts.extend(self.without_failover(now));
         alerts.extend(self.alias_alerts());
+        alerts.extend(self.new_target_alerts());
         alerts.sort();
         Status {
             cluster: self.config.settings.cluster.clone(),

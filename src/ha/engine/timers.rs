@@ -31,6 +31,8 @@ pub(super) enum Timer {
     Succession,
     /// Record the time, if something waits for it.
     Clock,
+    /// Look at jobs.
+    Jobs,
 }
 
 /// All deadlines.

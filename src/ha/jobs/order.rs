@@ -23,12 +23,12 @@ pub enum JobOrder {
         /// By writing its configuration logs anew, which drops pools and what `conf_param` has set.
         writeconf: bool,
     },
-    /// An OST gets no new objects.
+    /// An OST is retired.
     Retire {
         /// Which.
         target: String,
-        /// And it is taken out of its file system.
-        remove: bool,
+        /// How far.
+        how: Retirement,
     },
     /// A stopped target is checked.
     Check {
@@ -40,10 +40,13 @@ pub enum JobOrder {
     /// Everything is stopped, and the servers are off.
     ShutDownSite {
         /// Hosts that stay on.
-        keep: Vec<HostId>,
+        except: Vec<HostId>,
     },
     /// The servers are on, and what [`Self::ShutDownSite`] has stopped runs.
-    StartSite,
+    StartSite {
+        /// Hosts that are neither switched on nor waited for.
+        except: Vec<HostId>,
+    },
     /// A parameter is set, or is not set any more.
     Parameter(ParameterOrder),
     /// A storage plugin does something.
@@ -55,6 +58,17 @@ pub enum JobOrder {
         /// With which secret arguments.
         secrets: Secrets,
     },
+}
+
+/// How far an OST is retired.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Retirement {
+    /// It gets no new objects.
+    NoNewObjects,
+    /// Nobody uses it any more, and it is stopped.
+    Deactivate,
+    /// The same, and the MGS forgets it: from Lustre 2.16 on.
+    Delete,
 }
 
 /// A change of a parameter, and the calls of `lctl` that make it.

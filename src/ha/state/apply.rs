@@ -90,6 +90,9 @@ impl State {
                 self.failures.remove(resource);
             }
             Record::GroupFlags { group, flags } => {
+                if !flags.stopped {
+                    self.stopped_with_site.remove(group);
+                }
                 if *flags == GroupFlags::default() {
                     self.groups.remove(group);
                 } else {
@@ -176,6 +179,7 @@ impl State {
                 self.forget_hosts();
             }
             Record::Resumed => self.went_back = None,
+            Record::Job(record) => self.apply_to_jobs(record),
         }
     }
 
@@ -208,6 +212,7 @@ impl State {
                 return;
             };
             self.commands.remove(&oldest);
+            self.jobs.remove(&oldest);
         }
     }
 }

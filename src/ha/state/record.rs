@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Lineage, Position};
+use super::{JobRecord, Lineage, Position};
 use crate::ha::command::{Goal, Progress};
 use crate::ha::ids::{BootId, CommandId, Epoch, FenceId, GroupId, HostId, Identity, ManagerId, ResourceId};
+use crate::ha::jobs::job::Jobs;
 use crate::ha::jobs::order::ParameterChange;
 use crate::ha::protocol::ResourceSpec;
 use crate::ha::status::Failure;
@@ -227,6 +228,8 @@ pub enum Record {
     },
     /// An operator lets the manager go on with what it has.
     Resumed,
+    /// Something of jobs.
+    Job(JobRecord),
 }
 
 /// The times of an armed watchdog.
@@ -369,6 +372,18 @@ pub struct State {
     pub joined: BTreeMap<HostId, BootId>,
     /// Armed watchdogs, with etcd.
     pub watchdogs: BTreeMap<HostId, Watchdog>,
+    /// The jobs of commands that have some.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub jobs: BTreeMap<CommandId, Jobs>,
+    /// Targets that jobs have made, with the serials of their devices.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub in_service: BTreeMap<String, String>,
+    /// Targets that were taken out of their file systems.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub retired: BTreeSet<String>,
+    /// Groups that `site shutdown` has stopped.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub stopped_with_site: BTreeSet<GroupId>,
     /// The last changes of the parameters of each file system, oldest first.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub parameters: BTreeMap<String, Vec<ParameterChange>>,

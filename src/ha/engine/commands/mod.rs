@@ -1,6 +1,7 @@
 //! What operators ask: checked, recorded, and then followed by [`super::goals`].
 
 mod clones;
+mod jobs;
 mod maintenance;
 mod moves;
 mod power;
@@ -15,8 +16,10 @@ use super::hosts::OffProof;
 use super::machine::Engine;
 use super::timers::Timer;
 use crate::ha::command::{Accepted, Command, Denied, DeniedKind, Goal, PowerCommand, Progress, Request};
-use crate::ha::config::Group;
+use crate::ha::config::{Config, Group};
 use crate::ha::ids::{CommandId, FenceId, GroupId, HostId, ResourceId};
+use crate::ha::jobs::job::Job;
+use crate::ha::jobs::task::Secrets;
 use crate::ha::state::Record;
 use crate::ha::state::record::{GroupFlags, HostFlags};
 use crate::time::Now;
@@ -70,7 +73,9 @@ enum Then {
     ClearFailures(Vec<ResourceId>),
     ClearHost(HostId),
     Takeover,
-    Reload(Box<crate::ha::config::Config>),
+    Reload(Box<Config>),
+    Jobs { jobs: Vec<Job>, secrets: Secrets, config: Option<Box<Config>> },
+    Retry(CommandId),
 }
 
 impl Engine {
@@ -143,7 +148,15 @@ impl Engine {
                 self.unfence_all(now);
             }
             Then::Reload(config) => self.reload(now, *config),
+            Then::Jobs { jobs, secrets, config } => {
+                if let Some(config) = config {
+                    self.reload(now, *config);
+                }
+                self.begin_jobs(now, id, jobs, secrets);
+            }
+            Then::Retry(command) => self.open_jobs(now, command, None),
         }
+        self.touch_jobs(now);
         self.touch_all();
         self.schedule_maintenance(now);
         id
@@ -319,7 +332,8 @@ impl Engine {
                 then: Then::Reload(config),
                 ..Plan::new("reload", "cluster")
             }),
-            Command::Jobs { .. } | Command::Steer { .. } => conflict("There are no jobs."),
+            Command::Jobs { order, config } => self.plan_jobs(now, *order, config),
+            Command::Steer { command, steering } => self.plan_steering(command, steering),
             Command::ClearEvents => Ok(Plan {
                 what: "clear the events".to_owned(),
                 consequences: vec!["events up to now are not shown any more".to_owned()],

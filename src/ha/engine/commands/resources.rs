@@ -8,7 +8,19 @@ impl Engine {
         if self.is_managed(group) {
             return Ok(());
         }
+        if self.is_held(group) {
+            return conflict(format!(
+                "Could not {verb} '{target}': {group} is not in service yet, or a job is at work on its device."
+            ));
+        }
         conflict(format!("Could not {verb} '{target}': {group} is not managed, or in maintenance."))
+    }
+
+    pub(in crate::ha::engine) fn records_to_start(
+        &self,
+        resource: &ResourceId,
+    ) -> Result<Vec<Record>, Denied> {
+        Ok(self.plan_start(resource.as_str())?.records)
     }
 
     pub(super) fn plan_start(&self, target: &str) -> Result<Plan, Denied> {

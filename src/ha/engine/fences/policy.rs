@@ -91,16 +91,27 @@ impl Engine {
 
     /// Asks a host's devices again and again while a group needs to know whether it is off.
     fn ask_power_regularly(&mut self, now: Now, id: &HostId, group: &Group) {
-        let every = self.config.settings.detection_time;
-        let Some(host) = self.hosts.get(id) else { return };
-        if !host.can_be_fenced() {
-            return;
+        if let Some(again) = self.ask_power_if_due(now, id) {
+            self.timers.by(Timer::Group(group.id.clone()), again);
         }
+    }
+
+    /// The same for a job, which is looked at often enough.
+    pub(in crate::ha::engine) fn ask_whether_off(&mut self, now: Now, id: &HostId) {
+        if self.may_be_asked(now, id) {
+            self.ask_power_if_due(now, id);
+        }
+    }
+
+    /// Gives a time by which it is due again.
+    fn ask_power_if_due(&mut self, now: Now, id: &HostId) -> Option<Mono> {
+        let every = self.config.settings.detection_time;
+        let host = self.hosts.get(id).filter(|host| host.can_be_fenced())?;
         let due = host.power_read.map_or(now.mono, |read| read + every);
         if due <= now.mono {
             self.read_power(now, id);
         }
-        self.timers.by(Timer::Group(group.id.clone()), due.max(now.mono) + every);
+        Some(due.max(now.mono) + every)
     }
 
     /// Whether a host may be fenced without an operator, and why.
@@ -228,7 +239,7 @@ impl Engine {
         self.groups_of
             .get(host)?
             .iter()
-            .filter(|id| !self.is_managed(id) && !self.is_instance(id))
+            .filter(|id| !self.is_managed(id) && !self.is_instance(id) && !self.is_held(id))
             .find(was_there)
     }
 

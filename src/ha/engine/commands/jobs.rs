@@ -1,0 +1,119 @@
+//! Commands that have jobs, and those that steer them.
+
+use std::collections::BTreeMap;
+
+use super::*;
+use crate::ha::jobs::job::JobGoal;
+use crate::ha::jobs::order::{JobOrder, Steering};
+use crate::ha::jobs::plan;
+use crate::ha::jobs::status::Control;
+use crate::ha::jobs::task::Change;
+use crate::ha::state::JobRecord;
+
+impl Engine {
+    pub(super) fn plan_jobs(
+        &self,
+        now: Now,
+        order: JobOrder,
+        config: Option<Box<Config>>,
+    ) -> Result<Plan, Denied> {
+        self.acting()?;
+        let planned = plan::plan(&order, config.as_deref().unwrap_or(&self.config), &self.state)?;
+        self.check_conflicts(planned.jobs.iter(), None)?;
+        if let Some(config) = &config {
+            self.plan(now, Command::Reload { config: config.clone() })?;
+        }
+        let mut consequences: Vec<String> =
+            planned.jobs.iter().map(|job| format!("{}: {}", job.object, job.goal)).collect();
+        consequences.extend(planned.notes);
+        let secrets = if let JobOrder::Plugin { secrets, .. } = order { secrets } else { Secrets::new() };
+        Ok(Plan {
+            what: planned.what,
+            consequences,
+            then: Then::Jobs { jobs: planned.jobs, secrets, config },
+            ..Plan::new(planned.event, planned.object)
+        })
+    }
+
+    pub(super) fn begin_jobs(&mut self, now: Now, command: CommandId, jobs: Vec<Job>, secrets: Secrets) {
+        self.goals.remove(&command);
+        self.record_job(JobRecord::Planned { command, jobs });
+        self.open_jobs(now, command, Some(secrets));
+    }
+
+    /// Two commands at work on one object would undo each other's steps.
+    fn check_conflicts<'a>(
+        &self,
+        mut jobs: impl Iterator<Item = &'a Job>,
+        own: Option<CommandId>,
+    ) -> Result<(), Denied> {
+        let at_work: BTreeMap<_, _> = self.objects_at_work().collect();
+        let other = |job: &'a Job| {
+            Some((&job.object, *at_work.get(job.object.as_str()).filter(|id| Some(**id) != own)?))
+        };
+        match jobs.find_map(other) {
+            Some((object, id)) => conflict(format!(
+                "Command {id} is at work on {object}. Wait for it, or: coordinatool-client ha command {id} cancel"
+            )),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn plan_steering(&self, command: CommandId, steering: Steering) -> Result<Plan, Denied> {
+        self.acting()?;
+        let Some(given) = self.state.commands.get(&command) else {
+            return not_found(format!("There is no command {command}, or it ended long ago."));
+        };
+        let Some(all) = self.state.jobs.get(&command) else {
+            return conflict(format!(
+                "Command {command} has no jobs: what it has decided is in force already."
+            ));
+        };
+        let goes_on = matches!(given.progress, Progress::Running { .. });
+        let control = |control| vec![Record::Job(JobRecord::Control { command, control })];
+        let (event, consequence, records) = match steering {
+            Steering::Retry => return self.plan_retry(command),
+            _ if !goes_on => return conflict(format!("Command {command} has ended.")),
+            _ if all.control == Control::Cancelled => {
+                return conflict(format!("Command {command} is cancelled."));
+            }
+            Steering::Pause => ("pause", "steps that run go on, no new one begins", control(Control::Paused)),
+            Steering::Resume => ("resume", "its jobs go on", control(Control::Active)),
+            Steering::Cancel => {
+                ("cancel", "steps that run are killed; what is done stays done", control(Control::Cancelled))
+            }
+        };
+        let consequences = vec![format!("{}: {consequence}", given.what)];
+        Ok(Plan { consequences, records, ..Plan::new(event, format!("command {command}")) })
+    }
+
+    fn plan_retry(&self, command: CommandId) -> Result<Plan, Denied> {
+        let (Some(given), Some(all)) = (self.state.commands.get(&command), self.state.jobs.get(&command))
+        else {
+            return not_found(format!("There is no command {command}."));
+        };
+        let goes_on = matches!(given.progress, Progress::Running { .. });
+        let left = || all.jobs.iter().filter(|job| !job.is_done());
+        if goes_on && all.control == Control::Cancelled {
+            return conflict(format!("Command {command} is still being cancelled."));
+        }
+        if !left().any(|job| !goes_on || job.end.is_some()) {
+            return conflict(format!("No job of command {command} has failed."));
+        }
+        if left().any(|job| matches!(job.goal, JobGoal::Changed { change: Change::Plugin(_), .. })) {
+            return conflict("What a plugin does is not repeated: give that command again.");
+        }
+        self.check_conflicts(left(), Some(command))?;
+        let (what, by, reason) = (given.what.clone(), given.by.clone(), given.reason.clone());
+        let progress = Progress::Running { doing: "is tried again".to_owned() };
+        Ok(Plan {
+            consequences: left().map(|job| format!("{}: {}", job.object, job.goal)).collect(),
+            records: vec![
+                Record::Job(JobRecord::Retry { command }),
+                Record::Command { id: command, what, by, reason, at: given.at, progress },
+            ],
+            then: Then::Retry(command),
+            ..Plan::new("retry", format!("command {command}"))
+        })
+    }
+}

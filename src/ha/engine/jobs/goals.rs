@@ -1,0 +1,211 @@
+//! The next step of a job, by its goal.
+
+use super::answers::Fresh;
+use super::new_targets::is_same_nid;
+use super::{Halt, Look};
+use crate::ha::engine::fences::PowerKind;
+use crate::ha::engine::knowledge::Known;
+use crate::ha::engine::machine::Engine;
+use crate::ha::ids::{GroupId, HostId, ResourceId};
+use crate::ha::jobs::job::{JobGoal, Place};
+use crate::ha::jobs::task::Change;
+use crate::ha::ocf::Outcome;
+use crate::ha::state::record::GroupFlags;
+use crate::ha::state::{JobRecord, Record};
+use crate::ha::status::Phase;
+
+impl Engine {
+    /// `Ok`: the goal is reached.
+    pub(super) fn pursue(&mut self, look: &Look, goal: &JobGoal) -> Result<(), Halt> {
+        let host = || HostId::from(look.object.as_str());
+        match goal {
+            JobGoal::InService(system) => self.put_into_service(look, system),
+            JobGoal::Running(resource) => {
+                self.keep_stopped(look, resource, false)?;
+                self.await_running(resource)
+            }
+            JobGoal::Stopped { resource, with_site } => {
+                if self.keep_stopped(look, resource, true)? && *with_site {
+                    let group = self.group_for_job(resource)?;
+                    self.record_job(JobRecord::StoppedWithSite { group });
+                }
+                self.await_stopped(look, resource)
+            }
+            JobGoal::Changed { place, change } => self.change_once(look, place, change),
+            JobGoal::HasNids(nids) => self.await_nids(look, &host(), nids),
+            JobGoal::Off => self.shut_down(look, &host()),
+            JobGoal::On => self.switch_on(look, &host()),
+        }
+    }
+
+    fn group_for_job(&self, resource: &ResourceId) -> Result<GroupId, Halt> {
+        let found = self.config.resources.get(resource).map(|resource| resource.group.clone());
+        found.ok_or_else(|| Halt::Fails(format!("{resource} is not in the configuration any more")))
+    }
+
+    /// Nothing is started or stopped behind the back of who has taken a group over.
+    fn await_managed(&self, group: &GroupId) -> Result<(), Halt> {
+        match self.is_managed(group) {
+            true => Ok(()),
+            false if self.is_held(group) => Err(Halt::Waits("an operation on its device goes on".to_owned())),
+            false => Err(Halt::Waits(format!("{group} is not managed, or in maintenance"))),
+        }
+    }
+
+    /// Decides as an operator's `stop` or `start` would. True if that was not decided already.
+    fn keep_stopped(&mut self, look: &Look, resource: &ResourceId, stopped: bool) -> Result<bool, Halt> {
+        let group = self.group_for_job(resource)?;
+        let flags = self.state.groups.get(&group).cloned().unwrap_or_default();
+        let is_root = resource.as_str() == group.as_str();
+        if stopped == (flags.stopped || self.is_to_be_down(resource))
+            && (!is_root || flags.stopped == stopped)
+        {
+            return Ok(false);
+        }
+        look.may_act()?;
+        self.await_managed(&group)?;
+        let records = match (is_root, stopped) {
+            (true, _) => {
+                vec![Record::GroupFlags { group: group.clone(), flags: GroupFlags { stopped, ..flags } }]
+            }
+            (false, true) => vec![Record::ResourceStopped { resource: resource.clone(), stopped }],
+            (false, false) => {
+                self.records_to_start(resource).map_err(|denied| Halt::Fails(denied.message))?
+            }
+        };
+        records.into_iter().for_each(|record| self.record(record));
+        self.touched.insert(group);
+        Ok(true)
+    }
+
+    pub(super) fn await_running(&self, resource: &ResourceId) -> Result<(), Halt> {
+        let group = self.group_for_job(resource)?;
+        if self.resource_location(resource).is_some() {
+            return Ok(());
+        }
+        self.await_managed(&group)?;
+        let phase = self.groups.get(&group).map(|entry| entry.phase);
+        if matches!(phase, Some(Phase::Failed | Phase::Frozen)) && !self.touched.contains(&group) {
+            return Err(Halt::Fails(self.doing(&group)));
+        }
+        Err(Halt::Waits(self.doing(&group)))
+    }
+
+    /// A host that is out of reach is not waited for if this run has seen the resource stopped there.
+    fn await_stopped(&mut self, look: &Look, resource: &ResourceId) -> Result<(), Halt> {
+        let group = self.group_for_job(resource)?;
+        let is_down = |host: &HostId, known: &Known| match self.hosts.get(host) {
+            Some(host) if host.is_up() => {
+                known.is_stopped() && !known.is_changing() && known.unfinished.is_empty()
+            }
+            Some(host) => host.off.is_some() || (host.seen && !known.may_be_active()),
+            None => true,
+        };
+        let definitions = self.subject_of(resource).into_iter().flat_map(|(id, _)| self.same_resource(id));
+        let left =
+            definitions.flat_map(|(_, subject)| &subject.on).find(|(host, known)| !is_down(host, known));
+        let Some(host) = left.map(|(host, _)| host.clone()) else { return Ok(()) };
+        self.await_managed(&group)?;
+        if self.hosts.get(&host).is_some_and(|host| host.is_up()) {
+            return Err(Halt::Waits(self.doing(&group)));
+        }
+        self.ask_whether_off(look.now, &host);
+        Err(Halt::Waits(format!(
+            "it may run on {host}, which is not connected: coordinatool-client ha fence {host}"
+        )))
+    }
+
+    /// Whether the group of a resource could be started on a host.
+    pub(super) fn may_host(&self, resource: &ResourceId, host: &HostId) -> Result<(), Halt> {
+        let Some(group) = self.config.groups.get(&self.group_for_job(resource)?) else { return Ok(()) };
+        if self.state.maintenance_until.is_some() {
+            return Err(Halt::Waits("the cluster is in maintenance".to_owned()));
+        }
+        self.can_take(group, host).map_err(|obstacle| Halt::Waits(obstacle.to_string()))
+    }
+
+    /// All changes but those of plugins do no harm if they are made twice, so one whose end was lost is made again.
+    fn change_once(&mut self, look: &Look, place: &Place, change: &Change) -> Result<(), Halt> {
+        let is_plugin = matches!(change, Change::Plugin(_));
+        match look.ends.last() {
+            Some(end) if end.outcome.succeeded() => return Ok(()),
+            Some(end) if end.outcome != Outcome::Lost || is_plugin => {
+                return Err(Halt::Fails(end.outcome.with_reason(&end.reason)));
+            }
+            _ => {}
+        }
+        if is_plugin && self.jobs.open.get(&look.command).is_none_or(|open| open.secrets.is_none()) {
+            return Err(Halt::Fails("the manager was restarted before it began".to_owned()));
+        }
+        let host = match place {
+            Place::Host(host) => host.clone(),
+            Place::Beside(resource) => {
+                let host = self.resource_location(resource).cloned();
+                host.ok_or_else(|| Halt::Waits(format!("{resource} does not run")))?
+            }
+            Place::InPlaceOf(resource) => {
+                let group = self.config.groups.get(&self.group_for_job(resource)?).cloned();
+                let mut hosts = group.iter().flat_map(|group| group.hosts());
+                let host = hosts.find(|host| self.may_host(resource, host).is_ok()).cloned();
+                let host = host.ok_or_else(|| Halt::Waits(format!("no host can run {resource}")))?;
+                let serial = change.device().map_or("", |device| &device.serial);
+                self.await_device(look, serial)?;
+                self.prove_unused(look, resource, serial, &host)?;
+                host
+            }
+        };
+        self.order_step(look, &host, change)
+    }
+
+    fn await_nids(&mut self, look: &Look, host: &HostId, wanted: &[String]) -> Result<(), Halt> {
+        let survey =
+            self.survey(look.now, host, Fresh { since: look.since, age: self.config.settings.proof_age })?;
+        if wanted.iter().all(|nid| survey.nids.iter().any(|has| is_same_nid(nid, has))) {
+            return Ok(());
+        }
+        let has = if survey.nids.is_empty() { "none".to_owned() } else { survey.nids.join(", ") };
+        Err(Halt::Waits(format!("give it the NIDs {} now; it has {has}", wanted.join(", "))))
+    }
+
+    /// In order, by its own service manager. Where it has fence devices, these must say that it is off.
+    fn shut_down(&mut self, look: &Look, id: &HostId) -> Result<(), Halt> {
+        let Some(host) = self.hosts.get(id) else { return Ok(()) };
+        if host.off.is_some()
+            || (!host.can_be_fenced() && !host.is_up() && (host.has_left() || host.unanswered))
+        {
+            return Ok(());
+        }
+        let is_told = host.departure.is_some() || self.jobs.unfinished.values().any(|(on, _)| on == id);
+        match look.ends.last() {
+            _ if !host.is_up() => self.ask_whether_off(look.now, id),
+            Some(end) if !end.outcome.succeeded() && end.outcome != Outcome::Lost => {
+                return Err(Halt::Fails(end.outcome.with_reason(&end.reason)));
+            }
+            Some(end) if end.outcome.succeeded() => {}
+            _ if is_told || host.heartbeat == 0 => {}
+            _ => return self.order_step(look, id, &Change::PowerOff),
+        }
+        Err(Halt::Waits("it is not off yet".to_owned()))
+    }
+
+    fn switch_on(&mut self, look: &Look, id: &HostId) -> Result<(), Halt> {
+        let Some(host) = self.hosts.get(id).filter(|host| !host.is_up()) else { return Ok(()) };
+        if !host.can_be_fenced() {
+            return Err(Halt::Waits("it has no fence device: switch it on by hand".to_owned()));
+        }
+        if self.power.get(id).is_some_and(|run| run.kind != PowerKind::Look) {
+            return Err(Halt::Waits("its power is being changed".to_owned()));
+        }
+        let (boots, said) = (host.booting.is_some(), host.power.as_ref().map(|(said, _)| said.clone()));
+        let open = self.jobs.open.get(&look.command).and_then(|open| open.jobs.get(&look.index));
+        if !open.is_some_and(|job| job.switched_on) {
+            look.may_act()?;
+            self.with_open_job(look.command, look.index, |job| job.switched_on = true);
+            self.begin_power(look.now, id, PowerKind::On, "manager", "the site starts", None);
+        } else if !boots {
+            let said = said.unwrap_or_else(|| "nothing".to_owned());
+            return Err(Halt::Fails(format!("it has not come up, and its fence devices say {said}")));
+        }
+        Err(Halt::Waits("it boots".to_owned()))
+    }
+}

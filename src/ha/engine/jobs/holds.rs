@@ -1,0 +1,64 @@
+//! Groups that are left to jobs: those of a target that is not in service yet, or to whose device a change is unfinished. They
+//! count as not managed, except that they keep no host from being fenced.
+
+use std::collections::BTreeSet;
+
+use crate::ha::engine::machine::Engine;
+use crate::ha::engine::timers::Timer;
+use crate::ha::file_system::Target;
+use crate::ha::ids::{GroupId, HostId};
+use crate::ha::jobs::{plan, task};
+use crate::ha::state::JobRecord;
+use crate::time::Now;
+
+impl Engine {
+    pub(in crate::ha::engine) fn is_held(&self, group: &GroupId) -> bool {
+        self.jobs.held.contains(group)
+    }
+
+    fn targets(&self) -> impl Iterator<Item = &Target> {
+        self.config.file_systems.values().flat_map(|system| &system.targets)
+    }
+
+    /// Brings what is known of targets in line with the configuration.
+    pub(in crate::ha::engine) fn take_file_systems(&mut self, now: Now) {
+        let names: BTreeSet<&String> = self.targets().map(|target| &target.name).collect();
+        let stored = self.state.in_service.keys().chain(&self.state.retired);
+        for target in stored.filter(|name| !names.contains(name)).cloned().collect::<BTreeSet<_>>() {
+            self.record_job(JobRecord::Forgotten { target });
+        }
+        self.jobs.answers.forget_conditions();
+        self.hold_groups(now);
+        self.touch_jobs(now);
+    }
+
+    /// Finds out anew which groups are held.
+    pub(super) fn hold_groups(&mut self, now: Now) {
+        let changed: BTreeSet<_> = self.jobs.unfinished.values().map(|(_, name)| name).collect();
+        let is_changed = |serial: &String| changed.contains(&task::operation_on(serial));
+        let held = self
+            .targets()
+            .filter(|target| {
+                plan::is_new(target, &self.state) || target.serial.as_ref().is_some_and(is_changed)
+            })
+            .filter_map(|target| Some(self.config.resources.get(&target.resource)?.group.clone()));
+        let held: BTreeSet<GroupId> = held.collect();
+        let before = std::mem::replace(&mut self.jobs.held, held);
+        for group in before.symmetric_difference(&self.jobs.held).cloned().collect::<Vec<_>>() {
+            self.renew_proofs(now, &group);
+            self.touched.insert(group);
+        }
+    }
+
+    /// What was seen of a group before a job had it is no proof for a start.
+    fn renew_proofs(&mut self, now: Now, group: &GroupId) {
+        let members = self.config.groups.get(group).into_iter().flat_map(|group| &group.members);
+        for subject in members.filter_map(|member| self.current.get(member)).copied().collect::<Vec<_>>() {
+            let Some(entry) = self.subjects.get_mut(&subject) else { continue };
+            entry.wanted_since = None;
+            for host in entry.on.keys().cloned().collect::<Vec<HostId>>() {
+                self.timers.by(Timer::Monitor(subject, host), now.mono);
+            }
+        }
+    }
+}

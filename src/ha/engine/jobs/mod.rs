@@ -1,0 +1,236 @@
+//! Commands with jobs on their way. As with groups, each job is looked at as a whole and given its next step, from nothing but
+//! the stored state and what agents say now: a successor goes on where this manager was.
+//!
+//! No job ever has a host fenced. It waits, and says for what.
+
+mod answers;
+mod goals;
+mod holds;
+mod new_targets;
+mod proofs;
+mod status;
+mod steps;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use self::answers::Answers;
+pub(super) use self::answers::Topic;
+use super::machine::Engine;
+use super::timers::Timer;
+use crate::ha::command::Progress;
+use crate::ha::ids::{CommandId, GroupId, HostId, OrderId, ResourceId};
+use crate::ha::jobs::job::{Fact, Job, JobGoal};
+use crate::ha::jobs::order::ParameterChange;
+use crate::ha::jobs::status::{Control, StepEnd};
+use crate::ha::jobs::task::Secrets;
+use crate::ha::state::{JobRecord, Record};
+use crate::time::{Mono, Now};
+
+/// Jobs are looked at so long after something has happened to them, once for all that happens meanwhile; and as much
+/// later for each hundred of them, lest a large command keep the manager from its hosts.
+const GATHER: Duration = Duration::from_millis(20);
+
+/// What is remembered of jobs beside the stored state.
+#[derive(Debug, Default)]
+pub(super) struct JobsEntry {
+    /// Commands that go on.
+    open: BTreeMap<CommandId, OpenCommand>,
+    /// Changes whose processes are not all gone, on hosts that are connected, whoever ordered them.
+    unfinished: BTreeMap<OrderId, (HostId, ResourceId)>,
+    answers: Answers,
+    /// See [`holds`].
+    held: BTreeSet<GroupId>,
+}
+
+#[derive(Debug)]
+struct OpenCommand {
+    /// When this run took it up.
+    begun: Mono,
+    /// `None`: an earlier run had them, if there were any.
+    secrets: Option<Secrets>,
+    jobs: BTreeMap<usize, OpenJob>,
+    /// What [`Engine::await_surveys`] has come to at this look.
+    surveys: Option<Result<(), Halt>>,
+}
+
+#[derive(Debug, Default)]
+struct OpenJob {
+    /// Since when none of its steps is under way: only what was asked later counts.
+    quiet_since: Option<Mono>,
+    /// Its host was told to come on.
+    switched_on: bool,
+    /// What it does or waits for.
+    detail: String,
+}
+
+/// One look at a job.
+#[derive(Debug)]
+struct Look {
+    now: Now,
+    command: CommandId,
+    index: usize,
+    object: String,
+    /// See [`OpenJob::quiet_since`].
+    since: Mono,
+    /// How its steps since the last retry have ended, oldest first.
+    ends: Vec<StepEnd>,
+    is_paused: bool,
+}
+
+/// Why a job is not done.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Halt {
+    /// What it does or waits for.
+    Waits(String),
+    /// It does not go on before a retry: why.
+    Fails(String),
+}
+
+impl Look {
+    /// Before anything is changed.
+    fn may_act(&self) -> Result<(), Halt> {
+        if self.is_paused { Err(Halt::Waits("paused".to_owned())) } else { Ok(()) }
+    }
+}
+
+impl Engine {
+    /// Takes up the commands that an earlier run has left.
+    pub(super) fn resume_jobs(&mut self, now: Now) {
+        let goes_on = |id: &&CommandId| {
+            self.state
+                .commands
+                .get(id)
+                .is_some_and(|command| matches!(command.progress, Progress::Running { .. }))
+        };
+        for id in self.state.jobs.keys().filter(goes_on).copied().collect::<Vec<_>>() {
+            self.open_jobs(now, id, None);
+        }
+    }
+
+    /// Follows the jobs of a command, with nothing known of them.
+    pub(super) fn open_jobs(&mut self, now: Now, id: CommandId, secrets: Option<Secrets>) {
+        self.jobs
+            .open
+            .insert(id, OpenCommand { begun: now.mono, secrets, jobs: BTreeMap::new(), surveys: None });
+        self.touch_jobs(now);
+    }
+
+    /// Something has happened that jobs may wait for.
+    pub(super) fn touch_jobs(&mut self, now: Now) {
+        if !self.jobs.open.is_empty() {
+            let jobs: usize = self.jobs.open.values().map(|open| open.jobs.len()).sum();
+            self.timers.by(Timer::Jobs, now.mono + GATHER.saturating_mul(1 + jobs as u32 / 100));
+        }
+    }
+
+    /// The object of each job that is left of a command that goes on.
+    pub(super) fn objects_at_work(&self) -> impl Iterator<Item = (&str, CommandId)> {
+        let open = self.jobs.open.keys().filter_map(|id| Some((*id, self.state.jobs.get(id)?)));
+        let left = open.flat_map(|(id, all)| all.jobs.iter().map(move |job| (job, id)));
+        left.filter(|(job, _)| job.end.is_none()).map(|(job, id)| (job.object.as_str(), id))
+    }
+
+    /// Looks at every job that may go on.
+    pub(super) fn follow_jobs(&mut self, now: Now) {
+        for id in self.jobs.open.keys().copied().collect::<Vec<_>>() {
+            let progress = self.follow_command(now, id);
+            if !matches!(progress, Progress::Running { .. }) {
+                self.jobs.open.remove(&id);
+            }
+            self.set_progress(id, progress);
+        }
+        if self.jobs.open.is_empty() {
+            self.jobs.answers = Answers::default();
+        } else {
+            self.timers.by(Timer::Jobs, now.mono + self.config.settings.heartbeat_interval);
+        }
+    }
+
+    fn follow_command(&mut self, now: Now, id: CommandId) -> Progress {
+        self.close_lost_steps(now, id);
+        if let Some(open) = self.jobs.open.get_mut(&id) {
+            open.surveys = None;
+        }
+        let Some(all) = self.state.jobs.get(&id) else {
+            return Progress::Failed { reason: "its jobs are lost".to_owned() };
+        };
+        if all.control == Control::Cancelled {
+            return self.follow_cancelled(id);
+        }
+        let stage = present_stage(&all.jobs);
+        let due =
+            all.jobs.iter().enumerate().filter(|(_, job)| Some(job.stage) == stage && job.end.is_none());
+        for index in due.map(|(index, _)| index).collect::<Vec<_>>() {
+            match self.follow_job(now, id, index) {
+                Ok(()) => self.end_job(now, id, index, None),
+                Err(Halt::Fails(why)) => self.end_job(now, id, index, Some(why)),
+                Err(Halt::Waits(detail)) => self.with_open_job(id, index, |job| job.detail = detail),
+            }
+        }
+        self.progress_of_jobs(id)
+    }
+
+    fn follow_job(&mut self, now: Now, command: CommandId, index: usize) -> Result<(), Halt> {
+        let all = self.state.jobs.get(&command);
+        let Some((all, job)) = all.and_then(|all| Some((all, all.jobs.get(index)?))) else { return Ok(()) };
+        // A host that is shut down need not tell how that has ended.
+        if let Some(step) = self.step_under_way(job).filter(|_| job.goal != JobGoal::Off) {
+            let doing = format!("on {}: {}", step.host, step.what);
+            let away = self.takes_no_tasks(&step.host).map(|why| format!("; {why}")).unwrap_or_default();
+            return Err(Halt::Waits(doing + &away));
+        }
+        if !self.acts() {
+            return Err(Halt::Waits("this manager only observes".to_owned()));
+        }
+        let counted = job.steps.iter().filter(|step| step.number > all.retried_after);
+        let mut look = Look {
+            now,
+            command,
+            index,
+            object: job.object.clone(),
+            since: now.mono,
+            ends: counted.filter_map(|step| step.end.clone()).collect(),
+            is_paused: all.control == Control::Paused,
+        };
+        let goal = job.goal.clone();
+        self.with_open_job(command, index, |job| look.since = *job.quiet_since.get_or_insert(now.mono));
+        self.pursue(&look, &goal)
+    }
+
+    fn with_open_job(&mut self, command: CommandId, index: usize, change: impl FnOnce(&mut OpenJob)) {
+        if let Some(open) = self.jobs.open.get_mut(&command) {
+            change(open.jobs.entry(index).or_default());
+        }
+    }
+
+    fn end_job(&mut self, now: Now, command: CommandId, index: usize, failure: Option<String>) {
+        let job = self.state.jobs.get(&command).and_then(|all| all.jobs.get(index));
+        let Some((Job { object, then, .. }, given)) = job.cloned().zip(self.state.commands.get(&command))
+        else {
+            return;
+        };
+        match (&failure, then) {
+            (Some(why), _) => self.note(now, "job_failed", &object, None, Some(why.clone())),
+            (None, Some(Fact::Retired)) => self.record_job(JobRecord::Retired { target: object }),
+            (None, Some(Fact::Parameter(file_system, setting))) => {
+                let (by, reason) = (given.by.clone(), given.reason.clone());
+                let parameter = ParameterChange { setting, by, reason, at: now.wall.0 };
+                self.record_job(JobRecord::Parameter { file_system, parameter });
+            }
+            (None, None) => {}
+        }
+        self.lose_step(now, command, index, "its host was shut down");
+        self.record_job(JobRecord::Ended { command, job: index, failure });
+        self.touch_jobs(now);
+    }
+
+    pub(super) fn record_job(&mut self, record: JobRecord) {
+        self.record(Record::Job(record));
+    }
+}
+
+/// The lowest stage with a job that is not done.
+fn present_stage(jobs: &[Job]) -> Option<u32> {
+    jobs.iter().find(|job| !job.is_done()).map(|job| job.stage)
+}

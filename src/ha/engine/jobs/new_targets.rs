@@ -1,0 +1,148 @@
+//! A new target, from a blank device into service: what its home says of the device decides the next step.
+//!
+//! ```text
+//!   blank, unused ── format ──▶ formatted ── first mount ──▶ registered ──▶ in service
+//! ```
+
+use std::time::Duration;
+
+use super::answers::Fresh;
+use super::{Halt, Look};
+use crate::ha::engine::machine::Engine;
+use crate::ha::file_system::format::{Condition, Format};
+use crate::ha::file_system::{FileSystem, Role, Target, llog};
+use crate::ha::ids::HostId;
+use crate::ha::jobs::plan;
+use crate::ha::jobs::task::Change;
+use crate::ha::ocf::Outcome;
+use crate::ha::state::JobRecord;
+
+/// A first mount may fail because the MGS fails over at that moment: the job fails with so many.
+const MOUNTS: usize = 3;
+/// How old what the MGS has said of its indexes may be.
+const INDEX_AGE: Duration = Duration::from_secs(30);
+
+impl Engine {
+    pub(super) fn put_into_service(&mut self, look: &Look, system: &str) -> Result<(), Halt> {
+        let gone = || Halt::Fails(format!("{} is not in the configuration any more", look.object));
+        let system = self.config.file_systems.get(system).cloned().ok_or_else(gone)?;
+        let target = system.targets.iter().find(|target| target.name == look.object).ok_or_else(gone)?;
+        let (Some(format), Some(home), true) =
+            (Format::of(&system, target), target.hosts.first(), plan::is_new(target, &self.state))
+        else {
+            return self.await_running(&target.resource);
+        };
+        let serial = format.device.serial.clone();
+        self.await_device(look, &serial)?;
+        let change = match self.condition(look.now, home, &format, look.since)? {
+            Condition::Refused(why) => return Err(Halt::Fails(format!("{home}: {why}"))),
+            Condition::Registered => {
+                self.note(look.now, "in_service", &target.name, Some(home), None);
+                self.record_job(JobRecord::InService { target: target.name.clone(), serial });
+                self.hold_groups(look.now);
+                self.touch_jobs(look.now);
+                return Err(Halt::Waits("it is in service".to_owned()));
+            }
+            condition @ (Condition::Blank | Condition::Unused) => {
+                give_up_after(look, 1)?;
+                if condition == Condition::Blank {
+                    self.check_partners(look, target, &format)?;
+                }
+                // Better to know before, where that can be known.
+                if self.serves(&system.mgs).is_some() {
+                    self.check_index(look, &system, target, false)?;
+                }
+                Change::Format(format)
+            }
+            Condition::Formatted { tried } => {
+                give_up_after(look, MOUNTS)?;
+                self.await_predecessors(&system, target)?;
+                self.check_index(look, &system, target, tried)?;
+                Change::FirstMount(format)
+            }
+        };
+        self.may_host(&target.resource, home)?;
+        self.prove_unused(look, &target.resource, &serial, home)?;
+        self.order_step(look, home, &change)
+    }
+
+    /// Where a target runs that is in service.
+    fn serves(&self, target: &Target) -> Option<HostId> {
+        self.target_location(target).filter(|_| !plan::is_new(target, &self.state)).cloned()
+    }
+
+    /// The other hosts of a target that are connected must find the same blank device under its path.
+    fn check_partners(&mut self, look: &Look, target: &Target, format: &Format) -> Result<(), Halt> {
+        let is_up = |host: &&HostId| self.hosts.get(*host).is_some_and(|host| host.is_up());
+        for host in target.hosts.iter().skip(1).filter(is_up).collect::<Vec<_>>() {
+            if let Condition::Refused(why) = self.condition(look.now, host, format, look.since)? {
+                return Err(Halt::Fails(format!("{host}: {why}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// A target registers with the MGS, and MDT0000 does so first: a registration of it that is repeated erases the logs of its
+    /// file system (`mgs_target_reg` in `lustre/mgs/mgs_handler.c`).
+    fn await_predecessors(&self, system: &FileSystem, target: &Target) -> Result<(), Halt> {
+        let first = system.targets.iter().filter(|other| other.role == Role::Mdt && other.index == 0);
+        let mut before = first.chain([&system.mgs]).filter(|other| other.rank() < target.rank());
+        let Some(awaited) = before.rfind(|other| self.serves(other).is_none()) else { return Ok(()) };
+        let name = &awaited.name;
+        if plan::is_new(awaited, &self.state) && !self.objects_at_work().any(|(object, _)| object == name) {
+            return Err(Halt::Fails(format!("it is formatted, but {name} is not in service")));
+        }
+        Err(Halt::Waits(format!("it is formatted, and is mounted when {name} runs")))
+    }
+
+    /// The MGS must not know the index, unless from a first mount of this very target. After that one, the agent would force it.
+    fn check_index(
+        &mut self,
+        look: &Look,
+        system: &FileSystem,
+        target: &Target,
+        tried: bool,
+    ) -> Result<(), Halt> {
+        let Some(mgs) = self.serves(&system.mgs).filter(|_| !target.is_mgs) else { return Ok(()) };
+        let fresh = Fresh { since: look.since, age: INDEX_AGE };
+        let logs = self.lctl(look.now, &mgs, &["--device", "MGS", "llog_catlist"], fresh)?;
+        if !logs.output.split_whitespace().any(|log| log == target.name) {
+            return Ok(());
+        }
+        if tried {
+            let log = format!("{}-client", system.name);
+            let log = self.lctl(look.now, &mgs, &["--device", "MGS", "llog_print", &log], fresh)?;
+            let own: Vec<&String> =
+                target.hosts.iter().filter_map(|host| system.nids.get(host)).flatten().collect();
+            let known = llog::targets(&log.output).remove(&target.name).unwrap_or_default();
+            if known.iter().all(|nid| own.iter().any(|own| is_same_nid(own, nid))) {
+                return Ok(());
+            }
+        }
+        Err(Halt::Fails(format!("the MGS knows {} already: choose another index", target.name)))
+    }
+}
+
+/// Lustre prints the network `tcp0` as `tcp`.
+pub(super) fn is_same_nid(one: &str, other: &str) -> bool {
+    fn plain(nid: &str) -> &str {
+        nid.strip_suffix('0').filter(|rest| rest.ends_with(char::is_alphabetic)).unwrap_or(nid)
+    }
+    plain(one) == plain(other)
+}
+
+/// Fails once so many steps have, the last among them. One whose end was lost has not failed: its device tells.
+fn give_up_after(look: &Look, failures: usize) -> Result<(), Halt> {
+    let has_failed = |outcome: &Outcome| !outcome.succeeded() && *outcome != Outcome::Lost;
+    let failed = look.ends.iter().filter(|end| has_failed(&end.outcome)).count();
+    match look.ends.last() {
+        Some(last) if has_failed(&last.outcome) && failed >= failures => {
+            Err(Halt::Fails(last.outcome.with_reason(&last.reason)))
+        }
+        // Its device does not show what it says that it has done.
+        Some(_) if look.ends.iter().rev().take_while(|end| end.outcome.succeeded()).count() > 2 => {
+            Err(Halt::Fails("its steps succeed, but change nothing".to_owned()))
+        }
+        _ => Ok(()),
+    }
+}

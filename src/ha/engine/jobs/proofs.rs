@@ -1,0 +1,133 @@
+//! When a step may write to a device: with all proofs that a start of its resource needs, and with one more from every host that
+//! may see the device, under whatever name. That host says that it does not use it, or is off. A host may see every device until
+//! it has said which it sees.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::answers::Fresh;
+use super::{Halt, Look};
+use crate::ha::engine::machine::Engine;
+use crate::ha::engine::proofs::Missing;
+use crate::ha::ids::{HostId, ResourceId};
+use crate::ha::protocol::Action;
+use crate::time::{Mono, Now};
+
+/// Hosts that are connected are asked again after this time which devices they see.
+const SURVEY_AGE: Duration = Duration::from_secs(60);
+
+/// The first reason to halt among some, all of which were seen to. A failure comes before a wait.
+fn first(halts: Vec<Halt>) -> Result<(), Halt> {
+    halts.into_iter().min_by_key(|halt| matches!(halt, Halt::Waits(_))).map_or(Ok(()), Err)
+}
+
+impl Engine {
+    /// Sees to every proof for a step on `host`. That the device is not in use there its agent sees for itself.
+    pub(super) fn prove_unused(
+        &mut self,
+        look: &Look,
+        resource: &ResourceId,
+        serial: &str,
+        host: &HostId,
+    ) -> Result<(), Halt> {
+        self.may_order_step(look, host)?;
+        let mut halts: Vec<Halt> = self.await_surveys(look).err().into_iter().collect();
+        halts.extend(self.prove_stopped(look, resource, host).err());
+        let mut others: BTreeSet<HostId> = self.jobs.answers.seen_by.get(serial).cloned().unwrap_or_default();
+        others.extend(
+            self.subject_of(resource).into_iter().flat_map(|(_, subject)| subject.on.keys().cloned()),
+        );
+        others.retain(|other| other != host && self.hosts.contains_key(other));
+        halts.extend(others.iter().filter_map(|other| self.prove_unused_on(look, serial, other).err()));
+        first(halts)
+    }
+
+    fn prove_unused_on(&mut self, look: &Look, serial: &str, host: &HostId) -> Result<(), Halt> {
+        if !self.hosts.get(host).is_some_and(|host| host.is_up()) {
+            return self.prove_off(look.now, host, look.since);
+        }
+        let survey =
+            self.survey(look.now, host, Fresh { since: look.since, age: self.config.settings.proof_age })?;
+        let mut same = survey.devices.iter().filter(|device| device.serial.as_deref() == Some(serial));
+        match same.find_map(|device| Some((&device.path, device.in_use.as_ref()?))) {
+            Some((path, how)) => {
+                Err(Halt::Fails(format!("its device is {path} on {host}, and in use there: {how}")))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn prove_off(&mut self, now: Now, id: &HostId, since: Mono) -> Result<(), Halt> {
+        match self.hosts.get(id).and_then(|host| self.missing_off_proof(id, host, since, now.mono)) {
+            Some(None) => return Ok(()),
+            Some(Some(_)) => self.read_power(now, id),
+            None => self.ask_whether_off(now, id),
+        }
+        Err(Halt::Waits(format!("{id} may use its device: it is not connected, nor known to be off")))
+    }
+
+    /// Waits until every host has said since the command began which devices it sees, or is off. Once for all jobs of a look.
+    fn await_surveys(&mut self, look: &Look) -> Result<(), Halt> {
+        let Some(open) = self.jobs.open.get(&look.command) else { return Ok(()) };
+        if let Some(known) = &open.surveys {
+            return known.clone();
+        }
+        let (now, since) = (look.now, open.begun);
+        let mut halts = Vec::new();
+        for (host, is_up) in
+            self.hosts.iter().map(|(id, host)| (id.clone(), host.is_up())).collect::<Vec<_>>()
+        {
+            let surveyed = self.jobs.answers.surveyed.get(&host).is_some_and(|asked| *asked >= since);
+            if is_up {
+                halts.extend(self.survey(now, &host, Fresh { since, age: SURVEY_AGE }).err());
+            } else if !surveyed {
+                halts.extend(self.prove_off(now, &host, since).err());
+            }
+        }
+        let found = first(halts);
+        if let Some(open) = self.jobs.open.get_mut(&look.command) {
+            open.surveys = Some(found.clone());
+        }
+        found
+    }
+
+    /// The proofs of a start, gathered without fencing.
+    fn prove_stopped(&mut self, look: &Look, resource: &ResourceId, target: &HostId) -> Result<(), Halt> {
+        let now = look.now;
+        let Some((subject, _)) = self.subject_of(resource) else {
+            return Err(Halt::Fails(format!("{resource} is not in the configuration any more")));
+        };
+        let before = self.subjects.get_mut(&subject).and_then(|entry| entry.wanted_since.replace(look.since));
+        let missing = self.missing_for_start(subject, target, now.mono);
+        if let Some(entry) = self.subjects.get_mut(&subject) {
+            entry.wanted_since = before;
+        }
+        let mut halts = Vec::new();
+        for missing in missing {
+            let looked_for = |host: &HostId| Halt::Waits(format!("{resource} is looked for on {host}"));
+            halts.extend(match missing {
+                Missing::Probe(host, subject) => {
+                    self.look(now, subject, &host);
+                    Some(looked_for(&host))
+                }
+                Missing::Busy(host, _) => Some(looked_for(&host)),
+                Missing::Stop(host) => {
+                    self.order(now, subject, &host, Action::Stop);
+                    Some(looked_for(&host))
+                }
+                Missing::PowerStatus(host) | Missing::Host(host) => {
+                    Some(self.prove_off(now, &host, look.since).err().unwrap_or_else(|| looked_for(&host)))
+                }
+                Missing::Seal(host) => {
+                    Some(Halt::Waits(format!("{host} has not told this manager what it runs")))
+                }
+                Missing::Active(host, subject) => {
+                    let known = self.subjects.get(&subject).and_then(|entry| entry.on.get(&host));
+                    let said = known.and_then(|known| known.comment.as_deref()).unwrap_or("it runs");
+                    Some(Halt::Waits(format!("{resource} may be active on {host}: {said}")))
+                }
+            });
+        }
+        first(halts)
+    }
+}

@@ -1,0 +1,186 @@
+//! Steps: the orders of jobs, and what comes of them.
+
+use super::{Halt, Look};
+use crate::ha::command::Progress;
+use crate::ha::engine::event::Effect;
+use crate::ha::engine::machine::Engine;
+use crate::ha::ids::{CommandId, HostId, LinkId, OrderId};
+use crate::ha::jobs::job::Job;
+use crate::ha::jobs::status::{Step, StepEnd};
+use crate::ha::jobs::task::{self, Change, Secrets};
+use crate::ha::ocf::Outcome;
+use crate::ha::protocol::{Finished, Refusal, ToAgent, Unfinished};
+use crate::ha::state::JobRecord;
+use crate::time::Now;
+
+/// So many steps run on one host at a time: it has targets to serve as well.
+const AT_ONCE: usize = 8;
+
+impl Engine {
+    /// Orders the next step of a job, which then waits for it. It is recorded first, so that a successor knows its result.
+    pub(super) fn order_step(&mut self, look: &Look, host: &HostId, change: &Change) -> Result<(), Halt> {
+        self.may_order_step(look, host)?;
+        let secrets = self.jobs.open.get(&look.command).and_then(|open| open.secrets.as_ref());
+        let name = format!("job {}-{}", look.command, look.index);
+        let operation = change.operation(&name, secrets.unwrap_or(&Secrets::new()));
+        let name = operation.resource.id.clone();
+        let what = change.to_string();
+        let doing = Halt::Waits(format!("on {host}: {what}"));
+        let Some(order) = self.send_order(host, operation) else { return Err(doing) };
+        let number = self.state.jobs.get(&look.command).map_or(0, |all| all.last_step) + 1;
+        let step = Step { number, what, host: host.clone(), order, began: look.now.wall.0, end: None };
+        self.record_job(JobRecord::Step { command: look.command, job: look.index, step });
+        self.with_open_job(look.command, look.index, |job| job.quiet_since = None);
+        self.jobs.unfinished.insert(order, (host.clone(), name));
+        self.hold_groups(look.now);
+        Err(doing)
+    }
+
+    /// Whether a step may be ordered now, whatever it is. Asked before proofs are gathered, too.
+    pub(super) fn may_order_step(&self, look: &Look, host: &HostId) -> Result<(), Halt> {
+        look.may_act()?;
+        if let Some(why) = self.takes_no_tasks(host) {
+            return Err(Halt::Waits(why));
+        }
+        if self.jobs.unfinished.values().filter(|(on, _)| on == host).count() >= AT_ONCE {
+            return Err(Halt::Waits(format!("{host} runs {AT_ONCE} steps already")));
+        }
+        let again = look.since + self.config.settings.heartbeat_interval;
+        match look.ends.last() {
+            Some(end) if !end.outcome.succeeded() && look.now.mono < again => {
+                Err(Halt::Waits(format!("is tried again after {}", end.outcome.with_reason(&end.reason))))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The last step of a job, while its end is not known or processes of it are left.
+    pub(super) fn step_under_way<'a>(&self, job: &'a Job) -> Option<&'a Step> {
+        job.steps.last().filter(|step| step.end.is_none() || self.jobs.unfinished.contains_key(&step.order))
+    }
+
+    /// Waits while anybody's change to a device is unfinished.
+    pub(super) fn await_device(&mut self, look: &Look, serial: &str) -> Result<(), Halt> {
+        let name = task::operation_on(serial);
+        let Some((host, _)) = self.jobs.unfinished.values().find(|(_, other)| *other == name).cloned() else {
+            return Ok(());
+        };
+        self.with_open_job(look.command, look.index, |job| job.quiet_since = None);
+        Err(Halt::Waits(format!("an earlier operation on its device goes on on {host}")))
+    }
+
+    /// An agent reports the end of a change.
+    pub(in crate::ha::engine) fn step_finished(
+        &mut self,
+        now: Now,
+        host: &HostId,
+        link: LinkId,
+        end: Finished,
+    ) {
+        self.end_step(now, end.order, end.outcome, end.reason);
+        self.effect(Effect::Send { link, message: ToAgent::Forget { orders: vec![end.order] } });
+        if end.unfinished {
+            self.jobs.unfinished.insert(end.order, (host.clone(), end.resource));
+            self.hold_groups(now);
+        } else {
+            self.step_emptied(now, end.order);
+        }
+    }
+
+    /// No process of an operation is left.
+    pub(in crate::ha::engine) fn step_emptied(&mut self, now: Now, order: OrderId) {
+        if self.jobs.unfinished.remove(&order).is_some() {
+            self.hold_groups(now);
+        }
+        self.touch_jobs(now);
+    }
+
+    pub(in crate::ha::engine) fn step_refused(&mut self, now: Now, order: OrderId, why: &Refusal) {
+        if !self.jobs.unfinished.contains_key(&order) {
+            return;
+        }
+        match why {
+            Refusal::Unacceptable(why) | Refusal::NotStored(why) => {
+                self.end_step(now, order, Outcome::NotRun(why.clone()), String::new());
+            }
+            passing => self.end_step(now, order, Outcome::Lost, format!("its agent refused it: {passing:?}")),
+        }
+        self.step_emptied(now, order);
+    }
+
+    /// An agent that is sealed tells of a change that is not over.
+    pub(in crate::ha::engine) fn note_unfinished_step(&mut self, now: Now, host: &HostId, left: &Unfinished) {
+        self.jobs.unfinished.insert(left.order, (host.clone(), left.resource.id.clone()));
+        self.hold_groups(now);
+    }
+
+    /// What goes on on a host is not known any more. Until it is sealed again or off, it lacks a proof for everything.
+    pub(in crate::ha::engine) fn forget_steps_on(&mut self, now: Now, host: &HostId) {
+        self.jobs.answers.outdate(host);
+        let before = self.jobs.unfinished.len();
+        self.jobs.unfinished.retain(|_, (on, _)| on != host);
+        if self.jobs.unfinished.len() < before {
+            self.hold_groups(now);
+        }
+        self.touch_jobs(now);
+    }
+
+    fn end_step(&mut self, now: Now, order: OrderId, outcome: Outcome, reason: String) {
+        let mut jobs = self
+            .state
+            .jobs
+            .iter()
+            .rev()
+            .flat_map(|(id, all)| (0..).zip(&all.jobs).map(move |job| (*id, job)));
+        let found = jobs.find_map(|(id, (index, job))| {
+            Some((id, index, job.open_step().filter(|step| step.order == order)?))
+        });
+        let Some((command, job, step)) = found else { return };
+        let step = Step { end: Some(StepEnd { at: now.wall.0, outcome, reason }), ..step.clone() };
+        self.record_job(JobRecord::Step { command, job, step });
+    }
+
+    /// The end of a job's last step will never be known.
+    pub(super) fn lose_step(&mut self, now: Now, command: CommandId, index: usize, why: &str) {
+        let job = self.state.jobs.get(&command).and_then(|all| all.jobs.get(index));
+        if let Some(step) = job.and_then(Job::open_step) {
+            self.end_step(now, step.order, Outcome::Lost, why.to_owned());
+        }
+    }
+
+    /// Ends the steps whose host is off, or knows nothing of them. An agent sends the results that it has kept before its first
+    /// heartbeat.
+    pub(super) fn close_lost_steps(&mut self, now: Now, command: CommandId) {
+        let jobs = self.state.jobs.get(&command).into_iter().flat_map(|all| all.jobs.iter().enumerate());
+        let open = jobs.filter_map(|(index, job)| Some((index, job.open_step()?)));
+        let open = open.filter(|(_, step)| !self.jobs.unfinished.contains_key(&step.order));
+        for (index, id) in open.map(|(index, step)| (index, step.host.clone())).collect::<Vec<_>>() {
+            match self.hosts.get(&id) {
+                None => self.lose_step(now, command, index, "its host is not in the configuration any more"),
+                Some(host) if host.off.is_some() => self.lose_step(now, command, index, "its host is off"),
+                Some(host) if host.is_up() && host.heartbeat > 0 => {
+                    self.lose_step(now, command, index, "its agent knows nothing of it");
+                }
+                Some(_) => self.ask_whether_off(now, &id),
+            }
+        }
+    }
+
+    /// Has the steps of a cancelled command killed. It ends when their processes are gone.
+    pub(super) fn follow_cancelled(&mut self, command: CommandId) -> Progress {
+        let jobs = self.state.jobs.get(&command).into_iter().flat_map(|all| &all.jobs);
+        let left: Vec<Step> = jobs.filter_map(|job| self.step_under_way(job)).cloned().collect();
+        for step in &left {
+            let host = self.hosts.get(&step.host).filter(|host| host.is_up() && self.acts());
+            if let Some(link) = host.and_then(|host| host.link()) {
+                self.effect(Effect::Send { link, message: ToAgent::Abandon { order: step.order } });
+            }
+        }
+        match left.first() {
+            Some(Step { host, what, .. }) => {
+                Progress::Running { doing: format!("cancelled; not over on {host}: {what}") }
+            }
+            None => Progress::Failed { reason: "cancelled".to_owned() },
+        }
+    }
+}

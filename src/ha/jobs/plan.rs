@@ -1,0 +1,391 @@
+//! Which jobs an order takes.
+
+use super::job::{Fact, Job, JobGoal, Place};
+use super::order::{JobOrder, ParameterOrder, Retirement, Setting};
+use super::task::{Change, OfflineWork};
+use crate::config::suggest::nearest;
+use crate::ha::command::{Denied, DeniedKind};
+use crate::ha::config::{Config, Group};
+use crate::ha::file_system::device::DeviceName;
+use crate::ha::file_system::format::{self, Format};
+use crate::ha::file_system::{FileSystem, Role, Target};
+use crate::ha::ids::HostId;
+use crate::ha::state::State;
+
+/// Ranks of targets are below this.
+const RANKS: u32 = 4;
+
+/// What an order comes to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Planned {
+    /// One word for the history.
+    pub event: &'static str,
+    /// What it is about.
+    pub object: String,
+    /// In words, for the list of commands.
+    pub what: String,
+    /// In the order of their stages.
+    pub jobs: Vec<Job>,
+    /// What an operator should know beside the jobs.
+    pub notes: Vec<String>,
+}
+
+impl Planned {
+    fn new(event: &'static str, object: &str, jobs: Vec<Job>) -> Self {
+        let what = format!("{} {object}", event.replace('_', " "));
+        Self { event, object: object.to_owned(), what, jobs, notes: Vec::new() }
+    }
+
+    fn note(mut self, note: impl Into<Option<String>>) -> Self {
+        self.notes.extend(note.into());
+        self
+    }
+}
+
+/// Plans an order.
+///
+/// # Errors
+/// When it names what is not there, or cannot be carried out.
+pub fn plan(order: &JobOrder, config: &Config, state: &State) -> Result<Planned, Denied> {
+    let site = Site { config, state };
+    let mut planned = match order {
+        JobOrder::Create(name) => site.make("fs_create", site.system(name)?)?,
+        JobOrder::Extend(name) => site.extend(site.system(name)?)?,
+        JobOrder::Start(name) => Planned::new("fs_start", name, site.starts(site.built(name)?, 0)),
+        JobOrder::Stop(name) => site.stop(site.built(name)?),
+        JobOrder::Nids { file_system, writeconf } => site.nids(site.built(file_system)?, *writeconf)?,
+        JobOrder::Retire { target, how } => site.retire(target, *how)?,
+        JobOrder::Check { target, repair } => site.check(target, *repair)?,
+        JobOrder::ShutDownSite { except } => site.shut_down(except)?,
+        JobOrder::StartSite { except } => site.start(except)?,
+        JobOrder::Parameter(order) => parameter(site.built(&order.file_system)?, order),
+        JobOrder::Plugin { host, action, .. } => {
+            site.hosts_but(std::slice::from_ref(host))?;
+            let goal =
+                JobGoal::Changed { place: Place::Host(host.clone()), change: Change::Plugin(action.clone()) };
+            let object = format!("{} of {host}", action.component);
+            let what = format!("{} {object}", action.action);
+            Planned { what, ..Planned::new("storage", host.as_str(), vec![Job::new(object, 0, goal)]) }
+        }
+    };
+    planned.jobs.sort_by_key(|job| job.stage);
+    Ok(planned)
+}
+
+/// Whether a target waits for a job to put it into service.
+pub fn is_new(target: &Target, state: &State) -> bool {
+    target.format.is_some() && state.in_service.get(&target.name) != target.serial.as_ref()
+}
+
+/// The parameter that keeps all MDTs from making objects on an OST when it is 0 (`max_create_count_store` in
+/// `lustre/osp/lproc_osp.c`).
+pub fn create_limit(ost: &Target) -> String {
+    format!("osp.{}-osc-MDT*.max_create_count", ost.name)
+}
+
+fn conflict<T>(message: String) -> Result<T, Denied> {
+    Err(Denied { kind: DeniedKind::Conflict, message })
+}
+
+fn unknown<'a>(kind: &str, name: &str, known: impl IntoIterator<Item = &'a str>) -> Denied {
+    let hint = nearest(name, known).map(|near| format!(" Did you mean {near}?")).unwrap_or_default();
+    Denied {
+        kind: DeniedKind::NotFound,
+        message: format!("There is no {kind} '{name}' in the configuration.{hint}"),
+    }
+}
+
+/// MDTs stop before OSTs, so that they need not wait for these to destroy objects; a separate MGS is the last.
+fn stop_stage(target: &Target) -> u32 {
+    match target.role {
+        Role::Mdt if target.rank() > 1 => 0,
+        Role::Mdt => 1,
+        Role::Ost => 2,
+        Role::Mgt => 3,
+    }
+}
+
+fn lctl_beside(object: &str, stage: u32, target: &Target, arguments: &[&str]) -> Job {
+    let change = Change::Lctl(arguments.iter().map(ToString::to_string).collect());
+    Job::new(object, stage, JobGoal::Changed { place: Place::Beside(target.resource.clone()), change })
+}
+
+fn stopped(target: &Target, stage: u32) -> Job {
+    Job::new(&target.name, stage, JobGoal::Stopped { resource: target.resource.clone(), with_site: false })
+}
+
+fn offline(target: &Target, stage: u32, work: OfflineWork) -> Result<Job, Denied> {
+    let Some(serial) = target.serial.clone() else {
+        return conflict(format!(
+            "{} has no `serial` in the configuration, so its device is not touched.",
+            target.name
+        ));
+    };
+    let device = DeviceName { serial, path: target.device.clone() };
+    let change = Change::Offline { device, label: format::label(target).to_owned(), work };
+    Ok(Job::new(
+        &target.name,
+        stage,
+        JobGoal::Changed { place: Place::InPlaceOf(target.resource.clone()), change },
+    ))
+}
+
+fn parameter(system: &FileSystem, order: &ParameterOrder) -> Planned {
+    let Setting { name, value, .. } = &order.setting;
+    let job = |stage, place, arguments: &Vec<String>| {
+        Job::new(name, stage, JobGoal::Changed { place, change: Change::Lctl(arguments.clone()) })
+    };
+    let on_mgs = (0..).zip(&order.on_mgs);
+    let mut jobs: Vec<Job> = on_mgs
+        .map(|(stage, arguments)| job(stage, Place::Beside(system.mgs.resource.clone()), arguments))
+        .collect();
+    let (recorded, stage) = (jobs.len().saturating_sub(1), jobs.last().map_or(0, |last| last.stage + 1));
+    jobs.extend(
+        order.on_servers.iter().map(|(host, arguments)| job(stage, Place::Host(host.clone()), arguments)),
+    );
+    if let Some(job) = jobs.get_mut(recorded) {
+        job.then = Some(Fact::Parameter(system.name.clone(), order.setting.clone()));
+    }
+    match value {
+        Some(value) => {
+            Planned { what: format!("param set {name}={value}"), ..Planned::new("param_set", name, jobs) }
+        }
+        None => Planned::new("param_unset", name, jobs),
+    }
+}
+
+struct Site<'a> {
+    config: &'a Config,
+    state: &'a State,
+}
+
+impl<'a> Site<'a> {
+    fn system(&self, name: &str) -> Result<&'a FileSystem, Denied> {
+        let all = &self.config.file_systems;
+        all.get(name)
+            .map(AsRef::as_ref)
+            .ok_or_else(|| unknown("file system", name, all.keys().map(String::as_str)))
+    }
+
+    /// A file system that was made.
+    fn built(&self, name: &str) -> Result<&'a FileSystem, Denied> {
+        let system = self.system(name)?;
+        if self.in_use(system).all(|target| target.role == Role::Mgt) {
+            return conflict(format!("{name} is not made yet: coordinatool-client fs create {name}"));
+        }
+        Ok(system)
+    }
+
+    fn targets(&self) -> impl Iterator<Item = (&'a FileSystem, &'a Target)> + use<'a> {
+        let systems = self.config.file_systems.values();
+        systems.flat_map(|system| system.targets.iter().map(move |target| (&**system, target)))
+    }
+
+    fn target(&self, name: &str) -> Result<(&'a FileSystem, &'a Target), Denied> {
+        let found = self.targets().find(|(_, target)| target.name == name);
+        let found = found
+            .ok_or_else(|| unknown("target", name, self.targets().map(|(_, target)| target.name.as_str())))?;
+        if is_new(found.1, self.state) {
+            return conflict(format!("{name} is not in service."));
+        }
+        Ok(found)
+    }
+
+    /// Its targets that are neither new nor retired.
+    fn in_use(&self, system: &'a FileSystem) -> impl Iterator<Item = &'a Target> + use<'a> {
+        let state = self.state;
+        system.targets.iter().filter(|target| !is_new(target, state) && !state.retired.contains(&target.name))
+    }
+
+    fn is_stopped(&self, target: &Target) -> bool {
+        let group = self.config.resources.get(&target.resource).map(|resource| &resource.group);
+        self.state.stopped.contains(&target.resource)
+            || group.and_then(|group| self.state.groups.get(group)).is_some_and(|flags| flags.stopped)
+    }
+
+    /// The other file systems of its MGS.
+    fn neighbours(&self, system: &'a FileSystem) -> impl Iterator<Item = &'a FileSystem> + use<'a> {
+        let all = self.config.file_systems.values().map(AsRef::as_ref);
+        all.filter(|other| other.name != system.name && other.mgs.name == system.mgs.name)
+    }
+
+    fn make(&self, event: &'static str, system: &FileSystem) -> Result<Planned, Denied> {
+        let new: Vec<&Target> = system.targets.iter().filter(|target| is_new(target, self.state)).collect();
+        if new.is_empty() {
+            return conflict(format!(
+                "{} has no target with `format: true` that is not in service.",
+                system.name
+            ));
+        }
+        let job = |target: &&Target| Job::new(&target.name, 0, JobGoal::InService(system.name.clone()));
+        let mut planned = Planned::new(event, &system.name, new.iter().map(job).collect());
+        for target in new {
+            let (Some(format), Some(home)) = (Format::of(system, target), target.hosts.first()) else {
+                continue;
+            };
+            let serial = format.device.serial.clone();
+            planned.notes.push(format!("on {home}, if {serial} is blank: {}", Change::Format(format)));
+        }
+        Ok(planned.note(
+            system
+                .source()
+                .map(|source| format!("clients mount it with: mount -t lustre {source} DIRECTORY")),
+        ))
+    }
+
+    fn extend(&self, system: &FileSystem) -> Result<Planned, Denied> {
+        self.make("fs_extend", self.built(&system.name)?)
+    }
+
+    /// With an MGS of another file system, too.
+    fn starts(&self, system: &'a FileSystem, first: u32) -> Vec<Job> {
+        let foreign = Some(&system.mgs).filter(|mgs| !system.targets.contains(mgs));
+        let start = |target: &Target| {
+            Job::new(&target.name, first + target.rank(), JobGoal::Running(target.resource.clone()))
+        };
+        foreign.into_iter().chain(self.in_use(system)).map(start).collect()
+    }
+
+    fn stop(&self, system: &'a FileSystem) -> Planned {
+        let runs = |other: &&'a FileSystem| self.in_use(other).any(|target| !self.is_stopped(target));
+        let user = self.neighbours(system).find(runs).filter(|_| system.targets.contains(&system.mgs));
+        let stays = |target: &Target| user.is_some() && target.role == Role::Mgt;
+        let jobs = self
+            .in_use(system)
+            .filter(|target| !stays(target))
+            .map(|target| stopped(target, stop_stage(target)));
+        let (mgs, what) = (&system.mgs.name, if stays(&system.mgs) { "goes on" } else { "is stopped too" });
+        Planned::new("fs_stop", &system.name, jobs.collect())
+            .note(user.map(|other| format!("{mgs} {what}: it is the MGS of {}", other.name)))
+    }
+
+    /// lctl-replace_nids(8); "Regenerating Lustre Configuration Logs" in the manual.
+    fn nids(&self, system: &'a FileSystem, writeconf: bool) -> Result<Planned, Denied> {
+        let is_shared = self.neighbours(system).next().is_some();
+        if is_shared && !writeconf {
+            return conflict(format!(
+                "{} is the MGS of several file systems, and replace_nids needs it to be alone: use --writeconf",
+                system.mgs.name
+            ));
+        }
+        let targets: Vec<&Target> =
+            self.in_use(system).filter(|target| !(is_shared && target.role == Role::Mgt)).collect();
+        let mut hosts = targets.iter().copied().chain([&system.mgs]).flat_map(|target| &target.hosts);
+        if let Some(host) = hosts.find(|host| !system.nids.contains_key(*host)) {
+            return conflict(format!("The configuration of {} has no `nids` for {host}.", system.name));
+        }
+        let mut jobs: Vec<Job> = targets.iter().map(|target| stopped(target, stop_stage(target))).collect();
+        for (host, nids) in &system.nids {
+            jobs.push(Job::new(host, RANKS, JobGoal::HasNids(nids.clone())));
+        }
+        for target in &targets {
+            let mut arguments =
+                ["--erase-param=mgsnode", "--erase-param=failover.node"].map(String::from).to_vec();
+            arguments.extend(format::addresses(system, target));
+            arguments.extend((writeconf && target.role != Role::Mgt).then(|| "--writeconf".to_owned()));
+            jobs.push(offline(target, RANKS + 1, OfflineWork::Tunefs(arguments))?);
+        }
+        if !writeconf {
+            let served = targets.iter().filter(|target| target.role != Role::Mgt);
+            let nids = served.map(|target| (target.name.clone(), system.nodes(target).join(":")));
+            jobs.push(offline(&system.mgs, RANKS + 2, OfflineWork::ReplaceNids(nids.collect()))?);
+        }
+        jobs.extend(self.starts(system, RANKS + 3));
+        let lost = "the MGS writes the configuration logs anew: pools and what conf_param has set are lost";
+        Ok(Planned::new("fs_nids", &system.name, jobs)
+            .note(writeconf.then(|| lost.to_owned()))
+            .note(
+                "once all is stopped, give the servers their new NIDs: the command waits for that".to_owned(),
+            )
+            .note(system.source().map(|source| format!("clients then mount {source}"))))
+    }
+
+    /// lctl-del_ost(8).
+    fn retire(&self, name: &str, how: Retirement) -> Result<Planned, Denied> {
+        let (system, ost) = self.target(name)?;
+        if ost.role != Role::Ost {
+            return Err(Denied { kind: DeniedKind::Invalid, message: format!("{name} is not an OST.") });
+        }
+        if !self.in_use(system).any(|other| other.role == Role::Ost && other != ost) {
+            return conflict(format!("{name} is the last OST of {}.", system.name));
+        }
+        if how == Retirement::NoNewObjects {
+            let limit = format!("{}=0", create_limit(ost));
+            let setting = Setting { name: create_limit(ost), value: Some("0".to_owned()), before: None };
+            let then = Some(Fact::Parameter(system.name.clone(), setting));
+            let mut jobs =
+                vec![Job { then, ..lctl_beside(name, 0, &system.mgs, &["set_param", "-P", &limit]) }];
+            // What is permanent reaches the MDTs only some seconds later.
+            let mdts = self.in_use(system).filter(|target| target.role == Role::Mdt);
+            jobs.extend(mdts.map(|mdt| lctl_beside(name, 1, mdt, &["set_param", &limit])));
+            return Ok(Planned::new("fs_retire", name, jobs).note(format!("{name} gets no new objects")));
+        }
+        let mut jobs = vec![
+            lctl_beside(name, 0, &system.mgs, &["conf_param", &format!("{name}.osc.active=0")]),
+            Job { then: Some(Fact::Retired), ..stopped(ost, 1) },
+        ];
+        if how == Retirement::Delete {
+            jobs.push(lctl_beside(name, 2, &system.mgs, &["--device", "MGS", "del_ost", "--target", name]));
+        }
+        Ok(Planned::new("fs_remove", name, jobs)
+            .note(format!("files that still have objects on {name} cannot be read any more"))
+            .note("its device is left as it is; take it out of the configuration afterwards".to_owned()))
+    }
+
+    fn check(&self, name: &str, repair: bool) -> Result<Planned, Denied> {
+        let (_, target) = self.target(name)?;
+        if !self.is_stopped(target) {
+            return conflict(format!(
+                "{name} must be stopped first: coordinatool-client ha stop {}",
+                target.resource
+            ));
+        }
+        Ok(Planned::new("fs_check", name, vec![offline(target, 0, OfflineWork::Check { repair })?]))
+    }
+
+    fn hosts_but(&self, except: &[HostId]) -> Result<Vec<&'a HostId>, Denied> {
+        let all = &self.config.hosts;
+        match except.iter().find(|host| !all.contains_key(*host)) {
+            Some(host) => Err(unknown("host", host.as_str(), all.keys().map(HostId::as_str))),
+            None => Ok(all.keys().filter(|host| !except.contains(host)).collect()),
+        }
+    }
+
+    /// Groups with the targets in them, but for clones, which go with their hosts, and for what is new.
+    fn groups(&self) -> impl Iterator<Item = (&'a Group, Vec<&'a Target>)> {
+        let mut targets = std::collections::BTreeMap::<_, Vec<&Target>>::new();
+        for (_, target) in self.targets() {
+            let resource = self.config.resources.get(&target.resource);
+            targets.entry(resource.map(|resource| &resource.group)).or_default().push(target);
+        }
+        let groups =
+            self.config.groups.values().filter(|group| group.clone_of.is_none() && !group.rules.is_stopped());
+        let groups =
+            groups.map(move |group| (&**group, targets.remove(&Some(&group.id)).unwrap_or_default()));
+        groups.filter(|(_, targets)| !targets.iter().any(|target| is_new(target, self.state)))
+    }
+
+    /// What is no target of a file system may use one, so it stops first.
+    fn shut_down(&self, except: &[HostId]) -> Result<Planned, Denied> {
+        let stop = |(group, targets): (&Group, Vec<&Target>)| {
+            let stage = targets.into_iter().map(stop_stage).min().map_or(0, |stage| stage + 1);
+            Job::new(&group.id, stage, JobGoal::Stopped { resource: group.root.clone(), with_site: true })
+        };
+        let off = self.hosts_but(except)?.into_iter().map(|host| Job::new(host, RANKS + 1, JobGoal::Off));
+        let mut planned =
+            Planned::new("site_shutdown", "cluster", self.groups().map(stop).chain(off).collect());
+        planned.notes.extend(except.iter().map(|host| format!("{host} stays on")));
+        Ok(Planned { what: "site shutdown".to_owned(), ..planned })
+    }
+
+    fn start(&self, except: &[HostId]) -> Result<Planned, Denied> {
+        let on = self.hosts_but(except)?.into_iter().map(|host| Job::new(host, 0, JobGoal::On));
+        let stopped = self.groups().filter(|(group, _)| self.state.stopped_with_site.contains(&group.id));
+        let start = |(group, targets): (&Group, Vec<&Target>)| {
+            let stage = targets.into_iter().map(Target::rank).min().unwrap_or(RANKS);
+            Job::new(&group.id, stage + 1, JobGoal::Running(group.root.clone()))
+        };
+        let planned = Planned::new("site_start", "cluster", on.chain(stopped.map(start)).collect());
+        Ok(Planned { what: "site start".to_owned(), ..planned })
+    }
+}

@@ -1,0 +1,143 @@
+//! Records of jobs, and of what they have done to file systems.
+
+use serde::{Deserialize, Serialize};
+
+use super::State;
+use crate::ha::ids::{CommandId, GroupId};
+use crate::ha::jobs::job::{Job, Jobs, STEPS};
+use crate::ha::jobs::order::ParameterChange;
+use crate::ha::jobs::status::{Control, Step};
+
+/// How many changes of one parameter are kept.
+pub const PARAMETER_CHANGES: usize = 20;
+
+/// One change of the durable state.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "change", rename_all = "snake_case")]
+pub enum JobRecord {
+    /// A command has these jobs.
+    Planned {
+        /// Which.
+        command: CommandId,
+        /// They.
+        jobs: Vec<Job>,
+    },
+    /// A step is about to be ordered, or has ended.
+    Step {
+        /// Of which command.
+        command: CommandId,
+        /// Of which of its jobs.
+        job: usize,
+        /// It.
+        step: Step,
+    },
+    /// A job has ended.
+    Ended {
+        /// Of which command.
+        command: CommandId,
+        /// Which.
+        job: usize,
+        /// Why, if it has failed.
+        failure: Option<String>,
+    },
+    /// A command is paused, resumed or cancelled.
+    Control {
+        /// Which.
+        command: CommandId,
+        /// From now on.
+        control: Control,
+    },
+    /// What has failed of a command is tried again.
+    Retry {
+        /// Which.
+        command: CommandId,
+    },
+    /// A target that was formatted is started and failed over from now on.
+    InService {
+        /// Which.
+        target: String,
+        /// On this device.
+        serial: String,
+    },
+    /// A target was taken out of its file system.
+    Retired {
+        /// Which.
+        target: String,
+    },
+    /// A target is in the configuration no more: another may get its name.
+    Forgotten {
+        /// Which.
+        target: String,
+    },
+    /// A group was stopped with the site, and starts with it.
+    StoppedWithSite {
+        /// Which.
+        group: GroupId,
+    },
+    /// A parameter was changed.
+    Parameter {
+        /// Of which file system.
+        file_system: String,
+        /// How, and by whom.
+        parameter: ParameterChange,
+    },
+}
+
+impl State {
+    pub(super) fn apply_to_jobs(&mut self, record: &JobRecord) {
+        match record {
+            JobRecord::Planned { command, jobs } => {
+                self.jobs.insert(*command, Jobs { jobs: jobs.clone(), ..Jobs::default() });
+            }
+            JobRecord::Step { command, job, step } => {
+                let Some(all) = self.jobs.get_mut(command) else { return };
+                all.last_step = all.last_step.max(step.number);
+                let Some(Job { steps, .. }) = all.jobs.get_mut(*job) else { return };
+                match steps.iter_mut().find(|known| known.number == step.number) {
+                    Some(known) => *known = step.clone(),
+                    None => steps.push(step.clone()),
+                }
+                steps.drain(..steps.len().saturating_sub(STEPS));
+            }
+            JobRecord::Ended { command, job, failure } => {
+                if let Some(job) = self.jobs.get_mut(command).and_then(|all| all.jobs.get_mut(*job)) {
+                    job.end = Some(failure.clone().map_or(Ok(()), Err));
+                }
+            }
+            JobRecord::Control { command, control } => {
+                if let Some(all) = self.jobs.get_mut(command) {
+                    all.control = *control;
+                }
+            }
+            JobRecord::Retry { command } => {
+                let Some(all) = self.jobs.get_mut(command) else { return };
+                all.control = Control::Active;
+                all.retried_after = all.last_step;
+                all.jobs.iter_mut().filter(|job| !job.is_done()).for_each(|job| job.end = None);
+            }
+            JobRecord::InService { target, serial } => {
+                self.in_service.insert(target.clone(), serial.clone());
+            }
+            JobRecord::Retired { target } => {
+                self.retired.insert(target.clone());
+            }
+            JobRecord::Forgotten { target } => {
+                self.in_service.remove(target);
+                self.retired.remove(target);
+            }
+            JobRecord::StoppedWithSite { group } => {
+                self.stopped_with_site.insert(group.clone());
+            }
+            JobRecord::Parameter { file_system, parameter } => {
+                let all = self.parameters.entry(file_system.clone()).or_default();
+                all.push(parameter.clone());
+                let is_same = |change: &ParameterChange| change.setting.name == parameter.setting.name;
+                if all.iter().filter(|change| is_same(change)).count() > PARAMETER_CHANGES
+                    && let Some(oldest) = all.iter().position(is_same)
+                {
+                    all.remove(oldest);
+                }
+            }
+        }
+    }
+}
