@@ -28,7 +28,7 @@ pub struct Options {
     #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..), global = true)]
     pub deadline: u64,
     /// Directory of storage plugins
-    #[arg(long, value_name = "DIR", default_value = "/etc/coordinatool/storage-plugins", global = true)]
+    #[arg(long, value_name = "DIR", default_value = coordinatool::system::plugin::FOLDER, global = true)]
     pub plugins: PathBuf,
     /// Directory of the locks that keep a second process from reading what hangs
     #[arg(long, value_name = "DIR", global = true)]

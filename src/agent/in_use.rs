@@ -1,11 +1,11 @@
 //! What this machine itself tells of the storage of a resource. What is mounted or imported here is in use, whatever a resource
 //! agent says: `lustre/Lustre` compares names of devices as text, `heartbeat/ZFS` calls a faulted pool "not running".
 
-use std::fs;
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use super::mounts::Mount;
+use super::root::Root;
 use super::runner::environment;
 use crate::ha::protocol::ResourceSpec;
 use crate::ha::storage;
@@ -14,35 +14,21 @@ use crate::system::program::{self, RunError};
 /// Time for `zpool list`.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// A mounted file system, from a line of `/proc/self/mountinfo` (proc(5)).
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Mount {
-    /// What is mounted, as the kernel calls it.
-    pub source: String,
-    /// Where.
-    pub point: String,
-    device: String,
-    kind: String,
-}
-
 /// Says that a resource's storage is in use here, and how: `/dev/mapper/ost0 is mounted on /mnt/ost0`.
-pub async fn in_use(resource: &ResourceSpec) -> Option<String> {
+pub async fn in_use(root: &Root, resource: &ResourceSpec) -> Option<String> {
     if let Some(pool) = storage::pool(resource)
         && let Some(how) = pool_in_use(pool).await
     {
         return Some(how);
     }
-    let mount = mounted(resource).await?;
+    let mount = mounted(root, resource).await?;
     Some(format!("{} is mounted on {}", mount.source, mount.point))
 }
 
 /// The mount of a resource's device, whatever it is called there.
-pub async fn mounted(resource: &ResourceSpec) -> Option<Mount> {
-    let device = storage::device(resource)?.to_owned();
-    let find = move || {
-        let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-        find_mount(&mounts, &device, block_device)
-    };
+pub async fn mounted(root: &Root, resource: &ResourceSpec) -> Option<Mount> {
+    let (root, device) = (root.clone(), storage::device(resource)?.to_owned());
+    let find = move || find_mount(&root.mountinfo().ok()?, &device, |path| root.device_number(path));
     // The file system of the devices may hang; heartbeats must not.
     tokio::task::spawn_blocking(find).await.ok()?
 }
@@ -78,34 +64,6 @@ fn path_of(device: &str) -> PathBuf {
         }
         None => device.into(),
     }
-}
-
-fn block_device(path: &Path) -> Option<String> {
-    let file =
-        fs::metadata(path).ok().filter(|file| path.is_absolute() && file.file_type().is_block_device())?;
-    Some(format!("{}:{}", rustix::fs::major(file.rdev()), rustix::fs::minor(file.rdev())))
-}
-
-impl Mount {
-    fn parse(line: &str) -> Option<Self> {
-        let (mount, source) = line.split_once(" - ")?;
-        let mut mount = mount.split(' ').skip(2);
-        let (device, _root, point) = (mount.next()?, mount.next()?, mount.next()?);
-        let mut source = source.split(' ');
-        let (kind, source) = (source.next()?, source.next()?);
-        Some(Self {
-            source: unescape(source),
-            point: unescape(point),
-            device: device.to_owned(),
-            kind: kind.to_owned(),
-        })
-    }
-}
-
-/// Blanks and backslashes are there as `\040` and the like.
-fn unescape(text: &str) -> String {
-    let codes = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
-    codes.iter().fold(text.to_owned(), |text, (code, letter)| text.replace(code, letter))
 }
 
 async fn pool_in_use(pool: &str) -> Option<String> {

@@ -16,12 +16,15 @@ mod intents;
 mod isolation;
 mod listener;
 mod main_processes;
+pub mod mounts;
 mod options;
 mod orphans;
 mod process;
+mod root;
 mod runner;
 mod script;
 mod shell;
+pub mod task;
 mod watchdog;
 
 use std::net::SocketAddr;
@@ -48,6 +51,7 @@ pub fn main() -> ExitCode {
     match arguments.nth(1).as_ref().and_then(|first| first.to_str()) {
         Some("exec-in") => exec_in::main(arguments),
         Some(process::ROLE) => process::main(arguments),
+        Some(task::ROLE) => task::main(arguments),
         _ => service::main("coordinatool-agent", Options::try_parse(), |options| options.verbose, run),
     }
 }
@@ -134,8 +138,14 @@ fn run(options: &Options) -> Result<(), Failure> {
             .map(|dog| u64::try_from(dog.timeout().as_millis()).unwrap_or(u64::MAX)),
     };
     crate::system::stay_in_memory();
+    let absolute = |path| std::path::absolute(path).map_err(for_now);
     let runner = runner::Runner {
-        root: options.ocf_root.clone(),
+        ocf_root: options.ocf_root.clone(),
+        places: task::Places {
+            root: root::Root(absolute(&options.root)?),
+            state: place.clone(),
+            plugins: absolute(&options.plugins)?,
+        },
         processes: process::directory(&place, &identity.boot),
         host: identity.host.clone(),
         isolation: isolation.clone(),

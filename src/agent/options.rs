@@ -32,6 +32,9 @@ pub struct Options {
     /// Directory of what must survive a restart
     #[arg(long, value_name = "DIR", default_value = "/var/lib/coordinatool/agent")]
     pub state_dir: PathBuf,
+    /// Directory of storage plugins
+    #[arg(long, value_name = "DIR", default_value = crate::system::plugin::FOLDER)]
+    pub plugins: PathBuf,
     /// Directory of ca.crt, NAME.crt and NAME.key
     #[arg(long, value_name = "DIR", default_value = "/etc/coordinatool/tls")]
     pub tls_dir: PathBuf,
@@ -74,6 +77,9 @@ pub struct Options {
     /// What tells boots of this machine apart, where several agents of tests play machines of their own
     #[arg(long, value_name = "FILE", default_value = "/proc/sys/kernel/random/boot_id", hide = true)]
     pub boot_id: PathBuf,
+    /// Where agents of tests play machines of their own: the directory of their sys, dev, proc, bin and mount points
+    #[arg(long, value_name = "DIR", default_value = "/", hide = true)]
+    pub root: PathBuf,
     /// Log more (repeatable)
     #[arg(short, long, action = ArgAction::Count)]
     pub verbose: u8,

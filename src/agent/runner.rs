@@ -17,13 +17,16 @@ use super::exec_in;
 use super::in_use;
 use super::isolation::Isolation;
 use super::main_processes::MainProcesses;
+use super::root::Root;
 use super::script::{self, Advice, Script};
+use super::task::{self, Answer, Places};
 use crate::ha::agent::Event;
 use crate::ha::config::Resource;
 use crate::ha::ids::{HostId, OrderId};
+use crate::ha::jobs;
 use crate::ha::ocf::{Outcome, environment as ocf};
 use crate::ha::process;
-use crate::ha::protocol::{Action, Operation};
+use crate::ha::protocol::{Action, Operation, ResourceSpec};
 use crate::system::program::{Keep, Output};
 
 /// Time to find out what is to be run, and how long it may take. What comes of it later is not run any more: whoever ordered
@@ -40,7 +43,7 @@ const KEPT: usize = 16 * 1024;
 /// Time for stragglers (`logger &`) to end by themselves.
 const STRAGGLERS: Duration = Duration::from_millis(200);
 /// Where programs are looked for.
-const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// Below the OCF root: what instances of clones find in place of Pacemaker's tools (`conf/ocf/attrd_updater`).
 const CLONE_TOOLS: &str = "lib/coordinatool";
 
@@ -48,7 +51,9 @@ const CLONE_TOOLS: &str = "lib/coordinatool";
 #[derive(Debug)]
 pub struct Runner {
     /// Below which `resource.d` is.
-    pub root: PathBuf,
+    pub ocf_root: PathBuf,
+    /// Where tasks find and keep things.
+    pub places: Places,
     /// The directory of [`super::process`].
     pub processes: PathBuf,
     /// Where it runs.
@@ -92,10 +97,10 @@ impl Runner {
             // From here to its beginning nothing else happens.
             _ if unwanted => (Outcome::Signaled(KILL), "killed before it began".to_owned(), None),
             Ok((script, timeout, advised)) => {
-                let called = as_the_kernel_calls_it(&operation).await;
+                let called = as_the_kernel_calls_it(&self.places.root, &operation).await;
                 let called = called.as_ref().unwrap_or(&operation);
                 let (outcome, reason) = self.execute(order, called, &script, timeout).await;
-                let (outcome, reason) = contradict(&operation, outcome, reason).await;
+                let (outcome, reason) = contradict(&self.places.root, &operation, outcome, reason).await;
                 unique = self.advice.unique(&script, &operation).await;
                 (outcome, reason, advised)
             }
@@ -115,18 +120,24 @@ impl Runner {
         }
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let (took_ms, advised_interval_ms) = (millis(start.elapsed()), advised.map(millis));
-        let changes = matches!(operation.action, Action::Start | Action::Stop);
-        if changes && !outcome.succeeded() {
+        if operation.action.changes() && !outcome.succeeded() {
             tracing::warn!("{:?} of {} failed: {outcome}: {reason}", operation.action, operation.resource.id);
         }
-        tracing::info!(%order, resource = %operation.resource.id, action = ?operation.action, %outcome, took_ms, reason);
+        let is_answer = operation.action == Action::Query && outcome.succeeded();
+        let told = if is_answer { "" } else { reason.as_str() };
+        tracing::info!(%order, resource = %operation.resource.id, action = ?operation.action, %outcome, took_ms, reason = told);
         Event::Exited { order, outcome, reason, took_ms, left_behind, advised_interval_ms, unique }
     }
 
     async fn prepare(&self, operation: &Operation) -> Result<(Script, Duration, Option<Duration>), String> {
-        let (root, resource) = (self.root.clone(), operation.resource.clone());
+        let (root, resource) = (self.ocf_root.clone(), operation.resource.clone());
+        let starts_on = (operation.action == Action::Start).then(|| self.places.root.clone());
+        let find = move || {
+            starts_on.map_or(Ok(()), |machine| make_mountpoint(&machine, &resource))?;
+            script::find(&root, &resource)
+        };
         // The file system may hang; heartbeats must not.
-        let found = tokio::task::spawn_blocking(move || script::find(&root, &resource)).await;
+        let found = tokio::task::spawn_blocking(find).await;
         let script = found.map_err(|error| error.to_string())??;
         let (timeout, advised) = self.advice.of(&script, operation).await;
         Ok((script, timeout, advised))
@@ -139,7 +150,7 @@ impl Runner {
         script: &Script,
         timeout: Duration,
     ) -> (Outcome, String) {
-        let (mut child, errors) = match self.spawn(order, operation, script, timeout) {
+        let (mut child, errors, answer) = match self.spawn(order, operation, script, timeout) {
             Ok(spawned) => spawned,
             Err(error) => return (Outcome::NotRun(error.to_string()), error.to_string()),
         };
@@ -169,7 +180,11 @@ impl Runner {
         {
             return (Outcome::NotRun(why.to_owned()), why.to_owned());
         }
-        (outcome, ocf::exit_reason(&said))
+        match answer.filter(|_| outcome.succeeded()).map(Answer::read) {
+            Some(Ok(answer)) => (outcome, answer),
+            Some(Err(error)) => (Outcome::Exited(1), format!("its answer cannot be read: {error}")),
+            None => (outcome, ocf::exit_reason(&said)),
+        }
     }
 
     fn spawn(
@@ -178,34 +193,37 @@ impl Runner {
         operation: &Operation,
         script: &Script,
         timeout: Duration,
-    ) -> std::io::Result<(Child, pipe::Receiver)> {
+    ) -> std::io::Result<(Child, pipe::Receiver, Option<Answer>)> {
         let group = self.isolation.prepare(order)?;
         let (reader, writer) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)?;
         let mut command = Command::new("/proc/self/exe");
-        let changes = matches!(operation.action, Action::Start | Action::Stop);
+        let changes = operation.action.changes();
         let pid_file = if changes { self.main_processes.path(order).into_os_string() } else { "-".into() };
         command.arg("exec-in").arg(group).arg(pid_file).arg(&script.path);
-        if operation.resource.kind == process::KIND {
-            command.arg(super::process::ROLE).arg(&self.processes);
+        command.env_clear().envs(environment()).stdin(Stdio::null()).stdout(Stdio::null());
+        let mut answer = None;
+        if operation.resource.kind == jobs::task::KIND {
+            answer = task::hand_over(&mut command, &self.places, order, operation)?;
+        } else {
+            if operation.resource.kind == process::KIND {
+                command.arg(super::process::ROLE).arg(&self.processes);
+            }
+            let timeout = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
+            command.envs(ocf::variables(&self.ocf_root, &self.host, operation, timeout));
         }
-        command.arg(ocf::argument(operation.action));
-        let timeout = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
+        command.arg(ocf::argument(operation.action)).envs(self.isolation.variables(order));
+        let tools = Resource::is_instance(&operation.resource).then(|| self.ocf_root.join(CLONE_TOOLS));
+        let first = self.places.root.programs().into_iter().chain(tools);
         command
-            .env_clear()
-            .envs(environment())
-            .envs(ocf::variables(&self.root, &self.host, operation, timeout));
-        command.envs(self.isolation.variables(order));
-        if Resource::is_instance(&operation.resource) {
-            command.env("PATH", format!("{}:{PATH}", self.root.join(CLONE_TOOLS).display()));
-        }
+            .env("PATH", first.rfold(PATH.to_owned(), |path, first| format!("{}:{path}", first.display())));
         if let Some(id) = &self.test_id {
             command.env("HALO_TEST_ID", id);
         }
-        command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::from(writer));
+        command.current_dir("/").stderr(Stdio::from(writer));
         // A restart of this agent harms nothing that it started.
         command.kill_on_drop(false);
         let child = command.spawn()?;
-        Ok((child, pipe::Receiver::from_owned_fd(reader)?))
+        Ok((child, pipe::Receiver::from_owned_fd(reader)?, answer))
     }
 
     /// Its time is over.
@@ -226,25 +244,37 @@ impl Runner {
     }
 }
 
+/// A target of a file system is mounted on hosts where nobody has prepared anything.
+fn make_mountpoint(root: &Root, resource: &ResourceSpec) -> Result<(), String> {
+    let is_wanted = resource.parameters.get("make_mountpoint").is_some_and(|value| value == "true");
+    let mountpoint = resource.parameters.get("mountpoint").filter(|_| is_wanted);
+    mountpoint.map_or(Ok(()), |mountpoint| root.make_mountpoint(mountpoint))
+}
+
 /// `lustre/Lustre` compares names of devices as text, with what the kernel shows (`lustre_is_mounted` in
 /// `lustre/conf/resource/Lustre`): under another name a mounted target would be neither found nor unmounted.
-async fn as_the_kernel_calls_it(operation: &Operation) -> Option<Operation> {
+async fn as_the_kernel_calls_it(root: &Root, operation: &Operation) -> Option<Operation> {
     if operation.resource.kind != "lustre/Lustre" || operation.action == Action::Start {
         return None;
     }
-    let mount = in_use::mounted(&operation.resource).await?;
+    let mount = in_use::mounted(root, &operation.resource).await?;
     let mut called = operation.clone();
     called.resource.parameters.insert("target".to_owned(), mount.source);
     Some(called)
 }
 
 /// "Not running" (7) and "not installed" (5) are believed only if this machine does not see the resource's storage in use.
-async fn contradict(operation: &Operation, outcome: Outcome, reason: String) -> (Outcome, String) {
+async fn contradict(
+    root: &Root,
+    operation: &Operation,
+    outcome: Outcome,
+    reason: String,
+) -> (Outcome, String) {
     let looks = matches!(operation.action, Action::Probe | Action::Monitor { .. });
     if !looks || !matches!(outcome, Outcome::Exited(5 | 7)) {
         return (outcome, reason);
     }
-    match in_use::in_use(&operation.resource).await {
+    match in_use::in_use(root, &operation.resource).await {
         Some(how) => {
             let reason = format!("{} says {outcome}, but {how}", operation.resource.kind);
             (Outcome::Exited(1), reason)

@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 use tokio::sync::OnceCell;
 
 use super::runner::environment;
+use crate::ha::jobs::task;
 use crate::ha::ocf::environment as ocf;
 use crate::ha::ocf::metadata::{MAX_METADATA, Metadata};
 use crate::ha::process;
@@ -35,9 +36,14 @@ pub struct Script {
 /// # Errors
 /// When it is not below `resource.d` of the root, is no program, or others than root and this user may change it. Blocks.
 pub fn find(root: &Path, resource: &ResourceSpec) -> Result<Script, String> {
+    let built_in = || Ok(Script { path: "/proc/self/exe".into(), changed: None });
+    // Its parameters need not fit into an environment.
+    if resource.kind == task::KIND {
+        return built_in();
+    }
     let path = ocf::script(root, resource)?;
     if resource.kind == process::KIND {
-        return Ok(Script { path: "/proc/self/exe".into(), changed: None });
+        return built_in();
     }
     let shown = path.display();
     let inside =
@@ -87,7 +93,7 @@ impl Advice {
     }
 
     async fn metadata(&self, script: &Script, operation: &Operation) -> Metadata {
-        if operation.resource.kind == process::KIND {
+        if [process::KIND, task::KIND].contains(&operation.resource.kind.as_str()) {
             return Metadata::default();
         }
         let cell = Rc::clone(self.known.borrow_mut().entry(script.clone()).or_default());

@@ -1,5 +1,7 @@
 //! What every daemon of ours needs of the machine: clocks, logs, files, the service manager, random numbers, memory that stays.
 
+#[cfg(feature = "agent")]
+pub mod block;
 #[cfg(any(feature = "hsm-daemon", feature = "agent"))]
 pub mod clock;
 pub mod fence_path;
@@ -10,6 +12,8 @@ pub mod framed;
 pub mod handover;
 #[cfg(any(feature = "hsm-daemon", feature = "agent"))]
 pub mod logging;
+#[cfg(feature = "agent")]
+pub mod plugin;
 pub mod program;
 #[cfg(any(feature = "hsm-daemon", feature = "agent"))]
 pub mod records_file;

@@ -3,12 +3,12 @@
 pub mod answer;
 
 use std::collections::BTreeSet;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
-use coordinatool::system::program::{self, Keep, Output, RunError, Running};
+use coordinatool::system::plugin::{check_permissions, is_plugin, not_started};
+use coordinatool::system::program::{self, Keep, Output, Running};
 use serde_json::json;
 
 use crate::metrics::Metrics;
@@ -20,9 +20,6 @@ pub const PERIOD: Duration = Duration::from_secs(60);
 const MAX_ANSWER: usize = 8 << 20;
 /// So many of the last bytes of its standard error are told.
 const SAID: usize = 400;
-/// What editors and package managers leave beside a file.
-const LEFT_OVER: [&str; 9] =
-    ["bak", "orig", "swp", "dpkg-old", "dpkg-new", "dpkg-dist", "rpmnew", "rpmsave", "rpmorig"];
 
 /// The name of a plugin among the sources.
 pub fn source(name: &str) -> String {
@@ -44,11 +41,6 @@ pub fn names(folder: &Path) -> io::Result<BTreeSet<String>> {
         .collect())
 }
 
-fn is_plugin(name: &str) -> bool {
-    let is_left_over = name.rsplit_once('.').is_some_and(|(_, ending)| LEFT_OVER.contains(&ending));
-    !name.starts_with(['.', '#']) && !name.ends_with('~') && !is_left_over
-}
-
 /// Asks a plugin for its components. Returns only when its process is gone, so that no second one is started beside it.
 ///
 /// # Errors
@@ -67,12 +59,7 @@ async fn run(path: &Path, deadline: Duration) -> Result<Vec<u8>, String> {
     let request = format!("{request}\n");
     let mut command = program::command(path);
     command.process_group(0).env_remove("NOTIFY_SOCKET");
-    let mut running = Running::start(&mut command, request.as_bytes()).map_err(|error| match error {
-        RunError::Start(error) if error.kind() == io::ErrorKind::NotFound => {
-            "the interpreter in its first line is not there, or that line ends as on Windows".to_owned()
-        }
-        error => format!("it cannot be started: {error}"),
-    })?;
+    let mut running = Running::start(&mut command, request.as_bytes()).map_err(not_started)?;
     let (mut answer, mut said) = (Output::new(Keep::All(MAX_ANSWER)), Output::new(Keep::Last(SAID)));
     let whole = async {
         running.communicate(&mut answer, &mut said).await?;
@@ -90,24 +77,4 @@ async fn run(path: &Path, deadline: Duration) -> Result<Vec<u8>, String> {
         Some(last) => format!("{failure}: {}", last.trim()),
         None => failure,
     })
-}
-
-/// It runs with our rights, so nobody else may be able to change or replace it.
-fn check_permissions(path: &Path) -> Result<(), String> {
-    let failed = |error| format!("{}: {error}", path.display());
-    let real = path.canonicalize().map_err(failed)?;
-    let folders = [path.parent(), real.parent()].into_iter().flatten();
-    for one in folders.chain([&*real]) {
-        let metadata = fs::metadata(one).map_err(failed)?;
-        if ![0, rustix::process::geteuid().as_raw()].contains(&metadata.uid()) {
-            return Err(format!("{} belongs to another user: chown root", one.display()));
-        }
-        if metadata.mode() & 0o022 != 0 {
-            return Err(format!("{} can be changed by others: chmod go-w", one.display()));
-        }
-        if metadata.mode() & 0o111 == 0 {
-            return Err(format!("{} is not executable: chmod +x", one.display()));
-        }
-    }
-    Ok(())
 }

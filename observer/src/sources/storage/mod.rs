@@ -5,6 +5,7 @@ mod block;
 use std::fs;
 use std::path::Path;
 
+use coordinatool::system::block::{SECTOR, entries, text};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -13,9 +14,6 @@ use crate::component::Component;
 use crate::formats::{multipath, zpool};
 use crate::metrics::Metrics;
 use crate::parameters::Parameters;
-
-/// The kernel counts sizes in sectors of so many bytes, whatever the disk's are (`queue-sysfs`, `/sys/block/*/size`).
-const SECTOR: u64 = 512;
 
 /// A block device that is no partition.
 #[derive(Debug, Serialize)]
@@ -73,20 +71,6 @@ pub fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Valu
     let components: Vec<Component> = block_devices.into_values().chain(zfs).collect();
     components.iter().for_each(|component| component.measure("storage", metrics));
     json!({ "devices": devices, "mounts": lustre_mounts(&mounts), "pools": pools, "components": components })
-}
-
-/// What a file of the kernel's says, if anything.
-fn text(directory: &Path, file: &str) -> Option<String> {
-    let text = fs::read_to_string(directory.join(file)).ok()?;
-    Some(text.trim().to_owned()).filter(|text| !text.is_empty())
-}
-
-/// Names in a directory, in order.
-fn entries(directory: &Path) -> Vec<String> {
-    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    let mut names: Vec<String> = entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
-    names.sort();
-    names
 }
 
 fn device(block: &Path, name: String) -> Option<Device> {

@@ -1,0 +1,244 @@
+//! The block devices of a server, and who uses them. None of them is opened.
+
+mod serial;
+#[cfg(test)]
+mod tests;
+
+use std::collections::HashMap;
+use std::fs;
+use std::path::Path;
+
+use crate::agent::mounts::{Mount, unescape};
+use crate::agent::root::Root;
+use crate::ha::file_system::device::{Device, DeviceName, MountedTarget};
+use crate::system::block::{SECTOR, entries, text};
+
+const BY_ID: &str = "/dev/disk/by-id";
+/// Links there that are made of a world wide id, and so are preferred.
+const WORLD_WIDE: [&str; 3] = ["wwn-", "nvme-eui.", "md-uuid-"];
+
+/// A disk, a partition or a mapped device.
+#[derive(Debug)]
+pub(super) struct Block {
+    /// The kernel's name: `sda1`, `dm-3`.
+    name: String,
+    /// `MAJOR:MINOR`.
+    number: String,
+    /// What [`Root::device_number`] says of its file.
+    node: Option<String>,
+    path: String,
+    serial: Option<String>,
+    size: u64,
+    model: Option<String>,
+    pub is_read_only: bool,
+    is_multipath: bool,
+    /// The name of the disk that it is a partition of.
+    disk: Option<String>,
+    /// The names of the devices that are built on it.
+    holders: Vec<String>,
+    /// What it shows, if it is a loop device.
+    backing_file: Option<String>,
+}
+
+impl Block {
+    /// `links`: names in [`BY_ID`], by the number of their device.
+    fn read(root: &Root, directory: &Path, links: &HashMap<String, Vec<String>>) -> Option<Self> {
+        let name = directory.file_name()?.to_str()?.to_owned();
+        // The paths of NVMe's own multipath are hidden.
+        let number = text(directory, "dev").filter(|_| text(directory, "hidden").as_deref() != Some("1"))?;
+        let sectors: u64 = text(directory, "size")?.parse().ok().filter(|sectors| *sectors > 0)?;
+        let file = format!("/dev/{}", name.replace('!', "/"));
+        let node = root.device_number(Path::new(&file));
+        let links = node.as_ref().and_then(|node| links.get(node)).map_or(&[][..], Vec::as_slice);
+        let link = links.iter().min_by_key(|link| !WORLD_WIDE.iter().any(|kind| link.starts_with(kind)));
+        // `mount.lustre` calls a mapped device so, and `lustre/Lustre` compares that as text.
+        let mapped = text(directory, "dm/name").map(|name| format!("/dev/mapper/{name}"));
+        let model: Vec<_> =
+            ["device/vendor", "device/model"].iter().filter_map(|file| text(directory, file)).collect();
+        Some(Self {
+            path: mapped.or_else(|| Some(format!("{BY_ID}/{}", link?))).unwrap_or(file),
+            serial: serial::of(directory, links),
+            size: sectors.saturating_mul(SECTOR),
+            model: directory.join("device/model").exists().then(|| model.join(" ")),
+            is_read_only: text(directory, "ro").as_deref() == Some("1"),
+            is_multipath: text(directory, "dm/uuid").is_some_and(|uuid| uuid.starts_with("mpath-")),
+            disk: None,
+            holders: entries(&directory.join("holders")),
+            backing_file: text(directory, "loop/backing_file"),
+            name,
+            number,
+            node,
+        })
+    }
+
+    fn is_same(&self, other: &Self) -> bool {
+        self.name == other.name || (self.serial.is_some() && self.serial == other.serial)
+    }
+}
+
+/// All of them, at one moment.
+#[derive(Debug)]
+pub(super) struct Devices<'a> {
+    root: &'a Root,
+    blocks: Vec<Block>,
+    /// Each with the place of its device among the blocks.
+    mounts: Vec<(Mount, Option<usize>)>,
+    /// Uses that make neither a mount nor a holder, by the same places.
+    other_uses: Vec<(usize, String)>,
+}
+
+impl<'a> Devices<'a> {
+    /// Fails if it cannot be known what is mounted.
+    pub fn read(root: &'a Root) -> Result<Self, String> {
+        let mountinfo = root.mountinfo().map_err(|error| format!("/proc/self/mountinfo: {error}"))?;
+        let mut all = Self { root, blocks: blocks(root), mounts: Vec::new(), other_uses: Vec::new() };
+        // Other sources may be on a server that does not answer.
+        let place = |all: &Self, file: &str| file.starts_with("/dev/").then(|| all.place_of(file)).flatten();
+        for mount in mountinfo.lines().filter_map(Mount::parse) {
+            let by_number = all.blocks.iter().position(|block| block.number == mount.device);
+            let place = by_number.or_else(|| place(&all, &mount.source));
+            all.mounts.push((mount, place));
+        }
+        let swaps = fs::read_to_string(root.path("/proc/swaps")).unwrap_or_default();
+        let swaps = swaps.lines().filter_map(|line| line.split_whitespace().next());
+        let swaps =
+            swaps.filter_map(|file| Some((place(&all, &unescape(file))?, "it is swap space".to_owned())));
+        let loops = all.blocks.iter().filter_map(|block| {
+            Some((place(&all, block.backing_file.as_ref()?)?, format!("held by {}", block.name)))
+        });
+        all.other_uses = swaps.chain(loops).collect();
+        Ok(all)
+    }
+
+    /// Without the paths of multipath devices, and their partitions.
+    pub fn listed(&self) -> Vec<Device> {
+        let listed = self.blocks.iter().filter(|block| self.multipath_above(block).is_none());
+        let device = |block: &Block| Device {
+            serial: block.serial.clone(),
+            path: block.path.clone(),
+            size: block.size,
+            model: block.model.clone(),
+            in_use: self.in_use(block),
+            signature: None,
+        };
+        listed.map(device).collect()
+    }
+
+    /// Lustre's targets that are mounted.
+    pub fn targets(&self) -> Vec<MountedTarget> {
+        let target = |(mount, place): &(Mount, Option<usize>)| {
+            let mut target = mount.target()?;
+            if let Some(block) = place.map(|place| &self.blocks[place]) {
+                (target.device, target.serial) = (block.path.clone(), block.serial.clone());
+            }
+            Some(target)
+        };
+        self.mounts.iter().filter_map(target).collect()
+    }
+
+    /// The device that an order names, if its path leads to its serial.
+    pub fn find(&self, DeviceName { serial, path }: &DeviceName) -> Result<&Block, String> {
+        let found = self.place_of(path).map(|place| &self.blocks[place]);
+        let wrong = match found.map(|block| (block, &block.serial)) {
+            Some((block, Some(own))) if own == serial => return Ok(block),
+            Some((_, Some(own))) => format!("{path} has the serial {own}, not {serial}"),
+            Some((_, None)) => format!("{path} has no serial, and {serial} is expected"),
+            None => format!("there is no block device {path}"),
+        };
+        let mut listed = self.blocks.iter().filter(|block| self.multipath_above(block).is_none());
+        Err(match listed.find(|block| block.serial.as_ref() == Some(serial)) {
+            Some(block) => format!("{wrong}; {serial} is {} here", block.path),
+            None => wrong,
+        })
+    }
+
+    /// How a device is used, under whatever name.
+    pub fn in_use(&self, block: &Block) -> Option<String> {
+        let partitions = || {
+            let mut disks = self.blocks.iter().filter_map(|other| self.named(other.disk.as_ref()?));
+            disks.any(|disk| disk.is_same(block)).then(|| "it has partitions".to_owned())
+        };
+        let of_disk =
+            || Some(format!("its disk is in use ({})", self.use_of(self.named(block.disk.as_ref()?)?)?));
+        let path =
+            || Some(format!("it belongs to the multipath device {}", self.multipath_above(block)?.path));
+        self.use_of(block).or_else(partitions).or_else(of_disk).or_else(path)
+    }
+
+    /// Whether a device is mounted there, under whatever name.
+    pub fn is_mounted_on(&self, block: &Block, point: &str) -> bool {
+        let real = |point| self.root.path(point).canonicalize().ok();
+        self.mounts_of(block).any(|mount| {
+            Path::new(&mount.point) == Path::new(point) || real(point) == Some(self.root.path(&mount.point))
+        })
+    }
+
+    /// A use of all of a device, other than by its multipath device and its partitions.
+    fn use_of(&self, block: &Block) -> Option<String> {
+        let mounted = self.mounts_of(block).next().map(|mount| format!("mounted on {}", mount.point));
+        let other = || self.other_uses.iter().find(|(place, _)| self.blocks[*place].is_same(block));
+        let held = || {
+            let mut holders =
+                self.blocks.iter().filter(|one| one.is_same(block)).flat_map(|one| &one.holders);
+            holders.find_map(|name| match self.named(name) {
+                Some(holder) if holder.is_multipath || holder.disk.is_some() => None,
+                holder => Some(format!("held by {}", holder.map_or(name, |holder| &holder.path))),
+            })
+        };
+        mounted.or_else(|| other().map(|(_, how)| how.clone())).or_else(held)
+    }
+
+    fn mounts_of(&self, block: &Block) -> impl Iterator<Item = &Mount> {
+        let is_of = |place: usize| self.blocks[place].is_same(block);
+        self.mounts.iter().filter(move |(_, place)| place.is_some_and(is_of)).map(|(mount, _)| mount)
+    }
+
+    /// The multipath device that it is a path of, or its disk is.
+    fn multipath_above(&self, block: &Block) -> Option<&Block> {
+        let disk = block.disk.as_ref().and_then(|disk| self.named(disk)).unwrap_or(block);
+        disk.holders.iter().filter_map(|name| self.named(name)).find(|holder| holder.is_multipath)
+    }
+
+    fn named(&self, name: &str) -> Option<&Block> {
+        let place = self.blocks.binary_search_by(|block| block.name.as_str().cmp(name)).ok()?;
+        Some(&self.blocks[place])
+    }
+
+    fn place_of(&self, path: &str) -> Option<usize> {
+        let number = self.root.device_number(Path::new(path))?;
+        self.blocks.iter().position(|block| block.number == number || block.node.as_ref() == Some(&number))
+    }
+}
+
+/// In the order of their names.
+fn blocks(root: &Root) -> Vec<Block> {
+    let mut links: HashMap<String, Vec<String>> = HashMap::new();
+    for link in entries(&root.path(BY_ID)) {
+        if let Some(number) = root.device_number(&Path::new(BY_ID).join(&link)) {
+            links.entry(number).or_default().push(link);
+        }
+    }
+    let sys = root.path("/sys/block");
+    let partition = |directory: &Path, disk: &str, number: &str| {
+        let serial = Block::read(root, &sys.join(disk), &links).and_then(|disk| disk.serial);
+        let serial = serial.map(|serial| format!("{serial}-part{number}"));
+        Some(Block { serial, disk: Some(disk.to_owned()), ..Block::read(root, directory, &links)? })
+    };
+    let mut blocks = Vec::new();
+    for name in entries(&sys) {
+        let directory = sys.join(&name);
+        // kpartx makes the partitions of a mapped device, and puts `part1-` before the UUID of that.
+        let uuid = text(&directory, "dm/uuid").unwrap_or_default();
+        let number = uuid.strip_prefix("part").and_then(|rest| rest.split_once('-'));
+        blocks.extend(match (number, &entries(&directory.join("slaves"))[..]) {
+            (Some((number, _)), [disk]) => partition(&directory, disk, number),
+            _ => Block::read(root, &directory, &links),
+        });
+        for below in entries(&directory).iter().filter(|below| below.starts_with(&name)) {
+            let below = directory.join(below);
+            blocks.extend(text(&below, "partition").and_then(|number| partition(&below, &name, &number)));
+        }
+    }
+    blocks.sort_by(|a, b| a.name.cmp(&b.name));
+    blocks
+}

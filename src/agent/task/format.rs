@@ -1,0 +1,107 @@
+//! From a blank device to a registered target. What may be done is decided in [`crate::ha::file_system::format`].
+
+use std::time::Duration;
+
+use super::devices::Devices;
+use super::step::Step;
+use super::{Failure, Places, ask, format_intents, signature};
+use crate::agent::root::Root;
+use crate::ha::file_system::format::{self, Condition, Content, Format, FormatIntent, Stage};
+
+/// What it takes to make a target.
+const PROGRAMS: [&str; 4] = ["blkid", "mkfs.lustre", "tunefs.lustre", "mount.lustre"];
+/// Time for `tunefs.lustre` to read a device.
+const PATIENCE: Duration = Duration::from_secs(15);
+/// How `mount.lustre` ends when the MGS has a target with this index (`mgs_set_index` in `lustre/mgs/mgs_llog.c`).
+const INDEX_IN_USE: u8 = 98;
+
+/// How far a target is.
+pub(super) async fn examine(places: &Places, wanted: &Format) -> Condition {
+    match look(places, wanted).await {
+        Ok((content, intent)) => format::examine(wanted, &content, intent.as_ref()),
+        Err(why) => Condition::Refused(why),
+    }
+}
+
+async fn look(places: &Places, wanted: &Format) -> Result<(Content, Option<FormatIntent>), String> {
+    let (root, path) = (&places.root, &wanted.device.path);
+    let devices = Devices::read(root)?;
+    let block = devices.find(&wanted.device)?;
+    if block.is_read_only {
+        return Err(format!("{path} is read-only"));
+    }
+    PROGRAMS.iter().try_for_each(|name| root.program(name).map(drop))?;
+    let intent = format_intents::load(&places.state, &wanted.device.serial)?;
+    let (signature, in_use) = (signature::read(root, path).await?, devices.in_use(block));
+    let may_be_ours = signature.is_some() && intent.is_some() && in_use.is_none();
+    let has_mountdata = may_be_ours && has_mountdata(root, path).await?;
+    let is_mounted = devices.is_mounted_on(block, &wanted.mountpoint);
+    Ok((Content { signature, has_mountdata, in_use, is_mounted }, intent))
+}
+
+async fn has_mountdata(root: &Root, path: &str) -> Result<bool, String> {
+    let printed = ask(root, "tunefs.lustre", &["--dryrun", path], PATIENCE).await?;
+    // Of a file that was made and not yet written it only complains (`ldiskfs_read_ldd` in `libmount_utils_ldiskfs.c`).
+    Ok(printed.code == 0 && !printed.errors.contains("CONFIGS/mountdata"))
+}
+
+/// Runs `mkfs.lustre`, if nothing is lost by that.
+pub(super) async fn format(step: &Step<'_>, wanted: &Format) -> Result<(), Failure> {
+    let path = &wanted.device.path;
+    let (content, intent) = look(step.places, wanted).await?;
+    let reformat = match format::examine(wanted, &content, intent.as_ref()) {
+        Condition::Blank => None,
+        Condition::Unused => Some("--reformat"),
+        Condition::Formatted { .. } => {
+            step.note(&format!("{path} is formatted already"));
+            return Ok(());
+        }
+        Condition::Registered => {
+            return Err(format!("{path} is in service: it is not formatted again").into());
+        }
+        Condition::Refused(why) => return Err(why.into()),
+    };
+    // An earlier format that is whole must not pass for this one, if that fails before it writes.
+    let arguments = if content.has_mountdata { Vec::new() } else { wanted.arguments.clone() };
+    store(step, &Format { arguments, ..wanted.clone() }, Stage::Formatting)?;
+    let arguments = reformat.into_iter().chain(wanted.arguments.iter().chain([path]).map(String::as_str));
+    step.run("mkfs.lustre", &arguments.collect::<Vec<_>>()).await?;
+    if content.has_mountdata { store(step, wanted, Stage::Formatting) } else { Ok(()) }
+}
+
+/// Mounts a target that waits for it, so that it registers.
+pub(super) async fn first_mount(step: &Step<'_>, wanted: &Format) -> Result<(), Failure> {
+    let (path, mountpoint) = (wanted.device.path.as_str(), wanted.mountpoint.as_str());
+    let (content, intent) = look(step.places, wanted).await?;
+    let tried = match format::examine(wanted, &content, intent.as_ref()) {
+        Condition::Formatted { tried } => tried,
+        Condition::Blank | Condition::Unused => return Err(format!("{path} is not formatted yet").into()),
+        Condition::Registered => return Err(format!("{path} has had its first mount").into()),
+        Condition::Refused(why) => return Err(why.into()),
+    };
+    step.places.root.make_mountpoint(mountpoint)?;
+    store(step, wanted, Stage::Mounting)?;
+    let is_taken =
+        |result: &Result<(), Failure>| result.as_ref().is_err_and(|it| it.code == Some(INDEX_IN_USE));
+    let mut result = step.run("mount", &["-t", "lustre", path, mountpoint]).await;
+    if tried && is_taken(&result) {
+        // The MGS takes a target that it knows only with this option, and writes its log anew. For MDT0000 it drops all logs
+        // of the file system (`mgs_target_reg` in `lustre/mgs/mgs_handler.c`), which has no other target before that.
+        step.note("the MGS knows this index from an earlier try");
+        result = step.run("mount", &["-t", "lustre", "-o", "writeconf", path, mountpoint]).await;
+    }
+    let stage = match intent.map(|intent| intent.stage) {
+        _ if result.is_ok() => Stage::Mounted,
+        // An earlier mount may have succeeded unseen.
+        Some(before) if before >= Stage::Mounting => before,
+        // The index is somebody else's, and must not be taken by the next try.
+        _ if !tried && is_taken(&result) => Stage::Formatting,
+        _ => Stage::MountFailed,
+    };
+    let stored = store(step, wanted, stage);
+    result.and(stored)
+}
+
+fn store(step: &Step<'_>, format: &Format, stage: Stage) -> Result<(), Failure> {
+    Ok(format_intents::store(&step.places.state, FormatIntent { format: format.clone(), stage })?)
+}

@@ -1,0 +1,86 @@
+//! A file in `formats/` for each device that this agent has begun to format. They are kept across boots.
+
+use std::fs::{DirBuilder, File};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use crate::ha::file_system::format::FormatIntent;
+use crate::ha::records;
+use crate::system::files::read_whole;
+use crate::system::records_file::RecordsFile;
+
+const DIRECTORY: &str = "formats";
+const VERSION: u32 = 1;
+/// Larger files are not ours.
+const MAX_FILE: u64 = 1 << 21;
+
+/// The one record of a file.
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    version: u32,
+    intent: FormatIntent,
+}
+
+/// A name for a file about a device: a serial may be long, and hold anything.
+pub(super) fn file_name(serial: &str) -> String {
+    let digest = ring::digest::digest(&ring::digest::SHA256, serial.as_bytes());
+    digest.as_ref().iter().take(16).map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn path(state: &Path, serial: &str) -> PathBuf {
+    state.join(DIRECTORY).join(file_name(serial))
+}
+
+/// That of a device. One that cannot be read is an error: it may have said that the device holds data.
+pub(super) fn load(state: &Path, serial: &str) -> Result<Option<FormatIntent>, String> {
+    let path = path(state, serial);
+    let failed = |why: &str| format!("the record of its format, {}, cannot be read: {why}", path.display());
+    let bytes = match read_whole(&path, MAX_FILE) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        bytes => bytes.map_err(|error| failed(&error.to_string()))?,
+    };
+    match records::read(&bytes).records.pop() {
+        Some(Stored { version: VERSION, intent }) => Ok(Some(intent)),
+        _ => Err(failed("it is damaged, or of a later version")),
+    }
+}
+
+/// Returns when it is on the disk.
+pub(super) fn store(state: &Path, intent: FormatIntent) -> Result<(), String> {
+    let path = path(state, &intent.format.device.serial);
+    let write = || {
+        DirBuilder::new().recursive(true).mode(0o700).create(state.join(DIRECTORY))?;
+        File::open(state)?.sync_all()?;
+        RecordsFile::create(&path, &records::line(&Stored { version: VERSION, intent })?)
+    };
+    write().map(drop).map_err(|error| format!("{} cannot be stored: {error}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::ha::file_system::format::Stage;
+
+    #[test]
+    fn intents_of_earlier_versions_are_read_and_damaged_ones_are_errors() {
+        let state = tempfile::tempdir().unwrap();
+        let (state, serial) = (state.path(), "5000c500a1b2c3d1");
+        assert_eq!(load(state, serial), Ok(None));
+        let sample = include_bytes!("../../../tests/data/formats/agent-format-intent-1");
+        let file = state.join("formats/45e8cd2ce9aec4493bb43f5d4e92f746");
+        fs::create_dir(state.join("formats")).unwrap();
+        fs::write(&file, sample).unwrap();
+        let intent = load(state, serial).unwrap().unwrap();
+        assert_eq!((intent.format.label.as_str(), intent.stage), ("scratch-OST0003", Stage::Mounting));
+        let later = FormatIntent { stage: Stage::Mounted, ..intent };
+        store(state, later.clone()).unwrap();
+        assert_eq!(load(state, serial), Ok(Some(later)));
+        fs::write(&file, &sample[..40]).unwrap();
+        assert!(load(state, serial).unwrap_err().contains("damaged"));
+    }
+}

@@ -1,0 +1,82 @@
+//! Storage plugins that change something (`docs/storage.md`).
+
+use std::path::Path;
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::process::Command;
+
+use super::Failure;
+use super::step::Step;
+use crate::ha::jobs::task::PluginAction;
+use crate::system::plugin::{check_permissions, is_plugin, not_started};
+use crate::system::program::{self, Keep, RunError};
+
+/// Time for a plan: less than a query has, so that the error says who did not answer.
+const PATIENCE: Duration = Duration::from_secs(25);
+/// No plan is longer, in bytes.
+const MAX_PLAN: usize = 64 << 10;
+
+#[derive(Deserialize)]
+#[serde(expecting = "an object with `plan`")]
+struct Answer {
+    plan: Vec<String>,
+}
+
+/// The sentences of a plan, without what would steer a terminal.
+///
+/// # Errors
+/// When it is none, as the answer of a plugin that only lists.
+pub fn parse_plan(answer: &str) -> Result<Vec<String>, String> {
+    let Answer { plan } = serde_json::from_str(answer.trim_start_matches('\u{feff}'))
+        .map_err(|error| format!("it answers with no plan, so it changes nothing ({error})"))?;
+    Ok(plan.iter().map(|sentence| sentence.replace(char::is_control, " ")).collect())
+}
+
+/// What a plugin would do.
+pub(super) async fn plan(folder: &Path, action: &PluginAction) -> Result<Vec<String>, String> {
+    let (mut command, request) = (command(folder, &action.plugin)?, format!("{}\n", request("plan", action)));
+    let sentences = match program::run(&mut command, request.as_bytes(), Keep::All(MAX_PLAN), PATIENCE).await
+    {
+        Ok(run) if run.status.success() => parse_plan(&run.output.text()),
+        Ok(run) => {
+            let said = run.errors.text();
+            Err(said.trim().lines().last().map_or_else(|| run.status.to_string(), str::to_owned))
+        }
+        Err(error @ RunError::Start(_)) => Err(not_started(error)),
+        Err(error) => Err(error.to_string()),
+    };
+    sentences.map_err(|why| format!("{}: {why}", action.plugin))
+}
+
+/// Has a plugin do it.
+pub(super) async fn apply(step: &Step<'_>, action: &PluginAction) -> Result<(), Failure> {
+    // One that only lists may not look at its request, and end as if it had done it.
+    plan(&step.places.plugins, action).await?.iter().for_each(|sentence| step.note(sentence));
+    let mut request = request("apply", action);
+    request["secrets"] = json!(step.secrets);
+    let line = format!("{} {} {}", action.plugin, action.action, action.component);
+    let mut command = command(&step.places.plugins, &action.plugin)?;
+    step.execute(&line, &mut command, format!("{request}\n").as_bytes()).await
+}
+
+fn command(folder: &Path, name: &str) -> Result<Command, String> {
+    let path = folder.join(name);
+    if !is_plugin(name) || !path.is_file() {
+        return Err(format!("there is no plugin {name} in {}", folder.display()));
+    }
+    check_permissions(&path)?;
+    Ok(program::command(path))
+}
+
+fn request(kind: &str, action: &PluginAction) -> Value {
+    json!({
+        "version": 1,
+        "action": kind,
+        "host": crate::system::hostname(),
+        "change": action.action,
+        "component": action.component,
+        "arguments": action.arguments,
+    })
+}

@@ -1,0 +1,177 @@
+//! A change while it runs: its programs, what they print, and the secrets that they must not tell.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::process::Command;
+
+use super::output::OutputFile;
+use super::{Failure, Places, exit_code};
+use crate::ha::ids::OrderId;
+use crate::system::program::{self, Keep, Output, RunError, Running, Sink};
+
+/// Time for the rest of its output once a program has ended: what it has left behind may keep that open.
+const STRAGGLERS: Duration = Duration::from_secs(1);
+/// The reason of a failure is taken from so many of the last bytes, and of the last lines.
+const REASON_BYTES: usize = 2000;
+const REASON_LINES: usize = 3;
+/// What stands for a secret.
+const BLANK: &[u8] = b"***";
+
+/// A change that runs.
+pub(super) struct Step<'a> {
+    pub places: &'a Places,
+    pub secrets: BTreeMap<String, String>,
+    output: RefCell<OutputFile>,
+}
+
+impl<'a> Step<'a> {
+    pub fn begin(
+        places: &'a Places,
+        order: OrderId,
+        secrets: BTreeMap<String, String>,
+    ) -> Result<Self, String> {
+        Ok(Self { places, secrets, output: OutputFile::create(&places.state, order)?.into() })
+    }
+
+    /// Adds the reason of a failure to the output.
+    pub fn end(&self, result: Result<(), Failure>) -> Result<(), Failure> {
+        result.inspect_err(|failure| self.note(&format!("failed: {}", failure.reason)))
+    }
+
+    /// Adds a line of our own to the output.
+    pub fn note(&self, line: &str) {
+        self.output.borrow_mut().add(format!("# {line}\n").as_bytes());
+    }
+
+    /// Runs a program of the server, for as long as it takes.
+    pub async fn run(&self, name: &str, arguments: &[impl AsRef<str>]) -> Result<(), Failure> {
+        let arguments: Vec<&str> = arguments.iter().map(AsRef::as_ref).collect();
+        let mut command = program::command(self.places.root.program(name)?);
+        self.execute(&format!("{name} {}", arguments.join(" ")), command.args(arguments), b"").await
+    }
+
+    /// Runs a [`program::command`], which people know as `line`.
+    pub async fn execute(&self, line: &str, command: &mut Command, input: &[u8]) -> Result<(), Failure> {
+        self.output.borrow_mut().add(format!("$ {line}\n").as_bytes());
+        let name = line.split(' ').next().unwrap_or(line);
+        let failed = |error: RunError| format!("{name}: {error}");
+        let mut running = Running::start(command, input).map_err(failed)?;
+        let (mut output, mut errors) = (self.stream(), self.stream());
+        let status = {
+            let mut printing = std::pin::pin!(running.communicate(&mut output, &mut errors));
+            tokio::select! {
+                _ = &mut printing => running.wait().await,
+                status = running.wait() => {
+                    let _ = tokio::time::timeout(STRAGGLERS, printing).await;
+                    status
+                }
+            }
+        };
+        let (output, errors, status) = (output.last_lines(), errors.last_lines(), status.map_err(failed)?);
+        if status.success() {
+            return Ok(());
+        }
+        let reason =
+            errors.or(output).unwrap_or_else(|| format!("{name} has failed without a word ({status})"));
+        Err(Failure { code: Some(exit_code(status)), reason })
+    }
+
+    fn stream(&self) -> Stream<'_> {
+        let censor = Censor::new(self.secrets.values());
+        Stream { file: &self.output, censor, tail: Output::new(Keep::Last(REASON_BYTES)) }
+    }
+}
+
+/// One of the two outputs of a program.
+struct Stream<'a> {
+    file: &'a RefCell<OutputFile>,
+    censor: Censor,
+    tail: Output,
+}
+
+impl Stream<'_> {
+    fn add(&mut self, part: &[u8], is_last: bool) {
+        let shown = self.censor.pass(part, is_last);
+        self.file.borrow_mut().add(&shown);
+        self.tail.add(&shown);
+    }
+
+    /// Ends it.
+    fn last_lines(mut self) -> Option<String> {
+        self.add(b"", true);
+        let text = self.tail.text();
+        let lines: Vec<&str> = text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
+        lines.rchunks(REASON_LINES).next().map(|last| last.join(" | "))
+    }
+}
+
+impl Sink for Stream<'_> {
+    async fn take(&mut self, part: &[u8]) -> Result<(), RunError> {
+        self.add(part, false);
+        Ok(())
+    }
+}
+
+/// Blanks secrets out of bytes that come in parts.
+struct Censor {
+    /// As they are, and as JSON spells them.
+    secrets: Vec<Vec<u8>>,
+    /// What may be the beginning of one.
+    held: Vec<u8>,
+}
+
+impl Censor {
+    fn new<'a>(secrets: impl Iterator<Item = &'a String>) -> Self {
+        let spellings = |secret: &String| {
+            let quoted = serde_json::json!(secret).to_string();
+            [secret.as_bytes().to_vec(), quoted.as_bytes()[1..quoted.len() - 1].to_vec()]
+        };
+        Self {
+            secrets: secrets.filter(|secret| !secret.is_empty()).flat_map(spellings).collect(),
+            held: Vec::new(),
+        }
+    }
+
+    /// What may be shown now.
+    fn pass(&mut self, part: &[u8], is_last: bool) -> Vec<u8> {
+        self.held.extend(part);
+        let (mut shown, mut rest) = (Vec::new(), &self.held[..]);
+        while let Some((first, after)) = rest.split_first() {
+            if !is_last
+                && self.secrets.iter().any(|secret| secret.len() > rest.len() && secret.starts_with(rest))
+            {
+                break;
+            }
+            if let Some(length) =
+                self.secrets.iter().filter(|secret| rest.starts_with(secret)).map(Vec::len).max()
+            {
+                shown.extend(BLANK);
+                rest = &rest[length..];
+            } else {
+                shown.push(*first);
+                rest = after;
+            }
+        }
+        self.held = rest.to_vec();
+        shown
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_is_blanked_out_wherever_the_parts_end() {
+        let secrets = ["abc", "abcde", "x\"\ny", ""].map(str::to_owned);
+        let text = b"aabc abcde abcd x\"\ny {\"k\": \"x\\\"\\ny\"} ab";
+        for length in 1..=text.len() {
+            let mut censor = Censor::new(secrets.iter());
+            let mut shown: Vec<u8> = text.chunks(length).flat_map(|part| censor.pass(part, false)).collect();
+            shown.extend(censor.pass(b"", true));
+            assert_eq!(String::from_utf8_lossy(&shown), "a*** *** ***d *** {\"k\": \"***\"} ab", "{length}");
+        }
+    }
+}
