@@ -134,6 +134,10 @@ clones:
 - root: lnet
   hosts: ['oss[1-2]']           # default: all
 
+# Lustre file systems as wholes. Mostly each has a file of its own, ha.d/NAME.yaml
+# beside this one: see scratch.yaml.sample.
+file_systems: []
+
 # Who is told of alerts, groups that run elsewhere than before, and fencing. The
 # default is nobody.
 notify:

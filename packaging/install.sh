@@ -109,7 +109,8 @@ for part in "${parts[@]}"; do
 		page coordinatool-ha.yaml.5
 		config coordinatool.conf coordinatool.conf
 		config coordinatool.sysconfig sysconfig/coordinatool
-		doc coordinatool README.md CHANGELOG.md LICENSE-MIT LICENSE-APACHE conf/ha.yaml docs/*.md
+		[[ $uninstall || -d $root$SYSCONFDIR/coordinatool/ha.d ]] || install -d "$root$SYSCONFDIR/coordinatool/ha.d"
+		doc coordinatool README.md CHANGELOG.md LICENSE-MIT LICENSE-APACHE conf/ha.yaml conf/ha.d/*.sample docs/*.md
 		;;
 	client)
 		program coordinatool-client

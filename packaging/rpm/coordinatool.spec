@@ -96,6 +96,8 @@ if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
 %{_mandir}/man5/coordinatool.conf.5*
 %{_mandir}/man5/coordinatool-ha.yaml.5*
 %ghost %config(noreplace) %{_sysconfdir}/coordinatool.conf
+%dir %{_sysconfdir}/coordinatool
+%dir %{_sysconfdir}/coordinatool/ha.d
 %{_datadir}/coordinatool
 %config(noreplace) %{_sysconfdir}/sysconfig/coordinatool
 %{_datadir}/doc/coordinatool

@@ -35,6 +35,12 @@ pub fn is_remote(spec: &ResourceSpec) -> bool {
     spec.kind != "lustre/Lustre" && !local && (kind || named)
 }
 
+/// Whether a resource mounts a target of Lustre.
+pub fn is_target(spec: &ResourceSpec) -> bool {
+    let mounts = spec.parameters.get("fstype").is_some_and(|kind| kind.trim() == "lustre");
+    (mounts || spec.kind.to_ascii_lowercase().ends_with("/lustre")) && !is_remote(spec)
+}
+
 /// Names of the parameters that say which storage a resource uses. Empty: they do not say it.
 pub(super) fn naming(kind: &str, parameters: &BTreeMap<String, String>) -> Vec<&'static str> {
     let device = device_parameter(kind, parameters).map(|(name, _)| name);

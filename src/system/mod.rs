@@ -8,6 +8,8 @@ pub mod fence_path;
 pub mod files;
 #[cfg(any(feature = "daemon", feature = "agent"))]
 pub mod framed;
+#[cfg(feature = "ha")]
+pub mod ha_config;
 #[cfg(feature = "hsm-daemon")]
 pub mod handover;
 #[cfg(any(feature = "hsm-daemon", feature = "agent"))]

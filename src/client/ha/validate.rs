@@ -15,12 +15,13 @@ use crate::client::hsm::render::count;
 use crate::client::table::{Table, columns};
 use crate::ha::config::{
     Config, FenceLevel, Group, Host, HostFiles, Installed, Loaded, Problem, check_host, check_installed,
-    check_mode, check_unique, load,
+    check_mode, check_unique,
 };
 use crate::ha::ids::HostId;
 use crate::ha::ocf::metadata::Metadata;
 use crate::system::fence_path::AgentPath;
 use crate::system::files::read_whole;
+use crate::system::ha_config::load;
 use crate::system::program::{self, RunError};
 
 /// Larger files are not read.
@@ -88,7 +89,7 @@ fn usual_file() -> Option<PathBuf> {
 pub fn usual() -> Option<Config> {
     let path = usual_file()?;
     let text = String::from_utf8(content(&path).ok()?).ok()?;
-    load(&text, &path.display().to_string()).ok().map(|loaded| loaded.config)
+    load(&text, &path).ok().map(|loaded| loaded.config)
 }
 
 /// Checks a file, and says all there is to say about it.
@@ -105,7 +106,7 @@ fn check(path: &Path) -> Report {
             .map_err(|error| format!("not UTF-8 at byte {}", error.utf8_error().valid_up_to()))
     });
     let loaded =
-        text.map_err(|error| vec![Problem::of_file(&name, error)]).and_then(|text| load(&text, &name));
+        text.map_err(|error| vec![Problem::of_file(&name, error)]).and_then(|text| load(&text, path));
     match loaded {
         Ok(loaded) => {
             let mode = std::fs::metadata(path).map(|data| data.permissions().mode()).unwrap_or(0);

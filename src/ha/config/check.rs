@@ -13,6 +13,15 @@ use crate::ha::storage;
 pub(super) struct Places {
     pub hosts: BTreeMap<HostId, At>,
     pub resources: BTreeMap<ResourceId, At>,
+    /// Resources that are written as targets of file systems.
+    pub derived: BTreeSet<ResourceId>,
+}
+
+impl Places {
+    /// Of the resource that is written `at`: its `parameters`, or the key that a target has for one of them.
+    fn parameter(&self, id: &ResourceId, at: &At, of_target: &str) -> At {
+        at.key(if self.derived.contains(id) { of_target } else { "parameters" })
+    }
 }
 
 /// Parameters that name the storage behind a resource, whatever its kind.
@@ -109,20 +118,20 @@ fn twins(reader: &mut Reader, config: &Config, places: &Places) {
         let mounted = user.filter(|other| mounts(other) && mounts(resource)).map(|other| &other.spec.id);
         let same = by_identity.get(&resource.identity).copied().or(mounted);
         if let Some(other) = same {
-            let line = places.resources.get(other).map_or(0, |at| at.place.line);
+            let line = places.resources.get(other).map(|first| reader.line(first, at)).unwrap_or_default();
             let device = device.or_else(|| storage::pool(&resource.spec));
             let what =
                 device.map_or("kind and the same parameters".to_owned(), |device| format!("device {device}"));
-            let message = format!("resource {id} is the same {what} as {other} in line {line}");
+            let message = format!("resource {id} is the same {what} as {other} in {line}");
             let hint = "one device belongs to one resource; parameters must tell two apart".to_owned();
-            reader.error_with_hint(&at.key("parameters"), message, hint);
+            reader.error_with_hint(&places.parameter(id, at, "device"), message, hint);
             continue;
         }
         // A lock or a check of the device, perhaps: then it belongs into the group.
         if let (Some(other), Some(device)) = (user.filter(|other| other.group != resource.group), device) {
             let other = &other.spec.id;
             let message = format!("{id} uses {device} like {other}, and they may be on different hosts");
-            reader.warn(&at.key("parameters"), message, None);
+            reader.warn(&places.parameter(id, at, "device"), message, None);
         }
         by_identity.insert(&resource.identity, id);
         if let Some(device) = device {
@@ -145,7 +154,7 @@ fn mount_points(reader: &mut Reader, config: &Config, places: &Places) {
                     let Some(at) = places.resources.get(id) else { continue };
                     let message =
                         format!("{id} is mounted on {directory} like {other}, and both may be on {host}");
-                    reader.warn(&at.key("parameters"), message, None);
+                    reader.warn(&places.parameter(id, at, "mountpoint"), message, None);
                 }
             }
         }

@@ -10,6 +10,7 @@ use super::model::{
     Config, FenceAttempts, FenceDevice, FenceLevel, Group, Host, Parameter, Resource, Settings,
 };
 use super::read::show;
+use crate::ha::file_system::{FileSystem, Target};
 
 /// Lines like `+ host oss3` and `~ group pool1: failover_hosts oss2 -> oss2, oss3`. Of secrets only that they changed.
 /// Nothing: both mean the same.
@@ -24,6 +25,9 @@ pub fn difference(old: &Config, new: &Config) -> Vec<String> {
         format!(" ({}, group {})", resource.spec.kind, resource.group)
     });
     parts(&mut lines, "group", &old.groups, &new.groups, group, |group| format!(" ({})", places(group)));
+    parts(&mut lines, "file system", &old.file_systems, &new.file_systems, file_system, |system| {
+        format!(" ({} targets, MGS on {})", system.targets.len(), system.mgs.name)
+    });
     if old.notify != new.notify {
         lines.push("~ notify: other receivers, or other wishes of theirs".to_owned());
     }
@@ -243,6 +247,31 @@ fn group(old: &Group, new: &Group) -> Vec<String> {
     if old.test != new.test {
         all.push("another test".to_owned());
     }
+    all
+}
+
+/// Hosts, devices and mount points are told with the resources and groups.
+fn file_system(old: &FileSystem, new: &FileSystem) -> Vec<String> {
+    let mut all = Vec::new();
+    change(&mut all, "MGS on", &old.mgs.name, &new.mgs.name);
+    for host in old.nids.keys().chain(new.nids.keys()).collect::<BTreeSet<_>>() {
+        let nids = |system: &FileSystem| list(system.nids.get(host).into_iter().flatten());
+        change(&mut all, &format!("NIDs of {host}"), nids(old), nids(new));
+    }
+    let mut gone: BTreeMap<&str, &Target> = old.targets.iter().map(|old| (old.name.as_str(), old)).collect();
+    for new in &new.targets {
+        let Some(old) = gone.remove(new.name.as_str()) else {
+            all.push(format!("target {} is added", new.name));
+            continue;
+        };
+        let name = |key: &str| format!("{} {key}", new.name);
+        let options = |target: &Target| list(target.format.iter().flatten());
+        change(&mut all, &name("resource"), &old.resource, &new.resource);
+        change(&mut all, &name("serial"), list(&old.serial), list(&new.serial));
+        change(&mut all, &name("format"), old.format.is_some(), new.format.is_some());
+        change(&mut all, &name("format_options"), options(old), options(new));
+    }
+    all.extend(gone.keys().map(|name| format!("target {name} is removed")));
     all
 }
 

@@ -6,7 +6,7 @@ use super::check::Places;
 use super::fencing::is_secret;
 use super::model::{Config, Etcd};
 use super::read::{At, Field, Reader, show};
-use super::yaml::{Node, Value};
+use super::yaml::{Key, Node, Value};
 
 const PORT: u16 = 2379;
 const LEASE: Duration = Duration::from_secs(5);
@@ -77,12 +77,20 @@ pub(super) fn check(reader: &mut Reader, config: &Config, places: &Places) {
     }
 }
 
-/// See [`Config::source`].
-pub(super) fn source(root: &Node) -> String {
-    json(root, true)
+/// See [`Config::source`]. What the files of `ha.d` hold is added to the list `file_systems`.
+pub(super) fn source(root: &Node, further: &[Node]) -> String {
+    const KEY: &str = "file_systems";
+    if further.is_empty() {
+        return json(root, true);
+    }
+    let listed = root.get(KEY).and_then(Node::items).unwrap_or_default();
+    let all = Node::new(root.place, Value::List([listed, further].concat()));
+    let others = root.entries().into_iter().flatten().filter(|(key, _)| key.text != KEY).cloned();
+    let entries = others.chain([(Key { place: root.place, text: KEY.to_owned() }, all)]);
+    json(&Node::new(root.place, Value::Map(entries.collect())), true)
 }
 
-/// `ours`: the keys are those of [`super::keys`], not parameters of an agent.
+/// `ours`: the keys are those of [`super::keys`], not parameters of an agent or names of hosts.
 fn json(node: &Node, ours: bool) -> String {
     let quoted = |text: &str| serde_json::Value::from(text).to_string();
     match &node.value {
@@ -94,7 +102,8 @@ fn json(node: &Node, ours: bool) -> String {
         Value::Map(entries) => {
             let kept = entries.iter().filter(|(key, _)| !(ours && key.text.starts_with("x-")));
             let written = kept.map(|(key, value)| {
-                let ours = !matches!(key.text.as_str(), "parameters" | "fence_parameters" | "secrets");
+                let ours =
+                    !matches!(key.text.as_str(), "parameters" | "fence_parameters" | "secrets" | "nids");
                 format!("{}: {}", quoted(&key.text), json(value, ours))
             });
             format!("{{{}}}", written.collect::<Vec<_>>().join(","))

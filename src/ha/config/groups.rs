@@ -29,7 +29,7 @@ struct Owners<'a> {
     forest: &'a Forest,
     owner: Vec<Option<GroupId>>,
     /// Where each of them is written.
-    lines: BTreeMap<GroupId, usize>,
+    places: BTreeMap<GroupId, At>,
 }
 
 impl Owners<'_> {
@@ -41,15 +41,15 @@ impl Owners<'_> {
             return None;
         };
         let id = GroupId::from(name.as_str());
-        if let Some(line) = self.lines.get(&id) {
-            let message = format!("resource {id} is the root of the group in line {line} already");
+        if let Some(first) = self.places.get(&id) {
+            let message =
+                format!("resource {id} is the root of the group in {} already", reader.line(first, at));
             return reader.refuse(at, message, None);
         }
-        self.lines.insert(id.clone(), at.place.line);
+        self.places.insert(id.clone(), at.clone());
         if let Some(parent) = self.forest.parent[root] {
-            let (parent, line) = (&self.raw[parent].spec.id, self.raw[parent].at.place.line);
-            let message =
-                format!("resource {id} cannot be a root: it is a dependent of {parent} in line {line}");
+            let (parent, line) = (&self.raw[parent].spec.id, reader.line(&self.raw[parent].at, at));
+            let message = format!("resource {id} cannot be a root: it is a dependent of {parent} in {line}");
             let hint = format!("a group takes a resource with its dependents: make {parent} the root");
             return reader.refuse(at, message, Some(&hint));
         }
@@ -87,28 +87,33 @@ impl Owners<'_> {
     }
 }
 
-/// Reads the groups, and adds the instances of clones.
+/// Reads the groups, and adds those that are `derived` from targets, and the instances of clones.
 pub(super) fn read(
     reader: &mut Reader,
     field: &Field<'_>,
+    derived: Vec<RawGroup>,
     clones: Vec<RawClone>,
     hosts: &Hosts,
     mut raw: Vec<Raw>,
     index: &mut BTreeMap<ResourceId, usize>,
 ) -> (Groups, Resources) {
     let items = reader.list(field).unwrap_or_default();
-    let places: Vec<At> = items.iter().map(|item| item.at.clone()).collect();
+    let mut places: Vec<At> = items.iter().map(|item| item.at.clone()).collect();
     let mut written = Vec::new();
     for (position, item) in items.into_iter().enumerate() {
         let Some((group, processes)) = group(reader, item, hosts) else { continue };
         processes.into_iter().for_each(|process| resource::add(reader, &mut raw, index, process));
         written.push((position, group));
     }
+    for group in derived {
+        places.push(group.at.clone());
+        written.push((places.len() - 1, group));
+    }
     let index = &*index;
     let forest = forest(reader, &raw, index);
     let mut groups = Groups::new();
     let mut owners =
-        Owners { raw: &raw, index, forest: &forest, owner: vec![None; raw.len()], lines: BTreeMap::new() };
+        Owners { raw: &raw, index, forest: &forest, owner: vec![None; raw.len()], places: BTreeMap::new() };
     let mut after = raw.iter().map(|resource| after(reader, resource, index)).collect::<Vec<_>>();
     let mut groups_after: Vec<(usize, Names)> = Vec::new();
 
@@ -173,7 +178,8 @@ fn preferred(reader: &mut Reader, names: Names, clones: &[RawClone]) -> Vec<Grou
     names.into_iter().map(|(_, name)| name.into()).collect()
 }
 
-struct RawGroup {
+/// A group as it is written.
+pub(super) struct RawGroup {
     /// Of its root.
     at: At,
     root: ResourceId,
@@ -183,6 +189,16 @@ struct RawGroup {
     after: Names,
     prefers: Names,
     rules: Rules,
+}
+
+impl RawGroup {
+    /// One that has nothing but its hosts, home first.
+    pub fn plain(at: At, root: ResourceId, hosts: Vec<HostId>, auto_failback: bool) -> Self {
+        let mut hosts = hosts.into_iter();
+        let (home, failover) = (hosts.next(), hosts.collect());
+        let (after, prefers, rules) = Default::default();
+        Self { at, root, home, failover, auto_failback, after, prefers, rules }
+    }
 }
 
 /// The number of the resource that is named here.
@@ -226,21 +242,20 @@ fn group(reader: &mut Reader, item: Field<'_>, hosts: &Hosts) -> Option<(RawGrou
     }
     let processes = if has("processes") { processes::read(reader, &fields)? } else { Default::default() };
     let root = reader.name(&fields.get(if has("processes") { "name" } else { "root" }));
-    let find = |reader: &mut Reader, at: &At, name: &str| {
-        hosts.find(name).map_err(|message| reader.unknown(at, message, name, hosts.names())).ok()?.cloned()
-    };
     let mut any = rules::hosts(reader, &fields, hosts);
     let mut home = any.pop_first();
     if !has("hosts") {
         let field = fields.get("home_host");
-        home = reader.name(&field).and_then(|name| find(reader, &field.at, name));
+        home = reader.name(&field).and_then(|name| hosts.resolve(reader, &field.at, name));
     } else if home.is_none() {
         reader.error(&fields.at.key("hosts"), "it has no host to run on");
     }
     let mut failover: Vec<HostId> = any.into_iter().collect();
     let mut listed = BTreeSet::new();
     for item in reader.list(&fields.get("failover_hosts")).unwrap_or_default() {
-        let Some(id) = reader.text(&item).and_then(|name| find(reader, &item.at, name)) else { continue };
+        let Some(id) = reader.text(&item).and_then(|name| hosts.resolve(reader, &item.at, name)) else {
+            continue;
+        };
         if home.as_ref() == Some(&id) {
             reader.error(&item.at, format!("{id} is the home host, it cannot fail over to itself"));
         } else if !listed.insert(id.clone()) {

@@ -33,6 +33,11 @@ impl Hosts {
         self.spelled.keys().chain(self.short.keys()).map(String::as_str)
     }
 
+    /// As [`Self::find`], and what is wrong is told.
+    pub fn resolve(&self, reader: &mut Reader, at: &At, name: &str) -> Option<HostId> {
+        self.find(name).map_err(|message| reader.unknown(at, message, name, self.names())).ok()?.cloned()
+    }
+
     /// The host that is called so: as in `hosts`, or without the port. `None`: it is there, but wrong.
     ///
     /// # Errors

@@ -28,6 +28,8 @@ pub const SECTIONS: &[&Section] = &[
     &GROUP,
     &PROCESS,
     &CLONE,
+    &FILE_SYSTEM,
+    &TARGET,
     &NOTIFY,
 ];
 
@@ -39,6 +41,7 @@ pub const TOP: Section = Section {
         ("resources", "HALO. List of resources."),
         ("resource_groups", "HALO. List of groups."),
         ("clones", "List of resources that run on several hosts at once."),
+        ("file_systems", "List of Lustre file systems, each as a file of `ha.d` has one."),
         ("cluster", "What holds for the cluster."),
         ("notify", "Who is told of alerts, failovers and fencing."),
     ],
@@ -265,6 +268,36 @@ pub const CLONE: Section = Section {
     keys: &[
         ("root", "Its root resource, which names the clone."),
         ("hosts", "List of hosts, or of sets as `oss[1-4]`. Default: all of them."),
+    ],
+};
+
+/// A file system: an element of the list, or a file `ha.d/NAME.yaml`.
+pub const FILE_SYSTEM: Section = Section {
+    path: "file_systems[]",
+    keys: &[
+        ("name", "Lustre's `fsname`."),
+        ("mgs", "The file system whose MGS it uses, if it has none of its own."),
+        ("nids", "For each host its NIDs, as `lctl list_nids` prints them."),
+        ("targets", "List of targets."),
+    ],
+};
+
+/// A target of a file system.
+pub const TARGET: Section = Section {
+    path: "file_systems[].targets[]",
+    keys: &[
+        ("name", "`MGT`, `MDTxxxx` or `OSTxxxx`, with or without the name of the file system."),
+        ("mgs", "This MDT is the MGS as well. Default: false."),
+        ("hosts", "Where it may run, home first."),
+        ("device", "Its block device, by a path that is the same on all its hosts."),
+        ("serial", "The WWN or serial number of that."),
+        ("mountpoint", "Where it is mounted. Default: its name in /mnt/lustre."),
+        ("format", "`fs create` and `fs extend` format it. Default: false."),
+        ("format_options", "Further arguments of mkfs.lustre."),
+        ("resource", "The resource that mounts it, in place of `hosts`, `device` and `mountpoint`."),
+        ("operations", "As of a resource."),
+        ("failures", "As of a resource."),
+        ("auto_failback", "As of a group."),
     ],
 };
 

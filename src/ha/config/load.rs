@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use super::file_systems::Systems;
 use super::model::Config;
 use super::problem::Problem;
 use super::read::{At, Field, Reader};
-use super::yaml::{self, Place};
+use super::yaml::{self, Node, Place};
 use super::{check, clones, etcd, groups, halo_pairs, host, keys, notify, resource, settings};
 use crate::ha::ids::{HostId, ResourceId};
 
@@ -22,8 +23,32 @@ pub struct Loaded {
     pub host_lines: BTreeMap<HostId, usize>,
     /// The line of each resource.
     pub resource_lines: BTreeMap<ResourceId, usize>,
+    /// The file of each resource that is written in another one.
+    pub resource_files: BTreeMap<ResourceId, String>,
     /// Line and key of each secret that is written in the file itself.
     pub secrets: Vec<(usize, String)>,
+}
+
+impl Loaded {
+    /// File and line of a resource.
+    pub fn place_of(&self, id: &ResourceId) -> (&str, usize) {
+        (self.resource_files.get(id).unwrap_or(&self.file), self.resource_lines.get(id).copied().unwrap_or(0))
+    }
+}
+
+/// A file of `ha.d`: one file system.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct File {
+    /// Its path, for messages. If that ends in `NAME.yaml`, the file system must be called so.
+    pub name: String,
+    /// What it holds.
+    pub text: String,
+}
+
+impl File {
+    fn stem(&self) -> Option<&str> {
+        self.name.strip_suffix(".yaml")?.rsplit('/').next()
+    }
 }
 
 const TOML: &str = "this is TOML, which HALO read until January 2026";
@@ -41,60 +66,98 @@ fn is_toml(text: &str) -> bool {
 /// # Errors
 /// Everything that is wrong, in the order of the file.
 pub fn load(text: &str, file: &str) -> Result<Loaded, Vec<Problem>> {
-    let mut reader = Reader::new(file);
-    let root = match yaml::parse(text) {
-        Ok(root) if root.entries().is_some() => root,
-        _ if is_toml(text) => return Err(vec![Problem::of_file(file, TOML).hint(FROM_TOML)]),
-        Ok(root) => root,
-        Err(faults) => {
-            faults.into_iter().for_each(|fault| reader.fault(fault));
-            return Err(reader.errors);
-        }
+    load_with(text, file, &[])
+}
+
+/// As [`load`], with the files of `ha.d`.
+///
+/// # Errors
+/// Everything that is wrong, file by file.
+pub fn load_with(text: &str, file: &str, further: &[File]) -> Result<Loaded, Vec<Problem>> {
+    let names = [file].into_iter().chain(further.iter().map(|file| file.name.as_str()));
+    let mut reader = Reader::new(names.map(str::to_owned).collect());
+    let mut parse = |text, number| {
+        yaml::parse(text, number)
+            .map_err(|faults| faults.into_iter().for_each(|fault| reader.fault(fault)))
+            .ok()
     };
-    let root = halo_pairs::current(&mut reader, root);
-    let mut config = Config::default();
-    let mut host_lines = BTreeMap::new();
-    let mut resource_lines: BTreeMap<ResourceId, usize> = BTreeMap::new();
-    if let Some(fields) = reader.fields(Field::new(&root, String::new()), &keys::TOP) {
-        config.settings = settings::read(&mut reader, fields.get("cluster"));
-        config.notify = notify::read(&mut reader, &fields.get("notify"));
-        // Groups of processes need none.
-        let needs_none = fields.get("resource_groups").node.is_some_and(groups::are_processes);
-        for key in ["hosts", "resources", "resource_groups"] {
-            if !(fields.has(key) || key == "resources" && needs_none) {
-                reader.error(&At::new(Place::default(), key), "this key is missing");
-            }
-        }
-        let hosts = host::read(&mut reader, &fields.get("hosts"));
-        let (raw, mut index) = resource::read(&mut reader, &fields.get("resources"));
-        host_lines = hosts.places.iter().map(|(id, at)| (id.clone(), at.place.line)).collect();
-        resource_lines = raw.iter().map(|raw| (raw.spec.id.clone(), raw.at.place.line)).collect();
-        let resource_places = raw.iter().map(|raw| (raw.spec.id.clone(), raw.at.clone())).collect();
-        if fields.has("resource_groups") {
-            let clones = clones::read(&mut reader, &fields.get("clones"), &hosts);
-            (config.groups, config.resources) =
-                groups::read(&mut reader, &fields.get("resource_groups"), clones, &hosts, raw, &mut index);
-        }
-        for group in config.groups.values() {
-            let line = group.clone_of.as_ref().and_then(|clone| resource_lines.get(clone.as_str()).copied());
-            resource_lines.extend(group.members.iter().filter_map(|member| Some((member.clone(), line?))));
-        }
-        config.hosts = hosts.all;
-        let places = check::Places { hosts: hosts.places, resources: resource_places };
-        check::check(&mut reader, &config, &places);
-        etcd::check(&mut reader, &config, &places);
-        config.source = config.settings.etcd.as_ref().map(|_| etcd::source(&root).into());
+    let root = parse(text, 0);
+    if root.as_ref().and_then(Node::entries).is_none() && is_toml(text) {
+        return Err(vec![Problem::of_file(file, TOML).hint(FROM_TOML)]);
     }
-    let in_order =
-        |problems: &mut Vec<Problem>| problems.sort_by_key(|problem| (problem.line, problem.column));
-    in_order(&mut reader.errors);
-    in_order(&mut reader.warnings);
+    let roots: Vec<Node> =
+        further.iter().zip(1..).filter_map(|(file, number)| parse(&file.text, number)).collect();
+    let Some(root) = root.filter(|_| reader.errors.is_empty()) else { return Err(reader.errors) };
+    let root = halo_pairs::current(&mut reader, root);
+    let Some(fields) = reader.fields(Field::new(&root, String::new()), &keys::TOP) else {
+        return Err(reader.errors);
+    };
+    let (mut config, places) = read(&mut reader, &fields, further.iter().zip(&roots));
+    check::check(&mut reader, &config, &places);
+    etcd::check(&mut reader, &config, &places);
+    config.source = config.settings.etcd.as_ref().map(|_| etcd::source(&root, &roots).into());
+    for problems in [&mut reader.errors, &mut reader.warnings] {
+        problems.sort_by_key(|problem| {
+            (problem.file != file, problem.file.clone(), problem.line, problem.column)
+        });
+    }
     if !reader.errors.is_empty() {
         return Err(reader.errors);
     }
+    let host_lines = places.hosts.iter().map(|(id, at)| (id.clone(), at.place.line)).collect();
+    let mut resource_lines: BTreeMap<ResourceId, usize> =
+        places.resources.iter().map(|(id, at)| (id.clone(), at.place.line)).collect();
+    for group in config.groups.values() {
+        let line = group.clone_of.as_ref().and_then(|clone| resource_lines.get(clone.as_str()).copied());
+        resource_lines.extend(group.members.iter().filter_map(|member| Some((member.clone(), line?))));
+    }
+    let elsewhere = places.resources.iter().filter(|(_, at)| at.place.file > 0);
+    let resource_files = elsewhere.map(|(id, at)| (id.clone(), reader.file(at).to_owned())).collect();
     let secrets = reader.secrets.into_iter().map(|at| (at.place.line, at.path)).collect();
-    let warnings = reader.warnings;
-    Ok(Loaded { config, warnings, file: file.to_owned(), host_lines, resource_lines, secrets })
+    let (file, warnings) = (file.to_owned(), reader.warnings);
+    Ok(Loaded { config, warnings, file, host_lines, resource_lines, resource_files, secrets })
+}
+
+fn read<'a>(
+    reader: &mut Reader,
+    fields: &Field<'_>,
+    further: impl Iterator<Item = (&'a File, &'a Node)>,
+) -> (Config, check::Places) {
+    let settings = settings::read(reader, fields.get("cluster"));
+    let mut config =
+        Config { settings, notify: notify::read(reader, &fields.get("notify")), ..Config::default() };
+    // Servers may be empty, or have nothing but file systems. Groups of processes need no resources.
+    let groups = fields.get("resource_groups");
+    let needs_groups = fields.has("resources") || fields.has("clones");
+    let needs_resources = groups.node.is_some_and(|groups| !groups::are_processes(groups));
+    for (key, is_needed) in
+        [("hosts", true), ("resources", needs_resources), ("resource_groups", needs_groups)]
+    {
+        if is_needed && !fields.has(key) {
+            reader.error(&At::new(Place::default(), key), "this key is missing");
+        }
+    }
+    let hosts = host::read(reader, &fields.get("hosts"));
+    let (mut raw, mut index) = resource::read(reader, &fields.get("resources"));
+    let mut systems = Systems::default();
+    for item in reader.list(&fields.get("file_systems")).unwrap_or_default() {
+        systems.read(reader, item, None, &hosts);
+    }
+    for (file, root) in further {
+        systems.read(reader, Field::new(root, String::new()), file.stem(), &hosts);
+    }
+    let written = raw.len();
+    let of_targets = systems.join(reader, &mut raw, &mut index);
+    let derived = raw[written..].iter().map(|raw| raw.spec.id.clone()).collect();
+    let resources = raw.iter().map(|raw| (raw.spec.id.clone(), raw.at.clone())).collect();
+    if groups.node.is_some() || !needs_groups {
+        let clones = clones::read(reader, &fields.get("clones"), &hosts);
+        (config.groups, config.resources) =
+            groups::read(reader, &groups, of_targets, clones, &hosts, raw, &mut index);
+        config.file_systems = systems.resolve(reader, &config);
+    }
+    config.hosts = hosts.all;
+    (config, check::Places { hosts: hosts.places, resources, derived })
 }
 
 #[cfg(test)]

@@ -417,8 +417,10 @@ fn the_sample_has_every_key_and_the_defaults_that_it_names() {
     let Loaded { config, warnings, secrets, .. } = good(text);
     assert_eq!((warnings, secrets), (vec![], vec![]));
     for section in keys::SECTIONS {
+        let of_file_system = include_str!("../../../conf/ha.d/scratch.yaml.sample");
+        let text = if section.path.starts_with("file_systems") { of_file_system } else { text };
         for (key, _) in section.keys {
-            assert!(text.contains(&format!("{key}:")), "{key} of {} is not in conf/ha.yaml", section.path);
+            assert!(text.contains(&format!("{key}:")), "{key} of {} is not in its sample", section.path);
         }
     }
     let window = Duration::from_secs(3600);

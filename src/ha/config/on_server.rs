@@ -45,16 +45,15 @@ pub trait Installed {
 pub fn check_installed(loaded: &Loaded, installed: &dyn Installed) -> Vec<Problem> {
     let mut problems = Vec::new();
     let mut told = BTreeSet::new();
-    let mut tell = |line: Option<&usize>, what: &str, key: String, answer: Result<(), String>| {
+    let mut tell = |(file, line): (&str, usize), what: &str, key: String, answer: Result<(), String>| {
         if let Err(message) = answer
             && told.insert(what.to_owned())
         {
-            let line = line.copied().unwrap_or(0);
-            problems.push(Problem { line, key, ..Problem::of_file(&loaded.file, message) });
+            problems.push(Problem { line, key, ..Problem::of_file(file, message) });
         }
     };
     for (id, host) in &loaded.config.hosts {
-        let line = loaded.host_lines.get(id);
+        let line = (loaded.file.as_str(), loaded.host_lines.get(id).copied().unwrap_or(0));
         for device in host.fencing.iter().flat_map(|level| &level.devices) {
             let key = format!("hosts[{}]", host.position);
             tell(line, &device.agent, key.clone(), installed.fence_agent(&device.agent));
@@ -72,7 +71,7 @@ pub fn check_installed(loaded: &Loaded, installed: &dyn Installed) -> Vec<Proble
     }
     for (id, resource) in &loaded.config.resources {
         let kind = &resource.spec.kind;
-        let line = loaded.resource_lines.get(id);
+        let line = loaded.place_of(id);
         if kind != crate::ha::process::KIND {
             tell(line, kind, format!("resource {id}"), installed.resource_agent(kind));
         }
@@ -87,7 +86,7 @@ pub fn check_installed(loaded: &Loaded, installed: &dyn Installed) -> Vec<Proble
             tell(line, target, format!("resource {id}"), Err(message));
         }
     }
-    problems.sort_by_key(|problem| problem.line);
+    problems.sort_by_key(|problem| (problem.file != loaded.file, problem.file.clone(), problem.line));
     problems
 }
 
@@ -107,9 +106,9 @@ pub fn check_unique(loaded: &Loaded, unique: &BTreeMap<String, Vec<String>>) -> 
             let names = names.join(", ");
             let message =
                 format!("resource {id} is the same as {other} for its agent, which calls {names} unique");
-            let line = loaded.resource_lines.get(id).copied().unwrap_or(0);
+            let (file, line) = loaded.place_of(id);
             let key = format!("resource {id}");
-            problems.push(Problem { line, key, ..Problem::of_file(&loaded.file, message) });
+            problems.push(Problem { line, key, ..Problem::of_file(file, message) });
         }
     }
     problems

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::read::{At, Reader};
 use super::resource::Raw;
+use crate::ha::file_system::Target;
 use crate::ha::ids::ResourceId;
 use crate::ha::protocol::ResourceSpec;
 use crate::ha::storage;
@@ -91,6 +92,26 @@ enum Role {
     Ost,
 }
 
+/// What a file system of the configuration says of one of its targets. Then nothing is guessed.
+pub(super) struct Member {
+    system: String,
+    role: Role,
+    /// The resource of its MGS, if that is another file system's.
+    shared_mgs: Option<usize>,
+}
+
+impl Member {
+    pub fn new(system: &str, target: &Target, shared_mgs: Option<usize>) -> Self {
+        let role = match target.rank() {
+            0 => Role::Mgs,
+            1 => Role::Mdt0000,
+            2 => Role::Mdt,
+            _ => Role::Ost,
+        };
+        Self { system: system.to_owned(), role, shared_mgs }
+    }
+}
+
 /// Lustre's targets that each one is started after. What was written may turn the order round: whoever waits for another one
 /// counts as what that is, at least.
 fn targets(
@@ -108,7 +129,8 @@ fn targets(
         let before =
             parent[*at].into_iter().chain(after[*at].iter().flat_map(|after| &after.resources).copied());
         rank[*at] = before.map(|before| rank[before]).max().unwrap_or(0);
-        if let Some((name, role)) = role(&raw[*at].spec) {
+        let known = raw[*at].member.as_ref().map(|member| (member.system.clone(), member.role));
+        if let Some((name, role)) = known.or_else(|| role(&raw[*at].spec)) {
             rank[*at] = rank[*at].max(role as usize);
             ranked.entry(name).or_default().entry(rank[*at]).or_default().push(*at);
             roles[*at] = Some(role);
@@ -118,9 +140,11 @@ fn targets(
     let servers: Vec<usize> = (0..raw.len()).filter(|at| roles[*at] == Some(Role::Mgs)).collect();
     for ranks in ranked.values() {
         let own = ranks.values().flatten().any(|at| roles[*at] == Some(Role::Mgs));
+        let shared = ranks.values().flatten().find_map(|at| raw[*at].member.as_ref()?.shared_mgs);
+        let serves = |at: usize| shared.map_or(!own, |shared| shared == at);
         for (present, members) in ranks {
             let lower = ranks.range(..present).flat_map(|(_, members)| members);
-            let others = servers.iter().filter(|at| !own && rank[**at] < *present);
+            let others = servers.iter().filter(|at| serves(**at) && rank[**at] < *present);
             let before: Arc<[ResourceId]> = lower.chain(others).map(|at| raw[*at].spec.id.clone()).collect();
             for member in members {
                 found[*member] = Arc::clone(&before);
@@ -133,9 +157,7 @@ fn targets(
 /// The role of a Lustre target, and its file system, by the names that people give: of the resource, the device, or the
 /// directory. `scratch-MDT0000`, `ost3`, `/dev/mapper/mgs`.
 fn role(spec: &ResourceSpec) -> Option<(String, Role)> {
-    let kind = spec.kind.to_ascii_lowercase();
-    let mounted = spec.parameters.get("fstype").is_some_and(|kind| kind.trim() == "lustre");
-    if (!kind.ends_with("/lustre") && !mounted) || storage::is_remote(spec) {
+    if !storage::is_target(spec) {
         return None;
     }
     let last = |name: &str| spec.parameters.get(name)?.trim_end_matches('/').rsplit('/').next();

@@ -76,7 +76,8 @@ pub(super) type Names = Vec<(At, String)>;
 /// What is found wrong while a file is read.
 #[derive(Default)]
 pub(super) struct Reader {
-    file: String,
+    /// By [`Place::file`].
+    files: Vec<String>,
     pub errors: Vec<Problem>,
     pub warnings: Vec<Problem>,
     /// Where secrets are written in the file itself.
@@ -85,13 +86,31 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub fn new(file: &str) -> Self {
-        Self { file: file.to_owned(), ..Self::default() }
+    pub fn new(files: Vec<String>) -> Self {
+        Self { files, ..Self::default() }
+    }
+
+    /// The file that something is written in.
+    pub fn file(&self, at: &At) -> &str {
+        self.files.get(at.place.file).map_or("", String::as_str)
+    }
+
+    /// `line 4`, or `ha.yaml:4` in a message that is told in another file.
+    pub fn line(&self, of: &At, told: &At) -> String {
+        let Place { file, line, .. } = of.place;
+        if file == told.place.file { format!("line {line}") } else { format!("{}:{line}", self.file(of)) }
     }
 
     fn problem(&self, at: &At, message: String, hint: Option<String>) -> Problem {
         let column = Some(at.place.column).filter(|column| *column > 0);
-        Problem { file: self.file.clone(), line: at.place.line, column, key: at.path.clone(), message, hint }
+        Problem {
+            file: self.file(at).to_owned(),
+            line: at.place.line,
+            column,
+            key: at.path.clone(),
+            message,
+            hint,
+        }
     }
 
     pub fn error(&mut self, at: &At, message: impl Into<String>) {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::keys;
 use super::model::{FailurePolicy, INSTANCE_HOST};
+use super::order::Member;
 use super::problem::shown;
 use super::read::{At, Field, Names, Reader};
 use super::settings::monitor_failures;
@@ -41,6 +42,8 @@ pub(super) struct Raw {
     pub monitor_depth: u8,
     pub monitor_failures: Option<u32>,
     pub failures: FailurePolicy,
+    /// What it is in a file system, if one names it.
+    pub member: Option<Member>,
 }
 
 impl Raw {
@@ -58,6 +61,7 @@ impl Raw {
             monitor_depth: 0,
             monitor_failures: None,
             failures: FailurePolicy::default(),
+            member: None,
         }
     }
 }
@@ -70,8 +74,8 @@ pub(super) fn add(
     raw: Raw,
 ) {
     if let Some(first) = index.get(&raw.spec.id) {
-        let message =
-            format!("resource {} is there already, in line {}", raw.spec.id, all[*first].at.place.line);
+        let line = reader.line(&all[*first].at, &raw.at);
+        let message = format!("resource {} is there already, in {line}", raw.spec.id);
         return reader.error(&raw.at.key("name"), message);
     }
     index.insert(raw.spec.id.clone(), all.len());
@@ -105,13 +109,18 @@ fn resource(reader: &mut Reader, item: Field<'_>) -> Option<Raw> {
     let spec =
         ResourceSpec { id: name.unwrap_or_default().into(), kind: kind.unwrap_or_default(), parameters };
     let mut raw = Raw { dependents, after, ..Raw::new(fields.at.clone(), spec) };
+    read_tuning(reader, &fields, &mut raw);
+    name.is_some().then_some(raw)
+}
+
+/// The keys `operations` and `failures`.
+pub(super) fn read_tuning(reader: &mut Reader, fields: &Field<'_>, raw: &mut Raw) {
     if let Some(fields) = reader.fields(fields.get("operations"), &keys::OPERATIONS) {
-        operations(reader, &fields, &mut raw);
+        operations(reader, &fields, raw);
     }
     if let Some(fields) = reader.fields(fields.get("failures"), &keys::FAILURES) {
         raw.failures = failures(reader, &fields);
     }
-    name.is_some().then_some(raw)
 }
 
 fn kind(reader: &mut Reader, field: &Field<'_>) -> Option<String> {

@@ -21,15 +21,17 @@ const MAX_FAULTS: usize = 100;
 /// Where something is: line and column, both from 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Place {
+    /// In which file: 0 is the configuration itself.
+    pub file: usize,
     /// Line.
     pub line: usize,
     /// Column, in characters.
     pub column: usize,
 }
 
-impl From<Marker> for Place {
-    fn from(mark: Marker) -> Self {
-        Self { line: mark.line().max(1), column: mark.col() + 1 }
+impl Place {
+    fn of(file: usize, mark: Marker) -> Self {
+        Self { file, line: mark.line().max(1), column: mark.col() + 1 }
     }
 }
 
@@ -131,14 +133,15 @@ pub struct Fault {
     pub hint: Option<&'static str>,
 }
 
-/// Reads one document. Of a key that is there twice the first counts, and the fault is reported.
+/// Reads one document, that of the file with this number. Of a key that is there twice the first counts, and the fault is reported.
 ///
 /// # Errors
 /// All that is wrong, up to the first thing after which the rest cannot be understood.
-pub fn parse(text: &str) -> Result<Node, Vec<Fault>> {
+pub fn parse(text: &str, file: usize) -> Result<Node, Vec<Fault>> {
     let mut builder = Builder::default();
+    let whole = Place { file, ..Place::default() };
     if text.len() > MAX_TEXT {
-        builder.give_up(Place::default(), format!("longer than {MAX_TEXT} bytes"), None);
+        builder.give_up(whole, format!("longer than {MAX_TEXT} bytes"), None);
     }
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut parser = Parser::new_from_str(text);
@@ -150,12 +153,12 @@ pub fn parse(text: &str) -> Result<Node, Vec<Fault>> {
                 documents += 1;
                 if documents > 1 {
                     let message = "a second document begins here; a configuration is one".to_owned();
-                    builder.give_up(span.start.into(), message, Some("remove the line ---"));
+                    builder.give_up(Place::of(file, span.start), message, Some("remove the line ---"));
                 }
             }
-            Some(Ok((event, span))) => builder.take(event, span.start.into()),
+            Some(Ok((event, span))) => builder.take(event, Place::of(file, span.start)),
             Some(Err(error)) => {
-                let place = Place::from(*error.marker());
+                let place = Place::of(file, *error.marker());
                 let tab = tab_near(text, place);
                 let hint = tab.map(|_| "indent with spaces, YAML knows no tabs");
                 builder.give_up(tab.unwrap_or(place), format!("this is no YAML: {}", error.info()), hint);
@@ -163,7 +166,7 @@ pub fn parse(text: &str) -> Result<Node, Vec<Fault>> {
         }
     }
     if builder.root.is_none() && builder.faults.is_empty() {
-        builder.fault(Place::default(), "the file is empty".to_owned(), None);
+        builder.fault(whole, "the file is empty".to_owned(), None);
     }
     builder.root.filter(|_| builder.faults.is_empty()).ok_or(builder.faults)
 }
@@ -173,7 +176,7 @@ fn tab_near(text: &str, place: Place) -> Option<Place> {
     let lines = text.lines().enumerate().skip(place.line.saturating_sub(2)).take(3);
     lines.into_iter().find_map(|(number, line)| {
         let spaces = line.len() - line.trim_start_matches(' ').len();
-        line[spaces..].starts_with('\t').then_some(Place { line: number + 1, column: spaces + 1 })
+        line[spaces..].starts_with('\t').then_some(Place { line: number + 1, column: spaces + 1, ..place })
     })
 }
 
@@ -344,7 +347,7 @@ mod tests {
     use super::*;
 
     fn faults(text: &str) -> Vec<(usize, String, String)> {
-        let faults = parse(text).expect_err(text);
+        let faults = parse(text, 0).expect_err(text);
         faults.into_iter().map(|fault| (fault.place.line, fault.path, fault.message)).collect()
     }
 
@@ -365,7 +368,7 @@ mod tests {
             let found = faults(text);
             assert!(found[0].0 == line && found[0].2.contains(message), "{text:?}: {found:?}");
         }
-        let tab = parse("a:\n\tb: 2\n").expect_err("tab");
+        let tab = parse("a:\n\tb: 2\n", 0).expect_err("tab");
         assert!(tab[0].hint.is_some_and(|hint| hint.contains("spaces")), "{tab:?}");
     }
 
@@ -381,7 +384,7 @@ mod tests {
 
     #[test]
     fn aliases_are_replaced_but_not_without_end() {
-        let node = parse("a: &x {y: 1}\nb: *x\n").expect("aliases");
+        let node = parse("a: &x {y: 1}\nb: *x\n", 0).expect("aliases");
         let Value::Map(items) = node.value else { panic!("{node:?}") };
         assert_eq!(items[0].1.value, items[1].1.value);
         let mut bomb = "a0: &a0 [x, x, x, x, x, x, x, x, x]\n".to_owned();
@@ -398,7 +401,7 @@ mod tests {
 
     #[test]
     fn texts_numbers_and_nothing() {
-        let node = parse("{a: 1, b: \"1\", c: ~, d: !!str null, e: , \"f\": 'x'}").expect("json");
+        let node = parse("{a: 1, b: \"1\", c: ~, d: !!str null, e: , \"f\": 'x'}", 0).expect("json");
         let Value::Map(items) = &node.value else { panic!("{node:?}") };
         let nulls: Vec<bool> = items.iter().map(|(_, node)| node.is_null()).collect();
         assert_eq!(nulls, [false, false, true, false, true, false]);

@@ -3,6 +3,7 @@
 pub mod device;
 pub mod format;
 pub mod llog;
+pub mod names;
 pub mod parameters;
 pub mod status;
 

@@ -11,6 +11,7 @@ use super::handle::{Manager, Order};
 use crate::ha::command::Command;
 use crate::ha::config::{self, Loaded};
 use crate::ha::ids::CommandId;
+use crate::system::ha_config;
 
 /// Largest configuration that is read, in bytes.
 const MAX_CONFIG: u64 = 16 << 20;
@@ -28,7 +29,7 @@ pub struct Reloaded {
     pub consequences: Vec<String>,
 }
 
-/// Reads a configuration file.
+/// Reads a configuration file, and `ha.d` beside it.
 ///
 /// # Errors
 /// All problems of it, one line each.
@@ -43,7 +44,7 @@ pub fn load(file: &Path) -> Result<Loaded, Vec<String>> {
         Ok((text, mode))
     });
     let (text, mode) = read.map_err(|error| vec![format!("{shown}: {error}")])?;
-    let loaded = config::load(&text, &shown);
+    let loaded = ha_config::load(&text, file);
     let mut loaded =
         loaded.map_err(|problems| problems.iter().map(ToString::to_string).collect::<Vec<_>>())?;
     loaded.warnings.extend(config::check_mode(&loaded, mode));

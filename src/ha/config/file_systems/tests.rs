@@ -1,0 +1,221 @@
+use crate::ha::config::{Config, File, Loaded, Problem, difference, load, load_with};
+
+const MAIN: &str = "\
+hosts: [{hostname: a, self_protection: 60}, {hostname: b, self_protection: 60}, {hostname: x-c}]
+resources:
+- {name: pool, kind: heartbeat/ZFS, parameters: {pool: tank}, dependents: [mgs]}
+- {name: mgs, kind: lustre/Lustre, parameters: {target: tank/o, mountpoint: /mnt/o/}}
+resource_groups: [{root: pool, home_host: b, failover_hosts: [a]}]
+";
+/// The resource `mgs` is an OST, whatever its name says.
+const HOME: &str = "\
+name: home
+nids: {a: [10.0.0.1@tcp, 10.1.0.1@o2ib], b: 10.0.0.2@tcp}
+targets:
+- {name: OST0000, resource: mgs, serial: s0}
+- {name: home-MDT0001, hosts: [b, a], device: /dev/mapper/m1, auto_failback: true}
+- name: MDT0000
+  mgs: true
+  hosts: [a, b]
+  device: /dev/mapper/m0
+  serial: s1
+  format: true
+  format_options: ['--mkfsoptions=-i 4096']
+  operations: {start: {timeout: 10m}}
+";
+const WORK: &str = "\
+name: work
+mgs: home
+nids: {x-c: [10.0.0.3@tcp]}
+targets:
+- {name: MDT0000, hosts: x-c, device: /dev/sda, mountpoint: /w, serial: s2, format: true}
+- {name: OST000A, hosts: [x-c], device: /dev/sdb}
+";
+const OTHER: &str = "\
+name: other
+targets: [{name: MDT0000, hosts: a, device: /dev/y}, {name: MGT, hosts: a, device: /dev/z}]
+";
+
+/// With one change in whichever file has that text first.
+fn changed(old: &str, new: &str) -> Result<Loaded, Vec<Problem>> {
+    let mut texts = [MAIN, HOME, WORK, OTHER].map(str::to_owned);
+    let text = texts.iter_mut().find(|text| text.contains(old)).expect(old);
+    *text = text.replacen(old, new, 1);
+    let file =
+        |(name, text): (&&str, &String)| File { name: format!("ha.d/{name}.yaml"), text: text.clone() };
+    let files: Vec<File> = ["home", "work", "other"].iter().zip(&texts[1..]).map(file).collect();
+    load_with(&texts[0], "ha.yaml", &files)
+}
+
+fn config(old: &str, new: &str) -> Config {
+    changed(old, new).unwrap_or_else(|problems| panic!("{problems:#?}")).config
+}
+
+#[test]
+fn targets_become_resources_and_groups() {
+    let Loaded { config, warnings, .. } = changed("", "").unwrap();
+    assert_eq!(warnings, []);
+    let (home, work) = (&config.file_systems["home"], &config.file_systems["work"]);
+    let targets = home.targets.iter().chain(&work.targets);
+    let told: Vec<_> = targets
+        .map(|t| format!("{} {} {} {} {}", t.name, t.resource, t.hosts.join(","), t.device, t.mountpoint))
+        .collect();
+    let expected = [
+        "home-MDT0000 home-MDT0000 a,b /dev/mapper/m0 /mnt/lustre/home-MDT0000",
+        "home-MDT0001 home-MDT0001 b,a /dev/mapper/m1 /mnt/lustre/home-MDT0001",
+        "home-OST0000 mgs b,a tank/o /mnt/o",
+        "work-MDT0000 work-MDT0000 x-c /dev/sda /w",
+        "work-OST000a work-OST000a x-c /dev/sdb /mnt/lustre/work-OST000a",
+    ];
+    assert_eq!(told, expected);
+    assert_eq!(home.mgs.format, Some(vec!["--mkfsoptions=-i 4096".to_owned()]));
+    assert_eq!(work.source().unwrap(), "10.0.0.1@tcp,10.1.0.1@o2ib:10.0.0.2@tcp:/work");
+    let resource = &config.resources["home-MDT0000"];
+    assert_eq!(resource.spec.parameters["make_mountpoint"], "true");
+    assert_eq!(resource.start_timeout.map(|time| time.as_secs()), Some(600));
+    assert!(config.groups["home-MDT0001"].auto_failback);
+}
+
+#[test]
+fn targets_start_by_their_true_roles() {
+    let config = config("", "");
+    for (name, before) in [
+        ("home-MDT0000", ""),
+        ("home-MDT0001", "home-MDT0000"),
+        ("mgs", "home-MDT0000 home-MDT0001"),
+        ("work-MDT0000", "home-MDT0000"),
+        ("work-OST000a", "work-MDT0000 home-MDT0000"),
+        ("other-MGT", ""),
+        ("other-MDT0000", "other-MGT"),
+    ] {
+        assert_eq!(config.resources[name].targets_before.join(" "), before, "{name}");
+    }
+}
+
+#[test]
+fn each_mistake_is_told_once_with_its_file_line_and_key() {
+    for (old, new, said) in [
+        ("name: work", "name: workplace", "work.yaml:1: name: \"workplace\" cannot be"),
+        ("name: work", "name: play", "work.yaml:1: name: the file of file system play must be called"),
+        (
+            "name: work",
+            "name: home",
+            "work.yaml:1: name: file system home is there already, in ha.d/home.yaml:1",
+        ),
+        ("mgs: home", "mgs: [home", "work.yaml:3: mgs[0]: this is no YAML"),
+        ("mgs: home", "mgs: hom", "work.yaml:2: mgs: there is no file system \"hom\"; did you mean home?"),
+        ("mgs: home", "mgs: work", "work.yaml:2: mgs: work has no MGS of its own"),
+        ("mgs: home", "", "work.yaml:1: targets: work has no MGS"),
+        ("mountpoint: /w", "mgs: true", "work.yaml:2: mgs: work has an MGS already: work-MDT0000"),
+        ("/dev/y", "/dev/y, mgs: true", "other.yaml:2: targets[1]: other has an MGS already"),
+        ("OST000A", "OST000A, mgs: true", "work.yaml:6: targets[1].mgs: an MGT is an MGS"),
+        ("{name: MDT0000", "{name: MDT0001", "work.yaml:1: targets: work has no MDT0000"),
+        ("{name: MDT0000", "{name: MDT0", "work.yaml:5: targets[0].name: \"MDT0\" is not the name"),
+        ("OST000A", "home-OST000a", "work.yaml:6: targets[1].name: home-OST000a is no target of work"),
+        ("OST000A", "work-MDT0000", "work.yaml:6: targets[1].name: work-MDT0000 is there already, in line 5"),
+        ("s2", "S1", "work.yaml:5: targets[0].serial: S1 is the device of the target in ha.d/home.yaml:10"),
+        ("serial: s2, ", "", "work.yaml:5: targets[0].format: no device is formatted without"),
+        ("s0", "s0, format: true", "home.yaml:4: targets[0].format: a target with `resource` is not"),
+        ("s0", "s0, hosts: a", "home.yaml:4: targets[0].hosts: a target with `resource` has this from"),
+        ("/dev/sda", "tank/m", "work.yaml:5: targets[0].format: a dataset is not formatted"),
+        ("/dev/sda", "-oloop", "work.yaml:5: targets[0].device: \"-oloop\" is neither"),
+        ("/w,", "/,", "work.yaml:5: targets[0].mountpoint: \"/\" is not a plain"),
+        (
+            "/dev/sdb",
+            "tank/o",
+            "work.yaml:6: targets[1].device: resource work-OST000a is the same device tank/o as mgs in ha.yaml:4",
+        ),
+        (", device: /dev/sdb", "", "work.yaml:6: targets[1].device: this key is missing"),
+        ("[x-c]", "[x-d]", "work.yaml:6: targets[1].hosts: there is no host \"x-d\""),
+        ("[x-c]", "[x-c, x-c]", "work.yaml:6: targets[1].hosts: x-c is in this list already"),
+        ("[x-c]", "[]", "work.yaml:6: targets[1].hosts: it has no host"),
+        (
+            "[10.0.0.3@tcp]",
+            "[]",
+            "work.yaml:5: targets[0].format: work-MDT0000 is not formatted without the NIDs of x-c",
+        ),
+        (
+            "mgs: home",
+            "mgs: other",
+            "work.yaml:5: targets[0].format: work-MDT0000 is not formatted without the NIDs of a",
+        ),
+        ("10.0.0.3@tcp", "10.0.0.3", "work.yaml:3: nids.x-c: \"10.0.0.3\" is not a NID"),
+        (
+            "'--mkfsoptions=-i 4096'",
+            "--reformat",
+            "home.yaml:12: targets[2].format_options: --reformat is never",
+        ),
+        (
+            "resource: mgs",
+            "resource: mgt",
+            "home.yaml:4: targets[0].resource: there is no resource mgt in a group; did you",
+        ),
+        ("resource: mgs", "resource: pool", "home.yaml:4: targets[0].resource: resource pool does not mount"),
+        (
+            "hosts: [x-c], device: /dev/sdb",
+            "resource: mgs",
+            "work.yaml:6: targets[1].resource: resource mgs mounts the target in ha.d/home.yaml:4",
+        ),
+        (
+            "resource_groups",
+            "- {name: other-MGT, kind: x/y}\nresource_groups",
+            "other.yaml:2: targets[1].name: resource other-MGT is there already, in ha.yaml:5",
+        ),
+    ] {
+        let told: Vec<_> = changed(old, new).expect_err(new).iter().map(ToString::to_string).collect();
+        assert!(told.len() == 1 && told[0].starts_with(&format!("ha.d/{said}")), "{said}: {told:#?}");
+    }
+}
+
+#[test]
+fn what_may_go_wrong_at_a_failover_is_warned_of() {
+    for (old, new, said) in [
+        ("/dev/mapper/m1", "/dev/sdc", "ha.d/home.yaml:5: targets[1].device: /dev/sdc may be another device"),
+        ("/dev/mapper/m1", "data/m1", "ha.d/home.yaml:5: targets[1].device: nothing imports the pool"),
+        (
+            "/dev/sdb",
+            "/dev/sdb, mountpoint: /w",
+            "ha.d/work.yaml:6: targets[1].mountpoint: work-OST000a is mounted on /w",
+        ),
+        ("[b, a]", "[b, x-c]", "ha.yaml:1: hosts[2]: host x-c cannot be fenced"),
+    ] {
+        let told: Vec<_> = changed(old, new).unwrap().warnings.iter().map(ToString::to_string).collect();
+        assert!(told.len() == 1 && told[0].starts_with(said), "{said}: {told:#?}");
+    }
+}
+
+#[test]
+fn a_successor_needs_no_files() {
+    let listed = "{name: z, mgs: home, targets: [{name: MDT0000, hosts: a, device: /dev/x}]}";
+    for list in ["", "file_systems:\n", &format!("file_systems: [{listed}]\n")] {
+        let config = config("", &format!("cluster: {{etcd: [m1]}}\n{list}"));
+        assert_eq!(config.file_systems.contains_key("z"), list.contains('['));
+        assert_eq!(load(config.source.as_ref().unwrap(), "etcd").unwrap().config, config);
+    }
+}
+
+#[test]
+fn servers_may_be_empty_and_the_sample_fits_them() {
+    let hosts = "hosts: [{hostname: mds1}, {hostname: mds2}]";
+    assert!(load(hosts, "f").unwrap().warnings[0].message.contains("no groups"));
+    let text = include_str!("../../../../conf/ha.d/scratch.yaml.sample").to_owned();
+    let loaded = load_with(hosts, "f", &[File { name: "scratch.yaml".to_owned(), text }]).unwrap();
+    assert_eq!(loaded.config.groups.len(), 3);
+}
+
+#[test]
+fn a_reload_tells_of_file_systems() {
+    let old = config("", "");
+    for (from, to, line) in [
+        ("10.0.0.3@tcp", "10.0.0.4@tcp", "~ file system work: NIDs of x-c 10.0.0.3@tcp -> 10.0.0.4@tcp"),
+        ("s2", "s3", "~ file system work: work-MDT0000 serial s2 -> s3"),
+        ("s2, format: true", "s2", "~ file system work: work-MDT0000 format true -> false"),
+        ("OST000A", "OST000B", "~ file system work: target work-OST000b is added"),
+        ("OST000A", "OST000B", "~ file system work: target work-OST000a is removed"),
+    ] {
+        let lines = difference(&old, &config(from, to));
+        assert!(lines.iter().any(|found| found == line), "{lines:#?}");
+    }
+    let lines = difference(&load(MAIN, "f").unwrap().config, &old);
+    assert!(lines.contains(&"+ file system work (2 targets, MGS on home-MDT0000)".to_owned()), "{lines:#?}");
+}
