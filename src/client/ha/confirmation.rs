@@ -31,18 +31,40 @@ async fn ask_first(
     without: &str,
     agrees: impl Fn() -> bool,
 ) -> Outcome {
-    let orders = [order];
-    if !asking.yes && !asking.acting.dry_run {
-        if !can_ask(without) {
-            return Outcome::Usage;
-        }
-        match carry_out(api, &orders, &Acting { dry_run: true, ..Acting::default() }).await {
-            Outcome::Done if agrees() => {}
-            Outcome::Done => return Outcome::Usage,
-            other => return other,
-        }
+    match agreement(api, &order, &asking, without, agrees).await {
+        Ok(()) => carry_out(api, &[order], &asking.acting).await,
+        Err(outcome) => outcome,
     }
-    carry_out(api, &orders, &asking.acting).await
+}
+
+async fn agreement(
+    api: &Api,
+    order: &Order,
+    asking: &Asking,
+    without: &str,
+    agrees: impl Fn() -> bool,
+) -> Result<(), Outcome> {
+    if asking.yes || asking.acting.dry_run {
+        return Ok(());
+    }
+    if !can_ask(without) {
+        return Err(Outcome::Usage);
+    }
+    match carry_out(api, std::slice::from_ref(order), &Acting { dry_run: true, ..Acting::default() }).await {
+        Outcome::Done if agrees() => Ok(()),
+        Outcome::Done => Err(Outcome::Usage),
+        other => Err(other),
+    }
+}
+
+/// Says what a command would do, and asks whether to go on. The error is how the program ends if not.
+pub(super) async fn agreed(api: &Api, order: &Order, asking: &Asking) -> Result<(), Outcome> {
+    agreement(api, order, asking, WITHOUT, go_on).await
+}
+
+/// The same, and carries it out.
+pub(super) async fn confirm(api: &Api, order: Order, asking: Asking) -> Outcome {
+    ask_first(api, order, asking, WITHOUT, go_on).await
 }
 
 /// Whether the line that is typed is one of those that are `right`; says `otherwise` if it is another.
@@ -151,5 +173,5 @@ pub(super) async fn etcd(api: &Api, command: EtcdCommand) -> Outcome {
         EtcdCommand::Detach(asking) => ("etcd/detach", asking),
         EtcdCommand::Attach(asking) => ("etcd/attach", asking),
     };
-    ask_first(api, Order::at(path, "cluster"), asking, WITHOUT, go_on).await
+    confirm(api, Order::at(path, "cluster"), asking).await
 }

@@ -10,9 +10,11 @@ pub mod confirmation;
 pub mod discover;
 pub mod draft;
 pub mod events;
+pub mod fs;
 pub mod halo;
 mod hastat;
 pub mod import;
+pub mod jobs;
 pub mod options;
 pub mod overview;
 pub mod status;
@@ -127,6 +129,9 @@ async fn run(options: Options) -> Outcome {
         },
         Command::History { object, json } => return events::history(&api, &object, json).await,
         Command::Wait { number, json } => return act::wait_for(&api, CommandId(number), json).await,
+        Command::Command(options) => return jobs::run(&api, options).await,
+        Command::Fs(command) => return fs::run(&api, command).await,
+        Command::Site(order) => return fs::orders::site(&api, order).await,
         Command::Validate(options) => return validate::run(&options).await,
         Command::Discover(options) => return discover::run(&options, false).await,
         Command::Import(options) => return import::run(&options),

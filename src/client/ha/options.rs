@@ -47,6 +47,14 @@ pub enum Command {
         #[arg(long)]
         json: bool,
     },
+    /// Show a command's jobs and their steps; pause, resume, cancel or retry it
+    Command(super::jobs::CommandOptions),
+    /// File systems as wholes: list, create, extend, start, stop
+    #[command(subcommand)]
+    Fs(super::fs::FsCommand),
+    /// Shut all servers down for power work, and start them again
+    #[command(subcommand)]
+    Site(super::fs::orders::SiteOrder),
     /// Manage groups again: look at them anew, then act
     Manage(Groups),
     /// Leave groups alone: only look at them

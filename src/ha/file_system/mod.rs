@@ -1,5 +1,6 @@
 //! Lustre file systems as wholes: their targets, the devices of these, and what may be formatted.
 
+pub mod clients;
 pub mod device;
 pub mod format;
 pub mod llog;

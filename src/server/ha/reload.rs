@@ -51,6 +51,15 @@ pub fn load(file: &Path) -> Result<Loaded, Vec<String>> {
     Ok(loaded)
 }
 
+/// As [`load`], on a thread that may block.
+///
+/// # Errors
+/// See [`load`].
+pub async fn read(file: &Path) -> Result<Loaded, Vec<String>> {
+    let path = file.to_owned();
+    tokio::task::spawn_blocking(move || load(&path)).await.map_err(|error| vec![error.to_string()])?
+}
+
 /// Reads the configuration again and has the manager use it.
 ///
 /// # Errors
@@ -62,9 +71,7 @@ pub async fn reload(
     reason: Option<String>,
     dry_run: bool,
 ) -> Result<Reloaded, Vec<String>> {
-    let path = file.to_owned();
-    let loaded = tokio::task::spawn_blocking(move || load(&path)).await;
-    let loaded = loaded.map_err(|error| vec![error.to_string()])??;
+    let loaded = read(file).await?;
     let old = manager.config().await.map_err(|error| vec![error.to_string()])?;
     let difference = config::difference(&old, &loaded.config);
     let command = Command::Reload { config: Box::new(loaded.config) };

@@ -68,7 +68,7 @@ impl Body {
     }
 }
 
-async fn order((context, ConnectInfo(caller)): &Operator, body: Body, command: Command) -> Answer {
+pub(super) async fn order((context, ConnectInfo(caller)): &Operator, body: Body, command: Command) -> Answer {
     let Body { reason, dry_run, .. } = body;
     let order = Order { command, by: caller.to_string(), reason, dry_run };
     let accepted = context.manager.order(order).await??;

@@ -4,6 +4,8 @@ mod commands;
 mod etcd;
 mod events;
 mod halo;
+mod job_orders;
+mod jobs;
 mod metrics;
 mod openapi;
 mod refusals;
@@ -47,6 +49,12 @@ pub fn router(context: Context) -> Router {
         .route("/ha/events", get(events::list))
         .route("/ha/events/stream", get(events::stream))
         .route("/ha/commands/{id}", get(commands::command))
+        .route("/ha/commands/{id}/jobs", get(jobs::list))
+        .route("/ha/commands/{id}/steps/{number}/output", get(jobs::output))
+        .route("/ha/commands/{id}/{verb}", post(jobs::steer))
+        .route("/ha/file-systems/{name}/{verb}", post(job_orders::file_system))
+        .route("/ha/targets/{name}/{verb}", post(job_orders::target))
+        .route("/ha/site/{verb}", post(job_orders::site))
         .route("/ha/groups/{id}/{verb}", post(commands::group))
         .route("/ha/hosts/{id}/{verb}", post(commands::host))
         .route("/ha/{verb}", post(commands::cluster))

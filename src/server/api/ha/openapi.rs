@@ -20,6 +20,21 @@ const fn command(path: &'static str, summary: &'static str) -> Operation {
     act(path, summary, COMMAND).accepted()
 }
 
+/// The same for an order that takes jobs.
+const JOBS: Members = &[
+    ("reason", "string"),
+    ("dry_run", "boolean"),
+    ("force", "boolean"),
+    ("writeconf", "boolean"),
+    ("remove", "boolean"),
+    ("repair", "boolean"),
+    ("except", "array"),
+];
+
+const fn jobs(path: &'static str, summary: &'static str) -> Operation {
+    act(path, summary, JOBS).accepted()
+}
+
 const OPERATIONS: &[Operation] = &[
     read("/api/v1/ha/status", "Everything at this moment", &[("revision", "integer"), ("wait", "integer")]),
     read(
@@ -37,6 +52,21 @@ const OPERATIONS: &[Operation] = &[
         "How far a command is; `wait`: answer when that changes, or after so many seconds",
         &[("wait", "integer")],
     ),
+    read("/api/v1/ha/commands/{id}/jobs", "A command with its jobs and their steps", &[]),
+    read("/api/v1/ha/commands/{id}/steps/{number}/output", "What a step has printed, from its server", &[]),
+    command("/api/v1/ha/commands/{id}/pause", "No new step of a command begins"),
+    command("/api/v1/ha/commands/{id}/resume", "Its steps begin again"),
+    command("/api/v1/ha/commands/{id}/cancel", "Its steps are killed, and it ends"),
+    command("/api/v1/ha/commands/{id}/retry", "What has failed of it, or was cancelled, is tried again"),
+    jobs("/api/v1/ha/file-systems/{name}/create", "Read the configuration again, and make a file system"),
+    jobs("/api/v1/ha/file-systems/{name}/extend", "The same for its new targets"),
+    jobs("/api/v1/ha/file-systems/{name}/start", "Start its targets, in order"),
+    jobs("/api/v1/ha/file-systems/{name}/stop", "Stop them; with `force` although it has clients"),
+    jobs("/api/v1/ha/file-systems/{name}/nids", "Read the configuration again, and give it those NIDs"),
+    jobs("/api/v1/ha/targets/{name}/retire", "An OST gets no new objects; with `remove` it is taken away"),
+    jobs("/api/v1/ha/targets/{name}/check", "Run e2fsck on a stopped target"),
+    jobs("/api/v1/ha/site/shutdown", "Stop everything, and shut the servers down, `except` some"),
+    jobs("/api/v1/ha/site/start", "Power the servers on, `except` some, and start what was stopped"),
     command("/api/v1/ha/groups/{id}/manage", "Look at a group anew, then keep it running"),
     command("/api/v1/ha/groups/{id}/unmanage", "Leave a group alone"),
     command("/api/v1/ha/groups/{id}/move", "Move a group `to` a host, or to the best other one"),

@@ -1,0 +1,135 @@
+//! `command`: a command's jobs and their steps, and steering them.
+
+use clap::{Args, Subcommand};
+use serde::Deserialize;
+
+use super::act::{Order, carry_out, wait_for};
+use super::api::Api;
+use super::options::Acting;
+use super::text::{lasting, moment, now, one_line};
+use super::{Outcome, print, say};
+use crate::client::table::{Table, columns};
+use crate::ha::command::Progress;
+use crate::ha::ids::CommandId;
+use crate::ha::jobs::status::{JobsStatus, Step};
+use crate::ha::ocf::Outcome as Ended;
+
+/// `command`.
+#[derive(Debug, Args)]
+pub struct CommandOptions {
+    /// Its number, as `status -v` lists them
+    pub number: u64,
+    /// As JSON
+    #[arg(long)]
+    pub json: bool,
+    /// What to do with it; without this it is shown.
+    #[command(subcommand)]
+    pub verb: Option<Verb>,
+}
+
+/// What can be done with a command.
+#[derive(Debug, Subcommand)]
+pub enum Verb {
+    /// Let its steps end, and begin no new one
+    Pause(Acting),
+    /// Let it go on
+    Resume(Acting),
+    /// Kill its steps, and end it when their processes are gone
+    Cancel(Acting),
+    /// Try again what has failed, or was cancelled
+    Retry(Acting),
+    /// Fetch from its server what a step has printed
+    Output {
+        /// The number of the step
+        step: u32,
+    },
+}
+
+#[derive(Deserialize)]
+struct Output {
+    output: String,
+}
+
+/// Shows or steers a command.
+pub async fn run(api: &Api, CommandOptions { number, json, verb }: CommandOptions) -> Outcome {
+    let path = format!("/api/v1/ha/commands/{number}");
+    let (word, acting, goes_on) = match verb {
+        Some(Verb::Pause(acting)) => ("pause", acting, false),
+        Some(Verb::Cancel(acting)) => ("cancel", acting, false),
+        Some(Verb::Resume(acting)) => ("resume", acting, true),
+        Some(Verb::Retry(acting)) => ("retry", acting, true),
+        Some(Verb::Output { step }) => {
+            let found = api.get::<Output>(&format!("{path}/steps/{step}/output")).await;
+            return found.map_or_else(Outcome::failed, |found| {
+                found.output.lines().for_each(|line| {
+                    say(&line.replace(|letter: char| letter.is_control() && letter != '\t', " "))
+                });
+                Outcome::Done
+            });
+        }
+        None => {
+            return api.get::<JobsStatus>(&format!("{path}/jobs")).await.map_or_else(
+                Outcome::failed,
+                |status| {
+                    print(&if json {
+                        format!("{}\n", serde_json::json!(status))
+                    } else {
+                        tree(&status, now())
+                    });
+                    Outcome::Done
+                },
+            );
+        }
+    };
+    let waits = goes_on && !acting.dry_run && !acting.no_wait;
+    let order = Order::new(format!("{path}/{word}"), &format!("command {number}"));
+    match carry_out(api, &[order], &Acting { no_wait: acting.no_wait || waits, ..acting.clone() }).await {
+        Outcome::Done if waits => wait_for(api, CommandId(number), acting.json).await,
+        other => other,
+    }
+}
+
+fn tree(status: &JobsStatus, now: i64) -> String {
+    let command = &status.command;
+    let reason = command.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+    let progress = match &command.progress {
+        Progress::Running { doing } => format!("goes on: {doing}"),
+        Progress::Done { .. } => "done".to_owned(),
+        Progress::Failed { reason } => format!("failed: {reason}"),
+    };
+    let given = format!("given {} by {}{reason}", moment(command.at), command.by);
+    let mut text = [format!("Command {}: {}", command.id, command.what), given, progress]
+        .map(|line| one_line(&line) + "\n")
+        .concat();
+    let mut table = Table::new(&["JOB", "STATE", "HOST", "BEGAN", "TOOK", "WHAT"]);
+    for job in &status.jobs {
+        let what = if job.detail.is_empty() { &job.what } else { &job.detail };
+        table.row([&job.object, &job.state.to_string(), "", "", "", what].map(one_line).to_vec());
+        job.steps.iter().for_each(|step| table.row(step_row(step, now)));
+    }
+    if !table.is_empty() {
+        text.push('\n');
+        table.print(columns(), &mut text);
+    }
+    text
+}
+
+fn step_row(step: &Step, now: i64) -> Vec<String> {
+    let state = match step.end.as_ref().map(|end| &end.outcome) {
+        None => "running".to_owned(),
+        Some(Ended::Exited(code)) => format!("exit {code}"),
+        Some(Ended::Signaled(signal)) => format!("signal {signal}"),
+        Some(Ended::TimedOut) => "timed out".to_owned(),
+        Some(Ended::NotRun(_)) => "not run".to_owned(),
+        Some(Ended::Lost) => "lost".to_owned(),
+    };
+    let took = lasting(step.end.as_ref().map_or(now, |end| end.at), step.began);
+    vec![
+        format!("  step {}", step.number),
+        state,
+        one_line(step.host.as_str()),
+        moment(step.began),
+        took,
+        one_line(&step.what),
+    ]
+}

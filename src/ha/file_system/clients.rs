@@ -1,0 +1,33 @@
+//! Who has a file system mounted.
+
+/// The NIDs of clients in what `lctl get_param mdt.*.exports.*.uuid` prints: for each NID the UUIDs of its connections, one a
+/// line. Those of other targets end in `_UUID`, and the NID of a client that has unmounted stays there with none.
+pub fn nids(printed: &str) -> Vec<&str> {
+    let (mut found, mut present) = (Vec::new(), None);
+    for line in printed.lines() {
+        let named = line.split_once(".exports.").and_then(|(_, rest)| rest.split_once(".uuid="));
+        present = named.map(|(nid, _)| nid).or(present);
+        let uuid = named.map_or(line, |(_, uuid)| uuid).trim();
+        if !uuid.is_empty() && !uuid.ends_with("_UUID") {
+            found.extend(present.take());
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn servers_and_those_who_have_left_are_no_clients() {
+        let printed = "\
+mdt.fs-MDT0000.exports.0@lo.uuid=
+fs-MDT0000-lwp-MDT0000_UUID
+be74d381-80dc-4b21-9215-5833fa0eb424
+1cbb1306-31d8-4e74-876a-91b545941cb8
+mdt.fs-MDT0000.exports.10.0.0.2@tcp.uuid=fs-MDT0000-lwp-OST0001_UUID
+mdt.fs-MDT0000.exports.10.0.0.8@tcp.uuid=
+mdt.fs-MDT0000.exports.10.0.0.9@o2ib1.uuid=47b305d5-cae1-4343-a2b2-578082fc18b5
+";
+        assert_eq!(super::nids(printed), ["0@lo", "10.0.0.9@o2ib1"]);
+    }
+}

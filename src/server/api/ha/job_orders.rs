@@ -1,0 +1,232 @@
+//! Orders to file systems, targets and the site. What an operator should know first is asked of the servers here.
+
+use axum::body::Bytes;
+use axum::extract::{ConnectInfo, Path};
+use axum::http::StatusCode;
+use axum::response::Response;
+use serde::Deserialize;
+
+use super::super::envelope::{Problem, good, no_such_verb};
+use super::Operator;
+use crate::ha::command::{Accepted, Command};
+use crate::ha::config::{self, Config};
+use crate::ha::file_system::device::Survey;
+use crate::ha::file_system::{FileSystem, Role, Target, clients};
+use crate::ha::ids::HostId;
+use crate::ha::jobs::order::{JobOrder, Retirement};
+use crate::ha::jobs::task::{Printed, Query};
+use crate::server::ha::handle::{Manager, Order};
+use crate::server::ha::reload;
+
+type Answer = Result<Response, Problem>;
+
+/// So many clients are named.
+const NAMED: usize = 50;
+/// The first version with `lctl del_ost` (lctl-del_ost(8)).
+const DEL_OST: [u32; 2] = [2, 16];
+
+/// What may be said with an order. All of it is optional.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Body {
+    reason: Option<String>,
+    dry_run: bool,
+    force: bool,
+    writeconf: bool,
+    remove: bool,
+    repair: bool,
+    #[serde(alias = "keep")]
+    except: Vec<HostId>,
+}
+
+/// An order on its way to the engine.
+struct Given<'a> {
+    operator: &'a Operator,
+    manager: &'a Manager,
+    body: Body,
+    /// The configuration that it rests on, and whether that is not in force yet.
+    config: (Config, bool),
+    /// What goes before and after the engine's consequences.
+    before: Vec<String>,
+    after: Vec<String>,
+}
+
+impl<'a> Given<'a> {
+    async fn new(operator: &'a Operator, bytes: &Bytes) -> Result<Self, Problem> {
+        let manager = &operator.0.manager;
+        let (body, config) = (super::super::body::parse(bytes)?, (manager.config().await?, false));
+        Ok(Self { operator, manager, body, config, before: Vec::new(), after: Vec::new() })
+    }
+
+    /// Reads the files again.
+    async fn reload(&mut self) -> Result<(), Problem> {
+        let loaded = reload::read(&self.operator.0.config_file).await;
+        let loaded = loaded.map_err(|errors| Problem { code: StatusCode::UNPROCESSABLE_ENTITY, errors })?;
+        if loaded.config != self.config.0 {
+            let difference = config::difference(&self.config.0, &loaded.config);
+            self.before.extend(difference.into_iter().map(|line| format!("configuration: {line}")));
+            self.before.extend(loaded.warnings.iter().map(|warning| format!("warning: {warning}")));
+            self.config = (loaded.config, true);
+        }
+        Ok(())
+    }
+
+    /// What `lctl get_param` prints where a target runs. `None`: it does not.
+    async fn get_param(&self, target: &Target, arguments: &[&str]) -> Option<Result<Printed, String>> {
+        let host = self.location(target).await?;
+        let arguments = ["get_param"].iter().chain(arguments).map(ToString::to_string).collect();
+        Some(self.manager.query(&host, Query::Lctl(arguments)).await.map_err(|denied| denied.message))
+    }
+
+    async fn location(&self, target: &Target) -> Option<HostId> {
+        let target = target.clone();
+        self.manager.read(move |engine| engine.target_location(&target).cloned()).await.ok()?
+    }
+
+    /// Names the clients of file systems that are about to be stopped, and refuses for their sake unless forced.
+    async fn mind_clients(&mut self, name: Option<&str>) -> Result<(), Problem> {
+        let mut told = Vec::new();
+        for system in
+            self.config.0.file_systems.values().filter(|system| name.is_none_or(|name| name == system.name))
+        {
+            told.extend(self.clients(system).await);
+        }
+        if !told.is_empty() && !self.body.force {
+            told.push("Unmount them first. With --force they wait until the file system is back.".to_owned());
+            return Err(Problem { code: StatusCode::CONFLICT, errors: told });
+        }
+        self.before.append(&mut told);
+        Ok(())
+    }
+
+    /// Every client is connected to MDT0000.
+    async fn clients(&self, system: &FileSystem) -> Option<String> {
+        let (name, mdt) =
+            (&system.name, system.targets.iter().find(|mdt| mdt.role == Role::Mdt && mdt.index == 0)?);
+        let printed = match self.get_param(mdt, &[&format!("mdt.{}.exports.*.uuid", mdt.name)]).await? {
+            Ok(printed) => printed,
+            Err(why) => return Some(format!("the clients of {name} cannot be listed: {why}")),
+        };
+        let mut nids = clients::nids(&printed.output);
+        let count = nids.len();
+        if count > NAMED {
+            nids.splice(NAMED.., ["..."]);
+        }
+        let hosts = if count == 1 { "1 client".to_owned() } else { format!("{count} clients") };
+        (count > 0).then(|| format!("{name} is mounted by {hosts}: {}", nids.join(", ")))
+    }
+
+    /// How far an OST is retired; says what is left on it.
+    async fn retirement(&mut self, name: &str) -> Retirement {
+        let mut systems = self.config.0.file_systems.values().cloned();
+        let found = systems
+            .find_map(|system| Some((system.targets.iter().find(|ost| ost.name == name)?.clone(), system)));
+        let Some((ost, system)) = found else { return Retirement::NoNewObjects };
+        self.after.extend(self.usage(&ost).await);
+        if !self.body.remove {
+            self.after.extend([
+                format!("on a client, this moves its files: lfs find MOUNT --ost {name}_UUID -type f -print0 | lfs_migrate -0 -y"),
+                format!("then: coordinatool-client fs retire-ost {name} --remove --mount MOUNT"),
+            ]);
+            return Retirement::NoNewObjects;
+        }
+        let survey = match self.location(&system.mgs).await {
+            Some(host) => self.manager.query::<Survey>(&host, Query::Survey { signatures: false }).await.ok(),
+            None => None,
+        };
+        let version = survey.and_then(|survey| survey.version).unwrap_or_default();
+        let version: Vec<u32> = version.split('.').map_while(|part| part.parse().ok()).collect();
+        if version[..] >= DEL_OST[..] { Retirement::Delete } else { Retirement::Deactivate }
+    }
+
+    async fn usage(&self, ost: &Target) -> Option<String> {
+        let names = ["kbytestotal", "kbytesfree", "filestotal", "filesfree"]
+            .map(|name| format!("osd-*.{}.{name}", ost.name));
+        let arguments: Vec<&str> = ["-n"].into_iter().chain(names.iter().map(String::as_str)).collect();
+        let printed = self.get_param(ost, &arguments).await?.ok()?;
+        let numbers: Vec<u64> =
+            printed.output.split_whitespace().map_while(|word| word.parse().ok()).collect();
+        let [total, free, objects, unused] = numbers[..] else { return None };
+        let (mebibytes, objects) = (total.saturating_sub(free) >> 10, objects.saturating_sub(unused));
+        Some(format!(
+            "{} holds {mebibytes} MiB in {objects} objects, its own and those made in advance among them",
+            ost.name
+        ))
+    }
+
+    /// The manager's own host stays on: nobody would tell how it has ended.
+    fn spared_hosts(&self) -> Vec<HostId> {
+        let own = crate::system::hostname();
+        let short = |name: &str| name.split('.').next().map(str::to_ascii_lowercase);
+        let hosts = self.config.0.hosts.keys();
+        let own =
+            hosts.filter(|host| short(host.as_str()) == short(&own) && !self.body.except.contains(host));
+        self.body.except.iter().chain(own).cloned().collect()
+    }
+
+    async fn give(self, order: JobOrder) -> Answer {
+        let (ConnectInfo(caller), Body { reason, dry_run, .. }) = (&self.operator.1, self.body);
+        let (config, is_new) = self.config;
+        let command = Command::Jobs { order: Box::new(order), config: is_new.then(|| Box::new(config)) };
+        let accepted =
+            self.manager.order(Order { command, by: caller.to_string(), reason, dry_run }).await??;
+        let consequences = [self.before, accepted.consequences, self.after].concat();
+        Ok(good(
+            if dry_run { StatusCode::OK } else { StatusCode::ACCEPTED },
+            Accepted { consequences, ..accepted },
+        ))
+    }
+}
+
+/// `POST /api/v1/ha/file-systems/{name}/{verb}`
+pub async fn file_system(
+    operator: Operator,
+    Path((name, verb)): Path<(String, String)>,
+    bytes: Bytes,
+) -> Answer {
+    let mut given = Given::new(&operator, &bytes).await?;
+    let order = match verb.as_str() {
+        "create" => JobOrder::Create(name.clone()),
+        "extend" => JobOrder::Extend(name.clone()),
+        "start" => JobOrder::Start(name.clone()),
+        "stop" => JobOrder::Stop(name.clone()),
+        "nids" => JobOrder::Nids { file_system: name.clone(), writeconf: given.body.writeconf },
+        other => return Err(no_such_verb(other, "create, extend, start, stop, nids")),
+    };
+    if matches!(order, JobOrder::Create(_) | JobOrder::Extend(_) | JobOrder::Nids { .. }) {
+        given.reload().await?;
+    }
+    if matches!(order, JobOrder::Stop(_) | JobOrder::Nids { .. }) {
+        given.mind_clients(Some(&name)).await?;
+    }
+    given.give(order).await
+}
+
+/// `POST /api/v1/ha/targets/{name}/{verb}`
+pub async fn target(
+    operator: Operator,
+    Path((target, verb)): Path<(String, String)>,
+    bytes: Bytes,
+) -> Answer {
+    let mut given = Given::new(&operator, &bytes).await?;
+    let order = match verb.as_str() {
+        "retire" => JobOrder::Retire { how: given.retirement(&target).await, target },
+        "check" => JobOrder::Check { target, repair: given.body.repair },
+        other => return Err(no_such_verb(other, "retire, check")),
+    };
+    given.give(order).await
+}
+
+/// `POST /api/v1/ha/site/{verb}`
+pub async fn site(operator: Operator, Path(verb): Path<String>, bytes: Bytes) -> Answer {
+    let mut given = Given::new(&operator, &bytes).await?;
+    let order = match verb.as_str() {
+        "shutdown" => {
+            given.mind_clients(None).await?;
+            JobOrder::ShutDownSite { except: given.spared_hosts() }
+        }
+        "start" => JobOrder::StartSite { except: given.body.except.clone() },
+        other => return Err(no_such_verb(other, "shutdown, start")),
+    };
+    given.give(order).await
+}

@@ -1,0 +1,52 @@
+//! The jobs of a command: how far they are, what their steps have printed, and steering them.
+
+use axum::body::Bytes;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use serde_json::json;
+
+use super::super::envelope::{Problem, good, no_such_verb};
+use super::commands::{Body, order};
+use super::{Context, Operator};
+use crate::ha::command::Command;
+use crate::ha::ids::CommandId;
+use crate::ha::jobs::order::Steering;
+use crate::ha::jobs::status::JobsStatus;
+use crate::ha::jobs::task::Query;
+
+type Answer = Result<Response, Problem>;
+
+async fn find(context: &Context, id: u64) -> Result<JobsStatus, Problem> {
+    let found = context.manager.read(move |engine| engine.jobs_status(CommandId(id))).await?;
+    found.ok_or_else(|| {
+        Problem::new(StatusCode::NOT_FOUND, format!("there is no command {id}, or it ended long ago"))
+    })
+}
+
+/// `GET /api/v1/ha/commands/{id}/jobs`
+pub async fn list(State(context): State<Context>, Path(id): Path<u64>) -> Answer {
+    Ok(good(StatusCode::OK, find(&context, id).await?))
+}
+
+/// `GET /api/v1/ha/commands/{id}/steps/{number}/output`: from the server that has run it.
+pub async fn output(State(context): State<Context>, Path((id, number)): Path<(u64, u32)>) -> Answer {
+    let jobs = find(&context, id).await?.jobs;
+    let step = jobs.into_iter().flat_map(|job| job.steps).find(|step| step.number == number);
+    let step = step
+        .ok_or_else(|| Problem::new(StatusCode::NOT_FOUND, format!("command {id} has no step {number}")))?;
+    let output: String = context.manager.query(&step.host, Query::Output(step.order)).await?;
+    Ok(good(StatusCode::OK, json!({ "output": output })))
+}
+
+/// `POST /api/v1/ha/commands/{id}/{verb}`
+pub async fn steer(operator: Operator, Path((id, verb)): Path<(u64, String)>, bytes: Bytes) -> Answer {
+    let steering = match verb.as_str() {
+        "pause" => Steering::Pause,
+        "resume" => Steering::Resume,
+        "cancel" => Steering::Cancel,
+        "retry" => Steering::Retry,
+        other => return Err(no_such_verb(other, "pause, resume, cancel, retry")),
+    };
+    order(&operator, Body::parse(&bytes)?, Command::Steer { command: CommandId(id), steering }).await
+}
