@@ -42,6 +42,9 @@ impl Cluster {
         command.arg("--state-dir").arg(directory.join("state").join(host));
         command.arg("--boot-id").arg(directory.join("boot").join(host));
         command.arg("--address-file").arg(&announced);
+        if let Some(site) = &self.site {
+            command.arg("--root").arg(site.root(host));
+        }
         command.args(&self.shape().agent_arguments);
         command.env(TEST_VARIABLE, &directory).env(MACHINE, directory.join(host)).env("RUST_BACKTRACE", "1");
         // The service manager of a host is a script: see `shut_down`.
@@ -104,6 +107,9 @@ impl Cluster {
     pub fn power_off(&mut self, host: &str) {
         self.agent(host).kill();
         kill_all(|| processes_of_host(self.directory(), host));
+        if let Some(site) = &self.site {
+            site.power_off(host);
+        }
         write(&self.directory().join("power").join(host), "off");
         for kind in ["active", "busy"] {
             for entry in fs::read_dir(self.directory().join(kind)).into_iter().flatten().flatten() {

@@ -12,6 +12,7 @@ use super::agents::{PORT, end_agents_of, write};
 use super::dark::Darkness;
 use super::manager::MANAGER;
 use super::shape::Shape;
+use super::site::{Entry, Site};
 use super::status::Status;
 use super::truth::{self, Record};
 use crate::directory::TestDirectory;
@@ -31,6 +32,7 @@ pub struct Cluster {
     expect_double: bool,
     /// Where each host has a network of its own.
     pub(super) networks: BTreeMap<String, FarNetwork>,
+    pub(super) site: Option<Site>,
     darkness: Option<Darkness>,
     // Last: it goes after all processes.
     directory: TestDirectory,
@@ -53,6 +55,7 @@ impl Cluster {
             managers: BTreeMap::new(),
             expect_double: false,
             networks: BTreeMap::new(),
+            site: None,
             darkness: None,
             directory,
         };
@@ -306,6 +309,9 @@ impl Cluster {
         if !violations.is_empty() {
             text += &format!("violations: {violations:?}\n");
         }
+        if let Some(site) = &self.site {
+            text += &format!("mounted: {:?}\n", site.mounted());
+        }
         match self.try_status(MANAGER) {
             Some(status) => text += &describe(&status),
             None => text += "the manager does not answer\n",
@@ -350,7 +356,13 @@ impl Drop for Cluster {
         self.managers.clear();
         self.agents.clear();
         end_agents_of(self.directory.path());
-        let found = truth::violations(self.directory.path());
+        let mut found = truth::violations(self.directory.path());
+        if let Some(site) = self.site.take() {
+            site.end();
+            let record =
+                |Entry { host, what, serial, detail }| Record { host, what, resource: serial, code: detail };
+            found.extend(site.violations().into_iter().map(record));
+        }
         if !found.is_empty() && !self.expect_double && !std::thread::panicking() {
             self.directory.keep();
             panic!("started twice: {found:?}; logs: {}", self.directory.path().display());

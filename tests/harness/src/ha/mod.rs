@@ -18,6 +18,7 @@
 //! - What shall *not* happen is given time by [`Cluster::settle`].
 //! - Each test fails at its end if a resource was ever started while it was active, or about to be, on another host
 //!   ([`Cluster::expect_double`] is for what may be active twice). A test may ask for it earlier: [`Cluster::doubles`].
+//! - [`Cluster::with_site`] gives the hosts disks and Lustre's programs: see `tests/ha_file_systems/main.rs`.
 //! - All processes, cgroups and files go with the cluster; logs are kept if the test fails (`COORDINATOOL_KEEP_LOGS` keeps
 //!   them always).
 
@@ -28,7 +29,9 @@ mod etcd;
 pub mod http;
 mod isolated;
 mod manager;
+mod servers;
 mod shape;
+mod site;
 mod status;
 mod truth;
 
@@ -36,6 +39,8 @@ pub(crate) use agents::end_agents_of;
 pub use cluster::Cluster;
 pub use etcd::Etcd;
 pub use http::Answer;
+pub use servers::{CLIENT, Disk};
 pub use shape::{Fencing, GroupShape, Shape};
+pub use site::{Entry, Site};
 pub use status::{Alert, Command, Event, Failure, Group, Host, Manager, Resource, Seen, Status};
 pub use truth::Record;

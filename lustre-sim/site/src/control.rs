@@ -1,0 +1,169 @@
+//! `lustre-sim-site`: builds a site, and cuts the power of its hosts.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+
+use clap::{Parser, Subcommand};
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::disk::Disk;
+use crate::exit::{Exit, Result};
+use crate::programs;
+use crate::site::Site;
+
+/// Servers with shared disks in a directory. With SITE/hosts/HOST/bin first in PATH you are on that host.
+#[derive(Debug, Parser)]
+#[command(version)]
+struct Arguments {
+    /// The directory of the site
+    site: PathBuf,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Add a server or client, or give it other NIDs
+    Host {
+        #[arg(value_parser = name)]
+        name: String,
+        nids: Vec<String>,
+    },
+    /// Add a blank disk, or show one to more hosts
+    Disk {
+        /// Its WWN, in hexadecimal digits
+        #[arg(value_parser = name)]
+        serial: String,
+        /// Who sees it under which name, such as oss1:sdb
+        #[arg(value_name = "HOST:NAME")]
+        seen: Vec<String>,
+        /// Its size in MiB
+        #[arg(long, default_value_t = 10240, value_parser = clap::value_parser!(u32).range(1..))]
+        size: u32,
+    },
+    /// Put somebody else's data on a disk
+    Sign {
+        #[arg(value_parser = name)]
+        serial: String,
+        /// As blkid calls it: xfs, LVM2_member, gpt
+        kind: String,
+        #[arg(default_value = "")]
+        label: String,
+    },
+    /// Cut the power of a host: its programs, mounts and parameters are gone
+    PowerOff {
+        #[arg(value_parser = name)]
+        host: String,
+    },
+}
+
+fn name(text: &str) -> std::result::Result<String, &'static str> {
+    let is_name = !text.is_empty() && text.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it));
+    is_name.then(|| text.to_owned()).ok_or("only letters, digits, - and _ are allowed")
+}
+
+pub fn run() -> Result {
+    let Arguments { site: directory, command } = Arguments::parse();
+    for below in ["disks", "holds"] {
+        fs::create_dir_all(directory.join(below))?;
+    }
+    let mut site = Site::open(&directory.canonicalize()?)?;
+    match command {
+        Command::Host { name, nids } => add_host(&mut site, &name, nids)?,
+        Command::Disk { serial, seen, size } => {
+            if !site.disk_path(&serial).exists() {
+                File::create(site.disk_path(&serial))?.set_len(u64::from(size) << 20)?;
+            }
+            for one in seen {
+                let known =
+                    |(host, device): &(&str, &str)| site.hosts.contains_key(*host) && name(device).is_ok();
+                let wrong = || Exit::new(2, format!("{one}: expected HOST:NAME, with a host of the site"));
+                let (host, device) = one.split_once(':').filter(known).ok_or_else(wrong)?;
+                attach(&mut site, host, device, &serial)?;
+            }
+        }
+        Command::Sign { serial, kind, label } => {
+            Disk { kind: Some(kind), label, ..Disk::default() }.write(&site.disk_path(&serial))?;
+        }
+        Command::PowerOff { host } if site.hosts.contains_key(&host) => power_off(&mut site, &host)?,
+        Command::PowerOff { host } => return Err(Exit::new(2, format!("the site has no host {host}"))),
+    }
+    Ok(())
+}
+
+fn add_host(site: &mut Site, name: &str, nids: Vec<String>) -> io::Result<()> {
+    let (root, program) = (site.root(name), std::env::current_exe()?);
+    for below in ["bin", "dev/disk/by-id", "sys/block", "proc/self", "run", "mnt"] {
+        fs::create_dir_all(root.join(below))?;
+    }
+    link(&program, &site.directory.join("lustre-sim-site"))?;
+    for (name, _) in programs::ALL {
+        link(&program, &root.join("bin").join(name))?;
+    }
+    site.machine(name).nids = nids;
+    site.save(name)
+}
+
+/// What the kernel and udev show of a SCSI disk.
+fn attach(site: &mut Site, host: &str, name: &str, serial: &str) -> io::Result<()> {
+    let (root, sectors) = (site.root(host), site.size(serial)? * 2);
+    let devices = &mut site.machine(host).devices;
+    devices.insert(name.to_owned(), serial.to_owned());
+    let block = root.join("sys/block").join(name);
+    for below in ["holders", "device"] {
+        fs::create_dir_all(block.join(below))?;
+    }
+    for (file, text) in [
+        ("size", sectors.to_string()),
+        ("ro", "0".to_owned()),
+        ("dev", format!("8:{}", 16 * devices.len())),
+        ("device/wwid", format!("naa.{serial}")),
+        ("device/vendor", "STANDIN ".to_owned()),
+        ("device/model", "Shared disk     ".to_owned()),
+    ] {
+        fs::write(block.join(file), text + "\n")?;
+    }
+    link(&Path::new("../../../disks").join(serial), &root.join("dev").join(name))?;
+    link(&Path::new("../..").join(name), &root.join(format!("dev/disk/by-id/wwn-0x{serial}")))?;
+    site.save(host)
+}
+
+fn link(target: &Path, link: &Path) -> io::Result<()> {
+    match link.read_link() {
+        Ok(present) if present == target => return Ok(()),
+        Ok(_) => fs::remove_file(link)?,
+        Err(_) => {}
+    }
+    symlink(target, link)
+}
+
+/// The site is locked, so no program is in the middle of a change.
+fn power_off(site: &mut Site, host: &str) -> io::Result<()> {
+    let bin = site.root(host).join("bin");
+    while let left @ [_, ..] = processes(&bin)?.as_slice() {
+        for process in left {
+            // It may have ended by itself.
+            let _ = kill_process(*process, Signal::KILL);
+        }
+    }
+    let _ = fs::remove_file(site.root(host).join(programs::SHUTDOWN));
+    let machine = site.machine(host);
+    machine.mounts.clear();
+    machine.values.clear();
+    site.note(host, "power-off", "-", "-")?;
+    site.save(host)
+}
+
+/// What runs on a host: all others whose `PATH` begins with its `bin`.
+fn processes(bin: &Path) -> io::Result<Vec<Pid>> {
+    let wanted = format!("PATH={}:", bin.display());
+    let found = fs::read_dir("/proc")?.flatten().filter_map(|entry| {
+        let process = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
+        let environment = fs::read(entry.path().join("environ")).ok()?;
+        let is_there = environment.split(|&byte| byte == 0).any(|one| one.starts_with(wanted.as_bytes()));
+        (is_there && process != rustix::process::getpid()).then_some(process)
+    });
+    Ok(found.collect())
+}

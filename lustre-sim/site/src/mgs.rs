@@ -1,0 +1,265 @@
+//! The configuration logs of an MGS (`lustre/mgs/mgs_llog.c`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use rustix::io::Errno;
+use serde::{Deserialize, Serialize};
+
+use crate::disk::{MDT, Mountdata, NO_PRIMNODE, UPDATE, VIRGIN, WRITECONF};
+
+/// The log of `set_param -P`.
+pub const PARAMS: &str = "params";
+
+/// What an MGS keeps on its disk.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Mgs {
+    pub logs: BTreeMap<String, Vec<Section>>,
+    /// The targets whose index is taken.
+    pub targets: BTreeSet<String>,
+}
+
+/// Records between two markers. What is cancelled keeps its numbers.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Section {
+    pub cancelled: bool,
+    pub entry: Entry,
+}
+
+/// What a section is about.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum Entry {
+    /// Records that only have to be printed.
+    Setup(Vec<String>),
+    /// A target, and the hosts where it is looked for.
+    Connection {
+        target: String,
+        nodes: Vec<String>,
+    },
+    Setting(Setting),
+}
+
+/// A permanent parameter.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Setting {
+    /// The parameters that it sets on a host.
+    pub pattern: String,
+    pub value: String,
+    /// As it is printed.
+    pub record: String,
+}
+
+impl Mgs {
+    /// A target starts on a host with these NIDs. Whether the logs were written for it: `mgs_target_reg` in
+    /// `lustre/mgs/mgs_handler.c`.
+    pub fn register(&mut self, data: &Mountdata, nids: &[String]) -> Result<bool, Errno> {
+        let (name, partners) = (data.name(), data.nodes("failover.node"));
+        let mut writeconf = data.has(WRITECONF);
+        if !data.has(VIRGIN | WRITECONF | UPDATE) {
+            if self.logs.contains_key(&client_log(&data.fsname)) {
+                return if self.targets.contains(&name) { Ok(false) } else { Err(Errno::NOENT) };
+            }
+            writeconf = true;
+        } else if !data.has(NO_PRIMNODE)
+            && partners.iter().flat_map(|node| node.split(',')).any(|nid| nids.iter().any(|own| own == nid))
+        {
+            return Err(Errno::ADDRNOTAVAIL);
+        }
+        if writeconf && data.has(MDT) && data.index == Some(0) {
+            self.logs.retain(|log, _| fsname(log) != data.fsname);
+            self.targets.retain(|target| fsname(target) != data.fsname);
+        }
+        let is_new = self.targets.insert(name.clone());
+        if !is_new && data.has(VIRGIN) && !writeconf {
+            return Err(Errno::ADDRINUSE);
+        }
+        if !writeconf && !data.has(VIRGIN) {
+            self.change_nodes(&name, |nodes| nodes.extend(partners.iter().cloned()));
+            return Ok(false);
+        }
+        self.write_own_log(data);
+        // The sections of a target that is known are left as they are, with their NIDs (`mgs_write_log_target`).
+        if is_new {
+            self.announce(data, [nids.join(",")].into_iter().chain(partners).collect());
+        }
+        Ok(true)
+    }
+
+    fn write_own_log(&mut self, data: &Mountdata) {
+        let name = data.name();
+        self.logs.remove(&name);
+        if !data.has(MDT) {
+            let attach = format!("attach, device: {name}, type: obdfilter, UUID: {name}_UUID");
+            let setup = format!("setup, device: {name}, UUID: dev, node: type, options: f");
+            return self.add(&name, Entry::Setup(vec![attach, setup]));
+        }
+        let lov = format!("{name}-mdtlov");
+        self.add(&name, set_up(&lov, "lov"));
+        let records = vec![
+            format!("attach, device: {name}, type: mdt, UUID: {name}_UUID"),
+            format!("new_profile, name: {name}, lov: {lov}"),
+            format!(
+                "setup, device: {name}, UUID: {name}_UUID, node: {}, options: {lov}, failout: f",
+                index(&name)
+            ),
+        ];
+        self.add(&name, Entry::Setup(records));
+        let others = self.connections(&client_log(&data.fsname)).filter(|(target, _)| *target != name);
+        let others: Vec<_> = others.map(|(target, nodes)| (target.to_owned(), nodes.to_vec())).collect();
+        for (target, nodes) in others {
+            self.add(&name, Entry::Connection { target, nodes });
+        }
+    }
+
+    /// Tells clients and MDTs of a new target.
+    fn announce(&mut self, data: &Mountdata, nodes: Vec<String>) {
+        let (target, client) = (data.name(), client_log(&data.fsname));
+        if !self.logs.contains_key(&client) {
+            let (lov, lmv) = (format!("{}-clilov", data.fsname), format!("{}-clilmv", data.fsname));
+            self.add(&client, set_up(&lov, "lov"));
+            self.add(&client, set_up(&lmv, "lmv"));
+            self.add(
+                &client,
+                Entry::Setup(vec![format!("new_profile, name: {client}, lov: {lov}, lmv: {lmv}")]),
+            );
+        }
+        for log in self.mdts(&data.fsname).into_iter().chain([client]).filter(|log| *log != target) {
+            self.add(&log, Entry::Connection { target: target.clone(), nodes: nodes.clone() });
+        }
+    }
+
+    fn add(&mut self, log: &str, entry: Entry) {
+        self.logs.entry(log.to_owned()).or_default().push(Section { cancelled: false, entry });
+    }
+
+    pub fn change_nodes(&mut self, name: &str, change: impl Fn(&mut Vec<String>)) {
+        for section in self.logs.values_mut().flatten() {
+            match &mut section.entry {
+                Entry::Connection { target, nodes } if target == name => change(nodes),
+                _ => {}
+            }
+        }
+    }
+
+    /// Cancels what a log has for a parameter, and adds the setting unless it is to be deleted (`mgs_wlp_lcfg`). Whether it is
+    /// new: the same value again is not written, and so reaches nobody.
+    pub fn set(&mut self, log: &str, setting: &Setting, delete: bool) -> bool {
+        if !delete && self.settings(log).any(|present| present == setting) {
+            return false;
+        }
+        for section in self.logs.get_mut(log).into_iter().flatten() {
+            section.cancelled |=
+                matches!(&section.entry, Entry::Setting(old) if old.pattern == setting.pattern);
+        }
+        if !delete {
+            self.add(log, Entry::Setting(setting.clone()));
+        }
+        !delete
+    }
+
+    /// The logs of the MDTs of a file system.
+    pub fn mdts(&self, system: &str) -> Vec<String> {
+        self.logs.keys().filter(|log| fsname(log) == system && is_mdt(log)).cloned().collect()
+    }
+
+    fn entries(&self, log: &str) -> impl Iterator<Item = &Entry> + use<'_> {
+        let sections = self.logs.get(log).into_iter().flatten();
+        sections.filter(|section| !section.cancelled).map(|section| &section.entry)
+    }
+
+    pub fn settings(&self, log: &str) -> impl Iterator<Item = &Setting> + use<'_> {
+        self.entries(log).filter_map(|entry| if let Entry::Setting(it) = entry { Some(it) } else { None })
+    }
+
+    /// The targets that the reader of a log talks to, and where.
+    pub fn connections(&self, log: &str) -> impl Iterator<Item = (&str, &[String])> + use<'_> {
+        self.entries(log).filter_map(|entry| match entry {
+            Entry::Connection { target, nodes } => Some((target.as_str(), nodes.as_slice())),
+            _ => None,
+        })
+    }
+
+    /// The records of a log with their numbers, as `llog_print` shows them.
+    pub fn print(&self, log: &str) -> Vec<(usize, String)> {
+        let (mut printed, mut marker) = (Vec::new(), 1);
+        for section in self.logs.get(log).into_iter().flatten() {
+            let records = match &section.entry {
+                Entry::Setup(records) => records.clone(),
+                Entry::Connection { target, nodes } => connection(log, target, nodes),
+                Entry::Setting(setting) => vec![setting.record.clone()],
+            };
+            let numbered = (marker + 1..).zip(&records).filter(|_| !section.cancelled);
+            printed
+                .extend(numbered.map(|(at, record)| (at, format!("- {{ index: {at}, event: {record} }}"))));
+            marker += records.len() + 2;
+        }
+        printed
+    }
+}
+
+pub fn client_log(fsname: &str) -> String {
+    format!("{fsname}-client")
+}
+
+/// Of a target or log.
+pub fn fsname(name: &str) -> &str {
+    name.rsplit_once('-').map_or("", |(fsname, _)| fsname)
+}
+
+pub fn is_mdt(name: &str) -> bool {
+    name.rsplit_once('-').is_some_and(|(_, own)| own.starts_with("MDT"))
+}
+
+pub fn index(target: &str) -> u16 {
+    let digits = target.get(target.len().saturating_sub(4)..).unwrap_or_default();
+    u16::from_str_radix(digits, 16).unwrap_or_default()
+}
+
+/// The device through which an MDT talks to another target.
+pub fn proxy(mdt: &str, target: &str) -> String {
+    format!("{target}-{}-MDT{:04x}", if is_mdt(target) { "osp" } else { "osc" }, index(mdt))
+}
+
+fn set_up(device: &str, kind: &str) -> Entry {
+    let attach = format!("attach, device: {device}, type: {kind}, UUID: {device}_UUID");
+    Entry::Setup(vec![attach, format!("setup, device: {device}, UUID: ")])
+}
+
+fn connection(log: &str, target: &str, nodes: &[String]) -> Vec<String> {
+    let system = fsname(target);
+    let (device, kind, owner) = match (is_mdt(log), is_mdt(target)) {
+        (true, true) => (proxy(log, target), "osp", format!("{log}-mdtlov")),
+        (true, false) => (proxy(log, target), "osc", format!("{log}-mdtlov")),
+        (false, true) => (format!("{target}-mdc"), "mdc", format!("{system}-clilmv")),
+        (false, false) => (format!("{target}-osc"), "osc", format!("{system}-clilov")),
+    };
+    let mut records = Vec::new();
+    for (number, nids) in nodes.iter().enumerate() {
+        let node = nids.split(',').next().unwrap_or_default();
+        records.extend(
+            nids.split(',').map(|nid| format!("add_uuid, nid: {nid}({:#x}), node: {node}", bits(nid))),
+        );
+        if number == 0 {
+            records.push(format!("attach, device: {device}, type: {kind}, UUID: {owner}_UUID"));
+            records.push(format!("setup, device: {device}, UUID: {target}_UUID, node: {node}"));
+        } else {
+            records.push(format!("add_conn, device: {device}, node: {node}"));
+        }
+    }
+    let place = format!("{target}_UUID, index: {}, gen: 1", index(target));
+    records.push(match kind {
+        "osc" => format!("add_osc, device: {owner}, ost: {place}"),
+        "osp" => format!("add_mdc, device: {owner}, mdt: {place}"),
+        _ => format!("add_mdc, device: {owner}, mdt: {place}, UUID: {device}_UUID"),
+    });
+    records
+}
+
+/// A NID as a number: the kind of its network, the number of that, and the address.
+fn bits(nid: &str) -> u64 {
+    let (address, network) = nid.split_once('@').unwrap_or_default();
+    let (kind, number) =
+        network.strip_prefix("o2ib").map_or((2, network.trim_start_matches("tcp")), |it| (5, it));
+    let address = address.parse().map_or(0, Ipv4Addr::to_bits);
+    kind << 48 | u64::from(number.parse::<u16>().unwrap_or(0)) << 32 | u64::from(address)
+}

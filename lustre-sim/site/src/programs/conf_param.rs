@@ -1,0 +1,66 @@
+//! Into which logs `lctl conf_param` writes what (`mgs_write_log_param` in `lustre/mgs/mgs_llog.c`).
+
+use rustix::io::Errno;
+
+use crate::mgs::{self, Mgs, Setting};
+
+/// The logs and settings for `DEVICE.KIND.NAME=VALUE`. A kind that is not known is ignored, as by the real one.
+pub fn settings(logs: &Mgs, operand: &str, delete: bool) -> Result<Vec<(String, Setting)>, Errno> {
+    let (key, value) = operand.split_once('=').or(delete.then_some((operand, ""))).ok_or(Errno::INVAL)?;
+    let (device, parameter) = key.split_once('.').ok_or(Errno::INVAL)?;
+    let (kind, name) = parameter.split_once('.').unwrap_or_default();
+    let is_target = logs.targets.contains(device);
+    let system = if is_target { mgs::fsname(device) } else { device };
+    let client = mgs::client_log(system);
+    if !logs.logs.contains_key(&client) {
+        return Err(Errno::INVAL);
+    }
+    // Into a log, for a device as that names it, and for this directory of parameters.
+    let setting = |log: &str, device: &str, directory: &str| {
+        let record = format!("conf_param, device: {device}, parameter: {parameter}={value}");
+        (log.to_owned(), Setting { pattern: format!("{directory}.{name}"), value: value.to_owned(), record })
+    };
+    let own = |kind: &str| vec![setting(device, device, &format!("{kind}.{device}*"))];
+    Ok(match (kind, is_target) {
+        ("sys", _) => {
+            let setting = global(name, if delete { "" } else { value })?;
+            let all = logs.logs.keys().filter(|log| mgs::fsname(log) == system);
+            all.map(|log| (log.clone(), setting.clone())).collect()
+        }
+        ("llite", false) => vec![setting(&client, &client, &format!("llite.{system}-*"))],
+        ("osc" | "mdc", true) => {
+            let mut all =
+                vec![setting(&client, &format!("{device}-{kind}"), &format!("{kind}.{device}-{kind}-*"))];
+            for mdt in logs.mdts(system).iter().filter(|_| kind == "osc") {
+                let proxy = mgs::proxy(mdt, device);
+                all.push(setting(mdt, &proxy, &format!("osp.{proxy}")));
+            }
+            all
+        }
+        ("llite", true) | ("osc" | "mdc", false) => return Err(Errno::INVAL),
+        ("mdt", false) => {
+            logs.mdts(system).iter().map(|mdt| setting(mdt, mdt, &format!("mdt.{mdt}"))).collect()
+        }
+        ("lov", true) => vec![setting(device, &format!("{device}-mdtlov"), &format!("lod.{device}-mdtlov"))],
+        ("mdt" | "mdd" | "lod", true) => own(kind),
+        ("ost", true) => own("obdfilter"),
+        ("osd", true) => own("osd-ldiskfs"),
+        ("mdd" | "lod" | "ost" | "osd", false) => return Err(Errno::NODEV),
+        _ => Vec::new(),
+    })
+}
+
+/// `mgs_write_log_sys`. It wants a number even to delete one, so that cannot be done.
+fn global(name: &str, value: &str) -> Result<Setting, Errno> {
+    let numbered =
+        |event| value.parse::<u32>().map(|it| format!("{event}, num: {it:#08x}")).or(Err(Errno::INVAL));
+    let event = match name {
+        "timeout" => numbered("set_timeout")?,
+        "ldlm_timeout" => numbered("set_ldlm_timeout")?,
+        "at_min" | "at_max" | "at_extra" | "at_early_margin" | "at_history" => numbered("conf_param")?,
+        "jobid_var" => "conf_param".to_owned(),
+        _ => return Err(Errno::INVAL),
+    };
+    let record = format!("{event}, parameter: sys.{name}={value}");
+    Ok(Setting { pattern: name.to_owned(), value: value.to_owned(), record })
+}

@@ -1,0 +1,263 @@
+//! `lctl` on a server (`lustre/utils/lustre_param.c`, `lustre/utils/obd.c`).
+
+use std::collections::BTreeSet;
+
+use rustix::io::Errno;
+
+use super::conf_param;
+use crate::exit::{Exit, Result};
+use crate::host::Host;
+use crate::mgs::{self, Entry, PARAMS, Setting};
+use crate::options::Options;
+use crate::parameters::{Tree, VERSION, matcher, path_of};
+use crate::site::Site;
+
+/// One call.
+struct Lctl<'a> {
+    site: Site,
+    host: &'a str,
+}
+
+pub fn run(host: &Host, arguments: &[String]) -> Result {
+    let mut lctl = Lctl { site: host.site()?, host: &host.name };
+    let arguments = match arguments {
+        [option, device, rest @ ..] if option == "--device" => {
+            if device.trim_start_matches('$') != "MGS" || lctl.mgs().is_err() {
+                return Err(Exit::errno(Errno::INVAL, format_args!("No device found for name {device}")));
+            }
+            rest
+        }
+        all => all,
+    };
+    let Some((command, rest)) = arguments.split_first() else {
+        return Err(Exit::unsupported("lctl: its prompt"));
+    };
+    let options = |known| Options::parse(command, known, rest).map_err(|_| usage(command));
+    match command.as_str() {
+        "--version" | "version" => println!("lctl {VERSION}"),
+        "list_nids" if lctl.site.nids(lctl.host).is_empty() => {
+            return Err(Exit::new(1, "IOC_LIBCFS_GET_NI error 100: Network is down"));
+        }
+        "list_nids" => println!("{}", lctl.site.nids(lctl.host).join("\n")),
+        "dl" | "device_list" => lctl.list_devices()?,
+        "get_param" => lctl.read(command, &options("no-name|n only-name|N recursive|R")?)?,
+        "list_param" => lctl.read(command, &options("classify|F recursive|R")?)?,
+        "set_param" => lctl.set_param(&options("no-name|n permanent|P delete|d")?)?,
+        "conf_param" => lctl.conf_param(&options("d")?)?,
+        "llog_catlist" => {
+            for log in lctl.site.disk(&lctl.mgs()?)?.mgs.logs.keys().filter(|log| *log != PARAMS) {
+                println!("config_log: {log}");
+            }
+        }
+        "llog_print" => lctl.print_log(&options("start|s= end|e=")?)?,
+        "replace_nids" => lctl.replace_nids(rest)?,
+        "del_ost" => lctl.del_ost(&options("dryrun|n target|t=")?)?,
+        _ => return Err(Exit::unsupported(format_args!("lctl {command}"))),
+    }
+    Ok(())
+}
+
+/// Prints how a command is used; the exit code is `CMD_HELP`.
+fn usage(command: &str) -> Exit {
+    match command {
+        "del_ost" => println!(
+            "permanently delete OST records\ncancel records from MGS config logs to remove an OST permanently.\n\
+             usage: del_ost [--dryrun] --target FSNAME-OSTxxxx\n"
+        ),
+        "replace_nids" => println!(
+            "replace primary NIDs for device (clients/servers must be unmounted)\n\
+             usage: replace_nids <DEVICE> <NID1>[,NID2,NID3:NID4,NID5:NID6]"
+        ),
+        _ => println!("usage: {command} [OPTION...] ARGUMENT..."),
+    }
+    Exit::new(4, "")
+}
+
+fn no_parameter(command: &str, pattern: &str) -> Exit {
+    Exit::errno(Errno::NOENT, format_args!("error: {command}: param_path '{}'", path_of(pattern)))
+}
+
+/// Goes on after a failure; the first one gives the exit code.
+fn each(operands: &[String], mut run: impl FnMut(&str) -> Result) -> Result {
+    let failures: Vec<Exit> = operands.iter().filter_map(|operand| run(operand).err()).collect();
+    let messages: Vec<&str> = failures.iter().map(|failure| failure.message.as_str()).collect();
+    failures.first().map_or(Ok(()), |first| Err(Exit::new(first.code, messages.join("\n"))))
+}
+
+impl Lctl<'_> {
+    /// The serial of the disk of the MGS that runs here.
+    fn mgs(&self) -> Result<String> {
+        let mount = self.site.mounts(self.host).iter().find(|mount| mount.is_mgs);
+        mount
+            .map(|mount| mount.mgs.clone())
+            .ok_or_else(|| Exit::new(19, "This command must be run on the MGS."))
+    }
+
+    fn list_devices(&self) -> Result {
+        let devices = Tree::of(&self.site, self.host)?.devices;
+        for (number, (kind, name)) in devices.iter().filter(|(kind, _)| *kind != "llite").enumerate() {
+            let name = if *kind == "osd-ldiskfs" { format!("{name}-osd") } else { name.clone() };
+            println!("{number:3} UP {kind} {name} {name}{} 5", if *kind == "mgs" { "" } else { "_UUID" });
+        }
+        Ok(())
+    }
+
+    /// `get_param` and `list_param`.
+    fn read(&self, command: &str, options: &Options) -> Result {
+        if options.operands.is_empty() {
+            return Err(usage(command));
+        }
+        let tree = Tree::of(&self.site, self.host)?;
+        let directories =
+            tree.parameters.keys().flat_map(|path| path.match_indices('/').map(|(at, _)| &path[..at]));
+        let paths: BTreeSet<&str> = directories.chain(tree.parameters.keys().map(String::as_str)).collect();
+        each(&options.operands, |pattern| {
+            let matches = matcher(pattern);
+            let is_below = |path: &str| path.match_indices('/').any(|(at, _)| matches(&path[..at]));
+            let found =
+                paths.iter().filter(|path| matches(path) || (options.has("recursive") && is_below(path)));
+            let found: Vec<_> =
+                found.map(|path| (path.replace('/', "."), tree.parameters.get(*path))).collect();
+            for (name, parameter) in &found {
+                match parameter {
+                    None if options.has("classify") => println!("{name}/"),
+                    Some(it) if options.has("classify") && it.is_writable => println!("{name}="),
+                    _ if command == "list_param" || options.has("only-name") => println!("{name}"),
+                    None => {}
+                    Some(it) if options.has("no-name") => println!("{}", it.value),
+                    Some(it) if it.value.contains('\n') => println!("{name}=\n{}", it.value),
+                    Some(it) => println!("{name}={}", it.value),
+                }
+            }
+            if found.is_empty() { Err(no_parameter(command, pattern)) } else { Ok(()) }
+        })
+    }
+
+    fn set_param(&mut self, options: &Options) -> Result {
+        let delete = options.has("delete");
+        if options.operands.is_empty() {
+            return Err(usage("set_param"));
+        }
+        each(&options.operands, |operand| {
+            let wrong = || Exit::errno(Errno::INVAL, format_args!("error: set_param: setting {operand}"));
+            let (name, value) =
+                operand.split_once('=').or(delete.then_some((operand, ""))).ok_or_else(wrong)?;
+            if !delete && !options.has("permanent") {
+                return self.set_here(name, value, options.has("no-name"));
+            }
+            // Nobody looks whether there is such a parameter.
+            let record = format!("set_param, device: general, parameter: {name}, value: {value}");
+            let setting = Setting { pattern: name.to_owned(), value: value.to_owned(), record };
+            self.publish(&self.mgs()?, PARAMS, &setting, delete)
+        })
+    }
+
+    fn set_here(&mut self, pattern: &str, value: &str, is_quiet: bool) -> Result {
+        let tree = Tree::of(&self.site, self.host)?;
+        if tree.matching(pattern).next().is_none() {
+            return Err(no_parameter("set_param", pattern));
+        }
+        for (path, parameter) in tree.matching(pattern) {
+            if !parameter.takes(value) {
+                let errno = if parameter.is_writable { Errno::INVAL } else { Errno::ACCESS };
+                return Err(Exit::errno(
+                    errno,
+                    format_args!("error: set_param: setting /sys/fs/lustre/{path}={value}"),
+                ));
+            }
+            self.site.machine(self.host).values.insert(path.clone(), value.to_owned());
+            self.site.save(self.host)?;
+            if !is_quiet {
+                println!("{}={value}", path.replace('/', "."));
+            }
+        }
+        Ok(())
+    }
+
+    fn conf_param(&mut self, options: &Options) -> Result {
+        let [operand] = options.operands.as_slice() else { return Err(usage("conf_param")) };
+        let (mgs, delete) = (self.mgs()?, options.has("d"));
+        let settings = conf_param::settings(&self.site.disk(&mgs)?.mgs, operand, delete);
+        for (log, setting) in settings.map_err(|errno| Exit::errno(errno, "error: conf_param"))? {
+            self.publish(&mgs, &log, &setting, delete)?;
+        }
+        Ok(())
+    }
+
+    /// Writes to a log. All who follow that take a new value at once; one that is deleted stays where it is in force.
+    fn publish(&mut self, mgs: &str, log: &str, setting: &Setting, delete: bool) -> Result {
+        if self.site.change_disk(mgs, |disk| disk.mgs.set(log, setting, delete))? {
+            let readers = self
+                .site
+                .all_mounts()
+                .filter(|(_, it)| it.mgs == mgs && it.logs().iter().any(|it| it == log));
+            for host in readers.map(|(host, _)| host.to_owned()).collect::<BTreeSet<_>>() {
+                self.site.apply(&host, [setting])?;
+            }
+        }
+        Ok(self.site.save(self.host)?)
+    }
+
+    fn print_log(&self, options: &Options) -> Result {
+        let [log] = options.operands.as_slice() else { return Err(usage("llog_print")) };
+        let logs = self.site.disk(&self.mgs()?)?.mgs;
+        if log != PARAMS && !logs.logs.contains_key(log) {
+            return Err(Exit::errno(Errno::NOENT, "OBD_IOC_LLOG_PRINT failed"));
+        }
+        let limit = |name, default| options.value(name).and_then(|text| text.parse().ok()).unwrap_or(default);
+        let wanted = limit("start", 1)..=limit("end", usize::MAX);
+        for (_, line) in logs.print(log).iter().filter(|(number, _)| wanted.contains(number)) {
+            println!("{line}");
+        }
+        Ok(())
+    }
+
+    /// Only while nothing but the MGS runs (`mgs_replace_nids` in `lustre/mgs/mgs_llog.c`).
+    fn replace_nids(&self, arguments: &[String]) -> Result {
+        let mgs = self.mgs()?;
+        let [target, nids] = arguments else { return Err(usage("replace_nids")) };
+        let mut near = self.site.all_mounts().filter(|(host, mount)| *host == self.host || mount.mgs == mgs);
+        if near.any(|(_, mount)| !mount.is_mgs || mount.target.is_some()) {
+            return Err(Exit::errno(Errno::INPROGRESS, "error: replace_nids"));
+        } else if mgs::fsname(target).is_empty() || nids.split([',', ':']).any(|nid| !nid.contains('@')) {
+            return Err(Exit::errno(Errno::INVAL, "error: replace_nids"));
+        }
+        let replace = |nodes: &mut Vec<String>| *nodes = nids.split(':').map(str::to_owned).collect();
+        Ok(self.site.change_disk(&mgs, |disk| disk.mgs.change_nodes(target, replace))?)
+    }
+
+    /// Cancels the records that name the OST, in the logs of clients and MDTs.
+    fn del_ost(&self, options: &Options) -> Result {
+        let ost =
+            options.value("target").filter(|name| name.contains("-OST")).ok_or_else(|| usage("del_ost"))?;
+        let (mgs, is_dry) = (self.mgs()?, options.has("dryrun"));
+        let (mut logs, system, named) = (self.site.disk(&mgs)?.mgs, mgs::fsname(ost), format!(" {ost}"));
+        if is_dry {
+            println!("del_ost: dry run for target {ost}");
+        }
+        for log in logs.mdts(system).into_iter().chain([mgs::client_log(system)]) {
+            println!("config_log: {log}");
+            let found: Vec<_> =
+                logs.print(&log).into_iter().filter(|(_, line)| line.contains(&named)).collect();
+            for (number, line) in found.iter().rev() {
+                if is_dry {
+                    println!("[DRY RUN] cancel catalog '{log}:{number}':\"{line}\"");
+                } else {
+                    println!("cancel catalog {log} log_idx {number}: done");
+                }
+            }
+            match found.len() {
+                count @ 1.. if !is_dry => println!("del_ost: cancelled {count} catalog entries"),
+                _ => println!("del_ost: no catalog entry deleted"),
+            }
+            for section in logs.logs.get_mut(&log).into_iter().flatten().filter(|_| !is_dry) {
+                section.cancelled |= match &section.entry {
+                    Entry::Connection { target, .. } => target == ost,
+                    Entry::Setting(setting) => setting.record.contains(&named),
+                    Entry::Setup(_) => false,
+                };
+            }
+        }
+        Ok(self.site.change_disk(&mgs, |disk| disk.mgs = logs)?)
+    }
+}

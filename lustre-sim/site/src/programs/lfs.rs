@@ -1,0 +1,147 @@
+//! `lfs` on a client (`lustre/utils/lfs.c`): enough to see all targets, and to have files on an OST. A file is only its name.
+
+use std::path::Path;
+
+use rustix::io::Errno;
+
+use crate::exit::{Exit, Result};
+use crate::host::Host;
+use crate::mgs;
+use crate::options::Options;
+use crate::parameters::{Tree, Usage};
+use crate::site::Site;
+
+/// A mounted client.
+struct Client {
+    site: Site,
+    point: String,
+    /// MDTs first.
+    targets: Vec<Target>,
+}
+
+/// A target as a client sees it.
+struct Target {
+    name: String,
+    /// Its host and the serial of its disk, if it answers where the client looks for it.
+    found: Option<(String, String)>,
+}
+
+pub fn run(host: &Host, arguments: &[String]) -> Result {
+    let Some((command, rest)) = arguments.split_first() else {
+        return Err(Exit::unsupported("lfs: its prompt"));
+    };
+    let options = Options::parse("lfs", "ost|obd|O= type= stripe-index|i=", rest)?;
+    let path = options.operands.first().map(String::as_str);
+    let client = Client::at(host, path)?;
+    let file = path.and_then(|path| path.strip_prefix(&client.point)).unwrap_or_default();
+    match command.as_str() {
+        "df" => client.df(),
+        "find" => client.find(file, options.value("ost")),
+        "setstripe" => client.place(file, options.value("stripe-index")),
+        "migrate" => {
+            let (from, _) = client.files()?.into_iter().find(|(_, name)| name == file).unzip();
+            let missing = || Exit::errno(Errno::NOENT, format_args!("lfs migrate: {}{file}", client.point));
+            let (_, serial) = from.and_then(|target| target.found.as_ref()).ok_or_else(missing)?;
+            client.site.change_disk(serial, |disk| disk.objects.remove(file))?;
+            client.place(file, options.value("stripe-index"))
+        }
+        _ => Err(Exit::unsupported(format_args!("lfs {command}"))),
+    }
+}
+
+impl Client {
+    /// The one that has this path, or the first.
+    fn at(host: &Host, path: Option<&str>) -> Result<Self> {
+        let site = host.site()?;
+        let mut clients = site.mounts(&host.name).iter().filter(|mount| mount.serial.is_none());
+        let mount = clients.find(|mount| path.is_none_or(|path| Path::new(path).starts_with(&mount.point)));
+        let missing = || Exit::errno(Errno::NODEV, format_args!("lfs: {}", path.unwrap_or("no client")));
+        let mount = mount.ok_or_else(missing)?.clone();
+        let logs = site.disk(&mount.mgs)?.mgs;
+        let target = |(name, nodes): (&str, _)| {
+            let found = site
+                .find_target(name, nodes)
+                .and_then(|(host, it)| Some((host.to_owned(), it.serial.clone()?)));
+            Target { name: name.to_owned(), found }
+        };
+        let mut targets: Vec<_> = logs.connections(&mgs::client_log(&mount.fsname)).map(target).collect();
+        targets.sort_by(|one, other| one.name.cmp(&other.name));
+        Ok(Self { site, point: mount.point, targets })
+    }
+
+    fn df(&self) -> Result {
+        let line = |name: &str, Usage { total, used }, place: &str| {
+            let (free, percent) = (total.saturating_sub(used), (used * 100).div_ceil(total.max(1)));
+            println!("{name:<20} {total:>11} {used:>11} {free:>11} {percent:>3}%  {place} ");
+        };
+        println!("UUID                   1K-blocks        Used   Available Use%  Mounted on");
+        let (mut sum, mut result) = (Usage::default(), Ok(()));
+        for Target { name, found } in &self.targets {
+            let Some((_, serial)) = found else {
+                eprintln!("{name}_UUID: Input/output error");
+                result = Err(Exit::new(Errno::IO.raw_os_error(), ""));
+                continue;
+            };
+            let (kind, space) = (if mgs::is_mdt(name) { "MDT" } else { "OST" }, self.site.usage(serial)?.0);
+            line(&format!("{name}_UUID"), space, &format!("{}[{kind}:{}]", self.point, mgs::index(name)));
+            if kind == "OST" {
+                sum = Usage { total: sum.total + space.total, used: sum.used + space.used };
+            }
+        }
+        println!();
+        line("filesystem_summary:", sum, &self.point);
+        println!();
+        result
+    }
+
+    fn find(&self, below: &str, ost: Option<&str>) -> Result {
+        for (target, file) in self.files()? {
+            if Path::new(&file).starts_with(below) && ost.is_none_or(|ost| target.is(ost)) {
+                println!("{}{file}", self.point);
+            }
+        }
+        Ok(())
+    }
+
+    fn files(&self) -> Result<Vec<(&Target, String)>> {
+        let mut files = Vec::new();
+        for target in &self.targets {
+            if let Some((_, serial)) = &target.found {
+                files.extend(self.site.disk(serial)?.objects.into_iter().map(|file| (target, file)));
+            }
+        }
+        Ok(files)
+    }
+
+    /// Makes the object of a file: on the OST that is asked for if that takes new ones, else on the first that does.
+    fn place(&self, file: &str, wanted: Option<&str>) -> Result {
+        let failed = |errno| Exit::errno(errno, format_args!("lfs: cannot create '{}{file}'", self.point));
+        let Some(Target { name: mdt, found: Some((mds, _)) }) = self.targets.first() else {
+            return Err(failed(Errno::IO));
+        };
+        let mut open = Vec::new();
+        for ost in self.targets.iter().filter(|target| !mgs::is_mdt(&target.name)) {
+            let Some((oss, serial)) = &ost.found else { continue };
+            let has = |host, pattern: String, value| {
+                Tree::of(&self.site, host)
+                    .map(|tree| tree.matching(&pattern).any(|(_, it)| it.value == value))
+            };
+            if !has(mds, format!("osp.{}.{{active,max_create_count}}", mgs::proxy(mdt, &ost.name)), "0")?
+                && !has(oss, format!("obdfilter.{}.no_create", ost.name), "1")?
+            {
+                open.push((ost, serial));
+            }
+        }
+        let chosen = open.iter().find(|(ost, _)| wanted.is_some_and(|it| ost.is(it))).or(open.first());
+        let (_, serial) = chosen.ok_or_else(|| failed(Errno::NOSPC))?;
+        self.site.change_disk(serial, |disk| disk.objects.insert(file.to_owned()))?;
+        Ok(())
+    }
+}
+
+impl Target {
+    /// By index, name or UUID.
+    fn is(&self, text: &str) -> bool {
+        text.trim_end_matches("_UUID") == self.name || text.parse() == Ok(mgs::index(&self.name))
+    }
+}

@@ -1,0 +1,317 @@
+//! `mkfs.lustre` and `tunefs.lustre`, for ldiskfs (`lustre/utils/mkfs_lustre.c`).
+
+use crate::disk::{Disk, MDT, MGS, Mountdata, NEED_INDEX, NO_PRIMNODE, OST, UPDATE, VIRGIN, WRITECONF};
+use crate::exit::{Exit, Result, strerror};
+use crate::host::Host;
+use crate::options::Options;
+use crate::site::Site;
+
+const MKFS: &str = "mgs|G nomgs|N mdt|M ost|O fsname|L= index|i= mgsnode|mgsnid|m= failnode|failover|f= \
+    servicenode|s= param|p= network|t= mountfsoptions|o= comment|u= dryrun|print|n quiet|q verbose|v replace|R \
+    skipmmp force-nohostid|U reformat|r backfstype|b= mkfsoptions|k= device-size|d= stripe-count-hint|c=";
+const TUNEFS: &str = "mgs|G nomgs|N fsname|L= index|i= mgsnode|mgsnid|m= failnode|failover|f= \
+    servicenode|s= param|p= network|t= mountfsoptions|o= comment|u= dryrun|print|n quiet|q verbose|v \
+    skipmmp force-nohostid|U erase-param|E= erase-params|e writeconf|w";
+
+/// One call of either.
+struct Call<'a> {
+    program: &'static str,
+    host: &'a Host,
+    options: Options,
+    /// The device as it was typed.
+    path: String,
+}
+
+pub fn mkfs(host: &Host, arguments: &[String]) -> Result {
+    let call = Call::new("mkfs.lustre", MKFS, host, arguments)?;
+    if call.options.value("backfstype").is_some_and(|kind| kind != "ldiskfs") {
+        return Err(Exit::unsupported("mkfs.lustre: --backfstype other than ldiskfs"));
+    }
+    let mut data = Mountdata { flags: NEED_INDEX | UPDATE | VIRGIN, ..Mountdata::default() };
+    call.edit(&mut data)?;
+    call.complete(&mut data)?;
+    if call.is_dry_run() {
+        return Ok(());
+    }
+    let site = host.site()?;
+    let serial = host.serial(&site, &call.path);
+    call.refuse_mounted(&site, serial.as_deref())?;
+    if !call.options.has("reformat") && call.find(&site, serial.as_deref())?.is_some() {
+        let advice = "Use --reformat to reformat it, or tunefs.lustre to modify.";
+        return Err(
+            call.fatal(1, &format!("Device {} was previously formatted for lustre. {advice}", call.path))
+        );
+    }
+    let size = serial.as_ref().map_or(Ok(0), |serial| site.size(serial))?;
+    call.say(&format!("device size = {}MB", size >> 10));
+    let Some(serial) = serial else { return Err(call.fatal(19, "mkfs failed 19")) };
+    call.say(&mke2fs(&data, &call.path, size));
+    let _claim = site.claim(&host.name, call.program, &serial)?;
+    drop(site);
+
+    let label = data.label();
+    let labelled = Disk { kind: Some("ext4".to_owned()), label: label.clone(), ..Disk::default() };
+    let whole = Disk { mountdata: Some(data), ..labelled.clone() };
+    host.pass(&serial, "before-format")?;
+    for (disk, what, point) in [
+        (Disk::default(), "format-begun", "after-wipe"),
+        (labelled, "labelled", "after-label"),
+        (whole, "formatted", "after-mountdata"),
+    ] {
+        let site = host.site()?;
+        disk.write(&site.disk_path(&serial))?;
+        site.note(&host.name, what, &serial, &label)?;
+        drop(site);
+        host.pass(&serial, point)?;
+    }
+    Ok(())
+}
+
+pub fn tunefs(host: &Host, arguments: &[String]) -> Result {
+    let call = Call::new("tunefs.lustre", TUNEFS, host, arguments)?;
+    let site = host.site()?;
+    let serial = host.serial(&site, &call.path);
+    let (Some(before), Some(serial)) = (call.find(&site, serial.as_deref())?, serial) else {
+        return Err(call.fatal(19, &format!("Device {} has not been formatted with mkfs.lustre", call.path)));
+    };
+    call.show("Read previous values", &before.name(), &before);
+    let mut data = before.clone();
+    if call.options.has("erase-params") {
+        data.parameters.clear();
+        data.flags |= UPDATE;
+    }
+    call.edit(&mut data)?;
+    if data == before && !call.options.has("erase-params") {
+        call.say("exiting because there is no change.");
+        return Ok(());
+    }
+    call.complete(&mut data)?;
+    if call.is_dry_run() {
+        return Ok(());
+    }
+    call.refuse_mounted(&site, Some(&serial))?;
+    let _claim = site.claim(&host.name, call.program, &serial)?;
+    drop(site);
+    host.pass(&serial, "before-tunefs")?;
+    let site = host.site()?;
+    site.note(&host.name, "tuned", &serial, &data.label())?;
+    Ok(site.change_disk(&serial, |disk| {
+        if data.has(WRITECONF) {
+            disk.label = data.label();
+        }
+        disk.mountdata = Some(data);
+    })?)
+}
+
+impl<'a> Call<'a> {
+    fn new(program: &'static str, known: &'static str, host: &'a Host, arguments: &[String]) -> Result<Self> {
+        let options = Options::parse(program, known, arguments)?;
+        let problem = match options.operands.as_slice() {
+            [path] => return Ok(Self { program, host, path: path.clone(), options }),
+            [] => format!(
+                "\n{program} FATAL: Not enough arguments - device name or pool/dataset name not specified."
+            ),
+            all => format!(
+                "{program}: Only one device is allowed, but multiple devices are specified: {}",
+                all.join(" ")
+            ),
+        };
+        Err(Exit::new(22, problem))
+    }
+
+    /// `parse_opts`.
+    fn edit(&self, data: &mut Mountdata) -> Result {
+        if self.options.has("failnode") && self.options.has("servicenode") {
+            return Err(self.wrong("servicenode cannot use with --failnode"));
+        }
+        for (name, value) in &self.options.given {
+            match *name {
+                "mgs" => data.flags |= MGS,
+                "nomgs" => data.flags &= !MGS,
+                "mdt" => data.flags |= MDT,
+                "ost" => data.flags |= OST,
+                "writeconf" => data.flags |= WRITECONF,
+                "comment" => data.comment.clone_from(value),
+                "mountfsoptions" => data.mount_options.clone_from(value),
+                "mgsnode" => self.add_node(data, "mgsnode", value)?,
+                "failnode" | "servicenode" => {
+                    self.add_node(data, "failover.node", value)?;
+                    data.flags &= !NO_PRIMNODE;
+                    data.flags |= if *name == "failnode" { UPDATE } else { UPDATE | NO_PRIMNODE };
+                }
+                "param" | "network" | "erase-param" => {
+                    let split = value.split_once('=').unwrap_or((value, ""));
+                    let (key, value) = if *name == "network" { (*name, value.as_str()) } else { split };
+                    data.parameters.retain(|(present, _)| present != key);
+                    data.parameters
+                        .extend((*name != "erase-param").then(|| (key.to_owned(), value.to_owned())));
+                    data.flags |= UPDATE;
+                }
+                _ => {}
+            }
+        }
+        self.name(data)?;
+        if self.options.has("replace") {
+            data.flags &= !VIRGIN;
+        }
+        Ok(())
+    }
+
+    /// `--fsname` and `--index`.
+    fn name(&self, data: &mut Mountdata) -> Result {
+        let is_registered = !data.has(VIRGIN | WRITECONF);
+        if let Some(name) = self.options.value("fsname") {
+            if !(1..=8).contains(&name.len()) {
+                return Err(self.wrong("filesystem name must be 1-8 chars"));
+            } else if let Some(bad) =
+                name.chars().find(|it| !it.is_ascii_alphanumeric() && !"-_".contains(*it))
+            {
+                return Err(self.wrong(&format!("char '{bad}' not allowed in filesystem name")));
+            } else if is_registered {
+                return Err(self.wrong("cannot change the name of a registered target"));
+            }
+            name.clone_into(&mut data.fsname);
+        }
+        if let Some(text) = self.options.value("index") {
+            let index =
+                text.strip_prefix("0x").map_or_else(|| text.parse(), |hex| u16::from_str_radix(hex, 16));
+            let wrong =
+                |_| self.wrong(&format!("wrong index {text}. Target index must be decimal or hexadecimal."));
+            data.index = Some(index.map_err(wrong)?);
+            data.flags &= !NEED_INDEX;
+            if is_registered {
+                return Err(self.wrong("cannot change the index of a registered target"));
+            }
+        }
+        Ok(())
+    }
+
+    fn add_node(&self, data: &mut Mountdata, key: &str, nids: &str) -> Result {
+        if let Some(bad) = nids.split([',', ':']).find(|nid| !nid.contains('@')) {
+            return Err(self.wrong(&format!("Cannot resolve hostname '{bad}'.")));
+        }
+        match data.parameters.iter_mut().find(|(name, _)| name == key) {
+            Some((_, present)) => *present += &format!(":{nids}"),
+            None => data.parameters.push((key.to_owned(), nids.to_owned())),
+        }
+        Ok(())
+    }
+
+    /// Checks what is to be written, adds the defaults, and shows it.
+    fn complete(&self, data: &mut Mountdata) -> Result {
+        let may_lack_mgs = self.program == "tunefs.lustre"
+            && (self.options.has("dryrun") || self.options.has("erase-params"));
+        let lacks_mgs = !data.has(MGS) && data.nodes("mgsnode").is_empty() && !may_lack_mgs;
+        let problems = [
+            (!data.has(MDT | OST | MGS), "must set target type: MDT,OST,MGS"),
+            (data.has(OST) && data.has(MDT | MGS), "OST type is exclusive with MDT,MGS"),
+            (lacks_mgs && data.has(MDT), "Must specify --mgs or --mgsnode"),
+            (lacks_mgs, "Must specify --mgsnode"),
+            (data.has(MDT | OST) && data.fsname.is_empty(), "Must specify --fsname for MDT/OST device"),
+        ];
+        if let Some((_, problem)) = problems.iter().find(|(is, _)| *is) {
+            return Err(self.fatal(22, problem));
+        }
+        if data.has(MDT | OST) && data.has(NEED_INDEX) {
+            eprintln!(
+                "warning: {}: for Lustre 2.4 and later, the target index must be specified with --index",
+                self.path
+            );
+        }
+        if !data.has(OST) {
+            data.flags &= !NEED_INDEX;
+            data.index = data.index.or(data.has(MDT).then_some(0));
+        }
+        if data.mount_options.is_empty() {
+            data.mount_options =
+                format!("{}errors=remount-ro", if data.has(OST) { "" } else { "user_xattr," });
+        }
+        self.show("Permanent disk data", &data.label(), data);
+        Ok(())
+    }
+
+    fn is_dry_run(&self) -> bool {
+        if self.options.has("dryrun") {
+            println!("exiting before disk write.");
+        }
+        self.options.has("dryrun")
+    }
+
+    /// Only `CONFIGS/mountdata` counts: anything else is written over without a word (`ldiskfs_is_lustre`).
+    fn find(&self, site: &Site, serial: Option<&str>) -> Result<Option<Mountdata>> {
+        let found = serial.map(|serial| site.disk(serial)).transpose()?.and_then(|disk| disk.target());
+        self.say(&format!(
+            "checking for existing Lustre data: {}found",
+            if found.is_some() { "" } else { "not " }
+        ));
+        Ok(found)
+    }
+
+    /// Only this host is looked at.
+    fn refuse_mounted(&self, site: &Site, serial: Option<&str>) -> Result {
+        if serial.is_some_and(|serial| site.users(serial).contains(&self.host.name.as_str())) {
+            return Err(Exit::new(
+                17,
+                format!("{}: is currently mounted, exiting without any change", self.path),
+            ));
+        }
+        Ok(())
+    }
+
+    /// `print_ldd`.
+    fn show(&self, title: &str, target: &str, data: &Mountdata) {
+        let names = [
+            (MDT, "MDT "),
+            (OST, "OST "),
+            (MGS, "MGS "),
+            (NEED_INDEX, "needs_index "),
+            (VIRGIN, "first_time "),
+            (UPDATE, "update "),
+            (WRITECONF, "writeconf "),
+            (NO_PRIMNODE, "no_primnode "),
+        ];
+        let names: String = names.iter().filter(|(flag, _)| data.has(*flag)).map(|(_, name)| *name).collect();
+        let index = data.index.map_or_else(|| "unassigned".to_owned(), |index| index.to_string());
+        let parameters: String =
+            data.parameters.iter().flat_map(|(key, value)| [" ", key, "=", value]).collect();
+        let Mountdata { fsname, flags, mount_options, comment, .. } = data;
+        let comment = if comment.is_empty() { String::new() } else { format!("Comment: {comment}\n") };
+        self.say(&format!(
+            "\n   {title}:\nDevice:     {}\nTarget:     {target}\nIndex:      {index}\nLustre FS:  {fsname}\n\
+             Mount type: ldiskfs\nFlags:      {flags:#x}\n              ({names})\n\
+             Persistent mount opts: {mount_options}\nParameters:{parameters}\n{comment}",
+            self.path
+        ));
+    }
+
+    fn say(&self, text: &str) {
+        if !self.options.has("quiet") {
+            println!("{text}");
+        }
+    }
+
+    fn wrong(&self, why: &str) -> Exit {
+        self.exit(1, &format!("{}: {why}", self.program))
+    }
+
+    fn fatal(&self, code: i32, why: &str) -> Exit {
+        self.exit(code, &format!("\n{} FATAL: {why}", self.program))
+    }
+
+    fn exit(&self, code: i32, text: &str) -> Exit {
+        Exit::new(code, format!("{text}\n{}: exiting with {code} ({})", self.program, strerror(code)))
+    }
+}
+
+/// What is said of `mke2fs`, with the options of a small OST.
+fn mke2fs(data: &Mountdata, path: &str, size: u64) -> String {
+    let (label, mmp) = (data.label(), if data.nodes("failover.node").is_empty() { "" } else { "mmp," });
+    let options = format!(
+        " -I 512 -q -O uninit_bg,extents,{mmp}dir_nlink,quota,project,huge_file,large_dir,^fast_commit,flex_bg -G 256 \
+         -E resize=\"4290772992\",lazy_journal_init,lazy_itable_init=\"0\",packed_meta_blocks -F"
+    );
+    format!(
+        "formatting backing filesystem ldiskfs on {path}\n\ttarget name   {label}\n\tkilobytes     {size}\n\
+         \toptions       {options}\nmkfs_cmd = mke2fs -j -b 4096 -L {label} {options} {path} {size}k"
+    )
+}
