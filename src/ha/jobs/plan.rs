@@ -389,3 +389,7 @@ impl<'a> Site<'a> {
         Ok(Planned { what: "site start".to_owned(), ..planned })
     }
 }
+
+#[cfg(test)]
+#[path = "plan_tests.rs"]
+mod tests;

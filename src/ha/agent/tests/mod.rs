@@ -1,6 +1,7 @@
 //! The machine against managers played by hand.
 
 mod orphans;
+mod tasks;
 
 use std::time::Duration;
 
@@ -92,9 +93,13 @@ impl Play {
     }
 
     fn hello(&mut self, link: u64, manager: u64, run: u64) {
+        self.hello_as(VERSION, link, manager, run);
+    }
+
+    fn hello_as(&mut self, version: u32, link: u64, manager: u64, run: u64) {
         self.event(Event::Connected { link: LinkId(link) });
         let hello = Hello {
-            version: VERSION,
+            version,
             cluster: "c".to_owned(),
             host: "h0".into(),
             manager: ManagerId(manager),

@@ -1,0 +1,108 @@
+use super::*;
+use crate::ha::config::load;
+use crate::ha::state::record::GroupFlags;
+
+/// `home` has an MGT of its own, which `scratch` shares; `solo` has a combined one.
+const SITE: &str = "
+hosts: [{hostname: a}, {hostname: b}]
+resources: [{name: mover, kind: exec, parameters: {command: m}}]
+resource_groups: [{root: mover, home_host: a}]
+file_systems:
+- name: home
+  nids: &nids {a: [10.0.0.1@tcp, 10.1.0.1@o2ib], b: [10.0.0.2@tcp]}
+  targets:
+  - {name: MGT, hosts: [a], device: /dev/h0, serial: h0}
+  - {name: MDT0000, hosts: [a], device: /dev/h1, serial: h1}
+  - {name: MDT0001, hosts: [b], device: /dev/h2, serial: h2}
+  - {name: OST0000, hosts: [b], device: /dev/h3}
+- name: scratch
+  mgs: home
+  nids: *nids
+  targets:
+  - {name: MDT0000, hosts: [b], device: /dev/s0, serial: s0}
+  - {name: OST0000, hosts: [b], device: /dev/s1, serial: s1}
+  - {name: OST0001, hosts: [b], device: /dev/s2, serial: s2}
+  - {name: OST000a, hosts: [b, a], device: /dev/s3, serial: s3, format: true}
+- name: solo
+  nids: *nids
+  targets:
+  - {name: MDT0000, mgs: true, hosts: [a, b], device: /dev/o0, serial: o0}
+  - {name: OST0000, hosts: [b], device: /dev/o1, serial: o1}
+";
+
+/// Its jobs, `STAGE OBJECT: GOAL` a line, and its notes; or why it is refused.
+fn planned(order: JobOrder, state: &State) -> String {
+    let config = load(SITE, "site").unwrap_or_else(|problems| panic!("{problems:?}")).config;
+    match plan(&order, &config, state) {
+        Ok(Planned { jobs, notes, .. }) => {
+            let jobs = jobs.iter().map(|job| format!("{} {}: {}", job.stage, job.object, job.goal));
+            jobs.chain(notes).collect::<Vec<_>>().join("\n")
+        }
+        Err(denied) => denied.message,
+    }
+}
+
+#[test]
+fn orders_become_jobs() {
+    let nids = |name: &str, writeconf| JobOrder::Nids { file_system: name.into(), writeconf };
+    let retire = |target: &str, how| JobOrder::Retire { target: target.into(), how };
+    for (order, expected) in [
+        (
+            JobOrder::Extend("scratch".into()),
+            "0 scratch-OST000a: format, register and keep running\n\
+             on b, if s3 is blank: mkfs.lustre --ost --fsname=scratch --index=10 --mgsnode=10.0.0.1@tcp,10.1.0.1@o2ib \
+             --servicenode=10.0.0.2@tcp --servicenode=10.0.0.1@tcp,10.1.0.1@o2ib /dev/s3",
+        ),
+        (JobOrder::Create("solo".into()), "solo has no target with `format: true`"),
+        (JobOrder::Start("scrach".into()), "Did you mean scratch?"),
+        (
+            JobOrder::Start("scratch".into()),
+            "0 home-MGT: start\n1 scratch-MDT0000: start\n3 scratch-OST0000: start\n3 scratch-OST0001: start",
+        ),
+        (
+            JobOrder::Stop("home".into()),
+            "0 home-MDT0001: stop\n1 home-MDT0000: stop\n2 home-OST0000: stop\nhome-MGT goes on",
+        ),
+        (nids("scratch", false), "use --writeconf"),
+        (nids("home", true), "home-OST0000 has no `serial`"),
+        (
+            nids("scratch", true),
+            "--mgsnode=10.0.0.1@tcp,10.1.0.1@o2ib --servicenode=10.0.0.2@tcp --writeconf /dev/s2\n7 home-MGT: start",
+        ),
+        (
+            nids("solo", false),
+            "/dev/o1\n6 solo-MDT0000: lctl replace_nids for 2 targets, on /dev/o0\n7 solo-MDT0000",
+        ),
+        (
+            retire("scratch-OST0001", Retirement::NoNewObjects),
+            "0 scratch-OST0001: lctl set_param -P osp.scratch-OST0001-osc-MDT*.max_create_count=0\n1 ",
+        ),
+        (retire("scratch-OST0001", Retirement::Delete), "stop\n2 scratch-OST0001: lctl --device MGS del_ost"),
+        (retire("scratch-OST0001", Retirement::Deactivate), "active=0\n1 scratch-OST0001: stop\nfiles"),
+        (retire("solo-OST0000", Retirement::Delete), "the last OST"),
+        (retire("solo-MDT0000", Retirement::Delete), "not an OST"),
+        (retire("scratch-OST000a", Retirement::Delete), "not in service"),
+        (JobOrder::Check { target: "solo-OST0000".into(), repair: true }, "ha stop solo-OST0000"),
+        (JobOrder::ShutDownSite { except: vec![] }, "0 mover: stop\n1 home-MDT0001: stop\n2 "),
+        (JobOrder::ShutDownSite { except: vec!["a".into()] }, "4 home-MGT: stop\n5 b: shut down\na stays on"),
+        (JobOrder::ShutDownSite { except: vec!["c".into()] }, "no host 'c'"),
+    ] {
+        let found = planned(order.clone(), &State::default());
+        assert!(found.contains(expected), "{order:?}:\n{found}");
+    }
+}
+
+#[test]
+fn what_is_new_retired_or_stopped_on_purpose_is_not_started() {
+    let mut state = State::default();
+    state.retired.insert("scratch-OST0001".into());
+    assert!(planned(JobOrder::Start("scratch".into()), &state).ends_with("scratch-OST0000: start"));
+    for group in ["mover", "solo-OST0000", "solo-MDT0000"] {
+        state.groups.insert(group.into(), GroupFlags { stopped: true, ..GroupFlags::default() });
+    }
+    state.stopped_with_site.extend(["mover".into(), "solo-MDT0000".into()]);
+    assert_eq!(
+        planned(JobOrder::StartSite { except: vec!["b".into()] }, &state),
+        "0 a: power on\n1 solo-MDT0000: start\n5 mover: start"
+    );
+}
