@@ -26,6 +26,11 @@ impl Address {
         Self::new(path).with("name", name)
     }
 
+    /// Of the page of a manager's command.
+    pub(crate) fn of_command(at: &str, id: impl ToString) -> Self {
+        Self::new("/command").with("at", at).with("id", id)
+    }
+
     pub(crate) fn path(&self) -> &str {
         &self.path
     }

@@ -4,7 +4,10 @@
 
 use std::io;
 
-use Scope::{Archive, Cluster, Daemon, Failed, Group, Host, Mover, Request, Resource};
+use Scope::{
+    Archive, Cluster, Command, Component, Daemon, Failed, FileSystem, Group, Host, Mover, Parameter, Request,
+    Resource, Target,
+};
 use coordinatool::client::ha::api::segment;
 use coordinatool::ha::status::Status;
 use serde_json::{Value, json};
@@ -21,6 +24,16 @@ pub enum Scope {
     Resource,
     Host,
     Cluster,
+    FileSystem,
+    /// One of a file system: its `part`.
+    Parameter,
+    Target,
+    /// Of the storage of a host. Its `part` is `PLUGIN/ID`.
+    Component,
+    /// All servers of a cluster.
+    Site,
+    /// One that has jobs, by its number.
+    Command,
     Mover,
     Archive,
     /// The failed requests of a FID, or `all`.
@@ -36,7 +49,7 @@ impl Scope {
     }
 
     pub fn is_ha(self) -> bool {
-        matches!(self, Group | Resource | Host | Cluster)
+        !matches!(self, Mover | Archive | Failed | Request | Daemon)
     }
 }
 
@@ -82,6 +95,28 @@ static VERBS: &[Verb] = &[
     verb(&[Cluster], "takeover", "Take over", Administrator,
         "Agents then obey this manager alone. Make sure that the other one is gone."),
     verb(&[Cluster], "clear_events", "Clear events", Administrator, "`ha events` begins anew; the history stays."),
+    verb(&[FileSystem], "create", "Create", Administrator,
+        "Formats the devices of its file in ha.d, mounts them in order, and keeps them running."),
+    verb(&[FileSystem], "extend", "Extend", Administrator, "Formats the devices of its new targets, and puts these into service."),
+    verb(&[FileSystem], "start", "Start", Administrator, "Mounts all its targets, in order."),
+    verb(&[FileSystem], "stop", "Stop", Administrator,
+        "Unmounts all its targets, in order. HSM work is not drained first: `coordinatool-client fs stop` does that."),
+    verb(&[FileSystem], "nids", "Change NIDs", Administrator,
+        "Stops it, gives it the NIDs that its file in ha.d has now, and starts it. HSM work is not drained first."),
+    verb(&[Parameter], "set", "Set", Administrator, "The MGS keeps it, and hands it to servers and clients."),
+    verb(&[Parameter], "unset", "Unset", Administrator, "The MGS no longer hands it out."),
+    // Not `remove`: only a client can see that no file is left on it.
+    verb(&[Target], "retire", "Retire", Administrator, "An OST gets no new objects. Its files are moved on a client."),
+    verb(&[Target], "check", "Check", Administrator, "Runs e2fsck on a target that is stopped."),
+    verb(&[Component], "storage", "Change", Administrator,
+        "Its plugin does this. Nobody else checks that it is safe for the targets on it."),
+    verb(&[Scope::Site], "shutdown", "Shut down", Administrator,
+        "Stops everything, and shuts the servers down. HSM work is not drained first: `coordinatool-client site shutdown` does that."),
+    verb(&[Scope::Site], "start", "Start", Administrator, "Switches the servers on, and starts what the shutdown has stopped."),
+    verb(&[Command], "pause", "Pause", Operator, "Steps that run go on to their end. No new one begins."),
+    verb(&[Command], "resume", "Resume", Operator, "Steps begin again."),
+    verb(&[Command], "cancel", "Cancel", Administrator, "Steps that run are killed. What is done stays done."),
+    verb(&[Command], "retry", "Retry", Administrator, "What has failed, or was cancelled, is tried again."),
     verb(&[Mover], "drain", "Drain", Operator, "It finishes what it has, and gets nothing new."),
     verb(&[Mover], "undrain", "Undrain", Operator, "It gets requests again."),
     verb(&[Mover], "limit", "Limit", Operator, "It runs at most so many requests at once."),
@@ -104,6 +139,12 @@ pub fn address(at: &str, scope: Scope, name: &str, verb: &str) -> Address {
 
 /// The order that a manager's alert advises, and who may give it.
 pub fn of_command(at: &str, status: &Status, command: &str) -> Option<(Address, Role)> {
+    if let Some((verb, name)) =
+        command.strip_prefix("coordinatool-client fs ").and_then(|rest| rest.split_once(' '))
+    {
+        let verb = verbs(FileSystem, Administrator).find(|known| known.name == verb)?;
+        return Some((address(at, FileSystem, name, verb.name), verb.needs));
+    }
     let words: Vec<_> = command.strip_prefix("coordinatool-client ha ")?.split(' ').collect();
     let (verb, name, value) = match words[..] {
         [verb] => (verb, "", ""),
@@ -122,16 +163,27 @@ pub fn of_command(at: &str, status: &Status, command: &str) -> Option<(Address, 
     Some((address(at, scope, name, verb.name).with("value", value), verb.needs))
 }
 
+/// What a plugin of a host can do to a component, which is named `PLUGIN/ID`.
+fn actions<'a>(site: &'a Site, host: &str, part: &str) -> Option<&'a [String]> {
+    let ((server, _), (plugin, id)) = (site.server(host)?, part.split_once('/')?);
+    let mut nodes = site.components().filter(|node| node.server == server && node.plugin() == Some(plugin));
+    Some(&nodes.find(|node| node.component().id == id)?.component().actions)
+}
+
 #[derive(Debug)]
 pub struct Order {
     /// The address of the manager or daemon.
     pub at: String,
     pub scope: Scope,
     pub name: String,
+    /// Which part of that; mostly empty.
+    pub part: String,
     pub verb: &'static Verb,
     pub value: String,
     /// The values that are offered, each with its title. The first is the default.
     pub choices: Vec<(String, String)>,
+    /// Despite its [`Self::caution`].
+    pub is_forced: bool,
     /// The name of the cluster or the file system.
     pub owner: String,
 }
@@ -140,13 +192,16 @@ impl Order {
     /// `None` if there is no such verb, or its manager or daemon has never answered.
     pub fn of(address: &Address, site: &Site) -> Option<Self> {
         let [at, name] = ["at", "name"].map(|name| address.get(name).to_owned());
-        let verb = VERBS.iter().find(|verb| verb.name == address.get("do"))?;
-        let scope = *verb.scopes.iter().find(|scope| scope.name() == address.get("on"))?;
+        let named = VERBS.iter().filter(|verb| verb.name == address.get("do"));
+        let (verb, scope) = named
+            .flat_map(|verb| verb.scopes.iter().map(move |scope| (verb, *scope)))
+            .find(|(_, scope)| scope.name() == address.get("on"))?;
+        let part = if matches!(scope, Parameter | Component) { address.get("part") } else { "" }.to_owned();
         let cluster = site.managers.get(&at).and_then(|manager| manager.status.as_ref());
         let owner =
             if scope.is_ha() { &cluster?.cluster } else { &site.daemons.get(&at)?.status.as_ref()?.fsname };
         // An address must not call the whole cluster by the name of something harmless.
-        let name = if matches!(scope, Cluster | Daemon) { owner.clone() } else { name };
+        let name = if matches!(scope, Cluster | Scope::Site | Daemon) { owner.clone() } else { name };
         let choices = match verb.name {
             "move" => {
                 let group = cluster?.groups.iter().find(|group| group.id.as_str() == name)?;
@@ -162,6 +217,9 @@ impl Order {
                 ("0", "End it"),
             ],
             "fence" | "deactivate" => vec![("", "Unless something speaks against it"), ("force", "By force")],
+            "nids" => vec![("", "Keep the configuration logs"), ("writeconf", "Write them anew (writeconf)")],
+            "check" => vec![("", "Only look"), ("repair", "Repair")],
+            "storage" => actions(site, &name, &part)?.iter().map(|action| (&**action, &**action)).collect(),
             "power" => vec![("status", "Only ask"), ("on", "On"), ("off", "Off")],
             "limit" => ["1", "2", "4", "8", "16", "32", "64", "none"].map(|most| (most, most)).into(),
             "lock" => vec![("locked", "Lock"), ("unlocked", "Unlock")],
@@ -176,21 +234,62 @@ impl Order {
         if !value.is_empty() && choices.iter().all(|(known, _)| *known != value) {
             choices.push((value.clone(), value.clone()));
         }
-        Some(Self { at, scope, name, verb, value, choices, owner: owner.clone() })
+        let is_forced = address.get("force") == "yes";
+        Some(Self { at, scope, name, part, verb, value, choices, is_forced, owner: owner.clone() })
+    }
+
+    /// When the manager takes it without force, for those that have other choices besides.
+    pub fn caution(&self) -> Option<&'static str> {
+        match (self.scope, self.verb.name) {
+            (FileSystem, "stop" | "nids") | (_, "shutdown") => Some("Unless clients are mounted"),
+            (Parameter, "set") => Some("If name and value are known"),
+            _ => None,
+        }
+    }
+
+    /// Whether its consequences stay the same while nothing happens. Those of `retire` tell how full an OST is.
+    pub fn is_steady(&self) -> bool {
+        self.verb.name != "retire"
     }
 
     /// The name that has to be typed, where much is at stake.
     pub fn to_type(&self) -> Option<&str> {
-        (self.verb.needs == Administrator).then_some(if self.scope == Host {
-            &self.name
-        } else {
-            &self.owner
-        })
+        let is_named = matches!(self.scope, Host | FileSystem | Parameter | Target | Component);
+        (self.verb.needs == Administrator).then_some(if is_named { &self.name } else { &self.owner })
     }
 
-    /// The page that shows what comes of it.
+    /// What it is about, for people.
+    pub fn object(&self) -> String {
+        match self.scope {
+            Parameter => format!("{} of {}", self.part, self.name),
+            Component => format!("{} on {}", self.part, self.name),
+            Command => format!("command {}", self.name),
+            _ => self.name.clone(),
+        }
+    }
+
+    /// The page that shows what it is about.
     pub fn page(&self) -> Address {
-        if self.scope.is_ha() { Address::new("/ha") } else { Address::of("/hsm", &self.owner) }
+        let configure = |path, name| Address::new(path).with("at", &self.at).with("name", name);
+        match self.scope {
+            Group | Resource | Host | Cluster => Address::new("/ha"),
+            FileSystem => configure("/configure/fs", &*self.name),
+            Parameter => configure("/configure/parameters", &self.name),
+            Target => configure("/configure/fs", self.name.rsplit_once('-').map_or("", |(system, _)| system)),
+            Component => Address::new("/storage"),
+            Scope::Site => configure("/configure/servers", ""),
+            Command => Address::of_command(&self.at, &self.name),
+            Mover | Archive | Failed | Request | Daemon => Address::of("/hsm", &self.owner),
+        }
+    }
+
+    /// The page that shows what comes of it, once the API has given this answer.
+    pub fn page_after(&self, answer: &Value) -> Address {
+        let has_jobs = matches!(self.scope, FileSystem | Parameter | Target | Component | Scope::Site);
+        answer["command"]
+            .as_u64()
+            .filter(|_| has_jobs)
+            .map_or_else(|| self.page(), |id| Address::of_command(&self.at, id))
     }
 
     /// Path and body. What is wrong with a value is for the API to say.
@@ -198,18 +297,29 @@ impl Order {
         let (name, value) = (segment(&self.name), &self.value);
         let place = match self.scope {
             Group => format!("ha/groups/{name}"),
-            Host => format!("ha/hosts/{name}"),
+            Host | Component => format!("ha/hosts/{name}"),
             Resource | Cluster => "ha".to_owned(),
+            FileSystem | Parameter => format!("ha/file-systems/{name}"),
+            Target => format!("ha/targets/{name}"),
+            Scope::Site => "ha/site".to_owned(),
+            Command => format!("ha/commands/{name}"),
             Mover => format!("hsm/movers/{name}"),
             Archive => format!("hsm/archives/{name}"),
             Failed => "hsm/dead-letters".to_owned(),
             Request | Daemon => "hsm".to_owned(),
         };
         let number = value.parse::<u64>().map_or_else(|_| json!(value), Value::from);
-        let body = match (self.scope, self.verb.name) {
+        let mut body = match (self.scope, self.verb.name) {
             (Resource, _) => json!({"target": self.name}),
             (Failed, _) if self.name == "all" => json!({"select": {"all": true}}),
             (Failed | Request, _) => json!({"select": {"fids": [self.name]}}),
+            (Parameter, verb) => json!({"name": self.part, "value": (verb == "set").then_some(value)}),
+            (Component, _) => {
+                let (plugin, component) = self.part.split_once('/').unwrap_or_default();
+                json!({"plugin": plugin, "component": component, "action": value})
+            }
+            (_, "nids") => json!({"writeconf": value == "writeconf"}),
+            (_, "check") => json!({"repair": value == "repair"}),
             (_, "move") if !value.is_empty() => json!({"to": value}),
             (_, "maintenance") => json!({"seconds": number}),
             (_, "fence" | "deactivate") => json!({"force": value == "force"}),
@@ -218,7 +328,11 @@ impl Order {
             (_, "lock") => json!({"lock": value}),
             _ => Value::Null,
         };
-        (format!("/api/v1/{place}/{}", self.verb.name), body)
+        if self.caution().is_some() {
+            body["force"] = self.is_forced.into();
+        }
+        let verb = if self.scope == Parameter { "parameters" } else { self.verb.name };
+        (format!("/api/v1/{place}/{verb}"), body)
     }
 
     /// What would follow, in the manager's words. Changes nothing.

@@ -81,7 +81,7 @@ impl Grant {
             return Ok(format!("{user} (through a standby)"));
         }
         let object = match *parts {
-            ["ha", "hosts", host, _] => host,
+            ["ha", "hosts" | "file-systems" | "targets", name, _, ..] => name,
             ["ha" | "hsm", ..] => &self.subject,
             _ => return Err("a page acts below /api/v1 only".to_owned()),
         };
@@ -101,6 +101,7 @@ fn needed(path: &[&str]) -> Permission {
     match path {
         ["ha", "groups", _, "manage" | "unmanage" | "move" | "start" | "stop" | "clear" | "maintenance"]
         | ["ha", "hosts", _, "activate" | "deactivate" | "leave" | "failback" | "clear" | "maintenance"]
+        | ["ha", "commands", _, "pause" | "resume"]
         | ["ha", "start" | "stop" | "clear" | "maintenance"]
         | ["hsm", "movers", _, "drain" | "undrain" | "limit" | "release"]
         | ["hsm", "archives", _, "resume"]
@@ -136,6 +137,20 @@ mod tests {
             (Administer, "/api/v1/ha/takeover", "anna", "", false),
             (Administer, "/api/v1/ha/takeover", "anna", "lustre", true),
             (Administer, "/hosts/h", "anna", "lustre", false),
+            (Read, "/api/v1/ha/commands/7/pause", "anna", "", false),
+            (Operate, "/api/v1/ha/commands/7/pause", "anna", "", true),
+            (Operate, "/api/v1/ha/commands/7/resume", "anna", "", true),
+            (Operate, "/api/v1/ha/commands/7/cancel", "anna", "lustre", false),
+            (Operate, "/api/v1/ha/commands/7/retry", "anna", "lustre", false),
+            (Operate, "/api/v1/ha/file-systems/fs/start", "anna", "fs", false),
+            (Operate, "/api/v1/ha/site/start", "anna", "lustre", false),
+            (Administer, "/api/v1/ha/commands/7/cancel", "anna", "lustre", true),
+            (Administer, "/api/v1/ha/site/shutdown", "anna", "lustre", true),
+            (Administer, "/api/v1/ha/file-systems/fs/stop", "anna", "fs", true),
+            (Administer, "/api/v1/ha/file-systems/fs/stop", "anna", "lustre", false),
+            (Administer, "/api/v1/ha/file-systems/fs/parameters/set", "anna", "fs", true),
+            (Administer, "/api/v1/ha/targets/fs-OST0001/retire", "anna", "fs-OST0001", true),
+            (Administer, "/api/v1/ha/targets/fs-OST0001/retire", "anna", "fs", false),
         ] {
             let page = peer(Role::Web);
             let grant = Grant::of_manager(&page, &Settings { web, ..Settings::default() }).unwrap();

@@ -22,7 +22,7 @@ use crate::config::HostPort;
 
 /// For an answer that is ready: less than a slot of the history.
 const PATIENCE: Duration = Duration::from_secs(8);
-/// For the answer to an order, which comes when it is durable.
+/// For the answer to an order, which comes when it is durable, and for what a manager has to ask its servers.
 const ORDER_PATIENCE: Duration = Duration::from_secs(60);
 /// No answer is longer, in bytes.
 const MAX_ANSWER: usize = 64 << 20;
@@ -77,6 +77,11 @@ impl Connection {
             }
             result => result,
         }
+    }
+
+    /// As [`Self::fetch`], for what a manager has to ask its servers.
+    pub async fn ask_servers(&mut self, path: &str) -> io::Result<Bytes> {
+        self.send(Request::get(path), Bytes::new(), ORDER_PATIENCE).await
     }
 
     /// Goes on to the next manager; false once it has been round all of them.
@@ -145,7 +150,8 @@ fn with_cause(error: hyper::Error) -> io::Error {
     io::Error::other(std::error::Error::source(&error).map_or_else(|| error.to_string(), ToString::to_string))
 }
 
-fn response<T: DeserializeOwned>(body: &[u8]) -> io::Result<T> {
+/// What is in the envelope of an API.
+pub(super) fn response<T: DeserializeOwned>(body: &[u8]) -> io::Result<T> {
     #[derive(Deserialize)]
     struct Envelope<T> {
         response: T,

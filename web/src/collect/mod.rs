@@ -4,6 +4,7 @@ mod connection;
 mod daemon;
 mod manager;
 mod observer;
+mod questions;
 mod recorder;
 mod state;
 
@@ -15,6 +16,7 @@ use std::time::Duration;
 pub use connection::Connection;
 use connection::Security;
 use coordinatool::tls::{Endpoint, Paths, Role, Trust};
+pub use questions::{Occasion, Question, Replies, Reply};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 pub use state::{Snapshot, State};

@@ -16,7 +16,7 @@ use super::listen::Peer;
 use super::{Answer, App, Problem};
 use crate::address::Address;
 use crate::auth::{Account, Role, User, digest};
-use crate::collect::Snapshot;
+use crate::collect::{Reply, Snapshot};
 use crate::pages::View;
 use crate::time::now;
 
@@ -97,6 +97,8 @@ pub struct Call {
     pub headers: HeaderMap,
     pub form: Address,
     pub snapshot: Arc<Snapshot>,
+    /// What a manager was asked for it.
+    pub replies: Vec<Reply>,
 }
 
 impl FromRequest<Arc<App>> for Call {
@@ -121,6 +123,7 @@ impl FromRequest<Arc<App>> for Call {
             headers: head.headers,
             form,
             snapshot: app.state.snapshot(),
+            replies: Vec::new(),
         })
     }
 }
@@ -147,6 +150,7 @@ impl Call {
                 dashboards: &dashboards,
                 address: &self.address,
                 role: self.user.role,
+                replies: &self.replies,
             };
             work(&self, &view)
         })

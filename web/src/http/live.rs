@@ -12,39 +12,45 @@ use axum::http::header::CONTENT_ENCODING;
 use axum::response::{Html, IntoResponse};
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::guard::{Call, header};
 use super::{Answer, Problem};
+use crate::address::Address;
 use crate::auth::{Role, User};
-use crate::collect::Snapshot;
+use crate::collect::{Occasion, Question, Reply};
 use crate::pages::{Page, View, layout};
 
 const SHOWN: &str = "coordinatool-shown";
 /// Seconds that the browser is ready to wait, and the most.
 const WAIT: (&str, u64) = ("coordinatool-wait", 20);
+/// A manager that is slow is waited for no longer: after 30 s the browser gives up.
+const MOST: Duration = Duration::from_secs(25);
+/// How often a page with questions looks whether an answer is due.
+const LOOK: Duration = Duration::from_millis(350);
 
 /// Makes a page, if there is one at that address.
 pub type Make = fn(&View<'_>) -> Option<Page>;
 
-pub async fn page(mut call: Call, make: Make) -> Answer {
-    let is_hsm = call.address.path() == "/hsm";
-    let revision = move |snapshot: &Snapshot| if is_hsm { snapshot.hsm_revision } else { snapshot.revision };
+/// What a manager must be asked for the page at an address.
+pub type Ask = fn(&Address) -> Vec<Question>;
+
+pub async fn page(mut call: Call, ask: Ask, make: Make) -> Answer {
+    let questions = ask(&call.address);
     let Ok(shown) = header(&call.headers, SHOWN).parse::<u64>() else {
+        call.replies = replies(&call, &questions, Occasion::Visit).await;
         // Not compressed: it has the token against forgery beside text of the address, and its length would tell it (BREACH).
         let whole = call.work(move |call, view| {
             let page = make(view).ok_or_else(Problem::not_found)?;
-            Ok(Html(layout::whole(view, &call.user, &page, Some(revision(&call.snapshot)))).into_response())
+            Ok(Html(layout::whole(view, &call.user, &page, Some(revision(call)))).into_response())
         });
         return whole.await;
     };
     let wait = Duration::from_secs(header(&call.headers, WAIT.0).parse().unwrap_or(0).min(WAIT.1));
-    let mut snapshots = call.app.state.subscribe();
-    call.snapshot =
-        match tokio::time::timeout(wait, snapshots.wait_for(|snapshot| revision(snapshot) != shown)).await {
-            Ok(Ok(snapshot)) => snapshot.clone(),
-            _ => return Ok(StatusCode::NO_CONTENT.into_response()),
-        };
-    let revision = revision(&call.snapshot);
+    if !timeout(MOST, changes(&mut call, &questions, shown, Instant::now() + wait)).await.unwrap_or(false) {
+        return Ok(StatusCode::NO_CONTENT.into_response());
+    }
+    let revision = revision(&call);
     call.work(move |call, view| {
         let update = call.app.updates.get((call.address.clone(), view.role, revision), || {
             let packed = make(view).and_then(|page| gzip(&layout::update(view, &page, revision)));
@@ -53,6 +59,43 @@ pub async fn page(mut call: Call, make: Make) -> Answer {
         Ok(([(CONTENT_ENCODING, "gzip")], Html(update.ok_or_else(Problem::not_found)?)).into_response())
     })
     .await
+}
+
+/// Of all that the page is made of. Each term only grows.
+fn revision(call: &Call) -> u64 {
+    let site =
+        if call.address.path() == "/hsm" { call.snapshot.hsm_revision } else { call.snapshot.revision };
+    site + call.replies.iter().map(|reply| reply.revision).sum::<u64>()
+}
+
+/// Keeps the call up to date until it has another revision than is shown, or until the deadline.
+async fn changes(call: &mut Call, questions: &[Question], shown: u64, deadline: Instant) -> bool {
+    let mut snapshots = call.app.state.subscribe();
+    loop {
+        call.snapshot = snapshots.borrow_and_update().clone();
+        call.replies = replies(call, questions, Occasion::Refresh).await;
+        let has_changed = revision(call) != shown;
+        if has_changed || Instant::now() >= deadline {
+            return has_changed;
+        }
+        let look = if questions.is_empty() { deadline } else { deadline.min(Instant::now() + LOOK) };
+        // Either way it is time to look. The sender lives as long as the call.
+        let _ = timeout_at(look, snapshots.changed()).await;
+    }
+}
+
+/// Each is asked in a task of its own: side by side, and to the end if the browser goes away.
+async fn replies(call: &Call, questions: &[Question], occasion: Occasion) -> Vec<Reply> {
+    let ask = |question: &Question| {
+        let (at, manager) = call.snapshot.site.manager(&call.address)?;
+        let (whom, connection) = ((at.to_owned(), manager.clone()), call.app.apis.connection(at).ok()?);
+        Some(tokio::spawn(call.app.replies.clone().get(whom, connection, question.clone(), occasion)))
+    };
+    let mut replies = Vec::new();
+    for asked in questions.iter().filter_map(ask).collect::<Vec<_>>() {
+        replies.extend(asked.await.ok().flatten());
+    }
+    replies
 }
 
 /// A page with a form that changes something. It stands still while it is filled in.

@@ -27,7 +27,7 @@ use tokio::sync::Semaphore;
 use crate::address::Address;
 use crate::auth::{Accounts, LoginLimits, Role, Sessions};
 use crate::cache::Cache;
-use crate::collect::{Apis, State};
+use crate::collect::{Apis, Replies, State};
 use crate::config::Config;
 use crate::dashboards::Dashboards;
 use crate::history::History;
@@ -37,6 +37,7 @@ pub struct App {
     state: Arc<State>,
     history: Arc<History>,
     apis: Apis,
+    replies: Arc<Replies>,
     accounts: Accounts,
     proxy_role: Option<Role>,
     sessions: Mutex<Sessions>,
@@ -69,6 +70,7 @@ impl App {
             state,
             history,
             apis,
+            replies: Arc::default(),
             accounts,
             proxy_role: config.proxy_role,
             sessions: Sessions::new()?.into(),
@@ -85,7 +87,9 @@ impl App {
 
 /// Every handler but those of the login and the assets takes a [`guard::Call`], which there is only for who has an account.
 fn router(app: App) -> Router {
-    let page = |make: live::Make| get(move |call| live::page(call, make));
+    use pages::configure::{draft, file_systems, parameters, servers, volumes};
+    let asking = |ask: live::Ask, make: live::Make| get(move |call| live::page(call, ask, make));
+    let page = |make| asking(|_| Vec::new(), make);
     Router::new()
         .route("/", page(pages::dashboard::page))
         .route("/fs", page(pages::file_system::page))
@@ -97,6 +101,16 @@ fn router(app: App) -> Router {
         .route("/widget", page(pages::widget::page))
         .route("/hsm", page(pages::hsm::page))
         .route("/ha", page(pages::ha::page))
+        .route("/configure", asking(file_systems::questions, file_systems::all))
+        .route("/configure/fs", asking(file_systems::questions, file_systems::one))
+        .route("/configure/mgts", asking(file_systems::questions, file_systems::mgts))
+        .route("/configure/volumes", asking(volumes::questions, volumes::page))
+        .route("/configure/servers", asking(servers::questions, servers::page))
+        .route("/configure/draft", asking(draft::questions, draft::page))
+        .route("/configure/parameters", asking(parameters::questions, parameters::all))
+        .route("/configure/parameter", asking(parameters::questions, parameters::one))
+        .route("/commands", page(pages::commands::all))
+        .route("/command", asking(pages::commands::questions, pages::commands::one))
         .route("/alerts", page(pages::alerts::page))
         .route("/events", page(pages::events::page))
         .route("/jobs", page(pages::jobs::page))

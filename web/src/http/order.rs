@@ -45,7 +45,7 @@ pub async fn give(call: Call) -> Answer {
     let given = check_and_give(&call, &order).await;
     match given {
         _ if call.user.form_token.is_none() => Ok(envelope(given)),
-        Ok(_) => Ok(Redirect::to(&order.page().to_string()).into_response()),
+        Ok(answer) => Ok(Redirect::to(&order.page_after(&answer).to_string()).into_response()),
         Err(why) => show(call, Some(why)).await,
     }
 }

@@ -1,12 +1,11 @@
 //! High availability: the clusters of our managers, and those of Pacemaker.
 
-use coordinatool::ha::command::Progress;
 use coordinatool::ha::ids::HostId;
 use coordinatool::ha::status::{GroupStatus, HostState, HostStatus, Phase, SeenState, Status};
 use maud::{Markup, html};
 
 use super::parts::{badge, link, list, or_dash, out_of_date};
-use super::{Page, View, failovers};
+use super::{Page, View, commands, failovers};
 use crate::events::Part;
 use crate::orders::Scope;
 use crate::time::{moment, now, seconds};
@@ -27,7 +26,7 @@ pub fn page(view: &View<'_>) -> Option<Page> {
             (groups(view, &clusters))
             (hosts(view, &clusters))
             (failovers::table(view))
-            (commands(view, &clusters))
+            (commands::table(view, view.table("Commands", &commands::COLUMNS).short()))
             (resources(view, &clusters))
         }
         @if has_pacemaker { (pacemaker(view)) } @else if view.site.managers.is_empty() {
@@ -52,14 +51,6 @@ fn is_away(group: &GroupStatus) -> bool {
     group.location.as_ref().is_some_and(|host| *host != group.home)
 }
 
-fn progress(progress: &Progress) -> Markup {
-    match progress {
-        Progress::Running { doing } => html! { (badge("warning", "under way")) (doing) },
-        Progress::Done { result } => html! { (badge("well", "done")) (result) },
-        Progress::Failed { reason } => html! { (badge("critical", "failed")) (reason) },
-    }
-}
-
 fn summary(view: &View<'_>, at: &str, status: &Status) -> Markup {
     let running = status.groups.iter().filter(|group| group.phase == Phase::Running).count();
     let connected = status.hosts.iter().filter(|host| host.state == HostState::Connected).count();
@@ -82,7 +73,7 @@ fn summary(view: &View<'_>, at: &str, status: &Status) -> Markup {
             }
             p role="status" {
                 @if let Some(last) = status.commands.first().filter(|last| seconds(last.at) + RECENT > now()) {
-                    b { (last.what) } " " (progress(&last.progress))
+                    b { (last.what) } " " (commands::progress(&last.progress))
                 }
             }
         }
@@ -140,21 +131,15 @@ fn hosts(view: &View<'_>, clusters: &Clusters<'_>) -> Markup {
     let text = |(_, host): &(_, &HostStatus)| format!("{} {}", host.id, word(host.state));
     view.table("Hosts", &["Host", "State", "Since", "Power", "Fencing", "#Groups", ""]).of(rows, text, |((at, status), host)| {
         let is_missed = status.groups.iter().any(|group| group.home == host.id && is_away(group));
-        let (tone, orders) = match host.state {
-            HostState::Connected if !host.active => ("well", ["activate", "power"]),
-            HostState::Connected => ("well", [if is_missed { "failback" } else { "deactivate" }, "fence"]),
-            HostState::Off => ("critical", ["maintenance", "power"]),
-            HostState::Suspect | HostState::AgentDown => ("warning", ["maintenance", "fence"]),
-            _ => ("critical", ["maintenance", "fence"]),
+        let orders = match host.state {
+            HostState::Connected if !host.active => ["activate", "power"],
+            HostState::Connected => [if is_missed { "failback" } else { "deactivate" }, "fence"],
+            HostState::Off => ["maintenance", "power"],
+            _ => ["maintenance", "fence"],
         };
         html! {
             th { (link("/server", host.id.as_str())) }
-            td {
-                (badge(tone, word(host.state))) (maintenance(host.maintenance_until))
-                @if !host.active { (badge("warning", "deactivated")) }
-                @if host.fenced { (badge("warning", "was fenced")) }
-                @if host.state != HostState::Connected { div.note { (host.detail) } }
-            }
+            td { (host_state(host)) }
             td.name { (or_dash((host.since > 0).then(|| moment(seconds(host.since))))) }
             td { (or_dash(host.power.as_ref().map(|power| &power.said))) }
             td { (host.fencing) }
@@ -164,22 +149,18 @@ fn hosts(view: &View<'_>, clusters: &Clusters<'_>) -> Markup {
     })
 }
 
-fn commands(view: &View<'_>, clusters: &Clusters<'_>) -> Markup {
-    let mut rows: Vec<_> = clusters.iter().flat_map(|(_, status)| &status.commands).collect();
-    rows.sort_by_key(|command| std::cmp::Reverse(command.at));
-    view.table("Commands", &["Time", "Command", "By", "Reason", "Result"]).short().of(
-        rows,
-        |command| format!("{} {}", command.what, command.by),
-        |command| {
-            html! {
-                td.name { (moment(seconds(command.at))) }
-                th { (command.what) }
-                td { (command.by) }
-                td { (or_dash(command.reason.as_ref())) }
-                td.text { (progress(&command.progress)) }
-            }
-        },
-    )
+pub fn host_state(host: &HostStatus) -> Markup {
+    let tone = match host.state {
+        HostState::Connected => "well",
+        HostState::Suspect | HostState::AgentDown => "warning",
+        _ => "critical",
+    };
+    html! {
+        (badge(tone, word(host.state))) (maintenance(host.maintenance_until))
+        @if !host.active { (badge("warning", "deactivated")) }
+        @if host.fenced { (badge("warning", "was fenced")) }
+        @if host.state != HostState::Connected { div.note { (host.detail) } }
+    }
 }
 
 /// Without their parameters, among which there may be secrets.

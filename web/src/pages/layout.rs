@@ -9,13 +9,15 @@ use crate::alerts::word;
 use crate::auth::User;
 use crate::time;
 
-const MENU: [(&str, &str); 9] = [
+const MENU: [(&str, &str); 11] = [
     ("/", "Dashboard"),
     ("/heat", "Heat-maps"),
     ("/servers", "Servers"),
     ("/storage", "Storage"),
     ("/hsm", "HSM"),
     ("/ha", "High availability"),
+    ("/configure", "Configure"),
+    ("/commands", "Commands"),
     ("/jobs", "Users and jobs"),
     ("/events", "Events"),
     ("/alerts", "Alerts"),
@@ -42,12 +44,14 @@ pub fn update(view: &View<'_>, page: &Page, revision: u64) -> String {
 
 fn shared(view: &View<'_>, page: &Page, revision: Option<u64>) -> Markup {
     let new: Vec<_> = view.alerts.iter().filter(|alert| alert.silence.is_none()).collect();
+    let section =
+        if view.address.path().starts_with("/configure/") { "/configure" } else { view.address.path() };
     html! {
         div #live data-revision=[revision] data-assets=(env!("ASSETS")) {
             nav aria-label="Pages" {
                 b { "coordinatool" } " "
                 @for (path, title) in MENU {
-                    a href=(path) aria-current=[(path == view.address.path()).then_some("page")] {
+                    a href=(path) aria-current=[(path == section).then_some("page")] {
                         (title)
                         @if let ("/alerts", Some(worst)) = (path, new.first()) {
                             " " span.badge.(word(worst.severity)) { (new.len()) }

@@ -1,6 +1,8 @@
 //! The pages, as HTML that can be read and used without a script.
 
 pub mod alerts;
+pub mod commands;
+pub mod configure;
 pub mod dashboard;
 pub mod events;
 mod failovers;
@@ -20,11 +22,13 @@ pub mod target;
 pub mod widget;
 
 use maud::Markup;
+use serde::de::DeserializeOwned;
 
 use crate::address::Address;
 use crate::alerts::Alert;
 use crate::auth::Role;
 use crate::cache::Cache;
+use crate::collect::{Question, Reply};
 use crate::dashboards::Dashboards;
 use crate::events::Events;
 use crate::history::{Grid, History};
@@ -44,6 +48,19 @@ pub struct View<'a> {
     pub dashboards: &'a Dashboards,
     pub address: &'a Address,
     pub role: Role,
+    /// To the questions of this page.
+    pub replies: &'a [Reply],
+}
+
+impl View<'_> {
+    fn reply(&self, question: &Question) -> Option<&Reply> {
+        self.replies.iter().find(|reply| reply.question == *question)
+    }
+
+    /// What the manager has answered, or why it has not.
+    fn answer<T: DeserializeOwned>(&self, question: &Question) -> Result<T, String> {
+        self.reply(question).ok_or("the manager has not answered yet")?.read()
+    }
 }
 
 pub struct Page {

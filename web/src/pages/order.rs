@@ -29,13 +29,16 @@ pub fn page(
             @if let Some(problem) = problem { p.critical role="alert" { (problem) } }
             p { (order.verb.meaning) }
             @if !order.choices.is_empty() { (choice(view.address, "value", &order.value, choices)) }
+            @if let Some(caution) = order.caution() {
+                (choice(view.address, "force", if order.is_forced { "yes" } else { "" }, [("", caution), ("yes", "By force")]))
+            }
             @match consequences {
                 Err(why) => { p.critical { "Not possible: " (why) } (back) }
                 Ok(lines) => {
                     @if !lines.is_empty() {
                         h2 { "What follows" } ol #consequences { @for line in lines { li { (line) } } }
                     }
-                    input type="hidden" name="seen" value=(fingerprint(lines));
+                    @if order.is_steady() { input type="hidden" name="seen" value=(fingerprint(lines)); }
                     label { "Reason, for the history " input name="reason" value=(reason) maxlength="250"; }
                     @if let Some(name) = order.to_type() {
                         label {
@@ -50,9 +53,9 @@ pub fn page(
     };
     let content = html! {
         div.row {
-            (choice(&view.address.with("value", ""), "do", order.verb.name, others)) p.note { "in " (order.owner) }
+            (choice(&view.address.with("value", "").with("force", ""), "do", order.verb.name, others)) p.note { "in " (order.owner) }
         }
         (post(user, view.address, fields))
     };
-    Page::new(format!("{}: {}", order.verb.title, order.name), content)
+    Page::new(format!("{}: {}", order.verb.title, order.object()), content)
 }

@@ -83,6 +83,16 @@ pub fn out_of_date(contact: &Contact) -> Markup {
     }
 }
 
+/// Stands for what a manager has not told.
+pub fn unanswered(why: &str) -> Markup {
+    html! { p.card role="alert" { (badge("critical", "not known")) (why) } }
+}
+
+/// A file, or what a program has printed. Breaks are markup, since a page shows all control characters as pictures.
+pub fn lines(text: &str) -> Markup {
+    html! { pre.printed { @for line in text.lines() { (line.replace('\t', "        ")) br; } } }
+}
+
 impl View<'_> {
     /// Links to some orders, for who may give them. The page of each has all the others.
     pub(super) fn orders(&self, at: &str, scope: Scope, name: &str, wanted: &[&str]) -> Markup {

@@ -5,12 +5,14 @@ use serde_json::Value;
 
 use super::parts::{badge, link, list};
 use super::{Page, View};
+use crate::orders::{self, Scope};
+use crate::site::is_same_host;
 use crate::site::report::{Component, ComponentState};
 use crate::site::storage::Node;
 use crate::site::target::Target;
 use crate::units::bytes;
 
-const COLUMNS: [&str; 6] = ["Component", "Kind", "State", "Server", "Concerns", "Details"];
+const COLUMNS: [&str; 7] = ["Component", "Kind", "State", "Server", "Concerns", "Details", ""];
 /// So many targets are named in a row.
 const NAMED: usize = 6;
 
@@ -57,7 +59,25 @@ fn row(view: &View<'_>, node: Node<'_>) -> Markup {
             @if targets.len() > NAMED { " and " (targets.len() - NAMED) " more" }
         }
         td.text { (list(details(one))) }
+        td.orders { (actions(view, node).unwrap_or_default()) }
     }
+}
+
+/// What its plugin can do to it, where a manager keeps its server.
+fn actions(view: &View<'_>, node: Node<'_>) -> Option<Markup> {
+    let (one, verb) = (node.component(), orders::verbs(Scope::Component, view.role).next()?);
+    let part = format!("{}/{}", node.plugin()?, one.id);
+    let mut hosts = view
+        .site
+        .clusters()
+        .flat_map(|(at, status)| status.hosts.iter().map(move |host| (at, host.id.as_str())));
+    let (at, host) = hosts.find(|(_, host)| is_same_host(host, node.server))?;
+    let order = orders::address(at, Scope::Component, host, verb.name).with("part", part);
+    Some(html! {
+        @for action in &one.actions {
+            a.button href=(order.with("value", action)) aria-label={ (action) " " (one.title()) } { (action) "…" } " "
+        }
+    })
 }
 
 /// Its tone and its word.

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use coordinatool::ha::command::Progress;
 use coordinatool::ha::ids::HostId;
 use coordinatool::ha::state::Event;
 use coordinatool::ha::status::{GroupStatus, Status};
@@ -62,6 +63,14 @@ impl Manager {
             Failover { group, from, to, steps }
         })
     }
+}
+
+/// Whether the command of this number goes on.
+pub fn runs(status: &Status, id: u64) -> bool {
+    status
+        .commands
+        .iter()
+        .any(|command| command.id.0 == id && matches!(command.progress, Progress::Running { .. }))
 }
 
 /// Where a group may run, its home first.

@@ -9,6 +9,7 @@ pub(crate) mod storage;
 pub(crate) mod target;
 #[cfg(test)]
 pub(crate) mod tests;
+pub(crate) mod volumes;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use self::daemon::Daemon;
 use self::manager::Manager;
 use self::report::Pacemaker;
 use self::target::{State, Target};
+use crate::address::Address;
 use crate::events::{Event, Part};
 
 /// Whether an observer, manager or daemon answers.
@@ -131,6 +133,15 @@ impl Site {
     /// The last status of each HA manager, with its address.
     pub fn clusters(&self) -> impl Iterator<Item = (&str, &Status)> {
         self.managers.iter().filter_map(|(at, manager)| Some((at.as_str(), manager.status.as_deref()?)))
+    }
+
+    /// The manager that an address names with `at`, or else the first, with its address.
+    pub fn manager(&self, address: &Address) -> Option<(&str, &Manager)> {
+        let found = match address.get("at") {
+            "" => self.managers.first_key_value(),
+            at => self.managers.get_key_value(at),
+        };
+        found.map(|(at, manager)| (at.as_str(), manager))
     }
 
     /// The resource group that mounts a target.

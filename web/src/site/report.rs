@@ -164,6 +164,8 @@ pub struct Component {
     pub state: Option<ComponentState>,
     pub problem: Option<String>,
     pub statistics: BTreeMap<String, Value>,
+    /// What its plugin can do to it.
+    pub actions: Vec<String>,
 }
 
 /// From the best to the worst.

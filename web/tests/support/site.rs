@@ -27,7 +27,7 @@ pub const HOSTS: [&str; 4] = ["mds1", "mds2", "oss1", "oss2"];
 /// Each at home on the host of the same place.
 pub const GROUPS: [&str; 4] = ["testfs0-MDT0000", "testfs0-MDT0001", "testfs0-OST0000", "testfs0-OST0001"];
 /// An address of each page.
-pub const PAGES: [(&str, &str); 15] = [
+pub const PAGES: [(&str, &str); 17] = [
     ("dashboard", "/"),
     ("file-system", "/fs?name=testfs0"),
     ("heat", "/heat"),
@@ -40,6 +40,8 @@ pub const PAGES: [(&str, &str); 15] = [
     ("widget", "/widget?figure=write&chart=area&by=server"),
     ("hsm", "/hsm"),
     ("ha", "/ha"),
+    ("configure", "/configure"),
+    ("commands", "/commands"),
     ("jobs", "/jobs"),
     ("events", "/events"),
     ("alerts", "/alerts"),

@@ -1,0 +1,218 @@
+//! What operators have had managers do, and the jobs and steps of one command.
+
+use coordinatool::ha::command::Progress;
+use coordinatool::ha::jobs::status::{Control, JobState, JobStatus, JobsStatus, Step};
+use coordinatool::ha::ocf::Outcome;
+use maud::{Markup, html};
+use serde::Deserialize;
+
+use super::parts::{badge, lines, link, or_dash, out_of_date, share, unanswered};
+use super::table::Table;
+use super::{Page, View};
+use crate::address::Address;
+use crate::collect::Question;
+use crate::orders::Scope;
+use crate::time::{moment, now, seconds, span};
+
+pub const COLUMNS: [&str; 5] = ["Time", "Command", "By", "Reason", "Result"];
+
+pub fn all(view: &View<'_>) -> Option<Page> {
+    let content = html! {
+        @for manager in view.site.managers.values() { (out_of_date(&manager.contact)) }
+        (table(view, view.table("The last commands", &COLUMNS)))
+    };
+    Some(Page::new("Commands", content))
+}
+
+/// Of all managers: what goes on, then the newest first.
+pub fn table(view: &View<'_>, table: Table<'_>) -> Markup {
+    let clusters = view.site.clusters();
+    let mut rows: Vec<_> =
+        clusters.flat_map(|(at, status)| status.commands.iter().map(move |command| (at, command))).collect();
+    rows.sort_by_key(|(_, command)| {
+        std::cmp::Reverse((matches!(command.progress, Progress::Running { .. }), command.at))
+    });
+    table.of(
+        rows,
+        |(_, command)| format!("{} {}", command.what, command.by),
+        |(at, command)| {
+            html! {
+                td.name { (moment(seconds(command.at))) }
+                th { a href=(Address::of_command(at, command.id)) { (command.what) } }
+                td { (command.by) }
+                td { (or_dash(command.reason.as_ref())) }
+                td.text { (progress(&command.progress)) }
+            }
+        },
+    )
+}
+
+pub fn progress(progress: &Progress) -> Markup {
+    match progress {
+        Progress::Running { doing } => html! { (badge("warning", "under way")) (doing) },
+        Progress::Done { result } => html! { (badge("well", "done")) (result) },
+        Progress::Failed { reason } => html! { (badge("critical", "failed")) (reason) },
+    }
+}
+
+/// The jobs of the command `id`, and the output of its `step` if one is named.
+pub fn questions(address: &Address) -> Vec<Question> {
+    let Some(command) = address.number("id") else { return Vec::new() };
+    let output = address.number("step").map(|step| Question::Output { command, step });
+    std::iter::once(Question::Jobs(command)).chain(output).collect()
+}
+
+pub fn one(view: &View<'_>) -> Option<Page> {
+    let (at, manager) = view.site.manager(view.address)?;
+    let id = view.address.number("id")?;
+    let status: JobsStatus = match view.answer(&Question::Jobs(id)) {
+        Ok(status) => status,
+        Err(why) => return Some(Page::new(format!("Command {id}"), unanswered(&why))),
+    };
+    let JobsStatus { command, control, jobs } = &status;
+    let runs = matches!(command.progress, Progress::Running { .. });
+    let done = jobs.iter().filter(|job| job.state == JobState::Done).count();
+    let content = html! {
+        (out_of_date(&manager.contact))
+        section.card #command {
+            header {
+                p role="status" {
+                    @if *control == Control::Cancelled && runs { (badge("warning", "being cancelled")) }
+                    (progress(&command.progress))
+                }
+                div { (view.orders(at, Scope::Command, &id.to_string(), steering(&status))) }
+            }
+        }
+        dl.card {
+            div { dt { "Given" } dd { (moment(seconds(command.at))) } }
+            div { dt { "By" } dd { (command.by) } }
+            div { dt { "Reason" } dd { (or_dash(command.reason.as_ref())) } }
+            @if !jobs.is_empty() {
+                div { dt { "Jobs done" } dd { (share(Some(done as f64 / jobs.len() as f64))) ", " (done) " of " (jobs.len()) } }
+            }
+        }
+        @if !jobs.is_empty() { (tree(view, jobs)) }
+        @if let Some(number) = view.address.number("step") { (output(view, &status, number)) }
+    };
+    Some(Page::new(format!("Command {id}: {}", command.what), content))
+}
+
+/// What can be done to it now.
+fn steering(status: &JobsStatus) -> &'static [&'static str] {
+    match (&status.command.progress, status.control) {
+        _ if status.jobs.is_empty() => &[],
+        (Progress::Running { .. }, Control::Active) => &["pause", "cancel"],
+        (Progress::Running { .. }, Control::Paused) => &["resume", "cancel"],
+        (Progress::Failed { .. }, _) => &["retry"],
+        (Progress::Running { .. }, Control::Cancelled) | (Progress::Done { .. }, _) => &[],
+    }
+}
+
+/// A row for each job, in the order of their stages, and below it one for each of its steps. What has failed comes first.
+fn tree(view: &View<'_>, jobs: &[JobStatus]) -> Markup {
+    let mut jobs: Vec<_> = jobs.iter().collect();
+    jobs.sort_by_key(|job| (job.state != JobState::Failed, job.stage));
+    let rows = jobs
+        .into_iter()
+        .flat_map(|job| std::iter::once(None).chain(job.steps.iter().map(Some)).map(move |step| (job, step)));
+    let text = |(job, _): &(&JobStatus, _)| {
+        let hosts: Vec<_> = job.steps.iter().map(|step| step.host.as_str()).collect();
+        format!("{} {} {} {}", job.object, job.what, job.state, hosts.join(" "))
+    };
+    let columns = ["Job or step", "State", "Host", "#Exit code", "Began", "#Took", ""];
+    view.table("Jobs and steps", &columns).of(rows, text, |(job, step)| match step {
+        Some(step) => step_row(view, step),
+        None => job_row(job),
+    })
+}
+
+fn job_row(job: &JobStatus) -> Markup {
+    let tone = match job.state {
+        JobState::Pending => "plain",
+        JobState::Running => "warning",
+        JobState::Done => "well",
+        JobState::Failed => "critical",
+    };
+    html! {
+        td.text { b { (job.object) } " " (job.what) }
+        td colspan="6" { (badge(tone, job.state.to_string())) (job.detail) }
+    }
+}
+
+fn step_row(view: &View<'_>, step: &Step) -> Markup {
+    let (began, end) = (seconds(step.began), step.end.as_ref());
+    html! {
+        td.text.step { (step.what) }
+        td {
+            @match end {
+                None => (badge("warning", "running")),
+                Some(end) if end.outcome.succeeded() => (badge("well", "done")),
+                Some(end) => { (badge("critical", "failed")) (end.reason) }
+            }
+        }
+        td { (link("/server", step.host.as_str())) }
+        td.number {
+            @match end.map(|end| &end.outcome) {
+                Some(Outcome::Exited(code)) => (code),
+                other => (or_dash(other.map(ToString::to_string))),
+            }
+        }
+        td.name { (moment(began)) }
+        td.number { (span(end.map_or_else(now, |end| seconds(end.at)).saturating_sub(began))) }
+        td.orders {
+            a.button href={ (view.address.with("step", step.number)) "#output" } aria-label={ "Output of step " (step.number) } {
+                "Output"
+            }
+        }
+    }
+}
+
+fn output(view: &View<'_>, status: &JobsStatus, number: u32) -> Markup {
+    #[derive(Deserialize)]
+    struct Printed {
+        output: String,
+    }
+    let step = status.jobs.iter().flat_map(|job| &job.steps).find(|step| step.number == number);
+    html! {
+        section.card #output {
+            header {
+                h2 { "Output of step " (number) @if let Some(step) = step { " on " (step.host) } }
+                a.button href=(view.address.with("step", "")) { "Close" }
+            }
+            @if let Some(step) = step { p.note { (step.what) } }
+            @match view.answer(&Question::Output { command: status.command.id.0, step: number }) {
+                Ok(Printed { output }) if output.is_empty() => p.note { "It has printed nothing." },
+                Ok(Printed { output }) => (lines(&overstruck(&output))),
+                Err(why) => p.critical { (why) },
+            }
+        }
+    }
+}
+
+/// What a terminal leaves of the counters of `mke2fs` and `e2fsck`, which go back by backspaces and carriage returns.
+fn overstruck(text: &str) -> String {
+    let mut left = String::new();
+    for c in text.replace("\r\n", "\n").chars() {
+        match c {
+            '\u{8}' if left.ends_with('\n') => {}
+            '\u{8}' => drop(left.pop()),
+            '\r' => left.truncate(left.rfind('\n').map_or(0, |end| end + 1)),
+            _ => left.push(c),
+        }
+    }
+    left
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn counters_leave_their_last_state() {
+        for (printed, left) in [
+            ("tables: 0/8\x08\x08\x08   \x08\x08\x08done\n", "tables: done\n"),
+            ("a\n10 %\r20 %\r\nb", "a\n20 %\nb"),
+            ("\x08ä\x08b\n\x08c", "b\nc"),
+        ] {
+            assert_eq!(super::overstruck(printed), left);
+        }
+    }
+}

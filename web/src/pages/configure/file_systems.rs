@@ -1,0 +1,218 @@
+//! The file systems of a manager, the targets of one, and the MGTs.
+
+use std::collections::BTreeMap;
+
+use coordinatool::ha::file_system::Role;
+use coordinatool::ha::file_system::status::{FileSystemStatus, TargetState, TargetStatus};
+use coordinatool::ha::ids::HostId;
+use maud::{Markup, html};
+
+use super::{Cluster, tabbed};
+use crate::address::Address;
+use crate::collect::Question;
+use crate::orders::Scope;
+use crate::pages::parts::{badge, link, list, or_dash};
+use crate::pages::{Page, View};
+
+pub fn questions(_: &Address) -> Vec<Question> {
+    vec![Question::FileSystems]
+}
+
+pub fn all(view: &View<'_>) -> Option<Page> {
+    tabbed(view, "Configure", |cluster| {
+        let systems: Vec<FileSystemStatus> = view.answer(&Question::FileSystems)?;
+        let columns = ["File system", "State", "Clients mount", "MGS", "#MDTs", "#OSTs", ""];
+        let table = view.table("File systems", &columns).of(
+            &systems,
+            |system| system.name.clone(),
+            |system| {
+                let count = |role| system.targets.iter().filter(|target| target.role == role).count();
+                html! {
+                    th { (link_to(cluster, &system.name)) }
+                    td { (state(system)) }
+                    td.name { (source(system)) }
+                    td.name { (or_dash(system.mgs.as_ref())) }
+                    td.number { (count(Role::Mdt)) }
+                    td.number { (count(Role::Ost)) }
+                    td.orders { (orders(view, cluster, system, &[])) }
+                }
+            },
+        );
+        Ok(html! {
+            (table)
+            p.note { "A new one begins as a draft from the free " a href=(cluster.page("/configure/volumes")) { "volumes" } "." }
+        })
+    })
+}
+
+pub fn one(view: &View<'_>) -> Option<Page> {
+    let name = view.address.get("name");
+    tabbed(view, &format!("Configure {name}"), |cluster| {
+        let systems: Vec<FileSystemStatus> = view.answer(&Question::FileSystems)?;
+        let system = systems.iter().find(|system| system.name == name);
+        let system = system.ok_or_else(|| format!("{} has no file system {name}", cluster.status.cluster))?;
+        let mut targets: Vec<_> = system.targets.iter().collect();
+        targets.sort_by_key(|target| target.state == TargetState::Running);
+        let columns = ["Target", "State", "Server", "Failover partners", "Device", "Serial", ""];
+        Ok(html! {
+            section.card #system {
+                header {
+                    dl {
+                        div { dt { "State" } dd { (state(system)) } }
+                        div { dt { "Clients mount" } dd { (source(system)) } }
+                        div { dt { "MGS" } dd { (or_dash(system.mgs.as_ref())) } }
+                        @if view.site.file_systems().contains_key(name) {
+                            div { dt { "Space and load" } dd { (link("/fs", name)) } }
+                        }
+                    }
+                    div {
+                        @if system.configured && !is_draft(system) {
+                            a.button href=(cluster.page("/configure/parameters").with("name", name)) { "Parameters" } " "
+                        }
+                        (orders(view, cluster, system, &["nids"]))
+                    }
+                }
+            }
+            (view.table("Targets", &columns).of(targets, |target| text(target), |target| row(view, cluster, system, target)))
+        })
+    })
+}
+
+/// Each target that holds an MGS, once, with the file systems that it serves.
+pub fn mgts(view: &View<'_>) -> Option<Page> {
+    tabbed(view, "Configure", |cluster| {
+        let systems: Vec<FileSystemStatus> = view.answer(&Question::FileSystems)?;
+        let mut served: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for system in &systems {
+            served.entry(system.mgs.as_ref()).or_default().push(&system.name);
+        }
+        let targets =
+            systems.iter().flat_map(|system| system.targets.iter().map(move |target| (system, target)));
+        let rows = targets
+            .filter_map(|(system, target)| Some((system, target, served.remove(&Some(&target.name))?)));
+        let columns =
+            ["Target", "State", "Server", "Failover partners", "Device", "Serial", "File systems", ""];
+        Ok(view.table("MGTs", &columns).of(
+            rows,
+            |(_, target, _)| text(target),
+            |(system, target, served)| {
+                html! {
+                    (facts(view, target))
+                    td { (list(served.iter().map(|name| link_to(cluster, name)))) }
+                    (target_orders(view, cluster, system, target))
+                }
+            },
+        ))
+    })
+}
+
+/// To the page of a file system.
+pub(super) fn link_to(cluster: &Cluster<'_>, name: &str) -> Markup {
+    html! { a.name href=(cluster.page("/configure/fs").with("name", name)) { (name) } }
+}
+
+fn source(system: &FileSystemStatus) -> Markup {
+    or_dash(system.source.as_ref().map(|source| html! { code { (source) } }))
+}
+
+fn count(system: &FileSystemStatus, states: &[TargetState]) -> usize {
+    system.targets.iter().filter(|target| states.contains(&target.state)).count()
+}
+
+/// Nothing of it is in service yet.
+fn is_draft(system: &FileSystemStatus) -> bool {
+    count(system, &[TargetState::New]) == system.targets.len()
+}
+
+/// It is mounted, and no file of the manager has it.
+fn is_only_found(system: &FileSystemStatus) -> bool {
+    !system.configured && system.targets.iter().all(|target| target.resource.is_none())
+}
+
+fn state(system: &FileSystemStatus) -> Markup {
+    use TargetState::{New, Retiring, Running, Stopped, Unknown};
+    let [new, running, stopped, unknown] =
+        [&[New][..], &[Running, Retiring], &[Stopped], &[Unknown]].map(|states| count(system, states));
+    html! {
+        @if is_only_found(system) { (badge("warning", "not managed")) }
+        @else if is_draft(system) { (badge("plain", "draft")) }
+        @else if !system.configured { (badge("warning", "not loaded")) }
+        @else {
+            @match (running, stopped + unknown) {
+                (_, 0) => (badge("well", "running")),
+                (0, _) if unknown == 0 => (badge("plain", "stopped")),
+                (_, others) => (badge("warning", format!("{running} of {} run", running + others))),
+            }
+            @if new > 0 { (badge("plain", format!("{new} new"))) }
+        }
+    }
+}
+
+/// What makes sense now. `more` is offered for one that is in service.
+fn orders(view: &View<'_>, cluster: &Cluster<'_>, system: &FileSystemStatus, more: &[&str]) -> Markup {
+    use TargetState::{New, Retiring, Running, Stopped, Unknown};
+    if is_only_found(system) {
+        let draft = cluster.page("/configure/draft").with("name", &system.name).with("from", "mounted");
+        return html! { a.button href=(draft) aria-label={ "Import " (system.name) } { "Import…" } };
+    }
+    if is_draft(system) {
+        return view.orders(cluster.at, Scope::FileSystem, &system.name, &["create"]);
+    }
+    if !system.configured {
+        return view.orders(cluster.at, Scope::Cluster, &cluster.status.cluster, &["reload"]);
+    }
+    let verbs =
+        [("extend", &[New][..]), ("start", &[Stopped, Unknown]), ("stop", &[Running, Retiring, Unknown])];
+    let verbs = verbs.into_iter().filter(|(_, states)| count(system, states) > 0).map(|(verb, _)| verb);
+    view.orders(
+        cluster.at,
+        Scope::FileSystem,
+        &system.name,
+        &verbs.chain(more.iter().copied()).collect::<Vec<_>>(),
+    )
+}
+
+fn text(target: &TargetStatus) -> String {
+    let hosts: Vec<_> = target.location.iter().chain(&target.hosts).map(HostId::as_str).collect();
+    let serial = target.serial.as_deref().unwrap_or("");
+    format!("{} {} {} {} {serial}", target.name, target.state, hosts.join(" "), target.device)
+}
+
+fn row(view: &View<'_>, cluster: &Cluster<'_>, system: &FileSystemStatus, target: &TargetStatus) -> Markup {
+    html! { (facts(view, target)) (target_orders(view, cluster, system, target)) }
+}
+
+/// The cells from its name to its serial. One that is mounted nowhere stands with its home.
+fn facts(view: &View<'_>, target: &TargetStatus) -> Markup {
+    let tone = match target.state {
+        TargetState::Running => "well",
+        TargetState::Retiring | TargetState::Unknown => "warning",
+        TargetState::New | TargetState::Stopped | TargetState::Retired => "plain",
+    };
+    let (home, server) = (target.hosts.first(), target.location.as_ref().or(target.hosts.first()));
+    html! {
+        th { @if view.site.targets.contains_key(&target.name) { (link("/target", &target.name)) } @else { (target.name) } }
+        td { (badge(tone, target.state.to_string())) }
+        td.name {
+            (or_dash(server.map(HostId::as_str))) @if home.is_some() && server != home { " " (badge("warning", "not at home")) }
+        }
+        td { (list(target.hosts.iter().filter(|host| Some(*host) != server).map(HostId::as_str))) }
+        td.name { (target.device) }
+        td.name { (or_dash(target.serial.as_ref())) }
+    }
+}
+
+fn target_orders(
+    view: &View<'_>,
+    cluster: &Cluster<'_>,
+    system: &FileSystemStatus,
+    target: &TargetStatus,
+) -> Markup {
+    let verbs: &[&str] = match (target.state, target.role) {
+        _ if !system.configured => &[],
+        (TargetState::Running | TargetState::Retiring, Role::Ost) => &["retire"],
+        (TargetState::Stopped, _) => &["check"],
+        _ => &[],
+    };
+    html! { td.orders { (view.orders(cluster.at, Scope::Target, &target.name, verbs)) } }
+}

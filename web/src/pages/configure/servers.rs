@@ -1,0 +1,70 @@
+//! The servers of a manager, and the site as a whole.
+
+use std::collections::HashMap;
+
+use coordinatool::ha::file_system::status::FileSystemStatus;
+use coordinatool::ha::status::HostState;
+use maud::html;
+
+use super::{as_of, tabbed};
+use crate::address::Address;
+use crate::collect::Question;
+use crate::orders::Scope;
+use crate::pages::parts::{link, list, or_dash};
+use crate::pages::{Page, View, ha};
+use crate::site::volumes::Surveys;
+
+const SURVEY: Question = Question::Survey { signatures: false };
+const COLUMNS: [&str; 8] = ["Server", "State", "NIDs", "Lustre", "Agent", "Fencing", "Targets", ""];
+
+pub fn questions(_: &Address) -> Vec<Question> {
+    vec![SURVEY, Question::FileSystems]
+}
+
+pub fn page(view: &View<'_>) -> Option<Page> {
+    tabbed(view, "Configure", |cluster| {
+        let (surveys, systems): (Surveys, Vec<FileSystemStatus>) =
+            (view.answer(&SURVEY)?, view.answer(&Question::FileSystems)?);
+        let mut mounted: HashMap<_, Vec<&str>> = HashMap::new();
+        for target in systems.iter().flat_map(|system| &system.targets) {
+            mounted.entry(target.location.as_ref()).or_default().push(&target.name);
+        }
+        let hosts = &cluster.status.hosts;
+        let rows = hosts.iter().map(|host| {
+            let told = surveys.hosts.iter().find(|told| told.host == host.id.as_str());
+            (host, told, mounted.remove(&Some(&host.id)).unwrap_or_default())
+        });
+        let table = view.table("Servers", &COLUMNS).of(
+            rows,
+            |(host, told, targets)| {
+                let nids = told.and_then(|told| told.survey.as_ref()).map(|survey| survey.nids.join(" "));
+                format!("{} {} {}", host.id, nids.unwrap_or_default(), targets.join(" "))
+            },
+            |(host, told, targets)| {
+                let survey = told.and_then(|told| told.survey.as_ref());
+                let error = told.and_then(|told| told.error.as_ref()).filter(|_| host.state == HostState::Connected);
+                html! {
+                    th { (link("/server", host.id.as_str())) }
+                    td { (ha::host_state(host)) @if let Some(error) = error { div.note { (error) } } }
+                    td { (list(survey.iter().flat_map(|survey| &survey.nids))) }
+                    td { (or_dash(survey.and_then(|survey| survey.version.as_ref()))) }
+                    td { (or_dash(host.agent_version.as_ref())) }
+                    td { (host.fencing) }
+                    td { (list(targets.iter().map(|name| html! { span.name { (name) } }))) }
+                    td.orders { (view.orders(cluster.at, Scope::Host, host.id.as_str(), &["maintenance", "power"])) }
+                }
+            },
+        );
+        let connected = hosts.iter().filter(|host| host.state == HostState::Connected).count();
+        Ok(html! {
+            section.card #site {
+                header {
+                    p { (connected) " of " (hosts.len()) " servers of " (cluster.status.cluster) " are connected." }
+                    div { (view.orders(cluster.at, Scope::Site, &cluster.status.cluster, &["shutdown", "start"])) }
+                }
+            }
+            (table)
+            (as_of(view, &SURVEY))
+        })
+    })
+}

@@ -1,0 +1,97 @@
+//! The block devices of the servers, and which of them are free.
+
+use coordinatool::ha::file_system::status::FileSystemStatus;
+use maud::{Markup, html};
+
+use super::{Cluster, as_of, tabbed};
+use crate::address::Address;
+use crate::collect::Question;
+use crate::pages::parts::{ask, badge, or_dash};
+use crate::pages::{Page, View};
+use crate::site::volumes::{Surveys, Volume};
+use crate::units::bytes;
+
+const SURVEY: Question = Question::Survey { signatures: true };
+const COLUMNS: [&str; 6] = ["Serial", "State", "#Size", "Seen by", "On it", "Target"];
+
+pub fn questions(_: &Address) -> Vec<Question> {
+    vec![SURVEY, Question::FileSystems]
+}
+
+pub fn page(view: &View<'_>) -> Option<Page> {
+    tabbed(view, "Configure", |cluster| {
+        let (surveys, systems): (Surveys, Vec<FileSystemStatus>) =
+            (view.answer(&SURVEY)?, view.answer(&Question::FileSystems)?);
+        let mut volumes = surveys.volumes(&systems);
+        volumes.sort_by_key(|volume| (!volume.is_free(), volume.target.is_none(), volume.target));
+        let free = volumes.iter().filter(|volume| volume.is_free()).count();
+        Ok(html! {
+            section.card #free {
+                header {
+                    p { (free) " of " (volumes.len()) " volumes are free." }
+                    (ask(&cluster.page("/configure/draft"), html! {
+                        label { "File system " input name="name" size="10" maxlength="8" autocapitalize="none" required; }
+                        button disabled[free == 0] { "Show a draft" }
+                    }))
+                }
+                @for (host, why) in surveys.hosts.iter().filter_map(|one| Some((&one.host, one.error.as_ref()?))) {
+                    p { (badge("critical", format!("{host} has not told"))) (why) }
+                }
+            }
+            (view.table("Volumes", &COLUMNS).of(&volumes, |volume| text(volume), |volume| row(cluster, volume)))
+            (as_of(view, &SURVEY))
+        })
+    })
+}
+
+/// Its tone and its word.
+fn state(volume: &Volume<'_>) -> (&'static str, &'static str) {
+    match volume {
+        _ if volume.is_free() => ("well", "free"),
+        Volume { target: Some(_), .. } => ("plain", "target"),
+        _ if volume.uses().next().is_some() => ("plain", "in use"),
+        _ if volume.signature().is_some() => ("warning", "holds data"),
+        _ => ("warning", "no serial"),
+    }
+}
+
+fn text(volume: &Volume<'_>) -> String {
+    let seen = volume
+        .seen
+        .iter()
+        .flat_map(|(host, device)| [*host, &device.path, device.model.as_deref().unwrap_or("")]);
+    let signature = volume.signature().map(ToString::to_string).unwrap_or_default();
+    let own = [
+        volume.serial.unwrap_or(""),
+        state(volume).1,
+        &signature,
+        volume.target.map_or("", |(_, name)| name),
+    ];
+    format!("{} {}", own.join(" "), seen.collect::<Vec<_>>().join(" "))
+}
+
+fn row(cluster: &Cluster<'_>, volume: &Volume<'_>) -> Markup {
+    let (first, (tone, word)) = (volume.seen.first().map(|(_, device)| device), state(volume));
+    let mut paths: Vec<(&str, Vec<&str>)> = Vec::new();
+    for (host, device) in &volume.seen {
+        match paths.iter_mut().find(|(path, _)| *path == device.path) {
+            Some((_, hosts)) => hosts.push(host),
+            None => paths.push((&device.path, vec![host])),
+        }
+    }
+    html! {
+        th { (or_dash(volume.serial)) @if let Some(model) = first.and_then(|device| device.model.as_ref()) { div.note { (model) } } }
+        td { (badge(tone, word)) }
+        td.number { (or_dash(first.map(|device| bytes(device.size as f64)))) }
+        td { @for (path, hosts) in paths { div { (hosts.join(", ")) " " div.note.name { (path) } } } }
+        td {
+            (or_dash(volume.signature().map(ToString::to_string)))
+            @for (host, how) in volume.uses() { div.note { (host) ": " (how) } }
+        }
+        td {
+            (or_dash(volume.target.map(|(system, name)| html! {
+                a.name href=(cluster.page("/configure/fs").with("name", system)) { (name) }
+            })))
+        }
+    }
+}
