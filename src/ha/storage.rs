@@ -20,6 +20,14 @@ pub fn device(spec: &ResourceSpec) -> Option<&str> {
     device_parameter(&spec.kind, &spec.parameters).map(|(_, value)| value)
 }
 
+/// Where a resource mounts its device.
+pub fn mountpoint(spec: &ResourceSpec) -> Option<&str> {
+    ["mountpoint", "directory"]
+        .iter()
+        .find_map(|name| spec.parameters.get(*name))
+        .map(|path| path.trim_end_matches('/'))
+}
+
 /// The ZFS pool that a resource imports.
 pub fn pool(spec: &ResourceSpec) -> Option<&str> {
     pool_parameter(&spec.parameters)

@@ -85,6 +85,11 @@ fn go_on() -> bool {
     ask("Go on? [y/N] ", &["y", "Y", "yes"], "nothing was done")
 }
 
+/// Whether there is somebody to ask, who says yes.
+pub(super) fn agrees() -> bool {
+    can_ask(WITHOUT) && go_on()
+}
+
 /// Has the operator answer for a host being off.
 pub(super) async fn confirm_off(api: &Api, host: &str, asking: Asking) -> Outcome {
     let agrees = || {
@@ -101,9 +106,9 @@ pub(super) async fn confirm_off(api: &Api, host: &str, asking: Asking) -> Outcom
 
 /// What the manager says of the new file.
 #[derive(Debug, Deserialize)]
-struct Difference {
+pub(super) struct Difference {
     #[serde(default)]
-    difference: Vec<String>,
+    pub difference: Vec<String>,
     #[serde(default)]
     warnings: Vec<String>,
     #[serde(flatten)]
@@ -148,7 +153,7 @@ pub(super) async fn reload(api: &Api, asking: Asking) -> Outcome {
         if asking.acting.dry_run || (difference.difference.is_empty() && show) {
             return Outcome::Done;
         }
-        if !can_ask(WITHOUT) || !go_on() {
+        if !agrees() {
             return Outcome::Usage;
         }
     }

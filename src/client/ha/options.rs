@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use super::ca::CaCommand;
-use super::discover::DiscoverOptions;
+use super::fs::drafts::Discover;
 use super::import::ImportOptions;
 
 /// Where the manager listens unless something else is said.
@@ -159,8 +159,8 @@ pub enum Command {
     },
     /// Check a configuration file: all that is wrong with it, where, and what may be meant
     Validate(ValidateOptions),
-    /// Look at servers over ssh and write a configuration for what they run
-    Discover(DiscoverOptions),
+    /// Look at servers over ssh and write a configuration for what they run; or draft a file system on free devices
+    Discover(Discover),
     /// Make a configuration of ldev.conf, HALO's, Pacemaker's or OpenMosix::HA's
     Import(ImportOptions),
     /// Certificates for agents and managers

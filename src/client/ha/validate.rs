@@ -80,7 +80,7 @@ pub async fn run(options: &ValidateOptions) -> Outcome {
 }
 
 /// The file that is used where none is named.
-fn usual_file() -> Option<PathBuf> {
+pub(super) fn usual_file() -> Option<PathBuf> {
     let told = std::env::var_os("HALO_CONFIG").filter(|path| !path.is_empty()).map(PathBuf::from);
     told.or_else(|| FILES.iter().map(PathBuf::from).find(|path| path.exists()))
 }

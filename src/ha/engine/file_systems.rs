@@ -12,6 +12,7 @@ impl Engine {
         FileSystemStatus {
             name: system.name.clone(),
             configured: self.config.file_systems.contains_key(&system.name),
+            found: false,
             source: system.source(),
             mgs: Some(system.mgs.name.clone()),
             targets: system.targets.iter().map(|target| self.target_status(system, target)).collect(),

@@ -2,6 +2,26 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::ha::ids::HostId;
+
+/// What all servers say.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Surveys {
+    /// In the order of the configuration.
+    pub hosts: Vec<HostSurvey>,
+}
+
+/// What one server says, or why it does not.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostSurvey {
+    /// Which.
+    pub host: HostId,
+    /// Its answer.
+    pub survey: Option<Survey>,
+    /// Why there is none.
+    pub error: Option<String>,
+}
+
 /// A server at one moment.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]

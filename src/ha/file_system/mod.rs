@@ -2,10 +2,12 @@
 
 pub mod clients;
 pub mod device;
+pub mod draft;
 pub mod format;
 pub mod llog;
 pub mod names;
 pub mod parameters;
+pub mod site;
 pub mod status;
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! How Lustre spells file systems, targets and addresses.
+//! How Lustre spells file systems, targets and addresses, and how serials are spelt.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -41,6 +41,15 @@ pub fn parse_target(name: &str) -> Option<(Option<&str>, Role, u16)> {
     let is_index = digits.len() == 4 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
     let index = u16::from_str_radix(digits, 16).ok().filter(|index| is_index && *index <= MAX_INDEX)?;
     Some((system, role, index))
+}
+
+/// A serial as agents tell it: a WWN without what the kernel, udev and `lsblk` put before it.
+pub fn plain_serial(text: &str) -> String {
+    let digits = ["naa.", "eui.", "wwn-0x", "0x"].iter().find_map(|prefix| text.strip_prefix(prefix));
+    let is_wwn = |digits: &&str| {
+        [16, 24, 32].contains(&digits.len()) && digits.bytes().all(|digit| digit.is_ascii_hexdigit())
+    };
+    digits.filter(is_wwn).map_or_else(|| text.to_owned(), str::to_ascii_lowercase)
 }
 
 /// Whether a text is a NID as `lctl list_nids` prints one (`libcfs_netstrfns` in `lnet/lnet/nidstrings.c`).

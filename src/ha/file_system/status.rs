@@ -3,7 +3,30 @@
 use serde::{Deserialize, Serialize};
 
 use super::Role;
+use crate::config::suggest::did_you_mean;
 use crate::ha::ids::{HostId, ResourceId};
+
+/// All file systems, and why that may not be all.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Listing {
+    /// By their names.
+    pub file_systems: Vec<FileSystemStatus>,
+    /// Hosts that did not answer, and what is wrong with the files of the configuration.
+    pub warnings: Vec<String>,
+}
+
+impl Listing {
+    /// One of them.
+    ///
+    /// # Errors
+    /// That there is none, and which may be meant.
+    pub fn find(&self, name: &str) -> Result<&FileSystemStatus, String> {
+        self.file_systems.iter().find(|system| system.name == name).ok_or_else(|| {
+            let hint = did_you_mean(name, self.file_systems.iter().map(|system| system.name.as_str()));
+            format!("there is no file system {name:?}{hint}")
+        })
+    }
+}
 
 /// A file system.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -12,6 +35,9 @@ pub struct FileSystemStatus {
     pub name: String,
     /// Whether the configuration in force has it. Others were only found on the servers, or in a draft.
     pub configured: bool,
+    /// It was only found on the servers: no file has it.
+    #[serde(default)]
+    pub found: bool,
     /// What a client mounts, where that is known.
     pub source: Option<String>,
     /// The name of the target that holds its MGS, where that is known.

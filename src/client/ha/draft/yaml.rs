@@ -4,15 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use super::{Device, Draft, Host, Process, ProcessGroup, Resource};
-
-/// A text as YAML: plain where that cannot be misread, else with quotes.
-fn scalar(text: &str) -> String {
-    let plain = text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '/')
-        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._-".contains(&byte))
-        && !["null", "true", "false", "yes", "no", "on", "off", "y", "n"]
-            .contains(&text.to_ascii_lowercase().as_str());
-    if plain { text.to_owned() } else { serde_json::Value::from(text).to_string() }
-}
+use crate::ha::file_system::draft::scalar;
 
 /// A number, time or boolean that is ours, else a text.
 fn setting(text: &str) -> String {

@@ -39,6 +39,7 @@ fn has_more(config: &Config) -> bool {
     };
     let host = |host: &config::Host| host.self_protection.is_some() || host.fencing.len() > 1;
     config.settings != config::Settings::default()
+        || !config.file_systems.is_empty()
         || config.resources.values().any(|found| resource(found))
         || config.hosts.values().any(|found| host(found))
         || config.groups.values().any(|group| group.auto_failback || group.rules != config::Rules::default())

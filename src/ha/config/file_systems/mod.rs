@@ -118,7 +118,7 @@ impl Systems {
             raw.complete(reader, config);
             let Target { serial, resource, .. } = &raw.target;
             if let Some(serial) = serial
-                && let Some(line) = taken(reader, &mut serials, serial.to_lowercase(), &raw.serial_at)
+                && let Some(line) = taken(reader, &mut serials, serial.clone(), &raw.serial_at)
             {
                 reader
                     .error(&raw.serial_at, format!("{serial} is the device of the target in {line} already"));

@@ -8,7 +8,7 @@ use super::super::read::{At, Field, Reader};
 use super::super::resource::{self, Raw};
 use super::super::{Config, keys};
 use super::format_options;
-use crate::ha::file_system::names::{parse_target, short_name};
+use crate::ha::file_system::names::{parse_target, plain_serial, short_name};
 use crate::ha::file_system::{Role, Target};
 use crate::ha::ids::HostId;
 use crate::ha::protocol::ResourceSpec;
@@ -55,7 +55,7 @@ pub(super) fn read(reader: &mut Reader, item: Field<'_>, system: &str, hosts: &H
         hosts: Vec::new(),
         device: String::new(),
         mountpoint: String::new(),
-        serial: reader.optional_name(&fields.get("serial")).map(str::to_owned),
+        serial: reader.optional_name(&fields.get("serial")).map(plain_serial),
         format: format(reader, &fields),
     };
     let (serial_at, resource_at) = (fields.get("serial").at, resource.node.map(|_| resource.at));
@@ -169,10 +169,9 @@ impl RawTarget {
         let resource = config.resources.get(id);
         let found = resource.and_then(|resource| {
             let spec = &resource.spec;
-            let parameter = |names: [&str; 2]| names.iter().find_map(|name| spec.parameters.get(*name));
-            let device = storage::device(spec).or(parameter(["target", "device"]).map(String::as_str))?;
-            let mountpoint = parameter(["mountpoint", "directory"]).filter(|_| storage::is_target(spec))?;
-            Some((device.to_owned(), mountpoint.trim_end_matches('/').to_owned()))
+            let device = storage::device(spec).or(spec.parameters.get("target").map(String::as_str))?;
+            let mountpoint = storage::mountpoint(spec).filter(|_| storage::is_target(spec))?;
+            Some((device.to_owned(), mountpoint.to_owned()))
         });
         if let Some(group) = resource.and_then(|resource| config.groups.get(&resource.group)) {
             self.target.hosts = group.hosts().cloned().collect();

@@ -113,7 +113,7 @@ fn each_mistake_is_told_once_with_its_file_line_and_key() {
         ("{name: MDT0000", "{name: MDT0", "work.yaml:5: targets[0].name: \"MDT0\" is not the name"),
         ("OST000A", "home-OST000a", "work.yaml:6: targets[1].name: home-OST000a is no target of work"),
         ("OST000A", "work-MDT0000", "work.yaml:6: targets[1].name: work-MDT0000 is there already, in line 5"),
-        ("s2", "S1", "work.yaml:5: targets[0].serial: S1 is the device of the target in ha.d/home.yaml:10"),
+        ("s2", "s1", "work.yaml:5: targets[0].serial: s1 is the device of the target in ha.d/home.yaml:10"),
         ("serial: s2, ", "", "work.yaml:5: targets[0].format: no device is formatted without"),
         ("s0", "s0, format: true", "home.yaml:4: targets[0].format: a target with `resource` is not"),
         ("s0", "s0, hosts: a", "home.yaml:4: targets[0].hosts: a target with `resource` has this from"),
@@ -208,6 +208,7 @@ fn a_reload_tells_of_file_systems() {
     let old = config("", "");
     for (from, to, line) in [
         ("10.0.0.3@tcp", "10.0.0.4@tcp", "~ file system work: NIDs of x-c 10.0.0.3@tcp -> 10.0.0.4@tcp"),
+        ("s2", "naa.5000C500A1B2C3D4", "~ file system work: work-MDT0000 serial s2 -> 5000c500a1b2c3d4"),
         ("s2", "s3", "~ file system work: work-MDT0000 serial s2 -> s3"),
         ("s2, format: true", "s2", "~ file system work: work-MDT0000 format true -> false"),
         ("OST000A", "OST000B", "~ file system work: target work-OST000b is added"),

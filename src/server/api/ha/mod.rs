@@ -4,6 +4,7 @@ mod commands;
 mod etcd;
 mod events;
 mod halo;
+mod inventory;
 mod job_orders;
 mod jobs;
 mod metrics;
@@ -55,6 +56,10 @@ pub fn router(context: Context) -> Router {
         .route("/ha/file-systems/{name}/{verb}", post(job_orders::file_system))
         .route("/ha/targets/{name}/{verb}", post(job_orders::target))
         .route("/ha/site/{verb}", post(job_orders::site))
+        .route("/ha/devices", get(inventory::devices))
+        .route("/ha/file-systems", get(inventory::list))
+        .route("/ha/file-systems/{name}", get(inventory::one))
+        .route("/ha/file-systems/{name}/draft", get(inventory::draft))
         .route("/ha/groups/{id}/{verb}", post(commands::group))
         .route("/ha/hosts/{id}/{verb}", post(commands::host))
         .route("/ha/{verb}", post(commands::cluster))

@@ -67,6 +67,18 @@ const OPERATIONS: &[Operation] = &[
     jobs("/api/v1/ha/targets/{name}/check", "Run e2fsck on a stopped target"),
     jobs("/api/v1/ha/site/shutdown", "Stop everything, and shut the servers down, `except` some"),
     jobs("/api/v1/ha/site/start", "Power the servers on, `except` some, and start what was stopped"),
+    read("/api/v1/ha/devices", "The block devices of each host, with what is written on them", &[]),
+    read(
+        "/api/v1/ha/file-systems",
+        "File systems: configured, drafted, or only found mounted; `warnings`: with the hosts that did not answer",
+        &[("warnings", "boolean")],
+    ),
+    read("/api/v1/ha/file-systems/{name}", "One of them", &[]),
+    read(
+        "/api/v1/ha/file-systems/{name}/draft",
+        "A text for its file, `from` the free devices of some `hosts` or from what is mounted",
+        &[("from", "devices mounted"), ("hosts", "string")],
+    ),
     command("/api/v1/ha/groups/{id}/manage", "Look at a group anew, then keep it running"),
     command("/api/v1/ha/groups/{id}/unmanage", "Leave a group alone"),
     command("/api/v1/ha/groups/{id}/move", "Move a group `to` a host, or to the best other one"),

@@ -1,0 +1,87 @@
+//! `fs list` and `fs show`.
+
+use std::collections::BTreeMap;
+
+use super::super::api::Api;
+use super::super::text::one_line;
+use super::super::{Outcome, complain, print, say};
+use crate::client::table::{Table, columns};
+use crate::ha::file_system::Role;
+use crate::ha::file_system::status::{FileSystemStatus, Listing, TargetState};
+
+/// Shows one file system, or all.
+pub(super) async fn run(api: &Api, name: Option<&str>, json: bool) -> Outcome {
+    let listing: Listing = match api.get("/api/v1/ha/file-systems?warnings=true").await {
+        Ok(listing) => listing,
+        Err(error) => return Outcome::failed(error),
+    };
+    listing.warnings.iter().for_each(|warning| complain(&format!("warning: {}", one_line(warning))));
+    match name.map(|name| listing.find(name)) {
+        Some(Err(error)) => return Outcome::failed(error),
+        Some(Ok(system)) if json => say(&format!("{:#}", serde_json::json!(system))),
+        Some(Ok(system)) => print(&targets(system)),
+        None if json => say(&format!("{:#}", serde_json::json!(listing.file_systems))),
+        None if listing.file_systems.is_empty() => {
+            say("there is no file system; `coordinatool-client ha discover --devices NAME` drafts one");
+        }
+        None => print(&systems(&listing.file_systems)),
+    }
+    Outcome::Done
+}
+
+fn systems(all: &[FileSystemStatus]) -> String {
+    let mut table = Table::new(&["NAME", "CONFIGURED", "MDTS", "OSTS", "TARGETS", "MOUNT"]);
+    for system in all {
+        let count = |role| system.targets.iter().filter(|target| target.role == role).count().to_string();
+        let configured = if system.configured { "yes" } else { "no" }.to_owned();
+        let (name, source) = (system.name.clone(), cell(system.source.as_deref()));
+        table.row(vec![name, configured, count(Role::Mdt), count(Role::Ost), states(system), source]);
+    }
+    let mut out = String::new();
+    table.print(columns(), &mut out);
+    out
+}
+
+/// `1 new, 3 running`.
+fn states(system: &FileSystemStatus) -> String {
+    let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+    system.targets.iter().for_each(|target| *counts.entry(target.state.to_string()).or_default() += 1);
+    counts.iter().map(|(state, count)| format!("{count} {state}")).collect::<Vec<_>>().join(", ")
+}
+
+fn targets(system: &FileSystemStatus) -> String {
+    let (name, mgs, source) = (&system.name, cell(system.mgs.as_deref()), cell(system.source.as_deref()));
+    let mut out = format!("{name}: {}\nMGS: {mgs}\nclients mount: {source}\n\n", states(system));
+    let mut table = Table::new(&["TARGET", "STATE", "ON", "HOSTS", "DEVICE", "SERIAL"]);
+    for target in &system.targets {
+        table.row(vec![
+            target.name.clone(),
+            target.state.to_string(),
+            cell(target.location.as_ref().map(|host| host.as_str())),
+            target.hosts.join(" "),
+            one_line(&target.device),
+            cell(target.serial.as_deref()),
+        ]);
+    }
+    table.print(columns(), &mut out);
+    out + &next_step(system).map(|step| format!("\n{step}\n")).unwrap_or_default()
+}
+
+fn next_step(system: &FileSystemStatus) -> Option<String> {
+    let name = &system.name;
+    match system.targets.iter().filter(|target| target.state == TargetState::New).count() {
+        0 if system.configured => None,
+        0 if system.found => {
+            Some(format!("`coordinatool-client fs import {name}` puts it into the configuration"))
+        }
+        0 => Some("`coordinatool-client ha reload` loads its file".to_owned()),
+        new if new == system.targets.len() => {
+            Some(format!("`coordinatool-client fs create {name}` makes it"))
+        }
+        _ => Some(format!("`coordinatool-client fs extend {name}` makes the new targets")),
+    }
+}
+
+fn cell(text: Option<&str>) -> String {
+    text.map_or("-".to_owned(), one_line)
+}

@@ -1,0 +1,79 @@
+//! Adding what a draft has to a file that a person keeps. Its lines stay as they are.
+
+use std::ops::Range;
+
+/// The file with the NIDs and targets of a draft that [extends](super::Draft::extends) it. The caller loads the result before
+/// it is written.
+///
+/// # Errors
+/// If the file has one of the two in brackets or braces.
+pub fn append(file: &str, draft: &str) -> Result<String, String> {
+    let end = if file.contains("\r\n") { "\r\n" } else { "\n" };
+    let mut lines: Vec<String> = file.split_inclusive('\n').map(str::to_owned).collect();
+    lines.last_mut().filter(|last| !last.ends_with('\n')).into_iter().for_each(|last| last.push_str(end));
+    let draft: Vec<&str> = draft.lines().collect();
+    for key in ["nids:", "targets:"] {
+        let Some(added) = block(&draft, key) else { continue };
+        if !lines
+            .iter()
+            .any(|line| line.trim_start_matches(['\u{feff}', ' ', '{']).replace('"', "").starts_with(key))
+        {
+            lines.push(format!("{key}{end}"));
+        }
+        let own = block(&lines, key).ok_or_else(|| format!("`{key}` does not stand alone on its line"))?;
+        let (usual, theirs) = (indent(&draft[added.clone()]).unwrap_or(0), indent(&lines[own.clone()]));
+        let line = |line: &&str| {
+            format!("{}{}{end}", " ".repeat(theirs.unwrap_or(usual)), line.get(usual..).unwrap_or(line))
+        };
+        lines.splice(own.end..own.end, draft[added].iter().map(line));
+    }
+    Ok(lines.concat())
+}
+
+fn is_content(line: &str) -> bool {
+    !line.trim().is_empty() && !line.trim_start().starts_with('#')
+}
+
+fn indent(lines: &[impl AsRef<str>]) -> Option<usize> {
+    let first = lines.iter().map(AsRef::as_ref).find(|line| is_content(line))?;
+    Some(first.len() - first.trim_start_matches(' ').len())
+}
+
+/// The lines below a key of the top level, up to the last that is no comment.
+fn block(lines: &[impl AsRef<str>], key: &str) -> Option<Range<usize>> {
+    let lines = || lines.iter().map(|line| line.as_ref().trim_start_matches('\u{feff}')).enumerate();
+    let first =
+        1 + lines().position(|(_, line)| line.strip_prefix(key).is_some_and(|rest| !is_content(rest)))?;
+    let below = lines().skip(first).filter(|(_, line)| is_content(line));
+    let last = below.take_while(|(_, line)| line.starts_with([' ', '-'])).last();
+    Some(first..last.map_or(first, |(number, _)| number + 1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rest_of_the_file_stays() {
+        let draft = "# Add:\nnids:\n  c: [3]\ntargets:\n- name: B   # 1 GiB\n  hosts: [c]\n# Passed over\n";
+        for (file, expected) in [
+            (
+                "nids: # all\n  a: [1]\ntargets:\n- name: A",
+                Some(
+                    "nids: # all\n  a: [1]\n  c: [3]\ntargets:\n- name: A\n- name: B   # 1 GiB\n  hosts: [c]\n",
+                ),
+            ),
+            (
+                "targets:\r\n# old\r\n  - {name: A}\r\n\r\n# its name\r\nname: x\r\n",
+                Some(
+                    "targets:\r\n# old\r\n  - {name: A}\r\n  - name: B   # 1 GiB\r\n    hosts: [c]\r\n\r\n# its name\r\n\
+                     name: x\r\nnids:\r\n  c: [3]\r\n",
+                ),
+            ),
+            ("nids: {a: [1]}\ntargets:\n- name: A\n", None),
+            ("targets: [{name: A}]\n", None),
+        ] {
+            assert_eq!(append(file, draft).ok().as_deref(), expected, "{file}");
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! A new file system, or further OSTs of one, on the devices that are free.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::free::{self, Free};
+use super::text::Text;
+use super::{Draft, Registered};
+use crate::ha::file_system::names::{MAX_INDEX, parse_target, short_name};
+use crate::ha::file_system::site::Site;
+use crate::ha::file_system::{FileSystem, Role};
+use crate::ha::ids::HostId;
+
+/// Drafts targets on the `wanted` hosts, or on all if there are none. The surveys must have signatures.
+///
+/// # Errors
+/// Why there is nothing to draft, a line each.
+pub fn from_devices(
+    site: Site<'_>,
+    name: &str,
+    wanted: &[HostId],
+    registered: &Registered,
+) -> Result<Draft, Vec<String>> {
+    let old = site.config.file_systems.get(name).map(|system| &**system);
+    if old.is_none() && site.mounts().any(|mount| mount.system == Some(name)) {
+        return Err(vec![format!("{name} is mounted already: `fs import {name}` comes first")]);
+    }
+    let mut warnings = site.silences();
+    let (mut free, passed) = free::find(site, |host| wanted.is_empty() || wanted.contains(host));
+    if free.is_empty() {
+        return Err([vec!["no device is free".to_owned()], warnings, passed].concat());
+    }
+    free.sort_by_key(|one| (one.hosts.clone(), one.device.path.len(), &one.device.path));
+    let mut names = Vec::new();
+    let mut shared = None;
+    if old.is_none() {
+        // A disk that only one server sees would take all down with it.
+        let smallest = (0..free.len()).min_by_key(|at| (free[*at].hosts.len() == 1, free[*at].device.size));
+        free[..=smallest.unwrap_or(0)].rotate_right(1);
+        names.push(short_name(Role::Mdt, 0));
+        shared = shared_mgs(site, &free[0].hosts, &mut warnings);
+        warnings.extend((free.len() == 1).then(|| format!("{name} has no OST: only one device is free")));
+    }
+    let first = old.map_or(0, |old| next_index(site, old, registered));
+    names.extend((first..=MAX_INDEX).map(|index| short_name(Role::Ost, index)).take(free.len()));
+    if names.len() < free.len() {
+        return Err(vec![format!("{name} has no indexes left above its highest one")]);
+    }
+    let mgs_hosts = old.or(shared).into_iter().flat_map(|system| &system.mgs.hosts);
+    let hosts = free.iter().flat_map(|one| one.hosts.iter().copied()).chain(mgs_hosts);
+    let nids =
+        nids(site, hosts.filter(|host| old.is_none_or(|old| !old.nids.contains_key(*host))).collect())?;
+    warnings.extend(free.iter().zip(&names).flat_map(|(one, name)| doubts(one, name)));
+
+    let mut text = Text::default();
+    text.comments([match old {
+        Some(_) => format!("Add this to the file of {name}. `fs extend {name}` then FORMATS these devices."),
+        None => format!(
+            "Read this, and take out what {name} is not to have: `fs create {name}` FORMATS these devices."
+        ),
+    }]);
+    text.comments(&warnings);
+    if old.is_none() {
+        text.top("name", name);
+        shared.iter().for_each(|owner| text.top("mgs", &owner.name));
+    }
+    text.nids(&nids);
+    targets(&mut text, site, names.iter().zip(&free), old.or(shared).is_none());
+    if !passed.is_empty() {
+        text.comments(
+            ["Passed over:".to_owned()].into_iter().chain(passed.iter().map(|line| format!("  {line}"))),
+        );
+    }
+    Ok(Draft { text: text.0, warnings, extends: old.is_some() })
+}
+
+/// Each is at home on that of its hosts which is the home of the fewest.
+fn targets<'a>(
+    text: &mut Text,
+    site: Site<'a>,
+    all: impl Iterator<Item = (&'a String, &'a Free<'a>)>,
+    with_mgs: bool,
+) {
+    let mut homes: BTreeMap<&HostId, usize> = BTreeMap::new();
+    let present = site.config.file_systems.values().flat_map(|system| &system.targets);
+    present.filter_map(|target| target.hosts.first()).for_each(|home| *homes.entry(home).or_default() += 1);
+    text.line("targets:");
+    for (number, (name, Free { serial, device, hosts, .. })) in all.enumerate() {
+        let home = (0..hosts.len()).min_by_key(|at| homes.get(hosts[*at])).unwrap_or(0);
+        *homes.entry(hosts[home]).or_default() += 1;
+        let size = format!("{:.1} GiB", device.size as f64 / f64::from(1 << 30));
+        let alone = (hosts.len() == 1).then(|| "no failover".to_owned());
+        let about: Vec<_> = [Some(size), device.model.clone(), alone].into_iter().flatten().collect();
+        text.target(name, Some(&about.join(", ")), with_mgs && number == 0);
+        text.hosts(&hosts[home..].iter().chain(&hosts[..home]).copied().cloned().collect::<Vec<_>>());
+        text.key("device", &device.path);
+        text.key("serial", serial);
+        text.line("  format: true");
+    }
+}
+
+/// A server runs one MGS (`server_start_mgs` in `lustre/target/tgt_mount.c`), so one that may be on these hosts is used.
+fn shared_mgs<'a>(site: Site<'a>, hosts: &[&HostId], warnings: &mut Vec<String>) -> Option<&'a FileSystem> {
+    let mut owners = site.config.file_systems.values().filter(|system| system.targets.contains(&system.mgs));
+    let owner = owners.find(|system| system.mgs.hosts.iter().any(|host| hosts.contains(&host)));
+    let mut running = site
+        .mounts()
+        .filter(|mount| mount.is_mgs() && site.hosts(mount).iter().any(|host| hosts.contains(&host)));
+    warnings.extend(running.next().filter(|_| owner.is_none()).map(|mgs| {
+        format!(
+            "{} has an MGS, and no server runs two: `fs import` its file system, and name that as `mgs`",
+            mgs.host
+        )
+    }));
+    owner.map(|owner| &**owner)
+}
+
+/// Above all OSTs that the file, the MGS or a label knows: a gap may be where one was retired.
+fn next_index(site: Site<'_>, system: &FileSystem, registered: &Registered) -> u16 {
+    let devices = site.answers().flat_map(|(_, survey)| &survey.devices);
+    let labels = devices.filter_map(|device| Some(&device.signature.as_ref()?.label));
+    let labels = labels.chain(site.mounts().map(|mount| &mount.target.label));
+    let names = system.targets.iter().map(|target| &target.name).chain(registered.keys()).chain(labels);
+    let own = names
+        .filter_map(|name| parse_target(name))
+        .filter(|(of, role, _)| (*of, *role) == (Some(&system.name), Role::Ost));
+    own.map(|(.., index)| index + 1).max().unwrap_or(0)
+}
+
+/// Those that another file system uses, else all that a host has.
+fn nids<'a>(
+    site: Site<'a>,
+    hosts: BTreeSet<&'a HostId>,
+) -> Result<Vec<(&'a HostId, &'a [String])>, Vec<String>> {
+    let written = |host| site.config.file_systems.values().find_map(|system| system.nids.get(host));
+    let all: Vec<_> =
+        hosts.into_iter().map(|host| (host, written(host).map_or(site.nids(host), Vec::as_slice))).collect();
+    let missing = all.iter().filter(|(_, nids)| nids.is_empty());
+    let missing: Vec<_> = missing
+        .map(|(host, _)| format!("{host} tells no NID: start LNet there (`modprobe lnet; lctl network up`)"))
+        .collect();
+    if missing.is_empty() { Ok(all) } else { Err(missing) }
+}
+
+fn doubts(free: &Free<'_>, name: &str) -> Vec<String> {
+    let other = free.elsewhere.iter().map(|(host, device)| {
+        format!(
+            "{name} cannot fail over to {host}, which calls its device {}: give that one name on all hosts",
+            device.path
+        )
+    });
+    let file = free.serial.strip_prefix("loop:").filter(|_| free.hosts.len() > 1);
+    other
+        .chain(file.map(|file| format!("{name} can only fail over if {file} is the same file on its hosts")))
+        .collect()
+}

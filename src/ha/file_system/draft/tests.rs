@@ -1,0 +1,230 @@
+use super::*;
+use crate::ha::config::{Config, File, load_with};
+use crate::ha::file_system::device::{Device, HostSurvey, MountedTarget, Signature, Survey};
+use crate::ha::file_system::site::Site;
+use crate::ha::ids::HostId;
+
+const MAIN: &str = "\
+hosts: [{hostname: a}, {hostname: b}, {hostname: c}]
+resources: [{name: zfs, kind: lustre/Lustre, parameters: {target: tank/o, mountpoint: /o}},
+            {name: alias, kind: lustre/Lustre, parameters: {target: /dev/disk/by-path/p, mountpoint: /alias/}}]
+resource_groups: [{root: zfs, home_host: c}, {root: alias, home_host: b, failover_hosts: [a]}]";
+const OLD: &str = "\
+name: old
+nids:
+  a: [10.0.0.1@tcp]
+targets:
+- {name: MDT0000, mgs: true, hosts: [a], device: /dev/m/old, serial: old}
+- {name: OST0001, hosts: [a], device: /dev/m/gone}
+";
+
+fn config(texts: &[&str]) -> Config {
+    let files: Vec<_> =
+        texts.iter().map(|text| File { name: "f".to_owned(), text: (*text).to_owned() }).collect();
+    load_with(MAIN, "ha.yaml", &files)
+        .unwrap_or_else(|problems| panic!("{problems:#?}\n{}", texts.concat()))
+        .config
+}
+
+/// Devices between `;`: the hosts that see one, its serial, then `KEY=VALUE`. What has a `label` is mounted on its first host.
+fn surveys(devices: &str) -> Vec<HostSurvey> {
+    let host = |(name, number): (&str, u8)| {
+        let mut survey = Survey { nids: vec![format!("10.0.0.{number}@tcp")], ..Survey::default() };
+        for words in devices.split("; ").map(|device| device.split(' ').collect::<Vec<_>>()) {
+            let value = |key: &str| {
+                words.iter().find_map(|word| Some(word.strip_prefix(key)?.strip_prefix('=')?.to_owned()))
+            };
+            match words[..] {
+                [hosts, ..] if !hosts.contains(name) => continue,
+                [_, "silent"] => {
+                    return HostSurvey { host: name.into(), survey: None, error: Some("lost".to_owned()) };
+                }
+                [_, "nolnet"] => {
+                    survey.nids.clear();
+                    continue;
+                }
+                _ => {}
+            }
+            let serial = Some(words[1].to_owned()).filter(|serial| serial != "-");
+            let path = value("path").unwrap_or(format!("/dev/m/{}", words[1]));
+            let label = value("label").filter(|_| words[0].starts_with(name));
+            survey.devices.push(Device {
+                serial: serial.clone(),
+                path: path.clone(),
+                size: value("mib").map_or(2048, |size| size.parse::<u64>().unwrap()) << 20,
+                model: Some("ACME\nname: x".to_owned()),
+                in_use: label.as_ref().map(|_| "mounted".to_owned()),
+                signature: value("holds").map(|label| Signature { kind: "ext4".to_owned(), label }),
+            });
+            survey.targets.extend(label.map(|label| MountedTarget {
+                mountpoint: value("on").unwrap_or(format!("/{label}")),
+                label,
+                is_mgs: words.contains(&"mgs"),
+                device: path,
+                serial,
+                mgs_nodes: vec![value("node").unwrap_or("10.0.0.1@tcp0".to_owned())],
+            }));
+        }
+        HostSurvey { host: name.into(), survey: Some(survey), error: None }
+    };
+    [("a", 1), ("b", 2), ("c", 3)].map(host).into()
+}
+
+/// The file system that a draft loads as, in short, and then the draft's text; or why there is none.
+fn outcome(files: &[&str], name: &str, draft: Result<Draft, Vec<String>>) -> String {
+    let draft = match draft {
+        Ok(draft) => draft,
+        Err(lines) => return format!("refused: {}", lines.join("; ")),
+    };
+    let config = match draft.extends {
+        true => config(&[&append(files[0], &draft.text).unwrap()]),
+        false => config(&[files, &[&draft.text]].concat()),
+    };
+    let system = &config.file_systems[name];
+    let targets = system.targets.iter().map(|target| {
+        let format = if target.format.is_some() { "!" } else { "" };
+        format!(
+            "{}={}{format}@{}",
+            target.resource,
+            target.serial.as_deref().unwrap_or("-"),
+            target.hosts.concat()
+        )
+    });
+    format!("{}: {}.\n{}", system.mgs.name, targets.collect::<Vec<_>>().join(" "), draft.text)
+}
+
+#[test]
+fn free_devices_become_a_file_system_that_loads() {
+    let pair = "ab 1; ab 2 mib=1024; ab 3; ab 4";
+    for (files, name, devices, wanted, said) in [
+        (
+            &[][..],
+            "fs",
+            pair,
+            "",
+            "fs-MDT0000: fs-MDT0000=2!@ab fs-OST0000=1!@ba fs-OST0001=3!@ab fs-OST0002=4!@ba.",
+        ),
+        (&[], "fs", pair, "b", "fs-MDT0000=2!@b fs-OST0000=1!@b "),
+        (&[], "1234", "ab 1; c 2 mib=512", "", "1234-MDT0000=1!@ab 1234-OST0000=2!@c."),
+        (&[], "fs", "ab 1", "", "OST: only one device"),
+        (&[], "fs", "ab 1; c silent", "", "# what c has is not known: lost"),
+        (
+            &[],
+            "fs",
+            "ab 1; c 1 path=/dev/sdb",
+            "",
+            "MDT0000 cannot fail over to c, which calls its device /dev/sdb",
+        ),
+        (&[], "fs", "a 1 path=/dev/sda; a 1; b 1", "", "fs-MDT0000=1!@ab."),
+        (
+            &[],
+            "fs",
+            "a 1 path=/dev/vdb; b 2 path=/dev/vdb",
+            "",
+            "/dev/vdb on b: its path is taken by the device 1",
+        ),
+        (&[], "fs", "ab loop:x", "", "only fail over if x is the same file"),
+        (&[], "fs", "ab 1; ab 2 label=MGS", "", "a has an MGS, and no server runs two"),
+        (
+            &[],
+            "fs",
+            "ca 1 label=x-OST0000",
+            "a",
+            "refused: no device is free; /dev/m/1 on a: in use on c (mounted)",
+        ),
+        (
+            &[],
+            "fs",
+            "ab 1 holds=data",
+            "",
+            "refused: no device is free; /dev/m/1 on a, b: it holds data (ext4)",
+        ),
+        (&[], "fs", "a -", "", "refused: no device is free; /dev/m/- on a: it has no serial"),
+        (&[], "fs", "a 1 mib=1", "", "too small"),
+        (&[], "fs", "a 1 mib=64; b 1", "", "different sizes"),
+        (&[], "fs", "ab 1; b nolnet", "", "refused: b tells no NID"),
+        (&[], "fs", "ab 1; a 2 label=fs-OST0000", "", "refused: fs is mounted already"),
+        (&[OLD], "fs", "ab 1; ab 2", "", "old-MDT0000: fs-MDT0000=1!@ba fs-OST0000=2!@ba."),
+        (&[OLD], "fs", "bc 1", "", "fs-MDT0000: "),
+        (
+            &[OLD],
+            "fs",
+            "a old; a gone",
+            "",
+            "its path is taken by old-OST0001; /dev/m/old on a: it is old-MDT0000",
+        ),
+        (&[OLD], "old", "ab 1; ab 2", "", "old-OST0001=-@a old-OST0004=1!@ba old-OST0005=2!@ba."),
+        (&[OLD], "old", "a 1; c 2 holds=old-OST0009; c 3 holds=x-OST0010", "", " old-OST000a=1!@a."),
+        (&[OLD], "old", "a 1; c 2 holds=old-OSTffdf", "", "refused: old has no indexes left"),
+    ] {
+        let site = Site { config: &config(files), surveys: &surveys(devices) };
+        let wanted: Vec<HostId> = wanted.split_terminator(' ').map(HostId::from).collect();
+        let registered = Registered::from([("old-OST0003".to_owned(), Vec::new())]);
+        let found = outcome(files, name, from_devices(site, name, &wanted, &registered));
+        assert!(found.contains(said), "{devices}: {said}:\n{found}");
+    }
+}
+
+#[test]
+fn what_is_mounted_becomes_a_file_system_that_loads() {
+    let (mdt, both) = ("ba 1 label=fs-MDT0000", "ab 1 label=fs-MDT0000 mgs");
+    for (files, first, more, said) in [
+        (&[][..], both, "cb 2 label=fs-OST000a", "fs-MDT0000: fs-MDT0000=1@ab fs-OST000a=2@cb."),
+        (
+            &[],
+            both,
+            "c - label=fs-OST0000 path=tank/o; ab 3 label=fs-OST0001 on=/alias",
+            " zfs=-@c alias=3@ba.",
+        ),
+        (&[], both, "c 2 label=fs-OST0000 on=/alias", " fs-OST0000=2@c."),
+        (
+            &[],
+            both,
+            "c - label=fs-OST0000 path=tank/x",
+            "refused: fs-OST0000 is on ZFS (tank/x): it needs its resource in ha.yaml",
+        ),
+        (&[], both, "c 1 path=/dev/sdb", "# fs-MDT0000 cannot fail over to c"),
+        (&[], both, "c - label=fs-OST0000", "# fs-OST0000 has no serial"),
+        (&[], both, "c 2 label=fs-MDT0000 mgs", "# fs-MDT0000 is mounted on a AND on c"),
+        (&[], both, "c silent", "# fs-OST0007 is known to the MGS but not mounted"),
+        (&[], both, "ab 2 label=fs-OST0007", "# clients do not look for fs-OST0007 on b"),
+        (&[], mdt, "c 2 label=MGS; a 3 label=MGS", "fs-MGT: fs-MGT=3@a fs-MDT0000=1@ba."),
+        (&[], "b 1 label=fs-MDT0000 node=0@lo", "a 2 label=MGS; b 3 label=MGS", "fs-MGT=3@b "),
+        (
+            &[],
+            mdt,
+            "c 2 label=MGS; a silent",
+            "refused: the MGS of fs is not mounted on any of the hosts; what a has",
+        ),
+        (
+            &[],
+            mdt,
+            "a old label=old-MDT0000 mgs",
+            "refused: the MGS of fs is on old-MDT0000: `fs import old`",
+        ),
+        (&[OLD], mdt, "a old label=old-MDT0000 mgs", "old-MDT0000: fs-MDT0000=1@ba."),
+        (&[], "a 1 label=MGS", "a 2 label=fs-OST0000", "refused: fs-MDT0000 is not mounted"),
+        (&[], "a 1 label=MGS", "a 2 label=x-OST0000", "refused: no target of fs is mounted"),
+    ] {
+        let site = Site { config: &config(files), surveys: &surveys(&format!("{first}; {more}")) };
+        let registered = Registered::from([("fs-OST0007".to_owned(), vec!["10.0.0.1@tcp".to_owned()])]);
+        let found = outcome(files, "fs", from_mounted(site, "fs", &registered));
+        assert!(found.contains(said), "{more}: {said}:\n{found}");
+    }
+}
+
+#[test]
+fn what_is_only_mounted_is_listed() {
+    let devices = "ab 1 label=fs-OST0000 on=/alias; ba 2 label=fs-MDT0000; a 3 label=MGS; c 4 label=x-OST0000 node=9@kfi";
+    let all = Site { config: &config(&[]), surveys: &surveys(devices) }.complete(Vec::new());
+    let told = all.iter().map(|system| {
+        let targets =
+            system.targets.iter().map(|target| format!(" {}@{}", target.name, target.hosts.concat()));
+        format!("{:?} {:?}{}", system.source, system.mgs, targets.collect::<String>())
+    });
+    let expected = [
+        r#"Some("10.0.0.1@tcp0:/fs") Some("fs-MGT") fs-MGT@a fs-MDT0000@ba fs-OST0000@ba"#,
+        r#"Some("9@kfi:/x") None x-OST0000@c"#,
+    ];
+    assert_eq!(told.collect::<Vec<_>>(), expected);
+}

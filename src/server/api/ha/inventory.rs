@@ -1,0 +1,196 @@
+//! `/api/v1/ha/file-systems` and `/api/v1/ha/devices`: what there is, and drafts of what could be. Nothing here changes anything.
+
+use std::time::Duration;
+
+use axum::extract::{Path, Query as Asked, State, rejection::QueryRejection};
+use axum::http::StatusCode;
+use axum::response::Response;
+use serde::Deserialize;
+
+use super::super::envelope::{Problem, good};
+use super::Context;
+use crate::config::suggest::did_you_mean;
+use crate::ha::config::Config;
+use crate::ha::engine::Engine;
+use crate::ha::file_system::device::{HostSurvey, Survey, Surveys};
+use crate::ha::file_system::draft::{self, Registered};
+use crate::ha::file_system::llog;
+use crate::ha::file_system::names::check_fsname;
+use crate::ha::file_system::site::Site;
+use crate::ha::file_system::status::{FileSystemStatus, Listing};
+use crate::ha::ids::HostId;
+use crate::ha::jobs::task::{Printed, QUERY_TIME, Query};
+use crate::server::ha::handle::Manager;
+use crate::server::ha::reload;
+
+type Answer = Result<Response, Problem>;
+
+/// How long a list waits for a host: it is what people type when one hangs.
+const QUICK: Duration = Duration::from_secs(3);
+
+fn parameters<T>(asked: Result<Asked<T>, QueryRejection>) -> Result<T, Problem> {
+    asked.map(|Asked(all)| all).map_err(|wrong| Problem::new(StatusCode::BAD_REQUEST, wrong.body_text()))
+}
+
+/// What may be said with `GET file-systems`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Wanted {
+    /// Answer with a [`Listing`].
+    warnings: bool,
+}
+
+/// `GET /api/v1/ha/file-systems`
+pub async fn list(State(context): State<Context>, asked: Result<Asked<Wanted>, QueryRejection>) -> Answer {
+    let (wanted, listing) = (parameters(asked)?, listing(&context).await?);
+    Ok(if wanted.warnings {
+        good(StatusCode::OK, listing)
+    } else {
+        good(StatusCode::OK, listing.file_systems)
+    })
+}
+
+/// `GET /api/v1/ha/file-systems/{name}`
+pub async fn one(State(context): State<Context>, Path(name): Path<String>) -> Answer {
+    let listing = listing(&context).await?;
+    let found = listing.find(&name).map_err(|error| Problem {
+        code: StatusCode::NOT_FOUND,
+        errors: [vec![error], listing.warnings.clone()].concat(),
+    });
+    Ok(good(StatusCode::OK, found?))
+}
+
+/// `GET /api/v1/ha/devices`
+pub async fn devices(State(Context { manager, .. }): State<Context>) -> Answer {
+    let hosts = surveys(&manager, &manager.config().await?, true, QUERY_TIME).await;
+    Ok(good(StatusCode::OK, Surveys { hosts }))
+}
+
+/// What a draft is made of.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Source {
+    Devices,
+    Mounted,
+}
+
+/// What is said with `GET file-systems/{name}/draft`.
+#[derive(Debug, Deserialize)]
+pub struct Drafting {
+    from: Source,
+    /// Only for these hosts, with commas between them.
+    #[serde(default)]
+    hosts: String,
+}
+
+/// `GET /api/v1/ha/file-systems/{name}/draft`
+pub async fn draft(
+    State(context): State<Context>,
+    Path(name): Path<String>,
+    asked: Result<Asked<Drafting>, QueryRejection>,
+) -> Answer {
+    let (Drafting { from, hosts }, manager) = (parameters(asked)?, &context.manager);
+    check_fsname(&name).map_err(|rule| Problem::new(StatusCode::BAD_REQUEST, rule))?;
+    let in_force = manager.config().await?;
+    let hosts: Vec<HostId> = hosts.split_terminator(',').map(HostId::from).collect();
+    if let Some(host) = hosts.iter().find(|host| !in_force.hosts.contains_key(*host)) {
+        let hint = did_you_mean(host.as_str(), in_force.hosts.keys().map(HostId::as_str));
+        return Err(Problem::new(StatusCode::NOT_FOUND, format!("there is no host {host}{hint}")));
+    }
+    let config = with_drafts(&context, &in_force).await;
+    let config = config.map_err(|errors| Problem { code: StatusCode::UNPROCESSABLE_ENTITY, errors })?;
+    let surveys = surveys(manager, &in_force, from == Source::Devices, QUERY_TIME).await;
+    let site = Site { config: &config, surveys: &surveys };
+    let log = registered(manager, site, &name).await;
+    let doubt =
+        log.as_ref().err().map(|why| format!("which targets the MGS has for {name} is not known: {why}"));
+    let made = match from {
+        Source::Devices => draft::from_devices(site, &name, &hosts, &log.unwrap_or_default()),
+        Source::Mounted => draft::from_mounted(site, &name, &log.unwrap_or_default()),
+    };
+    let mut made = made.map_err(|errors| Problem { code: StatusCode::CONFLICT, errors })?;
+    made.warnings.extend(doubt.filter(|_| made.extends || from == Source::Mounted));
+    Ok(good(StatusCode::OK, made))
+}
+
+/// The targets in the client log of a file system.
+async fn registered(manager: &Manager, site: Site<'_>, name: &str) -> Result<Registered, String> {
+    let hosts = site.config.file_systems.get(name).map_or(&[][..], |system| &system.mgs.hosts);
+    let configured = || site.mounts().find(|mount| mount.is_mgs() && hosts.contains(mount.host));
+    let mgs = site.mgs(name).or_else(configured).ok_or("it is not mounted")?;
+    let query = Query::Lctl(llog::print(&format!("{name}-client")));
+    let printed: Printed = manager.query(mgs.host, query).await.map_err(|denied| denied.message)?;
+    if printed.code == 0 { Ok(llog::targets(&printed.output)) } else { Err(printed.errors.trim().to_owned()) }
+}
+
+async fn listing(context: &Context) -> Result<Listing, Problem> {
+    let manager = &context.manager;
+    let in_force = manager.config().await?;
+    let (config, surveys) =
+        tokio::join!(with_drafts(context, &in_force), surveys(manager, &in_force, false, QUICK));
+    let (config, problems) =
+        config.map_or_else(|problems| (in_force, problems), |config| (config, Vec::new()));
+    let drafted = config.clone();
+    let known = manager.read(move |engine| known(engine, &drafted)).await?;
+    let site = Site { config: &config, surveys: &surveys };
+    Ok(Listing { file_systems: site.complete(known), warnings: [problems, site.silences()].concat() })
+}
+
+/// Each file system as it is in force, with the targets that only its file has.
+fn known(engine: &Engine, drafted: &Config) -> Vec<FileSystemStatus> {
+    let one = |(name, system): (&String, _)| {
+        let written = engine.file_system_status(system);
+        let Some(in_force) = engine.config().file_systems.get(name).filter(|in_force| ***in_force != *system)
+        else {
+            return written;
+        };
+        let mut status = engine.file_system_status(in_force);
+        let added =
+            written.targets.into_iter().filter(|new| in_force.targets.iter().all(|old| old.name != new.name));
+        status.targets.extend(added);
+        status
+    };
+    drafted.file_systems.iter().map(|(name, system)| (name, &**system)).map(one).collect()
+}
+
+/// What the files say, and what is in force besides: a successor may have no files.
+async fn with_drafts(context: &Context, in_force: &Config) -> Result<Config, Vec<String>> {
+    let file = context.config_file.clone();
+    let loaded = tokio::task::spawn_blocking(move || reload::load(&file)).await;
+    let written = loaded.map_err(|error| vec![error.to_string()])??.config;
+    let mut config = in_force.clone();
+    config.file_systems.extend(written.file_systems);
+    config.resources.extend(written.resources);
+    config.groups.extend(written.groups);
+    Ok(config)
+}
+
+/// Of all hosts, side by side, in the order of the configuration.
+async fn surveys(
+    manager: &Manager,
+    config: &Config,
+    signatures: bool,
+    patience: Duration,
+) -> Vec<HostSurvey> {
+    let mut hosts: Vec<_> = config.hosts.values().collect();
+    hosts.sort_by_key(|host| host.position);
+    let ask = |host: HostId| {
+        let manager = manager.clone();
+        tokio::spawn(async move {
+            let answer =
+                tokio::time::timeout(patience, manager.query::<Survey>(&host, Query::Survey { signatures }));
+            let (survey, error) = match answer.await {
+                Ok(Ok(survey)) => (Some(survey), None),
+                Ok(Err(denied)) => (None, Some(denied.message)),
+                Err(_) => (None, Some(format!("no answer within {} s", patience.as_secs()))),
+            };
+            HostSurvey { host, survey, error }
+        })
+    };
+    let asked: Vec<_> = hosts.into_iter().map(|host| ask(host.id.clone())).collect();
+    let mut answers = Vec::new();
+    for one in asked {
+        answers.extend(one.await);
+    }
+    answers
+}
