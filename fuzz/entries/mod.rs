@@ -13,6 +13,7 @@ pub mod lustre;
 pub mod mover;
 pub mod observer;
 pub mod operators;
+pub mod parameters;
 pub mod settings;
 pub mod store;
 pub mod wire;
@@ -48,6 +49,7 @@ pub const TARGETS: &[Target] = &[
     ("peer_certificate", settings::certificate),
     ("mdt_list", lustre::list),
     ("mdt_listing", lustre::listing),
+    ("mgs_logs", parameters::logs),
     ("mdt_tunables", lustre::tunables),
     ("redis_stamp", store::redis_stamp),
     ("redis_answers", store::redis_answers),

@@ -17,6 +17,7 @@ pub mod import;
 pub mod jobs;
 pub mod options;
 pub mod overview;
+pub mod param;
 pub mod status;
 
 pub mod validate;
@@ -136,6 +137,7 @@ async fn run(options: Options) -> Outcome {
         Command::Discover(options) => return fs::drafts::discover(&api, &options).await,
         Command::Import(options) => return import::run(&options),
         Command::Completion { shell, halo } => return completion(shell, halo),
+        Command::Param(options) => return param::run(&api, options).await,
         Command::Ca(command) => return ca::run(&command),
         Command::Reload(options) => return confirmation::reload(&api, options).await,
         Command::Takeover(options) => return confirmation::takeover(&api, options).await,

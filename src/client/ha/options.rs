@@ -157,6 +157,8 @@ pub enum Command {
         #[arg(long)]
         json: bool,
     },
+    /// Lustre's parameters: show, set and unset them, and find what was changed by hand
+    Param(super::param::ParamOptions),
     /// Check a configuration file: all that is wrong with it, where, and what may be meant
     Validate(ValidateOptions),
     /// Look at servers over ssh and write a configuration for what they run; or draft a file system on free devices

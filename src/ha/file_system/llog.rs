@@ -16,6 +16,16 @@ pub fn print(log: &str) -> Vec<String> {
     ["--device", "MGS", "llog_print", log].map(str::to_owned).into()
 }
 
+/// The arguments of `lctl` that list the logs.
+pub fn list() -> Vec<String> {
+    ["--device", "MGS", "llog_catlist"].map(str::to_owned).into()
+}
+
+/// The names of the logs in what [`list`] prints.
+pub fn names(text: &str) -> impl Iterator<Item = &str> {
+    text.lines().filter_map(|line| line.trim().strip_prefix("config_log: "))
+}
+
 /// The two commands that set a parameter for good.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -29,6 +39,8 @@ pub enum Method {
 /// A record that sets a parameter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Assignment<'a> {
+    /// Its place in the log, for `lctl llog_cancel`.
+    pub index: u32,
     /// What has written it.
     pub method: Method,
     /// The device that `conf_param` meant; empty for `sys.` parameters.
@@ -64,20 +76,16 @@ impl<'a> Record<'a> {
         let is_setting =
             |event| matches!(event, "set_param" | "conf_param" | "set_timeout" | "set_ldlm_timeout");
         let text = self.parameter.filter(|_| self.field("event").is_some_and(is_setting))?;
-        let device = self.field("device").unwrap_or_default();
+        let (index, device) = (self.field("index")?.parse().ok()?, self.field("device").unwrap_or_default());
         // The form tells the method, not the event: 2.10 calls the records of `conf_param` `set_param`.
         if let Some((name, value)) = text.split_once(", value: ").filter(|(name, _)| !name.contains('=')) {
-            return Some(Assignment { method: Method::SetParam, device, name, value });
+            return Some(Assignment { index, method: Method::SetParam, device, name, value });
         }
         let (name, value) = text.split_once('=')?;
         // `sys.jobid_var` has its value twice (`mgs_write_log_sys` in `lustre/mgs/mgs_llog.c`).
         let once = value.split_once(", value: ").filter(|(first, second)| first == second);
-        Some(Assignment {
-            method: Method::ConfParam,
-            device,
-            name,
-            value: once.map_or(value, |(first, _)| first),
-        })
+        let value = once.map_or(value, |(first, _)| first);
+        Some(Assignment { index, method: Method::ConfParam, device, name, value })
     }
 }
 

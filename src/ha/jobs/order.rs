@@ -91,7 +91,7 @@ pub struct Setting {
     pub name: String,
     /// `None`: it is not set any more.
     pub value: Option<String>,
-    /// What all servers had before, if they agreed.
+    /// What all servers had while it was not set, if that was seen and they agreed.
     pub before: Option<String>,
 }
 

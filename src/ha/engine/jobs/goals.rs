@@ -6,6 +6,7 @@ use super::{Halt, Look};
 use crate::ha::engine::fences::PowerKind;
 use crate::ha::engine::knowledge::Known;
 use crate::ha::engine::machine::Engine;
+use crate::ha::file_system::parameters::was_removed_already;
 use crate::ha::ids::{GroupId, HostId, ResourceId};
 use crate::ha::jobs::job::{JobGoal, Place};
 use crate::ha::jobs::task::Change;
@@ -127,8 +128,9 @@ impl Engine {
     /// All changes but those of plugins do no harm if they are made twice, so one whose end was lost is made again.
     fn change_once(&mut self, look: &Look, place: &Place, change: &Change) -> Result<(), Halt> {
         let is_plugin = matches!(change, Change::Plugin(_));
+        let was_made = |error| matches!(change, Change::Lctl(call) if was_removed_already(call, error));
         match look.ends.last() {
-            Some(end) if end.outcome.succeeded() => return Ok(()),
+            Some(end) if end.outcome.succeeded() || was_made(&end.reason) => return Ok(()),
             Some(end) if end.outcome != Outcome::Lost || is_plugin => {
                 return Err(Halt::Fails(end.outcome.with_reason(&end.reason)));
             }

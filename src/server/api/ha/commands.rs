@@ -43,14 +43,21 @@ const MAX_REASON: usize = 1000;
 /// Longest maintenance: a year.
 const MAX_MAINTENANCE: u64 = 366 * 24 * 3600;
 
+/// Refuses a reason that is too long to be kept.
+pub(super) fn check_reason(reason: Option<&str>) -> Result<(), Problem> {
+    if reason.is_some_and(|reason| reason.len() > MAX_REASON) {
+        let error = format!("the body: reason: more than {MAX_REASON} bytes");
+        return Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, error));
+    }
+    Ok(())
+}
+
 impl Body {
     pub(super) fn parse(bytes: &Bytes) -> Result<Self, Problem> {
         let wrong =
             |error: String| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, format!("the body: {error}"));
         let body: Self = super::super::body::parse(bytes)?;
-        if body.reason.as_ref().is_some_and(|reason| reason.len() > MAX_REASON) {
-            return Err(wrong(format!("reason: more than {MAX_REASON} bytes")));
-        }
+        check_reason(body.reason.as_deref())?;
         if body.seconds.is_some_and(|seconds| seconds > MAX_MAINTENANCE) {
             return Err(wrong(format!("seconds: more than {MAX_MAINTENANCE}")));
         }

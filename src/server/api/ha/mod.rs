@@ -9,6 +9,7 @@ mod job_orders;
 mod jobs;
 mod metrics;
 mod openapi;
+mod parameters;
 mod refusals;
 mod standby;
 
@@ -60,6 +61,7 @@ pub fn router(context: Context) -> Router {
         .route("/ha/file-systems", get(inventory::list))
         .route("/ha/file-systems/{name}", get(inventory::one))
         .route("/ha/file-systems/{name}/draft", get(inventory::draft))
+        .route("/ha/file-systems/{name}/parameters", get(parameters::list).post(parameters::change))
         .route("/ha/groups/{id}/{verb}", post(commands::group))
         .route("/ha/hosts/{id}/{verb}", post(commands::host))
         .route("/ha/{verb}", post(commands::cluster))

@@ -111,6 +111,23 @@ const OPERATIONS: &[Operation] = &[
         "This manager goes on alone with its copy of the state; on its socket only",
     ),
     command("/api/v1/ha/etcd/attach", "It brings its state back into etcd; on its socket only"),
+    read(
+        "/api/v1/ha/file-systems/{name}/parameters",
+        "Lustre's parameters, or the one of this `name`: on the MGS, on the servers, and where these differ",
+        &[("name", "string")],
+    ),
+    act(
+        "/api/v1/ha/file-systems/{name}/parameters",
+        "Set the parameter `name` to a `value`; with null, unset it",
+        &[
+            ("name", "string"),
+            ("value", "string"),
+            ("force", "boolean"),
+            ("reason", "string"),
+            ("dry_run", "boolean"),
+        ],
+    )
+    .accepted(),
     read("/api/v1/openapi.json", "This document", &[]),
     read("/status", "HALO's status", &[]),
     act("/resources/{root}", "HALO's manage and unmanage", &[("managed", "boolean"), ("comment", "string")])

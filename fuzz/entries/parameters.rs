@@ -1,0 +1,37 @@
+//! Lustre's parameters.
+
+use coordinatool::ha::file_system::llog;
+use coordinatool::ha::file_system::parameters::logs::{self, Logs};
+use coordinatool::ha::file_system::parameters::{Parameters, resolve};
+
+/// What an MGS and a server print, after a first line `NAME=VALUE` that somebody types. None of it becomes an option of `lctl`,
+/// or a path out of Lustre's folders.
+pub fn logs(data: &[u8]) {
+    let text = String::from_utf8_lossy(data).into_owned();
+    assert!(llog::targets(&text).len() <= text.lines().count());
+    let version = logs::version(&text).unwrap_or((2, 17));
+    let read = logs::wanted("testfs0", version, &text).into_iter().take(2).map(|log| (log, text.clone()));
+    let logs = Logs::read("testfs0", version, &read.collect::<Vec<_>>());
+    let mut known = Parameters::new("testfs0", Some(logs), Vec::new());
+    let names = known.names();
+    let question = Parameters::question(&names).unwrap();
+    assert!(
+        question
+            .iter()
+            .all(|word| !word.starts_with('-') && !word.contains(['/', '{']) && !word.contains(".."))
+    );
+    known.answered(&"h".into(), &names, &text);
+    assert_eq!(known.status(&names).parameters.len(), names.len());
+
+    let (typed, value) = text.lines().next().and_then(|line| line.split_once('=')).unwrap_or_default();
+    let Ok(name) = resolve(typed, "testfs0") else { return };
+    for plan in [known.set(&name, value, true, &[]), known.unset(&name, &[])].into_iter().flatten() {
+        let calls = plan.order.on_mgs.iter().chain(plan.order.on_servers.iter().map(|(_, call)| call));
+        for word in calls.flatten().filter(|word| word.starts_with('-')) {
+            assert!(
+                ["-P", "-d", "--device"].contains(&word.as_str()) || word.starts_with("--log_idx="),
+                "{word}"
+            );
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! New values from present ones.
+
+use std::io::{self, Write};
+
+use rustix::termios::{OptionalActions, tcgetattr, tcsetattr};
+
+use super::{Outcome, complain, one_line, show};
+use crate::ha::file_system::parameters::status::ParameterStatus;
+
+/// The present number, changed by an amount with a sign.
+pub(super) fn moved(parameter: &ParameterStatus, sign: &str, amount: &str) -> Result<String, String> {
+    let name = &parameter.name;
+    let present = parameter.present().ok_or_else(|| format!("{name} has no one value to begin with"))?;
+    let number: i64 = present
+        .trim_end_matches('%')
+        .parse()
+        .map_err(|_| format!("{name} is {}, which is no number", one_line(present)))?;
+    let sum = format!("{sign}{amount}").parse().ok().and_then(|change| number.checked_add(change));
+    sum.map(|sum| sum.to_string()).ok_or_else(|| format!("`{amount}` is no number that can be added"))
+}
+
+/// Shows the present value for typing on at its end.
+pub(super) fn on_terminal(parameter: &ParameterStatus) -> Result<String, Outcome> {
+    let before = tcgetattr(io::stdin()).map_err(Outcome::failed)?;
+    let mut raw = before.clone();
+    raw.make_raw();
+    raw.output_modes = before.output_modes;
+    tcsetattr(io::stdin(), OptionalActions::Now, &raw).map_err(Outcome::failed)?;
+    let help =
+        parameter.description.iter().map(|known| format!("{}\ntakes {}\n", known.help, show::range(known)));
+    let prompt = format!("{}{}=", help.collect::<String>(), parameter.name);
+    let line =
+        line(&prompt, &one_line(parameter.present().unwrap_or_default()), io::stdin().lock(), io::stderr());
+    tcsetattr(io::stdin(), OptionalActions::Now, &before).map_err(Outcome::failed)?;
+    line.map_err(Outcome::failed)?.ok_or_else(|| {
+        complain("nothing was done");
+        Outcome::Interrupted
+    })
+}
+
+/// Edits a line with Backspace and Ctrl-U, up to Enter. `None` after Ctrl-C or Ctrl-D.
+fn line(
+    prompt: &str,
+    present: &str,
+    keys: impl io::BufRead,
+    mut screen: impl Write,
+) -> io::Result<Option<String>> {
+    const ESCAPE: u8 = 0x1b;
+    let mut text = present.to_owned();
+    let mut in_sequence = false;
+    write!(screen, "{prompt}{text}")?;
+    for key in keys.bytes() {
+        match key? {
+            b'\r' | b'\n' => return writeln!(screen).map(|()| Some(text)),
+            0x03 | 0x04 => break,
+            // Arrows and the like: `ESC [ 3 ~`, `ESC O A`.
+            ESCAPE => in_sequence = true,
+            key if in_sequence => in_sequence = key < b'@' || b"[O".contains(&key),
+            0x7f | 0x08 => write!(screen, "{}", "\x08 \x08".repeat(text.pop().iter().count()))?,
+            0x15 => write!(screen, "{}", "\x08 \x08".repeat(text.drain(..).count()))?,
+            key @ b' '..=b'~' => {
+                text.push(key.into());
+                screen.write_all(&[key])?;
+            }
+            _ => {}
+        }
+    }
+    writeln!(screen).map(|()| None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_begins_as_the_present_value() {
+        for (keys, expected) in [
+            ("\r", Some("128")),
+            ("\x7f0\r", Some("120")),
+            ("\x15\x7f64\r", Some("64")),
+            ("\x1b[D\x1b[3~\x1bOA0\r", Some("1280")),
+            ("5\x03\r", None),
+            ("5", None),
+        ] {
+            assert_eq!(
+                line("a=", "128", keys.as_bytes(), io::sink()).unwrap().as_deref(),
+                expected,
+                "{keys:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! The calls of `lctl` that set a parameter, or take a setting away.
+
+use std::collections::BTreeMap;
+
+use super::logs::{Logged, Logs};
+use super::status::{LiveValue, Method, Permanent, Side};
+use super::value::{self, Kind};
+use super::{Parameters, catalog, conf_param, holding, name};
+use crate::ha::command::{Denied, DeniedKind};
+use crate::ha::file_system::llog;
+use crate::ha::ids::HostId;
+use crate::ha::jobs::order::{ParameterOrder, Setting};
+
+/// What is to be done.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Plan {
+    /// For the engine.
+    pub order: ParameterOrder,
+    /// What an operator should know besides, in sentences.
+    pub notes: Vec<String>,
+}
+
+/// Whether a call of a [`Plan`] has failed only because it was made before. An MGS answers `ENOENT` when there is nothing to delete
+/// (`mgs_modify_param` in `lustre/mgs/mgs_llog.c`, `llog_cancel_arr_rec`), and `lctl` tells that only in words.
+pub fn was_removed_already(arguments: &[String], error: &str) -> bool {
+    arguments.iter().any(|word| word == "-d" || word == "llog_cancel")
+        && error.contains("No such file or directory")
+}
+
+impl Parameters {
+    /// Sets a parameter on the MGS, and at once on the servers that have another value. `neighbours` are the other file systems of
+    /// the MGS. With `force`, name and value need not be known.
+    ///
+    /// # Errors
+    /// If name or value are wrong, which Lustre itself never says, or the logs of the MGS were not read.
+    pub fn set(&self, name: &str, typed: &str, force: bool, neighbours: &[String]) -> Result<Plan, Denied> {
+        let value = self
+            .checked(name, typed, force)
+            .map_err(|message| Denied { kind: DeniedKind::Invalid, message })?;
+        let logs = self.logs_for_change()?;
+        let (replaced, kept): (Vec<_>, Vec<_>) =
+            logs.settings.iter().partition(|old| old.setting.belongs_to(name));
+        let mut on_mgs = Vec::new();
+        if logs.method() == Method::SetParam {
+            on_mgs.push(call(["set_param", "-P", &format!("{name}={value}")]));
+            // One setting is to hold, whichever log a node has read last.
+            for old in replaced.iter().filter(|old| old.setting.conf_param.is_some()) {
+                on_mgs.extend(removal(old)?);
+            }
+        } else {
+            let names = conf_param::names(name, &self.system, &logs.targets);
+            if names.is_empty() {
+                return Err(conflict(format!(
+                    "the MGS is older than 2.12, and `conf_param` cannot set {name}"
+                )));
+            }
+            on_mgs.extend(names.iter().map(|own| call(["conf_param", &format!("{own}={value}")])));
+        }
+        // The MGS leaves a record in its place if it has the value already, so that later ones still hold.
+        let new = Permanent { name: name.to_owned(), value: value.clone(), conf_param: None };
+        let later: Vec<&Permanent> = self
+            .settings()
+            .skip_while(|old| **old != new)
+            .skip(1)
+            .filter(|old| name::overlap(name, &old.name))
+            .collect();
+        let on_servers = self.corrections(name, |live| {
+            Some(holding(later.iter().copied(), live).map_or(&*value, |other| &other.value))
+        });
+
+        let mut notes: Vec<String> = later
+            .iter()
+            .map(|other| format!("{}={} was set later, and still holds", other.name, other.value))
+            .collect();
+        let overridden = kept
+            .iter()
+            .map(|old| &old.setting)
+            .filter(|old| name::overlap(name, &old.name) && !later.contains(old));
+        notes.extend(overridden.map(|old| {
+            format!("{}={} stays in the logs, and gives way where both apply", old.name, old.value)
+        }));
+        if logs.method() == Method::SetParam {
+            notes.extend(also_for(name, neighbours));
+        }
+        let setting = Setting { name: name.to_owned(), value: Some(value), before: self.before(name) };
+        Ok(self.plan(setting, on_mgs, on_servers, notes))
+    }
+
+    /// Takes a setting off the MGS, and gives the servers what they had before it, or the default.
+    ///
+    /// # Errors
+    /// If there is nothing to undo, or the logs of the MGS were not read.
+    pub fn unset(&self, name: &str, neighbours: &[String]) -> Result<Plan, Denied> {
+        let logs = self.logs_for_change()?;
+        let concerned = logs.settings.iter().filter(|old| name::overlap(name, &old.setting.name));
+        let (removed, kept): (Vec<_>, Vec<_>) = concerned.partition(|old| old.setting.belongs_to(name));
+        let kept: Vec<&Permanent> = kept.into_iter().map(|old| &old.setting).collect();
+        let mut on_mgs = removed.iter().map(|old| removal(old)).collect::<Result<Vec<_>, _>>()?.concat();
+        let entry = catalog::find(name, &self.system);
+        let recorded = self.recorded(name);
+        let before = recorded.and_then(|setting| setting.before.clone());
+        let back = before.as_deref().or_else(|| entry?.default());
+        let on_servers = self.corrections(name, |live| {
+            holding(kept.iter().copied(), live).map(|other| &*other.value).or(back)
+        });
+
+        let mut notes: Vec<String> = kept
+            .iter()
+            .map(|other| format!("{}={} stays: it is unset by that name", other.name, other.value))
+            .collect();
+        if removed.is_empty() && recorded.is_none() && (on_servers.is_empty() || !kept.is_empty()) {
+            self.knows(name).map_err(|why| Denied { kind: DeniedKind::NotFound, message: why.join("; ") })?;
+            return Err(conflict([vec![format!("{name} is not set")], notes].concat().join("; ")));
+        }
+        if on_mgs.is_empty() && on_servers.is_empty() {
+            // Only the record is to change, and that takes a job: this one changes nothing.
+            on_mgs.push(llog::list());
+        }
+        let until = if name.contains('.') { "mount again" } else { "load Lustre's modules again" };
+        if back.is_none() && self.values_of(name).any(|live| holding(kept.iter().copied(), live).is_none()) {
+            notes.push(format!(
+                "its earlier value is not known: servers keep the present one until they {until}"
+            ));
+        }
+        if entry.is_none_or(|entry| entry.side != Side::Server) {
+            notes.push(format!("clients keep their value until they {until}"));
+        }
+        if removed.iter().any(|old| old.setting.conf_param.is_none()) {
+            notes.extend(also_for(name, neighbours));
+        }
+        Ok(self.plan(Setting { name: name.to_owned(), value: None, before }, on_mgs, on_servers, notes))
+    }
+
+    /// The value as it is written.
+    fn checked(&self, name: &str, typed: &str, force: bool) -> Result<String, String> {
+        name::check_length(name)?;
+        value::check(typed)?;
+        let typed = typed.trim();
+        let forced = |why: String| {
+            if force { Ok(typed.to_owned()) } else { Err(format!("{why} (`force` sets it all the same)")) }
+        };
+        let Some(entry) = catalog::find(name, &self.system) else {
+            if self.values_of(name).next().is_some() {
+                return Ok(typed.to_owned());
+            }
+            return forced([vec![name::unknown(name)], self.warnings.clone()].concat().join("; "));
+        };
+        match entry.kind.normal(typed) {
+            // A size holds for clients with pages of any size.
+            Some(_) if entry.kind == Kind::Pages => Ok(typed.to_owned()),
+            Some(normal) => Ok(normal),
+            None => {
+                let unit = if entry.unit.is_empty() { String::new() } else { format!(" ({})", entry.unit) };
+                forced(format!("{} takes {}{unit}, not `{typed}`", entry.name, entry.kind.range()))
+            }
+        }
+    }
+
+    fn logs_for_change(&self) -> Result<&Logs, Denied> {
+        self.logs.as_ref().ok_or_else(|| conflict(self.warnings.join("; ")))
+    }
+
+    /// The last change of exactly this name, if that has set it.
+    fn recorded(&self, name: &str) -> Option<&Setting> {
+        self.changes
+            .iter()
+            .map(|change| &change.setting)
+            .rfind(|setting| setting.name == name)
+            .filter(|setting| setting.value.is_some())
+    }
+
+    /// What the servers have, or had, while it is not set.
+    fn before(&self, name: &str) -> Option<String> {
+        if let Some(recorded) = self.recorded(name) {
+            return recorded.before.clone();
+        }
+        let first = &self.values_of(name).next()?.value;
+        let is_common =
+            self.values_of(name).all(|live| live.value == *first && holding(self.settings(), live).is_none());
+        // A choice reads back as `crc32 adler [crc32c]`, which cannot be written.
+        (is_common && !first.contains(" [") && !first.contains("] ")).then(|| first.clone())
+    }
+
+    /// For each server a call that gives it the values that are `wanted`. Servers take a new setting from the MGS only after some
+    /// seconds, none at all if the MGS had it already, and nothing tells them that one was removed.
+    fn corrections<'a>(
+        &self,
+        name: &str,
+        wanted: impl Fn(&LiveValue) -> Option<&'a str>,
+    ) -> Vec<(HostId, Vec<String>)> {
+        let mut calls: BTreeMap<HostId, Vec<String>> = BTreeMap::new();
+        for live in self.values_of(name) {
+            let Some(value) = wanted(live).filter(|value| self.same(name, value, &live.value) != Some(true))
+            else {
+                continue;
+            };
+            // What is read, such as `stopped`, is not always what is written.
+            let normal = catalog::find(name, &self.system).and_then(|entry| entry.kind.normal(value));
+            let assignment = format!("{}={}", live.name, normal.as_deref().unwrap_or(value));
+            calls.entry(live.host.clone()).or_insert_with(|| call(["set_param"])).push(assignment);
+        }
+        calls.into_iter().collect()
+    }
+
+    fn plan(
+        &self,
+        setting: Setting,
+        on_mgs: Vec<Vec<String>>,
+        on_servers: Vec<(HostId, Vec<String>)>,
+        notes: Vec<String>,
+    ) -> Plan {
+        let order = ParameterOrder { file_system: self.system.clone(), setting, on_mgs, on_servers };
+        let warnings = self.warnings.iter().map(|warning| format!("warning: {warning}"));
+        Plan { order, notes: notes.into_iter().map(|note| format!("note: {note}")).chain(warnings).collect() }
+    }
+}
+
+/// The calls that take a setting out of the logs.
+fn removal(Logged { setting, records }: &Logged) -> Result<Vec<Vec<String>>, Denied> {
+    Ok(match &setting.conf_param {
+        None => vec![call(["set_param", "-P", "-d", &setting.name])],
+        // See `PARAM_ACTIVE` in `mgs_write_log_param`.
+        Some(own) if own.ends_with(".active") => {
+            return Err(conflict(format!(
+                "{own} is left alone: deleting it would deactivate its target for good"
+            )));
+        }
+        Some(own) if conf_param::cannot_be_deleted(own) => {
+            let cancel = |(log, index): &(String, u32)| {
+                call(["--device", "MGS", "llog_cancel", log, &format!("--log_idx={index}")])
+            };
+            records.iter().map(cancel).collect()
+        }
+        Some(own) => vec![call(["conf_param", "-d", own])],
+    })
+}
+
+fn also_for(name: &str, neighbours: &[String]) -> Option<String> {
+    let others: Vec<&str> =
+        neighbours.iter().map(String::as_str).filter(|other| name::concerns(name, other)).collect();
+    (!others.is_empty()).then(|| format!("this holds for {} as well, by the same MGS", others.join(", ")))
+}
+
+fn call<const N: usize>(words: [&str; N]) -> Vec<String> {
+    words.map(str::to_owned).into()
+}
+
+fn conflict(message: String) -> Denied {
+    Denied { kind: DeniedKind::Conflict, message }
+}

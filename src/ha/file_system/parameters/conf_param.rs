@@ -1,0 +1,114 @@
+//! The names of `lctl conf_param`, `scratch-OST0003.osc.max_dirty_mb`, and how they relate to those of `get_param`
+//! (`mgs_write_log_param` in `lustre/mgs/mgs_llog.c`).
+
+use super::name::{covers, overlap, widen};
+use crate::ha::file_system::llog::Assignment;
+
+/// What `sys.` takes besides `jobid_var` (`mgs_write_log_sys`).
+const SYS_NUMBERS: [&str; 7] =
+    ["timeout", "ldlm_timeout", "at_min", "at_max", "at_extra", "at_early_margin", "at_history"];
+
+/// What is set for all MDTs at once, and copied to `llite`.
+const SQUASH: [&str; 2] = ["root_squash", "nosquash_nids"];
+
+/// What is set target by target: the subsystem for `conf_param` and for `get_param`, the kind of the targets, and what follows
+/// their names in those of the devices.
+const BY_TARGET: [(&str, &str, &str, &str); 8] = [
+    ("osc", "osc", "-OST", "-*"),
+    ("mdc", "mdc", "-MDT", "-*"),
+    ("mdt", "mdt", "-MDT", ""),
+    ("mdd", "mdd", "-MDT", ""),
+    ("lov", "lod", "-MDT", "-*"),
+    ("lod", "lod", "-MDT", "-*"),
+    ("ost", "obdfilter", "-OST", ""),
+    ("osd", "osd-*", "-", ""),
+];
+
+/// The target with whose name that of a device or a log begins.
+pub(super) fn target<'a>(device: &'a str, system: &str) -> Option<&'a str> {
+    let own = device.strip_prefix(system)?;
+    let index = own.strip_prefix("-MDT").or_else(|| own.strip_prefix("-OST"))?.get(..4)?;
+    index.bytes().all(|digit| digit.is_ascii_hexdigit()).then(|| &device[..system.len() + "-MDT0000".len()])
+}
+
+/// The name by which a record was made. `None` for the copies that the MGS makes for other devices.
+pub(super) fn of_record(record: &Assignment, system: &str) -> Option<String> {
+    let device = match record.name.split_once('.')? {
+        ("llite", leaf) if SQUASH.contains(&leaf) => return None,
+        ("mdt", leaf) if SQUASH.contains(&leaf) => system,
+        ("sys" | "quota" | "llite", _) => system,
+        _ => target(record.device, system)?,
+    };
+    Some(format!("{device}.{}", record.name))
+}
+
+/// The name for `get_param`.
+pub(super) fn translate(name: &str, system: &str) -> Option<String> {
+    let (device, short) = name.split_once('.')?;
+    let (subsystem, leaf) = short.split_once('.')?;
+    if device == system {
+        return Some(if subsystem == "sys" { leaf.to_owned() } else { widen(short, system) });
+    }
+    let (_, subsystem, _, ending) = BY_TARGET.iter().find(|(own, ..)| *own == subsystem)?;
+    Some(format!("{subsystem}.{}{ending}.{leaf}", target(device, system)?))
+}
+
+/// The names for `conf_param` that set a parameter on these targets; none if it cannot.
+pub(super) fn names(name: &str, system: &str, targets: &[String]) -> Vec<String> {
+    let whole = |short: &str| covers(name, &widen(short, system)).then(|| format!("{system}.{short}"));
+    if let Some(quota) = ["quota.mdt", "quota.ost"].into_iter().find(|short| widen(short, system) == name) {
+        return whole(quota).into_iter().collect();
+    }
+    match name.splitn(3, '.').collect::<Vec<_>>()[..] {
+        [leaf] if leaf == "jobid_var" || SYS_NUMBERS.contains(&leaf) => vec![format!("{system}.sys.{leaf}")],
+        ["llite", _, leaf] => whole(&format!("llite.{leaf}")).into_iter().collect(),
+        ["mdt", _, leaf] if SQUASH.contains(&leaf) => whole(&format!("mdt.{leaf}")).into_iter().collect(),
+        [subsystem, device, leaf] => {
+            let Some((own, _, kind, ending)) =
+                BY_TARGET.iter().find(|(_, other, ..)| covers(other, subsystem))
+            else {
+                return Vec::new();
+            };
+            let is_meant = |target: &&String| {
+                target.strip_prefix(system).is_some_and(|rest| rest.starts_with(kind))
+                    && overlap(device, &format!("{target}{ending}"))
+            };
+            targets.iter().filter(is_meant).map(|target| format!("{target}.{own}.{leaf}")).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Whether `conf_param -d` fails for it with `EINVAL`. It sends an empty value, which `mgs_write_log_sys` takes for a number before it
+/// looks whether there is one (since 2.13, commit 30239b4aec).
+pub(super) fn cannot_be_deleted(name: &str) -> bool {
+    name.split_once(".sys.").is_some_and(|(_, leaf)| SYS_NUMBERS.contains(&leaf))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_go_there_and_back() {
+        let targets = ["fs-MDT0000", "fs-OST0000", "fs-OST000a"].map(str::to_owned);
+        for (name, expected) in [
+            ("timeout", "fs.sys.timeout"),
+            ("bulk_timeout", ""),
+            ("osc.fs-*.max_dirty_mb", "fs-OST0000.osc.max_dirty_mb fs-OST000a.osc.max_dirty_mb"),
+            ("osc.fs-OST000a*.max_dirty_mb", "fs-OST000a.osc.max_dirty_mb"),
+            ("llite.fs-*.statahead_max", "fs.llite.statahead_max"),
+            ("mdt.fs-*.hsm.max_requests", "fs-MDT0000.mdt.hsm.max_requests"),
+            ("mdt.fs-*.root_squash", "fs.mdt.root_squash"),
+            ("mdt.fs-MDT0000.root_squash", ""),
+            ("lod.fs-*.qos_maxage", "fs-MDT0000.lov.qos_maxage"),
+            ("obdfilter.fs-OST0000.brw_size", "fs-OST0000.ost.brw_size"),
+            ("osd-*.fs-OST*.quota_slave.enabled", "fs.quota.ost"),
+            ("ost.OSS.ost_io.threads_max", ""),
+        ] {
+            let found = names(name, "fs", &targets);
+            assert_eq!(found.join(" "), expected);
+            assert!(found.iter().all(|own| covers(name, &translate(own, "fs").unwrap())), "{name}");
+        }
+    }
+}

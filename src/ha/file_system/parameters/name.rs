@@ -1,0 +1,252 @@
+//! Names of parameters. They are paths with dots for slashes, `osc.scratch-OST0003-osc-ffff8881205a3800.max_dirty_mb`, and each
+//! part may be a pattern of `glob(3)` (`jt_clean_path` in `lustre/utils/lustre_param.c`). Braces are not understood here.
+
+use glob::Pattern;
+
+use super::catalog::CATALOG;
+use super::conf_param;
+use crate::config::suggest::did_you_mean;
+
+/// The longest name, in bytes. The MGS finds a setting again by a marker that holds no more (`cm_comment` of `struct cfg_marker`).
+const LONGEST: usize = 63;
+
+/// Subsystems with a folder for each target or mount, whose name begins with that of the file system.
+const WITH_DEVICES: [&str; 11] =
+    ["llite", "lmv", "lod", "lov", "mdc", "mdd", "mdt", "obdfilter", "osc", "osp", "qmt"];
+
+/// Files that list requests, clients, files or keys, by parts of their names.
+const DUMPS: [&str; 15] = [
+    "actions",
+    "active_requests",
+    "agents",
+    "changelog_users",
+    "clients",
+    "dump",
+    "gss",
+    "hist_",
+    "histogram",
+    "import",
+    "info",
+    "key",
+    "sepol",
+    "srpc",
+    "stats",
+];
+
+/// The full name that somebody means, for one file system: `max_dirty_mb` and `osc.max_dirty_mb` are `osc.scratch-*.max_dirty_mb`.
+/// A name that has its devices already stays as it is; one of `conf_param` is translated.
+///
+/// # Errors
+/// If it is no name, stands for several, or is of another file system.
+pub fn resolve(typed: &str, system: &str) -> Result<String, String> {
+    let is_part = |part: &str| {
+        part.starts_with(|first| first != '-')
+            && part.chars().all(|c| c.is_ascii_alphanumeric() || "_-*?[]".contains(c))
+            && Pattern::new(part).is_ok()
+    };
+    if typed.len() > 2 * LONGEST || !typed.split('.').all(is_part) {
+        let shown: String = typed.chars().take(LONGEST).collect();
+        return Err(format!(
+            "{shown:?} is no name of a parameter: letters, digits, `_`, `-` and wildcards, with dots between"
+        ));
+    }
+    let shorts = || CATALOG.iter().map(|entry| entry.name);
+    let ending = format!(".{typed}");
+    let meant: Vec<&str> = shorts().filter(|short| short.ends_with(&ending)).collect();
+    let name = match meant[..] {
+        _ if shorts().any(|short| short == typed) => widen(typed, system),
+        [] => conf_param::translate(typed, system).unwrap_or_else(|| widen(typed, system)),
+        [short] => widen(short, system),
+        _ => return Err(format!("`{typed}` may be `{}`: say which", meant.join("` or `"))),
+    };
+    if concerns(&name, system) { Ok(name) } else { Err(format!("`{name}` is no parameter of {system}")) }
+}
+
+/// Whether the MGS can keep a setting of this name.
+///
+/// # Errors
+/// Says why not.
+pub(super) fn check_length(name: &str) -> Result<(), String> {
+    if name.len() > LONGEST {
+        Err(format!("`{name}` is longer than the {LONGEST} bytes that an MGS takes"))
+    } else {
+        Ok(())
+    }
+}
+
+/// The sentence for a name that nobody knows.
+pub(super) fn unknown(name: &str) -> String {
+    let leaf = |name| str::rsplit(name, '.').next().unwrap_or_default();
+    let suggestion = did_you_mean(leaf(name), CATALOG.iter().map(|entry| leaf(entry.name)));
+    format!("neither the catalog nor any server has a value `{name}`{suggestion}")
+}
+
+/// Puts the devices of a file system into a name that has none.
+pub(super) fn widen(short: &str, system: &str) -> String {
+    let Some((subsystem, rest)) = short.split_once('.') else { return short.to_owned() };
+    let second = rest.split_once('.').map_or("", |(second, _)| second);
+    if second.contains(['-', '*', '?', '[']) || ["OSS", "MDS", "namespaces", "services"].contains(&second) {
+        return short.to_owned();
+    }
+    match (subsystem, rest) {
+        ("quota", "mdt" | "ost") => format!("osd-*.{system}-{}*.quota_slave.enabled", rest.to_uppercase()),
+        ("ost", _) if !second.is_empty() => format!("ost.OSS.{rest}"),
+        ("mds", _) => format!("mds.MDS.{rest}"),
+        ("ldlm", _) => format!("ldlm.namespaces.{system}-*.{rest}"),
+        ("osd", _) => format!("osd-*.{system}-*.{rest}"),
+        _ if has_devices(subsystem) => format!("{subsystem}.{system}-*.{rest}"),
+        _ => short.to_owned(),
+    }
+}
+
+fn has_devices(subsystem: &str) -> bool {
+    WITH_DEVICES.contains(&subsystem) || subsystem.starts_with("osd-")
+}
+
+/// The same parameter for all devices of a file system.
+pub(super) fn for_all(name: &str, system: &str) -> String {
+    match name.splitn(3, '.').collect::<Vec<_>>()[..] {
+        [subsystem, _, rest] if has_devices(subsystem) || subsystem == "*" => {
+            format!("{subsystem}.{system}-*.{rest}")
+        }
+        _ => name.to_owned(),
+    }
+}
+
+/// Whether a name stands for anything of a file system, or of its servers.
+pub(super) fn concerns(name: &str, system: &str) -> bool {
+    overlap(name, &for_all(name, system))
+}
+
+/// Whether `pattern` stands for all that `name` does.
+pub(super) fn covers(pattern: &str, name: &str) -> bool {
+    all_parts(pattern, name, matches)
+}
+
+/// Whether something may have both names. Of two patterns only the beginnings and the ends are compared.
+pub(super) fn overlap(one: &str, other: &str) -> bool {
+    fn ends(part: &str) -> Option<(&str, &str)> {
+        Some((&part[..part.find(['*', '?', '['])?], &part[part.rfind(['*', '?', ']'])? + 1..]))
+    }
+    all_parts(one, other, |one, other| match (ends(one), ends(other)) {
+        (Some((a, y)), Some((b, z))) => {
+            (a.starts_with(b) || b.starts_with(a)) && (y.ends_with(z) || z.ends_with(y))
+        }
+        _ => matches(one, other) || matches(other, one),
+    })
+}
+
+fn all_parts(one: &str, other: &str, agree: impl Fn(&str, &str) -> bool) -> bool {
+    // From the end, where most names differ.
+    one.split('.').count() == other.split('.').count()
+        && one.rsplit('.').zip(other.rsplit('.')).all(|(a, b)| agree(a, b))
+}
+
+fn matches(pattern: &str, part: &str) -> bool {
+    pattern == part
+        || (pattern.contains(['*', '?', '['])
+            && Pattern::new(pattern).is_ok_and(|pattern| pattern.matches(part)))
+}
+
+/// Whether servers are asked for it. Whoever may only read can name any parameter, so that is only one file by its full name, in
+/// the folders that hold settings: nothing of Kerberos, shared keys, nodemaps or exports.
+pub(super) fn is_readable(name: &str) -> bool {
+    let is_word =
+        |part: &str| !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    let is_pattern = |part: &str| {
+        !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || "_-*?[]".contains(c))
+    };
+    let leaf = match name.split('.').collect::<Vec<_>>()[..] {
+        [leaf] => leaf,
+        ["ost", "OSS" | "*", service, leaf] | ["mds", "MDS" | "*", service, leaf] if is_pattern(service) => {
+            leaf
+        }
+        [subsystem, device, leaf] | [subsystem, device, "hsm" | "quota_slave", leaf]
+            if (has_devices(subsystem) || subsystem == "*")
+                && is_pattern(subsystem)
+                && is_pattern(device) =>
+        {
+            leaf
+        }
+        _ => return false,
+    };
+    is_word(leaf) && !DUMPS.iter().any(|dump| leaf.contains(dump))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_names_are_widened_to_one_file_system() {
+        for (typed, expected) in [
+            ("max_dirty_mb", "osc.fs-*.max_dirty_mb"),
+            ("osc.max_dirty_mb", "osc.fs-*.max_dirty_mb"),
+            ("osc.*.max_dirty_mb", "osc.*.max_dirty_mb"),
+            ("osc.fs-OST0001-*.max_dirty_mb", "osc.fs-OST0001-*.max_dirty_mb"),
+            ("hsm.max_requests", "mdt.fs-*.hsm.max_requests"),
+            ("mdt.hsm.policy", "mdt.fs-*.hsm.policy"),
+            ("timeout", "timeout"),
+            ("quota.ost", "osd-*.fs-OST*.quota_slave.enabled"),
+            ("ost_io.threads_max", "ost.OSS.ost_io.threads_max"),
+            ("ost.OSS.ost.threads_min", "ost.OSS.ost.threads_min"),
+            ("lru_size", "ldlm.namespaces.fs-*.lru_size"),
+            ("fs.sys.timeout", "timeout"),
+            ("fs-OST0001.osc.max_dirty_mb", "osc.fs-OST0001-*.max_dirty_mb"),
+            ("max_rpcs_in_flight", "`max_rpcs_in_flight` may be `osc.max_rpcs_in_flight` or `mdc."),
+            ("osc.home-*.max_dirty_mb", "`osc.home-*.max_dirty_mb` is no parameter of fs"),
+            ("-P", "\"-P\" is no name"),
+            ("", "\"\" is no name"),
+            ("a..b", "\"a..b\" is no name"),
+            ("/etc/shadow", "\"/etc/shadow\" is no name"),
+            ("a=1", "\"a=1\" is no name"),
+            ("a b", "\"a b\" is no name"),
+        ] {
+            match resolve(typed, "fs") {
+                Ok(name) => assert_eq!(name, expected),
+                Err(error) => {
+                    assert!(error.starts_with(expected) && expected.contains(' '), "{typed}: {error}")
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn patterns_are_compared() {
+        for (one, other, covered, overlapping) in [
+            ("osc.*.a", "osc.fs-*.a", true, true),
+            ("osc.fs-*.a", "osc.*.a", false, true),
+            ("osc.fs-*.a", "osc.*OST0001*.a", false, true),
+            ("osc.fs-*.a", "osc.fs2-*.a", false, false),
+            ("osc.fs-OST000[0-3]*.a", "osc.fs-OST0002-osc-ffff.a", true, true),
+            ("mdt.*.a", "mdt.fs-MDT0000.hsm.a", false, false),
+        ] {
+            assert_eq!((covers(one, other), overlap(one, other)), (covered, overlapping), "{one} {other}");
+        }
+    }
+
+    #[test]
+    fn neither_secrets_nor_dumps_are_read() {
+        for name in [
+            "*",
+            "mdt.*.*",
+            "mdt.*.hsm.actions",
+            "mdt.*.hsm.act?ons",
+            "mdt.*.job_stats",
+            "llite.*.dump_page_cache",
+            "mdt.*.gss.srpc_serverctx",
+            "sptlrpc.gss.rsi_info",
+            "nodemap.default.sepol",
+            "mdt.*.exports.*.uuid",
+            "-R",
+            "osd-/../x.a.b",
+            "mdt.{a,../..}.b",
+            "mdt.*.*.uuid",
+        ] {
+            assert!(!is_readable(name), "{name}");
+        }
+        let unread = CATALOG.iter().map(|entry| entry.name).filter(|short| !is_readable(&widen(short, "fs")));
+        // `lru_size` reads back as the number of locks.
+        assert_eq!(unread.collect::<Vec<_>>(), ["ldlm.lru_size"]);
+    }
+}

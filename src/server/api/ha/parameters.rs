@@ -1,0 +1,210 @@
+//! `/api/v1/ha/file-systems/{name}/parameters`: asks the MGS and the servers, and has parameters set.
+
+use std::collections::BTreeSet;
+
+use axum::body::Bytes;
+use axum::extract::{ConnectInfo, Path, Query, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use serde::Deserialize;
+
+use super::super::body;
+use super::super::envelope::{Problem, good};
+use super::commands::check_reason;
+use super::{Context, Operator};
+use crate::config::suggest::did_you_mean;
+use crate::ha::command::Command;
+use crate::ha::engine::Engine;
+use crate::ha::file_system::parameters::logs::{self, Logs};
+use crate::ha::file_system::parameters::{Parameters, Plan, resolve};
+use crate::ha::file_system::status::TargetState;
+use crate::ha::file_system::{Role, llog};
+use crate::ha::ids::HostId;
+use crate::ha::jobs::order::{JobOrder, ParameterChange};
+use crate::ha::jobs::task::{self, Printed};
+use crate::server::ha::handle::{Manager, Order};
+
+/// So many logs are read at one time.
+const AT_ONCE: usize = 8;
+/// The exit code of `lctl` where a log or a parameter does not exist.
+const ENOENT: i32 = 2;
+
+/// Which parameter is wanted; all without it.
+#[derive(Debug, Deserialize)]
+pub struct Selection {
+    name: Option<String>,
+}
+
+/// `GET`
+pub async fn list(
+    State(context): State<Context>,
+    Path(system): Path<String>,
+    Query(only): Query<Selection>,
+) -> Result<Response, Problem> {
+    let site = Site::of(&context.manager, system).await?;
+    let only = only.name.map(|name| site.resolve(&name)).transpose()?;
+    let (parameters, names) = site.read(&context.manager, only.as_deref()).await;
+    if let Some(name) = &only {
+        parameters.knows(name).map_err(|errors| Problem { code: StatusCode::NOT_FOUND, errors })?;
+    }
+    Ok(good(StatusCode::OK, parameters.status(&names)))
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Body {
+    name: String,
+    /// It must be there, so that nothing is unset by an oversight.
+    #[serde(deserialize_with = "Option::deserialize")]
+    value: Option<String>,
+    #[serde(default)]
+    force: bool,
+    reason: Option<String>,
+    #[serde(default)]
+    dry_run: bool,
+}
+
+/// `POST`
+pub async fn change(
+    (context, ConnectInfo(caller)): Operator,
+    Path(system): Path<String>,
+    bytes: Bytes,
+) -> Result<Response, Problem> {
+    let Body { name, value, force, reason, dry_run } = body::parse(&bytes)?;
+    check_reason(reason.as_deref())?;
+    let site = Site::of(&context.manager, system).await?;
+    let name = site.resolve(&name)?;
+    let (parameters, _) = site.read(&context.manager, Some(&name)).await;
+    let Plan { order, notes } = match value {
+        Some(value) => parameters.set(&name, &value, force, &site.neighbours)?,
+        None => parameters.unset(&name, &site.neighbours)?,
+    };
+    let command = Command::Jobs { order: Box::new(JobOrder::Parameter(order)), config: None };
+    let mut accepted =
+        context.manager.order(Order { command, by: caller.to_string(), reason, dry_run }).await??;
+    accepted.consequences.extend(notes);
+    Ok(good(if dry_run { StatusCode::OK } else { StatusCode::ACCEPTED }, accepted))
+}
+
+/// What the engine knows of a file system.
+struct Site {
+    system: String,
+    /// The other file systems of its MGS.
+    neighbours: Vec<String>,
+    mgs: Option<HostId>,
+    /// Where its MDTs and OSTs are mounted. Other hosts have not read its logs.
+    servers: BTreeSet<HostId>,
+    unmounted: Vec<String>,
+    retired: Vec<String>,
+    /// Those of the neighbours too, oldest first: what has no device in its name holds for all.
+    changes: Vec<ParameterChange>,
+}
+
+impl Site {
+    async fn of(manager: &Manager, system: String) -> Result<Self, Problem> {
+        manager.read(|engine| Self::look(engine, system)).await?
+    }
+
+    fn look(engine: &Engine, system: String) -> Result<Self, Problem> {
+        let all = &engine.config().file_systems;
+        let Some(own) = all.get(&system) else {
+            let hint = did_you_mean(&system, all.keys().map(String::as_str));
+            return Err(Problem::new(
+                StatusCode::NOT_FOUND,
+                format!("there is no file system {system} in the configuration{hint}"),
+            ));
+        };
+        let sharing = || all.values().filter(|other| other.mgs.name == own.mgs.name).map(|other| &other.name);
+        let mut changes: Vec<_> =
+            sharing().filter_map(|name| engine.state().parameters.get(name)).flatten().cloned().collect();
+        changes.sort_by_key(|change| change.at);
+        let mut targets = engine.file_system_status(own).targets;
+        targets.retain(|target| {
+            target.role != Role::Mgt && !matches!(target.state, TargetState::New | TargetState::Retired)
+        });
+        Ok(Self {
+            neighbours: sharing().filter(|name| **name != system).cloned().collect(),
+            mgs: engine.target_location(&own.mgs).cloned(),
+            servers: targets.iter().filter_map(|target| target.location.clone()).collect(),
+            unmounted: targets
+                .into_iter()
+                .filter(|target| target.location.is_none())
+                .map(|target| target.name)
+                .collect(),
+            retired: engine.state().retired.iter().cloned().collect(),
+            changes,
+            system,
+        })
+    }
+
+    fn resolve(&self, name: &str) -> Result<String, Problem> {
+        resolve(name, &self.system).map_err(|why| Problem::new(StatusCode::BAD_REQUEST, why))
+    }
+
+    /// Asks for one parameter or for all, and says which these are. Who does not answer is named in the warnings.
+    async fn read(&self, manager: &Manager, only: Option<&str>) -> (Parameters, Vec<String>) {
+        let mut warnings = Vec::new();
+        let logs = self.read_logs(manager, &mut warnings).await;
+        let logs = logs.map_err(|why| warnings.push(format!("the MGS cannot be asked: {why}"))).ok();
+        if !self.unmounted.is_empty() {
+            warnings.push(format!("not known to be mounted: {}", self.unmounted.join(", ")));
+        }
+        let mut parameters = Parameters::new(&self.system, logs, self.changes.clone());
+        let names = only.map_or_else(|| parameters.names(), |name| vec![name.to_owned()]);
+        if let Some(question) = Parameters::question(&names) {
+            for (host, answer) in
+                manager.query_all::<Printed>(self.servers.clone(), &task::Query::Lctl(question)).await
+            {
+                match answer {
+                    // No server has all parameters, and one that cannot be read does not spoil the others.
+                    Ok(printed) if [0, ENOENT].contains(&printed.code) || !printed.output.is_empty() => {
+                        parameters.answered(&host, &names, &printed.output);
+                    }
+                    Ok(printed) => warnings.push(failure(&host, &printed)),
+                    Err(denied) => warnings.push(denied.message),
+                }
+            }
+        }
+        warnings.into_iter().for_each(|warning| parameters.warn(warning));
+        (parameters, names)
+    }
+
+    async fn read_logs(&self, manager: &Manager, warnings: &mut Vec<String>) -> Result<Logs, String> {
+        let host = self.mgs.as_ref().ok_or("it is not known to be mounted")?;
+        let ask = |arguments| lctl(manager.clone(), host.clone(), arguments);
+        let (version, listed) =
+            tokio::try_join!(ask(vec!["get_param".to_owned(), "version".to_owned()]), ask(llog::list()))?;
+        let version =
+            logs::version(&version).ok_or_else(|| format!("{host} does not tell its version of Lustre"))?;
+        let mut texts = Vec::new();
+        for some in logs::wanted(&self.system, version, &listed).chunks(AT_ONCE) {
+            let asked: Vec<_> = some.iter().map(|log| (log, tokio::spawn(ask(llog::print(log))))).collect();
+            for (log, answer) in asked {
+                match answer.await.map_err(|error| error.to_string())? {
+                    Ok(text) => texts.push((log.clone(), text)),
+                    Err(why) if log == llog::PARAMS => return Err(why),
+                    Err(why) => warnings.push(format!("the log {log} was not read: {why}")),
+                }
+            }
+        }
+        let mut logs = Logs::read(&self.system, version, &texts);
+        self.retired.iter().for_each(|target| logs.pass_over_retired(target));
+        Ok(logs)
+    }
+}
+
+async fn lctl(manager: Manager, host: HostId, arguments: Vec<String>) -> Result<String, String> {
+    // `params` is not listed among the logs, and may not be there.
+    let may_be_missing = arguments == llog::print(llog::PARAMS);
+    let printed: Printed =
+        manager.query(&host, task::Query::Lctl(arguments)).await.map_err(|denied| denied.message)?;
+    match printed.code {
+        0 => Ok(printed.output),
+        ENOENT if may_be_missing => Ok(printed.output),
+        _ => Err(failure(&host, &printed)),
+    }
+}
+
+fn failure(host: &HostId, Printed { code, errors, .. }: &Printed) -> String {
+    format!("{host}: lctl has ended with {code}: {}", errors.lines().next_back().unwrap_or_default())
+}
