@@ -6,14 +6,12 @@ use super::devices::Devices;
 use super::step::Step;
 use super::{Failure, Places, ask, format_intents, signature};
 use crate::agent::root::Root;
-use crate::ha::file_system::format::{self, Condition, Content, Format, FormatIntent, Stage};
+use crate::ha::file_system::format::{self, Condition, Content, Format, FormatIntent, INDEX_IN_USE, Stage};
 
 /// What it takes to make a target.
 const PROGRAMS: [&str; 4] = ["blkid", "mkfs.lustre", "tunefs.lustre", "mount.lustre"];
 /// Time for `tunefs.lustre` to read a device.
 const PATIENCE: Duration = Duration::from_secs(15);
-/// How `mount.lustre` ends when the MGS has a target with this index (`mgs_set_index` in `lustre/mgs/mgs_llog.c`).
-const INDEX_IN_USE: u8 = 98;
 
 /// How far a target is.
 pub(super) async fn examine(places: &Places, wanted: &Format) -> Condition {
@@ -61,12 +59,11 @@ pub(super) async fn format(step: &Step<'_>, wanted: &Format) -> Result<(), Failu
         }
         Condition::Refused(why) => return Err(why.into()),
     };
-    // An earlier format that is whole must not pass for this one, if that fails before it writes.
-    let arguments = if content.has_mountdata { Vec::new() } else { wanted.arguments.clone() };
-    store(step, &Format { arguments, ..wanted.clone() }, Stage::Formatting)?;
+    let [before, after] = FormatIntent::around_mkfs(wanted, &content, intent.as_ref());
+    store(step, &before.format, before.stage)?;
     let arguments = reformat.into_iter().chain(wanted.arguments.iter().chain([path]).map(String::as_str));
     step.run("mkfs.lustre", &arguments.collect::<Vec<_>>()).await?;
-    if content.has_mountdata { store(step, wanted, Stage::Formatting) } else { Ok(()) }
+    if after == before { Ok(()) } else { store(step, &after.format, after.stage) }
 }
 
 /// Mounts a target that waits for it, so that it registers.
@@ -90,14 +87,8 @@ pub(super) async fn first_mount(step: &Step<'_>, wanted: &Format) -> Result<(), 
         step.note("the MGS knows this index from an earlier try");
         result = step.run("mount", &["-t", "lustre", "-o", "writeconf", path, mountpoint]).await;
     }
-    let stage = match intent.map(|intent| intent.stage) {
-        _ if result.is_ok() => Stage::Mounted,
-        // An earlier mount may have succeeded unseen.
-        Some(before) if before >= Stage::Mounting => before,
-        // The index is somebody else's, and must not be taken by the next try.
-        _ if !tried && is_taken(&result) => Stage::Formatting,
-        _ => Stage::MountFailed,
-    };
+    let before = intent.map_or(Stage::Formatting, |intent| intent.stage);
+    let stage = if result.is_ok() { Stage::Mounted } else { before.after_failed_mount(is_taken(&result)) };
     let stored = store(step, wanted, stage);
     result.and(stored)
 }

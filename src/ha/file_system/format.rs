@@ -12,6 +12,8 @@ use super::{FileSystem, Role, Target};
 
 /// The label of an MGT.
 pub const MGS: &str = "MGS";
+/// How `mount.lustre` ends when the MGS has a target with this index (`mgs_set_index` in `lustre/mgs/mgs_llog.c`).
+pub const INDEX_IN_USE: u8 = 98;
 
 /// A target that is to be made.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,9 +61,11 @@ pub fn addresses(system: &FileSystem, target: &Target) -> Vec<String> {
     mgs.chain(system.nodes(target).into_iter().map(|node| format!("--servicenode={node}"))).collect()
 }
 
-/// The label before the first mount.
-fn unregistered(label: &str) -> String {
-    label.rsplit_once('-').map_or_else(|| label.to_owned(), |(system, target)| format!("{system}:{target}"))
+/// A label with another sign for its `-`: `:` before the first mount, `=` after a writeconf.
+fn with_sign(label: &str, sign: char) -> String {
+    label
+        .rsplit_once('-')
+        .map_or_else(|| label.to_owned(), |(system, target)| format!("{system}{sign}{target}"))
 }
 
 /// What an agent stores before it writes to a device, and keeps across boots.
@@ -87,6 +91,32 @@ pub enum Stage {
     Mounted,
 }
 
+impl FormatIntent {
+    /// What is stored before `mkfs.lustre` runs, and what when that has succeeded.
+    pub fn around_mkfs(wanted: &Format, content: &Content, before: Option<&Self>) -> [Self; 2] {
+        // The MGS may know the index from a mount that has failed, whatever is on the device.
+        let was_tried =
+            before.is_some_and(|one| one.stage == Stage::MountFailed && one.format.label == wanted.label);
+        let stage = if was_tried { Stage::MountFailed } else { Stage::Formatting };
+        // An earlier format that is whole must not pass for this one, if that fails before it writes.
+        let arguments = if content.has_mountdata { Vec::new() } else { wanted.arguments.clone() };
+        [Format { arguments, ..wanted.clone() }, wanted.clone()].map(|format| Self { format, stage })
+    }
+}
+
+impl Stage {
+    /// What is stored after a first mount that began at this stage and has failed, perhaps with [`INDEX_IN_USE`].
+    pub fn after_failed_mount(self, index_in_use: bool) -> Self {
+        match self {
+            // The index is somebody else's, and must not be taken by the next try.
+            Self::Formatting if index_in_use => self,
+            Self::Formatting | Self::MountFailed => Self::MountFailed,
+            // An earlier mount may have succeeded unseen.
+            Self::Mounting | Self::Mounted => self,
+        }
+    }
+}
+
 /// What is on a device.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Content {
@@ -108,7 +138,8 @@ pub enum Condition {
     Blank,
     /// This agent has formatted it, not to the end or with other arguments, and it never held data: it may be formatted again.
     Unused,
-    /// It waits for its first mount.
+    /// It waits for its first mount. One whose end was not seen may have left it mounted with its old label, which no other
+    /// mount would get past the MGS: it is unmounted first.
     Formatted {
         /// That was tried before, so the MGS may know the index from it.
         tried: bool,
@@ -124,23 +155,30 @@ pub fn examine(wanted: &Format, content: &Content, intent: Option<&FormatIntent>
     let path = &wanted.device.path;
     let in_use = |how| Condition::Refused(format!("{path} is in use: {how}"));
     let Some(signature) = &content.signature else {
-        return content.in_use.as_ref().map_or(Condition::Blank, in_use);
+        let was_tried = intent.is_some_and(|intent| intent.stage == Stage::MountFailed);
+        return content
+            .in_use
+            .as_ref()
+            .map_or(if was_tried { Condition::Unused } else { Condition::Blank }, in_use);
     };
     let foreign =
         || Condition::Refused(format!("{path} holds {signature}, which was not made for this target"));
     let Some(FormatIntent { format: made, stage }) = intent else { return foreign() };
-    let is_fresh = signature.label == unregistered(&made.label);
-    if !is_fresh && signature.label != made.label {
+    let is_fresh = signature.label == with_sign(&made.label, ':');
+    if !is_fresh && signature.label != made.label && signature.label != with_sign(&made.label, '=') {
         return foreign();
     }
-    let was_mounted = *stage >= Stage::Mounting;
-    if made.label == wanted.label && (*stage == Stage::Mounted || (was_mounted && content.is_mounted)) {
+    if made.label == wanted.label && *stage == Stage::Mounted {
         return Condition::Registered;
+    }
+    let was_mounted = *stage >= Stage::Mounting;
+    let is_as_wanted = made.label == wanted.label && made.arguments == wanted.arguments;
+    if is_as_wanted && was_mounted && content.is_mounted {
+        return Condition::Formatted { tried: true };
     }
     if let Some(how) = &content.in_use {
         return in_use(how);
     }
-    let is_as_wanted = made.label == wanted.label && made.arguments == wanted.arguments;
     match (is_as_wanted && content.has_mountdata, is_fresh && !was_mounted) {
         (true, _) => Condition::Formatted { tried: *stage != Stage::Formatting || !is_fresh },
         (false, true) => Condition::Unused,
@@ -158,6 +196,25 @@ mod tests {
         let device = DeviceName { serial: "s1".to_owned(), path: "/dev/a".to_owned() };
         let (label, arguments) = (label.to_owned(), vec![argument.to_owned()]);
         Format { device, label, arguments, mountpoint: "/mnt/a".to_owned() }
+    }
+
+    #[test]
+    fn a_failed_mount_is_remembered_unless_the_index_was_somebody_elses() {
+        use Stage::{Formatting, MountFailed, Mounting};
+        for (before, index_in_use, expected) in [
+            (Formatting, false, MountFailed),
+            (Formatting, true, Formatting),
+            (MountFailed, true, MountFailed),
+            (Mounting, false, Mounting),
+        ] {
+            assert_eq!(before.after_failed_mount(index_in_use), expected, "{before:?} {index_in_use}");
+        }
+        // Also over another format, if that is for the same index.
+        let before = FormatIntent { format: format("fs-OST0001", "a"), stage: MountFailed };
+        for (label, expected) in [("fs-OST0001", MountFailed), ("fs-OST0002", Formatting)] {
+            let intents = FormatIntent::around_mkfs(&format(label, "b"), &Content::default(), Some(&before));
+            assert_eq!(intents.map(|intent| intent.stage), [expected; 2], "{label}");
+        }
     }
 
     #[test]
@@ -180,7 +237,11 @@ mod tests {
             ("fs:OST0001", "whole", Some(("fs-OST0001", "b", Mounting)), "not formatted again"),
             ("fs-OST0001", "whole", Some(("fs-OST0001", "a", Mounting)), "tried: true"),
             ("fs-OST0001", "", Some(("fs-OST0001", "a", Formatting)), "not formatted again"),
-            ("fs-OST0001", "whole used mounted", Some(("fs-OST0001", "a", Mounting)), "Registered"),
+            ("fs-OST0001", "whole used mounted", Some(("fs-OST0001", "a", Mounting)), "tried: true"),
+            ("fs:OST0001", "used mounted", Some(("fs-OST0001", "a", Mounting)), "tried: true"),
+            ("fs-OST0001", "used mounted", Some(("fs-OST0001", "a", Formatting)), "in use"),
+            ("fs=OST0001", "whole", Some(("fs-OST0001", "a", Mounted)), "Registered"),
+            ("", "", Some(("fs-OST0001", "a", MountFailed)), "Unused"),
             ("fs-OST0001", "whole", Some(("fs-OST0001", "b", Mounted)), "Registered"),
             ("fs-OST0002", "whole", Some(("fs-OST0002", "b", Mounted)), "not formatted again"),
         ] {

@@ -1,13 +1,13 @@
 //! Commands that have jobs, and those that steer them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
-use crate::ha::jobs::job::JobGoal;
+use crate::ha::jobs::job::{JobGoal, Place};
 use crate::ha::jobs::order::{JobOrder, Steering};
 use crate::ha::jobs::plan;
 use crate::ha::jobs::status::Control;
-use crate::ha::jobs::task::Change;
+use crate::ha::jobs::task::{Change, OfflineWork};
 use crate::ha::state::JobRecord;
 
 impl Engine {
@@ -55,6 +55,28 @@ impl Engine {
             Some((object, id)) => conflict(format!(
                 "Command {id} is at work on {object}. Wait for it, or: coordinatool-client ha command {id} cancel"
             )),
+            None => Ok(()),
+        }
+    }
+
+    /// New addresses need the targets to start in their order: MDT0000 has the MGS forget those that came before it.
+    pub(super) fn check_no_new_addresses(&self, target: &str) -> Result<(), Denied> {
+        let group = |name: &str| self.config.resources.get(name).map(|resource| &resource.group);
+        let rewrites = |job: &Job| match &job.goal {
+            JobGoal::Changed {
+                place: Place::InPlaceOf(resource),
+                change: Change::Offline { work: OfflineWork::Tunefs(_), .. },
+            } => group(resource.as_str()) == group(target),
+            _ => false,
+        };
+        let at_work: BTreeSet<_> = self.objects_at_work().map(|(_, id)| id).collect();
+        match at_work
+            .iter()
+            .find(|id| self.state.jobs.get(id).is_some_and(|all| all.jobs.iter().any(rewrites)))
+        {
+            Some(id) => {
+                conflict(format!("Command {id} gives {target} new addresses, and starts it in its turn."))
+            }
             None => Ok(()),
         }
     }

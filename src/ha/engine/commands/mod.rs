@@ -281,7 +281,9 @@ impl Engine {
             Command::Leave { host } => self.plan_leave(now, host),
             Command::Failback { host } => self.plan_failback(now, host),
             Command::Move { group, to } => self.plan_move(now, &group, to),
-            Command::Start { target } => self.plan_start(&target),
+            Command::Start { target } => {
+                self.check_no_new_addresses(&target).and_then(|()| self.plan_start(&target))
+            }
             Command::Stop { target } => self.plan_stop(&target),
             Command::Clear { target } => self.plan_clear(target),
             Command::Maintenance { target, time } => self.plan_maintenance(now, target, time),

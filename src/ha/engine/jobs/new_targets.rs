@@ -15,6 +15,7 @@ use crate::ha::ids::HostId;
 use crate::ha::jobs::plan;
 use crate::ha::jobs::task::Change;
 use crate::ha::ocf::Outcome;
+use crate::ha::protocol::Action;
 use crate::ha::state::JobRecord;
 
 /// A first mount may fail because the MGS fails over at that moment: the job fails with so many.
@@ -47,15 +48,16 @@ impl Engine {
                 give_up_after(look, 1)?;
                 if condition == Condition::Blank {
                     self.check_partners(look, target, &format)?;
-                }
-                // Better to know before, where that can be known.
-                if self.serves(&system.mgs).is_some() {
+                    // Better to know before, where that can be known.
                     self.check_index(look, &system, target, false)?;
                 }
                 Change::Format(format)
             }
             Condition::Formatted { tried } => {
                 give_up_after(look, MOUNTS)?;
+                if tried {
+                    self.unmount(look, target, home)?;
+                }
                 self.await_predecessors(&system, target)?;
                 self.check_index(look, &system, target, tried)?;
                 Change::FirstMount(format)
@@ -64,6 +66,17 @@ impl Engine {
         self.may_host(&target.resource, home)?;
         self.prove_unused(look, &target.resource, &serial, home)?;
         self.order_step(look, home, &change)
+    }
+
+    /// Waits until what a first mount has left mounted is stopped.
+    fn unmount(&mut self, look: &Look, target: &Target, home: &HostId) -> Result<(), Halt> {
+        let mounted =
+            self.subject_of(&target.resource).filter(|_| self.target_location(target) == Some(home));
+        let Some((subject, _)) = mounted else { return Ok(()) };
+        look.may_act()?;
+        self.may_host(&target.resource, home)?;
+        self.order(look.now, subject, home, Action::Stop);
+        Err(Halt::Waits("its first mount was interrupted: it is unmounted, and mounted again".to_owned()))
     }
 
     /// Where a target runs that is in service.
