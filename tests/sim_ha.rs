@@ -1,15 +1,32 @@
 //! The HA simulator over a range of seeds: each is run twice, judged by what is true on its hosts, and must repeat exactly.
 //!
-//! `COORDINATOOL_SIM_SEEDS` runs more; `coordinatool-sim ha` is the same without the test around it.
+//! `COORDINATOOL_SIM_SEEDS` runs more; `coordinatool-sim ha` and `jobs` are the same without the test around it.
 
-use coordinatool::sim::cli::check_ha_seed;
-use coordinatool::sim::ha::Report;
+use coordinatool::sim::cli::{check_ha_seed, check_jobs_seed};
+use coordinatool::sim::ha::{Report, jobs};
+
+fn seeds(usual: u64) -> u64 {
+    std::env::var("COORDINATOOL_SIM_SEEDS").ok().and_then(|n| n.parse().ok()).unwrap_or(usual)
+}
+
+#[test]
+fn each_device_is_formatted_once_and_a_client_could_mount_in_the_end() {
+    let mut total = jobs::Report::default();
+    for seed in 1..=seeds(20) {
+        match check_jobs_seed(seed, false, false) {
+            Ok(report) => total.add(&report),
+            Err(reason) => {
+                panic!("seed {seed}: {reason}\ncoordinatool-sim jobs --seeds 1 --seed {seed} --trace")
+            }
+        }
+    }
+    assert!(total.formats > 0 && total.reformats > 0, "the simulator did nothing:\n{total}");
+}
 
 #[test]
 fn nothing_is_started_twice_and_everything_runs_in_the_end() {
-    let seeds = std::env::var("COORDINATOOL_SIM_SEEDS").ok().and_then(|n| n.parse().ok()).unwrap_or(60);
     let mut total = Report::default();
-    for seed in 1..=seeds {
+    for seed in 1..=seeds(60) {
         match check_ha_seed(seed, false, false) {
             Ok(report) => total.add(&report),
             Err(reason) => {

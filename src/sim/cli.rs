@@ -15,6 +15,8 @@ use super::seeds::Seeds;
 
 /// From how many seeds on every fault must have hit something.
 const ENOUGH: u64 = 200;
+/// The same for jobs, where each kind of fault must have hit each window.
+const ENOUGH_FOR_JOBS: u64 = 2000;
 
 /// Runs whole systems on virtual time, and judges them.
 #[derive(Debug, Parser)]
@@ -71,6 +73,8 @@ enum What {
     Hsm(Which),
     /// High availability: manager, agents, hosts, fence devices, operators.
     Ha(Which),
+    /// The same with file systems that are formatted, extended, stopped and checked.
+    Jobs(Which),
 }
 
 fn default_jobs() -> u64 {
@@ -87,7 +91,7 @@ pub fn main() -> ExitCode {
             }
             let run = which.seeds();
             let results = run.run(|seed| check_seed(seed, trace, which.is_run_once(seed)));
-            conclude("hsm", &run, &results, |results| {
+            conclude("hsm", ENOUGH, &run, &results, |results| {
                 let mut total = Report::default();
                 results.for_each(|report| total.add(report));
                 (total.to_string(), total.faults_without_effect())
@@ -97,8 +101,17 @@ pub fn main() -> ExitCode {
             let trace = which.trace;
             let run = which.seeds();
             let results = run.run(|seed| check_ha_seed(seed, trace, which.is_run_once(seed)));
-            conclude("ha", &run, &results, |results| {
+            conclude("ha", ENOUGH, &run, &results, |results| {
                 let mut total = ha::Report::default();
+                results.for_each(|report| total.add(report));
+                (total.to_string(), total.faults_without_effect())
+            })
+        }
+        What::Jobs(which) => {
+            let run = which.seeds();
+            let results = run.run(|seed| check_jobs_seed(seed, which.trace, which.is_run_once(seed)));
+            conclude("jobs", ENOUGH_FOR_JOBS, &run, &results, |results| {
+                let mut total = ha::jobs::Report::default();
                 results.for_each(|report| total.add(report));
                 (total.to_string(), total.faults_without_effect())
             })
@@ -118,9 +131,11 @@ fn show_logs() {
 /// What came of one seed.
 type Outcome<R> = (u64, Result<R, String>);
 
-/// Prints what came of all seeds: `sum` says in sum what the runs did, and which faults hit nothing.
+/// Prints what came of all seeds: `sum` says in sum what the runs did, and which faults hit nothing, which
+/// none may with `enough` seeds.
 fn conclude<R>(
     name: &str,
+    enough: u64,
     run: &Seeds,
     results: &[Outcome<R>],
     sum: impl FnOnce(&mut dyn Iterator<Item = &R>) -> (String, Vec<&'static str>),
@@ -135,7 +150,7 @@ fn conclude<R>(
     }
     let (text, idle) = sum(&mut results.iter().filter_map(|(_, result)| result.as_ref().ok()));
     let _ = write!(std::io::stdout().lock(), "{} seeds\n{text}", results.len());
-    if run.count >= ENOUGH && !failed && !idle.is_empty() {
+    if run.count >= enough && !failed && !idle.is_empty() {
         eprintln!("these faults never hit anything, so the simulator is broken: {}", idle.join(", "));
         failed = true;
     }
@@ -148,6 +163,14 @@ fn conclude<R>(
 /// What the judge found, or that the second run differed from the first.
 pub fn check_ha_seed(seed: u64, trace: bool, once: bool) -> Result<ha::Report, String> {
     check(trace, once, |trace| ha::run(seed, trace), |report| report.fingerprint)
+}
+
+/// Runs one seed of the simulator of jobs, twice unless told otherwise.
+///
+/// # Errors
+/// What the judges found, or that the second run differed from the first.
+pub fn check_jobs_seed(seed: u64, trace: bool, once: bool) -> Result<ha::jobs::Report, String> {
+    check(trace, once, |trace| ha::jobs::run(seed, trace), |report| report.fingerprint)
 }
 
 /// Runs one seed, twice unless told otherwise.

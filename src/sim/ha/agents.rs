@@ -91,6 +91,7 @@ impl World {
     pub(super) fn kill_agent(&mut self, host: usize) {
         let Some(agent) = self.hosts[host].agent.take() else { return };
         self.tell(format_args!("h{host}: agent dies"));
+        self.count_agent_death(host);
         if self.hosts[host].cgroups.values().any(|cgroup| cgroup.main) {
             self.report.agent_with_script += 1;
         }
@@ -181,6 +182,7 @@ impl World {
                     if self.trace && !matches!(message, ToAgent::Acknowledge { .. }) {
                         self.tell(format_args!("h{host} <- {message:?}"));
                     }
+                    let message = self.as_agent_reads(host, message);
                     self.agent_event(host, Event::Received { link: LinkId(link), message });
                 }
             }

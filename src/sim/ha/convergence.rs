@@ -2,7 +2,6 @@
 
 use std::fmt::Write as _;
 
-use super::clock::SECOND;
 use super::world::{Task, World};
 use crate::ha::ids::GroupId;
 use crate::ha::status::Phase;
@@ -36,7 +35,7 @@ impl World {
         if self.calm {
             let well = self.not_well().is_empty();
             // It must stay so for a while.
-            self.judge.well = well && self.now > self.calm_since + 20 * SECOND;
+            self.judge.well = well && self.now > self.calm_since + self.scenario.patience;
             if !well {
                 self.mend();
             }
@@ -47,7 +46,7 @@ impl World {
 
     /// Which groups do not run as they should.
     fn not_well(&self) -> Vec<String> {
-        let mut found = Vec::new();
+        let mut found = self.what_clients_miss();
         let manager = &self.managers[self.leader];
         let Some(process) = manager.process.as_ref().filter(|process| !process.is_stopped()) else {
             return vec!["there is no manager".to_owned()];

@@ -69,7 +69,7 @@ impl World {
     }
 
     /// Somebody pulls a plug, and puts it back.
-    fn power_cut(&mut self, host: usize) {
+    pub(super) fn power_cut(&mut self, host: usize) {
         let device = self.rng.faults.below(self.hosts[host].devices.len() as u64) as usize;
         let after = self.some_time();
         self.tell(format_args!("h{host}: supply {device} fails"));
@@ -92,7 +92,7 @@ impl World {
         self.after(time, Task::GoDown { host, boot });
     }
 
-    fn agent_crash(&mut self, host: usize) {
+    pub(super) fn agent_crash(&mut self, host: usize) {
         if self.hosts[host].kernel != Kernel::Up {
             return;
         }
@@ -147,7 +147,7 @@ impl World {
         }
     }
 
-    fn network_fault(&mut self, host: usize) {
+    pub(super) fn network_fault(&mut self, host: usize) {
         let node = MANAGERS + host;
         let heals = self.some_time();
         match self.rng.faults.below(4) {

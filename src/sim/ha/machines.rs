@@ -182,6 +182,7 @@ impl World {
 
     /// Everything that lived in its memory is gone.
     fn kernel_gone(&mut self, host: usize) {
+        self.disks_lose_host(host);
         let keys: Vec<u64> =
             self.net.links.iter().filter(|(_, link)| link.ends.host == host).map(|(key, _)| *key).collect();
         for key in keys {

@@ -171,6 +171,7 @@ impl World {
         self.managers[number].standby = None;
         let Some(process) = self.managers[number].process.take() else { return };
         self.tell(format_args!("manager {number}: dies"));
+        self.count_manager_death();
         for key in process.links.into_values() {
             self.close_link(key, MANAGER);
         }

@@ -10,6 +10,7 @@ mod devices;
 mod elections;
 mod etcd;
 mod faults;
+pub mod jobs;
 mod journals;
 mod judge;
 mod links;
@@ -30,5 +31,7 @@ pub use report::Report;
 /// # Errors
 /// What the judge found.
 pub fn run(seed: u64, trace: bool) -> Result<Report, String> {
-    world::World::new(seed, trace).run()
+    let mut world = world::World::new(seed, scenario::Scenario::draw(seed), trace);
+    world.run()?;
+    Ok(world.report)
 }

@@ -15,6 +15,11 @@ use crate::ha::status::{HostState, Phase};
 impl World {
     /// An operator gives a command to a manager.
     pub(super) fn command(&mut self, manager: usize, command: Command) {
+        self.command_for(manager, command, "simulated".to_owned());
+    }
+
+    /// The same with a reason.
+    pub(super) fn command_for(&mut self, manager: usize, command: Command, reason: String) {
         let token = ReplyToken(self.rng.operator.next_u64());
         self.tell(format_args!("operator to manager {manager}: {command:.200?}"));
         if self.managers[manager].process.is_none() {
@@ -25,7 +30,7 @@ impl World {
             token,
             command,
             by: "admin".to_owned(),
-            reason: Some("simulated".to_owned()),
+            reason: Some(reason),
             dry_run: self.rng.operator.one_in(20),
         };
         if request.dry_run {
@@ -101,7 +106,9 @@ impl World {
 
     /// Faults are over: everything that can be repaired by hand is.
     pub(super) fn calm_down(&mut self) {
-        self.calm = true;
+        if std::mem::replace(&mut self.calm, true) {
+            return;
+        }
         self.calm_since = self.now;
         self.tell(format_args!("calm"));
         let paths: Vec<(usize, usize)> = self.blocked.iter().copied().collect();
@@ -158,7 +165,7 @@ impl World {
             return self.after(SECOND, Task::StartManager { manager: self.leader });
         };
         // Not everything at once: what was told last has some time to work.
-        if self.now < self.calm_since + 30 * SECOND || !self.managers[self.leader].manage {
+        if self.now < self.calm_since + self.scenario.patience * 3 / 2 || !self.managers[self.leader].manage {
             return self.take_over_if_needed();
         }
         let status = process.engine.status(now);
@@ -190,7 +197,9 @@ impl World {
             if flags.groups.get(&id).is_some_and(|flags| flags.unmanaged) {
                 commands.push(Command::Manage { group: id.clone() });
             }
-            if group.stopped_by_operator || group.resources.iter().any(|r| r.stopped_by_operator) {
+            let is_stopped =
+                group.stopped_by_operator || group.resources.iter().any(|r| r.stopped_by_operator);
+            if is_stopped && !self.keeps_targets_stopped() {
                 commands.push(Command::Start { target: id.to_string() });
                 let stopped = group.resources.iter().filter(|r| r.stopped_by_operator);
                 commands.extend(stopped.map(|r| Command::Start { target: r.id.to_string() }));

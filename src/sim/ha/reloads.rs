@@ -29,6 +29,15 @@ impl World {
         let Some(what) = what else { return };
         self.tell(format_args!("another configuration: {what}"));
         self.report.reloads += 1;
+        let config = self.write_configuration(config);
+        // Now and then nobody tells the manager before it is restarted.
+        if !self.rng.operator.one_in(5) {
+            self.command(self.leader, Command::Reload { config: Box::new(config) });
+        }
+    }
+
+    /// Puts a configuration into the managers' files. Returns it as they read it.
+    pub(super) fn write_configuration(&mut self, mut config: Config) -> Config {
         self.judge.learn(&config);
         if self.scenario.lease().is_some() {
             config.source = Some(self.configurations.len().to_string().into());
@@ -36,10 +45,7 @@ impl World {
             self.managers.iter_mut().for_each(|manager| manager.config = config.clone());
         }
         self.managers[self.leader].config = config.clone();
-        // Now and then nobody tells the manager before it is restarted.
-        if !self.rng.operator.one_in(5) {
-            self.command(self.leader, Command::Reload { config: Box::new(config) });
-        }
+        config
     }
 
     /// What is active on a host that no configuration knows any more is stopped by hand.

@@ -24,6 +24,8 @@ pub struct Scenario {
     pub faults: Faults,
     /// For how long faults go on, in nanoseconds.
     pub busy: u64,
+    /// How long after the last fault all must be well to count as that, in nanoseconds. Operators wait half as long again.
+    pub patience: u64,
     /// Longest usual delay of bytes on the network, in nanoseconds.
     pub net_delay: u64,
     /// Longest usual time of a sync, in nanoseconds.
@@ -148,6 +150,7 @@ impl Scenario {
             manage,
             faults,
             busy: rng.between(40, 160) * SECOND,
+            patience: 20 * SECOND,
             net_delay: *rng.pick(&[MILLI / 2, 2 * MILLI, 100 * MILLI]).unwrap_or(&MILLI),
             sync_delay: *rng.pick(&[MILLI / 2, 5 * MILLI, 300 * MILLI]).unwrap_or(&MILLI),
             wiring,
@@ -156,7 +159,7 @@ impl Scenario {
 }
 
 impl Faults {
-    fn draw(hosts: usize, rng: &mut Rng) -> Self {
+    pub(super) fn draw(hosts: usize, rng: &mut Rng) -> Self {
         let every = if rng.one_in(12) { 0 } else { rng.between(2, 20) * SECOND };
         let all = rng.one_in(2);
         let victims: BTreeSet<usize> = match rng.below(6) {
@@ -180,7 +183,7 @@ impl Faults {
     }
 }
 
-fn settings(rng: &mut Rng) -> Settings {
+pub(super) fn settings(rng: &mut Rng) -> Settings {
     let heartbeat = Duration::from_millis(*rng.pick(&[500, 1000, 1000, 2000]).unwrap_or(&1000));
     Settings {
         cluster: "sim".to_owned(),
@@ -206,7 +209,7 @@ fn settings(rng: &mut Rng) -> Settings {
 }
 
 impl Wiring {
-    fn draw(number: usize, hosts: usize, rng: &mut Rng) -> Self {
+    pub(super) fn draw(number: usize, hosts: usize, rng: &mut Rng) -> Self {
         let outlets = if rng.one_in(4) { rng.between(1, 2) as usize } else { 0 };
         let wrong = (number as u64 + 1 + rng.below(hosts as u64 - 1)) % hosts as u64;
         Self {
@@ -221,7 +224,7 @@ impl Wiring {
     }
 }
 
-fn add_host(config: &mut Config, number: usize, wiring: &Wiring, rng: &mut Rng) {
+pub(super) fn add_host(config: &mut Config, number: usize, wiring: &Wiring, rng: &mut Rng) {
     let id = host_id(number);
     let timeout = Duration::from_secs(rng.between(3, 15));
     let device = |kind: &str, outlet: usize| {

@@ -166,10 +166,10 @@ impl World {
     }
 
     /// Whether a monitor may say that something does not run although it does: nobody could know better if its stop had lied
-    /// before, or if nobody but an administrator has started it.
+    /// before, or if nobody but an administrator has started it. Whether a disk is mounted its server sees itself.
     fn can_be_denied(&self, host: usize, thing: &str) -> bool {
         let machine = &self.hosts[host];
         let ordered = matches!(machine.active.get(thing), Some((Cause::Order(_), _)));
-        ordered && !machine.claimed.contains(thing)
+        ordered && !machine.claimed.contains(thing) && self.disk_at(thing).is_none()
     }
 }

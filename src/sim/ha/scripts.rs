@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use super::clock::MILLI;
+use super::jobs::Running;
 use super::machines::{Cause, Thing};
+use super::script_faults::Plan;
 use super::world::{HostTask, World};
 use crate::ha::agent::Event;
 use crate::ha::ids::{OrderId, ResourceId};
@@ -24,7 +26,7 @@ pub(super) struct Cgroup {
     /// Others that it forked live.
     others: bool,
     /// Something in it is stuck in the kernel: no signal helps before that ends.
-    stuck: bool,
+    pub(super) stuck: bool,
     /// Something in it will still act.
     acts: bool,
     /// It was killed.
@@ -37,6 +39,10 @@ pub(super) struct Cgroup {
     pub(super) timed_out: bool,
     /// Of a start: a look has said meanwhile that it runs.
     pub(super) was_seen_running: bool,
+    /// Of a query or a change: how far it is.
+    pub(super) task: Option<Running>,
+    /// What its process says at its end.
+    reason: String,
 }
 
 impl Cgroup {
@@ -44,9 +50,9 @@ impl Cgroup {
         !self.main && !self.others
     }
 
-    /// A start or stop whose own process lives.
+    /// A start, stop or change whose own process lives.
     pub(super) fn is_changing(&self) -> bool {
-        self.main && matches!(self.action, Action::Start | Action::Stop)
+        self.main && self.action.changes()
     }
 
     /// A start that is not over.
@@ -68,6 +74,8 @@ pub(super) enum ScriptStep {
     Timeout,
     /// The kernel lets go of it, and what it had asked for has happened or not.
     Unstick { acts: bool, exit: i32 },
+    /// A task does the next thing.
+    Work,
 }
 
 impl World {
@@ -82,8 +90,10 @@ impl World {
         let plan = match operation.action {
             Action::Start => self.plan_start(host, &thing),
             Action::Stop => self.plan_stop(host, &thing),
-            Action::Probe | Action::Monitor { .. } | Action::Query | Action::Change => {
-                self.plan_monitor(host, &thing)
+            Action::Probe | Action::Monitor { .. } => self.plan_monitor(host, &thing),
+            Action::Query | Action::Change => {
+                let steps = vec![(self.task_time(), ScriptStep::Work)];
+                Plan { steps, others: false, stuck: false, acts: false }
             }
         };
         let timeout = operation.timeout_ms.map_or(ADVISED.as_nanos() as u64, |millis| millis * MILLI);
@@ -101,6 +111,8 @@ impl World {
             life: self.hosts[host].agents,
             timed_out: false,
             was_seen_running: false,
+            task: Running::of(&operation),
+            reason: String::new(),
         };
         self.hosts[host].cgroups.insert(order, cgroup);
         let ends = plan.steps.iter().any(|(at, step)| matches!(step, ScriptStep::Exit(_)) && *at < timeout);
@@ -163,8 +175,15 @@ impl World {
                     cgroup.acts = false;
                 }
                 self.report.timeouts += 1;
+                self.jobs.report.timeouts += u64::from(cgroup.task.is_some());
                 self.main_ends(host, order, Outcome::TimedOut);
             }
+            ScriptStep::Work if cgroup.killed => {
+                cgroup.others = false;
+                self.finish_system_call(host, order);
+                self.look_at_cgroup(host, order);
+            }
+            ScriptStep::Work => self.task_step(host, order),
             ScriptStep::Unstick { acts, exit } => {
                 cgroup.stuck = false;
                 cgroup.acts = false;
@@ -189,8 +208,9 @@ impl World {
     fn act(&mut self, host: usize, order: OrderId) {
         let Some(cgroup) = self.hosts[host].cgroups.get(&order) else { return };
         let thing = cgroup.thing.clone();
-        match cgroup.action {
-            Action::Start if self.can_be_active(host, &thing) => {
+        let action = cgroup.action;
+        match action {
+            Action::Start if self.can_be_active(host, &thing) && self.can_mount(host, &thing) => {
                 self.activate(host, &thing, Cause::Order(order))
             }
             Action::Stop if !self.is_in_use(host, &thing) => self.end_thing(host, &thing),
@@ -233,6 +253,13 @@ impl World {
         }
     }
 
+    /// The process of a task ends by itself.
+    pub(super) fn end_task(&mut self, host: usize, order: OrderId, code: i32, reason: String) {
+        let Some(cgroup) = self.hosts[host].cgroups.get_mut(&order) else { return };
+        cgroup.reason = reason;
+        self.main_ends(host, order, Outcome::Exited(code));
+    }
+
     fn main_ends(&mut self, host: usize, order: OrderId, outcome: Outcome) {
         let now = self.now;
         let machine = &mut self.hosts[host];
@@ -262,7 +289,7 @@ impl World {
         let event = Event::Exited {
             order,
             outcome,
-            reason: String::new(),
+            reason: std::mem::take(&mut cgroup.reason),
             took_ms: (now - cgroup.began) / MILLI,
             left_behind: cgroup.others,
             advised_interval_ms: None,
@@ -308,11 +335,17 @@ impl World {
 
     /// SIGKILL to all of it.
     pub(super) fn kill_cgroup(&mut self, host: usize, order: OrderId) {
+        self.count_kill(host, order);
         let Some(cgroup) = self.hosts[host].cgroups.get_mut(&order) else {
             return self.tell_agent(host, Event::Emptied { order });
         };
         cgroup.watched = true;
         cgroup.killed = true;
+        if cgroup.stuck && cgroup.task.is_some() && cgroup.main {
+            // What is stuck is a program that the task has started.
+            cgroup.others = true;
+            return self.main_ends(host, order, Outcome::Signaled(9));
+        }
         if cgroup.stuck {
             return;
         }

@@ -6,6 +6,7 @@ use super::agents::AgentInput;
 use super::clock::SECOND;
 use super::devices::DeviceStep;
 use super::etcd::Etcd;
+use super::jobs::{Blow, Jobs};
 use super::judge::Judge;
 use super::links::Ends;
 use super::machines::Machine;
@@ -56,6 +57,10 @@ pub(super) enum Task {
     Fault,
     /// An operator does something.
     Operator,
+    /// The operator who gives jobs looks how far they are.
+    Errand,
+    /// A fault that was aimed at a task.
+    Blow { host: usize, blow: Blow },
     /// The judge looks.
     Look,
     /// No more faults.
@@ -126,6 +131,7 @@ pub(super) struct World {
     pub(super) etcd: Etcd,
     /// All that there were, which a successor finds by their sources.
     pub(super) configurations: Vec<Config>,
+    pub(super) jobs: Jobs,
     pub(super) judge: Judge,
     pub(super) scenario: Scenario,
     pub(super) rng: Streams,
@@ -138,8 +144,7 @@ pub(super) struct World {
 }
 
 impl World {
-    pub(super) fn new(seed: u64, trace: bool) -> Self {
-        let scenario = Scenario::draw(seed);
+    pub(super) fn new(seed: u64, scenario: Scenario, trace: bool) -> Self {
         let stream = |name| Rng::stream(seed, name);
         let rng = Streams {
             scripts: stream("scripts"),
@@ -163,6 +168,7 @@ impl World {
             leader: 0,
             etcd: Etcd::default(),
             configurations: vec![scenario.config.clone()],
+            jobs: Jobs::new(seed),
             judge: Judge::new(&scenario),
             scenario,
             rng,
@@ -237,7 +243,7 @@ impl World {
     }
 
     /// Runs to the end.
-    pub(super) fn run(mut self) -> Result<Report, String> {
+    pub(super) fn run(&mut self) -> Result<(), String> {
         loop {
             if let Some(why) = self.failure.take() {
                 return Err(format!("after {:.3} s: {why}", self.now as f64 / 1e9));
@@ -261,7 +267,7 @@ impl World {
             self.report.mix(self.now ^ kind.rotate_left(40));
         }
         self.report.seconds = self.now / SECOND;
-        Ok(self.report)
+        Ok(())
     }
 
     /// Does what is due. Returns a number for the fingerprint.
@@ -328,6 +334,14 @@ impl World {
             Task::Operator => {
                 self.operator();
                 12
+            }
+            Task::Errand => {
+                self.run_errands();
+                16
+            }
+            Task::Blow { host, blow } => {
+                self.strike(host, blow);
+                17
             }
             Task::Look => {
                 self.look();

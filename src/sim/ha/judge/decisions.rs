@@ -29,7 +29,8 @@ impl World {
         let decided = &self.judge.managers[manager].decided;
         // What was not acknowledged yet may be in force as well.
         let kept = decided.unmanaged.is_subset(&found.unmanaged)
-            && decided.stopped.is_subset(&found.stopped)
+            // Jobs start what was stopped.
+            && (decided.stopped.is_subset(&found.stopped) || self.jobs.are_simulated())
             && decided.deactivated.is_subset(&found.deactivated);
         if !kept && self.judge.asked.is_empty() {
             let why = format!("manager {manager} forgot decisions: {decided:?} became {found:?}");
@@ -86,6 +87,7 @@ impl World {
                     self.judge.managers[manager].decided.stopped.remove(&group);
                 }
             }
+            Command::Steer { command, steering } => self.judge_steering(manager, token, command, steering),
             _ => {}
         }
     }

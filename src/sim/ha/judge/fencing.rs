@@ -10,7 +10,7 @@ use crate::sim::ha::machines::Kernel;
 use crate::sim::ha::world::World;
 
 impl World {
-    pub(super) fn number_of(&self, host: &HostId) -> usize {
+    pub fn number_of(&self, host: &HostId) -> usize {
         self.judge.numbers.get(host).copied().unwrap_or(0)
     }
 
@@ -130,13 +130,18 @@ impl World {
             }
         }
         self.tell(format_args!("automatic fence of {host}: {reason}"));
+        if !self.is_anything_in_service() {
+            return self.fail(format!("{host} is fenced although no target is in service: {reason}"));
+        }
         if self.is_steady(number) {
             return self.fail(format!("{host} is fenced although nothing went wrong there: {reason}"));
         }
         let facts = &self.judge.managers[manager];
         let heard = |number: usize| facts.heard.get(&number).map(|at| self.now - at);
+        // A task that hangs is no reason.
+        let mut scripts = self.hosts[number].cgroups.values().filter(|cgroup| cgroup.task.is_none());
         let trouble = self.judge.hosts[number].stop_trouble.is_some()
-            || self.hosts[number].cgroups.values().any(|cgroup| cgroup.timed_out || !cgroup.main)
+            || scripts.any(|cgroup| cgroup.timed_out || !cgroup.main)
             || self.scenario.faults.scripts > 0;
         let must = reason.contains("could not be stopped") || reason.contains("does not end");
         // One that came back a moment ago may have been given up just before.

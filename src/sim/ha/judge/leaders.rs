@@ -159,6 +159,9 @@ impl World {
 
     /// An engine is about to be told something.
     pub fn judge_event(&mut self, manager: usize, event: &Event) {
+        if let Event::Request(request) = event {
+            self.judge_order(request.token, &request.command, request.dry_run);
+        }
         let (facts, manager) = (&mut self.judge.etcd, &self.managers[manager]);
         match event {
             Event::Request(Asked { command: Command::Takeover, .. }) => facts.is_confirmed = true,

@@ -16,7 +16,7 @@ use crate::ha::command::Command;
 use crate::ha::config::Config;
 use crate::ha::engine::{Effect, LostState};
 use crate::ha::ids::{
-    CallId, Epoch, FenceId, GroupId, HostId, LinkId, ManagerId, ManagerRun, OrderId, ReplyToken,
+    CallId, CommandId, Epoch, FenceId, GroupId, HostId, LinkId, ManagerId, ManagerRun, OrderId, ReplyToken,
 };
 use crate::ha::protocol::{Action, FromAgent, Hello, Operation, ToAgent};
 use crate::time::Mono;
@@ -83,6 +83,8 @@ pub(super) struct ManagerFacts {
     pending: BTreeMap<Act, u64>,
     /// Decisions that were acknowledged.
     pub(super) decided: Decisions,
+    /// Commands of which it has said that they are paused or cancelled.
+    pub(super) halted: BTreeSet<CommandId>,
 }
 
 /// What changes something on a host.
@@ -220,9 +222,15 @@ impl World {
                 return self.fail(format!("h{host} starts {thing} by an order that quotes an old heartbeat"));
             }
         }
+        if operation.action == Action::Start {
+            self.judge_mount(host, thing);
+        }
         if operation.action == Action::Stop {
             self.report.stops += 1;
-            if self.is_steady(host) && self.hosts[host].active.contains_key(thing) {
+            if self.is_steady(host)
+                && !self.may_be_unmounted(thing)
+                && self.hosts[host].active.contains_key(thing)
+            {
                 self.fail(format!(
                     "{thing} is stopped on h{host}, where nothing went wrong and nobody asked for it"
                 ));
@@ -249,6 +257,7 @@ impl World {
     /// An engine wants these done.
     pub(super) fn judge_decided(&mut self, manager: usize, effects: &[Effect]) {
         self.judge_awareness(manager, effects);
+        self.judge_steps(manager, effects);
         let facts = &mut self.judge.managers[manager];
         for effect in effects {
             if let Effect::Send { link, message: ToAgent::Hello(Hello { lease_ms: Some(_), .. }) } = effect {
@@ -277,7 +286,7 @@ impl World {
     /// A manager tells an agent something.
     pub(super) fn judge_to_agent(&mut self, manager: usize, message: &ToAgent) {
         let ToAgent::Order(order) = message else { return };
-        let changes = matches!(order.operation.action, Action::Start | Action::Stop);
+        let changes = order.operation.action.changes();
         if changes && !self.managers[manager].manage {
             return self.fail(format!("manager {manager} only observes, but orders {:?}", order.operation));
         }
@@ -409,6 +418,7 @@ impl World {
         let decided = self.decisions_in_force(manager);
         let facts = &mut self.judge.managers[manager];
         facts.decided = decided;
+        facts.halted.clear();
         facts.earlier.clear();
         facts.intents.clear();
         facts.automatic.clear();

@@ -1,0 +1,246 @@
+//! The judge of jobs: it knows what is on every disk and who has it open, and shares no rule with the engine or with `examine`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::ha::command::Command;
+use crate::ha::engine::Effect;
+use crate::ha::file_system::Role;
+use crate::ha::file_system::format::label;
+use crate::ha::ids::{CommandId, ReplyToken};
+use crate::ha::jobs::order::{JobOrder, Steering};
+use crate::ha::jobs::task::Change;
+use crate::ha::protocol::{Action, ToAgent};
+use crate::sim::ha::clock::SECOND;
+use crate::sim::ha::world::World;
+
+/// How long a failover may take beyond `detection_time`, with slow fence devices and all targets in their order.
+const FAILOVER: u64 = 60 * SECOND;
+
+/// What the judge knows beside the disks.
+#[derive(Debug, Default)]
+pub(super) struct Facts {
+    /// The serials of the targets that an operator has ordered to be made.
+    ordered: BTreeSet<String>,
+    /// The disks that were formatted to the end.
+    formatted: BTreeSet<usize>,
+    /// Those whose drafts were given other arguments: they may be formatted again, until they hold data.
+    pub(super) edited: BTreeSet<usize>,
+    /// The disk that each index belongs to, by the name of the target.
+    pub(super) owners: BTreeMap<String, String>,
+    /// What an engine was told last about each command.
+    steered: BTreeMap<CommandId, ReplyToken>,
+    /// When the host of an outage lost its power.
+    pub(super) outage_since: Option<u64>,
+}
+
+impl World {
+    /// An agent is about to write to a disk: nobody else may have it.
+    pub(super) fn judge_access(&mut self, host: usize, disk: usize, change: &Change) {
+        if let Some(other) = self.other_user(host, disk) {
+            return self.fail(format!("h{host} runs `{change}` while {other}"));
+        }
+        let found = &self.jobs.disks[disk];
+        match change {
+            Change::Format(_) if !self.jobs.facts.ordered.contains(&found.serial) => {
+                self.fail(format!("h{host} runs `{change}`, which nobody has ordered"));
+            }
+            Change::Format(_) => {}
+            _ if found.has_data && !found.is_made => {
+                self.fail(format!("h{host} runs `{change}` on somebody else's data"));
+            }
+            Change::FirstMount(format) if found.mountdata.as_ref() != Some(&format.arguments) => {
+                self.fail(format!(
+                    "h{host} runs `{change}` on what was formatted with {:?}",
+                    found.mountdata
+                ));
+            }
+            _ => {}
+        }
+    }
+
+    /// Who has a disk mounted, is mounting it, or writes to it. Hosts whose fence devices have lied do not count.
+    fn other_user(&self, host: usize, disk: usize) -> Option<String> {
+        let counts = |other: usize| other == host || self.judge.deceived.is_disjoint(&[host, other].into());
+        let mounts = (0..self.hosts.len()).filter(|other| counts(*other)).find_map(|other| {
+            let is_starting =
+                self.jobs.disks[disk].paths.iter().any(|path| self.hosts[other].is_starting(path));
+            let how = self.use_of(other, disk).or_else(|| is_starting.then(|| "being started".to_owned()))?;
+            Some(format!("it is in use on h{other}: {how}"))
+        });
+        mounts.or_else(|| self.writer(host, disk))
+    }
+
+    fn writer(&self, host: usize, disk: usize) -> Option<String> {
+        let counts = |other: usize| other == host || self.judge.deceived.is_disjoint(&[host, other].into());
+        self.tasks().filter(|(other, ..)| counts(*other)).find_map(|(other, order, task)| {
+            let (_, window) = task.at.filter(|(own, _)| *own == disk)?;
+            Some(format!("{order} has it open on h{other} ({window:?})"))
+        })
+    }
+
+    /// An agent runs a start.
+    pub(in crate::sim::ha) fn judge_mount(&mut self, host: usize, path: &str) {
+        let Some(disk) = self.disk_at(path) else { return };
+        if !self.jobs.disks[disk].is_made || self.jobs.disks[disk].paths[0] != path {
+            self.fail(format!("h{host} starts {path}, which is not in service"));
+        } else if let Some(writer) = self.writer(host, disk) {
+            self.fail(format!("h{host} starts {path} while {writer}"));
+        }
+    }
+
+    /// What is on a disk is destroyed.
+    pub(super) fn judge_wipe(&mut self, disk: usize) {
+        let found = &self.jobs.disks[disk];
+        self.jobs.report.reformats += u64::from(found.label.is_some());
+        if found.has_data {
+            self.fail(format!("s{disk} is formatted although it holds data: {:?}", found.label));
+        }
+    }
+
+    pub(super) fn judge_formatted(&mut self, disk: usize) {
+        self.jobs.report.formats += 1;
+        let facts = &mut self.jobs.facts;
+        if !facts.formatted.insert(disk) && !facts.edited.contains(&disk) {
+            self.fail(format!("s{disk} is formatted to completion once more"));
+        }
+    }
+
+    /// The MGS gives an index to a disk.
+    pub(super) fn judge_registration(&mut self, name: String, serial: String) {
+        let owner = self.jobs.facts.owners.entry(name.clone()).or_insert_with(|| serial.clone()).clone();
+        if owner != serial {
+            self.fail(format!("{serial} takes the index of {name} from {owner}"));
+        }
+    }
+
+    /// The MGS forgets the targets with these serials. Each must be about to register anew.
+    pub(super) fn judge_erasure(&mut self, mut serials: impl Iterator<Item = String>) {
+        let comes_back = |serial: &String| {
+            let disk = self.jobs.disks.iter().find(|disk| disk.serial == *serial);
+            disk.is_some_and(|disk| disk.label != disk.name())
+        };
+        if let Some(lost) = serials.find(|serial| !comes_back(serial))
+            && !self.repeats_writeconf()
+        {
+            self.fail(format!("MDT0000 makes the MGS forget {lost}, which will not register again"));
+        }
+    }
+
+    /// Whether a fencing could be for the sake of any target.
+    pub(in crate::sim::ha) fn is_anything_in_service(&self) -> bool {
+        !self.jobs.are_simulated() || self.jobs.disks.iter().any(|disk| disk.is_made)
+    }
+
+    /// An agent reads a message. One of version 2 says so, since it speaks the lower of both versions.
+    pub(in crate::sim::ha) fn as_agent_reads(&mut self, host: usize, mut message: ToAgent) -> ToAgent {
+        if self.jobs.story.old_agent == Some(host) {
+            match &mut message {
+                ToAgent::Hello(hello) => hello.version = 2,
+                ToAgent::Order(order) if matches!(order.operation.action, Action::Query | Action::Change) => {
+                    self.fail(format!(
+                        "the agent of h{host} speaks version 2, and gets {:?}",
+                        order.operation
+                    ));
+                }
+                _ => {}
+            }
+        }
+        message
+    }
+
+    /// An engine is about to be given a command.
+    pub(in crate::sim::ha) fn judge_order(&mut self, token: ReplyToken, command: &Command, dry_run: bool) {
+        match command {
+            _ if dry_run => {}
+            Command::Steer { command, steering } => {
+                self.jobs.facts.steered.insert(*command, token);
+                if matches!(steering, Steering::Resume | Steering::Retry) {
+                    self.judge.managers.iter_mut().for_each(|facts| _ = facts.halted.remove(command));
+                }
+            }
+            Command::Jobs { order, config }
+                if matches!(**order, JobOrder::Create(_) | JobOrder::Extend(_)) =>
+            {
+                let systems = config.iter().flat_map(|config| config.file_systems.values());
+                let targets = systems.flat_map(|system| &system.targets);
+                self.jobs.facts.ordered.extend(targets.filter_map(|target| target.serial.clone()));
+            }
+            _ => {}
+        }
+    }
+
+    /// An operator is told that a command was paused, resumed, cancelled or is tried again.
+    pub(in crate::sim::ha) fn judge_steering(
+        &mut self,
+        manager: usize,
+        token: ReplyToken,
+        command: CommandId,
+        steering: Steering,
+    ) {
+        let report = &mut self.jobs.report;
+        match steering {
+            Steering::Pause => report.pauses += 1,
+            Steering::Cancel => report.cancels += 1,
+            Steering::Retry => return report.retries += 1,
+            Steering::Resume => return,
+        }
+        if self.jobs.facts.steered.get(&command) == Some(&token) {
+            self.judge.managers[manager].halted.insert(command);
+        }
+    }
+
+    /// An engine has decided these. It is asked only which command an order belongs to.
+    pub(in crate::sim::ha) fn judge_steps(&mut self, manager: usize, effects: &[Effect]) {
+        for effect in effects {
+            let Effect::Send { message: ToAgent::Order(order), .. } = effect else { continue };
+            let Some(process) = &self.managers[manager].process else { continue };
+            let owns = |command: &&CommandId| {
+                let jobs = process.engine.jobs_status(**command).into_iter().flat_map(|status| status.jobs);
+                jobs.flat_map(|job| job.steps).any(|step| step.order == order.id)
+            };
+            if order.operation.action == Action::Change
+                && let Some(command) = self.judge.managers[manager].halted.iter().find(owns)
+            {
+                self.fail(format!(
+                    "command {command} was paused or cancelled, and orders {:?}",
+                    order.operation
+                ));
+            }
+        }
+    }
+
+    /// After an outage the targets that were in production run again in the usual time. That ends the faults.
+    pub(super) fn judge_outage(&mut self) {
+        let Some(since) = self.jobs.facts.outage_since.filter(|_| !self.calm) else { return };
+        let runs = |disk: &usize| (0..self.hosts.len()).any(|host| self.mounted_as(host, *disk).is_some());
+        let down = (0..self.jobs.disks.len() - 1).find(|disk| !runs(disk));
+        let limit = self.scenario.config.settings.detection_time.as_secs() * SECOND + FAILOVER;
+        match down {
+            None if self.now > since + SECOND => {
+                self.jobs.report.outages += 1;
+                self.calm_down();
+            }
+            Some(disk) if self.now > since + limit => {
+                self.fail(format!("s{disk} has not failed over:\n{}", self.what_is_not_well()));
+            }
+            _ => {}
+        }
+    }
+
+    /// Why a client could not mount the file system, now or after a failover. That its targets run is judged like all groups.
+    pub(in crate::sim::ha) fn what_clients_miss(&self) -> Vec<String> {
+        let targets = self.jobs.story.last.iter().flat_map(|system| &system.targets);
+        let missing = targets.filter_map(|target| {
+            let disk = &self.jobs.disks[self.disk_at(&target.device)?];
+            let known = self.mgt().and_then(|mgt| self.jobs.disks[mgt].registered.get(&target.name));
+            if disk.label.as_deref() != Some(label(target)) {
+                Some(format!("{} has the label {:?}", target.name, disk.label))
+            } else if target.role != Role::Mgt && known != Some(&disk.serial) {
+                Some(format!("the MGS does not know {}", target.name))
+            } else {
+                None
+            }
+        });
+        missing.chain(self.open_errand()).collect()
+    }
+}

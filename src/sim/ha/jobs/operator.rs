@@ -1,0 +1,332 @@
+//! The operator who gives jobs: orders one errand after the other, meddles, and tries again until all is done.
+
+use super::story::{Errand, SYSTEM, configuration};
+use crate::ha::command::{Command, Progress};
+use crate::ha::config::Config;
+use crate::ha::engine::Engine;
+use crate::ha::file_system::FileSystem;
+use crate::ha::file_system::format::Stage;
+use crate::ha::file_system::status::TargetState;
+use crate::ha::jobs::order::{JobOrder, Steering};
+use crate::ha::jobs::status::{Control, JobState, JobsStatus};
+use crate::sim::ha::clock::{MILLI, SECOND};
+use crate::sim::ha::machines::{Cause, Thing};
+use crate::sim::ha::scenario::host_id;
+use crate::sim::ha::scripts::ScriptStep;
+use crate::sim::ha::world::{HostTask, Task, World};
+
+/// What the operator keeps in mind.
+#[derive(Debug, Default)]
+pub(super) struct Operator {
+    /// The errands that are done. The number of the next is the reason given with its orders.
+    done: usize,
+    /// How often that was ordered.
+    attempts: u32,
+    /// Its draft was changed since.
+    is_redrafted: bool,
+    /// A change of addresses has ended before it was done.
+    was_interrupted: bool,
+    /// What must be done once more when the faults are over.
+    again: Option<Errand>,
+    /// What was mounted by hand, where, and until when.
+    by_hand: Option<(usize, Thing, u64)>,
+}
+
+impl World {
+    fn engine(&self) -> Option<&Engine> {
+        Some(&self.managers[self.leader].process.as_ref().filter(|process| !process.is_stopped())?.engine)
+    }
+
+    /// The commands with jobs that the leader remembers, newest first.
+    fn commands(&self) -> impl Iterator<Item = JobsStatus> {
+        let engine = self.engine().into_iter();
+        engine.flat_map(|engine| engine.state().jobs.keys().rev().filter_map(|id| engine.jobs_status(*id)))
+    }
+
+    fn running_command(&self) -> Option<JobsStatus> {
+        let engine = self.engine()?;
+        let runs = |id: &_| {
+            engine
+                .state()
+                .commands
+                .get(id)
+                .is_some_and(|one| matches!(one.progress, Progress::Running { .. }))
+        };
+        engine.jobs_status(engine.state().jobs.keys().copied().find(runs)?)
+    }
+
+    fn errand(&self) -> Option<&Errand> {
+        self.jobs.story.errands.get(self.jobs.operator.done)
+    }
+
+    /// What the operator has still to do.
+    pub(super) fn open_errand(&self) -> Option<String> {
+        let errand = self.errand().or(self.jobs.operator.again.as_ref()).map(|errand| &errand.order);
+        let is_open = errand.is_some() || self.running_command().is_some() || self.has_new_targets();
+        is_open.then(|| {
+            format!("to do: {errand:?}; last: {:?}", self.commands().next().map(|last| last.command))
+        })
+    }
+
+    /// Whether targets are meant to be stopped now.
+    pub(in crate::sim::ha) fn keeps_targets_stopped(&self) -> bool {
+        let stops =
+            |order: &_| matches!(order, JobOrder::Stop(_) | JobOrder::Check { .. } | JobOrder::Nids { .. });
+        self.errand().is_some_and(|errand| stops(&errand.order))
+    }
+
+    /// Whether a job has a reason to stop something: an errand, or a first mount whose end nobody has seen.
+    pub(in crate::sim::ha) fn may_be_unmounted(&self, path: &str) -> bool {
+        let mut intents = self.jobs.intents.values().filter(|intent| intent.format.device.path == path);
+        intents.any(|intent| intent.stage == Stage::Mounting)
+            || self.jobs.story.errands.iter().any(|errand| matches!(errand.order, JobOrder::Stop(_)))
+    }
+
+    /// Whether the leader takes a target that must run in the end for one that is not in service.
+    fn has_new_targets(&self) -> bool {
+        let shown = self.engine().zip(self.jobs.story.last.as_ref());
+        let mut targets =
+            shown.into_iter().flat_map(|(engine, last)| engine.file_system_status(last).targets);
+        targets.any(|target| target.state == TargetState::New)
+    }
+
+    /// The operator looks how far things are, and does the next.
+    pub(in crate::sim::ha) fn run_errands(&mut self) {
+        let next = self.jobs.rng.between(500, 3000) * MILLI;
+        self.after(next, Task::Errand);
+        self.judge_outage();
+        self.walk_the_machine_room();
+        if self.engine().is_none() {
+            return;
+        }
+        if let Some(running) = self.running_command() {
+            return self.attend(&running);
+        }
+        if let Some(again) = self.jobs.operator.again.take_if(|_| self.calm) {
+            // It ends with everything running, and has a number of its own.
+            self.jobs.story.errands.push(again);
+            self.jobs.operator.done = self.jobs.story.errands.len() - 1;
+        }
+        let reason = self.jobs.operator.done.to_string();
+        let own = self.commands().find(|status| status.command.reason.as_ref() == Some(&reason));
+        let errand = self.errand().cloned();
+        let makes =
+            errand.as_ref().is_some_and(|one| matches!(one.order, JobOrder::Create(_) | JobOrder::Extend(_)));
+        if !makes && self.has_new_targets() {
+            // The manager has lost its state, and its alert says what helps.
+            let system = self.jobs.story.last.clone();
+            return self
+                .give(Errand { order: JobOrder::Create(SYSTEM.to_owned()), system }, "alert".to_owned());
+        }
+        let Some(errand) = errand else { return };
+        self.jobs.operator.was_interrupted |= own.is_some() && matches!(errand.order, JobOrder::Nids { .. });
+        match own {
+            Some(own) if matches!(own.command.progress, Progress::Done { .. }) => self.finish_errand(),
+            Some(own) if self.meets_obstacle(&own) => {}
+            Some(own) if !self.jobs.operator.is_redrafted && self.jobs.rng.one_in(2) => {
+                self.meddle();
+                self.command(
+                    self.leader,
+                    Command::Steer { command: own.command.id, steering: Steering::Retry },
+                );
+            }
+            _ if self.is_needless(&errand) => self.finish_errand(),
+            _ => self.order(errand, reason),
+        }
+    }
+
+    /// Whether the manager would rightly refuse an errand.
+    fn is_needless(&self, errand: &Errand) -> bool {
+        let Some(engine) = self.engine() else { return false };
+        match (&errand.order, &errand.system) {
+            (JobOrder::Create(_) | JobOrder::Extend(_), Some(system)) => engine
+                .file_system_status(system)
+                .targets
+                .iter()
+                .all(|target| target.state != TargetState::New),
+            (JobOrder::Check { target, .. }, _) => {
+                !engine.state().groups.get(target.as_str()).is_some_and(|flags| flags.stopped)
+            }
+            _ => false,
+        }
+    }
+
+    fn order(&mut self, mut errand: Errand, reason: String) {
+        if self.jobs.operator.attempts == 0 {
+            self.mount_by_hand(&errand.order);
+        } else if self.jobs.operator.attempts % 2 == 1 && matches!(errand.order, JobOrder::Extend(_)) {
+            // After a loss of the state there may be nothing to extend.
+            errand.order = JobOrder::Create(SYSTEM.to_owned());
+        }
+        self.jobs.operator.attempts += 1;
+        self.jobs.operator.is_redrafted = false;
+        self.give(errand, reason);
+        if self.keeps_targets_stopped() && self.meddles(3) {
+            self.start_some_target();
+        }
+    }
+
+    fn give(&mut self, Errand { order, system }: Errand, reason: String) {
+        let config = system.map(|system| Box::new(self.write_draft(system)));
+        self.command_for(self.leader, Command::Jobs { order: Box::new(order), config }, reason);
+    }
+
+    /// Writes a file system into the configuration. Each target keeps the arguments with which it was formatted, unless the
+    /// operator has second thoughts.
+    fn write_draft(&mut self, mut system: FileSystem) -> Config {
+        let edits = self.jobs.operator.attempts > 1 && self.meddles(1);
+        self.jobs.report.edits += u64::from(edits);
+        for target in system.targets.iter_mut().filter(|target| target.format.is_some()) {
+            let Some(disk) = self.disk_at(&target.device) else { continue };
+            let intent = self.jobs.intents.iter().find(|((_, own), _)| *own == disk);
+            let before = intent.into_iter().flat_map(|(_, intent)| &intent.format.arguments);
+            let mut arguments: Vec<String> =
+                before.filter(|one| one.starts_with("--comment")).cloned().collect();
+            if edits {
+                arguments = vec![format!("--comment={}", self.jobs.report.edits)];
+                self.jobs.facts.edited.insert(disk);
+            }
+            target.format = Some(arguments);
+        }
+        self.write_configuration(configuration(&self.scenario.config, &system))
+    }
+
+    fn finish_errand(&mut self) {
+        let operator = &mut self.jobs.operator;
+        (operator.done, operator.attempts) = (operator.done + 1, 0);
+        if let Some(last) = self.jobs.story.last.clone().filter(|_| self.errand().is_none()) {
+            let config = Box::new(self.write_draft(last));
+            self.command(self.leader, Command::Reload { config });
+        }
+    }
+
+    /// A command has failed at the target that cannot be made. Sooner or later the operator takes that out of the draft.
+    fn meets_obstacle(&mut self, own: &JobsStatus) -> bool {
+        let story = &mut self.jobs.story;
+        let Some((name, obstacle)) = story.obstacle.clone() else { return false };
+        let has_failed = own.jobs.iter().any(|job| job.object == name && job.state == JobState::Failed);
+        if !has_failed || self.jobs.rng.one_in(3) {
+            return false;
+        }
+        self.jobs.report.refused[obstacle as usize] += 1;
+        story.errands[self.jobs.operator.done].system = story.last.clone();
+        (story.obstacle, self.jobs.operator.is_redrafted) = (None, true);
+        true
+    }
+
+    pub(super) fn meddles(&mut self, odds: u64) -> bool {
+        self.jobs.story.meddles && !self.calm && self.jobs.rng.one_in(odds)
+    }
+
+    fn meddle(&mut self) {
+        if self.meddles(4) {
+            self.start_some_target();
+        }
+    }
+
+    /// Starts what may not be ready for it: the target that is checked, else any.
+    pub(super) fn start_some_target(&mut self) {
+        let names: Vec<String> = match self.errand().map(|errand| &errand.order) {
+            Some(JobOrder::Check { target, .. }) => vec![target.clone()],
+            _ => self.managers[self.leader].config.groups.keys().map(ToString::to_string).collect(),
+        };
+        if let Some(target) = self.jobs.rng.pick(&names).cloned() {
+            self.command(self.leader, Command::Start { target });
+        }
+    }
+
+    /// A writeconf has gone wrong. True if the manager is not to blame, and the operator does it once more: targets were started
+    /// while no command was at work, the manager had another state, or a script has lied about a start.
+    pub(super) fn repeats_writeconf(&mut self) -> bool {
+        let is_writeconf = |errand: &&Errand| matches!(errand.order, JobOrder::Nids { writeconf: true, .. });
+        let is_excused = self.jobs.operator.was_interrupted
+            || self.running_command().is_none()
+            || self.has_had_another_state()
+            || self.scenario.faults.scripts > 0;
+        self.jobs.operator.again =
+            self.jobs.story.errands.iter().find(is_writeconf).filter(|_| is_excused).cloned();
+        self.jobs.operator.again.is_some()
+    }
+
+    fn has_had_another_state(&self) -> bool {
+        let all = &self.report;
+        let replaced = all.states_lost + all.states_old + all.states_damaged + all.etcd_restored;
+        replaced + all.rivals_same + all.rivals_other > 0
+    }
+
+    /// What the operator does while a command goes on.
+    fn attend(&mut self, running: &JobsStatus) {
+        let is_wedged = self.tasks().any(|(.., task)| task.is_wedged);
+        let in_the_way = running.jobs.iter().find(|job| job.detail.contains("may be active on"));
+        if running.control == Control::Paused {
+            if self.jobs.rng.one_in(3) {
+                self.steer(Steering::Resume);
+            }
+        } else if running.control == Control::Cancelled {
+            // It ends when its processes are gone.
+        } else if (is_wedged && self.calm) || self.meddles(10) {
+            self.steer(Steering::Cancel);
+        } else if self.meddles(6) {
+            self.steer(Steering::Pause);
+        } else if running.jobs.iter().any(|job| job.state == JobState::Failed) && self.jobs.rng.one_in(6) {
+            // Others may wait for the job that has failed.
+            self.steer(Steering::Retry);
+        } else if let Some(job) = in_the_way.filter(|_| self.keeps_targets_stopped()) {
+            self.command(self.leader, Command::Stop { target: job.object.clone() });
+        }
+        self.meddle();
+    }
+
+    /// Steers the command that goes on, if one does.
+    pub(super) fn steer(&mut self, steering: Steering) {
+        if let Some(running) = self.running_command() {
+            self.command(self.leader, Command::Steer { command: running.command.id, steering });
+        }
+    }
+
+    /// Before offline work is ordered, somebody mounts a stopped target on a host that is none of its own.
+    fn mount_by_hand(&mut self, order: &JobOrder) {
+        let is_offline = matches!(order, JobOrder::Check { .. } | JobOrder::Nids { .. });
+        if !is_offline || self.scenario.faults.rival || self.tasks().next().is_some() {
+            return;
+        }
+        let targets = self.jobs.story.last.iter().flat_map(|system| &system.targets);
+        let mut places = targets.filter_map(|target| {
+            let disk = self.disk_at(&target.device)?;
+            let is_other =
+                |host: &usize| !target.hosts.contains(&host_id(*host)) && self.hosts[*host].answers();
+            let host = self.jobs.disks[disk].seen_by.iter().copied().find(is_other)?;
+            (0..self.hosts.len())
+                .all(|host| self.use_of(host, disk).is_none())
+                .then(|| (host, target.device.clone()))
+        });
+        let Some((host, path)) = places.next_back() else { return };
+        self.jobs.report.hands += 1;
+        self.activate(host, &path, Cause::Hand);
+        self.jobs.operator.by_hand = Some((host, path, self.now + self.jobs.rng.between(3, 20) * SECOND));
+    }
+
+    /// What only somebody at the servers can mend.
+    fn walk_the_machine_room(&mut self) {
+        let now = self.now;
+        if let Some((host, path, _)) = self.jobs.operator.by_hand.take_if(|(.., until)| *until <= now) {
+            self.end_thing(host, &path);
+        }
+        if !self.calm {
+            return;
+        }
+        if let Some(host) = self.jobs.story.old_agent.take() {
+            self.jobs.report.upgrades += 1;
+            self.hosts[host].touched = self.now;
+            self.agent_crash(host);
+        }
+        // A manager with another state has no command that could be cancelled.
+        if self.has_had_another_state() {
+            let wedged = self.tasks().filter(|(.., task)| task.is_wedged);
+            for (host, order) in wedged.map(|(host, order, _)| (host, order)).collect::<Vec<_>>() {
+                self.task(host, order).into_iter().for_each(|task| task.is_wedged = false);
+                self.on_host(host, 0, HostTask::Script { order, step: ScriptStep::Work });
+            }
+        }
+    }
+}

@@ -1,0 +1,310 @@
+//! The tasks of agents as processes: what they do to a disk, and in which order. They may die between any two things.
+
+use serde::Serialize;
+
+use super::disks::{EADDRINUSE, EIO};
+use crate::ha::file_system::device::DeviceName;
+use crate::ha::file_system::format::{Condition, Format, FormatIntent, Stage, examine};
+use crate::ha::ids::OrderId;
+use crate::ha::jobs::task::{Change, OfflineWork, Query, TASK};
+use crate::ha::protocol::{Action, Operation};
+use crate::sim::ha::clock::MILLI;
+use crate::sim::ha::machines::Cause;
+use crate::sim::ha::scripts::ScriptStep;
+use crate::sim::ha::world::{HostTask, World};
+
+/// Where a change is: what it has done last.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Window {
+    /// The intent to format is stored.
+    Formatting,
+    /// `mke2fs` has destroyed what was there.
+    Wiped,
+    /// It has written the label.
+    Labelled,
+    /// `mkfs.lustre` has written its data.
+    Formatted,
+    /// The intent to mount is stored.
+    Mounting,
+    /// The MGS has registered the target. The kernel goes on from here, whatever becomes of the process.
+    Registered,
+    /// It is mounted.
+    Mounted,
+    /// `mount.lustre` has changed the label.
+    Relabelled,
+    /// `tunefs.lustre` or `e2fsck` has opened the device.
+    Offline,
+}
+
+/// A task whose process is there.
+#[derive(Debug, Clone)]
+pub(in crate::sim::ha) struct Running {
+    work: Work,
+    /// The disk that it writes to, and how far it is. `None`: it has not begun to.
+    pub(super) at: Option<(usize, Window)>,
+    /// Of a first mount: the stage of the intent before it, and whether it was tried before.
+    before: (Stage, bool),
+    /// It goes on only when somebody helps.
+    pub(super) is_wedged: bool,
+}
+
+#[derive(Debug, Clone)]
+enum Work {
+    Query(Query),
+    Change(Change),
+    /// It has only its end left, with this code and text.
+    Exit(i32, String),
+}
+
+/// What a task does next.
+enum Next {
+    Window(usize, Window),
+    Exit(i32, String),
+}
+
+impl Running {
+    pub(in crate::sim::ha) fn of(operation: &Operation) -> Option<Self> {
+        let text = operation.resource.parameters.get(TASK)?;
+        let work = match operation.action {
+            Action::Query => Work::Query(serde_json::from_str(text).ok()?),
+            _ => Work::Change(serde_json::from_str(text).ok()?),
+        };
+        Some(Self { work, at: None, before: (Stage::Formatting, false), is_wedged: false })
+    }
+}
+
+fn answer(answer: &impl Serialize) -> Next {
+    Next::Exit(0, serde_json::to_string(answer).unwrap_or_default())
+}
+
+fn refusal(why: impl std::fmt::Debug) -> Next {
+    Next::Exit(1, format!("{why:?}"))
+}
+
+impl World {
+    pub(super) fn task(&mut self, host: usize, order: OrderId) -> Option<&mut Running> {
+        self.hosts[host].cgroups.get_mut(&order)?.task.as_mut()
+    }
+
+    /// All tasks that are there, with their hosts.
+    pub(super) fn tasks(&self) -> impl Iterator<Item = (usize, OrderId, &Running)> {
+        self.hosts.iter().enumerate().flat_map(|(host, machine)| {
+            machine
+                .cgroups
+                .iter()
+                .filter_map(move |(order, cgroup)| Some((host, *order, cgroup.task.as_ref()?)))
+        })
+    }
+
+    /// How long a task takes for one thing.
+    pub(in crate::sim::ha) fn task_time(&mut self) -> u64 {
+        self.jobs.rng.between(10, 200) * MILLI
+    }
+
+    /// A task does the next thing.
+    pub(in crate::sim::ha) fn task_step(&mut self, host: usize, order: OrderId) {
+        let Some(task) = self.task(host, order).cloned() else { return };
+        let next = match (&task.work, task.at) {
+            (Work::Exit(code, text), _) => return self.end_task(host, order, *code, text.clone()),
+            (Work::Query(query), _) => self.answer_query(host, query),
+            (Work::Change(change), None) => self.begin_change(host, order, change),
+            (Work::Change(change), Some((disk, window))) => self.go_on(host, order, change, disk, window),
+        };
+        let Some(task) = self.task(host, order) else { return };
+        let window = match next {
+            Next::Window(disk, window) => {
+                task.at = Some((disk, window));
+                self.tell(format_args!("h{host}: s{disk} is {window:?}"));
+                self.take_index(disk, window);
+                Some(window)
+            }
+            Next::Exit(code, text) => {
+                task.work = Work::Exit(code, text);
+                None
+            }
+        };
+        if let Some(time) = self.time_in(host, order, window) {
+            self.on_host(host, time, HostTask::Script { order, step: ScriptStep::Work });
+        }
+    }
+
+    /// The kernel lets go of a task that was killed meanwhile.
+    pub(in crate::sim::ha) fn finish_system_call(&mut self, host: usize, order: OrderId) {
+        if let Some(Running { work: Work::Change(Change::FirstMount(format)), at, .. }) =
+            self.task(host, order)
+            && let Some((disk, Window::Registered)) = *at
+        {
+            let path = format.device.path.clone();
+            self.mount_first(host, order, disk, &path);
+        }
+    }
+
+    /// The disk that an order means, if the host sees it by that path.
+    fn find(&self, host: usize, device: &DeviceName) -> Option<usize> {
+        self.disk_at(&device.path).filter(|disk| {
+            let disk = &self.jobs.disks[*disk];
+            disk.serial == device.serial && disk.seen_by.contains(&host)
+        })
+    }
+
+    fn condition(&self, host: usize, disk: usize, format: &Format) -> Condition {
+        examine(format, &self.content(host, disk, &format.device.path), self.jobs.intents.get(&(host, disk)))
+    }
+
+    fn answer_query(&self, host: usize, query: &Query) -> Next {
+        match query {
+            Query::Survey { signatures } => answer(&self.survey(host, *signatures)),
+            Query::Examine(format) => match self.find(host, &format.device) {
+                Some(disk) => answer(&self.condition(host, disk, format)),
+                None => refusal("no such device"),
+            },
+            Query::Lctl(arguments) => answer(&self.lctl(host, arguments)),
+            Query::Output(_) | Query::Plugin(_) => refusal("this query is not simulated"),
+        }
+    }
+
+    /// What an agent checks and stores before it runs a program.
+    fn begin_change(&mut self, host: usize, order: OrderId, change: &Change) -> Next {
+        let Some(disk) = change.device().and_then(|device| self.find(host, device)) else {
+            return refusal("no such device");
+        };
+        let stage = self.jobs.intents.get(&(host, disk)).map_or(Stage::Formatting, |intent| intent.stage);
+        let window = match change {
+            Change::Format(format) => match self.condition(host, disk, format) {
+                Condition::Blank | Condition::Unused => {
+                    let content = self.content(host, disk, &format.device.path);
+                    let [intent, _] =
+                        FormatIntent::around_mkfs(format, &content, self.jobs.intents.get(&(host, disk)));
+                    self.jobs.intents.insert((host, disk), intent);
+                    Window::Formatting
+                }
+                Condition::Formatted { .. } => return Next::Exit(0, String::new()),
+                other => return refusal(other),
+            },
+            Change::FirstMount(format) => match self.condition(host, disk, format) {
+                Condition::Formatted { .. } if self.use_of(host, disk).is_some() => {
+                    return refusal("it is mounted");
+                }
+                Condition::Formatted { tried } => {
+                    self.task(host, order).into_iter().for_each(|task| task.before = (stage, tried));
+                    self.store(host, disk, format, Stage::Mounting);
+                    Window::Mounting
+                }
+                other => return refusal(other),
+            },
+            Change::Offline { label, .. } => match self.use_of(host, disk) {
+                None if self.jobs.disks[disk].name().as_ref() == Some(label) => Window::Offline,
+                other => return refusal(other),
+            },
+            Change::Lctl(_) | Change::PowerOff | Change::Plugin(_) => return refusal("it is not simulated"),
+        };
+        self.judge_access(host, disk, change);
+        Next::Window(disk, window)
+    }
+
+    fn store(&mut self, host: usize, disk: usize, format: &Format, stage: Stage) {
+        self.jobs.intents.insert((host, disk), FormatIntent { format: format.clone(), stage });
+    }
+
+    fn go_on(&mut self, host: usize, order: OrderId, change: &Change, disk: usize, window: Window) -> Next {
+        let fails = !matches!(window, Window::Mounted | Window::Relabelled) && self.program_fails();
+        let next = match change {
+            Change::FirstMount(format) => self.mount_goes_on(host, order, format, (disk, window), fails),
+            _ if fails => Err(1),
+            Change::Format(format) => Ok(self.mkfs_goes_on(host, disk, format, window)),
+            Change::Offline { work, .. } => {
+                self.work_offline(disk, work);
+                Ok(None)
+            }
+            Change::Lctl(_) | Change::PowerOff | Change::Plugin(_) => Err(1),
+        };
+        match next {
+            Ok(Some(window)) => Next::Window(disk, window),
+            Ok(None) => Next::Exit(0, String::new()),
+            Err(code) => Next::Exit(code, format!("{change} has failed")),
+        }
+    }
+
+    fn mkfs_goes_on(
+        &mut self,
+        host: usize,
+        number: usize,
+        format: &Format,
+        window: Window,
+    ) -> Option<Window> {
+        match window {
+            Window::Formatting => {
+                self.judge_wipe(number);
+                let disk = &mut self.jobs.disks[number];
+                (disk.label, disk.mountdata) = (None, None);
+                disk.registered.clear();
+                Some(Window::Wiped)
+            }
+            Window::Wiped => {
+                self.jobs.disks[number].label = Some(format.label.replace('-', ":"));
+                Some(Window::Labelled)
+            }
+            Window::Labelled => {
+                self.jobs.disks[number].mountdata = Some(format.arguments.clone());
+                self.judge_formatted(number);
+                Some(Window::Formatted)
+            }
+            _ => {
+                self.jobs.intents.get_mut(&(host, number))?.format = format.clone();
+                None
+            }
+        }
+    }
+
+    fn mount_goes_on(
+        &mut self,
+        host: usize,
+        order: OrderId,
+        format: &Format,
+        (disk, window): (usize, Window),
+        fails: bool,
+    ) -> Result<Option<Window>, i32> {
+        let (before, tried) = self.task(host, order).map_or((Stage::Formatting, false), |task| task.before);
+        let next = match window {
+            _ if fails => Err(EIO),
+            Window::Mounting => match self.register(disk, false) {
+                Err(EADDRINUSE) if tried => {
+                    self.jobs.report.writeconfs += 1;
+                    self.register(disk, true)
+                }
+                other => other,
+            }
+            .map(|()| Some(Window::Registered)),
+            Window::Registered => {
+                self.mount_first(host, order, disk, &format.device.path);
+                Ok(Some(Window::Mounted))
+            }
+            Window::Mounted => {
+                self.relabel(disk);
+                Ok(Some(Window::Relabelled))
+            }
+            _ => Ok(None),
+        };
+        match next {
+            Ok(Some(_)) => {}
+            Ok(None) => self.store(host, disk, format, Stage::Mounted),
+            Err(code) => self.store(host, disk, format, before.after_failed_mount(code == EADDRINUSE)),
+        }
+        next
+    }
+
+    fn mount_first(&mut self, host: usize, order: OrderId, disk: usize, path: &str) {
+        let disk = &mut self.jobs.disks[disk];
+        (disk.has_data, disk.is_made) = (true, true);
+        self.activate(host, path, Cause::Order(order));
+    }
+
+    fn work_offline(&mut self, disk: usize, work: &OfflineWork) {
+        self.jobs.report.offline += 1;
+        if matches!(work, OfflineWork::Tunefs(arguments) if arguments.iter().any(|one| one == "--writeconf"))
+        {
+            let label = &mut self.jobs.disks[disk].label;
+            *label = label.as_ref().map(|label| label.replace('-', "="));
+        }
+    }
+}
