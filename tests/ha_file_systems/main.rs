@@ -20,4 +20,9 @@
 //! written or mounted while it was in use. `tests/run.sh --test ha_file_systems` builds the programs first.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod changes;
+mod crashes;
+mod making;
 mod stand_ins;
+mod steering;
+mod support;

@@ -21,9 +21,13 @@ struct Typed {
 
 impl Typed {
     fn start(demo: &str) -> Self {
+        Self::start_with(demo, "--shell")
+    }
+
+    fn start_with(demo: &str, option: &str) -> Self {
         let directory = TestDirectory::new("typed");
         let mut command = Command::new("script");
-        command.args(["-qec", &format!("stty cols 250 && exec {demo} --shell"), "/dev/null"]);
+        command.args(["-qec", &format!("stty cols 250 && exec {demo} {option}"), "/dev/null"]);
         command.env("SHELL", "/bin/bash").env("TERM", "dumb").env("TMPDIR", directory.path());
         let mut terminal = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let (keyboard, screen) = (terminal.stdin.take().unwrap(), terminal.stdout.take().unwrap());
@@ -158,6 +162,23 @@ fn an_administrators_work_on_a_cluster() {
     demo.expect(power, "oss2");
     demo.expect(&format!("until {failback}; do sleep 0.1; done"), "");
     demo.expect(&moved("oss2"), "");
+    demo.press("\x04");
+    assert!(demo.ends().success());
+}
+
+#[test]
+fn a_file_system_is_made_on_blank_disks() {
+    let mut demo = Typed::start_with(HA, "--disks");
+    let greeting = demo.read_to_prompt();
+    let [discover, create, mount, df, crash, show] = suggested(&greeting)[..] else { panic!("{greeting}") };
+    demo.expect(discover, "OST0003");
+    demo.expect(&format!("{create} --yes"), "");
+    demo.expect(mount, "");
+    demo.expect(df, "[OST:3]");
+    demo.expect(crash, "");
+    demo.expect("until [ $(on server2 findmnt -n | wc -l) = 5 ]; do sleep 0.1; done", "");
+    demo.expect(df, "[OST:3]");
+    demo.expect(show, "server2");
     demo.press("\x04");
     assert!(demo.ends().success());
 }

@@ -30,8 +30,13 @@ pub fn run(host: &Host, arguments: &[String]) -> Result {
     let Some((command, rest)) = arguments.split_first() else {
         return Err(Exit::unsupported("lfs: its prompt"));
     };
-    let options = Options::parse("lfs", "ost|obd|O= type= stripe-index|i=", rest)?;
-    let path = options.operands.first().map(String::as_str);
+    // `lfs find` takes long options with one dash, as `find` does.
+    let rest: Vec<_> =
+        rest.iter().map(|word| if word == "-type" { "--type" } else { word }.to_owned()).collect();
+    let options = Options::parse("lfs", "ost|obd|O= type= stripe-index|i=", &rest)?;
+    // A program that is not below the host's root names the mount point as it sees it.
+    let root = host.root.to_string_lossy();
+    let path = options.operands.first().map(|path| path.strip_prefix(&*root).unwrap_or(path));
     let client = Client::at(host, path)?;
     let file = path.and_then(|path| path.strip_prefix(&client.point)).unwrap_or_default();
     match command.as_str() {

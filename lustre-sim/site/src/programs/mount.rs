@@ -70,6 +70,8 @@ impl Call<'_> {
         let (_, nodes) = root.ok_or_else(|| self.failed(Errno::NOENT))?;
         // A real client waits for it first.
         site.find_target(&first, nodes).ok_or_else(|| self.failed(Errno::TIMEDOUT))?;
+        // By this programs know the root of a Lustre.
+        fs::create_dir_all(self.host.root.join(self.point.trim_start_matches('/')).join(".lustre"))?;
         let (fsname, options) = (fsname.to_owned(), "checksum,flock,lazystatfs".to_owned());
         self.add(&mut site, Mount { fsname, options, mgs_nodes, mgs, ..Mount::default() })
     }

@@ -109,6 +109,8 @@ impl Cluster {
         kill_all(|| processes_of_host(self.directory(), host));
         if let Some(site) = &self.site {
             site.power_off(host);
+            // As after the fence agent: `play_hosts` boots it once it has power.
+            let _ = fs::remove_file(self.directory().join("boot").join(host));
         }
         write(&self.directory().join("power").join(host), "off");
         for kind in ["active", "busy"] {

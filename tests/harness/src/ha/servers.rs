@@ -102,7 +102,6 @@ impl Cluster {
             let booted = self.directory().join("boot").join(&host);
             if self.site.as_ref().is_some_and(|site| site.wants_to_shut_down(&host)) {
                 self.shut_down(&host);
-                let _ = fs::remove_file(&booted);
             }
             if !booted.exists() && !self.is_off(&host) {
                 self.start_agent(&host);

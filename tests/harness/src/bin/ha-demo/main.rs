@@ -18,6 +18,9 @@ const GROUPS: [(&str, &str, &str); 4] = [
 ];
 
 fn main() -> ExitCode {
+    if std::env::args().skip(1).eq(["--disks"]) {
+        return site::open_with_disks();
+    }
     harness::demo::run("demo_ha.sh", "all starts and stops on the servers", story::tell, site::open)
 }
 

@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use harness::demo::Shell;
-use harness::ha::Cluster;
+use harness::demo::{Shell, end_with_everything};
+use harness::ha::{Cluster, Fencing, Shape};
 use harness::{Programs, write_program};
 
 /// What is said in the beginning: what runs, and what to type first.
@@ -17,10 +17,49 @@ Four servers in two pairs, and a manager. Try first:
   coordinatool-client ha failback --onto oss2  and has its target back
 `exit` ends it all. More to try: docs/ha.md";
 
+/// The same for `--disks`.
+const WITH_DISKS: &str = "\
+Two servers with five blank disks, a client, and a manager. Try first:
+  coordinatool-client ha discover --devices demo        drafts ha.d/demo.yaml
+  coordinatool-client fs create demo                    formats and mounts its targets
+  on client mount -t lustre 10.0.0.1@tcp:10.0.0.2@tcp:/demo /mnt
+  on client lfs df
+  crash server1                                         soon all targets run on server2
+  coordinatool-client fs show demo
+`exit` ends it all. More to try: docs/file-systems.md";
+
 /// Opens it, and ends with the shell.
 pub fn open() -> ExitCode {
     println!("Starting ...");
-    let (mut cluster, _) = super::start(false);
+    shell(super::start(false).0, GREETING)
+}
+
+/// The same with two servers that have nothing but blank disks.
+pub fn open_with_disks() -> ExitCode {
+    end_with_everything().expect("signals can be caught");
+    println!("Starting ...");
+    let mut shape = Shape::hosts(0).set("detection_time", "3s").set("agent_grace", "1s");
+    let hosts = ["server1", "server2"];
+    shape.hosts = hosts.map(|host| (host.to_owned(), Fencing::Test)).to_vec();
+    let mut cluster = Cluster::with_site(shape);
+    for size in [2, 16, 16, 16, 16] {
+        cluster.add_disk(size, &hosts);
+    }
+    let programs = cluster.directory().join("bin");
+    std::fs::create_dir_all(&programs).expect("a directory can be made");
+    let on = format!(
+        "#!/bin/sh\nhosts='{}/hosts'\n[ $# -gt 1 ] && [ -d \"$hosts/$1\" ] && PATH=$hosts/$1/bin:$PATH && shift && exec \"$@\"\n\
+         echo \"Usage: on HOST COMMAND, with one of\" $(ls \"$hosts\") >&2\nexit 2\n",
+        cluster.site().directory().display()
+    );
+    write_program(&programs.join("on"), &on);
+    cluster.start_agents();
+    cluster.start_manager();
+    cluster.wait_connected();
+    shell(cluster, WITH_DISKS)
+}
+
+fn shell(mut cluster: Cluster, greeting: &str) -> ExitCode {
     let directory = cluster.directory().to_owned();
     let (programs, crashes) = (directory.join("bin"), directory.join("crash"));
     for directory in [&programs, &crashes] {
@@ -38,7 +77,7 @@ pub fn open() -> ExitCode {
         .programs(programs)
         .variable("COORDINATOOL_HA_SOCKET", cluster.socket())
         .variable("HALO_CONFIG", cluster.configuration());
-    println!("{GREETING}");
+    println!("{greeting}");
     std::thread::scope(|scope| {
         let shell = scope.spawn(|| shell.run(&directory));
         while !shell.is_finished() {
@@ -52,13 +91,10 @@ pub fn open() -> ExitCode {
 /// Servers do what machines do: they die when they should crash, and boot when they were powered on.
 fn play(cluster: &mut Cluster) {
     for host in cluster.host_names() {
-        let booted = cluster.directory().join("boot").join(&host);
         if std::fs::remove_file(cluster.directory().join("crash").join(&host)).is_ok() {
             cluster.power_off(&host);
-            let _ = std::fs::remove_file(&booted);
-        }
-        if !booted.exists() && !cluster.is_off(&host) {
-            cluster.start_agent(&host);
+            let _ = std::fs::remove_file(cluster.directory().join("boot").join(&host));
         }
     }
+    cluster.play_hosts();
 }

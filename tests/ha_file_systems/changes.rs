@@ -1,0 +1,123 @@
+//! What is done to a file system that runs. `--no-hsm` keeps the client from the coordinators of this machine.
+
+use harness::ha::CLIENT;
+use harness::json;
+
+use crate::support::*;
+
+const FOUR: [(&str, &[&str]); 4] =
+    [("MGT", ON_H0), ("MDT0000", ON_H1), ("MDT0001", ON_H0), ("OST0000", ON_H1)];
+const STOPS: [&str; 4] = ["fs-MDT0001", "fs-MDT0000", "fs-OST0000", "MGS"];
+const STARTS: [&str; 4] = ["MGS", "fs-MDT0000", "fs-MDT0001", "fs-OST0000"];
+
+#[test]
+fn targets_stop_are_checked_and_start_in_order() {
+    let (mut cluster, [.., ost]) = created(patient(), FOUR);
+    cluster.mount_client("fs");
+    let said = refused(&cluster, "fs stop fs --no-hsm --yes");
+    assert!(said.contains("10.0.0.200@tcp") && said.contains("--force"), "{said}");
+    assert!(refused(&cluster, "fs check fs-OST0000").contains("must be stopped first"));
+    assert_eq!(cluster.site().mounted().len(), 4);
+
+    let stops =
+        order_of(&mut cluster, "unmounted", |it| drop(it.run_client("fs stop fs --no-hsm --yes --force")));
+    assert_eq!(stops, STOPS);
+    cluster.run_client("fs check fs-OST0000 --repair --yes");
+    assert_eq!(cluster.site().count("checked", &ost.serial), 1);
+    assert_eq!(order_of(&mut cluster, "mounted", |it| drop(it.run_client("fs start fs --no-hsm"))), STARTS);
+    assert_eq!(cluster.seen_by_client("fs"), ["MDT0000", "MDT0001", "OST0000"]);
+}
+
+/// The servers get other NIDs, and a client finds all targets at them, also after a failover.
+fn renumber<const N: usize>(targets: [(&str, &[&str]); N], writeconf: bool) {
+    let (mut cluster, disks) = created(patient(), targets);
+    let (site, file) = (cluster.site().clone(), cluster.directory().join("ha.d/fs.yaml"));
+    std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("10.0.0.", "10.9.9.")).unwrap();
+    let command = cluster.order("file-systems/fs/nids", &json!({"writeconf": writeconf})).unwrap();
+    for (host, nid) in [("h0", "10.9.9.1@tcp"), ("h1", "10.9.9.2@tcp")] {
+        wait_job(&cluster, command, host, &format!("give it the NIDs {nid}"));
+        assert!(site.mounted().is_empty());
+        site.set_host(host, &[nid]);
+    }
+    finish(&mut cluster, command);
+    assert_made_once(&cluster, &disks);
+    let log = site.run("h0", "lctl --device MGS llog_print fs-client");
+    assert!(!log.contains("10.0.0."), "{log}");
+    cluster.mount_client("fs");
+    cluster.run_client("move fs-OST0000 --to h0");
+    wait_mounted(&cluster, "fs-OST0000", "h0");
+    let all: Vec<_> = targets.iter().map(|(name, _)| *name).filter(|name| *name != "MGT").collect();
+    assert_eq!(cluster.seen_by_client("fs"), all);
+}
+
+#[test]
+fn nids_are_replaced() {
+    renumber([("MDT0000", ON_H0), ("OST0000", ON_H1)], false);
+}
+
+#[test]
+fn nids_are_changed_by_writing_the_logs_anew() {
+    renumber(FOUR, true);
+}
+
+#[test]
+fn an_ost_is_emptied_and_taken_away() {
+    let (cluster, [mdt, old, other]) =
+        created(patient(), [("MDT0000", ON_H0), ("OST0000", ON_H1), ("OST0001", ON_H1)]);
+    let site = cluster.site();
+    cluster.mount_client("fs");
+    site.run(CLIENT, "lfs setstripe -i 0 /mnt/fs/old");
+    let said = cluster.run_client("fs retire-ost fs-OST0000");
+    assert!(said.contains("lfs find MOUNT --ost fs-OST0000_UUID"), "{said}");
+
+    // It gets no new objects, wherever the MDT runs.
+    site.run(CLIENT, "lfs setstripe -i 0 /mnt/fs/new");
+    cluster.run_client("move fs-MDT0000 --to h1");
+    wait_mounted(&cluster, "fs-MDT0000", "h1");
+    site.run(CLIENT, "lfs setstripe -i 0 /mnt/fs/newer");
+    assert_eq!(site.run(CLIENT, "lfs find /mnt/fs --ost fs-OST0000_UUID"), "/mnt/fs/old\n");
+
+    let remove = || {
+        let point = site.root(CLIENT).join("mnt/fs");
+        let mut command =
+            cluster.client_command(&["fs", "retire-ost", "fs-OST0000", "--remove", "--yes", "--mount"]);
+        command.arg(point).env("PATH", site.root(CLIENT).join("bin")).stderr(std::process::Stdio::piped());
+        let output = command.output().unwrap();
+        (output.status.success(), String::from_utf8(output.stderr).unwrap())
+    };
+    let (removed, said) = remove();
+    assert!(!removed && said.contains("files are left on fs-OST0000, as /mnt/fs/old"), "{said}");
+    site.run(CLIENT, "lfs migrate /mnt/fs/old");
+    assert_eq!(remove(), (true, String::new()));
+    assert!(!site.mounted().contains_key("fs-OST0000"));
+    assert!(!site.run("h1", "lctl --device MGS llog_print fs-client").contains("OST0000"));
+
+    cluster.run_client("fs stop fs --no-hsm --yes --force");
+    cluster.run_client("fs start fs --no-hsm");
+    assert_eq!(site.count("mounted", &old.serial), 1);
+    cluster.write_file_system("fs", &[("MDT0000", &mdt), ("OST0001", &other)]);
+    cluster.run_client("reload --yes");
+    site.run(CLIENT, "lfs df");
+    assert_eq!(cluster.seen_by_client("fs"), ["MDT0000", "OST0001"]);
+}
+
+#[test]
+fn the_site_is_shut_down_and_started() {
+    let (mut cluster, _) = created(watchful(), FOUR);
+    let run = |what| {
+        move |cluster: &mut _| {
+            let command = begin(cluster, what);
+            finish(cluster, command);
+        }
+    };
+    assert_eq!(order_of(&mut cluster, "unmounted", run("site/shutdown")), STOPS);
+    assert!(cluster.is_off("h0") && cluster.is_off("h1"));
+    // The power work takes the manager's host too.
+    cluster.crash_manager();
+    assert_eq!(order_of(&mut cluster, "mounted", run("site/start")), STARTS);
+    let mut fenced = cluster.fenced();
+    fenced.sort();
+    assert_eq!(fenced, ["h0 on", "h1 on"]);
+    cluster.mount_client("fs");
+    assert_eq!(cluster.seen_by_client("fs"), ["MDT0000", "MDT0001", "OST0000"]);
+}
