@@ -191,6 +191,7 @@ targets! {
     coordinator
     shim_replies
     lustre_statistics
+    agent_answers
     storage_answers
     page_config
     page_address

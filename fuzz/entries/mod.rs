@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, dead_code)]
 
+pub mod agent;
 pub mod api;
 pub mod coordinator;
 pub mod frames;
@@ -62,6 +63,7 @@ pub const TARGETS: &[Target] = &[
     ("coordinator", coordinator::anything),
     ("shim_replies", mover::replies),
     ("lustre_statistics", observer::statistics),
+    ("agent_answers", agent::answers),
     ("storage_answers", observer::storage),
     ("page_config", observer::page_config),
     ("page_address", observer::page_address),

@@ -41,6 +41,9 @@ pub struct Component {
     /// What it counts or measures.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub statistics: BTreeMap<String, Number>,
+    /// What its plugin can do to it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub actions: Vec<String>,
 }
 
 /// How a component is.

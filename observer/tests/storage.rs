@@ -164,4 +164,16 @@ fn the_plugin_of_the_manual_names_the_disks_that_linux_has() {
         metrics.contains("{source=\"plugin:smart\",kind=\"drive\",id=\"2000\",name=\"celsius\"} 38\n"),
         "{metrics}"
     );
+
+    assert_eq!(drives[0].actions, ["locate"]);
+    server.program("ledctl", "#!/bin/sh\necho ledctl \"$@\"\n");
+    let told = |action: &str, arguments: serde_json::Value| {
+        let request = serde_json::json!({"action": action, "change": "locate", "component": "ZA1", "arguments": arguments});
+        let path = format!("{}:/usr/bin:/bin", server.0.path().join("bin").display());
+        let mut shell = Command::new("sh");
+        shell.args(["-c", "echo \"$0\" | smart", &request.to_string()]).env("PATH", path);
+        String::from_utf8(shell.output().unwrap().stdout).unwrap()
+    };
+    assert_eq!(told("plan", serde_json::json!({})), r#"{"plan": ["The light of /dev/sda is switched on."]}"#);
+    assert_eq!(told("apply", serde_json::json!({"light": "off"})), "ledctl locate_off=/dev/sda\n");
 }

@@ -23,7 +23,7 @@ fn only_what_the_user_has_to_change_ends_for_good() {
         (1, &[&loopback[..], &["--port", "0", "--state-dir", &used]].concat()),
         (1, &[&loopback[..], &["--port", "0", "--state-dir", "/proc/none"]].concat()),
     ] {
-        let mut command = Command::new(Programs::find().path("coordinatool-agent"));
+        let mut command = Command::new(Programs::find_ha().path("coordinatool-agent"));
         command.env_remove("HALO_NET").env_remove("HALO_PORT").args(["--state-dir", &state]).args(options);
         let output = command.output().unwrap();
         let said = String::from_utf8_lossy(&output.stderr);

@@ -7,3 +7,4 @@ mod operations;
 mod player;
 mod restarts;
 mod strangers;
+mod tasks;

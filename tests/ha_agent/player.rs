@@ -144,7 +144,7 @@ pub fn host(directory: &TestDirectory) -> String {
 }
 
 fn spawn(directory: &TestDirectory, root: &Path, options: &[String]) -> Process {
-    let mut command = Command::new(Programs::find().path("coordinatool-agent"));
+    let mut command = Command::new(Programs::find_ha().path("coordinatool-agent"));
     command.args(["--port", "0", "-v", "--host", &host(directory)]);
     if !options.iter().any(|option| option == "--tls-dir") {
         command.args(["--insecure-loopback", "--listen", "127.0.0.1"]);

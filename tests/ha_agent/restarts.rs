@@ -158,7 +158,7 @@ fn what_was_about_to_begin_when_the_agent_died_never_does() {
         [("-1".to_owned(), 125), ("/nonexistent/cgroup.procs".to_owned(), 125), (format!("-{mine}"), 0)]
     {
         assert!(!file.exists());
-        let mut command = Command::new(Programs::find().path("coordinatool-agent"));
+        let mut command = Command::new(Programs::find_ha().path("coordinatool-agent"));
         let status = command.args(["exec-in", &first, "-", "/usr/bin/touch"]).arg(&file).status().unwrap();
         assert_eq!(status.code(), Some(code), "{first}");
     }

@@ -68,7 +68,7 @@ fn silent_connections_are_limited() {
 fn without_certificates_only_loopback_is_served() {
     let directory = TestDirectory::new("options");
     let run = |options: &[&str]| {
-        let mut command = Command::new(Programs::find().path("coordinatool-agent"));
+        let mut command = Command::new(Programs::find_ha().path("coordinatool-agent"));
         command.arg("--state-dir").arg(directory.join("state")).args(["--port", "0"]).args(options);
         command.env_remove("HALO_NET").env_remove("HALO_PORT");
         let output = command.output().unwrap();

@@ -8,3 +8,4 @@ mod notify;
 mod process;
 mod reload;
 mod state;
+mod storage;

@@ -9,7 +9,7 @@ use crate::component::{Component, plain_wwid};
 
 /// Components in one answer.
 const MAX_COMPONENTS: usize = 20_000;
-/// Attributes and statistics of one component together.
+/// Attributes, statistics and actions of one component together.
 const MAX_DETAILS: usize = 64;
 /// Bytes of an id, a kind, a name, or the name of a statistic: they become labels of metrics.
 const MAX_NAME: usize = 200;
@@ -42,16 +42,20 @@ pub fn parse(answer: &[u8]) -> Result<Vec<Component>, String> {
 }
 
 fn check(component: &mut Component) -> Result<(), String> {
-    let Component { id, kind, name, wwid, attributes, problem, statistics, .. } = component;
+    let Component { id, kind, name, wwid, attributes, problem, statistics, actions, .. } = component;
     attributes.retain(|_, value| !value.is_null());
     if id.is_empty() || kind.is_empty() {
         return Err("its id or kind is empty".to_owned());
     }
-    if attributes.len() + statistics.len() > MAX_DETAILS {
-        return Err(format!("it has more than {MAX_DETAILS} attributes and statistics"));
+    if attributes.len() + statistics.len() + actions.len() > MAX_DETAILS {
+        return Err(format!("it has more than {MAX_DETAILS} attributes, statistics and actions"));
     }
-    let mut names =
-        [&*id, &*kind].into_iter().chain(&*name).chain(attributes.keys()).chain(statistics.keys());
+    let mut names = [&*id, &*kind]
+        .into_iter()
+        .chain(&*name)
+        .chain(attributes.keys())
+        .chain(statistics.keys())
+        .chain(&*actions);
     if names.any(|name| name.len() > MAX_NAME) {
         return Err(format!("a name in it is longer than {MAX_NAME} bytes"));
     }
@@ -124,6 +128,7 @@ mod tests {
             (json!([disk(json!({"statistics": {"errors": "3"}}))]), "expected a JSON number"),
             (json!([disk(json!({"id": ""}))]), "component 1 (): its id or kind is empty"),
             (json!([disk(json!({"name": "é".repeat(101)}))]), "longer than 200 bytes"),
+            (json!([disk(json!({"actions": ["x".repeat(201)]}))]), "longer than 200 bytes"),
             (json!([disk(json!({"problem": "x".repeat(2001)}))]), "longer than 2000 bytes"),
             (json!([disk(json!({"attributes": {"ports": [1]}}))]), "the attribute ports is no text"),
             (json!([disk(json!({"wwid": "ZA123"}))]), "component 1 (d): the wwid ZA123 is not"),

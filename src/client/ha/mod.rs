@@ -19,6 +19,7 @@ pub mod options;
 pub mod overview;
 pub mod param;
 pub mod status;
+pub mod storage;
 
 pub mod validate;
 
@@ -141,6 +142,7 @@ async fn run(options: Options) -> Outcome {
         Command::Ca(command) => return ca::run(&command),
         Command::Reload(options) => return confirmation::reload(&api, options).await,
         Command::Takeover(options) => return confirmation::takeover(&api, options).await,
+        Command::Storage(options) => return storage::run(&api, options).await,
         Command::Etcd(command) => return confirmation::etcd(&api, command).await,
         Command::ConfirmOff { host, yes_it_is_off, acting } => {
             return confirmation::confirm_off(&api, &host, Asking { acting, yes: yes_it_is_off }).await;

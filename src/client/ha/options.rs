@@ -149,6 +149,8 @@ pub enum Command {
     /// Have the manager of this host go on without etcd, or with it again; asks first
     #[command(subcommand)]
     Etcd(EtcdCommand),
+    /// Have a storage plugin of a server change something; shows its plan and asks first
+    Storage(super::storage::StorageOptions),
     /// Wait for the end of a command
     Wait {
         /// Its number

@@ -12,6 +12,7 @@ mod openapi;
 mod parameters;
 mod refusals;
 mod standby;
+mod storage;
 
 use std::path::PathBuf;
 
@@ -63,6 +64,7 @@ pub fn router(context: Context) -> Router {
         .route("/ha/file-systems/{name}/draft", get(inventory::draft))
         .route("/ha/file-systems/{name}/parameters", get(parameters::list).post(parameters::change))
         .route("/ha/groups/{id}/{verb}", post(commands::group))
+        .route("/ha/hosts/{id}/storage", post(storage::change))
         .route("/ha/hosts/{id}/{verb}", post(commands::host))
         .route("/ha/{verb}", post(commands::cluster))
         .route("/openapi.json", get(openapi::document));

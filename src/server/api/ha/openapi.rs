@@ -99,6 +99,20 @@ const OPERATIONS: &[Operation] = &[
     ),
     command("/api/v1/ha/hosts/{id}/clear", "Forget failures on a host"),
     command("/api/v1/ha/hosts/{id}/maintenance", "Leave the groups of a host alone for so many `seconds`"),
+    act(
+        "/api/v1/ha/hosts/{id}/storage",
+        "Have a storage plugin of a host change a component; `secrets` are neither stored nor shown",
+        &[
+            ("plugin", "string"),
+            ("action", "string"),
+            ("component", "string"),
+            ("arguments", "object"),
+            ("secrets", "object"),
+            ("reason", "string"),
+            ("dry_run", "boolean"),
+        ],
+    )
+    .accepted(),
     command("/api/v1/ha/start", "Start a resource with what it depends on, or a group"),
     command("/api/v1/ha/stop", "Stop a resource with what depends on it, or a group"),
     command("/api/v1/ha/clear", "Forget all failures, or those of a `target`"),

@@ -1,0 +1,86 @@
+//! `/api/v1/ha/hosts/{id}/storage`: a storage plugin changes something.
+
+use std::collections::BTreeMap;
+
+use axum::body::Bytes;
+use axum::extract::{ConnectInfo, Path};
+use axum::http::StatusCode;
+use axum::response::Response;
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::super::body;
+use super::super::envelope::{Problem, good};
+use super::Operator;
+use super::commands::MAX_REASON;
+use crate::ha::command::Command;
+use crate::ha::config::Secret;
+use crate::ha::ids::HostId;
+use crate::ha::jobs::order::JobOrder;
+use crate::ha::jobs::task::{PluginAction, Query, Secrets};
+use crate::server::ha::handle::Order;
+
+/// No body is longer, in bytes: it must fit into an order.
+const MAX_BODY: usize = 64 << 10;
+/// Bytes of the name of a plugin, an action, a component or an argument, as in the answers of plugins.
+const MAX_NAME: usize = 200;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Body {
+    plugin: String,
+    action: String,
+    component: String,
+    #[serde(default)]
+    arguments: BTreeMap<String, String>,
+    /// Of any type here: serde would quote what has the wrong one.
+    secrets: Option<Value>,
+    reason: Option<String>,
+    #[serde(default)]
+    dry_run: bool,
+}
+
+fn wrong(what: &str) -> Problem {
+    Problem::new(StatusCode::UNPROCESSABLE_ENTITY, format!("the body: {what}"))
+}
+
+impl Body {
+    fn parse(bytes: &Bytes) -> Result<Self, Problem> {
+        if bytes.len() > MAX_BODY {
+            return Err(wrong(&format!("more than {MAX_BODY} bytes")));
+        }
+        let body: Self = body::parse(bytes)?;
+        if body.reason.as_ref().is_some_and(|reason| reason.len() > MAX_REASON) {
+            return Err(wrong(&format!("reason: more than {MAX_REASON} bytes")));
+        }
+        let names = [("plugin", &body.plugin), ("action", &body.action), ("component", &body.component)];
+        for (member, name) in names.into_iter().chain(body.arguments.keys().map(|name| ("arguments", name))) {
+            if name.is_empty() || name.len() > MAX_NAME || name.contains(char::is_control) {
+                return Err(wrong(&format!("{member}: a name is one line of 1 to {MAX_NAME} bytes")));
+            }
+        }
+        Ok(body)
+    }
+}
+
+fn secrets(given: Option<Value>) -> Result<Secrets, Problem> {
+    let texts = given.map_or(Ok(BTreeMap::new()), serde_json::from_value);
+    let texts = texts.map_err(|_| wrong("secrets: names with texts are expected"))?;
+    Ok(texts.into_iter().map(|(name, text)| (name, Secret(text))).collect())
+}
+
+/// `POST /api/v1/ha/hosts/{id}/storage`. What the plugin has no plan for is refused.
+pub async fn change(
+    (context, ConnectInfo(caller)): Operator,
+    Path(host): Path<HostId>,
+    bytes: Bytes,
+) -> Result<Response, Problem> {
+    let Body { plugin, action, component, arguments, secrets: given, reason, dry_run } = Body::parse(&bytes)?;
+    let (action, secrets) = (PluginAction { plugin, action, component, arguments }, secrets(given)?);
+    let plan: Vec<String> = context.manager.query(&host, Query::Plugin(action.clone())).await?;
+    let command = Command::Jobs { order: Box::new(JobOrder::Plugin { host, action, secrets }), config: None };
+    let mut accepted =
+        context.manager.order(Order { command, by: caller.to_string(), reason, dry_run }).await??;
+    accepted.consequences.extend(plan);
+    Ok(good(if dry_run { StatusCode::OK } else { StatusCode::ACCEPTED }, accepted))
+}

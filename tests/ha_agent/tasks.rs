@@ -1,0 +1,354 @@
+//! Queries and changes, on a played machine whose programs end as they are told to.
+
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use coordinatool::ha::file_system::device::{DeviceName, Survey};
+use coordinatool::ha::file_system::format::{Condition, Format};
+use coordinatool::ha::ids::OrderId;
+use coordinatool::ha::jobs::task::{Change, OfflineWork, Printed, Query, Secrets};
+use coordinatool::ha::ocf::Outcome;
+use coordinatool::ha::protocol::{Action, Finished, Operation};
+use harness::{TestDirectory, patience, poll, write_program};
+use serde::de::DeserializeOwned;
+
+use super::player::{Agent, DONE, Manager};
+
+/// Every program. Each call takes the first line of `NAME.does` and does that first. The disk holds what `blkid` prints.
+const PROGRAM: &str = r#"#!/bin/sh
+cd "${0%/bin/*}"; name=${0##*/}
+case "$name $1" in blkid*|*--dryrun) ;; *) echo "$name $*" >> calls;; esac
+if [ -s $name.does ]; then does=$(head -n 1 $name.does); sed -i 1d $name.does; eval "$does"; fi
+for last; do :; done
+case "$name $1" in
+blkid*) grep = dev/sdb || exit 2;;
+mkfs*) printf 'TYPE=ext4\nLABEL=fs:OST0001\n' > dev/sdb;;
+mount*) echo "40 28 0:61 / $last ro - lustre /dev/sdb ro,svname=fs-OST0001" > proc/self/mountinfo;;
+umount*) : > proc/self/mountinfo;;
+esac
+"#;
+const PROGRAMS: &str = "blkid mkfs.lustre tunefs.lustre mount.lustre mount umount lctl e2fsck systemctl";
+
+struct Server {
+    agent: Agent,
+    manager: Manager,
+    root: TestDirectory,
+}
+
+impl Server {
+    fn start(name: &str) -> Self {
+        let root = TestDirectory::new(&format!("{name}-root"));
+        let agent = Agent::with(name, &["--root", root.path().to_str().unwrap()]);
+        let server = Self { manager: agent.manager(1), agent, root };
+        for (file, text) in [("dev", "8:16"), ("size", "2048"), ("device/wwid", "naa.5000c500a1b2c3d1")] {
+            server.write(&format!("sys/block/sdb/{file}"), text);
+        }
+        ["dev/sdb", "proc/self/mountinfo"].iter().for_each(|file| server.write(file, ""));
+        let bin = server.root.subdirectory("bin");
+        PROGRAMS.split(' ').for_each(|name| write_program(&bin.join(name), PROGRAM));
+        server
+    }
+
+    fn write(&self, file: &str, text: &str) {
+        let path = self.root.join(file);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+    }
+
+    /// Those that change something, since this was last asked.
+    fn calls(&self) -> Vec<String> {
+        let calls = fs::read_to_string(self.root.join("calls")).unwrap_or_default();
+        self.write("calls", "");
+        calls.lines().map(str::to_owned).collect()
+    }
+
+    fn order(&mut self, Operation { resource, action, timeout_ms }: Operation) -> OrderId {
+        self.manager.order_of(&resource.kind, resource.id.as_str(), action, resource.parameters, timeout_ms)
+    }
+
+    fn ask<T: DeserializeOwned>(&mut self, query: Query) -> Result<T, String> {
+        let order = self.order(query.operation("query".into()));
+        let Finished { outcome, reason, .. } = self.manager.finished(order);
+        if outcome == DONE { Ok(serde_json::from_str(&reason).unwrap()) } else { Err(reason) }
+    }
+
+    fn examine(&mut self, wanted: &Format) -> String {
+        format!("{:?}", self.ask::<Condition>(Query::Examine(wanted.clone())).unwrap())
+    }
+
+    /// The exit code and the reason.
+    fn change(&mut self, change: Change) -> (i32, String) {
+        let order = self.order(change.operation("job", &Secrets::new()));
+        match self.manager.finished(order) {
+            Finished { outcome: Outcome::Exited(code), reason, .. } => (code, reason),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn does(&mut self, change: Change) {
+        assert_eq!(self.change(change), (0, String::new()));
+    }
+}
+
+fn target(argument: &str) -> Format {
+    Format {
+        device: DeviceName { serial: "5000c500a1b2c3d1".to_owned(), path: "/dev/sdb".to_owned() },
+        label: "fs-OST0001".to_owned(),
+        arguments: vec![argument.to_owned()],
+        mountpoint: "/mnt/ost1".to_owned(),
+    }
+}
+
+fn offline(work: OfflineWork) -> Change {
+    Change::Offline { device: target("").device, label: target("").label, work }
+}
+
+#[test]
+fn a_format_survives_the_agent_and_is_made_once() {
+    let mut server = Server::start("format");
+    let wanted = target("--ost");
+    assert_eq!(server.examine(&wanted), "Blank");
+    server.write("mkfs.lustre.does", "echo begun; while [ ! -e go ]; do sleep 0.02; done; echo ended >&2\n");
+    let order = server.order(Change::Format(wanted.clone()).operation("job", &Secrets::new()));
+    let has_begun = |text: &String| text.ends_with("begun\n");
+    assert!(poll(patience(), || server.ask(Query::Output(order)).ok().filter(has_begun)).is_some());
+    server.agent.restart();
+    server.manager = server.agent.manager(2);
+    assert_eq!(server.manager.unfinished[0].order, order);
+    server.write("go", "");
+    assert_eq!(server.manager.finished(order).outcome, Outcome::Lost);
+    assert_eq!(
+        server.ask(Query::Output(order)),
+        Ok("$ mkfs.lustre --ost /dev/sdb\nbegun\nended\n".to_owned())
+    );
+    let file = fs::metadata(server.agent.file(&format!("agent/output/{order}"))).unwrap();
+    assert_eq!(file.permissions().mode() & 0o777, 0o600);
+
+    assert_eq!(server.examine(&wanted), "Formatted { tried: false }");
+    server.does(Change::Format(wanted.clone()));
+    server.does(Change::FirstMount(wanted.clone()));
+    assert!(server.root.join("mnt/ost1").is_dir());
+    server.write("proc/self/mountinfo", "");
+    assert_eq!(server.examine(&wanted), "Registered");
+    assert_eq!(server.change(Change::Format(target("--other"))).0, 1);
+    assert_eq!(server.calls(), ["mkfs.lustre --ost /dev/sdb", "mount -t lustre /dev/sdb /mnt/ost1"]);
+    assert!(!server.agent.process.log().contains("Registered"), "answers are not logged");
+}
+
+#[test]
+fn an_earlier_format_does_not_pass_for_one_that_has_failed() {
+    let mut server = Server::start("reformat");
+    server.does(Change::Format(target("--old")));
+    server.write("mkfs.lustre.does", "echo data; printf '\\nFATAL: no\\nexiting\\n' >&2; exit 22\n");
+    assert_eq!(server.change(Change::Format(target("--new"))), (22, "FATAL: no | exiting".to_owned()));
+    assert_eq!(server.examine(&target("--new")), "Unused");
+    server.does(Change::Format(target("--new")));
+    assert_eq!(server.examine(&target("--new")), "Formatted { tried: false }");
+    assert_eq!(server.calls()[1..], ["mkfs.lustre --reformat --new /dev/sdb"; 2]);
+    server.write("tunefs.lustre.does", "exit 19\n");
+    assert_eq!(server.examine(&target("--new")), "Unused");
+}
+
+#[test]
+fn an_index_is_taken_again_only_after_a_try_of_our_own() {
+    let mut server = Server::start("index");
+    let wanted = target("--ost");
+    assert_eq!(server.change(Change::FirstMount(wanted.clone())).1, "/dev/sdb is not formatted yet");
+    server.does(Change::Format(wanted.clone()));
+    server.calls();
+    // What the mounts do; how the step ends; whether it has used writeconf; what it is afterwards, and with other arguments.
+    for (mounts, code, writeconf, same, other) in [
+        ("exit 98\n", 98, false, "tried: false", "Unused"),
+        ("exit 98\n", 98, false, "tried: false", "Unused"),
+        ("exit 5\n", 5, false, "tried: true", "Unused"),
+        ("kill -9 $PPID; exit\n", -9, false, "tried: true", "not formatted again"),
+        ("exit 98\nexit 5\n", 5, true, "tried: true", "not formatted again"),
+        ("exit 98\n", 0, true, "Registered", "Registered"),
+    ] {
+        server.write("mount.does", mounts);
+        let order = server.order(Change::FirstMount(wanted.clone()).operation("job", &Secrets::new()));
+        let expected = if code < 0 { Outcome::Signaled(-code) } else { Outcome::Exited(code) };
+        let finished = server.manager.finished(order);
+        assert_eq!(finished.outcome, expected, "{mounts}");
+        if finished.unfinished {
+            server.manager.emptied(order);
+        }
+        assert_eq!(server.calls().iter().any(|call| call.contains("-o writeconf")), writeconf, "{mounts}");
+        assert!(server.examine(&wanted).contains(same), "{mounts}");
+        assert!(server.examine(&target("--other")).contains(other), "{mounts}");
+    }
+}
+
+#[test]
+fn what_is_in_doubt_is_not_formatted() {
+    let mut server = Server::start("doubt");
+    for (file, text, why) in [
+        ("dev/sdb", "PTTYPE=gpt\n", "/dev/sdb holds gpt"),
+        ("blkid.does", "exit 8\n", "/dev/sdb holds several signatures"),
+        ("blkid.does", "echo Input/output error >&2; exit 2\n", "/dev/sdb cannot be read"),
+        ("blkid.does", "rm dev/sdb; exit 2\n", "/dev/sdb cannot be read"),
+        ("sys/block/sdb/ro", "1", "/dev/sdb is read-only"),
+        ("proc/self/mountinfo", "1 1 8:16 / /data rw - xfs /dev/x rw", "in use: mounted on /data"),
+        ("sys/block/sdb/device/wwid", "naa.5000c500a1b2c3d2", "/dev/sdb has the serial 5000c500a1b2c3d2"),
+    ] {
+        server.write(file, text);
+        let (code, reason) = server.change(Change::Format(target("--ost")));
+        assert!(code == 1 && reason.contains(why), "{why}: {reason}");
+        [file, "dev/sdb"].iter().for_each(|file| server.write(file, ""));
+    }
+    server.write("sys/block/sdb/device/wwid", "naa.5000c500a1b2c3d1");
+    fs::remove_file(server.root.join("bin/mkfs.lustre")).unwrap();
+    assert_eq!(server.examine(&target("--ost")), r#"Refused("mkfs.lustre is not installed")"#);
+    assert_eq!(server.calls(), [""; 0]);
+}
+
+#[test]
+fn offline_work_needs_the_right_target_and_leaves_it_unmounted() {
+    let mut server = Server::start("offline");
+    let tunefs = || offline(OfflineWork::Tunefs(vec!["--writeconf".to_owned()]));
+    server.write("dev/sdb", "TYPE=ext4\nLABEL=fs-OST0002\n");
+    assert_eq!(server.change(tunefs()).1, "/dev/sdb holds fs-OST0002 (ext4), not fs-OST0001");
+    assert_eq!(server.change(offline(OfflineWork::Check { repair: true })).0, 1);
+    server.write("dev/sdb", "TYPE=ext4\nLABEL=fs=OST0001\n");
+    server.write("proc/self/mountinfo", "1 1 0:61 / /mnt/a rw - lustre /dev/sdb rw");
+    assert_eq!(server.change(tunefs()).1, "/dev/sdb is in use: mounted on /mnt/a");
+    server.write("proc/self/mountinfo", "");
+    server.does(tunefs());
+    server.write("e2fsck.does", "exit 1\nexit 4\necho unsupported feature >&2; exit 12\n");
+    let checks = [true, false, false].map(|repair| server.change(offline(OfflineWork::Check { repair })));
+    assert_eq!(
+        checks.map(|(code, reason)| format!("{code} {reason}")),
+        ["0 ", "4 e2fsck has found errors on /dev/sdb", "12 unsupported feature"]
+    );
+    assert_eq!(
+        server.calls()[..3],
+        ["tunefs.lustre --writeconf /dev/sdb", "e2fsck -f -p /dev/sdb", "e2fsck -f -n /dev/sdb"]
+    );
+
+    let replace = || offline(OfflineWork::ReplaceNids(vec![("fs-OST0001".to_owned(), "1@tcp".to_owned())]));
+    server.write("lctl.does", "exit 3\nexit 115\n");
+    server.write("umount.does", "exit 32\n");
+    assert_eq!(server.change(replace()).0, 3);
+    server.calls();
+    server.write("mount.does", "exit 22\n");
+    assert_eq!(server.change(replace()).0, 115);
+    let calls: Vec<_> =
+        server.calls().iter().map(|call| call.split(" /").next().unwrap().to_owned()).collect();
+    assert_eq!(
+        calls,
+        [
+            "umount",
+            "mount -t lustre -o nosvc,noclient",
+            "mount -t lustre -o nosvc",
+            "lctl replace_nids fs-OST0001 1@tcp",
+            "umount"
+        ]
+    );
+}
+
+#[test]
+fn a_query_only_reads_and_its_answer_is_bounded() {
+    let mut server = Server::start("query");
+    let words = |line: &str| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
+    server.write("lctl.does", "echo a; echo b >&2; exit 2\nseq 70000\n");
+    let printed = server.ask(Query::Lctl(words("--device MGS llog_print params")));
+    assert_eq!(printed, Ok(Printed { code: 2, output: "a\n".to_owned(), errors: "b\n".to_owned() }));
+    for (line, why) in [
+        ("dl", "the limit is 409600"),
+        ("set_param a=1", "no question"),
+        ("--device dl cleanup", "no question"),
+    ] {
+        let refused = server.ask::<Printed>(Query::Lctl(words(line))).unwrap_err();
+        assert!(refused.contains(why), "{line}: {refused}");
+    }
+    server.does(Change::Lctl(words("set_param a=1")));
+    server.does(Change::PowerOff);
+    assert_eq!(server.calls()[2..], ["lctl set_param a=1", "systemctl poweroff --no-block"]);
+
+    write_program(
+        &server.root.join("bin/lctl"),
+        "#!/bin/sh\n[ $1 = list_nids ] && echo 1@tcp || echo 2.17.0\n",
+    );
+    server.write("blkid.does", "exit 4\n");
+    let [plain, read] =
+        [false, true].map(|signatures| server.ask::<Survey>(Query::Survey { signatures }).unwrap());
+    assert_eq!((plain.nids, plain.version), (words("1@tcp"), Some("2.17.0".to_owned())));
+    assert_eq!(plain.devices[0].signature, None);
+    assert_eq!(read.devices[0].signature.as_ref().unwrap().kind, "unreadable");
+}
+
+#[test]
+fn a_mount_point_is_made_for_a_start_that_asks_for_it() {
+    let mut server = Server::start("mountpoint");
+    for (action, make, is_made) in
+        [(Action::Probe, "true", false), (Action::Start, "no", false), (Action::Start, "true", true)]
+    {
+        let parameters = [("mountpoint", "/mnt/a/b"), ("make_mountpoint", make), ("say", "lctl")];
+        let parameters = parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let order = server.manager.order_of("test/Script", "a", action, parameters, None);
+        assert_eq!(server.manager.finished(order).outcome, DONE);
+        assert_eq!(server.root.join("mnt/a/b").exists(), is_made);
+    }
+}
+
+/// Detached when it is dropped.
+struct Loop(PathBuf);
+
+impl Loop {
+    fn on(file: &Path) -> Option<Self> {
+        let made = Command::new("losetup").args(["--find", "--show"]).arg(file).output().ok()?;
+        made.status.success().then(|| Self(String::from_utf8_lossy(&made.stdout).trim().into()))
+    }
+}
+
+impl Drop for Loop {
+    fn drop(&mut self) {
+        let _ = Command::new("losetup").arg("--detach").arg(&self.0).status();
+    }
+}
+
+#[test]
+fn a_real_device_is_known_under_another_name() {
+    let mut server = Server::start("loop");
+    let image = server.root.join("image");
+    fs::File::create(&image).unwrap().set_len(8 << 20).unwrap();
+    let (Some(first), Some(second)) = (Loop::on(&image), Loop::on(&image)) else {
+        return harness::skip("a_real_device_is_known_under_another_name", "needs loop devices");
+    };
+    fs::remove_dir_all(server.root.join("sys/block/sdb")).unwrap();
+    for Loop(device) in [&first, &second] {
+        let name = device.file_name().unwrap();
+        symlink(Path::new("/sys/block").join(name), server.root.join("sys/block").join(name)).unwrap();
+        symlink(device, server.root.join("dev").join(name)).unwrap();
+    }
+    let real = [("blkid", "blkid"), ("e2fsck", "e2fsck"), ("mkfs.lustre", "mke2fs -q -t ext4")];
+    for (name, line) in real {
+        write_program(&server.root.join("bin").join(name), &format!("#!/bin/sh\nexec /sbin/{line} \"$@\"\n"));
+    }
+    let serial = format!("loop:{}", image.canonicalize().unwrap().display());
+    let on = |Loop(path): &Loop| DeviceName { serial: serial.clone(), path: path.display().to_string() };
+    let wanted = Format { device: on(&first), ..target("-Lfs:OST0001") };
+    assert_eq!(server.examine(&wanted), "Blank");
+    server.does(Change::Format(wanted.clone()));
+    assert_eq!(
+        server.examine(&Format { device: on(&second), ..wanted.clone() }),
+        "Formatted { tried: false }"
+    );
+    server.does(Change::Offline {
+        device: on(&second),
+        label: wanted.label.clone(),
+        work: OfflineWork::Check { repair: true },
+    });
+
+    server
+        .write("proc/self/mountinfo", &format!("40 28 0:61 / /mnt/a ro - lustre {} ro", second.0.display()));
+    assert!(server.examine(&wanted).contains("is in use: mounted on /mnt/a"));
+    let survey: Survey = server.ask(Query::Survey { signatures: true }).unwrap();
+    let told = survey
+        .devices
+        .into_iter()
+        .map(|one| (one.serial.unwrap(), one.size, one.signature.unwrap().to_string()));
+    assert_eq!(told.collect::<Vec<_>>(), vec![(serial.clone(), 8 << 20, "fs:OST0001 (ext4)".to_owned()); 2]);
+}
