@@ -6,12 +6,16 @@ use coordinatool::ha::election::gateway;
 use std::path::Path;
 
 use coordinatool::ha::config::{check_host, check_mode, difference, halo_state, load};
+use coordinatool::ha::file_system::draft::append;
 use coordinatool::ha::ocf::environment;
 use coordinatool::ha::state::record::State;
 
 /// A configuration is refused with places that exist, or whatever it names is there and agents take it.
 pub fn config(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
+    if let Ok(longer) = append(&text, "nids:\n  h: [1@kfi]\ntargets:\n- name: OST0000\n") {
+        assert!(longer.len() > text.len());
+    }
     let loaded = match load(&text, "f") {
         Ok(loaded) => loaded,
         Err(problems) => {
@@ -37,6 +41,13 @@ pub fn config(data: &[u8]) {
     assert_eq!(members, config.resources.len());
     for resource in config.resources.values() {
         environment::script(Path::new("/"), &resource.spec).unwrap();
+    }
+    for system in config.file_systems.values() {
+        assert!(system.mgs.is_mgs);
+        for target in &system.targets {
+            assert!(config.resources.contains_key(&target.resource) && !target.hosts.is_empty());
+            assert!(target.format.is_none() || system.nodes(target).len() == target.hosts.len());
+        }
     }
     assert!(difference(config, config).is_empty());
     check_mode(&loaded, 0o644);

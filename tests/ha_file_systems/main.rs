@@ -22,6 +22,7 @@
 
 mod changes;
 mod crashes;
+mod drafts;
 mod making;
 mod stand_ins;
 mod steering;

@@ -21,7 +21,7 @@ use crate::ha::ids::HostId;
 use crate::ha::ocf::metadata::Metadata;
 use crate::system::fence_path::AgentPath;
 use crate::system::files::read_whole;
-use crate::system::ha_config::load;
+use crate::system::ha_config::{self, load};
 use crate::system::program::{self, RunError};
 
 /// Larger files are not read.
@@ -53,6 +53,7 @@ pub async fn run(options: &ValidateOptions) -> Outcome {
         }
         return Outcome::BadConfiguration;
     };
+    let path = whole(path);
     let mut report = check(&path);
     if !options.json {
         report.print(&path);
@@ -77,6 +78,17 @@ pub async fn run(options: &ValidateOptions) -> Outcome {
         (Some(_), Some(problems)) if !problems.is_empty() => Outcome::Failed,
         _ => Outcome::Done,
     }
+}
+
+/// A file of `ha.d` means nothing by itself: the configuration that it belongs to.
+fn whole(path: PathBuf) -> PathBuf {
+    let above =
+        std::path::absolute(&path).ok().and_then(|path| Some(path.parent()?.with_file_name("ha.yaml")));
+    let has_it = |config: &PathBuf| {
+        let own = path.file_stem().map(|name| ha_config::file_of(config, &name.to_string_lossy()));
+        config.is_file() && path.is_file() && own == std::path::absolute(&path).ok()
+    };
+    above.filter(has_it).unwrap_or(path)
 }
 
 /// The file that is used where none is named.

@@ -124,17 +124,12 @@ fn is_draft(system: &FileSystemStatus) -> bool {
     count(system, &[TargetState::New]) == system.targets.len()
 }
 
-/// It is mounted, and no file of the manager has it.
-fn is_only_found(system: &FileSystemStatus) -> bool {
-    !system.configured && system.targets.iter().all(|target| target.resource.is_none())
-}
-
 fn state(system: &FileSystemStatus) -> Markup {
     use TargetState::{New, Retiring, Running, Stopped, Unknown};
     let [new, running, stopped, unknown] =
         [&[New][..], &[Running, Retiring], &[Stopped], &[Unknown]].map(|states| count(system, states));
     html! {
-        @if is_only_found(system) { (badge("warning", "not managed")) }
+        @if system.found { (badge("warning", "not managed")) }
         @else if is_draft(system) { (badge("plain", "draft")) }
         @else if !system.configured { (badge("warning", "not loaded")) }
         @else {
@@ -151,7 +146,7 @@ fn state(system: &FileSystemStatus) -> Markup {
 /// What makes sense now. `more` is offered for one that is in service.
 fn orders(view: &View<'_>, cluster: &Cluster<'_>, system: &FileSystemStatus, more: &[&str]) -> Markup {
     use TargetState::{New, Retiring, Running, Stopped, Unknown};
-    if is_only_found(system) {
+    if system.found {
         let draft = cluster.page("/configure/draft").with("name", &system.name).with("from", "mounted");
         return html! { a.button href=(draft) aria-label={ "Import " (system.name) } { "Import…" } };
     }

@@ -1,0 +1,112 @@
+//! `ha discover --devices`, `fs import`, `fs list` and `fs show`.
+
+use std::fs;
+
+use harness::ha::{Cluster, Shape};
+use serde_json::Value;
+
+/// Runs the client with the cluster's configuration: its exit code, and all that it has printed.
+fn typed(cluster: &Cluster, line: &str) -> (i32, String) {
+    let line = line.replace("--config", &format!("--config {}", cluster.configuration().display()));
+    let output = cluster.client(&line.split(' ').collect::<Vec<_>>());
+    (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+#[track_caller]
+fn says(cluster: &Cluster, line: &str, code: i32, parts: &[&str]) {
+    let (ended, printed) = typed(cluster, line);
+    let words = printed.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(ended == code && parts.iter().all(|part| words.contains(part)), "{line}: {ended}\n{printed}");
+}
+
+fn start(cluster: &mut Cluster) {
+    cluster.start_agents();
+    cluster.start_manager();
+    cluster.wait_connected();
+}
+
+#[test]
+fn free_disks_are_drafted_created_and_extended() {
+    let mut cluster = Cluster::with_site(Shape::hosts(2));
+    let [_, mdt, foreign] = [8, 1, 8].map(|size| cluster.add_disk(size, &["h0", "h1"]));
+    cluster.site().sign(&foreign.serial, "xfs", "data");
+    start(&mut cluster);
+    let (file, main) = (cluster.directory().join("ha.d/fs.yaml"), fs::read(cluster.configuration()).unwrap());
+    says(&cluster, "discover --devices fs --print", 0, &["on h0, h1: it holds data (xfs)"]);
+    says(&cluster, "discover --devices fs h7", 1, &["there is no host h7"]);
+    assert!(!file.exists());
+    says(&cluster, "discover --devices fs --config", 0, &["wrote"]);
+    says(&cluster, "discover --devices fs --config", 1, &["no device is free", "it is fs-MDT0000"]);
+    says(&cluster, "fs show fs", 0, &[&format!("fs-MDT0000 new - h0 h1 {}", mdt.path), "fs create fs"]);
+    cluster.run_client("fs create fs -y");
+
+    // Only the MGS knows of this one.
+    let other = cluster.add_disk(8, &["h1"]);
+    let mkfs = "mkfs.lustre --ost --fsname=fs --index=4 --mgsnode=10.0.0.1@tcp";
+    cluster.site().run("h1", &format!("{mkfs} {}", other.path));
+    cluster.site().make_directory("h1", "/mnt/other");
+    cluster.site().run("h1", &format!("mount -t lustre {} /mnt/other", other.path));
+    says(&cluster, "fs show fs", 0, &["fs-OST0000 running h1 h1 h0", "fs-OST0004 running h1"]);
+    cluster.site().run("h1", "umount /mnt/other");
+    cluster.site().sign(&other.serial, "xfs", "reused");
+
+    cluster.add_disk(8, &["h0", "h1"]);
+    let before = fs::read_to_string(&file).unwrap();
+    says(&cluster, "discover --devices fs --config", 0, &["- name: OST0005", "nothing was written"]);
+    assert_eq!(fs::read_to_string(&file).unwrap(), before);
+    says(&cluster, "discover --devices fs --config --append", 0, &["fs extend fs"]);
+    says(&cluster, "fs list", 0, &["fs yes 1 2 1 new, 2 running 10.0.0.1@tcp:10.0.0.2@tcp:/fs"]);
+    cluster.run_client("fs extend fs -y");
+    assert_eq!(
+        Vec::from_iter(cluster.site().mounted().into_keys()),
+        ["fs-MDT0000", "fs-OST0000", "fs-OST0005"]
+    );
+    assert_eq!(fs::read(cluster.configuration()).unwrap(), main);
+
+    fs::write(&file, before.replace("mgs: true", "mgs: maybe")).unwrap();
+    let validate = format!("validate {}", file.display());
+    for (line, code) in
+        [(&*validate, 64), ("reload -y", 64), ("discover --devices x --print", 64), ("fs list", 0)]
+    {
+        says(&cluster, line, code, &["ha.d/fs.yaml:", "targets[0].mgs: true or false is expected"]);
+    }
+}
+
+#[test]
+fn what_is_mounted_is_imported_untouched_and_fails_over() {
+    let mut cluster = Cluster::with_site(Shape::hosts(3));
+    let nodes = "--servicenode=10.0.0.1@tcp --servicenode=10.0.0.2@tcp";
+    let of_home = "--fsname=home --index=0 --mgsnode=10.0.0.1@tcp";
+    for (host, role) in
+        [("h0", "--mgs"), ("h0", &format!("--mdt {of_home}")), ("h1", &format!("--ost {of_home}"))]
+    {
+        let (disk, site) = (cluster.add_disk(1, &["h0", "h1"]), cluster.site());
+        let point = format!("/mnt/{}", &role[2..5]);
+        site.run(host, &format!("mkfs.lustre {role} {nodes} {}", disk.path));
+        ["h0", "h1"].iter().for_each(|host| site.make_directory(host, &point));
+        site.run(host, &format!("mount -t lustre {} {point}", disk.path));
+    }
+    start(&mut cluster);
+    let (file, ledger) = (cluster.directory().join("ha.d/home.yaml"), cluster.site().ledger());
+    cluster.pause_agent("h2");
+    says(&cluster, "fs list", 0, &["home no 1 1 3 running 10.0.0.1@tcp:/home", "what h2 has is not known"]);
+    cluster.resume_agent("h2");
+    cluster.wait_connected();
+    says(&cluster, "fs show hme", 1, &["did you mean `home`?"]);
+    says(&cluster, "discover --devices home --print", 1, &["`fs import home` comes first"]);
+    says(&cluster, "fs import home --config --dry-run", 0, &["- name: MGT hosts: [h0, h1]"]);
+    says(&cluster, "fs import home --config", 2, &["nobody can be asked"]);
+    assert!(!file.exists());
+    says(&cluster, "fs import home --config -y", 0, &["- name: OST0000 hosts: [h1, h0]"]);
+    says(&cluster, "fs import home --config -y", 1, &["has home already"]);
+    cluster.wait_phase(&["home-MGT", "home-MDT0000", "home-OST0000"], "running");
+    assert_eq!(cluster.site().ledger(), ledger);
+
+    cluster.run_client("move home-OST0000");
+    assert_eq!(cluster.site().mounted()["home-OST0000"], "h0");
+    let shown: Value = serde_json::from_str(&cluster.run_client("fs show home --json")).unwrap();
+    assert_eq!((&shown["configured"], &shown["targets"][2]["location"]), (&true.into(), &"h0".into()));
+    assert_eq!(cluster.ask("GET", "/api/v1/ha/file-systems/home", "").json()["response"], shown);
+    let devices = cluster.ask("GET", "/api/v1/ha/devices", "").json();
+    assert_eq!(devices["response"]["hosts"][1]["survey"]["devices"][0]["signature"]["label"], "MGS");
+}
