@@ -180,6 +180,7 @@ targets! {
     mdt_list
     mdt_listing
     mdt_tunables
+    mgs_logs
     redis_stamp
     redis_answers
     locator_answer

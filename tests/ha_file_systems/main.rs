@@ -24,6 +24,7 @@ mod changes;
 mod crashes;
 mod drafts;
 mod making;
+mod parameters;
 mod stand_ins;
 mod steering;
 mod support;

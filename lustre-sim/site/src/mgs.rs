@@ -157,6 +157,14 @@ impl Mgs {
         !delete
     }
 
+    /// Cancels the setting that is printed with this number. Whether there was one.
+    pub fn cancel(&mut self, log: &str, index: usize) -> bool {
+        let Some((_, line)) = self.print(log).into_iter().find(|(at, _)| *at == index) else { return false };
+        let found =
+            self.settings(log).find(|setting| line.ends_with(&format!("{} }}", setting.record))).cloned();
+        found.inspect(|setting| _ = self.set(log, setting, true)).is_some()
+    }
+
     /// The logs of the MDTs of a file system.
     pub fn mdts(&self, system: &str) -> Vec<String> {
         self.logs.keys().filter(|log| fsname(log) == system && is_mdt(log)).cloned().collect()

@@ -50,6 +50,7 @@ pub fn run(host: &Host, arguments: &[String]) -> Result {
             }
         }
         "llog_print" => lctl.print_log(&options("start|s= end|e=")?)?,
+        "llog_cancel" => lctl.cancel_record(&options("log_idx|i=")?)?,
         "replace_nids" => lctl.replace_nids(rest)?,
         "del_ost" => lctl.del_ost(&options("dryrun|n target|t=")?)?,
         _ => return Err(Exit::unsupported(format_args!("lctl {command}"))),
@@ -210,6 +211,21 @@ impl Lctl<'_> {
             println!("{line}");
         }
         Ok(())
+    }
+
+    /// Only the record of a parameter. Those who have read it keep its value.
+    fn cancel_record(&self, options: &Options) -> Result {
+        let index = options.value("log_idx").and_then(|index| index.parse().ok());
+        let ([log], Some(index)) = (options.operands.as_slice(), index) else {
+            return Err(usage("llog_cancel"));
+        };
+        if self.site.change_disk(&self.mgs()?, |disk| disk.mgs.cancel(log, index))? {
+            return Ok(());
+        }
+        Err(Exit::new(
+            1,
+            format!("llog_cancel: cancel catalog '{log}:{index}' failed: No such file or directory"),
+        ))
     }
 
     /// Only while nothing but the MGS runs (`mgs_replace_nids` in `lustre/mgs/mgs_llog.c`).

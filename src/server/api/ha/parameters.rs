@@ -95,6 +95,8 @@ struct Site {
     /// Where its MDTs and OSTs are mounted. Other hosts have not read its logs.
     servers: BTreeSet<HostId>,
     unmounted: Vec<String>,
+    /// The hosts of those: one that does not answer may have them.
+    doubtful: BTreeSet<HostId>,
     retired: Vec<String>,
     /// Those of the neighbours too, oldest first: what has no device in its name holds for all.
     changes: Vec<ParameterChange>,
@@ -122,15 +124,13 @@ impl Site {
         targets.retain(|target| {
             target.role != Role::Mgt && !matches!(target.state, TargetState::New | TargetState::Retired)
         });
+        let unmounted = || targets.iter().filter(|target| target.location.is_none());
         Ok(Self {
             neighbours: sharing().filter(|name| **name != system).cloned().collect(),
             mgs: engine.target_location(&own.mgs).cloned(),
             servers: targets.iter().filter_map(|target| target.location.clone()).collect(),
-            unmounted: targets
-                .into_iter()
-                .filter(|target| target.location.is_none())
-                .map(|target| target.name)
-                .collect(),
+            unmounted: unmounted().map(|target| target.name.clone()).collect(),
+            doubtful: unmounted().flat_map(|target| target.hosts.clone()).collect(),
             retired: engine.state().retired.iter().cloned().collect(),
             changes,
             system,
@@ -152,10 +152,12 @@ impl Site {
         let mut parameters = Parameters::new(&self.system, logs, self.changes.clone());
         let names = only.map_or_else(|| parameters.names(), |name| vec![name.to_owned()]);
         if let Some(question) = Parameters::question(&names) {
-            for (host, answer) in
-                manager.query_all::<Printed>(self.servers.clone(), &task::Query::Lctl(question)).await
+            for (host, answer) in manager
+                .query_all::<Printed>(&self.servers | &self.doubtful, &task::Query::Lctl(question))
+                .await
             {
                 match answer {
+                    Ok(_) if !self.servers.contains(&host) => {}
                     // No server has all parameters, and one that cannot be read does not spoil the others.
                     Ok(printed) if [0, ENOENT].contains(&printed.code) || !printed.output.is_empty() => {
                         parameters.answered(&host, &names, &printed.output);
