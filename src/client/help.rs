@@ -59,6 +59,10 @@ pub fn text() -> String {
     let mut text = OPTIONS.to_owned();
     let others = [
         ("ha", "high availability of Lustre servers"),
+        ("fs", "list, create, extend, start and stop Lustre file systems"),
+        ("param", "show and set their parameters"),
+        ("site", "shut all servers down, and start them"),
+        ("storage", "have a storage plugin change something"),
         ("ca", "make certificates for servers, movers and clients"),
         ("psk", "make a pre-shared key for movers and clients"),
         ("help", "show this help"),

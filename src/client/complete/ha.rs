@@ -8,15 +8,15 @@ use clap::CommandFactory;
 use super::names::{Kind, soon};
 use super::words::Given;
 use crate::client::api::Api;
-use crate::client::ha::{halo, manager_socket, options, validate};
+use crate::client::ha::{WITHOUT_HA, halo, manager_socket, options, validate};
 use crate::ha::status::Status;
 
-/// `ha`, and its `ca` once more.
+/// `ha`, and once more those of its commands that may be typed without it.
 pub(super) fn subcommands() -> Vec<clap::Command> {
     let mut ha = options::Options::command().name("ha");
     ha.build();
-    let certificates = ha.find_subcommand("ca").cloned();
-    std::iter::once(ha).chain(certificates).collect()
+    let alone: Vec<_> = WITHOUT_HA.iter().filter_map(|name| ha.find_subcommand(name).cloned()).collect();
+    std::iter::once(ha).chain(alone).collect()
 }
 
 /// All that `halo` can be asked.

@@ -158,6 +158,7 @@ mod tests {
             ("ha confirm-off --y", &["--yes-it-is-off"]),
             ("ha ca is", &["issue"]),
             ("ca is", &["issue"]),
+            ("fs imp", &["import"]),
             ("psk ", &["new", "show"]),
             ("cancel --act", &["--action"]),
             ("cancel --action re", &["restore", "remove"]),
