@@ -58,3 +58,27 @@ fn a_command_is_paused_resumed_and_tried_again() {
     cluster.mount_client("fs");
     assert_eq!(cluster.seen_by_client("fs"), ["MDT0000", "OST0000"]);
 }
+
+/// `mount.lustre` dies with the target mounted and its label unchanged. With that label no other host could mount it.
+#[test]
+fn a_first_mount_that_was_cancelled_is_made_again() {
+    let (mut cluster, disks) = planned(patient(), [("MDT0000", ON_H0), ("OST0000", ON_H0)]);
+    let site = cluster.site().clone();
+    disks.iter().for_each(|disk| site.hold(&disk.serial, "after-registration"));
+    let command = begin(&cluster, "file-systems/fs/create");
+    for disk in &disks {
+        cluster.wait_until("it is mounted", |_| site.reached(&disk.serial, "after-registration").is_some());
+        begin(&cluster, &format!("commands/{command}/cancel"));
+        assert_eq!(outcome(&mut cluster, command), Err("cancelled".to_owned()));
+        site.release(&disk.serial, "after-registration");
+        begin(&cluster, &format!("commands/{command}/retry"));
+    }
+    finish(&mut cluster, command);
+    assert_made_once(&cluster, &disks);
+    for target in ["fs-MDT0000", "fs-OST0000"] {
+        cluster.run_client(&format!("move {target} --to h1"));
+        wait_mounted(&cluster, target, "h1");
+    }
+    cluster.mount_client("fs");
+    assert_eq!(cluster.seen_by_client("fs"), ["MDT0000", "OST0000"]);
+}
