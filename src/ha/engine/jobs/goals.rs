@@ -146,7 +146,12 @@ impl Engine {
                 host.ok_or_else(|| Halt::Waits(format!("{resource} does not run")))?
             }
             Place::InPlaceOf(resource) => {
-                let group = self.config.groups.get(&self.group_for_job(resource)?).cloned();
+                let group = self.group_for_job(resource)?;
+                let is_stopped = self.state.groups.get(&group).is_some_and(|flags| flags.stopped);
+                if !is_stopped && !self.is_to_be_down(resource) {
+                    return Err(Halt::Fails(format!("{resource} was started meanwhile")));
+                }
+                let group = self.config.groups.get(&group).cloned();
                 let mut hosts = group.iter().flat_map(|group| group.hosts());
                 let host = hosts.find(|host| self.may_host(resource, host).is_ok()).cloned();
                 let host = host.ok_or_else(|| Halt::Waits(format!("no host can run {resource}")))?;

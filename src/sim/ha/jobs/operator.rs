@@ -15,6 +15,9 @@ use crate::sim::ha::scenario::host_id;
 use crate::sim::ha::scripts::ScriptStep;
 use crate::sim::ha::world::{HostTask, Task, World};
 
+/// The reason given with orders that an alert has asked for.
+const ALERT: &str = "alert";
+
 /// What the operator keeps in mind.
 #[derive(Debug, Default)]
 pub(super) struct Operator {
@@ -72,7 +75,9 @@ impl World {
     pub(in crate::sim::ha) fn keeps_targets_stopped(&self) -> bool {
         let stops =
             |order: &_| matches!(order, JobOrder::Stop(_) | JobOrder::Check { .. } | JobOrder::Nids { .. });
-        self.errand().is_some_and(|errand| stops(&errand.order))
+        let follows_alert =
+            self.running_command().is_some_and(|one| one.command.reason.as_deref() == Some(ALERT));
+        self.errand().is_some_and(|errand| stops(&errand.order)) && !follows_alert
     }
 
     /// Whether a job has a reason to stop something: an errand, or a first mount whose end nobody has seen.
@@ -116,7 +121,7 @@ impl World {
             // The manager has lost its state, and its alert says what helps.
             let system = self.jobs.story.last.clone();
             return self
-                .give(Errand { order: JobOrder::Create(SYSTEM.to_owned()), system }, "alert".to_owned());
+                .give(Errand { order: JobOrder::Create(SYSTEM.to_owned()), system }, ALERT.to_owned());
         }
         let Some(errand) = errand else { return };
         self.jobs.operator.was_interrupted |= own.is_some() && matches!(errand.order, JobOrder::Nids { .. });
@@ -257,7 +262,6 @@ impl World {
     /// What the operator does while a command goes on.
     fn attend(&mut self, running: &JobsStatus) {
         let is_wedged = self.tasks().any(|(.., task)| task.is_wedged);
-        let in_the_way = running.jobs.iter().find(|job| job.detail.contains("may be active on"));
         if running.control == Control::Paused {
             if self.jobs.rng.one_in(3) {
                 self.steer(Steering::Resume);
@@ -271,8 +275,6 @@ impl World {
         } else if running.jobs.iter().any(|job| job.state == JobState::Failed) && self.jobs.rng.one_in(6) {
             // Others may wait for the job that has failed.
             self.steer(Steering::Retry);
-        } else if let Some(job) = in_the_way.filter(|_| self.keeps_targets_stopped()) {
-            self.command(self.leader, Command::Stop { target: job.object.clone() });
         }
         self.meddle();
     }
@@ -314,6 +316,10 @@ impl World {
         }
         if !self.calm {
             return;
+        }
+        if self.scenario.faults.rival {
+            // It may have been restarted since the faults ended.
+            self.kill_manager(1);
         }
         if let Some(host) = self.jobs.story.old_agent.take() {
             self.jobs.report.upgrades += 1;

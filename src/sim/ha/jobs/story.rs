@@ -124,6 +124,7 @@ fn site(hosts: usize, outage: bool, rng: &mut Rng) -> Scenario {
     if outage || rng.one_in(3) {
         (faults.every, faults.scripts) = (0, 0);
         faults.victims.clear();
+        faults.manager = false;
     }
     if outage || rng.one_in(2) {
         faults.operator = 0;
