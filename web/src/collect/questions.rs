@@ -48,7 +48,7 @@ pub enum Question {
 impl Question {
     fn path(&self) -> String {
         let below = match self {
-            Self::FileSystems => "file-systems".to_owned(),
+            Self::FileSystems => "file-systems?warnings=true".to_owned(),
             Self::Survey { signatures } => format!("devices?signatures={signatures}"),
             Self::Draft { file_system, from } => {
                 format!("file-systems/{}/draft?from={from}", segment(file_system))

@@ -179,7 +179,6 @@ fn output(view: &View<'_>, status: &JobsStatus, number: u32) -> Markup {
                 h2 { "Output of step " (number) @if let Some(step) = step { " on " (step.host) } }
                 a.button href=(view.address.with("step", "")) { "Close" }
             }
-            @if let Some(step) = step { p.note { (step.what) } }
             @match view.answer(&Question::Output { command: status.command.id.0, step: number }) {
                 Ok(Printed { output }) if output.is_empty() => p.note { "It has printed nothing." },
                 Ok(Printed { output }) => (lines(&overstruck(&output))),

@@ -44,8 +44,11 @@ pub fn update(view: &View<'_>, page: &Page, revision: u64) -> String {
 
 fn shared(view: &View<'_>, page: &Page, revision: Option<u64>) -> Markup {
     let new: Vec<_> = view.alerts.iter().filter(|alert| alert.silence.is_none()).collect();
-    let section =
-        if view.address.path().starts_with("/configure/") { "/configure" } else { view.address.path() };
+    let section = match view.address.path() {
+        "/command" => "/commands",
+        path if path.starts_with("/configure/") => "/configure",
+        path => path,
+    };
     html! {
         div #live data-revision=[revision] data-assets=(env!("ASSETS")) {
             nav aria-label="Pages" {

@@ -2,29 +2,16 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use coordinatool::ha::file_system::device::{Device, Signature, Survey};
+use coordinatool::ha::file_system::device::{Device, HostSurvey, Signature, Surveys};
+use coordinatool::ha::file_system::draft::why_not;
 use coordinatool::ha::file_system::status::FileSystemStatus;
-use serde::Deserialize;
-
-/// What a manager has asked its servers.
-#[derive(Debug, Deserialize)]
-pub struct Surveys {
-    pub hosts: Vec<HostSurvey>,
-}
-
-#[derive(Debug, Deserialize)]
-pub struct HostSurvey {
-    pub host: String,
-    pub survey: Option<Survey>,
-    /// Why there is none.
-    pub error: Option<String>,
-}
+use coordinatool::ha::ids::HostId;
 
 #[derive(Debug, Default)]
 pub struct Volume<'a> {
     pub serial: Option<&'a str>,
     /// Each host that sees it, and how. Never empty.
-    pub seen: Vec<(&'a str, &'a Device)>,
+    pub seen: Vec<(&'a HostId, &'a Device)>,
     /// The file system and the target that it is, or is meant to become.
     pub target: Option<(&'a str, &'a str)>,
 }
@@ -35,16 +22,13 @@ impl Volume<'_> {
     }
 
     /// Each host that uses it, and how.
-    pub fn uses(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub fn uses(&self) -> impl Iterator<Item = (&HostId, &str)> {
         self.seen.iter().filter_map(|(host, device)| Some((*host, device.in_use.as_deref()?)))
     }
 
     /// Whether it can become a target. Without a serial nobody can tell which other hosts see it.
     pub fn is_free(&self) -> bool {
-        self.serial.is_some()
-            && self.target.is_none()
-            && self.signature().is_none()
-            && self.uses().next().is_none()
+        self.serial.is_some() && self.target.is_none() && why_not(&self.seen).is_none()
     }
 }
 
@@ -56,33 +40,28 @@ enum Identity<'a> {
     Path(&'a str, &'a str),
 }
 
-impl Surveys {
-    /// By serial; those without one come last.
-    pub fn volumes<'a>(&'a self, systems: &'a [FileSystemStatus]) -> Vec<Volume<'a>> {
-        let mut targets = HashMap::new();
-        for (system, target) in
-            systems.iter().flat_map(|system| system.targets.iter().map(move |one| (system, one)))
-        {
-            let paths = target.hosts.iter().map(|host| Identity::Path(host.as_str(), &target.device));
-            let identities = target
-                .serial
-                .as_deref()
-                .map_or_else(|| paths.collect(), |serial| vec![Identity::Serial(serial)]);
-            targets.extend(identities.into_iter().map(|identity| (identity, (&*system.name, &*target.name))));
-        }
-        let mut volumes: BTreeMap<_, Volume<'_>> = BTreeMap::new();
-        for HostSurvey { host, survey, .. } in &self.hosts {
-            for device in survey.iter().flat_map(|survey| &survey.devices) {
-                let (serial, path) = (device.serial.as_deref(), Identity::Path(host, &device.path));
-                let identity = serial.map_or(path, Identity::Serial);
-                let volume =
-                    volumes.entry(identity).or_insert_with(|| Volume { serial, ..Volume::default() });
-                volume.seen.push((host, device));
-                volume.target = volume.target.or(targets.get(&identity).or(targets.get(&path)).copied());
-            }
-        }
-        volumes.into_values().collect()
+/// By serial; those without one come last.
+pub fn find<'a>(surveys: &'a Surveys, systems: &'a [FileSystemStatus]) -> Vec<Volume<'a>> {
+    let mut targets = HashMap::new();
+    for (system, target) in
+        systems.iter().flat_map(|system| system.targets.iter().map(move |one| (system, one)))
+    {
+        let paths = target.hosts.iter().map(|host| Identity::Path(host.as_str(), &target.device));
+        let identities =
+            target.serial.as_deref().map_or_else(|| paths.collect(), |serial| vec![Identity::Serial(serial)]);
+        targets.extend(identities.into_iter().map(|identity| (identity, (&*system.name, &*target.name))));
     }
+    let mut volumes: BTreeMap<_, Volume<'_>> = BTreeMap::new();
+    for HostSurvey { host, survey, .. } in &surveys.hosts {
+        for device in survey.iter().flat_map(|survey| &survey.devices) {
+            let (serial, path) = (device.serial.as_deref(), Identity::Path(host.as_str(), &device.path));
+            let identity = serial.map_or(path, Identity::Serial);
+            let volume = volumes.entry(identity).or_insert_with(|| Volume { serial, ..Volume::default() });
+            volume.seen.push((host, device));
+            volume.target = volume.target.or(targets.get(&identity).or(targets.get(&path)).copied());
+        }
+    }
+    volumes.into_values().collect()
 }
 
 #[cfg(test)]
@@ -93,9 +72,9 @@ mod tests {
 
     #[test]
     fn a_device_is_listed_once_and_is_free_only_if_all_who_see_it_agree() {
-        let device = |serial: &str, path: &str| json!({"serial": (!serial.is_empty()).then_some(serial), "path": path});
-        let used = json!({"serial": "used", "path": "/b", "in_use": "held by md0"});
-        let written = json!({"serial": "written", "path": "/w", "signature": {"kind": "xfs", "label": ""}});
+        let device = |serial: &str, path: &str| json!({"serial": (!serial.is_empty()).then_some(serial), "path": path, "size": 1 << 30});
+        let used = json!({"serial": "used", "path": "/b", "size": 1 << 30, "in_use": "held by md0"});
+        let written = json!({"serial": "written", "path": "/w", "size": 1 << 30, "signature": {"kind": "xfs", "label": ""}});
         let surveys: Surveys = from_value(json!({"hosts": [
             {"host": "a", "survey": {"devices": [
                 device("free", "/a"), device("used", "/b"), device("", "/c"), device("drafted", "/d"), device("imported", "/i"),
@@ -109,13 +88,13 @@ mod tests {
         let systems: Vec<FileSystemStatus> =
             from_value(json!([{"name": "fs", "configured": false, "targets": targets}])).unwrap();
         let shown = |volume: &Volume<'_>| {
-            let hosts: String = volume.seen.iter().map(|(host, _)| *host).collect();
+            let hosts: String = volume.seen.iter().map(|(host, _)| host.as_str()).collect();
             let what =
                 volume.target.map_or(if volume.is_free() { "free" } else { "taken" }, |(_, name)| name);
             format!("{} {hosts} {what}", volume.serial.unwrap_or("-"))
         };
         assert_eq!(
-            surveys.volumes(&systems).iter().map(shown).collect::<Vec<_>>().join(", "),
+            find(&surveys, &systems).iter().map(shown).collect::<Vec<_>>().join(", "),
             "drafted a fs-OST0000, free ab free, imported a fs-OST0001, other b free, used ab taken, written b taken, \
              - a taken, - b taken"
         );

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test ends with what is wrong")]
 
 mod access;
+mod configure;
 mod managers;
 mod orders;
 #[path = "../../../observer/tests/printed/mod.rs"]

@@ -70,7 +70,8 @@ pub(super) fn find<'a>(site: Site<'a>, wanted: impl Fn(&HostId) -> bool) -> (Vec
     (free, passed.into_iter().map(line).collect())
 }
 
-fn why_not(sights: &[(&HostId, &Device)]) -> Option<String> {
+/// Why a device cannot be formatted, by what each host that sees it says.
+pub fn why_not(sights: &[(&HostId, &Device)]) -> Option<String> {
     let size = sights.first()?.1.size;
     let used = sights
         .iter()

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use append::append;
+pub use free::why_not;
 pub use from_devices::from_devices;
 pub use from_mounted::from_mounted;
 pub use text::scalar;

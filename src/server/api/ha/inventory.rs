@@ -60,9 +60,21 @@ pub async fn one(State(context): State<Context>, Path(name): Path<String>) -> An
     Ok(good(StatusCode::OK, found?))
 }
 
+/// What may be said with `GET devices`.
+#[derive(Debug, Deserialize)]
+pub struct Depth {
+    /// `false`: no device is opened, and no host is waited for long.
+    signatures: Option<bool>,
+}
+
 /// `GET /api/v1/ha/devices`
-pub async fn devices(State(Context { manager, .. }): State<Context>) -> Answer {
-    let hosts = surveys(&manager, &manager.config().await?, true, QUERY_TIME).await;
+pub async fn devices(
+    State(Context { manager, .. }): State<Context>,
+    asked: Result<Asked<Depth>, QueryRejection>,
+) -> Answer {
+    let signatures = parameters(asked)?.signatures.unwrap_or(true);
+    let patience = if signatures { QUERY_TIME } else { QUICK };
+    let hosts = surveys(&manager, &manager.config().await?, signatures, patience).await;
     Ok(good(StatusCode::OK, Surveys { hosts }))
 }
 

@@ -67,7 +67,11 @@ const OPERATIONS: &[Operation] = &[
     jobs("/api/v1/ha/targets/{name}/check", "Run e2fsck on a stopped target"),
     jobs("/api/v1/ha/site/shutdown", "Stop everything, and shut the servers down, `except` some"),
     jobs("/api/v1/ha/site/start", "Power the servers on, `except` some, and start what was stopped"),
-    read("/api/v1/ha/devices", "The block devices of each host, with what is written on them", &[]),
+    read(
+        "/api/v1/ha/devices",
+        "The block devices of each host, with what is written on them",
+        &[("signatures", "boolean")],
+    ),
     read(
         "/api/v1/ha/file-systems",
         "File systems: configured, drafted, or only found mounted; `warnings`: with the hosts that did not answer",

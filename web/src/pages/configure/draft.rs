@@ -1,19 +1,13 @@
 //! What would be written to `ha.d`. A person puts it there: the page writes no file of a manager.
 
+use coordinatool::ha::file_system::draft::Draft;
 use maud::html;
-use serde::Deserialize;
 
 use super::{as_of, tabbed};
 use crate::address::Address;
 use crate::collect::Question;
 use crate::pages::parts::{badge, lines};
 use crate::pages::{Page, View};
-
-#[derive(Deserialize)]
-struct Draft {
-    text: String,
-    warnings: Vec<String>,
-}
 
 fn is_import(address: &Address) -> bool {
     address.get("from") == "mounted"
@@ -32,7 +26,7 @@ pub fn page(view: &View<'_>) -> Option<Page> {
     let (name, question) = (view.address.get("name"), question(view.address));
     let is_import = is_import(view.address);
     tabbed(view, &format!("{} {name}", if is_import { "Import" } else { "Draft of" }), |cluster| {
-        let Draft { text, warnings } = view.answer(&question)?;
+        let Draft { text, warnings, extends } = view.answer(&question)?;
         let systems = html! { a href=(cluster.page("/configure")) { "file systems" } };
         Ok(html! {
             div.card.stack {
@@ -40,7 +34,11 @@ pub fn page(view: &View<'_>) -> Option<Page> {
                     p { "On the manager's host, " code { "coordinatool-client fs import " (name) } " writes this file." }
                     p { "It puts what is mounted under management. No device is touched." }
                 } @else {
-                    p { "On the manager's host, " code { "coordinatool-client ha discover --devices " (name) } " writes this file." }
+                    p {
+                        "On the manager's host, "
+                        code { "coordinatool-client ha discover --devices " (name) @if extends { " --append" } }
+                        @if extends { " adds this to its file." } @else { " writes this file." }
+                    }
                     p { "Read it and change it there. It then stands among the " (systems) ", where formatting is ordered." }
                 }
                 @for warning in &warnings { p { (badge("warning", "note")) (warning) } }

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use coordinatool::ha::file_system::Role;
-use coordinatool::ha::file_system::status::{FileSystemStatus, TargetState, TargetStatus};
+use coordinatool::ha::file_system::status::{FileSystemStatus, Listing, TargetState, TargetStatus};
 use coordinatool::ha::ids::HostId;
 use maud::{Markup, html};
 
-use super::{Cluster, tabbed};
+use super::{Cluster, gaps, tabbed};
 use crate::address::Address;
 use crate::collect::Question;
 use crate::orders::Scope;
@@ -20,7 +20,7 @@ pub fn questions(_: &Address) -> Vec<Question> {
 
 pub fn all(view: &View<'_>) -> Option<Page> {
     tabbed(view, "Configure", |cluster| {
-        let systems: Vec<FileSystemStatus> = view.answer(&Question::FileSystems)?;
+        let Listing { file_systems: systems, warnings } = view.answer(&Question::FileSystems)?;
         let columns = ["File system", "State", "Clients mount", "MGS", "#MDTs", "#OSTs", ""];
         let table = view.table("File systems", &columns).of(
             &systems,
@@ -39,6 +39,7 @@ pub fn all(view: &View<'_>) -> Option<Page> {
             },
         );
         Ok(html! {
+            (gaps(&warnings))
             (table)
             p.note { "A new one begins as a draft from the free " a href=(cluster.page("/configure/volumes")) { "volumes" } "." }
         })
@@ -48,13 +49,14 @@ pub fn all(view: &View<'_>) -> Option<Page> {
 pub fn one(view: &View<'_>) -> Option<Page> {
     let name = view.address.get("name");
     tabbed(view, &format!("Configure {name}"), |cluster| {
-        let systems: Vec<FileSystemStatus> = view.answer(&Question::FileSystems)?;
-        let system = systems.iter().find(|system| system.name == name);
-        let system = system.ok_or_else(|| format!("{} has no file system {name}", cluster.status.cluster))?;
+        let listing: Listing = view.answer(&Question::FileSystems)?;
+        let system =
+            listing.find(name).map_err(|why| [vec![why], listing.warnings.clone()].concat().join("; "))?;
         let mut targets: Vec<_> = system.targets.iter().collect();
         targets.sort_by_key(|target| target.state == TargetState::Running);
         let columns = ["Target", "State", "Server", "Failover partners", "Device", "Serial", ""];
         Ok(html! {
+            (gaps(&listing.warnings))
             section.card #system {
                 header {
                     dl {
@@ -81,7 +83,7 @@ pub fn one(view: &View<'_>) -> Option<Page> {
 /// Each target that holds an MGS, once, with the file systems that it serves.
 pub fn mgts(view: &View<'_>) -> Option<Page> {
     tabbed(view, "Configure", |cluster| {
-        let systems: Vec<FileSystemStatus> = view.answer(&Question::FileSystems)?;
+        let Listing { file_systems: systems, warnings } = view.answer(&Question::FileSystems)?;
         let mut served: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for system in &systems {
             served.entry(system.mgs.as_ref()).or_default().push(&system.name);
@@ -92,7 +94,7 @@ pub fn mgts(view: &View<'_>) -> Option<Page> {
             .filter_map(|(system, target)| Some((system, target, served.remove(&Some(&target.name))?)));
         let columns =
             ["Target", "State", "Server", "Failover partners", "Device", "Serial", "File systems", ""];
-        Ok(view.table("MGTs", &columns).of(
+        let table = view.table("MGTs", &columns).of(
             rows,
             |(_, target, _)| text(target),
             |(system, target, served)| {
@@ -102,7 +104,8 @@ pub fn mgts(view: &View<'_>) -> Option<Page> {
                     (target_orders(view, cluster, system, target))
                 }
             },
-        ))
+        );
+        Ok(html! { (gaps(&warnings)) (table) })
     })
 }
 
@@ -129,7 +132,7 @@ fn state(system: &FileSystemStatus) -> Markup {
     let [new, running, stopped, unknown] =
         [&[New][..], &[Running, Retiring], &[Stopped], &[Unknown]].map(|states| count(system, states));
     html! {
-        @if system.found { (badge("warning", "not managed")) }
+        @if system.found { (badge("warning", "only found")) }
         @else if is_draft(system) { (badge("plain", "draft")) }
         @else if !system.configured { (badge("warning", "not loaded")) }
         @else {

@@ -9,7 +9,7 @@ pub mod volumes;
 use coordinatool::ha::status::Status;
 use maud::{Markup, html};
 
-use super::parts::{choice, out_of_date, unanswered};
+use super::parts::{badge, choice, out_of_date, unanswered};
 use super::{Page, View};
 use crate::address::Address;
 use crate::collect::Question;
@@ -69,6 +69,15 @@ fn tabbed(
         (status.and_then(|status| content(&Cluster { at, status })).unwrap_or_else(|why| unanswered(&why)))
     };
     Some(Page::new(title, content))
+}
+
+/// Why what a page shows may not be all.
+fn gaps(warnings: &[String]) -> Markup {
+    html! {
+        @if !warnings.is_empty() {
+            ul.card.alerts { @for warning in warnings { li { (badge("warning", "incomplete")) (warning) } } }
+        }
+    }
 }
 
 /// Says how old an answer is that does not stay live.

@@ -4,7 +4,7 @@ use coordinatool::ha::file_system::parameters::status::{ParameterStatus, Paramet
 use maud::{Markup, html};
 
 use super::file_systems::link_to;
-use super::{Cluster, as_of, tabbed};
+use super::{Cluster, as_of, gaps, tabbed};
 use crate::address::Address;
 use crate::collect::Question;
 use crate::orders::{self, Scope};
@@ -36,6 +36,7 @@ pub fn all(view: &View<'_>) -> Option<Page> {
         };
         let columns = ["Parameter", "State", "Set to", "Servers have", "Default", ""];
         Ok(html! {
+            (gaps(&warnings))
             section.card #summary {
                 header {
                     p { (link_to(cluster, system)) ": " (set) " set, " (differing) " with differences." }
@@ -47,7 +48,6 @@ pub fn all(view: &View<'_>) -> Option<Page> {
                         }))
                     }
                 }
-                @for warning in &warnings { p { (badge("warning", "incomplete")) (warning) } }
             }
             (view.table("Parameters", &columns).of(&parameters, text, |parameter| row(view, cluster, parameter)))
             (as_of(view, &question))
@@ -81,11 +81,12 @@ pub fn one(view: &View<'_>) -> Option<Page> {
     let ([system, name], question) =
         (["name", "part"].map(|key| view.address.get(key)), question(view.address));
     tabbed(view, name, |cluster| {
-        let ParametersStatus { parameters, .. } = view.answer(&question)?;
+        let ParametersStatus { parameters, warnings, .. } = view.answer(&question)?;
         let parameter = parameters.iter().find(|parameter| parameter.name == name);
         let parameter =
             parameter.ok_or_else(|| format!("{name} is neither in the catalog nor set for {system}"))?;
         Ok(html! {
+            (gaps(&warnings))
             div.card.stack #parameter {
                 p { (state(parameter)) @if let Some(known) = &parameter.description { (known.help) } }
                 @for difference in &parameter.differences { p.warning { (difference.message) } }

@@ -2,7 +2,8 @@
 
 use std::collections::HashMap;
 
-use coordinatool::ha::file_system::status::FileSystemStatus;
+use coordinatool::ha::file_system::device::Surveys;
+use coordinatool::ha::file_system::status::Listing;
 use coordinatool::ha::status::HostState;
 use maud::html;
 
@@ -12,7 +13,6 @@ use crate::collect::Question;
 use crate::orders::Scope;
 use crate::pages::parts::{link, list, or_dash};
 use crate::pages::{Page, View, ha};
-use crate::site::volumes::Surveys;
 
 const SURVEY: Question = Question::Survey { signatures: false };
 const COLUMNS: [&str; 8] = ["Server", "State", "NIDs", "Lustre", "Agent", "Fencing", "Targets", ""];
@@ -23,15 +23,15 @@ pub fn questions(_: &Address) -> Vec<Question> {
 
 pub fn page(view: &View<'_>) -> Option<Page> {
     tabbed(view, "Configure", |cluster| {
-        let (surveys, systems): (Surveys, Vec<FileSystemStatus>) =
+        let (surveys, listing): (Surveys, Listing) =
             (view.answer(&SURVEY)?, view.answer(&Question::FileSystems)?);
         let mut mounted: HashMap<_, Vec<&str>> = HashMap::new();
-        for target in systems.iter().flat_map(|system| &system.targets) {
+        for target in listing.file_systems.iter().flat_map(|system| &system.targets) {
             mounted.entry(target.location.as_ref()).or_default().push(&target.name);
         }
         let hosts = &cluster.status.hosts;
         let rows = hosts.iter().map(|host| {
-            let told = surveys.hosts.iter().find(|told| told.host == host.id.as_str());
+            let told = surveys.hosts.iter().find(|told| told.host == host.id);
             (host, told, mounted.remove(&Some(&host.id)).unwrap_or_default())
         });
         let table = view.table("Servers", &COLUMNS).of(
