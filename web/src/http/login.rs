@@ -61,8 +61,8 @@ fn own_page(next: &str) -> String {
     let is_own = next
         .path()
         .strip_prefix('/')
-        .is_some_and(|page| page.chars().all(|c| c.is_ascii_lowercase() || c == '.'));
-    if is_own { next.to_string() } else { "/".to_owned() }
+        .is_some_and(|page| page.chars().all(|c| c.is_ascii_lowercase() || matches!(c, '.' | '/')));
+    if is_own && !next.path().contains("//") { next.to_string() } else { "/".to_owned() }
 }
 
 pub async fn log_out(call: Call) -> Redirect {
@@ -77,9 +77,11 @@ mod tests {
     #[test]
     fn a_login_leads_to_no_other_site() {
         assert_eq!(own_page("/fs?name=a\r\nb"), "/fs?name=a%0D%0Ab");
+        assert_eq!(own_page("/configure/fs?name=a"), "/configure/fs?name=a");
         assert_eq!(
-            ["", "//a.example", "/\\a.example", "/\t/a.example", "https://a.example"].map(own_page),
-            ["/"; 5]
+            ["", "//a.example", "/.//a.example", "/\\a.example", "/\t/a.example", "https://a.example"]
+                .map(own_page),
+            ["/"; 6]
         );
     }
 }
