@@ -223,6 +223,7 @@ fn every_order_to_a_file_system_is_understood() {
     has(&page.get(&pair.order("on=site&do=start")), &["HTTP/2 200"]);
     pair.carry_out("on=filesystem&name=fs&do=stop&force=yes", "fs");
     page.shows("/configure/fs?name=fs", "Check fs-OST0000");
+    assert!(!page.shows("/configure/parameters?name=fs", ">not known<").contains(">not set<"));
     has(
         &page.get(&pair.carry_out("on=target&name=fs-OST0000&do=check&value=repair", "fs-OST0000")),
         &["e2fsck -f -p"],

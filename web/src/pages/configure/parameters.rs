@@ -1,6 +1,6 @@
 //! The parameters of a file system: what its MGS holds, what its servers have, and where these differ.
 
-use coordinatool::ha::file_system::parameters::status::{ParameterStatus, ParametersStatus, Side};
+use coordinatool::ha::file_system::parameters::status::{Method, ParameterStatus, ParametersStatus, Side};
 use maud::{Markup, html};
 
 use super::file_systems::link_to;
@@ -27,7 +27,7 @@ pub fn questions(address: &Address) -> Vec<Question> {
 pub fn all(view: &View<'_>) -> Option<Page> {
     let (system, question) = (view.address.get("name"), question(view.address));
     tabbed(view, &format!("Parameters of {system}"), |cluster| {
-        let ParametersStatus { mut parameters, warnings, .. } = view.answer(&question)?;
+        let ParametersStatus { mut parameters, warnings, method, .. } = view.answer(&question)?;
         parameters.sort_by_key(|parameter| (parameter.differences.is_empty(), parameter.settings.is_empty()));
         let set = parameters.iter().filter(|parameter| !parameter.settings.is_empty()).count();
         let differing = parameters.iter().filter(|parameter| !parameter.differences.is_empty()).count();
@@ -39,7 +39,7 @@ pub fn all(view: &View<'_>) -> Option<Page> {
             (gaps(&warnings))
             section.card #summary {
                 header {
-                    p { (link_to(cluster, system)) ": " (set) " set, " (differing) " with differences." }
+                    p { (link_to(cluster, system)) @if method.is_some() { ": " (set) " set, " (differing) " with differences." } }
                     @if may_set(view) {
                         (ask(&order(cluster, system, "", "set"), html! {
                             label { "Another " input name="part" placeholder={ "osc." (system) "-*.NAME" } autocapitalize="none" required; }
@@ -49,20 +49,25 @@ pub fn all(view: &View<'_>) -> Option<Page> {
                     }
                 }
             }
-            (view.table("Parameters", &columns).of(&parameters, text, |parameter| row(view, cluster, parameter)))
+            (view.table("Parameters", &columns).of(&parameters, text, |parameter| row(view, cluster, parameter, method)))
             (as_of(view, &question))
         })
     })
 }
 
-fn row(view: &View<'_>, cluster: &Cluster<'_>, parameter: &ParameterStatus) -> Markup {
+fn row(
+    view: &View<'_>,
+    cluster: &Cluster<'_>,
+    parameter: &ParameterStatus,
+    method: Option<Method>,
+) -> Markup {
     let page =
         cluster.page("/configure/parameter").taking(&["name"], view.address).with("part", &parameter.name);
     let description = parameter.description.as_ref();
     html! {
         td.text { a href=(page) { (parameter.name) } @if let Some(known) = description { div.note { (known.help) } } }
         td {
-            (state(parameter))
+            (state(parameter, method))
             @for difference in parameter.differences.iter().take(TOLD) { div.note { (difference.message) } }
             @if parameter.differences.len() > TOLD { div.note { "and " (parameter.differences.len() - TOLD) " more" } }
         }
@@ -81,14 +86,14 @@ pub fn one(view: &View<'_>) -> Option<Page> {
     let ([system, name], question) =
         (["name", "part"].map(|key| view.address.get(key)), question(view.address));
     tabbed(view, name, |cluster| {
-        let ParametersStatus { parameters, warnings, .. } = view.answer(&question)?;
+        let ParametersStatus { parameters, warnings, method, .. } = view.answer(&question)?;
         let parameter = parameters.iter().find(|parameter| parameter.name == name);
         let parameter =
             parameter.ok_or_else(|| format!("{name} is neither in the catalog nor set for {system}"))?;
         Ok(html! {
             (gaps(&warnings))
             div.card.stack #parameter {
-                p { (state(parameter)) @if let Some(known) = &parameter.description { (known.help) } }
+                p { (state(parameter, method)) @if let Some(known) = &parameter.description { (known.help) } }
                 @for difference in &parameter.differences { p.warning { (difference.message) } }
                 (facts(parameter))
                 div.row {
@@ -144,8 +149,10 @@ fn tables(view: &View<'_>, parameter: &ParameterStatus) -> Markup {
     }
 }
 
-fn state(parameter: &ParameterStatus) -> Markup {
+/// Without a method the logs of the MGS were not read.
+fn state(parameter: &ParameterStatus, method: Option<Method>) -> Markup {
     match (parameter.differences.is_empty(), parameter.settings.is_empty()) {
+        _ if method.is_none() => badge("plain", "not known"),
         (false, _) => badge("warning", "differs"),
         (true, false) => badge("well", "set"),
         (true, true) => badge("plain", "not set"),
