@@ -6,7 +6,7 @@
 #   tests/mutations.sh --part K/N   every Nth, from the Kth on (K from 1)
 #   tests/mutations.sh --check      only whether the texts that they change are there
 #
-# A mutation is a text: what is wrong in one line, `sim hsm` if it is not the HA simulator that must find it, `seeds N` (how
+# A mutation is a text: what is wrong in one line, `sim hsm` or `sim jobs` if it is not `ha` that must find it, `seeds N` (how
 # many seeds may be needed), `try N` (a seed that has found it: the others are run only if it does so no more), then changes:
 # `file PATH`, `<<<<`, the old text, `====`, the new text, `>>>>`. The old text must be there exactly once.
 set -euo pipefail

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Both simulators over fixed seeds; every tenth is run again, and must repeat. A change that is not meant to change behaviour
+# The simulators over fixed seeds; every tenth is run again, and must repeat. A change that is not meant to change behaviour
 # leaves the fingerprints as they are. One that is meant to puts the new ones here.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -14,3 +14,4 @@ check() { # SIMULATOR SEEDS FINGERPRINT
 
 check hsm 20000 0x8e2c113a94f8c579
 check ha 10000 0x3b9241af73ff1b5d
+check jobs 3000 0xe3dc9e368d21d71b

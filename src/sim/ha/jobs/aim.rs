@@ -21,6 +21,12 @@ pub(in crate::sim::ha) enum Blow {
     Steer(Steering),
     /// `ha start` of some target.
     Start,
+    /// `ha stop` of the target that is to be checked.
+    Stop,
+    /// It hangs, so that it must be fenced, or loses its power: until the faults are over.
+    Outage {
+        is_hung: bool,
+    },
 }
 
 /// Cancels are refused now and then, or come too late.
@@ -59,6 +65,14 @@ impl World {
         if let Some(window) = window {
             time = time.max(self.aim(host, window, time));
         }
+        if window == Some(Window::Offline) && self.meddles(3) {
+            // It takes long and cannot be killed, and the operator loses patience.
+            (time, is_stuck) = (8 * SECOND, true);
+            if self.jobs.rng.one_in(2) {
+                self.after(SECOND, Task::Blow { host, blow: Blow::Steer(Steering::Cancel) });
+            }
+            self.after(4 * SECOND, Task::Blow { host, blow: Blow::Start });
+        }
         // There are many more queries than windows.
         if self.happens(self.jobs.story.trouble * if window.is_some() { 2 } else { 10 }) {
             self.tell(format_args!("h{host}: {order} hangs"));
@@ -87,8 +101,12 @@ impl World {
             && (window == Window::Relabelled || self.jobs.rng.one_in(4))
         {
             let host = self.jobs.rng.below(self.hosts.len() as u64) as usize;
-            self.jobs.facts.outage_since = Some(self.now);
-            self.after(within, Task::Device { host, step: DeviceStep::Switch { device: 0, on: false } });
+            // The last window lasts until the manager has seen the new target mounted.
+            let late = if window == Window::Relabelled { 20 * SECOND } else { 0 };
+            self.jobs.facts.outage_since = Some(self.now + late);
+            let is_hung = self.jobs.rng.one_in(2);
+            self.after(late + within, Task::Blow { host, blow: Blow::Outage { is_hung } });
+            return late + time;
         }
         // The later a window, the fewer runs come to it before the faults end.
         let odds = match window {
@@ -110,12 +128,16 @@ impl World {
         if self.calm {
             return;
         }
-        if !matches!(blow, Blow::Manager | Blow::Steer(_) | Blow::Start) {
+        if !matches!(blow, Blow::Manager | Blow::Steer(_) | Blow::Start | Blow::Stop) {
             self.hosts[host].touched = self.now;
         }
         match blow {
             Blow::Crash => self.reset_host(host, "its kernel crashed"),
             Blow::PowerCut => self.power_cut(host),
+            Blow::Outage { is_hung: true } => self.hang(host, None),
+            Blow::Outage { is_hung: false } => {
+                self.device_step(host, DeviceStep::Switch { device: 0, on: false })
+            }
             Blow::Agent => self.agent_crash(host),
             Blow::Manager => self.manager_crash(self.leader),
             Blow::Network => self.network_fault(host),
@@ -125,6 +147,7 @@ impl World {
             }
             Blow::Steer(steering) => self.steer(steering),
             Blow::Start => self.start_some_target(),
+            Blow::Stop => self.stop_checked_target(),
         }
     }
 
@@ -146,12 +169,15 @@ impl World {
 
     /// Somebody else registers with the index of a new target: when that is formatted, or about to be mounted for the first time.
     /// After that nobody could tell whose the index is.
-    pub(super) fn take_index(&mut self, disk: usize, window: Window) {
+    pub(super) fn take_index(&mut self, host: usize, disk: usize, window: Window) {
         let Some((name, Obstacle::IndexTakenMeanwhile)) = self.jobs.story.obstacle.clone() else { return };
         let is_due = window == Window::Mounting || (window == Window::Formatted && self.jobs.rng.one_in(2));
         if is_due && self.jobs.disks[disk].name().as_ref() == Some(&name) {
             self.jobs.disks[0].registered.insert(name.clone(), STRANGER.to_owned());
             self.jobs.facts.owners.insert(name, STRANGER.to_owned());
+            if window == Window::Mounting && self.jobs.rng.one_in(2) {
+                self.after(0, Task::Blow { host, blow: Blow::Crash });
+            }
         }
     }
 

@@ -29,7 +29,7 @@ pub(super) struct Facts {
     pub(super) owners: BTreeMap<String, String>,
     /// What an engine was told last about each command.
     steered: BTreeMap<CommandId, ReplyToken>,
-    /// When the host of an outage lost its power.
+    /// When the outage began.
     pub(super) outage_since: Option<u64>,
 }
 
@@ -212,7 +212,9 @@ impl World {
     /// After an outage the targets that were in production run again in the usual time. That ends the faults.
     pub(super) fn judge_outage(&mut self) {
         let Some(since) = self.jobs.facts.outage_since.filter(|_| !self.calm) else { return };
-        let runs = |disk: &usize| (0..self.hosts.len()).any(|host| self.mounted_as(host, *disk).is_some());
+        let serves =
+            |host: usize, disk: usize| self.hosts[host].answers() && self.mounted_as(host, disk).is_some();
+        let runs = |disk: &usize| (0..self.hosts.len()).any(|host| serves(host, *disk));
         let down = (0..self.jobs.disks.len() - 1).find(|disk| !runs(disk));
         let limit = self.scenario.config.settings.detection_time.as_secs() * SECOND + FAILOVER;
         match down {

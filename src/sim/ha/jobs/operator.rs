@@ -1,5 +1,6 @@
 //! The operator who gives jobs: orders one errand after the other, meddles, and tries again until all is done.
 
+use super::aim::Blow;
 use super::story::{Errand, SYSTEM, configuration};
 use crate::ha::command::{Command, Progress};
 use crate::ha::config::Config;
@@ -136,6 +137,11 @@ impl World {
                 );
             }
             _ if self.is_needless(&errand) => self.finish_errand(),
+            _ if matches!(errand.order, JobOrder::Check { .. }) && self.meddles(2) => {
+                // The check is then ordered while a start may still be under way.
+                self.start_some_target();
+                self.after(450 * MILLI, Task::Blow { host: 0, blow: Blow::Stop });
+            }
             _ => self.order(errand, reason),
         }
     }
@@ -237,6 +243,12 @@ impl World {
         };
         if let Some(target) = self.jobs.rng.pick(&names).cloned() {
             self.command(self.leader, Command::Start { target });
+        }
+    }
+
+    pub(super) fn stop_checked_target(&mut self) {
+        if let Some(JobOrder::Check { target, .. }) = self.errand().map(|errand| errand.order.clone()) {
+            self.command(self.leader, Command::Stop { target });
         }
     }
 

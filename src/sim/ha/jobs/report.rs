@@ -77,7 +77,7 @@ report! {
     hands: "targets mounted by hand", true;
     /// Agents of version 2 that a job had to wait for.
     upgrades: "old agents upgraded", true;
-    /// Hosts that lost their power during a job, and whose targets ran elsewhere in time.
+    /// Hosts that were lost during a job, and whose targets ran elsewhere in time.
     outages: "failovers in time during a job", true;
     /// Hosts fenced automatically.
     automatic_fences: "automatic fences", true;

@@ -33,7 +33,7 @@ pub(super) struct Story {
     pub(super) trouble: u64,
     /// The operator pauses, cancels, edits drafts and starts what is not ready.
     pub(super) meddles: bool,
-    /// The only fault: a host loses its power during a job, so its targets must fail over in the usual time.
+    /// The only fault: a host hangs or loses its power during a job, so its targets must fail over in the usual time.
     pub(super) outage: bool,
     /// The host whose agent speaks version 2 until it is upgraded.
     pub(super) old_agent: Option<usize>,

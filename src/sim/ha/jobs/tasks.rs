@@ -115,7 +115,7 @@ impl World {
             Next::Window(disk, window) => {
                 task.at = Some((disk, window));
                 self.tell(format_args!("h{host}: s{disk} is {window:?}"));
-                self.take_index(disk, window);
+                self.take_index(host, disk, window);
                 Some(window)
             }
             Next::Exit(code, text) => {
