@@ -179,7 +179,9 @@ pub fn examine(wanted: &Format, content: &Content, intent: Option<&FormatIntent>
     if let Some(how) = &content.in_use {
         return in_use(how);
     }
-    match (is_as_wanted && content.has_mountdata, is_fresh && !was_mounted) {
+    // The label of a whole MGT does not tell whether somebody else has mounted it.
+    let is_unused = is_fresh && !was_mounted && !(made.label == MGS && content.has_mountdata);
+    match (is_as_wanted && content.has_mountdata, is_unused) {
         (true, _) => Condition::Formatted { tried: *stage != Stage::Formatting || !is_fresh },
         (false, true) => Condition::Unused,
         (false, false) => Condition::Refused(format!(
@@ -242,6 +244,8 @@ mod tests {
             ("fs-OST0001", "used mounted", Some(("fs-OST0001", "a", Formatting)), "in use"),
             ("fs=OST0001", "whole", Some(("fs-OST0001", "a", Mounted)), "Registered"),
             ("", "", Some(("fs-OST0001", "a", MountFailed)), "Unused"),
+            ("MGS", "", Some(("MGS", "a", Formatting)), "Unused"),
+            ("MGS", "whole", Some(("MGS", "a", Formatting)), "not formatted again"),
             ("fs-OST0001", "whole", Some(("fs-OST0001", "b", Mounted)), "Registered"),
             ("fs-OST0002", "whole", Some(("fs-OST0002", "b", Mounted)), "not formatted again"),
         ] {
