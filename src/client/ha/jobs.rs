@@ -1,12 +1,14 @@
 //! `command`: a command's jobs and their steps, and steering them.
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
 use serde::Deserialize;
 
 use super::act::{Order, carry_out, wait_for};
 use super::api::Api;
 use super::options::Acting;
-use super::text::{lasting, moment, now, one_line};
+use super::text::{moment, now, one_line, span};
 use super::{Outcome, print, say};
 use crate::client::table::{Table, columns};
 use crate::ha::command::Progress;
@@ -81,11 +83,13 @@ pub async fn run(api: &Api, CommandOptions { number, json, verb }: CommandOption
             );
         }
     };
-    let waits = goes_on && !acting.dry_run && !acting.no_wait;
     let order = Order::new(format!("{path}/{word}"), &format!("command {number}"));
-    match carry_out(api, &[order], &Acting { no_wait: acting.no_wait || waits, ..acting.clone() }).await {
-        Outcome::Done if waits => wait_for(api, CommandId(number), acting.json).await,
-        other => other,
+    if !goes_on || acting.dry_run || acting.no_wait {
+        return carry_out(api, &[order], &acting).await;
+    }
+    match order.with_some("reason", acting.reason).post(api).await {
+        Ok(_) => wait_for(api, CommandId(number), acting.json).await,
+        Err(error) => Outcome::failed(error),
     }
 }
 
@@ -123,7 +127,8 @@ fn step_row(step: &Step, now: i64) -> Vec<String> {
         Some(Ended::NotRun(_)) => "not run".to_owned(),
         Some(Ended::Lost) => "lost".to_owned(),
     };
-    let took = lasting(step.end.as_ref().map_or(now, |end| end.at), step.began);
+    let nanoseconds = step.end.as_ref().map_or(now, |end| end.at).saturating_sub(step.began);
+    let took = span(Duration::from_nanos(nanoseconds.try_into().unwrap_or(0)));
     vec![
         format!("  step {}", step.number),
         state,

@@ -96,6 +96,7 @@ impl std::fmt::Display for JobGoal {
             Self::InService(_) => f.write_str("format, register and keep running"),
             Self::Running(_) => f.write_str("start"),
             Self::Stopped { .. } => f.write_str("stop"),
+            Self::Changed { place: Place::Host(host), change } => write!(f, "on {host}: {change}"),
             Self::Changed { change, .. } => change.fmt(f),
             Self::HasNids(nids) => write!(f, "wait until its NIDs are {}", nids.join(", ")),
             Self::Off => f.write_str("shut down"),
