@@ -2,9 +2,13 @@
 
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use super::runner::PATH;
+
+/// For so many seconds after a boot a device may be yet to come: the agent starts before udev, multipath and iSCSI are done.
+const BOOT: f64 = 180.0;
 
 /// What the server calls `/`.
 #[derive(Debug, Clone)]
@@ -48,6 +52,18 @@ impl Root {
         (self.is_played() && file.is_file()).then(|| format!("inode {}", file.ino()))
     }
 
+    /// Blocks while a server that has just booted has no device of this name, at most for `limit`.
+    pub fn await_device(&self, path: &str, limit: Duration) {
+        let began = Instant::now();
+        let boots = || {
+            let uptime = fs::read_to_string(self.path("/proc/uptime")).unwrap_or_default();
+            uptime.split(' ').next().and_then(|seconds| seconds.parse().ok()).is_some_and(|up: f64| up < BOOT)
+        };
+        while path.starts_with("/dev/") && !self.path(path).exists() && began.elapsed() < limit && boots() {
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    }
+
     /// Makes a directory, if it is not there.
     pub fn make_mountpoint(&self, mountpoint: &str) -> Result<(), String> {
         if !mountpoint.starts_with('/') {
@@ -55,5 +71,26 @@ impl Root {
         }
         fs::create_dir_all(self.path(mountpoint))
             .map_err(|error| format!("the mount point {mountpoint} cannot be made: {error}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_device_is_waited_for_only_just_after_a_boot() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = Root(directory.path().to_owned());
+        ["proc", "dev"].iter().for_each(|name| fs::create_dir(root.path(name)).unwrap());
+        fs::write(root.path("/proc/uptime"), "86400.12 9.00\n").unwrap();
+        root.await_device("/dev/late", Duration::MAX);
+
+        fs::write(root.path("/proc/uptime"), "12.50 9.00\n").unwrap();
+        let (began, limit) = (Instant::now(), Duration::from_millis(150));
+        root.await_device("/dev/late", limit);
+        assert!(began.elapsed() >= limit);
+        fs::write(root.path("/dev/late"), "").unwrap();
+        root.await_device("/dev/late", Duration::MAX);
     }
 }

@@ -133,7 +133,7 @@ impl Runner {
         let (root, resource) = (self.ocf_root.clone(), operation.resource.clone());
         let starts_on = (operation.action == Action::Start).then(|| self.places.root.clone());
         let find = move || {
-            starts_on.map_or(Ok(()), |machine| make_mountpoint(&machine, &resource))?;
+            starts_on.map_or(Ok(()), |machine| prepare_target(&machine, &resource))?;
             script::find(&root, &resource)
         };
         // The file system may hang; heartbeats must not.
@@ -244,10 +244,13 @@ impl Runner {
     }
 }
 
-/// A target of a file system is mounted on hosts where nobody has prepared anything.
-fn make_mountpoint(root: &Root, resource: &ResourceSpec) -> Result<(), String> {
+/// A target of a file system is mounted on hosts where nobody has prepared anything, and that may have just booted.
+fn prepare_target(root: &Root, resource: &ResourceSpec) -> Result<(), String> {
     let is_wanted = resource.parameters.get("make_mountpoint").is_some_and(|value| value == "true");
     let mountpoint = resource.parameters.get("mountpoint").filter(|_| is_wanted);
+    if let Some(device) = resource.parameters.get("target").filter(|_| is_wanted) {
+        root.await_device(device, PREPARATION * 2 / 3);
+    }
     mountpoint.map_or(Ok(()), |mountpoint| root.make_mountpoint(mountpoint))
 }
 

@@ -23,6 +23,7 @@ pub(super) async fn examine(places: &Places, wanted: &Format) -> Condition {
 
 async fn look(places: &Places, wanted: &Format) -> Result<(Content, Option<FormatIntent>), String> {
     let (root, path) = (&places.root, &wanted.device.path);
+    root.await_device(path, Duration::MAX);
     let devices = Devices::read(root)?;
     let block = devices.find(&wanted.device)?;
     if block.is_read_only {

@@ -1,5 +1,7 @@
 //! Work on a target that is mounted nowhere.
 
+use std::time::Duration;
+
 use super::devices::Devices;
 use super::step::Step;
 use super::{Failure, format_intents, signature};
@@ -20,6 +22,7 @@ pub(super) async fn work(
     let (root, path) = (&step.places.root, device.path.as_str());
     let private = step.places.state.join("mounts").join(format_intents::file_name(&device.serial));
     let private = &*private.to_string_lossy();
+    root.await_device(path, Duration::MAX);
     let mut devices = Devices::read(root)?;
     if devices.is_mounted_on(devices.find(device)?, private) {
         step.note("an earlier step was killed, and has left it mounted");

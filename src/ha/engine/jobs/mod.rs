@@ -52,6 +52,8 @@ struct OpenCommand {
     jobs: BTreeMap<usize, OpenJob>,
     /// What [`Engine::await_surveys`] has come to at this look.
     surveys: Option<Result<(), Halt>>,
+    /// The same of [`Engine::await_failovers`].
+    failovers: Option<Result<(), Halt>>,
 }
 
 #[derive(Debug, Default)]
@@ -110,9 +112,10 @@ impl Engine {
 
     /// Follows the jobs of a command, with nothing known of them.
     pub(super) fn open_jobs(&mut self, now: Now, id: CommandId, secrets: Option<Secrets>) {
-        self.jobs
-            .open
-            .insert(id, OpenCommand { begun: now.mono, secrets, jobs: BTreeMap::new(), surveys: None });
+        self.jobs.open.insert(
+            id,
+            OpenCommand { begun: now.mono, secrets, jobs: BTreeMap::new(), surveys: None, failovers: None },
+        );
         self.touch_jobs(now);
     }
 
@@ -150,7 +153,7 @@ impl Engine {
     fn follow_command(&mut self, now: Now, id: CommandId) -> Progress {
         self.close_lost_steps(now, id);
         if let Some(open) = self.jobs.open.get_mut(&id) {
-            open.surveys = None;
+            (open.surveys, open.failovers) = (None, None);
         }
         let Some(all) = self.state.jobs.get(&id) else {
             return Progress::Failed { reason: "its jobs are lost".to_owned() };

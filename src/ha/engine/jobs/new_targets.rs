@@ -17,6 +17,7 @@ use crate::ha::jobs::task::Change;
 use crate::ha::ocf::Outcome;
 use crate::ha::protocol::Action;
 use crate::ha::state::JobRecord;
+use crate::ha::status::{HostState, Phase};
 
 /// A first mount may fail because the MGS fails over at that moment: the job fails with so many.
 const MOUNTS: usize = 3;
@@ -59,6 +60,7 @@ impl Engine {
                     self.unmount(look, target, home)?;
                 }
                 self.await_predecessors(&system, target)?;
+                self.await_failovers(look, &system)?;
                 self.check_index(look, &system, target, tried)?;
                 Change::FirstMount(format)
             }
@@ -106,6 +108,39 @@ impl Engine {
             return Err(Halt::Fails(format!("it is formatted, but {name} is not in service")));
         }
         Err(Halt::Waits(format!("it is formatted, and is mounted when {name} runs")))
+    }
+
+    /// Targets in service go first. The MGS registers a new one only when each node has given up its lock on the configuration
+    /// (`mgs_revoke_lock` in `lustre/mgs/mgs_handler.c`), and waits minutes for a dead one. A server starts one target at a time
+    /// (`server_start_lock` in `lustre/target/tgt_mount.c`), so a failover would wait as long.
+    fn await_failovers(&mut self, look: &Look, system: &FileSystem) -> Result<(), Halt> {
+        if let Some(known) = self.jobs.open.get(&look.command).and_then(|open| open.failovers.clone()) {
+            return known;
+        }
+        let sharing = self.config.file_systems.values().filter(|other| other.mgs.name == system.mgs.name);
+        let awaited = sharing.flat_map(|other| &other.targets).find(|target| self.is_on_its_way(target));
+        let found = awaited.map_or(Ok(()), |target| {
+            Err(Halt::Waits(format!("it is formatted, and is mounted when {} runs again", target.name)))
+        });
+        if let Some(open) = self.jobs.open.get_mut(&look.command) {
+            open.failovers = Some(found.clone());
+        }
+        found
+    }
+
+    /// Whether a target is meant to run, and does not, or on a host that has fallen silent.
+    fn is_on_its_way(&self, target: &Target) -> bool {
+        let resource = self.config.resources.get(&target.resource);
+        let Some(group) = resource.and_then(|resource| self.config.groups.get(&resource.group)) else {
+            return false;
+        };
+        let host = self.target_location(target).and_then(|host| self.hosts.get(host));
+        let phase = self.groups.get(&group.id).map(|entry| entry.phase);
+        host.is_none_or(|host| host.state != HostState::Connected)
+            && self.is_managed(&group.id)
+            && !self.is_stopped_by_operator(group)
+            && !self.is_to_be_down(&target.resource)
+            && !matches!(phase, Some(Phase::Failed | Phase::Frozen))
     }
 
     /// The MGS must not know the index, unless from a first mount of this very target. After that one, the agent would force it.
