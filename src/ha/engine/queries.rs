@@ -6,6 +6,7 @@ use super::machine::Engine;
 use crate::ha::command::{Denied, DeniedKind};
 use crate::ha::ids::{HostId, OrderId, ReplyToken};
 use crate::ha::jobs::task::Query;
+use crate::ha::ocf::Outcome;
 use crate::ha::protocol::{Finished, Operation, RUNS_TASKS, Refusal};
 use crate::time::{Mono, Now};
 
@@ -55,7 +56,7 @@ impl Engine {
 
     pub(super) fn query_answered(&mut self, now: Now, finished: Finished) {
         let Finished { order, outcome, reason, .. } = finished;
-        let answer = if outcome.succeeded() { Ok(reason) } else { Err(outcome.with_reason(&reason)) };
+        let answer = if outcome.succeeded() { Ok(reason) } else { Err(why(&outcome, reason)) };
         self.end_query(now, order, answer);
     }
 
@@ -84,5 +85,14 @@ impl Engine {
     fn pass_back(&mut self, token: ReplyToken, answer: Result<String, String>) {
         let answer = answer.map_err(|message| Denied { kind: DeniedKind::Conflict, message });
         self.effect(Effect::Answer { token, answer });
+    }
+}
+
+/// The exit code of a query says nothing.
+fn why(outcome: &Outcome, reason: String) -> String {
+    if matches!(outcome, Outcome::Exited(_)) && !reason.is_empty() {
+        reason
+    } else {
+        outcome.with_reason(&reason)
     }
 }

@@ -100,3 +100,22 @@ pub struct StepEnd {
     /// Why it has failed, in one line.
     pub reason: String,
 }
+
+impl StepEnd {
+    /// Whether the step or its program got SIGKILL or SIGTERM, as when its server is rebooted. The second has the code of a shell.
+    pub fn was_killed(&self) -> bool {
+        matches!(self.outcome, Outcome::Signaled(9 | 15) | Outcome::Exited(137 | 143))
+    }
+}
+
+/// An exit code is that of Lustre's programs, not one of a resource agent.
+impl std::fmt::Display for StepEnd {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match (&self.outcome, self.reason.as_str()) {
+            (Outcome::Exited(code), "") => write!(f, "exit code {code}"),
+            (Outcome::Exited(code), reason) => write!(f, "exit code {code}: {reason}"),
+            (Outcome::Lost, reason) => write!(f, "its end is not known: {reason}"),
+            (other, reason) => f.write_str(&other.with_reason(reason)),
+        }
+    }
+}

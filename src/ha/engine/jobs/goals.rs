@@ -132,7 +132,7 @@ impl Engine {
         match look.ends.last() {
             Some(end) if end.outcome.succeeded() || was_made(&end.reason) => return Ok(()),
             Some(end) if end.outcome != Outcome::Lost || is_plugin => {
-                return Err(Halt::Fails(end.outcome.with_reason(&end.reason)));
+                return Err(Halt::Fails(end.to_string()));
             }
             _ => {}
         }
@@ -186,7 +186,7 @@ impl Engine {
         match look.ends.last() {
             _ if !host.is_up() => self.ask_whether_off(look.now, id),
             Some(end) if !end.outcome.succeeded() && end.outcome != Outcome::Lost => {
-                return Err(Halt::Fails(end.outcome.with_reason(&end.reason)));
+                return Err(Halt::Fails(end.to_string()));
             }
             Some(end) if end.outcome.succeeded() => {}
             _ if is_told || host.heartbeat == 0 => {}

@@ -19,8 +19,8 @@ use crate::ha::protocol::Action;
 use crate::ha::state::JobRecord;
 use crate::ha::status::{HostState, Phase};
 
-/// A first mount may fail because the MGS fails over at that moment: the job fails with so many.
-const MOUNTS: usize = 3;
+/// A step may be killed, and a first mount may fail because the MGS fails over at that moment: the job fails with so many.
+const TRIES: usize = 3;
 /// How old what the MGS has said of its indexes may be.
 const INDEX_AGE: Duration = Duration::from_secs(30);
 
@@ -55,7 +55,7 @@ impl Engine {
                 Change::Format(format)
             }
             Condition::Formatted { tried } => {
-                give_up_after(look, MOUNTS)?;
+                give_up_after(look, TRIES)?;
                 if tried {
                     self.unmount(look, target, home)?;
                 }
@@ -184,8 +184,10 @@ fn give_up_after(look: &Look, failures: usize) -> Result<(), Halt> {
     let has_failed = |outcome: &Outcome| !outcome.succeeded() && *outcome != Outcome::Lost;
     let failed = look.ends.iter().filter(|end| has_failed(&end.outcome)).count();
     match look.ends.last() {
-        Some(last) if has_failed(&last.outcome) && failed >= failures => {
-            Err(Halt::Fails(last.outcome.with_reason(&last.reason)))
+        Some(last)
+            if has_failed(&last.outcome) && failed >= if last.was_killed() { TRIES } else { failures } =>
+        {
+            Err(Halt::Fails(last.to_string()))
         }
         // Its device does not show what it says that it has done.
         Some(_) if look.ends.iter().rev().take_while(|end| end.outcome.succeeded()).count() > 2 => {

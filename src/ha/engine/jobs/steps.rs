@@ -48,7 +48,7 @@ impl Engine {
         let again = look.since + self.config.settings.heartbeat_interval;
         match look.ends.last() {
             Some(end) if !end.outcome.succeeded() && look.now.mono < again => {
-                Err(Halt::Waits(format!("is tried again after {}", end.outcome.with_reason(&end.reason))))
+                Err(Halt::Waits(format!("is tried again after {end}")))
             }
             _ => Ok(()),
         }
