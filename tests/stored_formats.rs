@@ -112,3 +112,15 @@ fn state_that_managers_share() {
     assert!(state.configuration.as_ref().is_some_and(|text| text.contains("mkdir -p /run/policy")));
     assert_eq!(log::recover(&log::file(&state).unwrap()).unwrap().state, state);
 }
+
+#[test]
+fn state_with_jobs() {
+    let found = log::recover(&fs::read(sample("ha-state-jobs")).unwrap()).unwrap();
+    let state = found.state;
+    assert_eq!((found.damage, state.last_command.0, state.in_service.len()), (None, 24, 4));
+    assert_eq!((state.retired.len(), state.parameters["scratch"].len()), (1, 8));
+    let last = &state.jobs[&state.last_command].jobs[0];
+    assert_eq!((last.object.as_str(), &last.end), ("scratch-OST0003", &None));
+    assert!(last.steps[0].what.starts_with("mkfs.lustre --ost"));
+    assert_eq!(log::recover(&log::file(&state).unwrap()).unwrap().state, state);
+}

@@ -1,14 +1,15 @@
 //! Lustre's parameters.
 
-use coordinatool::ha::file_system::llog;
 use coordinatool::ha::file_system::parameters::logs::{self, Logs};
 use coordinatool::ha::file_system::parameters::{Parameters, resolve};
+use coordinatool::ha::file_system::{clients, llog};
 
 /// What an MGS and a server print, after a first line `NAME=VALUE` that somebody types. None of it becomes an option of `lctl`,
 /// or a path out of Lustre's folders.
 pub fn logs(data: &[u8]) {
     let text = String::from_utf8_lossy(data).into_owned();
     assert!(llog::targets(&text).len() <= text.lines().count());
+    assert!(clients::nids(&text).len() <= text.lines().count());
     let version = logs::version(&text).unwrap_or((2, 17));
     let read = logs::wanted("testfs0", version, &text).into_iter().take(2).map(|log| (log, text.clone()));
     let logs = Logs::read("testfs0", version, &read.collect::<Vec<_>>());

@@ -23,6 +23,7 @@
 mod changes;
 mod crashes;
 mod drafts;
+mod hsm;
 mod making;
 mod parameters;
 mod stand_ins;

@@ -98,3 +98,23 @@ fn a_server_that_dies_during_an_extension_fails_over() {
     assert_made_once(&cluster, [&mdt, &old, &new]);
     assert_eq!(cluster.seen_by_client("fs"), ["MDT0000", "OST0000", "OST0001"]);
 }
+
+/// A real MGS keeps a registration waiting for a dead server, and that keeps all other mounts of the host waiting.
+#[test]
+fn a_failover_goes_before_a_first_mount() {
+    let (mut cluster, [mdt, old]) = created(patient(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]);
+    let new = cluster.add_disk(1, ON_H0);
+    cluster.write_file_system("fs", &[("MDT0000", &mdt), ("OST0000", &old), ("OST0001", &new)]);
+    cluster.site().hold(&new.serial, "after-label");
+    let command = begin(&cluster, "file-systems/fs/extend");
+    cluster.site().wait_held(&new.serial, "after-label");
+    cluster.power_off("h1");
+    cluster.site().release(&new.serial, "after-label");
+    wait_job(&cluster, command, "fs-OST0001", "when fs-OST0000 runs again");
+
+    let mounts = order_of(&mut cluster, "mounted", |cluster| {
+        cluster.run_client("fence h1");
+        finish(cluster, command);
+    });
+    assert_eq!(mounts, ["fs-OST0000", "fs-OST0001"]);
+}
