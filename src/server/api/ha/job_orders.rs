@@ -35,7 +35,6 @@ struct Body {
     writeconf: bool,
     remove: bool,
     repair: bool,
-    #[serde(alias = "keep")]
     except: Vec<HostId>,
 }
 

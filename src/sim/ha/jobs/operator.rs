@@ -274,13 +274,17 @@ impl World {
     /// What the operator does while a command goes on.
     fn attend(&mut self, running: &JobsStatus) {
         let is_wedged = self.tasks().any(|(.., task)| task.is_wedged);
+        // It waits for targets that start only after the writeconf was repeated.
+        let is_in_vain = self.jobs.operator.again.is_some()
+            && running.command.reason.as_deref() == Some(ALERT)
+            && !self.has_new_targets();
         if running.control == Control::Paused {
             if self.jobs.rng.one_in(3) {
                 self.steer(Steering::Resume);
             }
         } else if running.control == Control::Cancelled {
             // It ends when its processes are gone.
-        } else if (is_wedged && self.calm) || self.meddles(10) {
+        } else if ((is_wedged || is_in_vain) && self.calm) || self.meddles(10) {
             self.steer(Steering::Cancel);
         } else if self.meddles(6) {
             self.steer(Steering::Pause);
