@@ -179,8 +179,8 @@ targets! {
     peer_certificate
     mdt_list
     mdt_listing
-    mdt_tunables
     mgs_logs
+    mdt_tunables
     redis_stamp
     redis_answers
     locator_answer
