@@ -62,7 +62,7 @@ fn parses(words: &[String]) -> Result<(), String> {
             _ => Ok(()),
         },
         (_, "ha") => by::<client::ha::options::Options>(&words[1..]),
-        (_, "ca") => by::<client::ha::options::Options>(words),
+        (_, "ca" | "fs" | "param" | "site" | "storage") => by::<client::ha::options::Options>(words),
         // Typed by the page that has it.
         (_, "psk") => Ok(()),
         (_, word) if client::hsm::is_subcommand(word.as_ref()) => by::<client::hsm::options::Options>(words),
