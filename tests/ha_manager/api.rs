@@ -80,7 +80,8 @@ fn every_path_of_the_openapi_document_is_there() {
             }
             let real = path
                 .replace("{id}", if path.contains("/hosts/") { "h0" } else { "g0" })
-                .replace("{root}", "g0");
+                .replace("{root}", "g0")
+                .replace("{name}", "absent");
             // A dry run of everything that would act; HALO's paths know none, and get what they refuse.
             let body = match (method.as_str(), path.starts_with("/api")) {
                 ("get", _) => String::new(),
@@ -90,7 +91,9 @@ fn every_path_of_the_openapi_document_is_there() {
                 (_, false) => "{}".to_owned(),
             };
             let answer = cluster.ask(&method.to_uppercase(), &real, &body);
-            let known = !matches!(answer.code, 405 | 500) && !answer.body.contains("there is no");
+            // This cluster has no file system: who says so has understood the path.
+            let known = !matches!(answer.code, 405 | 500)
+                && !answer.body.replace("there is no file system", "").contains("there is no");
             // There is no command g0, and its number is no number.
             assert!(known || real.contains("/commands/"), "{method} {path}: {} {}", answer.code, answer.body);
         }
