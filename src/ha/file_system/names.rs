@@ -66,6 +66,14 @@ pub fn is_nid(text: &str) -> bool {
         || text == "0@lo"
 }
 
+/// Whether two NIDs are one: Lustre prints the network `tcp0` as `tcp`.
+pub fn is_same_nid(one: &str, other: &str) -> bool {
+    fn plain(nid: &str) -> &str {
+        nid.strip_suffix('0').filter(|rest| rest.ends_with(char::is_alphabetic)).unwrap_or(nid)
+    }
+    plain(one) == plain(other)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

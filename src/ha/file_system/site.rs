@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Role;
 use super::device::{HostSurvey, MountedTarget, Survey};
 use super::format::MGS;
-use super::names::{check_fsname, parse_target, short_name};
+use super::names::{check_fsname, is_same_nid, parse_target, short_name};
 use super::status::{FileSystemStatus, TargetState, TargetStatus};
 use crate::ha::config::{Config, Resource};
 use crate::ha::ids::HostId;
@@ -206,12 +206,4 @@ impl<'a> Site<'a> {
             mountpoint: mount.target.mountpoint.clone(),
         }
     }
-}
-
-/// `@tcp0` is `@tcp`.
-pub(super) fn is_same_nid(one: &str, other: &str) -> bool {
-    fn short(nid: &str) -> &str {
-        nid.strip_suffix('0').filter(|rest| rest.ends_with(char::is_alphabetic)).unwrap_or(nid)
-    }
-    short(one) == short(other)
 }

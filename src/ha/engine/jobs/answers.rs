@@ -98,13 +98,18 @@ impl Engine {
         &mut self,
         now: Now,
         host: &HostId,
-        words: &[&str],
+        arguments: Vec<String>,
         fresh: Fresh,
     ) -> Result<Arc<Printed>, Halt> {
-        let arguments: Vec<String> = words.iter().map(ToString::to_string).collect();
-        match self.answer(now, host, Topic::Lctl(arguments.clone()), &Query::Lctl(arguments), fresh)? {
+        match self.answer(
+            now,
+            host,
+            Topic::Lctl(arguments.clone()),
+            &Query::Lctl(arguments.clone()),
+            fresh,
+        )? {
             Some(Answer::Printed(printed)) => Ok(printed),
-            _ => Err(Halt::Waits(format!("on {host}: lctl {}", words.join(" ")))),
+            _ => Err(Halt::Waits(format!("on {host}: lctl {}", arguments.join(" ")))),
         }
     }
 

@@ -1,11 +1,11 @@
 //! The next step of a job, by its goal.
 
 use super::answers::Fresh;
-use super::new_targets::is_same_nid;
 use super::{Halt, Look};
 use crate::ha::engine::fences::PowerKind;
 use crate::ha::engine::knowledge::Known;
 use crate::ha::engine::machine::Engine;
+use crate::ha::file_system::names::is_same_nid;
 use crate::ha::file_system::parameters::was_removed_already;
 use crate::ha::ids::{GroupId, HostId, ResourceId};
 use crate::ha::jobs::job::{JobGoal, Place};

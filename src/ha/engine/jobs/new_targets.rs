@@ -10,6 +10,7 @@ use super::answers::Fresh;
 use super::{Halt, Look};
 use crate::ha::engine::machine::Engine;
 use crate::ha::file_system::format::{Condition, Format};
+use crate::ha::file_system::names::is_same_nid;
 use crate::ha::file_system::{FileSystem, Role, Target, llog};
 use crate::ha::ids::HostId;
 use crate::ha::jobs::plan;
@@ -153,13 +154,13 @@ impl Engine {
     ) -> Result<(), Halt> {
         let Some(mgs) = self.serves(&system.mgs).filter(|_| !target.is_mgs) else { return Ok(()) };
         let fresh = Fresh { since: look.since, age: INDEX_AGE };
-        let logs = self.lctl(look.now, &mgs, &["--device", "MGS", "llog_catlist"], fresh)?;
+        let logs = self.lctl(look.now, &mgs, llog::list(), fresh)?;
         if !logs.output.split_whitespace().any(|log| log == target.name) {
             return Ok(());
         }
         if tried {
             let log = format!("{}-client", system.name);
-            let log = self.lctl(look.now, &mgs, &["--device", "MGS", "llog_print", &log], fresh)?;
+            let log = self.lctl(look.now, &mgs, llog::print(&log), fresh)?;
             let own: Vec<&String> =
                 target.hosts.iter().filter_map(|host| system.nids.get(host)).flatten().collect();
             let known = llog::targets(&log.output).remove(&target.name).unwrap_or_default();
@@ -169,14 +170,6 @@ impl Engine {
         }
         Err(Halt::Fails(format!("the MGS knows {} already: choose another index", target.name)))
     }
-}
-
-/// Lustre prints the network `tcp0` as `tcp`.
-pub(super) fn is_same_nid(one: &str, other: &str) -> bool {
-    fn plain(nid: &str) -> &str {
-        nid.strip_suffix('0').filter(|rest| rest.ends_with(char::is_alphabetic)).unwrap_or(nid)
-    }
-    plain(one) == plain(other)
 }
 
 /// Fails once so many steps have, the last among them. One whose end was lost has not failed: its device tells.

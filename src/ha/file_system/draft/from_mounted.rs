@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use super::text::Text;
 use super::{Draft, Registered};
 use crate::ha::file_system::Role;
-use crate::ha::file_system::names::short_name;
-use crate::ha::file_system::site::{Mount, Site, is_same_nid};
+use crate::ha::file_system::names::{is_same_nid, short_name};
+use crate::ha::file_system::site::{Mount, Site};
 use crate::ha::ids::HostId;
 
 /// Drafts a file system that the configuration does not have.

@@ -39,7 +39,7 @@ pub struct Body {
 }
 
 /// Longest reason that is kept, in bytes.
-pub(super) const MAX_REASON: usize = 1000;
+const MAX_REASON: usize = 1000;
 /// Longest maintenance: a year.
 const MAX_MAINTENANCE: u64 = 366 * 24 * 3600;
 

@@ -167,9 +167,7 @@ fn known(engine: &Engine, drafted: &Config) -> Vec<FileSystemStatus> {
 
 /// What the files say, and what is in force besides: a successor may have no files.
 async fn with_drafts(context: &Context, in_force: &Config) -> Result<Config, Vec<String>> {
-    let file = context.config_file.clone();
-    let loaded = tokio::task::spawn_blocking(move || reload::load(&file)).await;
-    let written = loaded.map_err(|error| vec![error.to_string()])??.config;
+    let written = reload::read(&context.config_file).await?.config;
     let mut config = in_force.clone();
     config.file_systems.extend(written.file_systems);
     config.resources.extend(written.resources);

@@ -11,6 +11,7 @@ use super::Operator;
 use crate::ha::command::{Accepted, Command};
 use crate::ha::config::{self, Config};
 use crate::ha::file_system::device::Survey;
+use crate::ha::file_system::parameters::logs::{self, Version};
 use crate::ha::file_system::{FileSystem, Role, Target, clients};
 use crate::ha::ids::HostId;
 use crate::ha::jobs::order::{JobOrder, Retirement};
@@ -23,7 +24,7 @@ type Answer = Result<Response, Problem>;
 /// So many clients are named.
 const NAMED: usize = 50;
 /// The first version with `lctl del_ost` (lctl-del_ost(8)).
-const DEL_OST: [u32; 2] = [2, 16];
+const DEL_OST: Version = (2, 16);
 
 /// What may be said with an order. All of it is optional.
 #[derive(Debug, Default, Deserialize)]
@@ -133,9 +134,8 @@ impl<'a> Given<'a> {
             Some(host) => self.manager.query::<Survey>(&host, Query::Survey { signatures: false }).await.ok(),
             None => None,
         };
-        let version = survey.and_then(|survey| survey.version).unwrap_or_default();
-        let version: Vec<u32> = version.split('.').map_while(|part| part.parse().ok()).collect();
-        if version[..] >= DEL_OST[..] { Retirement::Delete } else { Retirement::Deactivate }
+        let version = survey.and_then(|survey| logs::version(&survey.version?));
+        if version >= Some(DEL_OST) { Retirement::Delete } else { Retirement::Deactivate }
     }
 
     async fn usage(&self, ost: &Target) -> Option<String> {

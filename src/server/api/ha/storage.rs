@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::super::body;
 use super::super::envelope::{Problem, good};
 use super::Operator;
-use super::commands::MAX_REASON;
+use super::commands::check_reason;
 use crate::ha::command::Command;
 use crate::ha::config::Secret;
 use crate::ha::ids::HostId;
@@ -50,9 +50,7 @@ impl Body {
             return Err(wrong(&format!("more than {MAX_BODY} bytes")));
         }
         let body: Self = body::parse(bytes)?;
-        if body.reason.as_ref().is_some_and(|reason| reason.len() > MAX_REASON) {
-            return Err(wrong(&format!("reason: more than {MAX_REASON} bytes")));
-        }
+        check_reason(body.reason.as_deref())?;
         let names = [("plugin", &body.plugin), ("action", &body.action), ("component", &body.component)];
         for (member, name) in names.into_iter().chain(body.arguments.keys().map(|name| ("arguments", name))) {
             if name.is_empty() || name.len() > MAX_NAME || name.contains(char::is_control) {
