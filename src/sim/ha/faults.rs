@@ -248,7 +248,7 @@ impl World {
     }
 
     /// The manager's state is lost, damaged, or an old one comes back.
-    fn state_fault(&mut self, number: usize) {
+    pub(super) fn state_fault(&mut self, number: usize) {
         self.kill_manager(number);
         // Nobody loses what told where things may be, if that is elsewhere than the configuration says.
         let reloads =

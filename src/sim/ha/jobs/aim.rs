@@ -1,6 +1,6 @@
 //! Faults that are aimed at the windows of tasks, and what they hit.
 
-use super::story::{Obstacle, STRANGER};
+use super::story::{NEIGHBOUR, Obstacle, STRANGER};
 use super::tasks::Window;
 use crate::ha::file_system::format::{Format, FormatIntent, Stage};
 use crate::ha::ids::OrderId;
@@ -16,6 +16,8 @@ pub(in crate::sim::ha) enum Blow {
     PowerCut,
     Agent,
     Manager,
+    /// The manager's state is lost, damaged, or an old one.
+    State,
     Network,
     Hang,
     Steer(Steering),
@@ -53,7 +55,7 @@ impl World {
 
     /// Whether a program fails by itself now.
     pub(super) fn program_fails(&mut self) -> bool {
-        let fails = !self.jobs.story.outage && self.happens(self.jobs.story.trouble);
+        let fails = self.jobs.story.incident.is_none() && self.happens(self.jobs.story.trouble);
         self.jobs.report.failures += u64::from(fails);
         fails
     }
@@ -63,7 +65,10 @@ impl World {
         let mut time = self.task_time();
         let mut is_stuck = window == Some(Window::Registered);
         if let Some(window) = window {
-            time = time.max(self.aim(host, window, time));
+            (time, is_stuck) = match self.incident_in(window, time) {
+                Some(stay) => stay,
+                None => (time.max(self.aim(host, window, time)), is_stuck),
+            };
         }
         if window == Some(Window::Offline) && self.meddles(3) {
             // It takes long and cannot be killed, and the operator loses patience.
@@ -96,17 +101,8 @@ impl World {
             let after = self.jobs.rng.below(4 * SECOND);
             self.after(after, Task::Blow { host, blow: Blow::Start });
         }
-        if self.jobs.story.outage
-            && self.jobs.facts.outage_since.is_none()
-            && (window == Window::Relabelled || self.jobs.rng.one_in(4))
-        {
-            let host = self.jobs.rng.below(self.hosts.len() as u64) as usize;
-            // The last window lasts until the manager has seen the new target mounted.
-            let late = if window == Window::Relabelled { 20 * SECOND } else { 0 };
-            self.jobs.facts.outage_since = Some(self.now + late);
-            let is_hung = self.jobs.rng.one_in(2);
-            self.after(late + within, Task::Blow { host, blow: Blow::Outage { is_hung } });
-            return late + time;
+        if window == Window::Offline && self.scenario.faults.manager && self.happens(3) {
+            self.after(within, Task::Blow { host, blow: Blow::State });
         }
         // The later a window, the fewer runs come to it before the faults end.
         let odds = match window {
@@ -128,7 +124,7 @@ impl World {
         if self.calm {
             return;
         }
-        if !matches!(blow, Blow::Manager | Blow::Steer(_) | Blow::Start | Blow::Stop) {
+        if !matches!(blow, Blow::Manager | Blow::State | Blow::Steer(_) | Blow::Start | Blow::Stop) {
             self.hosts[host].touched = self.now;
         }
         match blow {
@@ -140,6 +136,7 @@ impl World {
             }
             Blow::Agent => self.agent_crash(host),
             Blow::Manager => self.manager_crash(self.leader),
+            Blow::State => self.state_fault(self.leader),
             Blow::Network => self.network_fault(host),
             Blow::Hang => {
                 let time = self.some_time();
@@ -178,6 +175,16 @@ impl World {
             if window == Window::Mounting && self.jobs.rng.one_in(2) {
                 self.after(0, Task::Blow { host, blow: Blow::Crash });
             }
+        }
+    }
+
+    /// The same by a target on the same servers, while a first try runs: only its exit code tells whose the index is.
+    pub(super) fn take_index_nearby(&mut self, disk: usize) {
+        let Some((name, Obstacle::IndexTakenNearby)) = self.jobs.story.obstacle.clone() else { return };
+        if self.jobs.disks[disk].name().as_ref() == Some(&name) {
+            let serial = format!("{NEIGHBOUR}{}", self.jobs.disks[disk].serial);
+            self.jobs.disks[0].registered.insert(name.clone(), serial.clone());
+            self.jobs.facts.owners.insert(name, serial);
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-use super::story::SYSTEM;
+use super::story::{NEIGHBOUR, SYSTEM};
 use crate::ha::file_system::device::{Device, MountedTarget, Signature, Survey};
 use crate::ha::file_system::format::{Content, INDEX_IN_USE, MGS};
 use crate::ha::jobs::task::Printed;
@@ -184,7 +184,8 @@ impl World {
         }
         let mut output = String::new();
         for (number, (name, serial)) in registered.iter().enumerate() {
-            let disk = self.jobs.disks.iter().find(|disk| disk.serial == *serial);
+            let disk =
+                self.jobs.disks.iter().find(|disk| disk.serial == serial.trim_start_matches(NEIGHBOUR));
             let mut arguments = disk.into_iter().flat_map(|disk| disk.mountdata.iter().flatten());
             let node = arguments.find_map(|one| one.strip_prefix("--servicenode=")).unwrap_or("10.9.9.9@tcp");
             let (client, all, role) =

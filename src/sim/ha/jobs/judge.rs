@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::tasks::Window;
 use crate::ha::command::Command;
 use crate::ha::engine::Effect;
 use crate::ha::file_system::Role;
@@ -10,11 +11,7 @@ use crate::ha::ids::{CommandId, ReplyToken};
 use crate::ha::jobs::order::{JobOrder, Steering};
 use crate::ha::jobs::task::Change;
 use crate::ha::protocol::{Action, ToAgent};
-use crate::sim::ha::clock::SECOND;
 use crate::sim::ha::world::World;
-
-/// How long a failover may take beyond `detection_time`, with slow fence devices and all targets in their order.
-const FAILOVER: u64 = 60 * SECOND;
 
 /// What the judge knows beside the disks.
 #[derive(Debug, Default)]
@@ -29,14 +26,12 @@ pub(super) struct Facts {
     pub(super) owners: BTreeMap<String, String>,
     /// What an engine was told last about each command.
     steered: BTreeMap<CommandId, ReplyToken>,
-    /// When the outage began.
-    pub(super) outage_since: Option<u64>,
 }
 
 impl World {
     /// An agent is about to write to a disk: nobody else may have it.
-    pub(super) fn judge_access(&mut self, host: usize, disk: usize, change: &Change) {
-        if let Some(other) = self.other_user(host, disk) {
+    pub(super) fn judge_access(&mut self, host: usize, disk: usize, change: &Change, window: Window) {
+        if let Some(other) = self.other_user(host, disk).or_else(|| self.missed_incident(window)) {
             return self.fail(format!("h{host} runs `{change}` while {other}"));
         }
         let found = &self.jobs.disks[disk];
@@ -206,26 +201,6 @@ impl World {
                     order.operation
                 ));
             }
-        }
-    }
-
-    /// After an outage the targets that were in production run again in the usual time. That ends the faults.
-    pub(super) fn judge_outage(&mut self) {
-        let Some(since) = self.jobs.facts.outage_since.filter(|_| !self.calm) else { return };
-        let serves =
-            |host: usize, disk: usize| self.hosts[host].answers() && self.mounted_as(host, disk).is_some();
-        let runs = |disk: &usize| (0..self.hosts.len()).any(|host| serves(host, *disk));
-        let down = (0..self.jobs.disks.len() - 1).find(|disk| !runs(disk));
-        let limit = self.scenario.config.settings.detection_time.as_secs() * SECOND + FAILOVER;
-        match down {
-            None if self.now > since + SECOND => {
-                self.jobs.report.outages += 1;
-                self.calm_down();
-            }
-            Some(disk) if self.now > since + limit => {
-                self.fail(format!("s{disk} has not failed over:\n{}", self.what_is_not_well()));
-            }
-            _ => {}
         }
     }
 

@@ -4,6 +4,7 @@
 
 mod aim;
 mod disks;
+mod incidents;
 mod judge;
 mod operator;
 mod report;
@@ -29,6 +30,7 @@ pub(super) struct Jobs {
     /// What the agents keep across boots, by host and disk.
     intents: BTreeMap<(usize, usize), FormatIntent>,
     operator: operator::Operator,
+    course: incidents::Course,
     facts: judge::Facts,
     rng: Rng,
     pub(super) report: Report,
@@ -41,6 +43,7 @@ impl Jobs {
             disks: Vec::new(),
             intents: BTreeMap::new(),
             operator: Default::default(),
+            course: Default::default(),
             facts: Default::default(),
             rng: Rng::stream(seed, "jobs"),
             report: Report::default(),

@@ -1,12 +1,13 @@
 //! The operator who gives jobs: orders one errand after the other, meddles, and tries again until all is done.
 
 use super::aim::Blow;
+use super::disks::Disk;
 use super::story::{Errand, SYSTEM, configuration};
 use crate::ha::command::{Command, Progress};
 use crate::ha::config::Config;
 use crate::ha::engine::Engine;
 use crate::ha::file_system::FileSystem;
-use crate::ha::file_system::format::Stage;
+use crate::ha::file_system::format::{MGS, Stage};
 use crate::ha::file_system::status::TargetState;
 use crate::ha::jobs::order::{JobOrder, Steering};
 use crate::ha::jobs::status::{Control, JobState, JobsStatus};
@@ -42,12 +43,12 @@ impl World {
     }
 
     /// The commands with jobs that the leader remembers, newest first.
-    fn commands(&self) -> impl Iterator<Item = JobsStatus> {
+    pub(super) fn commands(&self) -> impl Iterator<Item = JobsStatus> {
         let engine = self.engine().into_iter();
         engine.flat_map(|engine| engine.state().jobs.keys().rev().filter_map(|id| engine.jobs_status(*id)))
     }
 
-    fn running_command(&self) -> Option<JobsStatus> {
+    pub(super) fn running_command(&self) -> Option<JobsStatus> {
         let engine = self.engine()?;
         let runs = |id: &_| {
             engine
@@ -100,9 +101,8 @@ impl World {
     pub(in crate::sim::ha) fn run_errands(&mut self) {
         let next = self.jobs.rng.between(500, 3000) * MILLI;
         self.after(next, Task::Errand);
-        self.judge_outage();
         self.walk_the_machine_room();
-        if self.engine().is_none() {
+        if self.follow_incident() || self.engine().is_none() {
             return;
         }
         if let Some(running) = self.running_command() {
@@ -169,6 +169,9 @@ impl World {
             // After a loss of the state there may be nothing to extend.
             errand.order = JobOrder::Create(SYSTEM.to_owned());
         }
+        if self.meddles(3) {
+            self.mount_early();
+        }
         self.jobs.operator.attempts += 1;
         self.jobs.operator.is_redrafted = false;
         self.give(errand, reason);
@@ -205,10 +208,26 @@ impl World {
     fn finish_errand(&mut self) {
         let operator = &mut self.jobs.operator;
         (operator.done, operator.attempts) = (operator.done + 1, 0);
-        if let Some(last) = self.jobs.story.last.clone().filter(|_| self.errand().is_none()) {
+        if self.errand().is_none() {
+            self.reload_last();
+        }
+    }
+
+    /// Loads what must run in the end.
+    pub(super) fn reload_last(&mut self) {
+        if let Some(last) = self.jobs.story.last.clone() {
             let config = Box::new(self.write_draft(last));
             self.command(self.leader, Command::Reload { config });
         }
+    }
+
+    /// Orders the present errand with what must run in the end, whatever goes on.
+    pub(super) fn order_last_draft(&mut self) {
+        let (story, done) = (&mut self.jobs.story, self.jobs.operator.done);
+        story.errands[done].system = story.last.clone();
+        let errand = story.errands[done].clone();
+        self.give(errand, done.to_string());
+        self.jobs.operator.is_redrafted = true;
     }
 
     /// A command has failed at the target that cannot be made. Sooner or later the operator takes that out of the draft.
@@ -219,7 +238,8 @@ impl World {
         if !has_failed || self.jobs.rng.one_in(3) {
             return false;
         }
-        self.jobs.report.refused[obstacle as usize] += 1;
+        let report = &mut self.jobs.report;
+        *report.refused.get_mut(obstacle as usize).unwrap_or(&mut report.taken_nearby) += 1;
         story.errands[self.jobs.operator.done].system = story.last.clone();
         (story.obstacle, self.jobs.operator.is_redrafted) = (None, true);
         true
@@ -322,6 +342,26 @@ impl World {
         self.jobs.report.hands += 1;
         self.activate(host, &path, Cause::Hand);
         self.jobs.operator.by_hand = Some((host, path, self.now + self.jobs.rng.between(3, 20) * SECOND));
+    }
+
+    /// Somebody has mounted a formatted MGT or OST for a moment, and has written to it. An OST only after MDT0000.
+    fn mount_early(&mut self) {
+        let obstacle = self.jobs.story.obstacle.as_ref().map(|(name, _)| name);
+        let disks = &self.jobs.disks;
+        let has_mdt = disks.iter().any(|disk| disk.label.as_ref().is_some_and(|it| it.ends_with("-MDT0000")));
+        let is_ready = |disk: &Disk| match disk.name() {
+            Some(name) if disk.mountdata.is_some() && !disk.has_data && Some(&name) != obstacle => {
+                name == MGS || (name.contains("-OST") && has_mdt)
+            }
+            _ => false,
+        };
+        let Some(disk) = disks.iter().position(is_ready) else { return };
+        if self.tasks().next().is_none() && self.register(disk, false).is_ok() {
+            self.tell(format_args!("s{disk} was mounted by hand"));
+            self.jobs.report.early_mounts += 1;
+            self.relabel(disk);
+            (self.jobs.disks[disk].has_data, self.jobs.disks[disk].is_made) = (true, true);
+        }
     }
 
     /// What only somebody at the servers can mend.

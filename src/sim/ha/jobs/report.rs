@@ -33,6 +33,14 @@ const OBSTACLES: [&str; 6] = [
     "refused: an index that is taken meanwhile",
 ];
 
+/// In the order of [`super::incidents::Incident`].
+const INCIDENTS: [&str; 4] = [
+    "refused: a disk that is taken during a pause",
+    "another index or home while mkfs is stuck",
+    "refused: a disk that the partner does not see",
+    "another disk for a target in service",
+];
+
 report! {
     width 48;
     arrays {
@@ -46,6 +54,8 @@ report! {
         tasks_killed: CANCELS;
         /// Drafts that were ordered and not made, by what is wrong with them.
         refused: OBSTACLES;
+        /// Runs in which this alone went wrong, and was mended.
+        incidents: INCIDENTS;
     }
     /// Events handled by all machines.
     events: "events", true;
@@ -75,6 +85,10 @@ report! {
     edits: "drafts edited", true;
     /// Stopped targets that an administrator mounted on a host that is none of theirs.
     hands: "targets mounted by hand", true;
+    /// Formatted targets that an administrator mounted before any job did.
+    early_mounts: "first mounts by hand", true;
+    /// Drafts that were not made since a target on the same servers took the index during the first mount.
+    taken_nearby: "refused: an index taken on the same servers", true;
     /// Agents of version 2 that a job had to wait for.
     upgrades: "old agents upgraded", true;
     /// Hosts that were lost during a job, and whose targets ran elsewhere in time.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::disks::Disk;
+use super::incidents::{Incident, SPARE};
 use crate::ha::config::{Config, Etcd, Group};
 use crate::ha::file_system::format::label;
 use crate::ha::file_system::{FileSystem, Role, Target};
@@ -17,6 +18,8 @@ use crate::sim::rng::Rng;
 pub(super) const SYSTEM: &str = "fs";
 /// The serial of an OST that is in no configuration.
 pub(super) const STRANGER: &str = "another";
+/// Before the serial of a disk: one of an OST that is in no configuration, and has the same NIDs.
+pub(super) const NEIGHBOUR: &str = "beside ";
 
 /// What happens in a run, beside the faults of its [`Scenario`].
 #[derive(Debug, Clone, Default)]
@@ -33,8 +36,8 @@ pub(super) struct Story {
     pub(super) trouble: u64,
     /// The operator pauses, cancels, edits drafts and starts what is not ready.
     pub(super) meddles: bool,
-    /// The only fault: a host hangs or loses its power during a job, so its targets must fail over in the usual time.
-    pub(super) outage: bool,
+    /// What goes wrong, if nothing else does.
+    pub(super) incident: Option<Incident>,
     /// The host whose agent speaks version 2 until it is upgraded.
     pub(super) old_agent: Option<usize>,
 }
@@ -61,16 +64,26 @@ pub(super) enum Obstacle {
     IndexInUse,
     /// Somebody else registers with its index while it is made.
     IndexTakenMeanwhile,
+    /// A target on the same servers does so, during the first try of its first mount.
+    IndexTakenNearby,
 }
 
 /// Draws a run.
 pub(super) fn draw(seed: u64) -> (Scenario, Story, Vec<Disk>) {
     let mut rng = Rng::stream(seed, "story");
-    let outage = rng.one_in(12);
+    let incident = match rng.below(48) {
+        0..4 => Some(Incident::Outage),
+        4..6 => Some(Incident::TakenMeanwhile),
+        6 => Some(Incident::Redrafted),
+        7 => Some(Incident::NotCabled),
+        8 => Some(Incident::OtherDisk),
+        _ => None,
+    };
+    let is_quiet = incident.is_some();
     let hosts = if rng.one_in(3) { 3 } else { 2 };
-    let mut scenario = site(hosts, outage, &mut rng);
+    let mut scenario = site(hosts, is_quiet, &mut rng);
     let mut author = Author { rng, hosts, targets: Vec::new(), disks: Vec::new() };
-    let is_imported = outage || author.rng.one_in(3);
+    let is_imported = is_quiet || author.rng.one_in(3);
     let first = author.first_system(is_imported);
     let mut errands = Vec::new();
     if is_imported {
@@ -82,7 +95,7 @@ pub(super) fn draw(seed: u64) -> (Scenario, Story, Vec<Disk>) {
     if is_imported || author.rng.one_in(6) {
         author.add(Role::Ost, false);
         let extended = author.system();
-        if !outage && is_imported && author.rng.one_in(6) {
+        if !is_quiet && is_imported && author.rng.one_in(6) {
             // A draft that is loaded, and never ordered.
             scenario.config = configuration(&scenario.config, &extended);
         } else {
@@ -92,41 +105,46 @@ pub(super) fn draw(seed: u64) -> (Scenario, Story, Vec<Disk>) {
         }
     }
     let mut obstacle = None;
-    if let Some(errand) = errands.last_mut().filter(|_| !outage && author.rng.one_in(3)) {
+    if let Some(errand) = errands.last_mut().filter(|_| !is_quiet && author.rng.one_in(3)) {
         let kind = author.obstacle(is_imported);
         obstacle = author.targets.last().map(|target| (target.name.clone(), kind));
         errand.system = Some(author.system());
     }
-    if !outage && obstacle.is_none() && (errands.is_empty() || author.rng.one_in(3)) {
+    if !is_quiet && obstacle.is_none() && (errands.is_empty() || author.rng.one_in(3)) {
         errands.extend(author.maintenance(&mut last));
     }
+    author.prepare(incident);
     let Author { mut rng, disks, .. } = author;
-    scenario.busy = if outage { 200 } else { rng.between(10, 35) + 8 * errands.len() as u64 } * SECOND;
+    scenario.busy = if is_quiet { 200 } else { rng.between(10, 35) + 8 * errands.len() as u64 } * SECOND;
     let story = Story {
         errands,
         last: Some(last),
         obstacle,
-        aim: if outage || rng.one_in(6) { 0 } else { rng.between(3, 9) },
-        trouble: if rng.one_in(2) { rng.between(6, 20) } else { 0 },
-        meddles: !outage && rng.one_in(2),
-        outage,
-        old_agent: (!outage && rng.one_in(12)).then(|| rng.below(hosts as u64) as usize),
+        aim: if is_quiet || rng.one_in(6) { 0 } else { rng.between(3, 9) },
+        trouble: if incident.is_none_or(|one| one == Incident::Outage) && rng.one_in(2) {
+            rng.between(6, 20)
+        } else {
+            0
+        },
+        meddles: !is_quiet && rng.one_in(2),
+        incident,
+        old_agent: (!is_quiet && rng.one_in(12)).then(|| rng.below(hosts as u64) as usize),
     };
     (scenario, story, disks)
 }
 
-/// Hosts without resources, and their faults.
-fn site(hosts: usize, outage: bool, rng: &mut Rng) -> Scenario {
-    let with_etcd = !outage && rng.one_in(10);
+/// Hosts without resources, and their faults. A quiet site has none.
+fn site(hosts: usize, is_quiet: bool, rng: &mut Rng) -> Scenario {
+    let with_etcd = !is_quiet && rng.one_in(10);
     let mut faults = Faults::draw(hosts, rng);
     (faults.hands, faults.reloads) = (false, false);
-    faults.rival &= !with_etcd && !outage;
-    if outage || rng.one_in(3) {
+    faults.rival &= !with_etcd && !is_quiet;
+    if is_quiet || rng.one_in(3) {
         (faults.every, faults.scripts) = (0, 0);
         faults.victims.clear();
         faults.manager = false;
     }
-    if outage || rng.one_in(2) {
+    if is_quiet || rng.one_in(2) {
         faults.operator = 0;
     }
     let mut config = Config { settings: settings(rng), ..Config::default() };
@@ -143,9 +161,9 @@ fn site(hosts: usize, outage: bool, rng: &mut Rng) -> Scenario {
     let mut wiring: Vec<Wiring> = (0..hosts).map(|number| Wiring::draw(number, hosts, rng)).collect();
     for (number, wiring) in wiring.iter_mut().enumerate() {
         wiring.watchdog = wiring.watchdog.filter(|_| !faults.rival).map(|time| time + 2 * SECOND);
-        wiring.wrong_plug = wiring.wrong_plug.filter(|_| !outage);
+        wiring.wrong_plug = wiring.wrong_plug.filter(|_| !is_quiet);
         add_host(&mut config, number, wiring, rng);
-        while outage && config.hosts[&host_id(number)].fencing.is_empty() {
+        while is_quiet && config.hosts[&host_id(number)].fencing.is_empty() {
             add_host(&mut config, number, wiring, rng);
         }
     }
@@ -292,6 +310,7 @@ impl Author {
                 Obstacle::LiveTarget
             }
             (1 | 3, _, Some(_)) if self.rng.one_in(2) => Obstacle::IndexTakenMeanwhile,
+            (1 | 3, _, Some(_)) if self.rng.one_in(2) => Obstacle::IndexTakenNearby,
             (1, _, None) => {
                 self.disks[new].held_by =
                     (0..self.hosts).find(|host| host_id(*host) == self.targets[new].hosts[0]);
@@ -312,6 +331,25 @@ impl Author {
                 disk.has_data = true;
                 Obstacle::ForeignData
             }
+        }
+    }
+
+    /// The disks that an incident needs. It is about the last target.
+    fn prepare(&mut self, incident: Option<Incident>) {
+        let new = self.disks.len() - 1;
+        match incident {
+            Some(Incident::NotCabled) => {
+                self.disks[new].seen_by.retain(|host| host_id(*host) != self.targets[new].hosts[1]);
+            }
+            Some(Incident::OtherDisk) => self.disks.push(Disk {
+                serial: SPARE.1.to_owned(),
+                paths: vec![SPARE.0.to_owned()],
+                seen_by: (0..self.hosts).collect(),
+                label: Some("old-OST0007".to_owned()),
+                has_data: true,
+                ..Disk::default()
+            }),
+            _ => {}
         }
     }
 

@@ -151,12 +151,15 @@ impl World {
         examine(format, &self.content(host, disk, &format.device.path), self.jobs.intents.get(&(host, disk)))
     }
 
-    fn answer_query(&self, host: usize, query: &Query) -> Next {
+    fn answer_query(&mut self, host: usize, query: &Query) -> Next {
         match query {
-            Query::Survey { signatures } => answer(&self.survey(host, *signatures)),
+            Query::Survey { signatures } => {
+                self.incident_after_survey();
+                answer(&self.survey(host, *signatures))
+            }
             Query::Examine(format) => match self.find(host, &format.device) {
                 Some(disk) => answer(&self.condition(host, disk, format)),
-                None => refusal("no such device"),
+                None => answer(&Condition::Refused("no such device".to_owned())),
             },
             Query::Lctl(arguments) => answer(&self.lctl(host, arguments)),
             Query::Output(_) | Query::Plugin(_) => refusal("this query is not simulated"),
@@ -182,7 +185,7 @@ impl World {
                 other => return refusal(other),
             },
             Change::FirstMount(format) => match self.condition(host, disk, format) {
-                Condition::Formatted { .. } if self.use_of(host, disk).is_some() => {
+                Condition::Formatted { .. } if self.mounted_as(host, disk).is_some() => {
                     return refusal("it is mounted");
                 }
                 Condition::Formatted { tried } => {
@@ -198,7 +201,7 @@ impl World {
             },
             Change::Lctl(_) | Change::PowerOff | Change::Plugin(_) => return refusal("it is not simulated"),
         };
-        self.judge_access(host, disk, change);
+        self.judge_access(host, disk, change, window);
         Next::Window(disk, window)
     }
 
@@ -265,6 +268,9 @@ impl World {
         fails: bool,
     ) -> Result<Option<Window>, i32> {
         let (before, tried) = self.task(host, order).map_or((Stage::Formatting, false), |task| task.before);
+        if window == Window::Mounting && !tried && !fails {
+            self.take_index_nearby(disk);
+        }
         let next = match window {
             _ if fails => Err(EIO),
             Window::Mounting => match self.register(disk, false) {
