@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -169,11 +170,25 @@ impl Manager {
         hosts: impl IntoIterator<Item = HostId>,
         query: &Query,
     ) -> Vec<(HostId, Result<T, Denied>)> {
+        self.query_all_within(hosts, query, Duration::MAX).await
+    }
+
+    /// The same for who cannot wait as long as a query may take.
+    pub async fn query_all_within<T: DeserializeOwned + Send + 'static>(
+        &self,
+        hosts: impl IntoIterator<Item = HostId>,
+        query: &Query,
+        patience: Duration,
+    ) -> Vec<(HostId, Result<T, Denied>)> {
         let ask = |host: HostId| {
             let (manager, query) = (self.clone(), query.clone());
             tokio::spawn(async move {
-                let answer = manager.query(&host, query).await;
-                (host, answer)
+                let answer = tokio::time::timeout(patience, manager.query(&host, query)).await;
+                let late = |_| {
+                    let message = format!("no answer within {} s", patience.as_secs());
+                    Err(Denied { kind: DeniedKind::Conflict, message })
+                };
+                (host, answer.unwrap_or_else(late))
             })
         };
         let asked: Vec<_> = hosts.into_iter().map(ask).collect();

@@ -75,10 +75,27 @@ impl Body {
     }
 }
 
-pub(super) async fn order((context, ConnectInfo(caller)): &Operator, body: Body, command: Command) -> Answer {
-    let Body { reason, dry_run, .. } = body;
+/// What a route has to say before and after the engine's consequences.
+#[derive(Debug, Default)]
+pub(super) struct Notes {
+    pub before: Vec<String>,
+    pub after: Vec<String>,
+}
+
+pub(super) async fn order(operator: &Operator, body: Body, command: Command) -> Answer {
+    order_with_notes(operator, command, body.reason, body.dry_run, Notes::default()).await
+}
+
+pub(super) async fn order_with_notes(
+    (context, ConnectInfo(caller)): &Operator,
+    command: Command,
+    reason: Option<String>,
+    dry_run: bool,
+    Notes { before, after }: Notes,
+) -> Answer {
     let order = Order { command, by: caller.to_string(), reason, dry_run };
-    let accepted = context.manager.order(order).await??;
+    let mut accepted = context.manager.order(order).await??;
+    accepted.consequences = [before, accepted.consequences, after].concat();
     Ok(good(if dry_run { StatusCode::OK } else { StatusCode::ACCEPTED }, accepted))
 }
 

@@ -10,6 +10,7 @@ use serde::Deserialize;
 use super::super::envelope::{Problem, good};
 use super::Context;
 use crate::config::suggest::did_you_mean;
+use crate::ha::command::Denied;
 use crate::ha::config::Config;
 use crate::ha::engine::Engine;
 use crate::ha::file_system::device::{HostSurvey, Survey, Surveys};
@@ -184,23 +185,11 @@ async fn surveys(
 ) -> Vec<HostSurvey> {
     let mut hosts: Vec<_> = config.hosts.values().collect();
     hosts.sort_by_key(|host| host.position);
-    let ask = |host: HostId| {
-        let manager = manager.clone();
-        tokio::spawn(async move {
-            let answer =
-                tokio::time::timeout(patience, manager.query::<Survey>(&host, Query::Survey { signatures }));
-            let (survey, error) = match answer.await {
-                Ok(Ok(survey)) => (Some(survey), None),
-                Ok(Err(denied)) => (None, Some(denied.message)),
-                Err(_) => (None, Some(format!("no answer within {} s", patience.as_secs()))),
-            };
-            HostSurvey { host, survey, error }
-        })
+    let hosts = hosts.into_iter().map(|host| host.id.clone());
+    let answers = manager.query_all_within::<Survey>(hosts, &Query::Survey { signatures }, patience).await;
+    let one = |(host, answer): (_, Result<_, Denied>)| {
+        let error = answer.as_ref().err().map(|denied| denied.message.clone());
+        HostSurvey { host, survey: answer.ok(), error }
     };
-    let asked: Vec<_> = hosts.into_iter().map(|host| ask(host.id.clone())).collect();
-    let mut answers = Vec::new();
-    for one in asked {
-        answers.extend(one.await);
-    }
-    answers
+    answers.into_iter().map(one).collect()
 }

@@ -1,29 +1,30 @@
 //! Orders to file systems, targets and the site. What an operator should know first is asked of the servers here.
 
 use axum::body::Bytes;
-use axum::extract::{ConnectInfo, Path};
+use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
 use serde::Deserialize;
 
-use super::super::envelope::{Problem, good, no_such_verb};
-use super::Operator;
-use crate::ha::command::{Accepted, Command};
+use super::super::envelope::{Problem, no_such_verb};
+use super::commands::{Notes, check_reason, order_with_notes};
+use super::{Operator, parameters};
+use crate::ha::command::Command;
 use crate::ha::config::{self, Config};
 use crate::ha::file_system::device::Survey;
 use crate::ha::file_system::parameters::logs::{self, Version};
 use crate::ha::file_system::{FileSystem, Role, Target, clients};
 use crate::ha::ids::HostId;
 use crate::ha::jobs::order::{JobOrder, Retirement};
-use crate::ha::jobs::task::{Printed, Query};
-use crate::server::ha::handle::{Manager, Order};
+use crate::ha::jobs::task::Query;
+use crate::server::ha::handle::Manager;
 use crate::server::ha::reload;
 
 type Answer = Result<Response, Problem>;
 
 /// So many clients are named.
 const NAMED: usize = 50;
-/// The first version with `lctl del_ost` (lctl-del_ost(8)).
+/// The first version with `lctl del_ost`: `lustre/utils/lctl.c` of 2.15 has none, whatever lctl-del_ost(8) says.
 const DEL_OST: Version = (2, 16);
 
 /// What may be said with an order. All of it is optional.
@@ -46,16 +47,16 @@ struct Given<'a> {
     body: Body,
     /// The configuration that it rests on, and whether that is not in force yet.
     config: (Config, bool),
-    /// What goes before and after the engine's consequences.
-    before: Vec<String>,
-    after: Vec<String>,
+    notes: Notes,
 }
 
 impl<'a> Given<'a> {
     async fn new(operator: &'a Operator, bytes: &Bytes) -> Result<Self, Problem> {
         let manager = &operator.0.manager;
-        let (body, config) = (super::super::body::parse(bytes)?, (manager.config().await?, false));
-        Ok(Self { operator, manager, body, config, before: Vec::new(), after: Vec::new() })
+        let body: Body = super::super::body::parse(bytes)?;
+        check_reason(body.reason.as_deref())?;
+        let config = (manager.config().await?, false);
+        Ok(Self { operator, manager, body, config, notes: Notes::default() })
     }
 
     /// Reads the files again.
@@ -64,18 +65,18 @@ impl<'a> Given<'a> {
         let loaded = loaded.map_err(|errors| Problem { code: StatusCode::UNPROCESSABLE_ENTITY, errors })?;
         if loaded.config != self.config.0 {
             let difference = config::difference(&self.config.0, &loaded.config);
-            self.before.extend(difference.into_iter().map(|line| format!("configuration: {line}")));
-            self.before.extend(loaded.warnings.iter().map(|warning| format!("warning: {warning}")));
+            self.notes.before.extend(difference.into_iter().map(|line| format!("configuration: {line}")));
+            self.notes.before.extend(loaded.warnings.iter().map(|warning| format!("warning: {warning}")));
             self.config = (loaded.config, true);
         }
         Ok(())
     }
 
     /// What `lctl get_param` prints where a target runs. `None`: it does not.
-    async fn get_param(&self, target: &Target, arguments: &[&str]) -> Option<Result<Printed, String>> {
+    async fn get_param(&self, target: &Target, arguments: &[&str]) -> Option<Result<String, String>> {
         let host = self.location(target).await?;
         let arguments = ["get_param"].iter().chain(arguments).map(ToString::to_string).collect();
-        Some(self.manager.query(&host, Query::Lctl(arguments)).await.map_err(|denied| denied.message))
+        Some(parameters::values(&host, self.manager.query(&host, Query::Lctl(arguments)).await))
     }
 
     async fn location(&self, target: &Target) -> Option<HostId> {
@@ -95,7 +96,7 @@ impl<'a> Given<'a> {
             told.push("Unmount them first. With --force they wait until the file system is back.".to_owned());
             return Err(Problem { code: StatusCode::CONFLICT, errors: told });
         }
-        self.before.append(&mut told);
+        self.notes.before.append(&mut told);
         Ok(())
     }
 
@@ -107,7 +108,7 @@ impl<'a> Given<'a> {
             Ok(printed) => printed,
             Err(why) => return Some(format!("the clients of {name} cannot be listed: {why}")),
         };
-        let mut nids = clients::nids(&printed.output);
+        let mut nids = clients::nids(&printed);
         let count = nids.len();
         if count > NAMED {
             nids.splice(NAMED.., ["..."]);
@@ -122,10 +123,13 @@ impl<'a> Given<'a> {
         let found = systems
             .find_map(|system| Some((system.targets.iter().find(|ost| ost.name == name)?.clone(), system)));
         let Some((ost, system)) = found else { return Retirement::NoNewObjects };
-        self.after.extend(self.usage(&ost).await);
+        self.notes.after.extend(self.usage(&ost).await);
         if !self.body.remove {
-            self.after.extend([
-                format!("on a client, this moves its files: lfs find MOUNT --ost {name}_UUID -type f -print0 | lfs_migrate -0 -y"),
+            // `lfs migrate` reads names from 2.17 on, and the script goes after 2.20 (lfs_migrate(1)). Its fallback to rsync would give a
+            // file another FID, by which its archived copy is not found. Which version the clients have is not known here.
+            self.notes.after.extend([
+                format!("on a client, this moves its files: lfs find MOUNT --ost {name}_UUID -type f -print0 | lfs migrate -0"),
+                "before Lustre 2.17, end that line with: | lfs_migrate -0 -y --no-rsync".to_owned(),
                 format!("then: coordinatool-client fs retire-ost {name} --remove --mount MOUNT"),
             ]);
             return Retirement::NoNewObjects;
@@ -135,6 +139,11 @@ impl<'a> Given<'a> {
             None => None,
         };
         let version = survey.and_then(|survey| logs::version(&survey.version?));
+        if version.is_none() {
+            self.notes.after.push(format!(
+                "warning: the MGS does not tell its version of Lustre, so it keeps {name} in its logs; repeat this when it answers"
+            ));
+        }
         if version >= Some(DEL_OST) { Retirement::Delete } else { Retirement::Deactivate }
     }
 
@@ -143,8 +152,7 @@ impl<'a> Given<'a> {
             .map(|name| format!("osd-*.{}.{name}", ost.name));
         let arguments: Vec<&str> = ["-n"].into_iter().chain(names.iter().map(String::as_str)).collect();
         let printed = self.get_param(ost, &arguments).await?.ok()?;
-        let numbers: Vec<u64> =
-            printed.output.split_whitespace().map_while(|word| word.parse().ok()).collect();
+        let numbers: Vec<u64> = printed.split_whitespace().map_while(|word| word.parse().ok()).collect();
         let [total, free, objects, unused] = numbers[..] else { return None };
         let (mebibytes, objects) = (total.saturating_sub(free) >> 10, objects.saturating_sub(unused));
         Some(format!(
@@ -164,16 +172,9 @@ impl<'a> Given<'a> {
     }
 
     async fn give(self, order: JobOrder) -> Answer {
-        let (ConnectInfo(caller), Body { reason, dry_run, .. }) = (&self.operator.1, self.body);
         let (config, is_new) = self.config;
         let command = Command::Jobs { order: Box::new(order), config: is_new.then(|| Box::new(config)) };
-        let accepted =
-            self.manager.order(Order { command, by: caller.to_string(), reason, dry_run }).await??;
-        let consequences = [self.before, accepted.consequences, self.after].concat();
-        Ok(good(
-            if dry_run { StatusCode::OK } else { StatusCode::ACCEPTED },
-            Accepted { consequences, ..accepted },
-        ))
+        order_with_notes(self.operator, command, self.body.reason, self.body.dry_run, self.notes).await
     }
 }
 

@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 
 use axum::body::Bytes;
-use axum::extract::{ConnectInfo, Path, Query, State};
+use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use serde::Deserialize;
 
 use super::super::body;
 use super::super::envelope::{Problem, good};
-use super::commands::check_reason;
+use super::commands::{Notes, check_reason, order_with_notes};
 use super::{Context, Operator};
 use crate::config::suggest::did_you_mean;
-use crate::ha::command::Command;
+use crate::ha::command::{Command, Denied};
 use crate::ha::engine::Engine;
 use crate::ha::file_system::parameters::logs::{self, Logs};
 use crate::ha::file_system::parameters::{Parameters, Plan, resolve};
@@ -22,7 +22,7 @@ use crate::ha::file_system::{Role, llog};
 use crate::ha::ids::HostId;
 use crate::ha::jobs::order::{JobOrder, ParameterChange};
 use crate::ha::jobs::task::{self, Printed};
-use crate::server::ha::handle::{Manager, Order};
+use crate::server::ha::handle::Manager;
 
 /// So many logs are read at one time.
 const AT_ONCE: usize = 8;
@@ -66,24 +66,22 @@ struct Body {
 
 /// `POST`
 pub async fn change(
-    (context, ConnectInfo(caller)): Operator,
+    operator: Operator,
     Path(system): Path<String>,
     bytes: Bytes,
 ) -> Result<Response, Problem> {
     let Body { name, value, force, reason, dry_run } = body::parse(&bytes)?;
     check_reason(reason.as_deref())?;
-    let site = Site::of(&context.manager, system).await?;
+    let manager = &operator.0.manager;
+    let site = Site::of(manager, system).await?;
     let name = site.resolve(&name)?;
-    let (parameters, _) = site.read(&context.manager, Some(&name)).await;
+    let (parameters, _) = site.read(manager, Some(&name)).await;
     let Plan { order, notes } = match value {
         Some(value) => parameters.set(&name, &value, force, &site.neighbours)?,
         None => parameters.unset(&name, &site.neighbours)?,
     };
     let command = Command::Jobs { order: Box::new(JobOrder::Parameter(order)), config: None };
-    let mut accepted =
-        context.manager.order(Order { command, by: caller.to_string(), reason, dry_run }).await??;
-    accepted.consequences.extend(notes);
-    Ok(good(if dry_run { StatusCode::OK } else { StatusCode::ACCEPTED }, accepted))
+    order_with_notes(&operator, command, reason, dry_run, Notes { after: notes, ..Notes::default() }).await
 }
 
 /// What the engine knows of a file system.
@@ -156,14 +154,12 @@ impl Site {
                 .query_all::<Printed>(&self.servers | &self.doubtful, &task::Query::Lctl(question))
                 .await
             {
-                match answer {
-                    Ok(_) if !self.servers.contains(&host) => {}
-                    // No server has all parameters, and one that cannot be read does not spoil the others.
-                    Ok(printed) if [0, ENOENT].contains(&printed.code) || !printed.output.is_empty() => {
-                        parameters.answered(&host, &names, &printed.output);
-                    }
-                    Ok(printed) => warnings.push(failure(&host, &printed)),
-                    Err(denied) => warnings.push(denied.message),
+                if answer.is_ok() && !self.servers.contains(&host) {
+                    continue;
+                }
+                match values(&host, answer) {
+                    Ok(printed) => parameters.answered(&host, &names, &printed),
+                    Err(why) => warnings.push(why),
                 }
             }
         }
@@ -204,6 +200,14 @@ async fn lctl(manager: Manager, host: HostId, arguments: Vec<String>) -> Result<
         0 => Ok(printed.output),
         ENOENT if may_be_missing => Ok(printed.output),
         _ => Err(failure(&host, &printed)),
+    }
+}
+
+/// What `lctl get_param` has found. No server has all parameters, and one that cannot be read does not spoil the others.
+pub(super) fn values(host: &HostId, answer: Result<Printed, Denied>) -> Result<String, String> {
+    match answer.map_err(|denied| denied.message)? {
+        printed if [0, ENOENT].contains(&printed.code) || !printed.output.is_empty() => Ok(printed.output),
+        printed => Err(failure(host, &printed)),
     }
 }
 

@@ -3,22 +3,21 @@
 use std::collections::BTreeMap;
 
 use axum::body::Bytes;
-use axum::extract::{ConnectInfo, Path};
+use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::super::body;
-use super::super::envelope::{Problem, good};
+use super::super::envelope::Problem;
 use super::Operator;
-use super::commands::check_reason;
+use super::commands::{Notes, check_reason, order_with_notes};
 use crate::ha::command::Command;
 use crate::ha::config::Secret;
 use crate::ha::ids::HostId;
 use crate::ha::jobs::order::JobOrder;
 use crate::ha::jobs::task::{PluginAction, Query, Secrets};
-use crate::server::ha::handle::Order;
 
 /// No body is longer, in bytes: it must fit into an order.
 const MAX_BODY: usize = 64 << 10;
@@ -68,17 +67,10 @@ fn secrets(given: Option<Value>) -> Result<Secrets, Problem> {
 }
 
 /// `POST /api/v1/ha/hosts/{id}/storage`. What the plugin has no plan for is refused.
-pub async fn change(
-    (context, ConnectInfo(caller)): Operator,
-    Path(host): Path<HostId>,
-    bytes: Bytes,
-) -> Result<Response, Problem> {
+pub async fn change(operator: Operator, Path(host): Path<HostId>, bytes: Bytes) -> Result<Response, Problem> {
     let Body { plugin, action, component, arguments, secrets: given, reason, dry_run } = Body::parse(&bytes)?;
     let (action, secrets) = (PluginAction { plugin, action, component, arguments }, secrets(given)?);
-    let plan: Vec<String> = context.manager.query(&host, Query::Plugin(action.clone())).await?;
+    let plan = operator.0.manager.query(&host, Query::Plugin(action.clone())).await?;
     let command = Command::Jobs { order: Box::new(JobOrder::Plugin { host, action, secrets }), config: None };
-    let mut accepted =
-        context.manager.order(Order { command, by: caller.to_string(), reason, dry_run }).await??;
-    accepted.consequences.extend(plan);
-    Ok(good(if dry_run { StatusCode::OK } else { StatusCode::ACCEPTED }, accepted))
+    order_with_notes(&operator, command, reason, dry_run, Notes { after: plan, ..Notes::default() }).await
 }
