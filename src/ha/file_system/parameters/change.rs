@@ -137,7 +137,7 @@ impl Parameters {
         value::check(typed)?;
         let typed = typed.trim();
         let forced = |why: String| {
-            if force { Ok(typed.to_owned()) } else { Err(format!("{why} (`force` sets it all the same)")) }
+            if force { Ok(typed.to_owned()) } else { Err(format!("{why} (--force sets it all the same)")) }
         };
         let Some(entry) = catalog::find(name, &self.system) else {
             if self.values_of(name).next().is_some() {

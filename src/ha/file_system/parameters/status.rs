@@ -50,12 +50,15 @@ impl ParameterStatus {
         values
     }
 
-    /// The value from which an edit begins: the last that is set, else the one that all servers have, else the default.
+    /// The value from which an edit begins: the last that is set for all that the name stands for, else the one that all servers
+    /// have, else the default. What only some targets have is none.
     pub fn present(&self) -> Option<&str> {
-        match (self.settings.last(), self.live().as_slice()) {
+        let whole = self.settings.iter().rfind(|setting| super::name::covers(&setting.name, &self.name));
+        match (whole, self.live().as_slice()) {
             (Some(setting), _) => Some(&setting.value),
             (None, &[value]) => Some(value),
-            (None, _) => self.description.as_ref()?.default.as_deref(),
+            (None, []) if self.settings.is_empty() => self.description.as_ref()?.default.as_deref(),
+            (None, _) => None,
         }
     }
 }

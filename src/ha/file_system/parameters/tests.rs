@@ -162,12 +162,12 @@ fn settings_are_checked_and_reach_all_servers() {
         (
             &[],
             "max_dirty_mb=4096",
-            "osc.max_dirty_mb takes 0 to 2047 (MiB), not `4096` (`force` sets it all the same)",
+            "osc.max_dirty_mb takes 0 to 2047 (MiB), not `4096` (--force sets it all the same)",
         ),
         (
             &[],
             "osc.max_drity_mb=1",
-            "neither the catalog nor any server has a value `osc.fs-*.max_drity_mb`, did you mean `max_dirty_mb`? (`force` sets it all the same)",
+            "neither the catalog nor any server has a value `osc.fs-*.max_drity_mb`, did you mean `max_dirty_mb`? (--force sets it all the same)",
         ),
         (&[], "at_max=", "the value is empty; `param unset` removes a setting"),
         (&[], "jobid_name=a'b", "a value holds neither apostrophes nor control characters"),
@@ -294,4 +294,22 @@ fn only_a_removal_may_find_nothing() {
         &call("conf_param -d fs.sys.timeout"),
         "error: conf_param: Invalid argument"
     ));
+}
+
+#[test]
+fn an_edit_does_not_begin_from_what_only_some_targets_have() {
+    let (one, own) =
+        ("P osp.fs-OST0000-*.max_create_count=0", "on a osp.fs-OST0000-osc-MDT0000.max_create_count=0");
+    let other = "on a osp.fs-OST0001-osc-MDT0000.max_create_count=64";
+    for (facts, expected) in [
+        (&[][..], Some("20000")),
+        (&[other], Some("64")),
+        (&["P osp.*.max_create_count=64", one, own, other], Some("64")),
+        (&[one, own, other], None),
+        (&[one], None),
+        (&[own, other], None),
+    ] {
+        let status = site((2, 17), facts).status(&["osp.fs-*.max_create_count".to_owned()]);
+        assert_eq!(status.parameters[0].present(), expected, "{facts:?}");
+    }
 }
