@@ -4,9 +4,12 @@
 
 mod ha_client_support;
 
+use std::io::Read;
+use std::os::unix::process::ExitStatusExt;
+
 use ha_client_support::{
     Asked, Manager, Ran, Say, accepted, command, done, good, program, refused, run, run_at_terminal, running,
-    start,
+    start, terminal,
 };
 use harness::{Signal, patience, poll};
 use serde_json::{Value, json};
@@ -254,6 +257,52 @@ fn who_is_asked_back_must_answer() {
     let ran = run_at_terminal(manager.ha_command(&["confirm-off", "oss1"]), "oss1");
     assert_eq!(ran.code, Some(1), "{ran:?}");
     assert_eq!((manager.posts().len(), acts(&manager)), (1, 0));
+}
+
+#[test]
+fn a_question_stays_out_of_the_json_and_ctrl_c_ends_it() {
+    let (manager, (_keyboard, theirs)) = (obedient(), terminal());
+    let mut command = manager.ha_command(&["fs", "create", "fs", "--json"]);
+    command.stdin(theirs);
+    let mut child = start(command);
+    let wanted = "coordinatool-client: would: something happens\nGo on? [y/N] ";
+    let mut said = vec![0; wanted.len()];
+    child.stderr.as_mut().unwrap().read_exact(&mut said).unwrap();
+    rustix::process::kill_process(rustix::process::Pid::from_child(&child), Signal::INT).unwrap();
+    let ended = poll(patience(), || child.try_wait().unwrap()).expect("it ends");
+    assert_eq!((ended.signal(), &*said), (Some(Signal::INT.as_raw()), wanted.as_bytes()));
+    assert_eq!(child.wait_with_output().unwrap().stdout, b"");
+}
+
+/// It would be given without a drain.
+#[test]
+fn a_stop_whose_dry_run_fails_is_not_given() {
+    let manager = Manager::start(|asked, before| match (asked.method.as_str(), before) {
+        (_, 0) => refused(409, &["oss1 says \x1b[2J"]),
+        ("POST", _) => accepted(7, &[]),
+        _ => command(7, done("")),
+    });
+    let ran = manager.ha(&["fs", "stop", "fs", "--yes", "--no-hsm"]);
+    assert_eq!((ran.code, ran.err.as_str()), (Some(1), "coordinatool-client: oss1 says  [2J\n"));
+    assert_eq!(manager.posts().len(), 1);
+}
+
+#[test]
+fn who_steers_a_command_hears_of_that_command() {
+    let manager = Manager::start(|asked, _| match asked.method.as_str() {
+        "POST" => accepted(7, &[]),
+        _ => good(json!({"output": "a\n"})),
+    });
+    for (line, wanted) in [
+        ("command 3 retry --no-wait", "command 3\n"),
+        (
+            "command 3 --json resume --no-wait",
+            "{\"command\":3,\"consequences\":[],\"object\":\"command 3\"}\n",
+        ),
+        ("command 3 --json output 1", "{\"output\":\"a\\n\"}\n"),
+    ] {
+        assert_eq!(manager.ha(&line.split(' ').collect::<Vec<_>>()).out, wanted);
+    }
 }
 
 #[test]

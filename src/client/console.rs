@@ -7,8 +7,14 @@ use std::sync::OnceLock;
 /// What errors begin with.
 pub(super) static PROGRAM: OnceLock<&str> = OnceLock::new();
 
+/// Lines that cannot steer a terminal: they may quote what a program on a server has printed.
+pub(super) fn plain(text: &str) -> String {
+    text.replace(|letter: char| letter.is_control() && !"\t\n".contains(letter), " ")
+}
+
 /// Says why something failed; nobody can be told if that does not work.
 pub(super) fn complain(message: &str) {
+    let message = plain(message);
     let _ = writeln!(io::stderr(), "{}: {message}", PROGRAM.get_or_init(|| "coordinatool-client"));
 }
 

@@ -211,7 +211,7 @@ pub fn script(directory: &Path, name: &str, text: &str) -> PathBuf {
 }
 
 /// A new terminal: the end that stands for the screen and the keyboard, and what a program is given.
-fn terminal() -> (std::fs::File, std::fs::File) {
+pub fn terminal() -> (std::fs::File, std::fs::File) {
     use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
     let ours = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
     grantpt(&ours).unwrap();

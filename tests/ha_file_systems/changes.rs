@@ -67,8 +67,12 @@ fn an_ost_is_emptied_and_taken_away() {
     let site = cluster.site();
     cluster.mount_client("fs");
     site.run(CLIENT, "lfs setstripe -i 0 /mnt/fs/old");
+    let said = refused(&cluster, "fs retire-ost fs-OST0001 --remove --yes --mount /");
+    assert!(said.contains("fs-OST0001 may still get new objects"), "{said}");
+    let long = cluster.client(&["fs", "retire-ost", "fs-OST0000", "--reason", &"x".repeat(1001)]);
+    assert_eq!(long.status.code(), Some(1), "{long:?}");
     let said = cluster.run_client("fs retire-ost fs-OST0000");
-    assert!(said.contains("lfs find MOUNT --ost fs-OST0000_UUID"), "{said}");
+    assert!(said.contains("lfs find MOUNT --ost fs-OST0000_UUID -type f -print0 | lfs migrate -0"), "{said}");
 
     // It gets no new objects, wherever the MDT runs.
     site.run(CLIENT, "lfs setstripe -i 0 /mnt/fs/new");

@@ -1,7 +1,7 @@
 //! HSM work around a stop, with a coordinator and a mover of the embedded Lustre that has the same name.
 
 use harness::ha::Cluster;
-use harness::{Daemon, FSNAME, FileSet, Gate, MoverSettings, Request, Settings, Testbed};
+use harness::{Daemon, FSNAME, FileSet, Gate, MoverSettings, Request, Settings, Signal, Testbed};
 
 use crate::support::*;
 
@@ -25,15 +25,31 @@ fn requests_that_run_end_before_the_stop_and_the_rest_goes_on_after_the_start() 
     let line = |verb: &str| format!("fs {verb} {FSNAME} --hsm-socket {}", bed.api_socket().display());
     let said = cluster.run_client(&(line("stop") + " --dry-run"));
     assert!(said.contains("3 requests") && daemon.status()["locked"] != 1, "{said}");
-    let stop = line("stop") + " --yes";
-    let mut stop = cluster.client_command(&stop.split(' ').collect::<Vec<_>>()).spawn().unwrap();
-    bed.wait("it is locked", || daemon.status()["locked"] == 1);
+    let is_locked = || daemon.status()["locked"] == 1;
+    let begin_stop = || {
+        let stop = line("stop") + " --yes";
+        let stop = cluster.client_command(&stop.split(' ').collect::<Vec<_>>()).spawn().unwrap();
+        bed.wait("it is locked", is_locked);
+        stop
+    };
+
+    // Who thinks better of it leaves no lock behind.
+    let mut stop = begin_stop();
+    rustix::process::kill_process(rustix::process::Pid::from_child(&stop), Signal::INT).unwrap();
+    assert_eq!((stop.wait().unwrap().code(), is_locked()), (Some(130), false));
+
+    let mut stop = begin_stop();
     cluster.settle();
     assert_eq!(cluster.site().mounted().len(), 2);
     gate.open();
     assert!(stop.wait().unwrap().success());
     assert_eq!((cluster.site().mounted().len(), mover.copies()), (0, 3));
 
+    let start = line("start") + " --no-wait";
+    let begun = cluster.client(&start.split(' ').collect::<Vec<_>>());
+    assert!(String::from_utf8_lossy(&begun.stderr).contains("stays locked") && is_locked(), "{begun:?}");
+    let said = String::from_utf8(begun.stdout).unwrap();
+    cluster.run_client(&format!("wait {}", said.split_whitespace().next_back().unwrap()));
     cluster.run_client(&line("start"));
     files.wait_archived();
 }

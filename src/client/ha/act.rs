@@ -97,6 +97,31 @@ fn reporter(json: bool, several: bool) -> Box<dyn Reporter> {
 
 /// Hands in `orders` and waits for their ends, unless that is not wanted.
 pub async fn carry_out(api: &Api, orders: &[Order], acting: &Acting) -> Outcome {
+    carry_out_for(api, orders, acting, None).await
+}
+
+/// What the manager would make of an order; a refusal is told. Unlike [`carry_out`] this leaves Ctrl-C alone, which once caught
+/// never ends the program again.
+pub(super) async fn try_out(api: &Api, order: &Order, acting: &Acting) -> Result<Accepted, Outcome> {
+    let trial = order.clone().with_some("reason", acting.reason.clone()).with("dry_run", true);
+    trial.post(api).await.map_err(|error| {
+        reporter(acting.json, false).failed(&order.about, &error);
+        if is_misread(&error) { Outcome::BadConfiguration } else { Outcome::Failed }
+    })
+}
+
+/// A line for people. With `--json` standard output is not theirs.
+pub(super) fn tell(acting: &Acting, text: &str) {
+    if acting.json { complain(text) } else { say(text) }
+}
+
+/// [`carry_out`] for orders that let another command go on: that one is named and waited for.
+pub(super) async fn carry_out_for(
+    api: &Api,
+    orders: &[Order],
+    acting: &Acting,
+    other: Option<CommandId>,
+) -> Outcome {
     let mut pending: VecDeque<(&str, CommandId)> = VecDeque::new();
     let mut reporter = reporter(acting.json, orders.len() > 1);
     let work = async {
@@ -104,7 +129,8 @@ pub async fn carry_out(api: &Api, orders: &[Order], acting: &Acting) -> Outcome 
         for order in orders {
             let full = order.clone().with_some("reason", acting.reason.clone());
             match full.with_some("dry_run", acting.dry_run.then_some(true)).post(api).await {
-                Ok(accepted) => {
+                Ok(mut accepted) => {
+                    accepted.command = accepted.command.map(|own| other.unwrap_or(own));
                     reporter.accepted(&order.about, &accepted, acting);
                     pending.extend(accepted.command.map(|id| (order.about.as_str(), id)));
                 }
@@ -167,7 +193,7 @@ pub async fn wait_for(api: &Api, id: CommandId, json: bool) -> Outcome {
 }
 
 /// `None` after Ctrl-C, which leaves the line of a terminal clear.
-async fn unless_interrupted<T>(work: impl Future<Output = T>) -> Option<T> {
+pub(super) async fn unless_interrupted<T>(work: impl Future<Output = T>) -> Option<T> {
     tokio::select! {
         result = work => return Some(result),
         _ = tokio::signal::ctrl_c() => clear_line(io::stderr().is_terminal()),
@@ -242,9 +268,10 @@ pub(super) fn nobody(error: &ApiError) -> bool {
     matches!(error, ApiError::NoManager { .. } | ApiError::Forbidden { .. })
 }
 
-/// Only a file that the manager is to read is answered so.
+/// Whether a file that the manager is to read is wrong. Only the body of a request is refused with the same code.
 pub(super) fn is_misread(error: &ApiError) -> bool {
-    matches!(error, ApiError::Refused { status, .. } if *status == 422)
+    let of_body = |error: &String| error.starts_with("the body: ");
+    matches!(error, ApiError::Refused { status, errors } if *status == 422 && !errors.iter().any(of_body))
 }
 
 const LOST: &str = "the manager is gone; waiting for it to come back";

@@ -1,14 +1,14 @@
 //! Commands that are asked back about.
 
-use std::io::{self, BufRead, IsTerminal};
+use std::io::{self, BufRead, IsTerminal, Write};
 
 use serde::Deserialize;
 
-use super::act::{Order, carry_out, is_misread};
+use super::act::{Order, carry_out, is_misread, tell, try_out};
 use super::api::{Api, ApiError};
-use super::options::{Acting, Asking, EtcdCommand};
+use super::options::{Asking, EtcdCommand};
 use super::text::one_line;
-use super::{Outcome, complain, print, say};
+use super::{Outcome, complain, say};
 use crate::ha::command::Accepted;
 
 const WITHOUT: &str = "-y goes on without asking";
@@ -50,11 +50,12 @@ async fn agreement(
     if !can_ask(without) {
         return Err(Outcome::Usage);
     }
-    match carry_out(api, std::slice::from_ref(order), &Acting { dry_run: true, ..Acting::default() }).await {
-        Outcome::Done if agrees() => Ok(()),
-        Outcome::Done => Err(Outcome::Usage),
-        other => Err(other),
+    let consequences = try_out(api, order, &asking.acting).await?.consequences;
+    if consequences.is_empty() {
+        tell(&asking.acting, "would change nothing");
     }
+    consequences.iter().for_each(|line| tell(&asking.acting, &format!("would: {}", one_line(line))));
+    if agrees() { Ok(()) } else { Err(Outcome::Usage) }
 }
 
 /// Says what a command would do, and asks whether to go on. The error is how the program ends if not.
@@ -69,7 +70,8 @@ pub(super) async fn confirm(api: &Api, order: Order, asking: Asking) -> Outcome 
 
 /// Whether the line that is typed is one of those that are `right`; says `otherwise` if it is another.
 fn ask(question: &str, right: &[&str], otherwise: &str) -> bool {
-    print(question);
+    // Standard output may be a file. Who does not see the question does not agree.
+    let _ = write!(io::stderr(), "{question}");
     let mut answer = String::new();
     if io::stdin().lock().read_line(&mut answer).is_err() {
         return false;

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
-use super::act::{Order, carry_out, wait_for};
+use super::act::{Order, carry_out_for};
 use super::api::Api;
 use super::options::Acting;
 use super::text::{moment, now, one_line, span};
 use super::{Outcome, print, say};
+use crate::client::console::plain;
 use crate::client::table::{Table, columns};
 use crate::ha::command::Progress;
 use crate::ha::ids::CommandId;
@@ -47,7 +48,7 @@ pub enum Verb {
     },
 }
 
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 struct Output {
     output: String,
 }
@@ -63,9 +64,11 @@ pub async fn run(api: &Api, CommandOptions { number, json, verb }: CommandOption
         Some(Verb::Output { step }) => {
             let found = api.get::<Output>(&format!("{path}/steps/{step}/output")).await;
             return found.map_or_else(Outcome::failed, |found| {
-                found.output.lines().for_each(|line| {
-                    say(&line.replace(|letter: char| letter.is_control() && letter != '\t', " "))
-                });
+                if json {
+                    say(&serde_json::json!(found).to_string());
+                } else {
+                    found.output.lines().for_each(|line| say(&plain(line)));
+                }
                 Outcome::Done
             });
         }
@@ -84,13 +87,8 @@ pub async fn run(api: &Api, CommandOptions { number, json, verb }: CommandOption
         }
     };
     let order = Order::new(format!("{path}/{word}"), &format!("command {number}"));
-    if !goes_on || acting.dry_run || acting.no_wait {
-        return carry_out(api, &[order], &acting).await;
-    }
-    match order.with_some("reason", acting.reason).post(api).await {
-        Ok(_) => wait_for(api, CommandId(number), acting.json).await,
-        Err(error) => Outcome::failed(error),
-    }
+    let acting = Acting { json: json || acting.json, ..acting };
+    carry_out_for(api, &[order], &acting, goes_on.then_some(CommandId(number))).await
 }
 
 fn tree(status: &JobsStatus, now: i64) -> String {

@@ -8,16 +8,18 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::client::daemons::sockets;
+use crate::client::ha::act::{self, Order, try_out, unless_interrupted};
 use crate::client::ha::api::Api;
 use crate::client::ha::options::Acting;
 use crate::client::ha::text::{duration, span};
-use crate::client::ha::{Outcome, complain, say};
+use crate::client::ha::{Outcome, complain};
 use crate::client::hsm::which_daemon::{DIRECTORY, PREFIX};
 use crate::client::remote::{HSM_PORT, RemoteOptions};
 use crate::ha::file_system::status::FileSystemStatus;
 use crate::ops::{Lock, Status};
 
 const HEADING: &str = "HSM";
+const NONE: &str = "no coordinator was found (--hsm-server names one on another host)";
 const LOOK: Duration = Duration::from_millis(500);
 
 /// Which coordinators there are beside those on this host.
@@ -40,10 +42,14 @@ pub struct HsmOptions {
     pub certificate: Option<PathBuf>,
 }
 
-/// With `--json` standard output is the manager's alone.
 fn tell(acting: &Acting, text: &str) {
-    let text = if acting.dry_run { format!("would: {text}") } else { text.to_owned() };
-    if acting.json { complain(&text) } else { say(&text) }
+    act::tell(acting, &format!("{}{text}", if acting.dry_run { "would: " } else { "" }));
+}
+
+/// The command that unlocks.
+fn start_of(name: Option<&str>) -> String {
+    let start = name.map_or("site start".to_owned(), |name| format!("fs start {name}"));
+    format!("`coordinatool-client {start}`")
 }
 
 async fn status(coordinator: &Api) -> Result<Status, String> {
@@ -51,14 +57,29 @@ async fn status(coordinator: &Api) -> Result<Status, String> {
     coordinator.get("/api/v1/hsm/status").await.map_err(failed)
 }
 
-async fn set(coordinator: &Api, lock: Lock) -> Result<(), String> {
+async fn set(coordinator: &Api, name: &str, lock: Lock) -> Result<(), String> {
     let answer = coordinator.post::<Value>("/api/v1/hsm/lock", &json!({ "lock": lock })).await;
-    answer.map(drop).map_err(|error| format!("an HSM coordinator: {error}"))
+    answer.map(drop).map_err(|error| format!("the HSM coordinator of {name}: {error}"))
+}
+
+/// Goes on after one that fails.
+async fn unlock(all: &[(Api, String)], acting: &Acting) -> Outcome {
+    let mut outcome = Outcome::Done;
+    for (coordinator, name) in all {
+        match if acting.dry_run { Ok(()) } else { set(coordinator, name, Lock::Unlocked).await } {
+            Ok(()) => tell(acting, &format!("the HSM coordinator of {name} is unlocked")),
+            Err(why) => outcome = Outcome::failed(format!("{why}; it may be locked still")),
+        }
+    }
+    outcome
 }
 
 impl HsmOptions {
     /// The coordinators of one file system, or of all that the manager has.
     async fn coordinators(&self, manager: &Api, name: Option<&str>) -> Result<Vec<(Api, Status)>, String> {
+        if self.no_hsm {
+            return Ok(Vec::new());
+        }
         let local = sockets(Path::new(DIRECTORY), PREFIX).into_iter().filter(|socket| socket.listens);
         let local =
             local.filter(|socket| name.is_none_or(|name| name == socket.fsname)).map(|socket| socket.path);
@@ -68,7 +89,7 @@ impl HsmOptions {
                 RemoteOptions { server: Some(server.clone()), certificate: self.certificate.clone() };
             all.extend(options.open(HSM_PORT)?.map(Api::remote));
         }
-        if self.no_hsm || all.is_empty() {
+        if all.is_empty() {
             return Ok(Vec::new());
         }
         let names = match name {
@@ -89,16 +110,39 @@ impl HsmOptions {
         Ok(found)
     }
 
-    /// Locks the coordinators, and waits for the requests that run.
-    pub(super) async fn drain(
+    /// Drains for an order that the manager would accept, before and after. If it is not to be given, no lock of ours stays.
+    pub(super) async fn drain_for(
+        &self,
+        manager: &Api,
+        order: &Order,
+        name: Option<&str>,
+        acting: &Acting,
+    ) -> Result<(), Outcome> {
+        try_out(manager, order, acting).await?;
+        let mut locked = Vec::new();
+        let work = async {
+            self.drain(manager, name, acting, &mut locked).await.map_err(Outcome::failed)?;
+            if locked.is_empty() { Ok(()) } else { try_out(manager, order, acting).await.map(drop) }
+        };
+        let result = unless_interrupted(work).await.unwrap_or(Err(Outcome::Interrupted));
+        if result.is_err() {
+            complain("nothing was stopped");
+            unless_interrupted(unlock(&locked, acting)).await;
+        }
+        result
+    }
+
+    /// Locks the coordinators, and waits for the requests that run. `locked` gets those that were not locked before.
+    async fn drain(
         &self,
         manager: &Api,
         name: Option<&str>,
         acting: &Acting,
+        locked: &mut Vec<(Api, String)>,
     ) -> Result<(), String> {
         let all = self.coordinators(manager, name).await?;
         if all.is_empty() && !self.no_hsm {
-            tell(acting, "no HSM work is drained: no coordinator runs on this host (--hsm-server names one)");
+            tell(acting, &format!("no HSM work is drained: {NONE}"));
         }
         for (coordinator, status) in &all {
             let (name, running) = (&status.fsname, status.running.sum());
@@ -108,7 +152,9 @@ impl HsmOptions {
                 &format!("the HSM coordinator of {name} is locked; {running} requests that run have {wait}"),
             );
             if !acting.dry_run && status.lock == Lock::Unlocked {
-                set(coordinator, Lock::Locked).await?;
+                // Before the request: it may arrive although its answer does not.
+                locked.push((coordinator.clone(), name.clone()));
+                set(coordinator, name, Lock::Locked).await?;
             }
         }
         let began = Instant::now();
@@ -127,18 +173,55 @@ impl HsmOptions {
         Ok(())
     }
 
-    /// Unlocks the coordinators.
-    pub(super) async fn resume(&self, manager: &Api, name: Option<&str>, acting: &Acting) -> Outcome {
-        let unlock = async {
-            let all = self.coordinators(manager, name).await?;
-            for (coordinator, status) in all.iter().filter(|(_, status)| status.lock == Lock::Locked) {
-                tell(acting, &format!("the HSM coordinator of {} is unlocked", status.fsname));
-                if !acting.dry_run {
-                    set(coordinator, Lock::Unlocked).await?;
+    /// After an order that starts: unlocks the coordinators if the targets are known to run.
+    pub(super) async fn resume(
+        &self,
+        manager: &Api,
+        name: Option<&str>,
+        acting: &Acting,
+        outcome: Outcome,
+    ) -> Outcome {
+        if outcome != Outcome::Done || acting.no_wait {
+            return self.remind(manager, name, acting, outcome).await;
+        }
+        let again = format!("one that is locked stays so until the next {}", start_of(name));
+        let work = async {
+            match self.coordinators(manager, name).await {
+                Err(why) => Outcome::failed(format!("{why}\nthe targets are not concerned; {again}")),
+                // A lock lasts over a restart, and a coordinator may start only when it can mount the file system.
+                Ok(all) if all.is_empty() && !self.no_hsm => {
+                    tell(acting, &format!("HSM: {NONE}; {again}"));
+                    Outcome::Done
                 }
+                Ok(all) => unlock(&only_locked(all), acting).await,
             }
-            Ok::<_, String>(())
         };
-        unlock.await.map_or_else(Outcome::failed, |()| Outcome::Done)
+        unless_interrupted(work).await.unwrap_or(Outcome::Interrupted)
     }
+
+    /// Says which coordinators stay locked, and passes `outcome` on.
+    pub(super) async fn remind(
+        &self,
+        manager: &Api,
+        name: Option<&str>,
+        acting: &Acting,
+        outcome: Outcome,
+    ) -> Outcome {
+        if !acting.dry_run
+            && let Some(Ok(all)) = unless_interrupted(self.coordinators(manager, name)).await
+        {
+            for (_, system) in only_locked(all) {
+                complain(&format!(
+                    "the HSM coordinator of {system} stays locked; when no command is at work any more, {} unlocks it",
+                    start_of(name)
+                ));
+            }
+        }
+        outcome
+    }
+}
+
+fn only_locked(all: Vec<(Api, Status)>) -> Vec<(Api, String)> {
+    let locked = all.into_iter().filter(|(_, status)| status.lock == Lock::Locked);
+    locked.map(|(coordinator, status)| (coordinator, status.fsname)).collect()
 }

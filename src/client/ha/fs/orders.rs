@@ -6,12 +6,13 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::drain::HsmOptions;
-use crate::client::ha::act::{Order, carry_out};
+use crate::client::ha::act::{Order, carry_out, try_out};
 use crate::client::ha::api::{Api, segment};
 use crate::client::ha::options::{Acting, Asking};
 use crate::client::ha::text::{hosts, one_line};
 use crate::client::ha::{Outcome, confirmation};
-use crate::system::program::{self, Keep};
+use crate::ha::file_system::parameters::status::ParametersStatus;
+use crate::system::program::{self, Keep, Output, Running};
 
 /// What changes a file system.
 #[derive(Debug, Subcommand)]
@@ -147,25 +148,17 @@ pub async fn run(api: &Api, order: FsOrder) -> Outcome {
         FsOrder::Start { name, hsm, acting } => {
             start(api, system(&name, "start"), Some(&name), &hsm, &acting).await
         }
-        FsOrder::Stop { name, stopping } => stop(api, system(&name, "stop"), Some(&name), &stopping).await,
+        FsOrder::Stop { name, stopping } => {
+            stop(api, system(&name, "stop"), Some(&name), &stopping, false).await
+        }
         FsOrder::Nids { name, writeconf, stopping } => {
-            let acting = &stopping.asking.acting;
-            match stop(api, system(&name, "nids").with("writeconf", writeconf), Some(&name), &stopping).await
-            {
-                Outcome::Done if !acting.no_wait => stopping.hsm.resume(api, Some(&name), acting).await,
-                other => other,
-            }
+            stop(api, system(&name, "nids").with("writeconf", writeconf), Some(&name), &stopping, true).await
         }
         FsOrder::RetireOst { target, remove: false, asking, .. } => {
             carry_out(api, &[on("targets", &target, "retire")], &asking.acting).await
         }
         FsOrder::RetireOst { target, mount, asking, .. } => {
-            if let Some(mount) = mount
-                && let Err(why) = is_empty(&target, &mount).await
-            {
-                return Outcome::failed(why);
-            }
-            confirmation::confirm(api, on("targets", &target, "retire").with("remove", true), asking).await
+            remove(api, &target, mount.as_deref(), &asking).await.unwrap_or_else(|outcome| outcome)
         }
         FsOrder::Check { target, repair, asking } => {
             let asking = Asking { yes: asking.yes || !repair, ..asking };
@@ -183,30 +176,59 @@ pub async fn site(api: &Api, order: SiteOrder) -> Outcome {
     };
     let to = |path| Order::at(path, "site").with("except", except);
     match order {
-        SiteOrder::Shutdown { stopping, .. } => stop(api, to("site/shutdown"), None, &stopping).await,
+        SiteOrder::Shutdown { stopping, .. } => stop(api, to("site/shutdown"), None, &stopping, false).await,
         SiteOrder::Start { hsm, acting, .. } => start(api, to("site/start"), None, &hsm, &acting).await,
     }
 }
 
 async fn start(api: &Api, order: Order, name: Option<&str>, hsm: &HsmOptions, acting: &Acting) -> Outcome {
+    hsm.resume(api, name, acting, carry_out(api, &[order], acting).await).await
+}
+
+/// HSM work is drained only for an order that the operator wants. One that `restarts` the targets lets it go on.
+async fn stop(api: &Api, order: Order, name: Option<&str>, stopping: &Stopping, restarts: bool) -> Outcome {
+    let Stopping { force, hsm, asking } = stopping;
+    let (order, acting) = (order.with("force", *force), &asking.acting);
+    let prepared = async {
+        confirmation::agreed(api, &order, asking).await?;
+        hsm.drain_for(api, &order, name, acting).await
+    };
+    if let Err(outcome) = prepared.await {
+        return outcome;
+    }
     match carry_out(api, &[order], acting).await {
-        Outcome::Done => hsm.resume(api, name, acting).await,
-        other => other,
+        outcome if restarts => hsm.resume(api, name, acting, outcome).await,
+        Outcome::Done => Outcome::Done,
+        // Some targets may be stopped, or the command may go on.
+        outcome => hsm.remind(api, name, acting, outcome).await,
     }
 }
 
-/// HSM work is drained only for an order that the manager would accept, and that the operator wants.
-async fn stop(api: &Api, order: Order, name: Option<&str>, stopping: &Stopping) -> Outcome {
-    let Stopping { force, hsm, asking } = stopping;
-    let order = order.with("force", *force);
-    if let Err(outcome) = confirmation::agreed(api, &order, asking).await {
-        return outcome;
+/// The walk may take hours, so all else that can speak against the order comes before it.
+async fn remove(api: &Api, ost: &str, mount: Option<&Path>, asking: &Asking) -> Result<Outcome, Outcome> {
+    let order = on("targets", ost, "retire").with("remove", true);
+    if mount.is_some() {
+        try_out(api, &order, &asking.acting).await?;
+        gets_no_objects(api, ost).await.map_err(Outcome::failed)?;
     }
-    let would_go = asking.acting.dry_run || order.clone().with("dry_run", true).post(api).await.is_ok();
-    if would_go && let Err(why) = hsm.drain(api, name, &asking.acting).await {
-        return Outcome::failed(why);
+    confirmation::agreed(api, &order, asking).await?;
+    if let Some(mount) = mount {
+        is_empty(ost, mount).await.map_err(Outcome::failed)?;
     }
-    carry_out(api, &[order], &asking.acting).await
+    Ok(carry_out(api, &[order], &asking.acting).await)
+}
+
+/// Else a file that is made behind the walk would be lost.
+async fn gets_no_objects(api: &Api, ost: &str) -> Result<(), String> {
+    let system = ost.rsplit_once('-').map_or(ost, |(system, _)| system);
+    let limit = segment(&format!("osp.{ost}-osc-MDT*.max_create_count"));
+    let path = format!("/api/v1/ha/file-systems/{}/parameters?name={limit}", segment(system));
+    let status: ParametersStatus = api.get(&path).await.map_err(|error| error.to_string())?;
+    if status.parameters.iter().any(|limit| limit.live() == ["0"]) {
+        return Ok(());
+    }
+    let first = format!("{ost} may still get new objects; first: coordinatool-client fs retire-ost {ost}");
+    Err([vec![first], status.warnings].concat().join("\n"))
 }
 
 /// Only a walk through the whole file system tells: an OST always holds objects that no file has.
@@ -219,11 +241,14 @@ async fn is_empty(ost: &str, mount: &Path) -> Result<(), String> {
     }
     let mut find = program::command("lfs");
     find.arg("find").arg(&mount).args(["--ost", &format!("{ost}_UUID"), "-type", "f"]);
-    let found = program::run(&mut find, b"", Keep::First(4096), Duration::MAX).await;
-    let found = found.map_err(|error| format!("lfs find: {error}"))?;
-    match found.output.text().lines().next() {
-        Some(file) => Err(format!("files are left on {ost}, as {}", one_line(file))),
-        None if found.status.success() => Ok(()),
-        None => Err(format!("lfs find has failed ({}): {}", found.status, one_line(&found.errors.text()))),
+    // A few names are enough: more end the walk.
+    let (mut files, mut errors) = (Output::new(Keep::All(4096)), Output::new(Keep::First(4096)));
+    let walk = async { Running::start(&mut find, b"")?.finish(&mut files, &mut errors, Duration::MAX).await };
+    let ended = walk.await;
+    match (files.text().lines().next(), ended) {
+        (Some(file), _) => Err(format!("files are left on {ost}, as {}", one_line(file))),
+        (None, Ok(status)) if status.success() => Ok(()),
+        (None, Ok(status)) => Err(format!("lfs find has failed ({status}): {}", one_line(&errors.text()))),
+        (None, Err(error)) => Err(format!("lfs find: {error}")),
     }
 }
