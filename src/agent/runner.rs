@@ -97,7 +97,7 @@ impl Runner {
             // From here to its beginning nothing else happens.
             _ if unwanted => (Outcome::Signaled(KILL), "killed before it began".to_owned(), None),
             Ok((script, timeout, advised)) => {
-                let called = as_the_kernel_calls_it(&self.places.root, &operation).await;
+                let called = as_the_kernel_calls_it(&self.places, &operation).await;
                 let called = called.as_ref().unwrap_or(&operation);
                 let (outcome, reason) = self.execute(order, called, &script, timeout).await;
                 let (outcome, reason) = contradict(&self.places.root, &operation, outcome, reason).await;
@@ -256,13 +256,20 @@ fn prepare_target(root: &Root, resource: &ResourceSpec) -> Result<(), String> {
 
 /// `lustre/Lustre` compares names of devices as text, with what the kernel shows (`lustre_is_mounted` in
 /// `lustre/conf/resource/Lustre`): under another name a mounted target would be neither found nor unmounted.
-async fn as_the_kernel_calls_it(root: &Root, operation: &Operation) -> Option<Operation> {
+async fn as_the_kernel_calls_it(places: &Places, operation: &Operation) -> Option<Operation> {
     if operation.resource.kind != "lustre/Lustre" || operation.action == Action::Start {
         return None;
     }
-    let mount = in_use::mounted(root, &operation.resource).await?;
+    let mount = in_use::mounted(&places.root, &operation.resource).await?;
     let mut called = operation.clone();
     called.resource.parameters.insert("target".to_owned(), mount.source);
+    // What a killed step has left mounted is found, and so is stopped. For a monitor it is not the target at work.
+    let (places, point) = (places.clone(), mount.point.clone());
+    if matches!(operation.action, Action::Probe | Action::Stop)
+        && tokio::task::spawn_blocking(move || task::has_left_mounted(&places, &point)).await.unwrap_or(false)
+    {
+        called.resource.parameters.insert("mountpoint".to_owned(), mount.point);
+    }
     Some(called)
 }
 

@@ -229,7 +229,6 @@ fn offline_work_needs_the_right_target_and_leaves_it_unmounted() {
 
     let replace = || offline(OfflineWork::ReplaceNids(vec![("fs-OST0001".to_owned(), "1@tcp".to_owned())]));
     server.write("lctl.does", "exit 3\nexit 115\n");
-    server.write("umount.does", "exit 32\n");
     assert_eq!(server.change(replace()).0, 3);
     server.calls();
     server.write("mount.does", "exit 22\n");
@@ -239,7 +238,6 @@ fn offline_work_needs_the_right_target_and_leaves_it_unmounted() {
     assert_eq!(
         calls,
         [
-            "umount",
             "mount -t lustre -o nosvc,noclient",
             "mount -t lustre -o nosvc",
             "lctl replace_nids fs-OST0001 1@tcp",
@@ -277,6 +275,11 @@ fn a_query_only_reads_and_its_answer_is_bounded() {
     assert_eq!((plain.nids, plain.version), (words("1@tcp"), Some("2.17.0".to_owned())));
     assert_eq!(plain.devices[0].signature, None);
     assert_eq!(read.devices[0].signature.as_ref().unwrap().kind, "unreadable");
+    for (content, kind) in [("\0\0\0", None), ("\0a\0", Some("unknown data"))] {
+        server.write("dev/sdb", content);
+        let read: Survey = server.ask(Query::Survey { signatures: true }).unwrap();
+        assert_eq!(read.devices[0].signature.as_ref().map(|found| found.kind.as_str()), kind);
+    }
 }
 
 #[test]
@@ -331,6 +334,9 @@ fn a_real_device_is_known_under_another_name() {
     let on = |Loop(path): &Loop| DeviceName { serial: serial.clone(), path: path.display().to_string() };
     let wanted = Format { device: on(&first), ..target("-Lfs:OST0001") };
     assert_eq!(server.examine(&wanted), "Blank");
+    // As on another server, where a process keeps the blank device in the cache.
+    let mut open = fs::File::open(&second.0).unwrap();
+    std::io::copy(&mut open, &mut std::io::sink()).unwrap();
     server.does(Change::Format(wanted.clone()));
     assert_eq!(
         server.examine(&Format { device: on(&second), ..wanted.clone() }),

@@ -118,3 +118,19 @@ fn a_failover_goes_before_a_first_mount() {
     });
     assert_eq!(mounts, ["fs-OST0000", "fs-OST0001"]);
 }
+
+/// The agent has mounted it in a directory of its own, where the resource agent does not look.
+#[test]
+fn an_mgs_that_a_killed_step_leaves_mounted_is_stopped() {
+    let (mut cluster, [mdt]) = created(patient(), [("MDT0000", ON_H0)]);
+    cluster.site().hold(&mdt.serial, "after-registration");
+    let command = begin(&cluster, "file-systems/fs/nids");
+    cluster.site().wait_held(&mdt.serial, "after-registration");
+    begin(&cluster, &format!("commands/{command}/cancel"));
+    assert_eq!(outcome(&mut cluster, command), Err("cancelled".to_owned()));
+    cluster.site().release(&mdt.serial, "after-registration");
+    begin(&cluster, &format!("commands/{command}/retry"));
+    finish(&mut cluster, command);
+    wait_mounted(&cluster, "fs-MDT0000", "h0");
+    assert_eq!(cluster.fenced(), [""; 0]);
+}

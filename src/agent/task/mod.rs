@@ -27,6 +27,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio::process::Command;
 
+pub(super) use self::offline::has_left_mounted;
 use self::step::Step;
 use super::root::Root;
 use crate::ha::ids::OrderId;

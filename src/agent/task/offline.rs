@@ -1,13 +1,20 @@
 //! Work on a target that is mounted nowhere.
 
+use std::fs::File;
+use std::io;
+use std::path::Path;
 use std::time::Duration;
+
+use rustix::fs::{FlockOperation, flock};
 
 use super::devices::Devices;
 use super::step::Step;
-use super::{Failure, format_intents, signature};
+use super::{Failure, Places, format_intents, signature};
 use crate::ha::file_system::device::DeviceName;
 use crate::ha::jobs::task::OfflineWork;
 
+/// In the state directory: where steps mount.
+const MOUNTS: &str = "mounts";
 /// Exit codes of e2fsck(8): up to this one all errors were corrected; with the next, some are left.
 const CORRECTED: u8 = 3;
 const UNCORRECTED: u8 = 4;
@@ -20,29 +27,22 @@ pub(super) async fn work(
     work: &OfflineWork,
 ) -> Result<(), Failure> {
     let (root, path) = (&step.places.root, device.path.as_str());
-    let private = step.places.state.join("mounts").join(format_intents::file_name(&device.serial));
-    let private = &*private.to_string_lossy();
     root.await_device(path, Duration::MAX);
-    let mut devices = Devices::read(root)?;
-    if devices.is_mounted_on(devices.find(device)?, private) {
-        step.note("an earlier step was killed, and has left it mounted");
-        step.run("umount", &[private]).await?;
-        devices = Devices::read(root)?;
-    }
+    let devices = Devices::read(root)?;
     if let Some(how) = devices.in_use(devices.find(device)?) {
         return Err(format!("{path} is in use: {how}").into());
     }
     match signature::read(root, path).await? {
         Some(found) if is_label_of(&found.label, label) => {}
         Some(found) => return Err(format!("{path} holds {found}, not {label}").into()),
-        None => return Err(format!("{path} is blank: it does not hold {label}").into()),
+        None => return Err(format!("{path} has no signature: it is not {label}, or that is damaged").into()),
     }
     match work {
         OfflineWork::Tunefs(arguments) => {
             step.run("tunefs.lustre", &[&arguments[..], &[path.to_owned()]].concat()).await
         }
         OfflineWork::Check { repair } => check(step, path, *repair).await,
-        OfflineWork::ReplaceNids(targets) => replace_nids(step, path, private, targets).await,
+        OfflineWork::ReplaceNids(targets) => replace_nids(step, device, targets).await,
     }
 }
 
@@ -63,11 +63,23 @@ async fn check(step: &Step<'_>, path: &str, repair: bool) -> Result<(), Failure>
     }
 }
 
+/// Whether a step that is over has left something mounted there. Blocks.
+pub(in crate::agent) fn has_left_mounted(places: &Places, point: &str) -> bool {
+    Path::new(point).starts_with(places.state.join(MOUNTS))
+        && lock(places, FlockOperation::NonBlockingLockExclusive).is_ok()
+}
+
+/// Steps share it while they have something mounted.
+fn lock(places: &Places, how: FlockOperation) -> io::Result<File> {
+    let directory = File::open(places.root.path(places.state.join(MOUNTS)))?;
+    flock(&directory, how)?;
+    Ok(directory)
+}
+
 /// As lctl-replace_nids(8) has it.
 async fn replace_nids(
     step: &Step<'_>,
-    path: &str,
-    mountpoint: &str,
+    DeviceName { serial, path }: &DeviceName,
     targets: &[(String, String)],
 ) -> Result<(), Failure> {
     if let Some((target, _)) =
@@ -75,7 +87,11 @@ async fn replace_nids(
     {
         return Err(format!("{target} or its NIDs would be taken for an option").into());
     }
+    let mountpoint = step.places.state.join(MOUNTS).join(format_intents::file_name(serial));
+    let mountpoint = &*mountpoint.to_string_lossy();
     step.places.root.make_mountpoint(mountpoint)?;
+    let _at_work = lock(step.places, FlockOperation::LockShared)
+        .map_err(|error| format!("{mountpoint} cannot be locked: {error}"))?;
     let mount = async |options| step.run("mount", &["-t", "lustre", "-o", options, path, mountpoint]).await;
     // The MGS refuses while anybody is connected (`only_mgs_is_running` in `lustre/mgs/mgs_llog.c`). `noclient` keeps them
     // out, but is new (LU-19746).

@@ -6,6 +6,8 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
+use rustix::fs::{Advice, fadvise};
+
 use super::ask;
 use crate::agent::root::Root;
 use crate::ha::file_system::device::Signature;
@@ -18,22 +20,44 @@ const AMBIVALENT: i32 = 8;
 /// So many bytes at each end of a blank device must be readable: signatures are there.
 const ENDS: u64 = 1 << 20;
 
-/// `None`: it is blank. An error: nobody knows.
+/// `None`: it has none. An error: nobody knows.
 pub(super) async fn read(root: &Root, path: &str) -> Result<Option<Signature>, String> {
-    let unreadable = |why: &str| format!("{path} cannot be read: {}", why.trim());
-    let printed = ask(root, "blkid", &["-p", "-o", "export", path], PATIENCE).await;
-    let printed = printed.map_err(|why| unreadable(&why))?;
-    let signature = match printed.code {
-        0 => parse(&printed.output),
-        NOTHING_FOUND if printed.errors.is_empty() => None,
-        AMBIVALENT => Some(Signature { kind: "several signatures".to_owned(), label: String::new() }),
-        code => return Err(unreadable(&format!("blkid ends with {code}: {}", printed.errors))),
-    };
-    if signature.is_none() {
-        // Of a device whose reads fail, `blkid` says only that it has found nothing (`lowprobe_device` in util-linux).
-        read_ends(&root.path(path)).map_err(|error| unreadable(&error.to_string()))?;
+    Ok(look(root, path).await?.0)
+}
+
+/// What keeps a device from being offered as free. That is also data that `blkid` does not know: a file system that has lost
+/// its first superblock, a volume that is encrypted without a header, the raw device of a database.
+pub(super) async fn describe(root: &Root, path: &str) -> Option<Signature> {
+    match look(root, path).await {
+        Ok((found, is_empty)) => found.or_else(|| (!is_empty).then(|| unlabelled(Signature::UNKNOWN))),
+        Err(_) => Some(unlabelled("unreadable")),
     }
-    Ok(signature)
+}
+
+/// Its signature, and whether its beginning is empty.
+async fn look(root: &Root, path: &str) -> Result<(Option<Signature>, bool), String> {
+    let unreadable = |why: String| format!("{path} cannot be read: {}", why.trim());
+    if let Some(found) = blkid(root, path).await.map_err(unreadable)? {
+        return Ok((Some(found), false));
+    }
+    // Of a device whose reads fail, `blkid` says only that it has found nothing (`lowprobe_device` in util-linux).
+    let is_empty = read_ends(&root.path(path)).map_err(|error| unreadable(error.to_string()))?;
+    // The first answer may have come from the cache. That is dropped no sooner: a target that runs here needs its own.
+    Ok((blkid(root, path).await.map_err(unreadable)?, is_empty))
+}
+
+async fn blkid(root: &Root, path: &str) -> Result<Option<Signature>, String> {
+    let printed = ask(root, "blkid", &["-p", "-o", "export", path], PATIENCE).await?;
+    match printed.code {
+        0 => Ok(parse(&printed.output)),
+        NOTHING_FOUND if printed.errors.is_empty() => Ok(None),
+        AMBIVALENT => Ok(Some(unlabelled("several signatures"))),
+        code => Err(format!("blkid ends with {code}: {}", printed.errors)),
+    }
+}
+
+fn unlabelled(kind: &str) -> Signature {
+    Signature { kind: kind.to_owned(), label: String::new() }
 }
 
 /// What `blkid -p -o export` has printed. Of a blank partition it tells the entry in its disk's table, which is no signature.
@@ -50,12 +74,16 @@ fn unescape(text: &str) -> String {
         .collect()
 }
 
-fn read_ends(path: &Path) -> io::Result<()> {
+/// Reads them from the device itself. True if the first has one byte all over, as that of a new disk.
+fn read_ends(path: &Path) -> io::Result<bool> {
     let mut device = File::open(path)?;
+    // While any process has a device open, Linux keeps what was read of it, whatever other servers write.
+    fadvise(&device, 0, None, Advice::DontNeed)?;
     let size = device.seek(SeekFrom::End(0))?;
     let length = size.min(ENDS);
     let mut bytes = vec![0; length as usize];
-    [0, size - length].into_iter().try_for_each(|offset| device.read_exact_at(&mut bytes, offset))
+    [size - length, 0].into_iter().try_for_each(|offset| device.read_exact_at(&mut bytes, offset))?;
+    Ok(bytes.first().is_none_or(|first| bytes == vec![*first; bytes.len()]))
 }
 
 #[cfg(test)]

@@ -116,7 +116,7 @@ impl Sink for Stream<'_> {
 
 /// Blanks secrets out of bytes that come in parts.
 struct Censor {
-    /// As they are, and as JSON spells them.
+    /// As they are, and as JSON spells them: also in ASCII, as Python writes it.
     secrets: Vec<Vec<u8>>,
     /// What may be the beginning of one.
     held: Vec<u8>,
@@ -126,7 +126,12 @@ impl Censor {
     fn new<'a>(secrets: impl Iterator<Item = &'a String>) -> Self {
         let spellings = |secret: &String| {
             let quoted = serde_json::json!(secret).to_string();
-            [secret.as_bytes().to_vec(), quoted.as_bytes()[1..quoted.len() - 1].to_vec()]
+            let json = &quoted[1..quoted.len() - 1];
+            let unit = |unit| match u8::try_from(unit) {
+                Ok(byte @ ..0x7f) => char::from(byte).to_string(),
+                _ => format!("\\u{unit:04x}"),
+            };
+            [secret.clone(), json.to_owned(), json.encode_utf16().map(unit).collect()].map(String::into_bytes)
         };
         Self {
             secrets: secrets.filter(|secret| !secret.is_empty()).flat_map(spellings).collect(),
@@ -165,13 +170,17 @@ mod tests {
 
     #[test]
     fn a_secret_is_blanked_out_wherever_the_parts_end() {
-        let secrets = ["abc", "abcde", "x\"\ny", ""].map(str::to_owned);
-        let text = b"aabc abcde abcd x\"\ny {\"k\": \"x\\\"\\ny\"} ab";
+        let secrets = ["abc", "abcde", "x\"\ny", "", "ü🔑"].map(str::to_owned);
+        let text = b"\\u00fc\\ud83d\\udd11 aabc abcde abcd x\"\ny {\"k\": \"x\\\"\\ny\"} ab";
         for length in 1..=text.len() {
             let mut censor = Censor::new(secrets.iter());
             let mut shown: Vec<u8> = text.chunks(length).flat_map(|part| censor.pass(part, false)).collect();
             shown.extend(censor.pass(b"", true));
-            assert_eq!(String::from_utf8_lossy(&shown), "a*** *** ***d *** {\"k\": \"***\"} ab", "{length}");
+            assert_eq!(
+                String::from_utf8_lossy(&shown),
+                "*** a*** *** ***d *** {\"k\": \"***\"} ab",
+                "{length}"
+            );
         }
     }
 }

@@ -8,7 +8,7 @@ use tokio::sync::Semaphore;
 use super::devices::Devices;
 use super::{ask, signature};
 use crate::agent::root::Root;
-use crate::ha::file_system::device::{Device, Signature, Survey};
+use crate::ha::file_system::device::{Device, Survey};
 
 /// So many devices are read at once.
 const AT_ONCE: usize = 16;
@@ -21,7 +21,7 @@ pub(super) async fn survey(root: &Root, signatures: bool) -> Result<Survey, Stri
     let mut devices = all.listed();
     if signatures {
         root.program("blkid")?;
-        read_signatures(root, &mut devices).await;
+        read_signatures(root, &mut devices).await?;
     }
     let (nids, version) =
         tokio::join!(lctl(root, &["list_nids"]), lctl(root, &["get_param", "-n", "version"]));
@@ -30,20 +30,20 @@ pub(super) async fn survey(root: &Root, signatures: bool) -> Result<Survey, Stri
     Ok(Survey { devices, targets: all.targets(), nids, version })
 }
 
-async fn read_signatures(root: &Root, devices: &mut [Device]) {
+async fn read_signatures(root: &Root, devices: &mut [Device]) -> Result<(), String> {
     let turns = Arc::new(Semaphore::new(AT_ONCE));
     let begin = |device: &Device| {
         let (root, path, turns) = (root.clone(), device.path.clone(), Arc::clone(&turns));
         tokio::spawn(async move {
             let _turn = turns.acquire().await;
-            signature::read(&root, &path).await
+            signature::describe(&root, &path).await
         })
     };
     let readings: Vec<_> = devices.iter().map(begin).collect();
     for (device, reading) in devices.iter_mut().zip(readings) {
-        let unreadable = || Some(Signature { kind: "unreadable".to_owned(), label: String::new() });
-        device.signature = reading.await.ok().and_then(Result::ok).unwrap_or_else(unreadable);
+        device.signature = reading.await.map_err(|error| error.to_string())?;
     }
+    Ok(())
 }
 
 /// The lines that it prints; none where Lustre is not installed or not loaded.

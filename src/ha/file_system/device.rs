@@ -63,6 +63,11 @@ pub struct Signature {
     pub label: String,
 }
 
+impl Signature {
+    /// The kind that a survey tells where `blkid` finds nothing, but the first MiB is not empty.
+    pub const UNKNOWN: &str = "unknown data";
+}
+
 impl std::fmt::Display for Signature {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.label.as_str() {

@@ -8,7 +8,8 @@ use crate::site::Site;
 
 const MKFS: &str = "mgs|G nomgs|N mdt|M ost|O fsname|L= index|i= mgsnode|mgsnid|m= failnode|failover|f= \
     servicenode|s= param|p= network|t= mountfsoptions|o= comment|u= dryrun|print|n quiet|q verbose|v replace|R \
-    skipmmp force-nohostid|U reformat|r backfstype|b= mkfsoptions|k= device-size|d= stripe-count-hint|c=";
+    skipmmp force-nohostid|U reformat|r backfstype|b= mkfsoptions|k= device-size|d= stripe-count-hint|c= \
+    backfs-mount-opts|B=";
 const TUNEFS: &str = "mgs|G nomgs|N fsname|L= index|i= mgsnode|mgsnid|m= failnode|failover|f= \
     servicenode|s= param|p= network|t= mountfsoptions|o= comment|u= dryrun|print|n quiet|q verbose|v \
     skipmmp force-nohostid|U erase-param|E= erase-params|e writeconf|w";

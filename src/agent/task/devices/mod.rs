@@ -32,6 +32,8 @@ pub(super) struct Block {
     model: Option<String>,
     pub is_read_only: bool,
     is_multipath: bool,
+    /// See [`is_private`].
+    is_private: bool,
     /// The name of the disk that it is a partition of.
     disk: Option<String>,
     /// The names of the devices that are built on it.
@@ -53,6 +55,7 @@ impl Block {
         let link = links.iter().min_by_key(|link| !WORLD_WIDE.iter().any(|kind| link.starts_with(kind)));
         // `mount.lustre` calls a mapped device so, and `lustre/Lustre` compares that as text.
         let mapped = text(directory, "dm/name").map(|name| format!("/dev/mapper/{name}"));
+        let uuid = text(directory, "dm/uuid").unwrap_or_default();
         let model: Vec<_> =
             ["device/vendor", "device/model"].iter().filter_map(|file| text(directory, file)).collect();
         Some(Self {
@@ -61,7 +64,8 @@ impl Block {
             size: sectors.saturating_mul(SECTOR),
             model: directory.join("device/model").exists().then(|| model.join(" ")),
             is_read_only: text(directory, "ro").as_deref() == Some("1"),
-            is_multipath: text(directory, "dm/uuid").is_some_and(|uuid| uuid.starts_with("mpath-")),
+            is_multipath: uuid.starts_with("mpath-"),
+            is_private: is_private(&uuid),
             disk: None,
             holders: entries(&directory.join("holders")),
             backing_file: text(directory, "loop/backing_file"),
@@ -74,6 +78,12 @@ impl Block {
     fn is_same(&self, other: &Self) -> bool {
         self.name == other.name || (self.serial.is_some() && self.serial == other.serial)
     }
+}
+
+/// Whether a mapped device with this UUID is one of LVM's or Stratis's own, as a thin pool. It need not have a holder, and `blkid`
+/// finds nothing on it, whatever is there (`sysfs_devno_is_dm_private` in util-linux).
+fn is_private(uuid: &str) -> bool {
+    uuid.strip_prefix("LVM-").is_some_and(|id| id.contains('-')) || uuid.starts_with("stratis-1-private")
 }
 
 /// All of them, at one moment.
@@ -162,7 +172,8 @@ impl<'a> Devices<'a> {
             || Some(format!("its disk is in use ({})", self.use_of(self.named(block.disk.as_ref()?)?)?));
         let path =
             || Some(format!("it belongs to the multipath device {}", self.multipath_above(block)?.path));
-        self.use_of(block).or_else(partitions).or_else(of_disk).or_else(path)
+        let private = || block.is_private.then(|| "its volume manager keeps other volumes in it".to_owned());
+        self.use_of(block).or_else(partitions).or_else(of_disk).or_else(path).or_else(private)
     }
 
     /// Whether a device is mounted there, under whatever name.

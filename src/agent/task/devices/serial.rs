@@ -2,18 +2,17 @@
 
 use std::path::Path;
 
-use crate::system::block::{entries, plain_wwid, text};
+use crate::ha::file_system::names::{plain_serial, plain_wwid};
+use crate::system::block::{entries, text};
 
 /// That of a device in `/sys/block`. `links`: its names in `/dev/disk/by-id`. A WWID is spelt as the observer does.
 pub(super) fn of(directory: &Path, links: &[String]) -> Option<String> {
     if let Some(uuid) = text(directory, "dm/uuid") {
         let Some(id) = uuid.strip_prefix("mpath-") else { return Some(word(&uuid)) };
-        // That of its paths, for a server that has no multipath device.
-        let of_paths = || {
-            let paths = entries(&directory.join("slaves"));
-            paths.iter().find_map(|path| of_disk(&directory.with_file_name(path)))
-        };
-        return plain_wwid(id).or_else(of_paths).or_else(|| Some(word(id)));
+        // That of its paths: multipath may take another of a disk's ids than the kernel, whose id a server without it has.
+        let paths = entries(&directory.join("slaves"));
+        let of_paths = paths.iter().find_map(|path| of_disk(&directory.with_file_name(path)));
+        return of_paths.or_else(|| Some(word(id)));
     }
     if directory.join("md").exists() {
         // Older kernels do not tell it, but udev does.
@@ -38,7 +37,7 @@ fn of_disk(directory: &Path) -> Option<String> {
     plain_wwid(&wwid).or_else(|| (!is_number).then(|| word(&wwid)))
 }
 
-/// Without the blanks and the `\0` that firmware fills its fields with.
+/// Without the blanks and the `\0` that firmware fills its fields with, and as the configuration is read.
 fn word(text: &str) -> String {
-    text.replace("\\0", " ").split_whitespace().collect::<Vec<_>>().join("_")
+    plain_serial(&text.replace("\\0", " ").split_whitespace().collect::<Vec<_>>().join("_"))
 }

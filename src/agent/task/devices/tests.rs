@@ -23,7 +23,11 @@ vda serial=disk7
 vda/vda1 partition=1
 vdb serial=
 loop0 loop/backing_file=/dev/vdb loop/offset=512
-loop1 size=0";
+loop1 size=0
+dm-4 dm/name=vg-thin dm/uuid=LVM-H2Wy-pool
+sdh device/wwid=naa.600a098000f63a1b000012ab5e4f0c11 holders/dm-5=
+dm-5 dm/name=by-wwn dm/uuid=mpath-0x600a098000f63a1b slaves/sdh=
+vdc serial=0x5000C500A1B2C3D7";
 
 fn server() -> (tempfile::TempDir, Root) {
     let directory = tempfile::tempdir().unwrap();
@@ -71,6 +75,8 @@ fn each_device_has_its_serial_its_best_path_and_its_use() {
             "/dev/mapper/mpathb | t10.ATA_QEMU_HARDDISK_QM1 | it has partitions",
             "/dev/mapper/mpathb1 | t10.ATA_QEMU_HARDDISK_QM1-part1 | free",
             "/dev/mapper/vg-mdt0 | LVM-H2Wz | free",
+            "/dev/mapper/vg-thin | LVM-H2Wy-pool | its volume manager keeps other volumes in it",
+            "/dev/mapper/by-wwn | 600a098000f63a1b000012ab5e4f0c11 | free",
             "/dev/loop0 | loop:/dev/vdb+512 | free",
             "/dev/md0 | md-0a1b2c3d000011112222333344445555 | held by /dev/mapper/vg-mdt0",
             "/dev/nvme1n1 | nvme.1b36-4e31-00000001 | it has partitions",
@@ -83,9 +89,10 @@ fn each_device_has_its_serial_its_best_path_and_its_use() {
             "/dev/vda | disk7 | mounted on /",
             "/dev/vda1 | disk7-part1 | its disk is in use (mounted on /)",
             "/dev/vdb |  | held by loop0",
+            "/dev/vdc | 5000c500a1b2c3d7 | free",
         ]
     );
-    let sda = &devices.listed()[9];
+    let sda = &devices.listed()[11];
     assert_eq!((sda.size, sda.model.as_deref()), (1 << 20, Some("SEAGATE ST8000")));
     let targets: Vec<_> =
         devices.targets().into_iter().map(|target| (target.device, target.serial)).collect();

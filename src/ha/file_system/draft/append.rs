@@ -39,12 +39,16 @@ fn indent(lines: &[impl AsRef<str>]) -> Option<usize> {
     Some(first.len() - first.trim_start_matches(' ').len())
 }
 
-/// The lines below a key of the top level, up to the last that is no comment.
-fn block(lines: &[impl AsRef<str>], key: &str) -> Option<Range<usize>> {
-    let lines = || lines.iter().map(|line| line.as_ref().trim_start_matches('\u{feff}')).enumerate();
+/// The lines below a key of the top level, up to the last that is no comment, and the comments that are indented as parts of
+/// that entry: a `# format: true` must stay with its target.
+fn block(all: &[impl AsRef<str>], key: &str) -> Option<Range<usize>> {
+    let lines = || all.iter().map(|line| line.as_ref().trim_start_matches('\u{feff}')).enumerate();
     let first =
         1 + lines().position(|(_, line)| line.strip_prefix(key).is_some_and(|rest| !is_content(rest)))?;
-    let below = lines().skip(first).filter(|(_, line)| is_content(line));
+    let inside = " ".repeat(indent(&all[first..]).unwrap_or(0) + 1);
+    let below = lines()
+        .skip(first)
+        .filter(|(_, line)| is_content(line) || (line.starts_with(&inside) && !line.trim().is_empty()));
     let last = below.take_while(|(_, line)| line.starts_with([' ', '-'])).last();
     Some(first..last.map_or(first, |(number, _)| number + 1))
 }
@@ -68,6 +72,13 @@ mod tests {
                 Some(
                     "targets:\r\n# old\r\n  - {name: A}\r\n  - name: B   # 1 GiB\r\n    hosts: [c]\r\n\r\n# its name\r\n\
                      name: x\r\nnids:\r\n  c: [3]\r\n",
+                ),
+            ),
+            (
+                "\u{feff}targets:\n    - name: A\n      # format: true\n    # more\nnids:\n\n",
+                Some(
+                    "\u{feff}targets:\n    - name: A\n      # format: true\n    - name: B   # 1 GiB\n      hosts: [c]\n    \
+                     # more\nnids:\n  c: [3]\n\n",
                 ),
             ),
             ("nids: {a: [1]}\ntargets:\n- name: A\n", None),

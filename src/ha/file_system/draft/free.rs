@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::ha::file_system::device::Device;
+use crate::ha::file_system::device::{Device, Signature};
 use crate::ha::file_system::site::Site;
 use crate::ha::ids::HostId;
 use crate::ha::storage;
@@ -76,8 +76,11 @@ pub fn why_not(sights: &[(&HostId, &Device)]) -> Option<String> {
     let used = sights
         .iter()
         .find_map(|(host, device)| Some(format!("in use on {host} ({})", device.in_use.as_ref()?)));
-    let written =
-        || sights.iter().find_map(|(_, device)| Some(format!("it holds {}", device.signature.as_ref()?)));
+    let written = || {
+        let found = sights.iter().find_map(|(_, device)| device.signature.as_ref())?;
+        let hint = " (it is free when its first MiB is zeros)";
+        Some(format!("it holds {found}{}", if found.kind == Signature::UNKNOWN { hint } else { "" }))
+    };
     let differs = sights.iter().any(|(_, device)| device.size != size);
     used.or_else(written)
         .or_else(|| differs.then(|| "devices of different sizes have its serial".to_owned()))

@@ -120,7 +120,10 @@ fn next_index(site: Site<'_>, system: &FileSystem, registered: &Registered) -> u
     let labels = devices.filter_map(|device| Some(&device.signature.as_ref()?.label));
     let labels = labels.chain(site.mounts().map(|mount| &mount.target.label));
     let names = system.targets.iter().map(|target| &target.name).chain(registered.keys()).chain(labels);
+    // A label has another sign for its `-` before its first mount and after a writeconf: then the MGS does not know it.
+    let names: Vec<String> = names.map(|name| name.replace([':', '=', '+'], "-")).collect();
     let own = names
+        .iter()
         .filter_map(|name| parse_target(name))
         .filter(|(of, role, _)| (*of, *role) == (Some(&system.name), Role::Ost));
     own.map(|(.., index)| index + 1).max().unwrap_or(0)

@@ -155,6 +155,7 @@ fn free_devices_become_a_file_system_that_loads() {
         ),
         (&[OLD], "old", "ab 1; ab 2", "", "old-OST0001=-@a old-OST0004=1!@ba old-OST0005=2!@ba."),
         (&[OLD], "old", "a 1; c 2 holds=old-OST0009; c 3 holds=x-OST0010", "", " old-OST000a=1!@a."),
+        (&[OLD], "old", "a 1; c 2 holds=old=OST0009", "", " old-OST000a=1!@a."),
         (&[OLD], "old", "a 1; c 2 holds=old-OSTffdf", "", "refused: old has no indexes left"),
     ] {
         let site = Site { config: &config(files), surveys: &surveys(devices) };
