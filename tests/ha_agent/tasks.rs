@@ -1,7 +1,7 @@
 //! Queries and changes, on a played machine whose programs end as they are told to.
 
 use std::fs;
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -199,6 +199,11 @@ fn what_is_in_doubt_is_not_formatted() {
         [file, "dev/sdb"].iter().for_each(|file| server.write(file, ""));
     }
     server.write("sys/block/sdb/device/wwid", "naa.5000c500a1b2c3d1");
+    let inode = fs::metadata(server.root.join("dev/sdb")).unwrap().ino();
+    server.write(&format!("sys/dev/block/inode {inode}/partition"), "1");
+    assert!(server.examine(&target("--ost")).contains("no such partition"));
+    server.write("dev/sdb", "PART_ENTRY_NUMBER=1\n");
+    assert_eq!(server.examine(&target("--ost")), "Blank");
     fs::remove_file(server.root.join("bin/mkfs.lustre")).unwrap();
     assert_eq!(server.examine(&target("--ost")), r#"Refused("mkfs.lustre is not installed")"#);
     assert_eq!(server.calls(), [""; 0]);

@@ -11,6 +11,7 @@ use rustix::fs::{Advice, fadvise};
 use super::ask;
 use crate::agent::root::Root;
 use crate::ha::file_system::device::Signature;
+use crate::system::block::text;
 
 /// Time for `blkid`.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -19,6 +20,7 @@ const NOTHING_FOUND: i32 = 2;
 const AMBIVALENT: i32 = 8;
 /// So many bytes at each end of a blank device must be readable: signatures are there.
 const ENDS: u64 = 1 << 20;
+const STALE: &str = "a part of a disk whose table has no such partition";
 
 /// `None`: it has none. An error: nobody knows.
 pub(super) async fn read(root: &Root, path: &str) -> Result<Option<Signature>, String> {
@@ -37,23 +39,37 @@ pub(super) async fn describe(root: &Root, path: &str) -> Option<Signature> {
 /// Its signature, and whether its beginning is empty.
 async fn look(root: &Root, path: &str) -> Result<(Option<Signature>, bool), String> {
     let unreadable = |why: String| format!("{path} cannot be read: {}", why.trim());
-    if let Some(found) = blkid(root, path).await.map_err(unreadable)? {
+    if let (Some(found), _) = blkid(root, path).await.map_err(unreadable)? {
         return Ok((Some(found), false));
     }
     // Of a device whose reads fail, `blkid` says only that it has found nothing (`lowprobe_device` in util-linux).
     let is_empty = read_ends(&root.path(path)).map_err(|error| unreadable(error.to_string()))?;
     // The first answer may have come from the cache. That is dropped no sooner: a target that runs here needs its own.
-    Ok((blkid(root, path).await.map_err(unreadable)?, is_empty))
+    let (found, is_in_table) = blkid(root, path).await.map_err(unreadable)?;
+    // Linux keeps its partitions when another server gives all of the disk to something else.
+    let is_stale = !is_in_table && is_partition(root, path);
+    Ok((found.or_else(|| is_stale.then(|| unlabelled(STALE))), is_empty))
 }
 
-async fn blkid(root: &Root, path: &str) -> Result<Option<Signature>, String> {
+/// One of the kernel's, or of `kpartx`.
+fn is_partition(root: &Root, path: &str) -> bool {
+    root.device_number(Path::new(path)).is_some_and(|number| {
+        let directory = root.path("/sys/dev/block").join(number);
+        directory.join("partition").exists()
+            || text(&directory, "dm/uuid").is_some_and(|uuid| uuid.starts_with("part"))
+    })
+}
+
+/// What it finds, and whether the device is in a partition table that is on its disk.
+async fn blkid(root: &Root, path: &str) -> Result<(Option<Signature>, bool), String> {
     let printed = ask(root, "blkid", &["-p", "-o", "export", path], PATIENCE).await?;
-    match printed.code {
-        0 => Ok(parse(&printed.output)),
-        NOTHING_FOUND if printed.errors.is_empty() => Ok(None),
-        AMBIVALENT => Ok(Some(unlabelled("several signatures"))),
-        code => Err(format!("blkid ends with {code}: {}", printed.errors)),
-    }
+    let found = match printed.code {
+        0 => parse(&printed.output),
+        NOTHING_FOUND if printed.errors.is_empty() => None,
+        AMBIVALENT => Some(unlabelled("several signatures")),
+        code => return Err(format!("blkid ends with {code}: {}", printed.errors)),
+    };
+    Ok((found, printed.output.contains("PART_ENTRY_")))
 }
 
 fn unlabelled(kind: &str) -> Signature {

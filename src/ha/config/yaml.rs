@@ -159,9 +159,11 @@ pub fn parse(text: &str, file: usize) -> Result<Node, Vec<Fault>> {
             Some(Ok((event, span))) => builder.take(event, Place::of(file, span.start)),
             Some(Err(error)) => {
                 let place = Place::of(file, *error.marker());
-                let tab = tab_near(text, place);
-                let hint = tab.map(|_| "indent with spaces, YAML knows no tabs");
-                builder.give_up(tab.unwrap_or(place), format!("this is no YAML: {}", error.info()), hint);
+                let tab = tab_near(text, place).map(|tab| (tab, "indent with spaces, YAML knows no tabs"));
+                let pasted =
+                    || Some((no_break_space(text, place)?, "there is a no-break space in this line"));
+                let (cause, hint) = tab.or_else(pasted).unzip();
+                builder.give_up(cause.unwrap_or(place), format!("this is no YAML: {}", error.info()), hint);
             }
         }
     }
@@ -177,6 +179,16 @@ fn tab_near(text: &str, place: Place) -> Option<Place> {
     lines.into_iter().find_map(|(number, line)| {
         let spaces = line.len() - line.trim_start_matches(' ').len();
         line[spaces..].starts_with('\t').then_some(Place { line: number + 1, column: spaces + 1, ..place })
+    })
+}
+
+/// The first in place of an indentation or of the space after a key, up to a line. Text from web pages has them.
+fn no_break_space(text: &str, place: Place) -> Option<Place> {
+    text.lines().zip(1..=place.line).find_map(|(line, number)| {
+        let before = line.split_once('\u{a0}')?.0;
+        let is_syntax =
+            !before.contains('#') && (before.ends_with(':') || before.trim_matches([' ', '-']).is_empty());
+        is_syntax.then(|| Place { line: number, column: before.chars().count() + 1, ..place })
     })
 }
 
@@ -370,6 +382,8 @@ mod tests {
         }
         let tab = parse("a:\n\tb: 2\n", 0).expect_err("tab");
         assert!(tab[0].hint.is_some_and(|hint| hint.contains("spaces")), "{tab:?}");
+        let pasted = parse("a:\u{a0}1\n# b\nc: 2\n", 0).expect_err("no-break space");
+        assert!(pasted[0].place.line == 1 && pasted[0].hint.is_some(), "{pasted:?}");
     }
 
     #[test]
