@@ -1,7 +1,7 @@
 //! Queries and changes, on a played machine whose programs end as they are told to.
 
 use std::fs;
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -199,6 +199,11 @@ fn what_is_in_doubt_is_not_formatted() {
         [file, "dev/sdb"].iter().for_each(|file| server.write(file, ""));
     }
     server.write("sys/block/sdb/device/wwid", "naa.5000c500a1b2c3d1");
+    let inode = fs::metadata(server.root.join("dev/sdb")).unwrap().ino();
+    server.write(&format!("sys/dev/block/inode {inode}/partition"), "1");
+    assert!(server.examine(&target("--ost")).contains("no such partition"));
+    server.write("dev/sdb", "PART_ENTRY_NUMBER=1\n");
+    assert_eq!(server.examine(&target("--ost")), "Blank");
     fs::remove_file(server.root.join("bin/mkfs.lustre")).unwrap();
     assert_eq!(server.examine(&target("--ost")), r#"Refused("mkfs.lustre is not installed")"#);
     assert_eq!(server.calls(), [""; 0]);
@@ -229,7 +234,6 @@ fn offline_work_needs_the_right_target_and_leaves_it_unmounted() {
 
     let replace = || offline(OfflineWork::ReplaceNids(vec![("fs-OST0001".to_owned(), "1@tcp".to_owned())]));
     server.write("lctl.does", "exit 3\nexit 115\n");
-    server.write("umount.does", "exit 32\n");
     assert_eq!(server.change(replace()).0, 3);
     server.calls();
     server.write("mount.does", "exit 22\n");
@@ -239,7 +243,6 @@ fn offline_work_needs_the_right_target_and_leaves_it_unmounted() {
     assert_eq!(
         calls,
         [
-            "umount",
             "mount -t lustre -o nosvc,noclient",
             "mount -t lustre -o nosvc",
             "lctl replace_nids fs-OST0001 1@tcp",
@@ -277,6 +280,11 @@ fn a_query_only_reads_and_its_answer_is_bounded() {
     assert_eq!((plain.nids, plain.version), (words("1@tcp"), Some("2.17.0".to_owned())));
     assert_eq!(plain.devices[0].signature, None);
     assert_eq!(read.devices[0].signature.as_ref().unwrap().kind, "unreadable");
+    for (content, kind) in [("\0\0\0", None), ("\0a\0", Some("unknown data"))] {
+        server.write("dev/sdb", content);
+        let read: Survey = server.ask(Query::Survey { signatures: true }).unwrap();
+        assert_eq!(read.devices[0].signature.as_ref().map(|found| found.kind.as_str()), kind);
+    }
 }
 
 #[test]
@@ -331,6 +339,9 @@ fn a_real_device_is_known_under_another_name() {
     let on = |Loop(path): &Loop| DeviceName { serial: serial.clone(), path: path.display().to_string() };
     let wanted = Format { device: on(&first), ..target("-Lfs:OST0001") };
     assert_eq!(server.examine(&wanted), "Blank");
+    // As on another server, where a process keeps the blank device in the cache.
+    let mut open = fs::File::open(&second.0).unwrap();
+    std::io::copy(&mut open, &mut std::io::sink()).unwrap();
     server.does(Change::Format(wanted.clone()));
     assert_eq!(
         server.examine(&Format { device: on(&second), ..wanted.clone() }),
