@@ -12,6 +12,8 @@ use crate::ha::file_system::format::{self, Condition, Content, Format, FormatInt
 const PROGRAMS: [&str; 4] = ["blkid", "mkfs.lustre", "tunefs.lustre", "mount.lustre"];
 /// Time for `tunefs.lustre` to read a device.
 const PATIENCE: Duration = Duration::from_secs(15);
+/// How it ends on a device without Lustre's data (`main` in `lustre/utils/mkfs_lustre.c`).
+const NOT_FORMATTED: i32 = 19;
 
 /// How far a target is.
 pub(super) async fn examine(places: &Places, wanted: &Format) -> Condition {
@@ -31,17 +33,24 @@ async fn look(places: &Places, wanted: &Format) -> Result<(Content, Option<Forma
     }
     PROGRAMS.iter().try_for_each(|name| root.program(name).map(drop))?;
     let intent = format_intents::load(&places.state, &wanted.device.serial)?;
-    let (signature, in_use) = (signature::read(root, path).await?, devices.in_use(block));
+    let ((signature, is_empty), in_use) = (signature::look(root, path).await?, devices.in_use(block));
+    let has_unknown_data = signature.is_none() && !is_empty;
     let may_be_ours = signature.is_some() && intent.is_some() && in_use.is_none();
     let has_mountdata = may_be_ours && has_mountdata(root, path).await?;
     let is_mounted = devices.is_mounted_on(block, &wanted.mountpoint);
-    Ok((Content { signature, has_mountdata, in_use, is_mounted }, intent))
+    Ok((Content { signature, has_unknown_data, has_mountdata, in_use, is_mounted }, intent))
 }
 
 async fn has_mountdata(root: &Root, path: &str) -> Result<bool, String> {
     let printed = ask(root, "tunefs.lustre", &["--dryrun", path], PATIENCE).await?;
     // Of a file that was made and not yet written it only complains (`ldiskfs_read_ldd` in `libmount_utils_ldiskfs.c`).
-    Ok(printed.code == 0 && !printed.errors.contains("CONFIGS/mountdata"))
+    match printed.code {
+        _ if printed.errors.contains("CONFIGS/mountdata") => Ok(false),
+        0 => Ok(true),
+        NOT_FORMATTED => Ok(false),
+        // It would be formatted again for an error that passes.
+        code => Err(format!("tunefs.lustre ends with {code}: {}", printed.errors.trim())),
+    }
 }
 
 /// Runs `mkfs.lustre`, if nothing is lost by that.

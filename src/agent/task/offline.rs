@@ -32,7 +32,7 @@ pub(super) async fn work(
     if let Some(how) = devices.in_use(devices.find(device)?) {
         return Err(format!("{path} is in use: {how}").into());
     }
-    match signature::read(root, path).await? {
+    match signature::look(root, path).await?.0 {
         Some(found) if is_label_of(&found.label, label) => {}
         Some(found) => return Err(format!("{path} holds {found}, not {label}").into()),
         None => return Err(format!("{path} has no signature: it is not {label}, or that is damaged").into()),

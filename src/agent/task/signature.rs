@@ -22,11 +22,6 @@ const AMBIVALENT: i32 = 8;
 const ENDS: u64 = 1 << 20;
 const STALE: &str = "a part of a disk whose table has no such partition";
 
-/// `None`: it has none. An error: nobody knows.
-pub(super) async fn read(root: &Root, path: &str) -> Result<Option<Signature>, String> {
-    Ok(look(root, path).await?.0)
-}
-
 /// What keeps a device from being offered as free. That is also data that `blkid` does not know: a file system that has lost
 /// its first superblock, a volume that is encrypted without a header, the raw device of a database.
 pub(super) async fn describe(root: &Root, path: &str) -> Option<Signature> {
@@ -36,8 +31,8 @@ pub(super) async fn describe(root: &Root, path: &str) -> Option<Signature> {
     }
 }
 
-/// Its signature, and whether its beginning is empty.
-async fn look(root: &Root, path: &str) -> Result<(Option<Signature>, bool), String> {
+/// Its signature, and whether its beginning is empty. An error: nobody knows.
+pub(super) async fn look(root: &Root, path: &str) -> Result<(Option<Signature>, bool), String> {
     let unreadable = |why: String| format!("{path} cannot be read: {}", why.trim());
     if let (Some(found), _) = blkid(root, path).await.map_err(unreadable)? {
         return Ok((Some(found), false));

@@ -122,6 +122,8 @@ impl Stage {
 pub struct Content {
     /// What `blkid` finds.
     pub signature: Option<Signature>,
+    /// It has none, but its first MiB is not empty.
+    pub has_unknown_data: bool,
     /// `tunefs.lustre` finds Lustre's data.
     pub has_mountdata: bool,
     /// See [`super::device::Device::in_use`].
@@ -155,6 +157,12 @@ pub fn examine(wanted: &Format, content: &Content, intent: Option<&FormatIntent>
     let path = &wanted.device.path;
     let in_use = |how| Condition::Refused(format!("{path} is in use: {how}"));
     let Some(signature) = &content.signature else {
+        // `e2fsck` brings back a target that has lost its first superblock.
+        if content.has_unknown_data && intent.is_some_and(|intent| intent.stage >= Stage::Mounting) {
+            return Condition::Refused(format!(
+                "{path} was a target, and may be one that is damaged: it is formatted again when its first MiB is zeros"
+            ));
+        }
         let was_tried = intent.is_some_and(|intent| intent.stage == Stage::MountFailed);
         return content
             .in_use
@@ -227,6 +235,8 @@ mod tests {
             ("", "", None, "Blank"),
             ("", "", Some(("fs-OST0001", "a", Mounted)), "Blank"),
             ("", "used", None, "in use"),
+            ("", "data", Some(("fs-OST0002", "b", Mounting)), "may be one that is damaged"),
+            ("", "data", Some(("fs-OST0001", "a", Formatting)), "Blank"),
             ("data", "", None, "holds data (ext4)"),
             ("fs:OST0001", "whole", None, "not made for"),
             ("old-OST0007", "whole", Some(("fs-OST0001", "a", Formatting)), "holds old-OST0007"),
@@ -252,6 +262,7 @@ mod tests {
             let content = Content {
                 signature: (!label.is_empty())
                     .then(|| Signature { kind: "ext4".to_owned(), label: label.to_owned() }),
+                has_unknown_data: flags.contains("data"),
                 has_mountdata: flags.contains("whole"),
                 in_use: flags.contains("used").then(|| "mounted".to_owned()),
                 is_mounted: flags.contains("mounted"),

@@ -310,6 +310,9 @@ impl<'a> Site<'a> {
             return conflict(format!("{name} is the last OST of {}.", system.name));
         }
         if how == Retirement::NoNewObjects {
+            if self.state.retired.contains(name) {
+                return conflict(format!("{name} is retired already: take it out of the configuration."));
+            }
             let limit = format!("{}=0", create_limit(ost));
             let setting = Setting { name: create_limit(ost), value: Some("0".to_owned()), before: None };
             let then = Some(Fact::Parameter(system.name.clone(), setting));

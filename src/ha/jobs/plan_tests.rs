@@ -97,6 +97,8 @@ fn what_is_new_retired_or_stopped_on_purpose_is_not_started() {
     let mut state = State::default();
     state.retired.insert("scratch-OST0001".into());
     assert!(planned(JobOrder::Start("scratch".into()), &state).ends_with("scratch-OST0000: start"));
+    let again = JobOrder::Retire { target: "scratch-OST0001".into(), how: Retirement::NoNewObjects };
+    assert!(planned(again, &state).contains("retired already"));
     for group in ["mover", "solo-OST0000", "solo-MDT0000"] {
         state.groups.insert(group.into(), GroupFlags { stopped: true, ..GroupFlags::default() });
     }

@@ -125,6 +125,13 @@ impl Engine {
         if left().any(|job| matches!(job.goal, JobGoal::Changed { change: Change::Plugin(_), .. })) {
             return conflict("What a plugin does is not repeated: give that command again.");
         }
+        // It names a record by its number, which a writeconf may have given to another since.
+        let cancels = |call: &[String]| call.iter().any(|word| word == "llog_cancel");
+        if left().any(
+            |job| matches!(&job.goal, JobGoal::Changed { change: Change::Lctl(call), .. } if cancels(call)),
+        ) {
+            return conflict("The logs of the MGS may have changed since: give that command again.");
+        }
         self.check_conflicts(left(), Some(command))?;
         let (what, by, reason) = (given.what.clone(), given.by.clone(), given.reason.clone());
         let progress = Progress::Running { doing: "is tried again".to_owned() };

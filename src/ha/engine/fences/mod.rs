@@ -400,6 +400,10 @@ impl Engine {
 
     /// An operator answers for it being off: whatever was being done about it is over.
     pub(in crate::ha::engine) fn break_off_power(&mut self, now: Now, host: &HostId, why: &str) {
+        // What a dead manager has called cannot be ended: it could still hit the host when that is on again.
+        if self.power.get(host).is_some_and(|run| run.kind == PowerKind::WaitOut) {
+            return;
+        }
         let Some(run) = self.power.remove(host) else { return };
         self.end_attempt(now, host, &run, false, why);
         if let Some(command) = run.command {

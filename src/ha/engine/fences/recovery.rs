@@ -79,7 +79,9 @@ impl Engine {
         let text = format!("an attempt of an earlier run ended: its power is {said}");
         let event = if off { "fence" } else { "fence_failed" };
         self.note(now, event, host.as_str(), None, Some(text));
-        if off {
+        let is_confirmed =
+            self.hosts.get(host).and_then(|entry| entry.off.as_ref()).is_some_and(|off| off.stands);
+        if off && !is_confirmed {
             self.take_off_proof(now, host, "its fence device says so", None);
         }
     }

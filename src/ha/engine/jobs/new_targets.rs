@@ -37,7 +37,11 @@ impl Engine {
         };
         let serial = format.device.serial.clone();
         self.await_device(look, &serial)?;
-        let change = match self.condition(look.now, home, &format, look.since)? {
+        let condition = self.condition(look.now, home, &format, look.since)?;
+        if !matches!(condition, Condition::Refused(_) | Condition::Registered) {
+            self.check_replaces_nothing(&system, target)?;
+        }
+        let change = match condition {
             Condition::Refused(why) => return Err(Halt::Fails(format!("{home}: {why}"))),
             Condition::Registered => {
                 self.note(look.now, "in_service", &target.name, Some(home), None);
@@ -49,7 +53,7 @@ impl Engine {
             condition @ (Condition::Blank | Condition::Unused) => {
                 give_up_after(look, 1)?;
                 if condition == Condition::Blank {
-                    self.check_partners(look, target, &format)?;
+                    self.check_partners(look, target, &format, false)?;
                     // Better to know before, where that can be known.
                     self.check_index(look, &system, target, false)?;
                 }
@@ -60,6 +64,7 @@ impl Engine {
                 if tried {
                     self.unmount(look, target, home)?;
                 }
+                self.check_partners(look, target, &format, true)?;
                 self.await_predecessors(&system, target)?;
                 self.await_failovers(look, &system)?;
                 self.check_index(look, &system, target, tried)?;
@@ -87,15 +92,44 @@ impl Engine {
         self.target_location(target).filter(|_| !plan::is_new(target, &self.state)).cloned()
     }
 
-    /// The other hosts of a target that are connected must find the same blank device under its path.
-    fn check_partners(&mut self, look: &Look, target: &Target, format: &Format) -> Result<(), Halt> {
+    /// The other hosts of a target that are connected must find the same device under its path: blank, and then not any more.
+    /// The local disks of cloned virtual machines have one serial.
+    fn check_partners(
+        &mut self,
+        look: &Look,
+        target: &Target,
+        format: &Format,
+        is_formatted: bool,
+    ) -> Result<(), Halt> {
         let is_up = |host: &&HostId| self.hosts.get(*host).is_some_and(|host| host.is_up());
         for host in target.hosts.iter().skip(1).filter(is_up).collect::<Vec<_>>() {
-            if let Condition::Refused(why) = self.condition(look.now, host, format, look.since)? {
-                return Err(Halt::Fails(format!("{host}: {why}")));
-            }
+            let why = match self.condition(look.now, host, format, look.since)? {
+                Condition::Refused(why) if !is_formatted => why,
+                Condition::Blank if is_formatted => {
+                    format!("{} is still blank there: it is another disk with the same serial", target.device)
+                }
+                _ => continue,
+            };
+            return Err(Halt::Fails(format!("{host}: {why}")));
         }
         Ok(())
+    }
+
+    /// An empty disk never takes the place of one that has served. The MGS cannot tell that of its own disk, nor of a target
+    /// whose first mount has failed before the other had its index.
+    fn check_replaces_nothing(&self, system: &FileSystem, target: &Target) -> Result<(), Halt> {
+        let anew = format!("to make it anew, take {} out of the configuration and reload first", target.name);
+        if let Some(serial) = self.state.in_service.get(&target.name) {
+            return Err(Halt::Fails(format!("it is in service on the device {serial}; {anew}")));
+        }
+        let has_served =
+            |other: &&Target| self.state.in_service.contains_key(&other.name) || self.serves(other).is_some();
+        match system.targets.iter().find(has_served).filter(|_| target.is_mgs) {
+            Some(other) => {
+                Err(Halt::Fails(format!("{} has registered with another MGS already", other.name)))
+            }
+            None => Ok(()),
+        }
     }
 
     /// A target registers with the MGS, and MDT0000 does so first: a registration of it that is repeated erases the logs of its

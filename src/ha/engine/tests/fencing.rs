@@ -307,3 +307,19 @@ fn a_device_that_cannot_be_asked_leaves_what_it_said_but_it_is_no_proof() {
     play.device_says.clear();
     play.runs_on("h0", "h0");
 }
+
+#[test]
+fn a_confirmation_fails_over_at_once_but_an_interrupted_fencing_is_still_waited_out() {
+    let mut play = Play::at_home(pair());
+    play.hold.insert(DeviceAction::Off);
+    play.host("h1").silent = true;
+    play.until("the device is called", |play| !play.held.is_empty());
+    play.restart(play.engine.state().clone(), LostState::No);
+    play.ask(Command::ConfirmOff { host: "h1".into() }).unwrap();
+    play.runs_on("h0", "h0");
+    let on = Command::Power { host: "h1".into(), action: PowerCommand::On };
+    let denied = play.ask(on.clone()).unwrap_err();
+    assert!(denied.message.contains("being changed"), "{denied}");
+    play.until("it is waited out", |play| play.engine.state().fences["h1"][0].result.is_some());
+    play.ask(on).unwrap();
+}

@@ -23,6 +23,8 @@ pub(super) struct Disk {
     /// All paths that lead to it.
     pub(super) paths: Vec<Thing>,
     pub(super) seen_by: BTreeSet<usize>,
+    /// A host that sees a blank disk of its own in its place.
+    pub(super) twin_on: Option<usize>,
     /// Of its file system: `fs:OST0001` when it is new, `fs=OST0001` after a writeconf, else `fs-OST0001`.
     pub(super) label: Option<String>,
     /// The arguments with which `mkfs.lustre` has come to its end.
@@ -72,9 +74,14 @@ impl World {
 
     /// What a host finds at `path`.
     pub(super) fn content(&self, host: usize, disk: usize, path: &str) -> Content {
+        let found = &self.jobs.disks[disk];
+        if found.twin_on == Some(host) {
+            return Content::default();
+        }
         Content {
-            signature: self.jobs.disks[disk].signature(),
-            has_mountdata: self.jobs.disks[disk].mountdata.is_some(),
+            signature: found.signature(),
+            has_unknown_data: found.label.is_none() && found.has_data,
+            has_mountdata: found.mountdata.is_some(),
             in_use: self.use_of(host, disk),
             is_mounted: self.hosts[host].active.contains_key(path),
         }

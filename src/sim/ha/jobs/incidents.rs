@@ -5,13 +5,14 @@ use super::aim::Blow;
 use super::story::{SYSTEM, configuration};
 use super::tasks::Window;
 use crate::ha::command::Command;
+use crate::ha::file_system::format::{Format, FormatIntent, Stage};
 use crate::ha::file_system::{FileSystem, Target};
-use crate::ha::jobs::order::Steering;
+use crate::ha::jobs::order::{JobOrder, Steering};
 use crate::ha::jobs::status::{Control, JobState, JobStatus};
 use crate::sim::ha::clock::SECOND;
 use crate::sim::ha::world::{Task, World};
 
-/// The path of a disk with somebody else's data, and its serial.
+/// The path of a disk that is in no draft at first, and its serial.
 pub(super) const SPARE: (&str, &str) = ("/dev/spare", "spare");
 /// How long a failover may take beyond `detection_time`, with slow fence devices and all targets in their order.
 const FAILOVER: u64 = 60 * SECOND;
@@ -23,10 +24,12 @@ pub(super) enum Incident {
     TakenMeanwhile,
     /// `mkfs.lustre` cannot be killed. The operator cancels, and orders the disk with another index, and another home if it is blank.
     Redrafted,
-    /// The partner of the OST's home does not see its disk.
+    /// The partner of the OST's home does not see its disk, or has a local one with the same serial.
     NotCabled,
-    /// When the OST is in service, its draft names [`SPARE`] for a while.
+    /// When the OST is in service, its draft or that of the MGS names [`SPARE`] for a while.
     OtherDisk,
+    /// When the OST is in service, it loses its signature, and is ordered with another index before `e2fsck` has mended it.
+    Damaged,
     /// A host hangs or loses its power, so its targets must fail over in the usual time.
     Outage,
 }
@@ -44,6 +47,14 @@ pub(super) enum Course {
 
 fn new_target(system: &mut FileSystem) -> &mut Target {
     system.targets.last_mut().expect("a story has targets")
+}
+
+fn with_next_index(system: &mut FileSystem) -> &mut Target {
+    let target = new_target(system);
+    target.index += 1;
+    target.name = format!("{SYSTEM}-OST{:04x}", target.index);
+    target.resource = target.name.as_str().into();
+    target
 }
 
 impl World {
@@ -99,12 +110,17 @@ impl World {
             (Incident::TakenMeanwhile, Course::Begun(since)) => return self.take_disk(since),
             (Incident::TakenMeanwhile, Course::Lasts(_)) | (Incident::NotCabled, _) if is_refused => {
                 let (new, hosts) = (self.new_disk(), 0..self.hosts.len());
-                (self.jobs.disks[new].held_by, self.jobs.disks[new].seen_by) = (None, hosts.collect());
+                let disk = &mut self.jobs.disks[new];
+                (disk.held_by, disk.twin_on, disk.seen_by) = (None, None, hosts.collect());
                 self.end_incident(incident);
             }
             (Incident::Redrafted, Course::Begun(_)) => return self.redraft(),
             (Incident::OtherDisk, Course::Ahead) if is_done => return self.name_other_disk(),
-            (Incident::OtherDisk, Course::Lasts(_)) => {
+            (Incident::Damaged, Course::Ahead) if is_done => return self.damage_disk(),
+            (Incident::OtherDisk | Incident::Damaged, Course::Lasts(_)) => {
+                let new = self.new_disk();
+                let name = self.jobs.story.last.as_mut().map(|system| new_target(system).name.clone());
+                self.jobs.disks[new].label = name;
                 self.reload_last();
                 self.end_incident(incident);
             }
@@ -149,10 +165,7 @@ impl World {
             return true;
         }
         let Some(mut system) = self.jobs.story.last.take() else { return false };
-        let (new, target) = (self.new_disk(), new_target(&mut system));
-        target.index += 1;
-        target.name = format!("{SYSTEM}-OST{:04x}", target.index);
-        target.resource = target.name.as_str().into();
+        let (new, target) = (self.new_disk(), with_next_index(&mut system));
         if self.jobs.disks[new].label.is_none() {
             target.hosts.reverse();
         }
@@ -163,13 +176,40 @@ impl World {
         true
     }
 
+    /// For the MGS it is blank. For the OST it has had a first mount that has failed, before the OST had its present disk.
     fn name_other_disk(&mut self) -> bool {
         let Some(mut system) = self.jobs.story.last.clone() else { return false };
-        let target = new_target(&mut system);
+        let number = if self.jobs.rng.one_in(2) { 0 } else { self.new_disk() };
+        let target = &mut system.targets[number];
         (target.device, target.serial) = (SPARE.0.to_owned(), Some(SPARE.1.to_owned()));
-        let config = self.write_configuration(configuration(&self.scenario.config, &system));
-        self.command(self.leader, Command::Reload { config: Box::new(config) });
-        self.jobs.course = Course::Lasts(self.now + 20 * SECOND);
+        target.format = Some(Vec::new());
+        system.mgs = system.targets[0].clone();
+        if let Some(format) = Format::of(&system, &system.targets[number]).filter(|_| number > 0) {
+            let (home, spare) = (self.number_of(&system.targets[number].hosts[0]), number + 1);
+            self.jobs.disks[spare].label = Some(format.label.replace('-', ":"));
+            self.jobs.disks[spare].mountdata = Some(format.arguments.clone());
+            self.jobs.intents.insert((home, spare), FormatIntent { format, stage: Stage::MountFailed });
+        }
+        self.order_in_place_of(number, system)
+    }
+
+    fn damage_disk(&mut self) -> bool {
+        let Some(mut system) = self.jobs.story.last.clone() else { return false };
+        let new = self.new_disk();
+        self.jobs.disks[new].label = None;
+        with_next_index(&mut system);
+        self.order_in_place_of(new, system)
+    }
+
+    /// The operator unmounts a disk by hand, orders a draft that must be refused, and goes away.
+    fn order_in_place_of(&mut self, disk: usize, system: FileSystem) -> bool {
+        let path = self.jobs.disks[disk].paths[0].clone();
+        (0..self.hosts.len()).for_each(|host| self.end_thing(host, &path));
+        let config = Box::new(self.write_configuration(configuration(&self.scenario.config, &system)));
+        self.command(self.leader, Command::Reload { config: config.clone() });
+        let order = Box::new(JobOrder::Extend(SYSTEM.to_owned()));
+        self.command(self.leader, Command::Jobs { order, config: Some(config) });
+        self.jobs.course = Course::Lasts(self.now + 25 * SECOND);
         true
     }
 
@@ -197,8 +237,14 @@ impl World {
 
     /// Why a step that comes into `window` now should have waited, or been refused.
     pub(super) fn missed_incident(&self, window: Window) -> Option<String> {
+        let has_twin = self.jobs.disks[self.new_disk()].twin_on.is_some();
         match (self.incident()?, window) {
-            ((Incident::NotCabled, _), _) => Some("its partner does not see it".to_owned()),
+            ((Incident::NotCabled, _), _) if window == Window::Mounting || !has_twin => {
+                Some("its partner does not see it".to_owned())
+            }
+            ((Incident::OtherDisk, Course::Lasts(_)), _) => {
+                Some("another disk has served in its place".to_owned())
+            }
             // The MGS would keep the mount waiting for the dead server, and the failover behind it.
             ((Incident::Outage, Course::Begun(since)), Window::Mounting)
                 if self.now > since + self.detection_time() =>

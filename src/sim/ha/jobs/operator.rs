@@ -356,7 +356,11 @@ impl World {
             _ => false,
         };
         let Some(disk) = disks.iter().position(is_ready) else { return };
-        if self.tasks().next().is_none() && self.register(disk, false).is_ok() {
+        // With another format begun over it, no draft would fit it any more.
+        let is_as_stored = self.jobs.intents.iter().any(|((_, own), intent)| {
+            *own == disk && disks[disk].mountdata.as_ref() == Some(&intent.format.arguments)
+        });
+        if is_as_stored && self.tasks().next().is_none() && self.register(disk, false).is_ok() {
             self.tell(format_args!("s{disk} was mounted by hand"));
             self.jobs.report.early_mounts += 1;
             self.relabel(disk);

@@ -34,11 +34,12 @@ const OBSTACLES: [&str; 6] = [
 ];
 
 /// In the order of [`super::incidents::Incident`].
-const INCIDENTS: [&str; 4] = [
+const INCIDENTS: [&str; 5] = [
     "refused: a disk that is taken during a pause",
     "another index or home while mkfs is stuck",
     "refused: a disk that the partner does not see",
-    "another disk for a target in service",
+    "refused: another disk for a target in service",
+    "refused: a target that has lost its signature",
 ];
 
 report! {

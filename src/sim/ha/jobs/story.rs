@@ -77,6 +77,7 @@ pub(super) fn draw(seed: u64) -> (Scenario, Story, Vec<Disk>) {
         6 => Some(Incident::Redrafted),
         7 => Some(Incident::NotCabled),
         8 => Some(Incident::OtherDisk),
+        9 => Some(Incident::Damaged),
         _ => None,
     };
     let is_quiet = incident.is_some();
@@ -339,14 +340,17 @@ impl Author {
         let new = self.disks.len() - 1;
         match incident {
             Some(Incident::NotCabled) => {
-                self.disks[new].seen_by.retain(|host| host_id(*host) != self.targets[new].hosts[1]);
+                let partner = (0..self.hosts).find(|host| host_id(*host) == self.targets[new].hosts[1]);
+                if self.rng.one_in(2) {
+                    self.disks[new].twin_on = partner;
+                } else {
+                    self.disks[new].seen_by.retain(|host| Some(*host) != partner);
+                }
             }
             Some(Incident::OtherDisk) => self.disks.push(Disk {
                 serial: SPARE.1.to_owned(),
                 paths: vec![SPARE.0.to_owned()],
                 seen_by: (0..self.hosts).collect(),
-                label: Some("old-OST0007".to_owned()),
-                has_data: true,
                 ..Disk::default()
             }),
             _ => {}
