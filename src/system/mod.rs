@@ -12,7 +12,7 @@ pub mod framed;
 pub mod ha_config;
 #[cfg(feature = "hsm-daemon")]
 pub mod handover;
-#[cfg(any(feature = "hsm-daemon", feature = "agent"))]
+#[cfg(any(feature = "hsm-daemon", feature = "agent", feature = "client"))]
 pub mod logging;
 #[cfg(feature = "agent")]
 pub mod plugin;
