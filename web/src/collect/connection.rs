@@ -164,9 +164,30 @@ fn refusal(code: StatusCode, body: &[u8]) -> io::Error {
     struct Envelope {
         errors: Vec<String>,
     }
-    let words = serde_json::from_slice(body).map(|Envelope { errors }| errors.join("; "));
-    io::Error::new(
-        io::ErrorKind::InvalidInput,
-        words.unwrap_or_else(|_| format!("another program has that port ({code})")),
-    )
+    let words = match serde_json::from_slice(body).map(|Envelope { errors }| errors.join("; ")) {
+        // What every version says of a route that it does not have.
+        Ok(words) if words.starts_with("there is no /") => {
+            format!("the manager or daemon is older than this page: {words}")
+        }
+        Ok(words) => words,
+        Err(_) => format!("another program has that port ({code})"),
+    };
+    io::Error::new(io::ErrorKind::InvalidInput, words)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_refusal_says_why() {
+        for (body, wanted) in [
+            (r#"{"errors": ["there is no command 9"]}"#, "there is no command 9"),
+            (
+                r#"{"errors": ["there is no /api/v1/ha/devices"]}"#,
+                "the manager or daemon is older than this page: there is no /api/v1/ha/devices",
+            ),
+            ("<html>", "another program has that port (404 Not Found)"),
+        ] {
+            assert_eq!(super::refusal(super::StatusCode::NOT_FOUND, body.as_bytes()).to_string(), wanted);
+        }
+    }
 }

@@ -10,10 +10,11 @@ use coordinatool::ha::status::Status;
 use hyper::body::Bytes;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
+use tokio::sync::watch;
 
+use super::Snapshot;
 use super::connection::{Connection, response};
 use crate::site::Contact;
-use crate::site::manager::Manager;
 use crate::time::now;
 
 /// No question is repeated sooner: a page that is open during a failover must not add to the manager's work.
@@ -122,22 +123,29 @@ pub struct Replies {
 }
 
 impl Replies {
-    /// The answer that is kept, or a new one. `None` if the manager has never answered.
+    /// The answer that is kept, or a new one. While the manager is lost, only what is kept.
     pub async fn get(
         self: Arc<Self>,
-        (at, manager): (String, Manager),
-        mut connection: Connection,
+        (at, mut connection): (String, Connection),
+        mut snapshots: watch::Receiver<Arc<Snapshot>>,
         question: Question,
         occasion: Occasion,
     ) -> Option<Reply> {
-        let status = manager.status?;
-        let slot = self.slot((at, question.clone()));
+        let status = snapshots.borrow().site.managers.get(&at)?.status.clone()?;
+        let slot = self.slot((at.clone(), question.clone()));
         let mut kept = slot.lock().await;
-        let body = match (&*kept, manager.contact) {
-            (Some(reply), Contact::Lost(_)) => return Some(reply.clone()),
-            (Some(reply), _) if reply.serves(occasion, &status) => return Some(reply.clone()),
-            (None, Contact::Lost(why)) => Err(why),
-            _ => connection.ask_servers(&question.path()).await.map_err(|error| error.to_string()),
+        if kept.as_ref().is_some_and(|reply| reply.serves(occasion, &status)) {
+            return kept.clone();
+        }
+        // One that hangs is known to be lost long before this question is given up, and pages must say so.
+        let is_lost = |now: &Arc<Snapshot>| {
+            now.site.managers.get(&at).is_none_or(|one| one.contact != Contact::Answers)
+        };
+        let path = question.path();
+        let body = tokio::select! {
+            biased;
+            _ = snapshots.wait_for(is_lost) => return kept.clone(),
+            answer = connection.ask_servers(&path) => answer.map_err(|error| error.to_string()),
         };
         let same = kept.as_ref().filter(|reply| reply.body == body && !question.is_costly());
         let revision =
@@ -161,18 +169,43 @@ impl Replies {
 mod tests {
     use super::Occasion::{Refresh, Visit};
     use super::*;
+    use crate::collect::connection::Security;
+    use crate::config::HostPort;
+    use crate::site::manager::Manager;
+
+    fn status() -> Arc<Status> {
+        let command =
+            r#"{"id": 1, "what": "", "by": "", "at": 0, "progress": {"state": "running", "doing": ""}}"#;
+        let text = format!(
+            r#"{{"cluster": "c", "managed": true, "epoch": 1, "superseded": false, "hosts": [], "groups": [],
+                 "alerts": [], "commands": [{command}]}}"#
+        );
+        serde_json::from_str(&text).unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_manager_that_is_lost_is_not_waited_for() {
+        let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let at = silent.local_addr().unwrap().to_string();
+        let snapshot = |contact| {
+            let mut snapshot = Snapshot::default();
+            snapshot
+                .site
+                .managers
+                .insert(at.clone(), Manager { contact, status: Some(status()), ..Manager::default() });
+            Arc::new(snapshot)
+        };
+        let (published, snapshots) = watch::channel(snapshot(Contact::Answers));
+        let whom = (at.clone(), Connection::new(HostPort::parse(&at, 0).unwrap(), Security::None));
+        let asked =
+            tokio::spawn(Arc::<Replies>::default().get(whom, snapshots, Question::FileSystems, Visit));
+        let _open = silent.accept().await.unwrap();
+        published.send_replace(snapshot(Contact::Lost("silent".into())));
+        assert!(asked.await.unwrap().is_none(), "nothing is kept, so it is asked again when it is back");
+    }
 
     #[test]
     fn an_open_page_does_not_have_devices_opened() {
-        let status = || -> Arc<Status> {
-            let command =
-                r#"{"id": 1, "what": "", "by": "", "at": 0, "progress": {"state": "running", "doing": ""}}"#;
-            let text = format!(
-                r#"{{"cluster": "c", "managed": true, "epoch": 1, "superseded": false, "hosts": [], "groups": [],
-                     "alerts": [], "commands": [{command}]}}"#
-            );
-            serde_json::from_str(&text).unwrap()
-        };
         let (then, survey) = (status(), Question::Survey { signatures: true });
         // The age of its answer in seconds, whether the status has changed since, whether it is asked again.
         for (question, occasion, age, has_changed, again) in [

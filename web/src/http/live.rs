@@ -15,7 +15,7 @@ use flate2::write::GzEncoder;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::guard::{Call, header};
-use super::{Answer, Problem};
+use super::{Answer, App, Problem};
 use crate::address::Address;
 use crate::auth::{Role, User};
 use crate::collect::{Occasion, Question, Reply};
@@ -87,9 +87,10 @@ async fn changes(call: &mut Call, questions: &[Question], shown: u64, deadline: 
 /// Each is asked in a task of its own: side by side, and to the end if the browser goes away.
 async fn replies(call: &Call, questions: &[Question], occasion: Occasion) -> Vec<Reply> {
     let ask = |question: &Question| {
-        let (at, manager) = call.snapshot.site.manager(&call.address)?;
-        let (whom, connection) = ((at.to_owned(), manager.clone()), call.app.apis.connection(at).ok()?);
-        Some(tokio::spawn(call.app.replies.clone().get(whom, connection, question.clone(), occasion)))
+        let (App { apis, replies, state, .. }, (at, _)) =
+            (&*call.app, call.snapshot.site.manager(&call.address)?);
+        let whom = (at.to_owned(), apis.connection(at).ok()?);
+        Some(tokio::spawn(replies.clone().get(whom, state.subscribe(), question.clone(), occasion)))
     };
     let mut replies = Vec::new();
     for asked in questions.iter().filter_map(ask).collect::<Vec<_>>() {

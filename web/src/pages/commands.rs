@@ -67,7 +67,7 @@ pub fn one(view: &View<'_>) -> Option<Page> {
     let id = view.address.number("id")?;
     let status: JobsStatus = match view.answer(&Question::Jobs(id)) {
         Ok(status) => status,
-        Err(why) => return Some(Page::new(format!("Command {id}"), unanswered(&why))),
+        Err(why) => return Some(Page::new(format!("Command {id}"), unanswered(view, &why))),
     };
     let JobsStatus { command, control, jobs } = &status;
     let runs = matches!(command.progress, Progress::Running { .. });

@@ -59,7 +59,7 @@ impl View<'_> {
 
     /// What the manager has answered, or why it has not.
     fn answer<T: DeserializeOwned>(&self, question: &Question) -> Result<T, String> {
-        self.reply(question).ok_or("the manager has not answered yet")?.read()
+        self.reply(question).ok_or("the manager does not answer")?.read()
     }
 }
 

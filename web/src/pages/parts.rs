@@ -84,8 +84,8 @@ pub fn out_of_date(contact: &Contact) -> Markup {
 }
 
 /// Stands for what a manager has not told.
-pub fn unanswered(why: &str) -> Markup {
-    html! { p.card role="alert" { (badge("critical", "not known")) (why) } }
+pub fn unanswered(view: &View<'_>, why: &str) -> Markup {
+    html! { p.card role="alert" { (badge("critical", "not known")) (why) " " a.button href=(view.address) { "Ask again" } } }
 }
 
 /// A file, or what a program has printed. Breaks are markup, since a page shows all control characters as pictures.

@@ -66,7 +66,7 @@ fn tabbed(
             @if view.site.managers.len() > 1 { (choice(&Address::new(tab.unwrap_or(TABS[0].0)), "at", at, clusters)) }
         }
         (out_of_date(&manager.contact))
-        (status.and_then(|status| content(&Cluster { at, status })).unwrap_or_else(|why| unanswered(&why)))
+        (status.and_then(|status| content(&Cluster { at, status })).unwrap_or_else(|why| unanswered(view, &why)))
     };
     Some(Page::new(title, content))
 }
