@@ -90,6 +90,11 @@ fn router(app: App) -> Router {
     use pages::configure::{draft, file_systems, parameters, servers, volumes};
     let asking = |ask: live::Ask, make: live::Make| get(move |call| live::page(call, ask, make));
     let page = |make| asking(|_| Vec::new(), make);
+    // Each name is another question, for which all devices of all servers are opened.
+    let drafting = |call: guard::Call| async {
+        call.require(draft::NEEDS)?;
+        live::page(call, draft::questions, draft::page).await
+    };
     Router::new()
         .route("/", page(pages::dashboard::page))
         .route("/fs", page(pages::file_system::page))
@@ -106,7 +111,7 @@ fn router(app: App) -> Router {
         .route("/configure/mgts", asking(file_systems::questions, file_systems::mgts))
         .route("/configure/volumes", asking(volumes::questions, volumes::page))
         .route("/configure/servers", asking(servers::questions, servers::page))
-        .route("/configure/draft", asking(draft::questions, draft::page))
+        .route("/configure/draft", get(drafting))
         .route("/configure/parameters", asking(parameters::questions, parameters::all))
         .route("/configure/parameter", asking(parameters::questions, parameters::one))
         .route("/commands", page(pages::commands::all))

@@ -251,4 +251,6 @@ fn what_is_only_mounted_is_offered_for_import() {
     let import =
         between(between(&listed, "<td class=\"orders\">", "</td>"), "href=\"", "\"").replace("&amp;", "&");
     has(&pair.page.get(&import), &["coordinatool-client fs import old", &disk.serial, "/mnt/mdt"]);
+    let reader = pair.page.user("add other --token --role reader");
+    has(&pair.page.ask(&import, &["--oauth2-bearer", &reader]), &["HTTP/2 403"]);
 }

@@ -5,9 +5,13 @@ use maud::html;
 
 use super::{as_of, tabbed};
 use crate::address::Address;
+use crate::auth::Role;
 use crate::collect::Question;
 use crate::pages::parts::{badge, lines};
 use crate::pages::{Page, View};
+
+/// Who may have one made.
+pub const NEEDS: Role = Role::Operator;
 
 fn is_import(address: &Address) -> bool {
     address.get("from") == "mounted"

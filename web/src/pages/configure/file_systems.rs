@@ -7,7 +7,7 @@ use coordinatool::ha::file_system::status::{FileSystemStatus, Listing, TargetSta
 use coordinatool::ha::ids::HostId;
 use maud::{Markup, html};
 
-use super::{Cluster, gaps, tabbed};
+use super::{Cluster, draft, gaps, tabbed};
 use crate::address::Address;
 use crate::collect::Question;
 use crate::orders::Scope;
@@ -150,8 +150,10 @@ fn state(system: &FileSystemStatus) -> Markup {
 fn orders(view: &View<'_>, cluster: &Cluster<'_>, system: &FileSystemStatus, more: &[&str]) -> Markup {
     use TargetState::{New, Retiring, Running, Stopped, Unknown};
     if system.found {
-        let draft = cluster.page("/configure/draft").with("name", &system.name).with("from", "mounted");
-        return html! { a.button href=(draft) aria-label={ "Import " (system.name) } { "Import…" } };
+        let import = cluster.page("/configure/draft").with("name", &system.name).with("from", "mounted");
+        return html! {
+            @if view.role >= draft::NEEDS { a.button href=(import) aria-label={ "Import " (system.name) } { "Import…" } }
+        };
     }
     if is_draft(system) {
         return view.orders(cluster.at, Scope::FileSystem, &system.name, &["create"]);

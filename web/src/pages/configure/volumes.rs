@@ -5,7 +5,7 @@ use coordinatool::ha::file_system::draft::why_not;
 use coordinatool::ha::file_system::status::Listing;
 use maud::{Markup, html};
 
-use super::{Cluster, as_of, gaps, tabbed};
+use super::{Cluster, as_of, draft, gaps, tabbed};
 use crate::address::Address;
 use crate::collect::Question;
 use crate::pages::parts::{ask, badge, or_dash};
@@ -37,10 +37,12 @@ pub fn page(view: &View<'_>) -> Option<Page> {
             section.card #free {
                 header {
                     p { (free) " of " (volumes.len()) " volumes are free." }
-                    (ask(&cluster.page("/configure/draft"), html! {
-                        label { "File system " input name="name" size="10" maxlength="8" autocapitalize="none" required; }
-                        button disabled[free == 0] { "Show a draft" }
-                    }))
+                    @if view.role >= draft::NEEDS {
+                        (ask(&cluster.page("/configure/draft"), html! {
+                            label { "File system " input name="name" size="10" maxlength="8" autocapitalize="none" required; }
+                            button disabled[free == 0] { "Show a draft" }
+                        }))
+                    }
                 }
             }
             (view.table("Volumes", &COLUMNS).of(&volumes, |volume| text(volume), |volume| row(cluster, volume)))
