@@ -106,7 +106,8 @@ static VERBS: &[Verb] = &[
     verb(&[Parameter], "set", "Set", Administrator, "The MGS keeps it, and hands it to servers and clients."),
     verb(&[Parameter], "unset", "Unset", Administrator, "The MGS no longer hands it out."),
     // Not `remove`: only a client can see that no file is left on it.
-    verb(&[Target], "retire", "Retire", Administrator, "An OST gets no new objects. Its files are moved on a client."),
+    verb(&[Target], "retire", "Retire", Administrator,
+        "An OST gets no new objects. The rest is done on a client: its file system under Configure then shows the commands."),
     verb(&[Target], "check", "Check", Administrator, "Runs e2fsck on a target that is stopped."),
     verb(&[Component], "storage", "Change", Administrator,
         "Its plugin does this. Nobody else checks that it is safe for the targets on it."),

@@ -201,7 +201,10 @@ fn every_order_to_a_file_system_is_understood() {
     has(&page.shows("/configure", "1 new"), &["Extend fs"]);
     pair.carry_out("on=filesystem&name=fs&do=extend", "fs");
     pair.carry_out("on=target&name=fs-OST0001&do=retire", "fs-OST0001");
-    page.shows("/configure/fs?name=fs", "retiring");
+    has(
+        &page.shows("/configure/fs?name=fs", "retiring"),
+        &["lfs find MOUNT --ost fs-OST0001_UUID", "fs retire-ost fs-OST0001 --remove --mount MOUNT"],
+    );
 
     let parameter = "on=parameter&name=fs&part=mdt.hsm.max_requests";
     has(&page.get(&pair.order(&format!("{parameter}&do=set&value=soon"))), &["HTTP/2 409", "not `soon`"]);

@@ -75,9 +75,38 @@ pub fn one(view: &View<'_>) -> Option<Page> {
                     }
                 }
             }
+            @for target in &system.targets { (retirement(view, cluster, target)) }
             (view.table("Targets", &columns).of(targets, |target| text(target), |target| row(view, cluster, system, target)))
         })
     })
+}
+
+/// What is left to do for an OST that goes. Only a client can see that no file is left on it.
+fn retirement(view: &View<'_>, cluster: &Cluster<'_>, target: &TargetStatus) -> Markup {
+    let name = &target.name;
+    html! {
+        @if target.state == TargetState::Retiring {
+            section.card.steps {
+                h2 { (name) " gets no new objects. To take it away:" }
+                ol {
+                    li {
+                        "Move its files, on a client that has the file system at MOUNT: "
+                        code { "lfs find MOUNT --ost " (name) "_UUID -type f -print0 | lfs_migrate -0 -y" }
+                    }
+                    li {
+                        "Then this, which refuses while a file is left: "
+                        code { "coordinatool-client fs retire-ost " (name) " --remove --mount MOUNT" }
+                        div.note { "Unless that client is the manager's host, add " code { "--server " (cluster.at) " --certificate FILE" } "." }
+                    }
+                }
+            }
+        } @else if target.state == TargetState::Retired {
+            p.card {
+                (name) " is retired. Take it out of its file in ha.d, and reload. "
+                (view.orders(cluster.at, Scope::Cluster, &cluster.status.cluster, &["reload"]))
+            }
+        }
+    }
 }
 
 /// Each target that holds an MGS, once, with the file systems that it serves.
@@ -122,9 +151,9 @@ fn count(system: &FileSystemStatus, states: &[TargetState]) -> usize {
     system.targets.iter().filter(|target| states.contains(&target.state)).count()
 }
 
-/// Nothing of it is in service yet.
+/// Nothing of it is in service yet, or only its MGT: the manager then takes no order for it but `create`.
 fn is_draft(system: &FileSystemStatus) -> bool {
-    count(system, &[TargetState::New]) == system.targets.len()
+    system.targets.iter().all(|target| target.state == TargetState::New || target.role == Role::Mgt)
 }
 
 fn state(system: &FileSystemStatus) -> Markup {
@@ -210,9 +239,26 @@ fn target_orders(
 ) -> Markup {
     let verbs: &[&str] = match (target.state, target.role) {
         _ if !system.configured => &[],
-        (TargetState::Running | TargetState::Retiring, Role::Ost) => &["retire"],
+        (TargetState::Running, Role::Ost) => &["retire"],
         (TargetState::Stopped, _) => &["check"],
         _ => &[],
     };
     html! { td.orders { (view.orders(cluster.at, Scope::Target, &target.name, verbs)) } }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    #[test]
+    fn what_has_only_its_mgt_is_still_to_be_created() {
+        let target = |role, state| json!({"name": "", "role": role, "state": state, "hosts": [], "device": "", "mountpoint": ""});
+        for (mgt, mdt, wanted) in
+            [("new", "new", true), ("running", "new", true), ("running", "running", false)]
+        {
+            let targets = [target("mgt", mgt), target("mdt", mdt), target("ost", "new")];
+            let system = from_value(json!({"name": "fs", "configured": true, "targets": targets})).unwrap();
+            assert_eq!(super::is_draft(&system), wanted, "{mgt} {mdt}");
+        }
+    }
 }
