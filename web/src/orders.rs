@@ -99,10 +99,9 @@ static VERBS: &[Verb] = &[
         "Formats the devices of its file in ha.d, mounts them in order, and keeps them running."),
     verb(&[FileSystem], "extend", "Extend", Administrator, "Formats the devices of its new targets, and puts these into service."),
     verb(&[FileSystem], "start", "Start", Administrator, "Mounts all its targets, in order."),
-    verb(&[FileSystem], "stop", "Stop", Administrator,
-        "Unmounts all its targets, in order. HSM work is not drained first: `coordinatool-client fs stop` does that."),
+    verb(&[FileSystem], "stop", "Stop", Administrator, "Drains HSM work, and unmounts all its targets, in order."),
     verb(&[FileSystem], "nids", "Change NIDs", Administrator,
-        "Stops it, gives it the NIDs that its file in ha.d has now, and starts it. HSM work is not drained first."),
+        "Drains HSM work, stops it, gives it the NIDs that its file in ha.d has now, and starts it."),
     verb(&[Parameter], "set", "Set", Administrator, "The MGS keeps it, and hands it to servers and clients."),
     verb(&[Parameter], "unset", "Unset", Administrator, "The MGS no longer hands it out."),
     // Not `remove`: only a client can see that no file is left on it.
@@ -111,8 +110,7 @@ static VERBS: &[Verb] = &[
     verb(&[Target], "check", "Check", Administrator, "Runs e2fsck on a target that is stopped."),
     verb(&[Component], "storage", "Change", Administrator,
         "Its plugin does this. Nobody else checks that it is safe for the targets on it."),
-    verb(&[Scope::Site], "shutdown", "Shut down", Administrator,
-        "Stops everything, and shuts the servers down. HSM work is not drained first: `coordinatool-client site shutdown` does that."),
+    verb(&[Scope::Site], "shutdown", "Shut down", Administrator, "Drains HSM work, stops everything, and shuts the servers down."),
     verb(&[Scope::Site], "start", "Start", Administrator, "Switches the servers on, and starts what the shutdown has stopped."),
     verb(&[Command], "pause", "Pause", Operator, "Steps that run go on to their end. No new one begins."),
     verb(&[Command], "resume", "Resume", Operator, "Steps begin again."),
@@ -185,6 +183,8 @@ pub struct Order {
     pub choices: Vec<(String, String)>,
     /// Despite its [`Self::caution`].
     pub is_forced: bool,
+    /// It [stops](Self::stops) although HSM work is not drained.
+    pub is_urgent: bool,
     /// The name of the cluster or the file system.
     pub owner: String,
 }
@@ -235,14 +235,24 @@ impl Order {
         if !value.is_empty() && choices.iter().all(|(known, _)| *known != value) {
             choices.push((value.clone(), value.clone()));
         }
-        let is_forced = address.get("force") == "yes";
-        Some(Self { at, scope, name, part, verb, value, choices, is_forced, owner: owner.clone() })
+        let [is_forced, is_urgent] = ["force", "urgent"].map(|name| address.get(name) == "yes");
+        Some(Self { at, scope, name, part, verb, value, choices, is_forced, is_urgent, owner: owner.clone() })
+    }
+
+    /// Whether it stops whole file systems.
+    pub fn stops(&self) -> bool {
+        matches!((self.scope, self.verb.name), (FileSystem, "stop" | "nids") | (Scope::Site, "shutdown"))
+    }
+
+    /// Whether whole file systems run when it is done.
+    pub fn starts(&self) -> bool {
+        matches!((self.scope, self.verb.name), (FileSystem | Scope::Site, "start" | "nids"))
     }
 
     /// When the manager takes it without force, for those that have other choices besides.
     pub fn caution(&self) -> Option<&'static str> {
         match (self.scope, self.verb.name) {
-            (FileSystem, "stop" | "nids") | (_, "shutdown") => Some("Unless clients are mounted"),
+            _ if self.stops() => Some("Unless clients are mounted"),
             (Parameter, "set") => Some("If name and value are known"),
             _ => None,
         }

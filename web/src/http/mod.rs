@@ -2,6 +2,7 @@
 
 mod assets;
 mod certificate;
+mod drain;
 mod edit;
 mod export;
 mod guard;

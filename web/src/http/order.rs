@@ -5,14 +5,16 @@ use std::io::{self, ErrorKind};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect};
 
+use super::drain::Coordinators;
 use super::export::envelope;
 use super::guard::Call;
 use super::live::still;
 use super::{Answer, Problem};
 use crate::address::Address;
+use crate::auth::digest;
 use crate::events::{Event, Part};
 use crate::orders::Order;
-use crate::pages::{self, order::fingerprint, requests};
+use crate::pages::{self, order::Preview, requests};
 use crate::time::now;
 
 fn order_of(call: &Call) -> Result<Order, Problem> {
@@ -25,17 +27,29 @@ pub async fn preview(call: Call) -> Answer {
     show(call, None).await
 }
 
+/// Of the consequences that somebody has seen.
+fn fingerprint(consequences: &[String]) -> String {
+    digest(&consequences.join("\n"))
+}
+
+async fn foresee(call: &Call, order: &Order) -> io::Result<Preview> {
+    let of_manager = order.consequences(&call.app.apis, &call.user.name).await?;
+    // How many requests run changes all the time, and is looked at again before a stop.
+    let of_hsm = Coordinators::of(call, order).await?.consequences(order).await;
+    let seen = order.is_steady().then(|| fingerprint(&of_manager));
+    Ok(Preview { consequences: [of_hsm, of_manager].concat(), seen })
+}
+
 async fn show(call: Call, problem: Option<String>) -> Answer {
     let order = order_of(&call)?;
-    let consequences =
-        order.consequences(&call.app.apis, &call.user.name).await.map_err(|error| error.to_string());
+    let preview = foresee(&call, &order).await.map_err(|error| error.to_string());
     if call.user.form_token.is_none() {
-        return Ok(envelope(consequences));
+        return Ok(envelope(preview.map(|preview| preview.consequences)));
     }
     let code = if problem.is_some() { StatusCode::CONFLICT } else { StatusCode::OK };
     let form = call.form.clone();
     let page = still(call, move |view, user| {
-        Some(pages::order::page(view, user, &order, &consequences, form.get("reason"), problem))
+        Some(pages::order::page(view, user, &order, &preview, form.get("reason"), problem))
     });
     Ok((code, page.await?).into_response())
 }
@@ -56,17 +70,36 @@ async fn check_and_give(call: &Call, order: &Order) -> Result<serde_json::Value,
     if let Some(name) = order.to_type().filter(|name| *name != typed) {
         return Err(format!("Nothing was done: this is confirmed by typing {name}."));
     }
-    // A form may have been open for hours.
-    if !seen.is_empty() && !order.consequences(apis, person).await.is_ok_and(|now| fingerprint(&now) == seen)
-    {
-        return Err("Nothing was done: what follows from it has changed since you looked.".to_owned());
+    let nothing =
+        |error: io::Error| format!("Nothing was done: {}.", error.to_string().trim_end_matches('.'));
+    // A form may have been open for hours; and nothing is locked for an order that the manager refuses.
+    if !seen.is_empty() || order.stops() {
+        let now = order.consequences(apis, person).await.map_err(nothing)?;
+        if !seen.is_empty() && fingerprint(&now) != seen {
+            return Err("Nothing was done: what follows from it has changed since you looked.".to_owned());
+        }
+    }
+    let coordinators = Coordinators::of(call, order).await.map_err(nothing)?;
+    let obstacles = if order.stops() { coordinators.lock().await } else { Vec::new() };
+    if !obstacles.is_empty() && !order.is_urgent {
+        return Err(format!(
+            "Nothing is stopped yet: {}. Confirm again later, or choose not to wait. A lock stays until the next start, \
+             or until you end it under HSM.",
+            obstacles.join("; ")
+        ));
     }
     let answer = order.give(apis, person, typed, reason).await.map_err(|error| match error.kind() {
-        ErrorKind::InvalidInput | ErrorKind::ConnectionRefused => format!("Nothing was done: {error}."),
+        ErrorKind::InvalidInput | ErrorKind::ConnectionRefused if order.stops() => {
+            format!("Nothing was stopped: {error}")
+        }
+        ErrorKind::InvalidInput | ErrorKind::ConnectionRefused => nothing(error),
         _ => {
             format!("{} has not answered ({error}). See whether it was done before you try again.", order.at)
         }
     })?;
+    if let Some(command) = answer["command"].as_u64().filter(|_| order.starts()) {
+        tokio::spawn(coordinators.unlock_after(order.at.clone(), command));
+    }
     // A manager has it in its own history.
     if !order.scope.is_ha() {
         let text = format!("{} {reason}", order.value).trim().to_owned();

@@ -4,12 +4,14 @@ use maud::html;
 
 use super::parts::{choice, post};
 use super::{Page, View};
-use crate::auth::{User, digest};
+use crate::auth::User;
 use crate::orders::{Order, verbs};
 
-/// Of the consequences that somebody has seen.
-pub fn fingerprint(consequences: &[String]) -> String {
-    digest(&consequences.join("\n"))
+/// What would follow from an order.
+pub struct Preview {
+    pub consequences: Vec<String>,
+    /// The fingerprint of those that must be the same when it is confirmed.
+    pub seen: Option<String>,
 }
 
 /// Choices are links, not fields: the button does exactly what is described above it.
@@ -17,7 +19,7 @@ pub fn page(
     view: &View<'_>,
     user: &User,
     order: &Order,
-    consequences: &Result<Vec<String>, String>,
+    preview: &Result<Preview, String>,
     reason: &str,
     problem: Option<String>,
 ) -> Page {
@@ -32,13 +34,16 @@ pub fn page(
             @if let Some(caution) = order.caution() {
                 (choice(view.address, "force", if order.is_forced { "yes" } else { "" }, [("", caution), ("yes", "By force")]))
             }
-            @match consequences {
+            @if order.stops() && !view.site.daemons.is_empty() {
+                (choice(view.address, "urgent", if order.is_urgent { "yes" } else { "" }, [("", "When no HSM request runs"), ("yes", "Do not wait")]))
+            }
+            @match preview {
                 Err(why) => { p.critical { "Not possible: " (why) } (back) }
-                Ok(lines) => {
+                Ok(Preview { consequences: lines, seen }) => {
                     @if !lines.is_empty() {
                         h2 { "What follows" } ol #consequences { @for line in lines { li { (line) } } }
                     }
-                    @if order.is_steady() { input type="hidden" name="seen" value=(fingerprint(lines)); }
+                    @if let Some(seen) = seen { input type="hidden" name="seen" value=(seen); }
                     label { "Reason, for the history " input name="reason" value=(reason) maxlength="250"; }
                     @if let Some(name) = order.to_type() {
                         label {
@@ -46,14 +51,18 @@ pub fn page(
                             " to confirm " input name="typed" autocomplete="off" autocapitalize="none" required;
                         }
                     }
-                    p.row { button.primary.danger[order.to_type().is_some()] { "Confirm" } " " (back) }
+                    p.row {
+                        button.primary.danger[order.to_type().is_some()] { "Confirm" } " "
+                        @if order.stops() { a.button href=(view.address) { "Look again" } " " }
+                        (back)
+                    }
                 }
             }
         }
     };
     let content = html! {
         div.row {
-            (choice(&view.address.with("value", "").with("force", ""), "do", order.verb.name, others)) p.note { "in " (order.owner) }
+            (choice(&view.address.with("value", "").with("force", "").with("urgent", ""), "do", order.verb.name, others)) p.note { "in " (order.owner) }
         }
         (post(user, view.address, fields))
     };

@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use coordinatool::tls::authority::Request;
 use coordinatool::tls::{Authority, Role};
 use harness::ha::{Cluster, Disk, Shape};
+use harness::{Daemon, FSNAME, FileSet, Gate, MoverSettings, Settings, Testbed};
 
 use crate::support::browser::{Browser, Input};
 use crate::support::page::Page;
@@ -240,6 +241,49 @@ fn every_order_to_a_file_system_is_understood() {
     let output = page.shows(&format!("{}&step=1", pair.carry_out(locate, "h0")), "&lt;i&gt;<br>");
     has(&output, &["&quot;component&quot;:&quot;tray/1&quot;"]);
     has(&page.get("/command?id=999"), &["there is no command 999"]);
+}
+
+#[test]
+fn hsm_work_ends_before_a_stop_and_goes_on_after_the_start() {
+    let (mut pair, bed) = (Pair::new(), Testbed::start("web-stop"));
+    let (tls, hsm) = (pair.page.directory.join("ca"), format!("{}:5125", pair.cluster.address()));
+    let tls = tls.display();
+    let settings = Settings::three_at_a_time().line(format!(
+        "api_listen {hsm}\nweb administer\ntls_ca {tls}/ca.crt\ntls_cert {tls}/api.crt\ntls_key {tls}/api.key"
+    ));
+    let (mut daemon, gate) = (Daemon::start(&bed, &settings), Gate::closed_for_all(&bed, "all"));
+    let mover = MoverSettings::new(&bed, "m1", 1).own_archive(&bed).behind(&gate).start(&bed);
+    let files = FileSet::create(&bed, 1..6);
+    files.archive(&harness::Request::default());
+    pair.start_page(&format!("hsm: {hsm}"));
+    pair.cluster.write_file_system(FSNAME, &[("MDT0000", &pair.disks[0]), ("OST0000", &pair.disks[1])]);
+    let to = |verb: &str| format!("on=filesystem&name={FSNAME}&do={verb}");
+    pair.carry_out(&to("create"), FSNAME);
+    let (page, site, typed) = (&pair.page, pair.cluster.site(), format!("typed={FSNAME}"));
+    let (stop, is_locked) = (to("stop&force=yes"), || daemon.status()["locked"] == 1);
+
+    pair.cluster.mount_client(FSNAME);
+    for order in [&stop, "on=site&do=shutdown&force=yes"] {
+        page.shows(&pair.order(order), "testfs0 is locked first; requests that run: 3");
+    }
+    has(&page.post(&pair.order(&to("stop")), &typed), &["Nothing was done", "is mounted by 1 client"]);
+    assert!(!is_locked(), "for an order that is refused");
+    has(&page.post(&pair.order(&stop), &typed), &["HTTP/2 409", "Nothing is stopped yet"]);
+    page.shows("/alerts", "the coordinator is locked");
+    gate.open();
+    page.shows(&pair.order(&stop), "is locked already; requests that run: 0");
+    assert_eq!(site.mounted().len(), 2, "nothing is stopped behind anybody's back");
+    pair.carry_out(&stop, FSNAME);
+    assert_eq!((site.mounted().len(), mover.copies()), (0, 3));
+
+    has(&page.get(&pair.order(&to("start"))), &["is unlocked when the command is done"]);
+    pair.carry_out(&to("start"), FSNAME);
+    files.wait_archived();
+    page.shows("/events", "unlocked after a start");
+
+    daemon.kill();
+    has(&page.post(&pair.order(&stop), &typed), &["Nothing is stopped yet", "cannot be drained"]);
+    pair.carry_out(&format!("{stop}&urgent=yes"), FSNAME);
 }
 
 #[test]
