@@ -304,7 +304,7 @@ impl Order {
     }
 
     /// Path and body. What is wrong with a value is for the API to say.
-    fn request(&self) -> (String, Value) {
+    fn request(&self, reason: &str) -> (String, Value) {
         let (name, value) = (segment(&self.name), &self.value);
         let place = match self.scope {
             Group => format!("ha/groups/{name}"),
@@ -342,16 +342,19 @@ impl Order {
         if self.caution().is_some() {
             body["force"] = self.is_forced.into();
         }
+        if self.scope.is_ha() && !reason.is_empty() {
+            body["reason"] = reason.into();
+        }
         let verb = if self.scope == Parameter { "parameters" } else { self.verb.name };
         (format!("/api/v1/{place}/{verb}"), body)
     }
 
     /// What would follow, in the manager's words. Changes nothing.
-    pub async fn consequences(&self, apis: &Apis, person: &str) -> io::Result<Vec<String>> {
+    pub async fn consequences(&self, apis: &Apis, person: &str, reason: &str) -> io::Result<Vec<String>> {
         if !self.scope.is_ha() {
             return Ok(Vec::new());
         }
-        let (path, mut body) = self.request();
+        let (path, mut body) = self.request(reason);
         body["dry_run"] = true.into();
         let answer =
             apis.connection(&self.at)?.post(&path, &body, person, self.to_type().unwrap_or("")).await?;
@@ -364,10 +367,7 @@ impl Order {
 
     /// Gives it. Returns what the API answers.
     pub async fn give(&self, apis: &Apis, person: &str, typed: &str, reason: &str) -> io::Result<Value> {
-        let (path, mut body) = self.request();
-        if self.scope.is_ha() && !reason.is_empty() {
-            body["reason"] = reason.into();
-        }
+        let (path, body) = self.request(reason);
         apis.connection(&self.at)?.post(&path, &body, person, typed).await
     }
 }

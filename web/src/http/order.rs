@@ -17,6 +17,9 @@ use crate::orders::Order;
 use crate::pages::{self, order::Preview, requests};
 use crate::time::now;
 
+const LOCK_STAYS: &str =
+    "A locked coordinator stays so until the next start, or until you unlock it under HSM.";
+
 fn order_of(call: &Call) -> Result<Order, Problem> {
     let order = Order::of(&call.address, &call.snapshot.site).ok_or_else(Problem::not_found)?;
     call.require(order.verb.needs)?;
@@ -33,7 +36,7 @@ fn fingerprint(consequences: &[String]) -> String {
 }
 
 async fn foresee(call: &Call, order: &Order) -> io::Result<Preview> {
-    let of_manager = order.consequences(&call.app.apis, &call.user.name).await?;
+    let of_manager = order.consequences(&call.app.apis, &call.user.name, "").await?;
     // How many requests run changes all the time, and is looked at again before a stop.
     let of_hsm = Coordinators::of(call, order).await?.consequences(order).await;
     let seen = order.is_steady().then(|| fingerprint(&of_manager));
@@ -74,7 +77,7 @@ async fn check_and_give(call: &Call, order: &Order) -> Result<serde_json::Value,
         |error: io::Error| format!("Nothing was done: {}.", error.to_string().trim_end_matches('.'));
     // A form may have been open for hours; and nothing is locked for an order that the manager refuses.
     if !seen.is_empty() || order.stops() {
-        let now = order.consequences(apis, person).await.map_err(nothing)?;
+        let now = order.consequences(apis, person, reason).await.map_err(nothing)?;
         if !seen.is_empty() && fingerprint(&now) != seen {
             return Err("Nothing was done: what follows from it has changed since you looked.".to_owned());
         }
@@ -83,14 +86,13 @@ async fn check_and_give(call: &Call, order: &Order) -> Result<serde_json::Value,
     let obstacles = if order.stops() { coordinators.lock().await } else { Vec::new() };
     if !obstacles.is_empty() && !order.is_urgent {
         return Err(format!(
-            "Nothing is stopped yet: {}. Confirm again later, or choose not to wait. A lock stays until the next start, \
-             or until you end it under HSM.",
+            "Nothing is stopped yet: {}. Confirm again later, or choose \"At once\". {LOCK_STAYS}",
             obstacles.join("; ")
         ));
     }
     let answer = order.give(apis, person, typed, reason).await.map_err(|error| match error.kind() {
         ErrorKind::InvalidInput | ErrorKind::ConnectionRefused if order.stops() => {
-            format!("Nothing was stopped: {error}")
+            format!("Nothing was stopped ({error}). {LOCK_STAYS}")
         }
         ErrorKind::InvalidInput | ErrorKind::ConnectionRefused => nothing(error),
         _ => {

@@ -6,7 +6,7 @@ use coordinatool::ha::ocf::Outcome;
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::parts::{badge, lines, link, or_dash, out_of_date, share, unanswered};
+use super::parts::{badge, lines, link, or_dash, out_of_date, unanswered};
 use super::table::Table;
 use super::{Page, View};
 use crate::address::Address;
@@ -50,7 +50,7 @@ pub fn table(view: &View<'_>, table: Table<'_>) -> Markup {
 pub fn progress(progress: &Progress) -> Markup {
     match progress {
         Progress::Running { doing } => html! { (badge("warning", "under way")) (doing) },
-        Progress::Done { result } => html! { (badge("well", "done")) (result) },
+        Progress::Done { result } => html! { (badge("well", "done")) @if result != "done" { (result) } },
         Progress::Failed { reason } => html! { (badge("critical", "failed")) (reason) },
     }
 }
@@ -88,7 +88,7 @@ pub fn one(view: &View<'_>) -> Option<Page> {
             div { dt { "By" } dd { (command.by) } }
             div { dt { "Reason" } dd { (or_dash(command.reason.as_ref())) } }
             @if !jobs.is_empty() {
-                div { dt { "Jobs done" } dd { (share(Some(done as f64 / jobs.len() as f64))) ", " (done) " of " (jobs.len()) } }
+                div { dt { "Jobs done" } dd { progress value=(done) max=(jobs.len()) aria-hidden="true" {} " " (done) " of " (jobs.len()) } }
             }
         }
         @if !jobs.is_empty() { (tree(view, jobs)) }

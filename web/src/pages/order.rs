@@ -35,7 +35,7 @@ pub fn page(
                 (choice(view.address, "force", if order.is_forced { "yes" } else { "" }, [("", caution), ("yes", "By force")]))
             }
             @if order.stops() && !view.site.daemons.is_empty() {
-                (choice(view.address, "urgent", if order.is_urgent { "yes" } else { "" }, [("", "When no HSM request runs"), ("yes", "Do not wait")]))
+                (choice(view.address, "urgent", if order.is_urgent { "yes" } else { "" }, [("", "Unless HSM requests run"), ("yes", "At once")]))
             }
             @match preview {
                 Err(why) => { p.critical { "Not possible: " (why) } (back) }

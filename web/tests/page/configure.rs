@@ -211,7 +211,10 @@ fn every_order_to_a_file_system_is_understood() {
     has(&page.get(&pair.order(&format!("{parameter}&do=set&value=soon"))), &["HTTP/2 409", "not `soon`"]);
     has(&page.get(&pair.order(&format!("{parameter}&do=set&value=soon&force=yes"))), &["HTTP/2 200"]);
     pair.carry_out(&format!("{parameter}&do=set&value=99"), "fs");
-    page.shows("/configure/parameters?name=fs", "Unset mdt.fs-*.hsm.max_requests");
+    has(
+        &page.shows("/configure/parameters?name=fs", "Unset mdt.fs-*.hsm.max_requests"),
+        &["for osp.fs-OST0001-osc-MDT*.max_create_count"],
+    );
     pair.carry_out(&format!("{parameter}&do=unset"), "fs");
     assert!(!site.run("h0", "lctl --device MGS llog_print params").contains("99"));
 

@@ -71,7 +71,12 @@ fn row(
             @for difference in parameter.differences.iter().take(TOLD) { div.note { (difference.message) } }
             @if parameter.differences.len() > TOLD { div.note { "and " (parameter.differences.len() - TOLD) " more" } }
         }
-        td { (list(parameter.settings.iter().map(|setting| &setting.value))) }
+        td {
+            @if parameter.settings.is_empty() { "–" }
+            @for setting in &parameter.settings {
+                div { (setting.value) @if setting.name != parameter.name { div.note { "for " (setting.name) } } }
+            }
+        }
         td { (list(parameter.live())) }
         td { (or_dash(description.and_then(|known| known.default.as_ref()))) }
         td.orders {
