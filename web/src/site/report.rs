@@ -112,6 +112,7 @@ pub struct Interface {
     pub status: String,
 }
 
+/// Beside the components, which older observers do not have, and whose WWIDs are only those that are numbers.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Storage {
