@@ -80,6 +80,17 @@ pub struct Target {
     pub format: Option<Vec<String>>,
 }
 
+/// What moves the files of an OST on a client, and its last part for clients before Lustre 2.17.
+///
+/// `lfs migrate` reads names from 2.17 on, and the script goes after 2.20 (lfs_migrate(1)). Its fallback to rsync would give a file
+/// another FID, by which its archived copy is not found.
+pub fn migration(ost: &str) -> (String, &'static str) {
+    (
+        format!("lfs find MOUNT --ost {ost}_UUID -type f -print0 | lfs migrate -0"),
+        "| lfs_migrate -0 -y --no-rsync",
+    )
+}
+
 impl Target {
     /// Its place in the order of starts: the MGS, MDT0000, other MDTs, OSTs.
     pub fn rank(&self) -> u32 {

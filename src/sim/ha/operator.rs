@@ -155,7 +155,7 @@ impl World {
             if self.hosts[host].kernel == Kernel::Up && self.hosts[host].agent.is_none() {
                 self.on_host(host, SECOND, HostTask::StartAgent);
             }
-            if self.hosts[host].kernel == Kernel::Off {
+            if self.hosts[host].kernel == Kernel::Off && !self.keeps_hosts_off() {
                 self.hosts[host].devices.iter_mut().for_each(|device| device.on = true);
                 self.power_changed(host);
             }

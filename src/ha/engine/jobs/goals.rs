@@ -1,10 +1,13 @@
 //! The next step of a job, by its goal.
 
+use std::time::Duration;
+
 use super::answers::Fresh;
 use super::{Halt, Look};
 use crate::ha::engine::fences::PowerKind;
 use crate::ha::engine::knowledge::Known;
 use crate::ha::engine::machine::Engine;
+use crate::ha::file_system::Target;
 use crate::ha::file_system::names::is_same_nid;
 use crate::ha::file_system::parameters::was_removed_already;
 use crate::ha::ids::{GroupId, HostId, ResourceId};
@@ -14,6 +17,9 @@ use crate::ha::ocf::Outcome;
 use crate::ha::state::record::GroupFlags;
 use crate::ha::state::{JobRecord, Record};
 use crate::ha::status::Phase;
+
+/// So long a server may take before it tells its agent that it goes down.
+const SHUTDOWN: Duration = Duration::from_secs(300);
 
 impl Engine {
     /// `Ok`: the goal is reached.
@@ -46,6 +52,9 @@ impl Engine {
 
     /// Nothing is started or stopped behind the back of who has taken a group over.
     fn await_managed(&self, group: &GroupId) -> Result<(), Halt> {
+        if let Some(Target { name, .. }) = self.new_target_of(group) {
+            return Err(Halt::Fails(format!("{name} is not in service")));
+        }
         match self.is_managed(group) {
             true => Ok(()),
             false if self.is_held(group) => Err(Halt::Waits("an operation on its device goes on".to_owned())),
@@ -184,11 +193,22 @@ impl Engine {
         }
         let is_told = host.departure.is_some() || self.jobs.unfinished.values().any(|(on, _)| on == id);
         match look.ends.last() {
-            _ if !host.is_up() => self.ask_whether_off(look.now, id),
+            _ if !host.is_up() => {
+                self.ask_whether_off(look.now, id);
+                return Err(Halt::Waits(format!(
+                    "it is not known to be off yet; if you have seen that it is: coordinatool-client ha confirm-off {id}"
+                )));
+            }
             Some(end) if !end.outcome.succeeded() && end.outcome != Outcome::Lost => {
                 return Err(Halt::Fails(end.to_string()));
             }
-            Some(end) if end.outcome.succeeded() => {}
+            Some(end) if end.outcome.succeeded() => {
+                if !is_told && look.now.mono.since(look.since) > SHUTDOWN {
+                    return Err(Halt::Fails(
+                        "it was told to shut down, and is still on, or on again".to_owned(),
+                    ));
+                }
+            }
             _ if is_told || host.heartbeat == 0 => {}
             _ => return self.order_step(look, id, &Change::PowerOff),
         }

@@ -20,6 +20,11 @@ impl Engine {
         self.config.file_systems.values().flat_map(|system| &system.targets)
     }
 
+    pub(super) fn new_target_of(&self, group: &GroupId) -> Option<&Target> {
+        let members = &self.config.groups.get(group).filter(|_| self.is_held(group))?.members;
+        self.targets().find(|target| members.contains(&target.resource) && plan::is_new(target, &self.state))
+    }
+
     /// Brings what is known of targets in line with the configuration.
     pub(in crate::ha::engine) fn take_file_systems(&mut self, now: Now) {
         let names: BTreeSet<&String> = self.targets().map(|target| &target.name).collect();

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::answers::Fresh;
 use super::{Halt, Look};
+use crate::ha::engine::knowledge::Subject;
 use crate::ha::engine::machine::Engine;
 use crate::ha::engine::proofs::Missing;
 use crate::ha::ids::{HostId, ResourceId};
@@ -112,7 +113,11 @@ impl Engine {
                 }
                 Missing::Busy(host, _) => Some(looked_for(&host)),
                 Missing::Stop(host) => {
-                    self.order(now, subject, &host, Action::Stop);
+                    // It may have been started by an older definition.
+                    let has_died =
+                        |entry: &Subject| entry.on.get(&host).is_some_and(|known| known.has_died());
+                    let dead = self.same_resource(subject).find(|(_, entry)| has_died(entry));
+                    self.order(now, dead.map_or(subject, |(id, _)| *id), &host, Action::Stop);
                     Some(looked_for(&host))
                 }
                 Missing::PowerStatus(host) | Missing::Host(host) => {

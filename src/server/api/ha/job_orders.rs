@@ -13,7 +13,7 @@ use crate::ha::command::Command;
 use crate::ha::config::{self, Config};
 use crate::ha::file_system::device::Survey;
 use crate::ha::file_system::parameters::logs::{self, Version};
-use crate::ha::file_system::{FileSystem, Role, Target, clients};
+use crate::ha::file_system::{FileSystem, Role, Target, clients, migration};
 use crate::ha::ids::HostId;
 use crate::ha::jobs::order::{JobOrder, Retirement};
 use crate::ha::jobs::task::Query;
@@ -125,11 +125,10 @@ impl<'a> Given<'a> {
         let Some((ost, system)) = found else { return Retirement::NoNewObjects };
         self.notes.after.extend(self.usage(&ost).await);
         if !self.body.remove {
-            // `lfs migrate` reads names from 2.17 on, and the script goes after 2.20 (lfs_migrate(1)). Its fallback to rsync would give a
-            // file another FID, by which its archived copy is not found. Which version the clients have is not known here.
+            let (line, old) = migration(name);
             self.notes.after.extend([
-                format!("on a client, this moves its files: lfs find MOUNT --ost {name}_UUID -type f -print0 | lfs migrate -0"),
-                "before Lustre 2.17, end that line with: | lfs_migrate -0 -y --no-rsync".to_owned(),
+                format!("on a client, this moves its files: {line}"),
+                format!("before Lustre 2.17, end that line with: {old}"),
                 format!("then: coordinatool-client fs retire-ost {name} --remove --mount MOUNT"),
             ]);
             return Retirement::NoNewObjects;

@@ -30,6 +30,8 @@ pub(super) enum Incident {
     OtherDisk,
     /// When the OST is in service, it loses its signature, and is ordered with another index before `e2fsck` has mended it.
     Damaged,
+    /// The same, but the operator has wiped it on purpose.
+    Wiped,
     /// A host hangs or loses its power, so its targets must fail over in the usual time.
     Outage,
 }
@@ -116,8 +118,11 @@ impl World {
             }
             (Incident::Redrafted, Course::Begun(_)) => return self.redraft(),
             (Incident::OtherDisk, Course::Ahead) if is_done => return self.name_other_disk(),
+            (Incident::Wiped, Course::Ahead) if is_done => return self.wipe_disk(),
             (Incident::Damaged, Course::Ahead) if is_done => return self.damage_disk(),
-            (Incident::OtherDisk | Incident::Damaged, Course::Lasts(_)) => {
+            (Incident::OtherDisk | Incident::Damaged, Course::Lasts(_))
+                if is_refused || self.running_command().is_none() =>
+            {
                 let new = self.new_disk();
                 let name = self.jobs.story.last.as_mut().map(|system| new_target(system).name.clone());
                 self.jobs.disks[new].label = name;
@@ -201,7 +206,20 @@ impl World {
         self.order_in_place_of(new, system)
     }
 
-    /// The operator unmounts a disk by hand, orders a draft that must be refused, and goes away.
+    fn wipe_disk(&mut self) -> bool {
+        let Some(mut system) = self.jobs.story.last.take() else { return false };
+        let new = self.new_disk();
+        let disk = &mut self.jobs.disks[new];
+        (disk.label, disk.mountdata, disk.has_data) = (None, None, false);
+        self.jobs.facts.edited.insert(new);
+        with_next_index(&mut system);
+        self.jobs.story.last = Some(system.clone());
+        self.order_in_place_of(new, system);
+        self.end_incident(Incident::Wiped);
+        true
+    }
+
+    /// The operator unmounts a disk by hand, orders another draft, and goes away.
     fn order_in_place_of(&mut self, disk: usize, system: FileSystem) -> bool {
         let path = self.jobs.disks[disk].paths[0].clone();
         (0..self.hosts.len()).for_each(|host| self.end_thing(host, &path));

@@ -24,6 +24,8 @@ pub(super) struct Facts {
     pub(super) edited: BTreeSet<usize>,
     /// The disk that each index belongs to, by the name of the target.
     pub(super) owners: BTreeMap<String, String>,
+    /// The boot of each host when the present errand was first ordered.
+    pub(super) boots: Vec<u64>,
     /// What an engine was told last about each command.
     steered: BTreeMap<CommandId, ReplyToken>,
 }

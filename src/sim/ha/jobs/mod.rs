@@ -8,6 +8,7 @@ mod incidents;
 mod judge;
 mod operator;
 mod report;
+mod site;
 mod story;
 mod tasks;
 

@@ -38,7 +38,7 @@ pub(super) struct Operator {
 }
 
 impl World {
-    fn engine(&self) -> Option<&Engine> {
+    pub(super) fn engine(&self) -> Option<&Engine> {
         Some(&self.managers[self.leader].process.as_ref().filter(|process| !process.is_stopped())?.engine)
     }
 
@@ -60,7 +60,7 @@ impl World {
         engine.jobs_status(engine.state().jobs.keys().copied().find(runs)?)
     }
 
-    fn errand(&self) -> Option<&Errand> {
+    pub(super) fn errand(&self) -> Option<&Errand> {
         self.jobs.story.errands.get(self.jobs.operator.done)
     }
 
@@ -75,8 +75,15 @@ impl World {
 
     /// Whether targets are meant to be stopped now.
     pub(in crate::sim::ha) fn keeps_targets_stopped(&self) -> bool {
-        let stops =
-            |order: &_| matches!(order, JobOrder::Stop(_) | JobOrder::Check { .. } | JobOrder::Nids { .. });
+        let stops = |order: &_| {
+            matches!(
+                order,
+                JobOrder::Stop(_)
+                    | JobOrder::Check { .. }
+                    | JobOrder::Nids { .. }
+                    | JobOrder::ShutDownSite { .. }
+            )
+        };
         let follows_alert =
             self.running_command().is_some_and(|one| one.command.reason.as_deref() == Some(ALERT));
         self.errand().is_some_and(|errand| stops(&errand.order)) && !follows_alert
@@ -86,7 +93,12 @@ impl World {
     pub(in crate::sim::ha) fn may_be_unmounted(&self, path: &str) -> bool {
         let mut intents = self.jobs.intents.values().filter(|intent| intent.format.device.path == path);
         intents.any(|intent| intent.stage == Stage::Mounting)
-            || self.jobs.story.errands.iter().any(|errand| matches!(errand.order, JobOrder::Stop(_)))
+            || self
+                .jobs
+                .story
+                .errands
+                .iter()
+                .any(|errand| matches!(errand.order, JobOrder::Stop(_) | JobOrder::ShutDownSite { .. }))
     }
 
     /// Whether the leader takes a target that must run in the end for one that is not in service.
@@ -127,7 +139,10 @@ impl World {
         let Some(errand) = errand else { return };
         self.jobs.operator.was_interrupted |= own.is_some() && matches!(errand.order, JobOrder::Nids { .. });
         match own {
-            Some(own) if matches!(own.command.progress, Progress::Done { .. }) => self.finish_errand(),
+            Some(own) if matches!(own.command.progress, Progress::Done { .. }) => {
+                self.judge_site(&errand.order);
+                self.finish_errand();
+            }
             Some(own) if self.meets_obstacle(&own) => {}
             Some(own) if !self.jobs.operator.is_redrafted && self.jobs.rng.one_in(2) => {
                 self.meddle();
@@ -165,6 +180,7 @@ impl World {
     fn order(&mut self, mut errand: Errand, reason: String) {
         if self.jobs.operator.attempts == 0 {
             self.mount_by_hand(&errand.order);
+            self.jobs.facts.boots = self.hosts.iter().map(|host| host.boot).collect();
         } else if self.jobs.operator.attempts % 2 == 1 && matches!(errand.order, JobOrder::Extend(_)) {
             // After a loss of the state there may be nothing to extend.
             errand.order = JobOrder::Create(SYSTEM.to_owned());
@@ -285,7 +301,7 @@ impl World {
         self.jobs.operator.again.is_some()
     }
 
-    fn has_had_another_state(&self) -> bool {
+    pub(super) fn has_had_another_state(&self) -> bool {
         let all = &self.report;
         let replaced = all.states_lost + all.states_old + all.states_damaged + all.etcd_restored;
         replaced + all.rivals_same + all.rivals_other > 0
@@ -377,6 +393,7 @@ impl World {
         if !self.calm {
             return;
         }
+        self.confirm_hosts_off();
         if self.scenario.faults.rival {
             // It may have been restarted since the faults ended.
             self.kill_manager(1);

@@ -34,12 +34,13 @@ const OBSTACLES: [&str; 6] = [
 ];
 
 /// In the order of [`super::incidents::Incident`].
-const INCIDENTS: [&str; 5] = [
+const INCIDENTS: [&str; 6] = [
     "refused: a disk that is taken during a pause",
     "another index or home while mkfs is stuck",
     "refused: a disk that the partner does not see",
     "refused: another disk for a target in service",
     "refused: a target that has lost its signature",
+    "another index for a target that was wiped",
 ];
 
 report! {
@@ -90,6 +91,8 @@ report! {
     early_mounts: "first mounts by hand", true;
     /// Drafts that were not made since a target on the same servers took the index during the first mount.
     taken_nearby: "refused: an index taken on the same servers", true;
+    /// Sites that were shut down and started again.
+    sites: "sites shut down and started", true;
     /// Agents of version 2 that a job had to wait for.
     upgrades: "old agents upgraded", true;
     /// Hosts that were lost during a job, and whose targets ran elsewhere in time.

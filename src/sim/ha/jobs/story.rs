@@ -77,7 +77,7 @@ pub(super) fn draw(seed: u64) -> (Scenario, Story, Vec<Disk>) {
         6 => Some(Incident::Redrafted),
         7 => Some(Incident::NotCabled),
         8 => Some(Incident::OtherDisk),
-        9 => Some(Incident::Damaged),
+        9 => Some(if rng.one_in(2) { Incident::Damaged } else { Incident::Wiped }),
         _ => None,
     };
     let is_quiet = incident.is_some();
@@ -357,9 +357,14 @@ impl Author {
         }
     }
 
-    /// A check or new addresses, while everything is stopped.
+    /// A check or new addresses, while everything is stopped; or work on the power.
     fn maintenance(&mut self, system: &mut FileSystem) -> Vec<Errand> {
         let plain = |order| Errand { order, system: None };
+        if self.rng.one_in(4) {
+            let orders =
+                [JobOrder::ShutDownSite { except: Vec::new() }, JobOrder::StartSite { except: Vec::new() }];
+            return orders.map(plain).into();
+        }
         let work = if self.rng.one_in(2) {
             let target = self.rng.pick(&system.targets).map(|target| target.name.clone()).unwrap_or_default();
             plain(JobOrder::Check { target, repair: self.rng.one_in(2) })

@@ -6,6 +6,7 @@ use super::disks::{EADDRINUSE, EIO};
 use crate::ha::file_system::device::DeviceName;
 use crate::ha::file_system::format::{Condition, Format, FormatIntent, Stage, examine};
 use crate::ha::ids::OrderId;
+use crate::ha::jobs::order::Steering;
 use crate::ha::jobs::task::{Change, OfflineWork, Query, TASK};
 use crate::ha::protocol::{Action, Operation};
 use crate::sim::ha::clock::MILLI;
@@ -107,6 +108,10 @@ impl World {
         let next = match (&task.work, task.at) {
             (Work::Exit(code, text), _) => return self.end_task(host, order, *code, text.clone()),
             (Work::Query(query), _) => self.answer_query(host, query),
+            (Work::Change(Change::PowerOff), _) => {
+                self.power_off(host);
+                Next::Exit(0, String::new())
+            }
             (Work::Change(change), None) => self.begin_change(host, order, change),
             (Work::Change(change), Some((disk, window))) => self.go_on(host, order, change, disk, window),
         };
@@ -268,6 +273,12 @@ impl World {
         fails: bool,
     ) -> Result<Option<Window>, i32> {
         let (before, tried) = self.task(host, order).map_or((Stage::Formatting, false), |task| task.before);
+        // What an unseen mount has written must outlast a failure of the next, and a draft with other arguments.
+        let fails =
+            fails || (window == Window::Mounting && self.jobs.disks[disk].has_data && self.meddles(2));
+        if fails && self.jobs.disks[disk].has_data && self.meddles(2) {
+            self.steer(Steering::Cancel);
+        }
         if window == Window::Mounting && !tried && !fails {
             self.take_index_nearby(disk);
         }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use coordinatool::ha::file_system::Role;
 use coordinatool::ha::file_system::status::{FileSystemStatus, Listing, TargetState, TargetStatus};
+use coordinatool::ha::file_system::{Role, migration};
 use coordinatool::ha::ids::HostId;
 use maud::{Markup, html};
 
@@ -91,7 +91,9 @@ fn retirement(view: &View<'_>, cluster: &Cluster<'_>, target: &TargetStatus) -> 
                 ol {
                     li {
                         "Move its files, on a client that has the file system at MOUNT: "
-                        code { "lfs find MOUNT --ost " (name) "_UUID -type f -print0 | lfs_migrate -0 -y" }
+                        @let (line, old) = migration(name);
+                        code { (line) }
+                        div.note { "Before Lustre 2.17, end that line with " code { (old) } "." }
                     }
                     li {
                         "Then this, which refuses while a file is left: "
