@@ -28,9 +28,9 @@ pub(super) enum Incident {
     NotCabled,
     /// When the OST is in service, its draft or that of the MGS names [`SPARE`] for a while.
     OtherDisk,
-    /// When the OST is in service, it loses its signature, and is ordered with another index before `e2fsck` has mended it.
+    /// When the OST is in service, it is ordered with another index. It may have lost its signature, until `e2fsck` mends it.
     Damaged,
-    /// The same, but the operator has wiped it on purpose.
+    /// The same after the operator has wiped it.
     Wiped,
     /// A host hangs or loses its power, so its targets must fail over in the usual time.
     Outage,
@@ -123,6 +123,7 @@ impl World {
             (Incident::OtherDisk | Incident::Damaged, Course::Lasts(_))
                 if is_refused || self.running_command().is_none() =>
             {
+                self.judge_names();
                 let new = self.new_disk();
                 let name = self.jobs.story.last.as_mut().map(|system| new_target(system).name.clone());
                 self.jobs.disks[new].label = name;
@@ -201,7 +202,9 @@ impl World {
     fn damage_disk(&mut self) -> bool {
         let Some(mut system) = self.jobs.story.last.clone() else { return false };
         let new = self.new_disk();
-        self.jobs.disks[new].label = None;
+        if self.jobs.rng.one_in(2) {
+            self.jobs.disks[new].label = None;
+        }
         with_next_index(&mut system);
         self.order_in_place_of(new, system)
     }

@@ -3,14 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::tasks::Window;
-use crate::ha::command::Command;
+use crate::ha::command::{Command, Progress};
 use crate::ha::engine::Effect;
 use crate::ha::file_system::Role;
 use crate::ha::file_system::format::label;
-use crate::ha::ids::{CommandId, ReplyToken};
+use crate::ha::ids::{CommandId, LinkId, ReplyToken};
 use crate::ha::jobs::order::{JobOrder, Steering};
-use crate::ha::jobs::task::Change;
-use crate::ha::protocol::{Action, ToAgent};
+use crate::ha::jobs::status::JobState;
+use crate::ha::jobs::task::{Change, operation_on};
+use crate::ha::protocol::{Action, Operation, ToAgent};
 use crate::sim::ha::world::World;
 
 /// What the judge knows beside the disks.
@@ -189,7 +190,10 @@ impl World {
     /// An engine has decided these. It is asked only which command an order belongs to.
     pub(in crate::sim::ha) fn judge_steps(&mut self, manager: usize, effects: &[Effect]) {
         for effect in effects {
-            let Effect::Send { message: ToAgent::Order(order), .. } = effect else { continue };
+            let Effect::Send { message: ToAgent::Order(order), link } = effect else { continue };
+            if order.operation.action == Action::Change {
+                self.judge_host_of_step(manager, *link, &order.operation);
+            }
             let Some(process) = &self.managers[manager].process else { continue };
             let owns = |command: &&CommandId| {
                 let jobs = process.engine.jobs_status(**command).into_iter().flat_map(|status| status.jobs);
@@ -203,6 +207,51 @@ impl World {
                     order.operation
                 ));
             }
+        }
+    }
+
+    /// Nothing is written to a device on a host of which an operator was told that it is deactivated.
+    fn judge_host_of_step(&mut self, manager: usize, link: LinkId, operation: &Operation) {
+        let life = self.managers[manager].life;
+        let mut all = self.net.links.values().map(|link| &link.ends);
+        let ends =
+            all.find(|ends| (ends.manager, ends.manager_life, ends.manager_link) == (manager, life, link));
+        let Some(host) = ends.map(|ends| self.hosts[ends.host].id.clone()) else { return };
+        if self.jobs.disks.iter().any(|disk| operation_on(&disk.serial) == operation.resource.id)
+            && self.judge.managers[manager].decided.deactivated.contains(&host)
+            && !self.judge.asked.values().any(|command| matches!(command, Command::Activate { .. }))
+        {
+            self.fail(format!("{host} is deactivated, and gets {operation:?}"));
+        }
+    }
+
+    /// What counts as in service has its name on its disk.
+    pub(super) fn judge_names(&mut self) {
+        let is_there = |(name, serial): &(&String, &String)| {
+            self.jobs
+                .disks
+                .iter()
+                .any(|disk| disk.serial == **serial && disk.name().is_none_or(|own| own == **name))
+        };
+        let wrong =
+            self.engine().and_then(|engine| engine.state().in_service.iter().find(|one| !is_there(one)));
+        if let Some((name, serial)) = wrong {
+            self.fail(format!("{serial} counts as {name}, and has another label"));
+        }
+    }
+
+    /// No two commands are at work on one object.
+    pub(super) fn judge_commands(&mut self) {
+        let running = self.commands().filter(|all| matches!(all.command.progress, Progress::Running { .. }));
+        let open = running.flat_map(|all| {
+            let left =
+                all.jobs.into_iter().filter(|job| !matches!(job.state, JobState::Done | JobState::Failed));
+            left.map(|job| job.object).collect::<BTreeSet<_>>()
+        });
+        let mut seen = BTreeSet::new();
+        let twice = open.filter(|object| !seen.insert(object.clone())).last();
+        if let Some(object) = twice {
+            self.fail(format!("two commands are at work on {object}"));
         }
     }
 

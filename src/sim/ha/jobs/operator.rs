@@ -140,7 +140,7 @@ impl World {
         self.jobs.operator.was_interrupted |= own.is_some() && matches!(errand.order, JobOrder::Nids { .. });
         match own {
             Some(own) if matches!(own.command.progress, Progress::Done { .. }) => {
-                self.judge_site(&errand.order);
+                self.judge_done(&errand.order);
                 self.finish_errand();
             }
             Some(own) if self.meets_obstacle(&own) => {}
@@ -327,6 +327,12 @@ impl World {
         } else if running.jobs.iter().any(|job| job.state == JobState::Failed) && self.jobs.rng.one_in(6) {
             // Others may wait for the job that has failed.
             self.steer(Steering::Retry);
+        } else if self.meddles(10)
+            && let Some(errand) = self.errand().cloned()
+        {
+            // A colleague gives the same order.
+            self.judge_commands();
+            self.give(errand, self.jobs.operator.done.to_string());
         }
         self.meddle();
     }

@@ -39,7 +39,7 @@ const INCIDENTS: [&str; 6] = [
     "another index or home while mkfs is stuck",
     "refused: a disk that the partner does not see",
     "refused: another disk for a target in service",
-    "refused: a target that has lost its signature",
+    "refused: another index for a target in service",
     "another index for a target that was wiped",
 ];
 

@@ -1,4 +1,4 @@
-//! `site shutdown` and `site start`: servers that power themselves off, and what must be true of that.
+//! Servers that power themselves off, and what must be true when a file system or the site was stopped or started.
 
 use crate::ha::agent::Event;
 use crate::ha::command::Command;
@@ -54,7 +54,7 @@ impl World {
     }
 
     /// The operator is told that an order is done.
-    pub(super) fn judge_site(&mut self, order: &JobOrder) {
+    pub(super) fn judge_done(&mut self, order: &JobOrder) {
         match order {
             JobOrder::ShutDownSite { .. } => {
                 let stayed = |host: &usize| {
@@ -67,6 +67,14 @@ impl World {
                 };
                 if let Some(host) = (0..self.hosts.len()).find(stayed) {
                     self.fail(format!("the site counts as shut down, and h{host} has never been off"));
+                }
+            }
+            JobOrder::Stop(_) if self.is_undisturbed() => {
+                let serves = |host: &usize| {
+                    !self.hosts[*host].active.is_empty() && !self.judge.deceived.contains(host)
+                };
+                if let Some(host) = (0..self.hosts.len()).find(serves) {
+                    self.fail(format!("the file system counts as stopped, and h{host} has targets mounted"));
                 }
             }
             JobOrder::StartSite { .. } => {
