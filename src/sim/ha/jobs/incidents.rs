@@ -48,7 +48,8 @@ pub(super) enum Course {
 }
 
 fn new_target(system: &mut FileSystem) -> &mut Target {
-    system.targets.last_mut().expect("a story has targets")
+    let last = system.targets.len() - 1;
+    &mut system.targets[last]
 }
 
 fn with_next_index(system: &mut FileSystem) -> &mut Target {
