@@ -31,7 +31,7 @@ impl World {
     }
 
     pub(super) fn plan_start(&mut self, host: usize, thing: &str) -> Plan {
-        let time = self.usual_time();
+        let time = self.usual_time() + self.delay_of_start();
         let keeps = self.hosts[host].keeps_processes;
         if !self.misbehaves(host) {
             let act = self.rng.scripts.below(time);

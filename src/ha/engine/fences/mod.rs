@@ -398,7 +398,7 @@ impl Engine {
         }
     }
 
-    /// An operator answers for it being off: whatever was being done about it is over.
+    /// Ends what this run does about the power of a host, which has come back, or is off by an operator's word.
     pub(in crate::ha::engine) fn break_off_power(&mut self, now: Now, host: &HostId, why: &str) {
         // What a dead manager has called cannot be ended: it could still hit the host when that is on again.
         if self.power.get(host).is_some_and(|run| run.kind == PowerKind::WaitOut) {

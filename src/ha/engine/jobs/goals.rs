@@ -19,7 +19,7 @@ use crate::ha::state::{JobRecord, Record};
 use crate::ha::status::Phase;
 
 /// So long a server may take before it tells its agent that it goes down.
-const SHUTDOWN: Duration = Duration::from_secs(300);
+const POWER_OFF_TIME: Duration = Duration::from_secs(300);
 
 impl Engine {
     /// `Ok`: the goal is reached.
@@ -186,24 +186,21 @@ impl Engine {
     /// In order, by its own service manager. Where it has fence devices, these must say that it is off.
     fn shut_down(&mut self, look: &Look, id: &HostId) -> Result<(), Halt> {
         let Some(host) = self.hosts.get(id) else { return Ok(()) };
-        if host.off.is_some()
-            || (!host.can_be_fenced() && !host.is_up() && (host.has_left() || host.unanswered))
-        {
-            return Ok(());
+        if !host.is_up() {
+            if !host.can_be_fenced() && (host.has_left() || host.unanswered) {
+                return Ok(());
+            }
+            let confirm = format!("if you have seen that it is: coordinatool-client ha confirm-off {id}");
+            let waits = |_| Halt::Waits(format!("it is not known to be off yet; {confirm}"));
+            return self.prove_off(look.now, id, look.since).map_err(waits);
         }
         let is_told = host.departure.is_some() || self.jobs.unfinished.values().any(|(on, _)| on == id);
         match look.ends.last() {
-            _ if !host.is_up() => {
-                self.ask_whether_off(look.now, id);
-                return Err(Halt::Waits(format!(
-                    "it is not known to be off yet; if you have seen that it is: coordinatool-client ha confirm-off {id}"
-                )));
-            }
             Some(end) if !end.outcome.succeeded() && end.outcome != Outcome::Lost => {
                 return Err(Halt::Fails(end.to_string()));
             }
             Some(end) if end.outcome.succeeded() => {
-                if !is_told && look.now.mono.since(look.since) > SHUTDOWN {
+                if !is_told && look.now.mono.since(look.since) > POWER_OFF_TIME {
                     return Err(Halt::Fails(
                         "it was told to shut down, and is still on, or on again".to_owned(),
                     ));

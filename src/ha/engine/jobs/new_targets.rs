@@ -37,9 +37,10 @@ impl Engine {
         };
         let serial = format.device.serial.clone();
         self.await_device(look, &serial)?;
+        self.check_has_no_other_device(target)?;
         let condition = self.condition(look.now, home, &format, look.since)?;
-        if !matches!(condition, Condition::Refused(_) | Condition::Registered) {
-            self.check_replaces_nothing(&system, target)?;
+        if target.is_mgs && !matches!(condition, Condition::Refused(_) | Condition::Registered) {
+            self.check_is_first(&system, target)?;
         }
         let change = match condition {
             Condition::Refused(why) => return Err(Halt::Fails(format!("{home}: {why}"))),
@@ -53,7 +54,7 @@ impl Engine {
             condition @ (Condition::Blank | Condition::Unused) => {
                 give_up_after(look, 1)?;
                 if condition == Condition::Blank {
-                    self.check_partners(look, target, &format, false)?;
+                    self.check_partners(look, target, &format)?;
                     // Better to know before, where that can be known.
                     self.check_index(look, &system, target, false)?;
                 }
@@ -64,7 +65,7 @@ impl Engine {
                 if tried {
                     self.unmount(look, target, home)?;
                 }
-                self.check_partners(look, target, &format, true)?;
+                self.check_is_shared(look, target, &format)?;
                 self.await_predecessors(&system, target)?;
                 self.await_failovers(look, &system)?;
                 self.check_index(look, &system, target, tried)?;
@@ -92,42 +93,48 @@ impl Engine {
         self.target_location(target).filter(|_| !plan::is_new(target, &self.state)).cloned()
     }
 
-    /// The other hosts of a target that are connected must find the same device under its path: blank, and then not any more.
-    /// The local disks of cloned virtual machines have one serial.
-    fn check_partners(
-        &mut self,
-        look: &Look,
-        target: &Target,
-        format: &Format,
-        is_formatted: bool,
-    ) -> Result<(), Halt> {
-        let is_up = |host: &&HostId| self.hosts.get(*host).is_some_and(|host| host.is_up());
-        for host in target.hosts.iter().skip(1).filter(is_up).collect::<Vec<_>>() {
-            let why = match self.condition(look.now, host, format, look.since)? {
-                Condition::Refused(why) if !is_formatted => why,
-                Condition::Blank if is_formatted => {
-                    format!("{} is still blank there: it is another disk with the same serial", target.device)
-                }
-                _ => continue,
-            };
-            return Err(Halt::Fails(format!("{host}: {why}")));
+    /// The other hosts of a target must find a device under its path that they would format as well.
+    fn check_partners(&mut self, look: &Look, target: &Target, format: &Format) -> Result<(), Halt> {
+        for host in self.connected_partners(target) {
+            if let Condition::Refused(why) = self.condition(look.now, host, format, look.since)? {
+                return Err(Halt::Fails(format!("{host}: {why}")));
+            }
         }
         Ok(())
     }
 
-    /// An empty disk never takes the place of one that has served. The MGS cannot tell that of its own disk, nor of a target
-    /// whose first mount has failed before the other had its index.
-    fn check_replaces_nothing(&self, system: &FileSystem, target: &Target) -> Result<(), Halt> {
-        let anew = format!("to make it anew, take {} out of the configuration and reload first", target.name);
-        if let Some(serial) = self.state.in_service.get(&target.name) {
-            return Err(Halt::Fails(format!("it is in service on the device {serial}; {anew}")));
-        }
-        let has_served =
-            |other: &&Target| self.state.in_service.contains_key(&other.name) || self.serves(other).is_some();
-        match system.targets.iter().find(has_served).filter(|_| target.is_mgs) {
-            Some(other) => {
-                Err(Halt::Fails(format!("{} has registered with another MGS already", other.name)))
+    /// They must see its format, too: the local disks of cloned virtual machines have one serial.
+    fn check_is_shared(&mut self, look: &Look, target: &Target, format: &Format) -> Result<(), Halt> {
+        for host in self.connected_partners(target) {
+            if self.condition(look.now, host, format, look.since)? == Condition::Blank {
+                return Err(Halt::Fails(format!(
+                    "{} is still blank on {host}: it is another disk with the same serial, or is read through a cache",
+                    target.device
+                )));
             }
+        }
+        Ok(())
+    }
+
+    fn connected_partners<'a>(&self, target: &'a Target) -> Vec<&'a HostId> {
+        let is_up = |host: &&HostId| self.hosts.get(*host).is_some_and(|host| host.is_up());
+        target.hosts.iter().skip(1).filter(is_up).collect()
+    }
+
+    /// No disk takes the place of one that serves. The MGS would not notice that of one that has had this index before.
+    fn check_has_no_other_device(&self, target: &Target) -> Result<(), Halt> {
+        self.state.in_service.get(&target.name).map_or(Ok(()), |serial| {
+            Err(Halt::Fails(format!("it is in service on the device {serial}: put that back into its file")))
+        })
+    }
+
+    /// An empty MGS knows nothing of targets that are there already, and an empty MDT0000 nothing of their objects.
+    fn check_is_first(&self, system: &FileSystem, mgs: &Target) -> Result<(), Halt> {
+        match system.targets.iter().find(|other| !plan::is_new(other, &self.state)) {
+            Some(Target { name, .. }) => Err(Halt::Fails(format!(
+                "{name} may have registered with another MGS; if it is new, add it when {} is in service",
+                mgs.name
+            ))),
             None => Ok(()),
         }
     }

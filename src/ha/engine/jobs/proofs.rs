@@ -58,7 +58,7 @@ impl Engine {
         }
     }
 
-    fn prove_off(&mut self, now: Now, id: &HostId, since: Mono) -> Result<(), Halt> {
+    pub(super) fn prove_off(&mut self, now: Now, id: &HostId, since: Mono) -> Result<(), Halt> {
         match self.hosts.get(id).and_then(|host| self.missing_off_proof(id, host, since, now.mono)) {
             Some(None) => return Ok(()),
             Some(Some(_)) => self.read_power(now, id),

@@ -4,7 +4,7 @@ use super::story::{NEIGHBOUR, Obstacle, STRANGER};
 use super::tasks::Window;
 use crate::ha::file_system::format::{Format, FormatIntent, Stage};
 use crate::ha::ids::OrderId;
-use crate::ha::jobs::order::Steering;
+use crate::ha::jobs::order::{JobOrder, Steering};
 use crate::sim::ha::clock::SECOND;
 use crate::sim::ha::devices::DeviceStep;
 use crate::sim::ha::world::{Task, World};
@@ -58,6 +58,12 @@ impl World {
         let fails = self.jobs.story.incident.is_none() && self.happens(self.jobs.story.trouble);
         self.jobs.report.failures += u64::from(fails);
         fails
+    }
+
+    /// How much longer a start takes: one of a target that is to be checked may outlast the order for that.
+    pub(in crate::sim::ha) fn delay_of_start(&mut self) -> u64 {
+        let is_checked = self.errand().is_some_and(|errand| matches!(errand.order, JobOrder::Check { .. }));
+        if is_checked && self.meddles(2) { 6 * SECOND } else { 0 }
     }
 
     /// For how long a task stays in a window, or before its end. `None`: until somebody helps.
@@ -181,7 +187,7 @@ impl World {
     /// The same by a target on the same servers, while a first try runs: only its exit code tells whose the index is.
     pub(super) fn take_index_nearby(&mut self, disk: usize) {
         let Some((name, Obstacle::IndexTakenNearby)) = self.jobs.story.obstacle.clone() else { return };
-        if self.jobs.disks[disk].name().as_ref() == Some(&name) {
+        if self.jobs.disks[disk].name().as_ref() == Some(&name) && self.is_served(0) {
             let serial = format!("{NEIGHBOUR}{}", self.jobs.disks[disk].serial);
             self.jobs.disks[0].registered.insert(name.clone(), serial.clone());
             self.jobs.facts.owners.insert(name, serial);

@@ -65,6 +65,11 @@ impl World {
         self.jobs.disks[disk].paths.iter().find(|path| self.hosts[host].active.contains_key(*path))
     }
 
+    /// Whether a host that works has a disk mounted.
+    pub(super) fn is_served(&self, disk: usize) -> bool {
+        (0..self.hosts.len()).any(|host| self.hosts[host].answers() && self.mounted_as(host, disk).is_some())
+    }
+
     /// How a host uses a disk.
     pub(super) fn use_of(&self, host: usize, disk: usize) -> Option<String> {
         let is_held = self.jobs.disks[disk].held_by == Some(host);
@@ -127,12 +132,7 @@ impl World {
         if name == MGS {
             return Ok(());
         }
-        let serves = |mgt: &usize| {
-            let mut hosts = 0..self.hosts.len();
-            *mgt == disk
-                || hosts.any(|host| self.hosts[host].answers() && self.mounted_as(host, *mgt).is_some())
-        };
-        let Some(mgt) = self.mgt().filter(serves) else {
+        let Some(mgt) = self.mgt().filter(|mgt| *mgt == disk || self.is_served(*mgt)) else {
             // It has a copy of its log.
             return if is_new || writeconf { Err(EIO) } else { Ok(()) };
         };

@@ -237,9 +237,7 @@ impl World {
 
     /// A target that was in production before the incident, and does not run.
     fn disk_that_is_down(&self) -> Option<usize> {
-        let serves =
-            |host: usize, disk: usize| self.hosts[host].answers() && self.mounted_as(host, disk).is_some();
-        (0..self.new_disk()).find(|disk| !(0..self.hosts.len()).any(|host| serves(host, *disk)))
+        (0..self.new_disk()).find(|disk| !self.is_served(*disk))
     }
 
     fn detection_time(&self) -> u64 {
