@@ -115,7 +115,7 @@ impl World {
         }
         let timeout = u64::try_from(device.timeout.as_nanos()).unwrap_or(u64::MAX);
         let mut time = self.rng.devices.between(30, 800) * MILLI;
-        if behaviour == Behaviour::Slow || self.rng.devices.one_in(20) {
+        if behaviour == Behaviour::Slow || (self.rng.devices.one_in(20) && !self.jobs.has_one_fault()) {
             time = self.rng.devices.between(1, 8) * SECOND;
         }
         // A BMC that has lost its power answers nobody.

@@ -55,7 +55,7 @@ impl World {
 
     /// Whether a program fails by itself now.
     pub(super) fn program_fails(&mut self) -> bool {
-        let fails = self.jobs.story.incident.is_none() && self.happens(self.jobs.story.trouble);
+        let fails = !self.jobs.has_one_fault() && self.happens(self.jobs.story.trouble);
         self.jobs.report.failures += u64::from(fails);
         fails
     }

@@ -51,6 +51,11 @@ impl Jobs {
         }
     }
 
+    /// Whether one thing goes wrong in this run, and nothing else.
+    pub(super) fn has_one_fault(&self) -> bool {
+        self.story.incident.is_some()
+    }
+
     /// Whether this run has any.
     pub(super) fn are_simulated(&self) -> bool {
         !self.disks.is_empty()

@@ -312,7 +312,7 @@ impl World {
         let is_wedged = self.tasks().any(|(.., task)| task.is_wedged);
         // It waits for targets that start only after the writeconf was repeated.
         let is_in_vain = self.jobs.operator.again.is_some()
-            && running.command.reason.as_deref() == Some(ALERT)
+            && ["fs create", "fs extend"].iter().any(|verb| running.command.what.starts_with(verb))
             && !self.has_new_targets();
         if running.control == Control::Paused {
             if self.jobs.rng.one_in(3) {
