@@ -262,8 +262,11 @@ fn who_is_asked_back_must_answer() {
 #[test]
 fn a_question_stays_out_of_the_json_and_ctrl_c_ends_it() {
     let (manager, (_keyboard, theirs)) = (obedient(), terminal());
-    let mut command = manager.ha_command(&["fs", "create", "fs", "--json"]);
-    command.stdin(theirs);
+    let client = manager.ha_command(&["fs", "create", "fs", "--json"]);
+    // A shell has what it runs in the background ignore the signal, and these tests may run so.
+    let mut command = program("env");
+    command.arg("--default-signal=INT").arg(client.get_program()).args(client.get_args());
+    command.env("COORDINATOOL_HA_SOCKET", manager.socket()).stdin(theirs);
     let mut child = start(command);
     let wanted = "coordinatool-client: would: something happens\nGo on? [y/N] ";
     let mut said = vec![0; wanted.len()];

@@ -314,6 +314,7 @@ fn a_confirmation_fails_over_at_once_but_an_interrupted_fencing_is_still_waited_
     play.hold.insert(DeviceAction::Off);
     play.host("h1").silent = true;
     play.until("the device is called", |play| !play.held.is_empty());
+    play.crash("h1");
     play.restart(play.engine.state().clone(), LostState::No);
     play.ask(Command::ConfirmOff { host: "h1".into() }).unwrap();
     play.runs_on("h0", "h0");
