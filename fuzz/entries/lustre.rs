@@ -3,6 +3,7 @@
 use coordinatool::hsm::reconcile::Reconcile;
 use coordinatool::lustre::active_requests::Record;
 use coordinatool::lustre::feed::Feed;
+use coordinatool::lustre::guard::Claim;
 use coordinatool::lustre::listing::{Reader, Summary};
 use coordinatool::lustre::tunables::Tunables;
 use lustreapi_sys::hal::{ActionList, ItemLength, ListBuilder};
@@ -89,4 +90,11 @@ pub fn tunables(data: &[u8]) {
     merged.merge(&tunables);
     assert_eq!((&merged, merged.shortest_timeout()), (&tunables, shortest));
     assert_eq!(tunables.remarks(&tunables), Vec::new());
+}
+
+/// A daemon's claim that can be read has the same meaning after it is written again.
+pub fn claim(data: &[u8]) {
+    if let Some(claim) = std::str::from_utf8(data).ok().and_then(Claim::parse) {
+        assert_eq!(Claim::parse(&claim.file_name()), Some(claim));
+    }
 }

@@ -28,6 +28,7 @@ pub const TARGETS: &[Target] = &[
     ("wire_message", wire::message),
     ("wire_reply", wire::reply),
     ("wire_item", wire::item),
+    ("daemon_claim", lustre::claim),
     ("kuc_frames", lustre::frames),
     ("action_list", lustre::action_list),
     ("store_record", store::record),

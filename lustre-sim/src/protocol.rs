@@ -306,7 +306,9 @@ pub mod ioctl {
     pub const GETMDNAME: u64 = ioc(2, 131, 128);
     /// `LL_IOC_GET_MDTIDX`: the MDT's index of the file behind the descriptor, an `int`.
     pub const GET_MDTIDX: u64 = ioc(2, 175, 4);
-    /// `LL_IOC_GETOBDCOUNT`: how many OSTs there are, or MDTs if the number given is not 0.
+    /// `IOC_OBD_STATFS`: `struct obd_ioctl_data` with a target's type and index. Only the result code is modelled.
+    pub const OBD_STATFS: u64 = ioc(3, 164, 8);
+    /// `LL_IOC_GETOBDCOUNT`: the size of the client's table of OSTs, or of MDTs if the number given is not 0.
     pub const GETOBDCOUNT: u64 = ioc(2, 168, 8);
     /// `LL_IOC_DATA_VERSION`: `struct ioc_data_version`, two 64-bit words: version, flags.
     pub const DATA_VERSION: u64 = ioc(2, 218, 16);

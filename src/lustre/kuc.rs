@@ -9,7 +9,7 @@
 //!   (mdt_hsm_cdt_agent.c `mdt_hsm_agent_register`, mdc_request.c `mdc_iocontrol`): what is there ends first.
 //! - Versions after 2.17.0 end all registrations of the mount when a root is closed through which one was made
 //!   (llite/file.c `ll_hsm_agent_deregister`): what was registered through a root ends before the root is closed.
-//! - An MDT may have forgotten us without a word: `watch.rs` says when to register anew.
+//! - An MDT may have forgotten us without a word: `registration_check.rs` decides when to renew the registration.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -28,7 +28,7 @@ use super::registration_check::Watch;
 
 /// Pauses between attempts to register.
 const FIRST_BACKOFF: Duration = Duration::from_millis(50);
-const LAST_BACKOFF: Duration = Duration::from_secs(30);
+const LAST_BACKOFF: Duration = Duration::from_secs(10);
 /// How long a start waits for the MDTs. Movers are served without them.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// How long a registration that nobody told to end has for that.
@@ -92,11 +92,11 @@ impl Control {
         self.state.load(Ordering::Acquire)
     }
 
-    /// Waits for `pipe`, for [`Control::wake`], or for so long.
-    fn wait(&self, pipe: Option<BorrowedFd<'_>>, time: Option<Duration>) {
+    /// Waits for one of `pipes`, for [`Control::wake`], or for so long.
+    fn wait<'a>(&'a self, pipes: impl IntoIterator<Item = BorrowedFd<'a>>, time: Option<Duration>) {
         let limit = time.and_then(|time| Timespec::try_from(time).ok());
         let mut fds = vec![PollFd::from_borrowed_fd(self.wake.as_fd(), PollFlags::IN)];
-        fds.extend(pipe.map(|pipe| PollFd::from_borrowed_fd(pipe, PollFlags::IN)));
+        fds.extend(pipes.into_iter().map(|pipe| PollFd::from_borrowed_fd(pipe, PollFlags::IN)));
         let _ = poll(&mut fds, limit.as_ref());
         // What is told is looked at in any case; a counter left alone would wake us for ever.
         let _ = rustix::io::read(&self.wake, &mut [0; 8]);
@@ -162,6 +162,8 @@ impl Copytool {
         pipe: OwnedFd,
     ) -> Result<Self, MountError> {
         tracing::info!("took over the registration of the lustre copytool");
+        // An administrator who restarts the daemon expects that to repair a lost registration.
+        mount.doubt();
         Self::read(mount, archive_ids, tell, Begin::GoOn(pipe))
     }
 
@@ -280,7 +282,7 @@ impl Keeper {
     fn register_first(&self, said: &SyncSender<Result<(), MountError>>) -> Option<Pipe> {
         // Whoever started us may have lost patience.
         let say = |result| drop(said.try_send(result));
-        match self.register(&self.mount.get()) {
+        match self.register(&self.mount.get(), None) {
             Ok(pipe) => {
                 tracing::info!("Registered lustre copytool");
                 say(Ok(()));
@@ -317,6 +319,7 @@ impl Keeper {
                 Got::End(_) if state != RUN => return None,
                 Got::End(why) => {
                     self.control.registered.store(false, Ordering::Release);
+                    self.mount.health().note_unregistered(Some(why.clone()));
                     let mount = self.mount.get();
                     tracing::error!(
                         "{}: {why}: no more requests come from lustre; movers are served, and the copytool registers \
@@ -338,13 +341,11 @@ impl Keeper {
     /// Ends the registration and makes another one.
     fn renew(&self, mut pipe: Pipe) -> Option<Pipe> {
         let mount = self.mount.get();
-        if let Err(error) = self.reading(&mut pipe, || mount.unregister()) {
-            tracing::warn!("cannot unregister the lustre copytool: {error}");
-        }
+        self.control.registered.store(false, Ordering::Release);
+        let renewed = self.register(&mount, Some(&mut pipe));
         while pipe.read(&mut |list| self.list(list)) == Got::Some {}
         drop(pipe);
-        self.control.registered.store(false, Ordering::Release);
-        match self.register(&mount) {
+        match renewed {
             Ok(pipe) => Some(pipe),
             Err(error) => {
                 let said = error.to_string();
@@ -368,7 +369,7 @@ impl Keeper {
                 tracing::debug!("the old registration: {error}");
             }
             let opened = Mount::open(old.path(), Some(old.fsname()));
-            match opened.and_then(|mount| self.register(&mount).map(|pipe| (mount, pipe))) {
+            match opened.and_then(|mount| self.register(&mount, None).map(|pipe| (mount, pipe))) {
                 Ok((mount, pipe)) => {
                     self.mount.replace(mount);
                     tracing::warn!("Registered lustre copytool again");
@@ -376,6 +377,7 @@ impl Keeper {
                 }
                 Err(error) => {
                     let text = error.to_string();
+                    self.mount.health().note_unregistered(Some(text.clone()));
                     if text != said {
                         tracing::warn!("{text}; trying again");
                         said = text;
@@ -386,17 +388,32 @@ impl Keeper {
         }
     }
 
-    /// Registers, and reads already what comes while an MDT takes its time.
-    fn register(&self, mount: &Mount) -> Result<Pipe, MountError> {
-        let failed = |source| MountError::Register { path: mount.path().to_owned(), source };
+    /// Replaces the mount's registration. The old pipe and the new one are both read meanwhile, so that the two ioctls can
+    /// follow each other directly: a list that arrives between them has no pipe to go to.
+    fn register(&self, mount: &Mount, old: Option<&mut Pipe>) -> Result<Pipe, MountError> {
+        let failed = |source| {
+            let error = MountError::Register { path: mount.path().to_owned(), source };
+            self.mount.health().note_unregistered(Some(error.to_string()));
+            error
+        };
+        let begun = Instant::now();
+        self.mount.health().note_unregistered(None);
         let (read_end, write_end) = Mount::pipe().map_err(failed)?;
         let mut pipe = Pipe::new(read_end);
-        self.reading(&mut pipe, || mount.register_pipe(write_end, &self.archive_ids)).map_err(failed)?;
+        let pipes = old.into_iter().chain([&mut pipe]).collect();
+        self.reading(pipes, || mount.register_pipe(write_end, &self.archive_ids)).map_err(failed)?;
         self.control.note_list();
         self.control.registered.store(true, Ordering::Release);
+        {
+            let mut health = self.mount.health();
+            health.unregistered = None;
+            health.registered_at = Some(begun);
+            // A stopped coordinator would have rejected the registration.
+            health.stopped_mdts.clear();
+        }
         if [LEAVE, DRAIN].contains(&self.control.state()) {
             // Too late: nobody else would end it.
-            self.reading(&mut pipe, || mount.unregister()).map_err(failed)?;
+            self.reading(vec![&mut pipe], || mount.unregister()).map_err(failed)?;
         }
         Ok(pipe)
     }
@@ -404,7 +421,7 @@ impl Keeper {
     /// Makes a call that may wait for an MDT, on another thread, and reads meanwhile.
     fn reading<T: Send>(
         &self,
-        pipe: &mut Pipe,
+        mut pipes: Vec<&mut Pipe>,
         call: impl FnOnce() -> io::Result<T> + Send,
     ) -> io::Result<T> {
         let done = AtomicBool::new(false);
@@ -416,13 +433,15 @@ impl Keeper {
                 result
             };
             let thread = std::thread::Builder::new().name("register".into()).spawn_scoped(scope, call)?;
-            let mut ended = false;
             while !done.load(Ordering::Acquire) && !thread.is_finished() {
-                let got = if ended { Got::Nothing } else { pipe.read(&mut |list| self.list(list)) };
-                match got {
-                    Got::Some => {}
-                    Got::Nothing => self.control.wait((!ended).then(|| pipe.as_fd()), Some(LAST_BACKOFF)),
-                    Got::End(_) => ended = true,
+                let mut is_idle = true;
+                pipes.retain_mut(|pipe| {
+                    let got = pipe.read(&mut |list| self.list(list));
+                    is_idle &= got == Got::Nothing;
+                    !matches!(got, Got::End(_))
+                });
+                if is_idle {
+                    self.control.wait(pipes.iter().map(|pipe| pipe.as_fd()), Some(LAST_BACKOFF));
                 }
             }
             thread.join().map_err(|_| io::Error::other("the thread that registers has died"))?
@@ -451,7 +470,7 @@ mod tests {
             rustix::io::write(&write_end, &frame).unwrap();
             lists.recv_timeout(Duration::from_secs(60)).map_err(io::Error::other)
         };
-        let heard = keeper.reading(&mut Pipe::new(read_end), call).unwrap();
+        let heard = keeper.reading(vec![&mut Pipe::new(read_end)], call).unwrap();
         assert_eq!(heard, FromLustre::List(b"list".to_vec()));
     }
 }

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
+use super::health::Health;
 use super::mount::Mount;
 use crate::hsm::{LustreAnswer, RequestKey};
 
@@ -37,13 +38,14 @@ pub struct CurrentMount(Arc<Current>);
 struct Current {
     mount: Mutex<Arc<Mount>>,
     doubt: AtomicBool,
+    health: Mutex<Health>,
 }
 
 impl CurrentMount {
     /// Begins with this one.
     pub fn new(mount: Mount) -> Self {
         let mount = Mutex::new(Arc::new(mount));
-        Self(Arc::new(Current { mount, doubt: AtomicBool::new(false) }))
+        Self(Arc::new(Current { mount, doubt: AtomicBool::new(false), health: Mutex::default() }))
     }
 
     /// The mount to use now.
@@ -55,8 +57,13 @@ impl CurrentMount {
         *self.0.mount.lock() = Arc::new(mount);
     }
 
-    /// An MDT has forgotten a request: it may have forgotten our registration as well.
-    pub(super) fn doubt(&self) {
+    /// The state of the registration and of the guard. Do not hold it across a call to Lustre.
+    pub(crate) fn health(&self) -> MutexGuard<'_, Health> {
+        self.0.health.lock()
+    }
+
+    /// Asks for the registration to be renewed soon, because an MDT may have dropped it.
+    pub(crate) fn doubt(&self) {
         self.0.doubt.store(true, Ordering::Relaxed);
     }
 

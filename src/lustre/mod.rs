@@ -13,6 +13,11 @@ pub mod feed;
 #[cfg(any(feature = "hsm-daemon", feature = "hsm-client"))]
 pub mod file;
 #[cfg(feature = "hsm-daemon")]
+#[doc(hidden)]
+pub mod guard;
+#[cfg(feature = "hsm-daemon")]
+pub(crate) mod health;
+#[cfg(feature = "hsm-daemon")]
 pub mod kuc;
 mod lctl_prefix;
 #[cfg(feature = "hsm-daemon")]
@@ -40,3 +45,7 @@ mod released;
 pub(crate) mod sys;
 #[cfg(any(feature = "hsm-daemon", feature = "sim"))]
 pub mod tunables;
+
+/// The directory in the root of the file system where running daemons keep their claims.
+#[cfg(any(feature = "hsm-daemon", feature = "hsm-client"))]
+pub(crate) const GUARD_DIRECTORY: &str = ".coordinatool";

@@ -71,7 +71,9 @@ pub enum MountError {
 fn explain(error: &io::Error) -> &'static str {
     match error.raw_os_error() {
         Some(libc::EPERM) => " (CAP_SYS_ADMIN is needed, and the nodemap must allow hsm_ops)",
-        Some(libc::ENXIO) => " (the HSM coordinator of an MDT is stopped: set mdt.*.hsm_control to enabled)",
+        Some(libc::ENXIO) => {
+            " (the HSM coordinator of an MDT is stopped: set mdt.*.hsm_control to enabled, with `lctl set_param -P` on the MGS so that it survives a restart)"
+        }
         Some(libc::ENOTCONN) => " (no MDT is connected)",
         _ => "",
     }
@@ -216,6 +218,14 @@ impl Mount {
         Err(last)
     }
 
+    /// Whether other clients see the `flock` locks of this mount. That needs the mount option `flock`, which is the default
+    /// from Lustre 2.13 on; `localflock` makes locks succeed without the MDT being told.
+    #[cfg(feature = "hsm-daemon")]
+    pub(super) fn has_coherent_flock(&self) -> bool {
+        // The embedded Lustre is a local directory, in which locks work.
+        mounted(&self.path).is_none_or(|mount| mount.coherent_flock)
+    }
+
     /// A pipe for the kernel's messages, whose read end does not block: that and the write end.
     pub(super) fn pipe() -> io::Result<(OwnedFd, OwnedFd)> {
         let (read_end, write_end) = rustix::pipe::pipe_with(PipeFlags::CLOEXEC)?;
@@ -259,15 +269,26 @@ pub fn end_registration(root: OwnedFd) {
 
 /// Name of the Lustre file system that `path` is in, according to the kernel's list of mounts.
 pub fn mounted_name(path: &Path) -> Option<String> {
-    let path = std::fs::canonicalize(path).ok()?;
-    let list = std::fs::read("/proc/self/mountinfo").ok()?;
-    name_in_mountinfo(&list, &path)
+    mounted(path).map(|mount| mount.fsname)
 }
 
-/// Finds the innermost mount that `path` is in; the name if it is a Lustre.
-fn name_in_mountinfo(list: &[u8], path: &Path) -> Option<String> {
+/// A Lustre client mount as `/proc/self/mountinfo` lists it.
+struct Mounted {
+    fsname: String,
+    #[cfg_attr(not(feature = "hsm-daemon"), expect(dead_code))]
+    coherent_flock: bool,
+}
+
+fn mounted(path: &Path) -> Option<Mounted> {
+    let path = std::fs::canonicalize(path).ok()?;
+    let list = std::fs::read("/proc/self/mountinfo").ok()?;
+    find_in_mountinfo(&list, &path)
+}
+
+/// Finds the innermost mount that `path` is in, if that is a Lustre.
+fn find_in_mountinfo(list: &[u8], path: &Path) -> Option<Mounted> {
     use std::os::unix::ffi::OsStringExt;
-    let mut best: Option<(usize, Option<String>)> = None;
+    let mut best: Option<(usize, Option<Mounted>)> = None;
     for line in list.split(|byte| *byte == b'\n') {
         let mut fields = line.split(|byte| *byte == b' ');
         let Some(point) = fields.by_ref().nth(4) else { continue };
@@ -282,7 +303,9 @@ fn name_in_mountinfo(list: &[u8], path: &Path) -> Option<String> {
         // Of several mounts on one point, the last one is on top.
         if best.as_ref().is_none_or(|(known, _)| depth >= *known) {
             let name = if kind == b"lustre" { name_of_source(&unescape(source)) } else { None };
-            best = Some((depth, name));
+            let options = rest.next().unwrap_or_default();
+            let coherent_flock = options.split(|byte| *byte == b',').any(|option| option == b"flock");
+            best = Some((depth, name.map(|fsname| Mounted { fsname, coherent_flock })));
         }
     }
     best?.1
@@ -345,7 +368,23 @@ mod tests {
             ("/", None),
         ];
         for (path, want) in cases {
-            assert_eq!(name_in_mountinfo(MOUNTS, Path::new(path)).as_deref(), want, "{path}");
+            let found = find_in_mountinfo(MOUNTS, Path::new(path)).map(|mount| mount.fsname);
+            assert_eq!(found.as_deref(), want, "{path}");
+        }
+    }
+
+    /// Lustre 2.12 prints no option at all for `noflock`.
+    #[test]
+    fn only_the_option_flock_gives_locks_across_clients() {
+        for (options, want) in [
+            ("rw,checksum,flock,lruresize", true),
+            ("rw,localflock", false),
+            ("rw,noflock", false),
+            ("rw", false),
+        ] {
+            let list = format!("40 22 0:35 / /mnt/lustre rw - lustre m@tcp:/fs {options}\n");
+            let mount = find_in_mountinfo(list.as_bytes(), Path::new("/mnt/lustre")).unwrap();
+            assert_eq!(mount.coherent_flock, want, "{options}");
         }
     }
 

@@ -1,16 +1,13 @@
-//! Whether the MDTs still know our copytool.
+//! Decides when the copytool registration is renewed.
 //!
-//! An MDT whose coordinator is stopped (`hsm_control=shutdown`) forgets its copytools and says nothing (Lustre
-//! mdt_coordinator.c `mdt_hsm_cdt_cleanup`), and neither does one that another copytool of the same mount has left. Nothing
-//! comes from it any more, and nobody can ask it whether it knows us. So we register anew:
-//! - when a coordinator runs again that did not,
-//! - when an MDT has forgotten requests, since it may have forgotten us as well,
-//! - when nothing has come for a while.
+//! An MDT drops a registration without notifying the client: when its HSM coordinator is stopped (`hsm_control=shutdown`;
+//! Lustre mdt_coordinator.c `mdt_hsm_cdt_cleanup`), and when another copytool on the same mount exits. A client cannot query
+//! its registration, so the daemon renews it whenever it may have been dropped; see [`Reason`].
 //!
-//! Only while all coordinators run: an MDT that refuses a registration undoes those at the others (lmv_obd.c
-//! `lmv_hsm_ct_register`).
+//! It does not renew while an MDT is down or a coordinator is known to be stopped, because an MDT that rejects a registration
+//! undoes it on the others (lmv_obd.c `lmv_hsm_ct_register`).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ffi::OsStr;
 use std::io;
 use std::os::fd::AsFd;
@@ -27,36 +24,53 @@ use super::kuc::Control;
 use super::link::CurrentMount;
 use super::mount::Mount;
 use super::sys;
+use super::tunables::enable_advice;
 
-/// How often the MDTs are asked.
-const EVERY: Duration = Duration::from_secs(10);
-/// How long nothing has to come.
-const QUIET: Duration = Duration::from_secs(300);
-/// From one registration to the next because of requests that were forgotten.
-const PAUSE: Duration = Duration::from_secs(60);
-/// Directories that are looked at to find one on each MDT, and how long after that the next look comes.
-const MOST_DIRECTORIES: usize = 1000;
-const LOOK_AGAIN: Duration = Duration::from_secs(3600);
+/// How often the MDTs are probed.
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
+/// The registration is renewed after this time without any request from Lustre.
+const MAX_IDLE: Duration = Duration::from_secs(30);
+/// With several MDTs it is renewed this often even under load, because a busy MDT hides the silence of another.
+const MAX_AGE: Duration = Duration::from_secs(300);
+/// The least time between two renewals caused by a doubt, since an MDT restart raises many in a row.
+const MIN_DOUBT_INTERVAL: Duration = Duration::from_secs(30);
+/// The most directories that are opened to find one on each MDT.
+const MAX_DIRECTORIES: usize = 1000;
+/// The time after which an incomplete search for directories is repeated.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// Asks until it is dropped.
+/// Probes the MDTs until it is dropped.
 #[derive(Debug)]
-pub(super) struct Watch(#[expect(dead_code, reason = "its end is the message")] Sender<()>);
+pub(super) struct Watch(#[expect(dead_code, reason = "dropping it ends the thread")] Sender<()>);
 
 impl Watch {
     pub(super) fn start(mount: CurrentMount, control: Arc<Control>) -> io::Result<Self> {
         let (watch, dropped) = channel();
         let run = move || {
             let mut rule = Rule::default();
-            let mut places = Places::default();
+            let mut directories = Directories::default();
             let start = Instant::now();
-            while dropped.recv_timeout(EVERY) == Err(RecvTimeoutError::Timeout) {
+            while dropped.recv_timeout(PROBE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                let current = mount.get();
+                let mdts = match active_mdts(&current) {
+                    Ok(mdts) => mdts,
+                    Err(error) => {
+                        tracing::debug!("cannot probe the MDTs: {error}");
+                        continue;
+                    }
+                };
+                let stopped = directories.stopped_mdts(&current, &mdts);
+                let known = std::mem::replace(&mut mount.health().stopped_mdts, stopped.clone());
+                for mdt in stopped.iter().filter(|mdt| !known.contains(mdt)) {
+                    let advice = enable_advice(&format!("{}-MDT{mdt:04x}", current.fsname()));
+                    tracing::warn!("the HSM coordinator of MDT {mdt} is stopped: {advice}");
+                }
                 if !control.is_registered() {
                     continue;
                 }
-                let (stopped, all) = places.ask(&mount.get());
-                let forgot = mount.take_doubt();
-                let seen = Seen { stopped, all, forgot, quiet: control.quiet() };
-                if rule.is_to_register(start.elapsed(), seen) {
+                let probe = Probe { mdts, stopped, doubt: mount.take_doubt(), idle: control.quiet() };
+                if let Some(reason) = rule.decide(start.elapsed(), probe) {
+                    reason.log();
                     control.renew();
                 }
             }
@@ -66,87 +80,116 @@ impl Watch {
     }
 }
 
-/// What is known at a moment.
-#[derive(Debug, Default)]
-struct Seen {
-    /// MDTs whose coordinator is stopped.
-    stopped: Vec<u32>,
-    /// Whether all MDTs were asked.
-    all: bool,
-    /// Whether one has forgotten requests.
-    forgot: bool,
-    /// For how long nothing has come.
-    quiet: Duration,
+/// The indexes of the file system's MDTs. Blocks while one of them is down.
+fn active_mdts(mount: &Mount) -> io::Result<BTreeSet<u32>> {
+    let mut mdts = BTreeSet::new();
+    for index in 0..sys::mdt_table_size(mount.root())? {
+        if sys::has_mdt(mount.root(), index)? {
+            mdts.insert(index);
+        }
+    }
+    Ok(mdts)
 }
 
-/// When to register anew.
+/// The result of one round of probes, which every MDT has answered.
+#[derive(Debug, Default)]
+struct Probe {
+    mdts: BTreeSet<u32>,
+    /// MDTs whose coordinator is stopped.
+    stopped: Vec<u32>,
+    /// Whether there was a sign of a lost registration since the previous round.
+    doubt: bool,
+    /// The time since Lustre last sent a request, or since the registration.
+    idle: Duration,
+}
+
+/// Why the registration is renewed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Reason {
+    CoordinatorRestarted,
+    MdtAdded,
+    /// An MDT lost requests or listed no copytool, or the registration was inherited from the previous run.
+    Doubt,
+    Idle,
+    Age,
+}
+
+impl Reason {
+    fn log(self) {
+        match self {
+            Self::CoordinatorRestarted => {
+                tracing::warn!(
+                    "the HSM coordinators of all MDTs are running again: renewing the registration"
+                );
+            }
+            Self::MdtAdded => tracing::info!("the file system has a new MDT: renewing the registration"),
+            Self::Doubt => tracing::info!("an MDT may have dropped the registration: renewing it"),
+            Self::Idle | Self::Age => tracing::debug!("renewing the registration as a precaution"),
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 struct Rule {
-    stopped: Vec<u32>,
-    forgot: bool,
-    /// When that was last done.
-    last: Duration,
+    /// The MDTs at the latest renewal, or at the first probe.
+    mdts: Option<BTreeSet<u32>>,
+    was_stopped: bool,
+    doubt: bool,
+    renewed_at: Option<Duration>,
 }
 
 impl Rule {
-    fn is_to_register(&mut self, now: Duration, seen: Seen) -> bool {
-        self.forgot |= seen.forgot;
-        for mdt in seen.stopped.iter().filter(|mdt| !self.stopped.contains(mdt)) {
-            tracing::warn!(
-                "the HSM coordinator of MDT {mdt} is stopped: nothing comes from it until hsm_control is set to enabled"
-            );
+    fn decide(&mut self, now: Duration, probe: Probe) -> Option<Reason> {
+        self.doubt |= probe.doubt;
+        let known = self.mdts.get_or_insert_with(|| probe.mdts.clone());
+        if !probe.stopped.is_empty() {
+            self.was_stopped = true;
+            return None;
         }
-        if !seen.stopped.is_empty() {
-            self.stopped = seen.stopped;
-            return false;
-        }
-        let since = now.saturating_sub(self.last);
-        if !self.stopped.is_empty() {
-            tracing::warn!(
-                "the HSM coordinators of all MDTs run again: registering anew, since they forget who was"
-            );
-        } else if !seen.all {
-            return false;
-        } else if self.forgot && since >= PAUSE {
-            tracing::info!(
-                "an MDT has forgotten requests: registering anew, in case that it has forgotten us"
-            );
-        } else if seen.quiet >= QUIET && since >= QUIET {
-            tracing::debug!("nothing has come for a while: registering anew");
+        let age = now.saturating_sub(self.renewed_at.unwrap_or_default());
+        let reason = if self.was_stopped {
+            Reason::CoordinatorRestarted
+        } else if !probe.mdts.is_subset(known) {
+            Reason::MdtAdded
+        } else if self.doubt && (self.renewed_at.is_none() || age >= MIN_DOUBT_INTERVAL) {
+            Reason::Doubt
+        } else if probe.idle >= MAX_IDLE {
+            Reason::Idle
+        } else if probe.mdts.len() > 1 && age >= MAX_AGE {
+            Reason::Age
         } else {
-            return false;
-        }
-        *self = Self { last: now, ..Self::default() };
-        true
+            return None;
+        };
+        *self = Self { mdts: Some(probe.mdts), renewed_at: Some(now), ..Self::default() };
+        Some(reason)
     }
 }
 
-/// A directory on each MDT, by the MDT's index.
+/// One directory on each MDT, by the MDT's index. A probe of an HSM coordinator needs a FID on its MDT.
 #[derive(Debug, Default)]
-struct Places {
-    of: BTreeMap<u32, Fid>,
-    mdts: usize,
-    looked: Option<Instant>,
+struct Directories {
+    by_mdt: BTreeMap<u32, Fid>,
+    searched_at: Option<Instant>,
 }
 
-impl Places {
-    /// Asks all MDTs. Returns those whose coordinator is stopped, and whether that is all that there is to know. Waits for
-    /// an MDT that is away.
-    fn ask(&mut self, mount: &Mount) -> (Vec<u32>, bool) {
-        if self.of.len() < self.mdts.max(1) && self.looked.is_none_or(|at| at.elapsed() >= LOOK_AGAIN) {
-            self.looked = Some(Instant::now());
-            if let Err(error) = self.look(mount) {
+impl Directories {
+    /// Returns the MDTs whose coordinator is stopped. An MDT on which no directory was found cannot be probed; if its
+    /// coordinator is stopped, the next renewal fails and raises an alert.
+    fn stopped_mdts(&mut self, mount: &Mount, mdts: &BTreeSet<u32>) -> Vec<u32> {
+        self.by_mdt.retain(|mdt, _| mdts.contains(mdt));
+        if self.by_mdt.len() < mdts.len() && self.searched_at.is_none_or(|at| at.elapsed() >= SEARCH_INTERVAL)
+        {
+            self.searched_at = Some(Instant::now());
+            if let Err(error) = self.search(mount, mdts.len()) {
                 tracing::debug!("cannot find a directory on each MDT: {error}");
             }
         }
-        let stopped = self.of.iter().filter(|(_, fid)| is_stopped(mount, **fid)).map(|(mdt, _)| *mdt);
-        (stopped.collect(), self.mdts > 0 && self.of.len() >= self.mdts)
+        self.by_mdt.iter().filter(|(_, fid)| is_stopped(mount, **fid)).map(|(mdt, _)| *mdt).collect()
     }
 
-    /// Looks at directories, those near the root first.
-    fn look(&mut self, mount: &Mount) -> io::Result<()> {
-        self.mdts = sys::mdt_count(mount.root())? as usize;
-        let mut left = MOST_DIRECTORIES;
+    /// Searches breadth-first, since directories are usually spread over the MDTs near the root.
+    fn search(&mut self, mount: &Mount, mdt_count: usize) -> io::Result<()> {
+        let mut left = MAX_DIRECTORIES;
         let mut next: VecDeque<PathBuf> = [PathBuf::from(".")].into();
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         while let Some(path) = next.pop_front() {
@@ -157,20 +200,21 @@ impl Places {
             if let Ok(fid) = sys::fid_of(directory.as_fd())
                 && let Ok(mdt) = sys::mdt_index(mount.root(), fid)
             {
-                self.of.entry(mdt).or_insert(fid);
+                self.by_mdt.entry(mdt).or_insert(fid);
             }
-            if self.of.len() >= self.mdts {
+            if self.by_mdt.len() >= mdt_count {
                 break;
             }
             for entry in Dir::read_from(&directory)? {
+                if left == 0 {
+                    break;
+                }
                 let entry = entry?;
                 let name = entry.file_name();
-                if entry.file_type() != FileType::Directory || name.to_bytes().starts_with(b".") || left == 0
-                {
-                    continue;
+                if entry.file_type() == FileType::Directory && !name.to_bytes().starts_with(b".") {
+                    left -= 1;
+                    next.push_back(path.join(OsStr::from_bytes(name.to_bytes())));
                 }
-                left -= 1;
-                next.push_back(path.join(OsStr::from_bytes(name.to_bytes())));
             }
         }
         Ok(())
@@ -188,33 +232,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn when_to_register_anew() {
-        let all = || Seen { all: true, ..Seen::default() };
-        let stopped = |mdts: &[u32]| Seen { stopped: mdts.to_vec(), ..all() };
-        let forgot = || Seen { forgot: true, ..all() };
-        let quiet = |seconds| Seen { quiet: Duration::from_secs(seconds), ..all() };
+    fn when_the_registration_is_renewed() {
+        let healthy = || Probe { mdts: [0, 1].into(), ..Probe::default() };
+        let stopped = |mdts: &[u32]| Probe { stopped: mdts.to_vec(), ..healthy() };
+        let doubt = || Probe { doubt: true, ..healthy() };
+        let idle = |seconds| Probe { idle: Duration::from_secs(seconds), ..healthy() };
         let mut rule = Rule::default();
-        for (now, seen, expected) in [
-            (10, all(), false),
-            // Not before the last one runs again, whatever else there is.
-            (20, stopped(&[0, 1]), false),
-            (400, Seen { forgot: true, quiet: QUIET, ..stopped(&[1]) }, false),
-            (410, all(), true),
-            (420, all(), false),
-            // Once a minute at most, and later if it was too early.
-            (430, forgot(), false),
-            (470, all(), true),
-            (480, all(), false),
-            (700, quiet(299), false),
-            (760, quiet(359), false),
-            (770, quiet(300), true),
-            (780, quiet(310), false),
-            (1070, quiet(600), true),
-            // An MDT that nobody asked may be stopped.
-            (2000, Seen { all: false, forgot: true, ..quiet(900) }, false),
-            (2010, quiet(910), true),
+        for (now, probe, expected) in [
+            // An inherited registration is renewed at the first probe.
+            (10, doubt(), Some(Reason::Doubt)),
+            // Never while a coordinator is stopped.
+            (20, stopped(&[0, 1]), None),
+            (400, Probe { doubt: true, idle: MAX_AGE, ..stopped(&[1]) }, None),
+            (410, healthy(), Some(Reason::CoordinatorRestarted)),
+            // A doubt that comes too soon is remembered.
+            (420, doubt(), None),
+            (440, healthy(), Some(Reason::Doubt)),
+            (460, idle(29), None),
+            (470, idle(30), Some(Reason::Idle)),
+            // Requests keep arriving, but perhaps from one MDT only.
+            (760, healthy(), None),
+            (770, healthy(), Some(Reason::Age)),
+            (780, Probe { mdts: [0, 1, 5].into(), ..healthy() }, Some(Reason::MdtAdded)),
+            (790, healthy(), None),
+            (2000, Probe { mdts: [0].into(), ..healthy() }, None),
         ] {
-            assert_eq!(rule.is_to_register(Duration::from_secs(now), seen), expected, "at {now}");
+            assert_eq!(rule.decide(Duration::from_secs(now), probe), expected, "at {now}");
         }
     }
 }

@@ -111,12 +111,70 @@ pub(super) fn mdt_index(root: BorrowedFd<'_>, fid: Fid) -> io::Result<u32> {
 /// `LL_IOC_GETOBDCOUNT`: `_IOR('f', 168, long)`, of which the kernel uses 32 bits.
 const GETOBDCOUNT: u64 = 0x8008_66a8;
 
-/// How many MDTs the file system has.
-pub(super) fn mdt_count(root: BorrowedFd<'_>) -> io::Result<u32> {
+/// The size of the client's table of MDTs. This is an upper bound for their indexes and not their number: Lustre 2.15 and
+/// later return 64 for two MDTs (lmv_obd.c `lmv_get_info`, `KEY_TGT_COUNT`).
+pub(super) fn mdt_table_size(root: BorrowedFd<'_>) -> io::Result<u32> {
     // 0 would ask for OSTs.
     let mut count = [1u32, 0];
     call(root, GETOBDCOUNT, count.as_mut_ptr())?;
     Ok(count[0])
+}
+
+/// `IOC_OBD_STATFS`: `_IOWR('f', 164, struct obd_statfs *)`.
+const OBD_STATFS: u64 = 0xc008_66a4;
+
+/// One length and pointer pair of `struct obd_ioctl_data`.
+#[repr(C)]
+#[derive(Clone, Copy, Default)]
+struct Buffer {
+    length: u32,
+    address: u64,
+}
+
+/// `struct obd_ioctl_data` (lustre_ioctl.h, the same from 2.12 to 2.17) with the two inline buffers of `IOC_OBD_STATFS`.
+#[repr(C)]
+struct StatfsRequest {
+    length: u32,
+    version: u32,
+    unused: [u64; 59],
+    /// The caller's `struct obd_statfs` and `struct obd_uuid`.
+    output: [Buffer; 2],
+    inline: [Buffer; 4],
+    /// Inline buffers are padded to 8 bytes.
+    target_type: [u32; 2],
+    index: [u32; 2],
+}
+
+const _: () = assert!(std::mem::offset_of!(StatfsRequest, target_type) == 576);
+
+/// Whether an active MDT has this index, determined in the same way as by `lfs df`. Blocks while that MDT is down.
+pub(super) fn has_mdt(root: BorrowedFd<'_>, index: u32) -> io::Result<bool> {
+    const OBD_IOCTL_VERSION: u32 = 0x0001_0004;
+    const LL_STATFS_LMV: u32 = 1;
+    let mut statfs = [0u8; 144];
+    let mut uuid = [0u8; 40];
+    let output = |bytes: &mut [u8]| Buffer {
+        length: bytes.len() as u32,
+        address: bytes.as_mut_ptr().expose_provenance() as u64,
+    };
+    let word = Buffer { length: 4, address: 0 };
+    let mut request = StatfsRequest {
+        length: size_of::<StatfsRequest>() as u32,
+        version: OBD_IOCTL_VERSION,
+        unused: [0; 59],
+        output: [output(&mut statfs), output(&mut uuid)],
+        inline: [word, word, Buffer::default(), Buffer::default()],
+        target_type: [LL_STATFS_LMV, 0],
+        index: [index, 0],
+    };
+    match call(root, OBD_STATFS, std::ptr::from_mut(&mut request)) {
+        Ok(_) => Ok(true),
+        // Past the table, an unused index, a deactivated MDT (lmv_obd.c `lmv_iocontrol`).
+        Err(error) if matches!(error.raw_os_error(), Some(libc::ENODEV | libc::EAGAIN | libc::ENODATA)) => {
+            Ok(false)
+        }
+        Err(error) => Err(error),
+    }
 }
 
 /// FID of an open file.

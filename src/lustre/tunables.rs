@@ -15,6 +15,8 @@ use super::lctl_prefix::{Line, Parameter};
 pub const SYSFS: &str = "/sys/fs/lustre/mdt";
 /// Where Lustre 2.12 does (mdt_coordinator.c `lprocfs_mdt_hsm_vars`).
 const PROCFS: &str = "/proc/fs/lustre/mdt";
+/// Where Lustre 2.13 and later have `hsm/agents`.
+const DEBUGFS: &str = "/sys/kernel/debug/lustre/mdt";
 
 /// A timeout that is longer than this was made so because requests timed out in queues, which they no longer do.
 const LONG_TIMEOUT: Duration = Duration::from_secs(86_400);
@@ -72,6 +74,14 @@ pub enum Remark {
     LongTimeout(String, Duration),
 }
 
+/// How to turn an MDT's HSM coordinator on. Without `-P` the setting is lost when the MDT restarts.
+pub(crate) fn enable_advice(mdt: &str) -> String {
+    format!(
+        "run `lctl set_param mdt.{mdt}.hsm_control=enabled` on its server, and \
+         `lctl set_param -P mdt.{mdt}.hsm_control=enabled` on the MGS so that it survives a restart"
+    )
+}
+
 impl fmt::Display for Remark {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -82,8 +92,11 @@ impl fmt::Display for Remark {
                     Control::Stopping => "stopping",
                     Control::Stopped => "stopped",
                 };
-                write!(f, "the HSM coordinator of {mdt} is {state}: it hands out no requests ")?;
-                write!(f, "(`lctl set_param mdt.{mdt}.hsm_control=enabled` on its server)")
+                write!(
+                    f,
+                    "the HSM coordinator of {mdt} is {state} and dispatches no requests: {}",
+                    enable_advice(mdt)
+                )
             }
             Self::FewRequests(mdt, max) => {
                 write!(f, "{mdt} hands out {max} requests at a time: raise mdt.{mdt}.hsm.max_requests, ")?;
@@ -116,6 +129,8 @@ impl Tunables {
     pub fn read_here(fsname: &str) -> io::Result<Self> {
         let mut tunables = Self::read(PROCFS.as_ref(), fsname)?;
         tunables.merge(&Self::read(SYSFS.as_ref(), fsname)?);
+        // debugfs may be unmounted or locked down.
+        tunables.merge(&Self::read(DEBUGFS.as_ref(), fsname).unwrap_or_default());
         Ok(tunables)
     }
 
@@ -260,7 +275,7 @@ impl Tunables {
 }
 
 /// Files below an MDT's directory.
-const NAMES: [&str; 3] = ["hsm/active_request_timeout", "hsm/max_requests", "hsm_control"];
+const NAMES: [&str; 4] = ["hsm/active_request_timeout", "hsm/max_requests", "hsm_control", "hsm/agents"];
 
 /// 26 of `testfs0-MDT001a`.
 fn index_of(mdt: &str) -> Option<u32> {

@@ -51,7 +51,7 @@ use options::Command;
 use crate::system::handover::{self, Inherited};
 
 /// The program: reads the command line and runs until told to stop. Exit code 0 after a clean stop, 1 when it cannot start
-/// or is told twice to stop, 70 after a panic.
+/// or is told twice to stop, 69 when another daemon serves the file system, 70 after a panic.
 pub fn main() -> ExitCode {
     let mut arguments = std::env::args_os().skip(1);
     match arguments.next().unwrap_or_default().to_str() {
@@ -113,7 +113,7 @@ pub fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!("{error}");
-            ExitCode::FAILURE
+            ExitCode::from(error.exit_code())
         }
     }
 }

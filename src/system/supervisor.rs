@@ -9,6 +9,12 @@ pub fn ready(status: &str) {
     send(&[NotifyState::Ready, NotifyState::Status(status)]);
 }
 
+/// Sets the line that `systemctl status` shows.
+#[cfg(feature = "hsm-daemon")]
+pub(crate) fn status(text: &str) {
+    send(&[NotifyState::Status(text)]);
+}
+
 /// Says that the daemon stops.
 pub fn stopping() {
     send(&[NotifyState::Stopping]);

@@ -190,9 +190,10 @@ impl<'a> Server<'a> {
             }
             protocol::ioctl::GETOBDCOUNT => {
                 // Any number but 0 asks for MDTs; there are no OSTs.
-                let mdts = if body.u32(0)? == 0 { 0 } else { self.shared.lock().fs.mdts().len() as u32 };
+                let mdts = if body.u32(0)? == 0 { 0 } else { self.mdt_table_size() };
                 Ok((0, mdts.to_ne_bytes().to_vec()))
             }
+            protocol::ioctl::OBD_STATFS => self.statfs(&body),
             protocol::ioctl::DATA_VERSION => {
                 let fid = self.file(fd)?;
                 match self.call(client, Call::DataVersion { fid })? {
@@ -274,6 +275,31 @@ impl<'a> Server<'a> {
 
     fn done(&self, client: ClientId, call: Call) -> Reply {
         self.call(client, call).map(|_| (0, Vec::new()))
+    }
+
+    /// Lustre 2.15 and later allocate the table for 64 MDTs at least, and report its size instead of the number of MDTs.
+    fn mdt_table_size(&self) -> u32 {
+        (self.shared.lock().fs.mdts().len() as u32).next_power_of_two().max(64)
+    }
+
+    /// Follows `lmv_iocontrol` in lmv_obd.c, and waits while the MDT is down.
+    fn statfs(&self, body: &Argument<'_>) -> Reply {
+        /// The inline buffers follow `struct obd_ioctl_data`.
+        const INLINE: usize = 576;
+        const LL_STATFS_LMV: u32 = 1;
+        let index = body.u32(INLINE + 8)?;
+        if body.u32(INLINE)? & LL_STATFS_LMV == 0 || index >= self.mdt_table_size() {
+            return Err(Errno(libc::ENODEV as u16));
+        }
+        loop {
+            let is_up = self.shared.lock().fs.mdts().get(index as usize).map(|mdt| mdt.is_up());
+            match is_up {
+                None => return Err(Errno(libc::EAGAIN as u16)),
+                Some(true) => return Ok((0, Vec::new())),
+                Some(false) if hung_up(self.socket) => return Err(Errno(libc::EINTR as u16)),
+                Some(false) => std::thread::sleep(Duration::from_millis(50)),
+            }
+        }
     }
 
     /// The FID of a regular file.
@@ -550,6 +576,7 @@ fn name(op: u64, body: &[u8]) -> String {
         protocol::ioctl::GETMDNAME => "GETMDNAME",
         protocol::ioctl::GET_MDTIDX => "GET_MDTIDX",
         protocol::ioctl::GETOBDCOUNT => "GETOBDCOUNT",
+        protocol::ioctl::OBD_STATFS => "OBD_STATFS",
         protocol::ioctl::DATA_VERSION => "DATA_VERSION",
         protocol::ioctl::DATA_VERSION_SET => "DATA_VERSION_SET",
         protocol::OP_VOLATILE => "CREATE_VOLATILE",

@@ -22,55 +22,56 @@ use crate::system::handover::{self, Registration};
 const LAST_WORDS: Duration = Duration::from_secs(2);
 
 impl Daemon<'_> {
-    /// Goes on with the registration of an earlier run, if there is one that is good for this mount.
+    /// Returns the mount, and the registration of the previous run if there is one for this mount.
     pub(super) fn take_over(
         &mut self,
         inputs: &UnboundedSender<Input>,
-    ) -> Result<Option<(CurrentMount, Copytool)>, DaemonError> {
-        let Some(Registration { pipe, root }) = self.inherited.registration() else { return Ok(None) };
-        let Some(mount) = self.mount.take() else { return Ok(None) };
+    ) -> Result<(Option<CurrentMount>, Option<Copytool>), DaemonError> {
+        let inherited = self.inherited.registration();
+        let Some(mount) = self.mount.take() else { return Ok((None, None)) };
+        let Some(Registration { pipe, root }) = inherited else {
+            return Ok((Some(CurrentMount::new(mount)), None));
+        };
         match mount.adopt(root) {
             Ok(mount) => {
                 let mount = CurrentMount::new(mount);
                 let ids = self.settings.hsm.archive_ids.clone();
                 let copytool = Copytool::adopt(mount.clone(), ids, tell_of(inputs), pipe)?;
-                Ok(Some((mount, copytool)))
+                Ok((Some(mount), Some(copytool)))
             }
             Err((mount, root)) => {
                 tracing::warn!("something else is mounted now: the registration of the last run is given up");
                 // A kernel that waits for room in the pipe lets go first.
                 drop(pipe);
                 self.old_roots.push(root);
-                self.mount = Some(mount);
-                Ok(None)
+                Ok((Some(CurrentMount::new(mount)), None))
             }
         }
     }
 
     pub(super) fn connect_lustre(
         &mut self,
-        taken_over: Option<(CurrentMount, Copytool)>,
+        mount: Option<CurrentMount>,
+        adopted: Option<Copytool>,
         shell: &Rc<Shell>,
         inputs: &UnboundedSender<Input>,
-    ) -> Result<(Option<Copytool>, Option<CurrentMount>), DaemonError> {
+    ) -> Result<Option<Copytool>, DaemonError> {
         let tell = tell_of(inputs);
-        let (mount, copytool) = match (taken_over, self.mount.take()) {
-            (Some(taken), _) => taken,
-            (None, Some(mount)) => {
-                let mount = CurrentMount::new(mount);
+        let Some(mount) = mount else {
+            shell.connect_lustre(Rc::new(NoLustre { tell }), self.start_files(None, inputs)?);
+            return Ok(None);
+        };
+        let copytool = match adopted {
+            Some(copytool) => copytool,
+            None => {
                 let ids = self.settings.hsm.archive_ids.clone();
                 let old = std::mem::take(&mut self.old_roots);
-                let copytool = Copytool::replace(old, mount.clone(), ids, Arc::clone(&tell))?;
-                (mount, copytool)
-            }
-            (None, None) => {
-                shell.connect_lustre(Rc::new(NoLustre { tell }), self.start_files(None, inputs)?);
-                return Ok((None, None));
+                Copytool::replace(old, mount.clone(), ids, Arc::clone(&tell))?
             }
         };
         let files = self.start_files(Some(mount.clone()), inputs)?;
-        shell.connect_lustre(Rc::new(Calls::start(mount.clone(), tell)?), files);
-        Ok((Some(copytool), Some(mount)))
+        shell.connect_lustre(Rc::new(Calls::start(mount, tell)?), files);
+        Ok(Some(copytool))
     }
 
     /// Starts what looks at files and at the file system.

@@ -5,6 +5,7 @@ mod lustre;
 mod recovery;
 mod reload;
 mod signals;
+mod sole_daemon;
 mod stop;
 
 use std::io;
@@ -22,6 +23,7 @@ pub use self::lustre::end_registrations;
 use self::inputs::{feed, timers};
 use self::recovery::{read_store, recover};
 use self::signals::Signals;
+use self::sole_daemon::SoleDaemon;
 use self::stop::stop;
 use super::api::{self, Api};
 use super::config::{Limits, Loaded, Lustre, Note, Settings};
@@ -39,6 +41,7 @@ use super::shell::Shell;
 use super::stores::{self, OpenError};
 use crate::hsm::time::Wall;
 use crate::hsm::{Coordinator, HsmConfig};
+use crate::lustre::guard::Claim;
 use crate::lustre::mount::{Mount, MountError};
 use crate::system::clock::Clock;
 use crate::system::handover::Inherited;
@@ -87,6 +90,41 @@ pub enum DaemonError {
     /// The store could not be closed.
     #[error("the store could not be closed cleanly: {0}")]
     NotClosed(String),
+    /// Another daemon serves the file system.
+    #[error(
+        "cannot serve {fsname}: {other} is already serving it. Two daemons could run a request twice and destroy data; \
+         stop the other one first"
+    )]
+    SecondDaemon {
+        /// The name of the file system.
+        fsname: String,
+        /// The daemon that is serving.
+        other: Claim,
+    },
+    /// Another daemon took over while this one was evicted from Lustre or not responding.
+    #[error("stopped serving {fsname}: {other} has taken over")]
+    Replaced {
+        /// The name of the file system.
+        fsname: String,
+        /// The daemon that has taken over.
+        other: Claim,
+    },
+    /// The claims of other daemons could not be read.
+    #[error("cannot check for a second daemon in {}: {source}", directory.display())]
+    Claim {
+        /// The directory of the claims.
+        directory: PathBuf,
+        /// The cause.
+        source: io::Error,
+    },
+}
+
+impl DaemonError {
+    /// The units do not restart a daemon that exits with `EX_UNAVAILABLE` (69): it would take over as soon as the serving
+    /// daemon is restarted.
+    pub(super) fn exit_code(&self) -> u8 {
+        if matches!(self, Self::SecondDaemon { .. }) { 69 } else { 1 }
+    }
 }
 
 /// Starts, serves and stops.
@@ -192,7 +230,7 @@ impl Daemon<'_> {
         let mut core = Coordinator::new(hsm, seed(&clock), clock.now());
 
         // The kernel waits while nobody reads its pipe, so what an earlier run left is read first of all.
-        let lustre = self.take_over(&inputs)?;
+        let (mount, mut adopted) = self.take_over(&inputs)?;
 
         let store = stores::open(&self.settings, &self.fsname)?;
         match &store {
@@ -212,7 +250,15 @@ impl Daemon<'_> {
         api.listen(&self.settings.security, &credentials).map_err(DaemonError::Api)?;
         let kept = listeners.listeners()?;
         let (addresses, plain_rule) = (listeners.addresses(), listeners.plain_rule());
-        // Not before the port is ours: a second daemon by mistake must not take the requests over.
+        let mut sole = None;
+        if let Some(mount) = &mount {
+            let archive_ids = &self.settings.hsm.archive_ids;
+            sole = SoleDaemon::acquire(mount, archive_ids, &mut adopted, &mut signals).await?;
+            if sole.is_none() {
+                return Ok(());
+            }
+        }
+        // Only with the port and the claim: a second daemon must not take over the requests in a shared store.
         let (committer, found) = match store {
             None => (None, None),
             Some(opened) => {
@@ -237,7 +283,7 @@ impl Daemon<'_> {
         };
 
         // What was there before comes before anything new.
-        let (mut copytool, mount) = self.connect_lustre(lustre, &shell, &inputs)?;
+        let mut copytool = self.connect_lustre(mount.clone(), adopted, &shell, &inputs)?;
         let (reconcile, told) = watch::channel(self.settings.reconcile.clone());
         let ahead = RestoreAhead::start(&self.settings.restore_ahead, mount.clone())?;
         let intake = Intake::new(&self.fsname, mount, told);
@@ -255,7 +301,15 @@ impl Daemon<'_> {
         supervisor::ready(&format!("serving {}", self.fsname));
 
         if !told_to_stop {
-            self.until_stopped(&shell, &reconcile, &mut signals).await;
+            let successor = tokio::select! {
+                () = self.until_stopped(&shell, &reconcile, &mut signals) => None,
+                other = sole_daemon::replaced(sole.as_mut()) => Some(other),
+            };
+            if let Some(other) = successor {
+                // Exit as in a crash: nothing more is dispatched, and the store may belong to the successor by now.
+                shell.stop();
+                return Err(DaemonError::Replaced { fsname: self.fsname.clone(), other });
+            }
         }
 
         supervisor::stopping();

@@ -9,7 +9,7 @@ pub mod periodic;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use lustreapi_sys::Fid;
 use parking_lot::Mutex;
@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use crate::hsm::Action;
 use crate::hsm::reconcile::{Adopt, Listing};
 pub use crate::lustre::feed::Feed;
+use crate::lustre::health::Health;
 use crate::lustre::link::CurrentMount;
 use crate::lustre::mount::Mount;
 use crate::lustre::tunables::{Remark, Tunables};
@@ -85,6 +86,8 @@ pub struct Intake {
     settings: watch::Receiver<Settings>,
     /// What the MDTs are set to, as far as anybody said.
     mdts: Arc<Mutex<Tunables>>,
+    /// When an MDT last listed no registered copytool.
+    no_agent_at: Arc<Mutex<Option<Instant>>>,
     sequences: Arc<Sequences>,
 }
 
@@ -102,7 +105,14 @@ const MOST_SEQUENCES: usize = 100_000;
 impl Intake {
     /// For this file system.
     pub fn new(fsname: &str, mount: Option<CurrentMount>, settings: watch::Receiver<Settings>) -> Self {
-        Self { fsname: fsname.into(), mount, settings, mdts: Arc::default(), sequences: Arc::default() }
+        Self {
+            fsname: fsname.into(),
+            mount,
+            settings,
+            mdts: Arc::default(),
+            no_agent_at: Arc::default(),
+            sequences: Arc::default(),
+        }
     }
 
     /// Begins a listing: of some MDTs, whose requests may be adopted as configured. Asks the kernel for a name and reads a
@@ -121,6 +131,10 @@ impl Intake {
     /// Takes note of what MDTs are set to, and says once in the log what looks wrong. Returns how often requests are to be kept
     /// alive.
     pub fn learn(&self, found: &Tunables) -> Option<Duration> {
+        if found.mdts().values().any(|mdt| mdt.agents == Some(0)) {
+            *self.no_agent_at.lock() = Some(Instant::now());
+            self.mount.iter().for_each(CurrentMount::doubt);
+        }
         let mut known = self.mdts.lock();
         let before = known.clone();
         known.merge(found);
@@ -133,7 +147,17 @@ impl Intake {
     /// What may keep MDTs from handing out requests: it is known where they or their settings were listed. `given` says how many
     /// each has handed to us that have not ended.
     pub fn obstacles(&self, given: &BTreeMap<u32, u64>) -> Vec<Remark> {
-        self.mdts.lock().obstacles(given)
+        let mut obstacles = self.mdts.lock().obstacles(given);
+        let listed_at = *self.no_agent_at.lock();
+        if self.health().registered_at > listed_at {
+            obstacles.retain(|remark| !matches!(remark, Remark::NoAgent(_)));
+        }
+        obstacles
+    }
+
+    /// The state of the registration and of the guard against a second daemon.
+    pub(crate) fn health(&self) -> Health {
+        self.mount.as_ref().map(|mount| mount.health().clone()).unwrap_or_default()
     }
 
     /// Asks Lustre on which MDTs these sequences of FIDs are. Waits while an MDT is away that has to say so; others do not ask

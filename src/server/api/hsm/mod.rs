@@ -4,6 +4,7 @@
 //! can delay a mover. `status` and `queries` show, `orders` act, `metrics` is for Prometheus.
 
 pub mod events;
+mod lustre_alerts;
 mod mdts;
 mod metrics;
 mod openapi;

@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use super::super::envelope::good;
 use super::super::revision::{self, Revised};
+use super::lustre_alerts::lustre_alerts;
 use super::{Answer, Context, mdts};
 use crate::hsm::missing::MissingCopies;
 use crate::hsm::paused::PausedArchive as CorePaused;
@@ -136,5 +137,7 @@ pub async fn gather(context: &Context) -> Result<Status, Stopping> {
         obstacles: &obstacles,
     });
     status.alerts.extend(store_alerts(&status.store));
+    status.alerts.extend(lustre_alerts(&context.intake.health(), &context.fsname, std::time::Instant::now()));
+    status.alerts.sort_by_key(|alert| alert.severity);
     Ok(status)
 }

@@ -1,0 +1,150 @@
+//! A daemon's claim on a file system, encoded in a file name.
+//!
+//! The name holds the whole claim, so creating it is atomic, needs no OST, and `ls` shows which daemon is serving:
+//! `host=hsm1,pid=812,archives=all,lock=flock,machine=1a2b3c4d`. Daemons of different versions read each other's claims, so
+//! these keys must stay. Unknown keys are ignored, and unknown values are read in the way that makes a conflict more likely.
+
+use std::fmt;
+use std::ops::RangeInclusive;
+
+/// Keeps the file name below `NAME_MAX` (255) with a host name of 64 bytes.
+const MAX_ARCHIVES_BYTES: usize = 120;
+
+/// One daemon's claim.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Claim {
+    host: String,
+    pub(super) pid: i32,
+    /// The archive ids that the daemon serves. Empty means all of them.
+    archives: Vec<RangeInclusive<u32>>,
+    /// Whether the daemon holds a lock on the claim file that other Lustre clients can see.
+    pub(super) locked: bool,
+    /// Identifies one boot and one PID namespace of the host: the scope in which `pid` is meaningful.
+    pub(super) machine: String,
+}
+
+impl Claim {
+    pub(super) fn new(host: &str, pid: i32, archive_ids: &[u32], machine: String) -> Self {
+        let mut claim = Self { host: plain(host), pid, archives: Vec::new(), locked: false, machine };
+        // Lustre treats archive id 0 as "any".
+        if !archive_ids.contains(&0) {
+            claim.archives = archive_ids.iter().map(|id| *id..=*id).collect();
+        }
+        if claim.archives_text().len() > MAX_ARCHIVES_BYTES
+            && let (Some(first), Some(last)) = (archive_ids.iter().min(), archive_ids.iter().max())
+        {
+            claim.archives = vec![*first..=*last];
+        }
+        claim
+    }
+
+    /// Returns `None` for a file name that is not a claim.
+    pub fn parse(name: &str) -> Option<Self> {
+        let value = |key: &str| name.split(',').find_map(|field| field.strip_prefix(key)?.strip_prefix('='));
+        let archives = value("archives").and_then(|text| text.split('+').map(parse_range).collect());
+        Some(Self {
+            host: plain(value("host")?),
+            pid: value("pid")?.parse().ok()?,
+            archives: archives.unwrap_or_default(),
+            locked: value("lock") == Some("flock"),
+            machine: plain(value("machine").unwrap_or_default()),
+        })
+    }
+
+    /// The name of the claim file.
+    pub fn file_name(&self) -> String {
+        let lock = if self.locked { "flock" } else { "none" };
+        let Self { host, pid, machine, .. } = self;
+        format!("host={host},pid={pid},archives={},lock={lock},machine={machine}", self.archives_text())
+    }
+
+    /// Whether Lustre could send the same request to either daemon. Daemons with disjoint archive ids may run side by side.
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
+        let meets = |a: &RangeInclusive<u32>| {
+            other.archives.iter().any(|b| a.start() <= b.end() && b.start() <= a.end())
+        };
+        self.archives.is_empty() || other.archives.is_empty() || self.archives.iter().any(meets)
+    }
+
+    /// The name of the daemon's host.
+    pub(crate) fn host(&self) -> &str {
+        &self.host
+    }
+
+    fn archives_text(&self) -> String {
+        if self.archives.is_empty() {
+            return "all".to_owned();
+        }
+        let text = |range: &RangeInclusive<u32>| match (range.start(), range.end()) {
+            (first, last) if first == last => first.to_string(),
+            (first, last) => format!("{first}-{last}"),
+        };
+        self.archives.iter().map(text).collect::<Vec<_>>().join("+")
+    }
+}
+
+impl fmt::Display for Claim {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the daemon on {} (pid {})", self.host, self.pid)
+    }
+}
+
+fn parse_range(text: &str) -> Option<RangeInclusive<u32>> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    Some(first.parse().ok()?..=last.parse().ok()?).filter(|range| !range.is_empty())
+}
+
+/// Replaces characters that would break the file name or a log line.
+fn plain(text: &str) -> String {
+    text.chars().map(|c| if c.is_ascii_alphanumeric() || ".-".contains(c) { c } else { '_' }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn claim(archive_ids: &[u32]) -> Claim {
+        Claim::new("hsm1", 812, archive_ids, "1a2b3c4d".into())
+    }
+
+    #[test]
+    fn a_claim_survives_its_file_name() {
+        let many: Vec<u32> = (1..=1024).map(|n| n * 4_000_000).collect();
+        let long_host = Claim::new(&"h/,=".repeat(16), i32::MAX, &many[..12], "ffffffff".into());
+        for claim in
+            [claim(&[]), claim(&[7]), Claim { locked: true, ..claim(&[1, 5]) }, claim(&many), long_host]
+        {
+            let name = claim.file_name();
+            assert!(name.len() <= 255 && !name.contains('/'), "{name}");
+            assert_eq!(Claim::parse(&name), Some(claim));
+        }
+        assert_eq!(claim(&[1, 5]).file_name(), "host=hsm1,pid=812,archives=1+5,lock=none,machine=1a2b3c4d");
+    }
+
+    #[test]
+    fn claims_conflict_unless_their_archives_are_disjoint() {
+        let many: Vec<u32> = (100..200).collect();
+        let cases: [(&[u32], &[u32], bool); 7] = [
+            (&[], &[], true),
+            (&[], &[2], true),
+            (&[0], &[2], true),
+            (&[1, 2], &[2, 3], true),
+            (&[1, 3], &[2, 4], false),
+            (&many, &[150], true),
+            (&many, &[200], false),
+        ];
+        for (a, b, expected) in cases {
+            assert_eq!(claim(a).overlaps(&claim(b)), expected, "{a:?} {b:?}");
+            assert_eq!(claim(b).overlaps(&claim(a)), expected, "{b:?} {a:?}");
+        }
+    }
+
+    #[test]
+    fn unknown_values_never_hide_a_conflict() {
+        for archives in ["archives=odd", "archives=9-3", "archives=", "epoch=4"] {
+            let other = Claim::parse(&format!("host=h,pid=1,{archives},lock=lease")).unwrap();
+            assert!(other.overlaps(&claim(&[1])) && !other.locked, "{archives}");
+        }
+        assert_eq!(Claim::parse("README"), None);
+    }
+}

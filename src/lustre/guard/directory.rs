@@ -1,0 +1,199 @@
+//! The directory of claim files in the root of the file system.
+
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+
+use rustix::fs::{AtFlags, Dir, FlockOperation, Mode, OFlags};
+use rustix::io::Errno;
+use rustix::process::Pid;
+
+use super::Claim;
+use crate::lustre::link::CurrentMount;
+use crate::lustre::mount::Mount;
+use crate::lustre::{GUARD_DIRECTORY, sys};
+
+/// Lustre 2.15 and later place new directories on the MDTs in turn; this is more than the usual number of MDTs.
+const MAX_PLACEMENT_ATTEMPTS: usize = 64;
+/// A claim file is opened read-only, so that Lustre allocates no OST object for it.
+const OPEN_CLAIM: OFlags =
+    OFlags::RDONLY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC).union(OFlags::NONBLOCK);
+
+/// Whether the daemon behind a claim is running.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Liveness {
+    /// It holds its lock. Its host may still be dead: Lustre keeps a client's locks until it evicts the client.
+    Locked,
+    /// There is no lock that both daemons can see.
+    Unknown,
+    Dead,
+}
+
+/// Another daemon's claim that conflicts with ours and is not known to be dead.
+#[derive(Debug)]
+pub(super) struct Rival {
+    pub claim: Claim,
+    pub holds_lock: bool,
+    file_name: String,
+}
+
+/// The content of the directory at one moment.
+#[derive(Debug)]
+pub(super) struct Snapshot {
+    pub has_own_claim: bool,
+    pub rivals: Vec<Rival>,
+}
+
+/// This daemon's access to the claims.
+#[derive(Debug)]
+pub(super) struct Claims {
+    mount: CurrentMount,
+    own: Claim,
+    /// The open claim file, which carries the lock.
+    file: Option<OwnedFd>,
+}
+
+impl Claims {
+    pub(super) fn new(mount: CurrentMount, own: Claim) -> Self {
+        Self { mount, own, file: None }
+    }
+
+    /// Creates and locks this daemon's claim file.
+    pub(super) fn publish(&mut self) -> io::Result<()> {
+        self.file = None;
+        let mount = self.mount.get();
+        let directory = open_directory(&mount)?;
+        self.own.locked = mount.has_coherent_flock();
+        let file =
+            rustix::fs::openat(&directory, self.own.file_name(), OPEN_CLAIM | OFlags::CREATE, Mode::RUSR)?;
+        if self.own.locked {
+            // Blocking, because another daemon may be probing the lock at this moment.
+            rustix::fs::flock(&file, FlockOperation::LockExclusive)?;
+        }
+        self.file = Some(file);
+        Ok(())
+    }
+
+    /// Deletes this daemon's claim file.
+    pub(super) fn withdraw(&mut self) -> io::Result<()> {
+        let Some(_file) = self.file.take() else { return Ok(()) };
+        unlink(&open_directory(&self.mount.get())?, &self.own.file_name())
+    }
+
+    /// Deletes a rival's claim file. The rival takes this as the order not to serve.
+    pub(super) fn remove(&self, rival: &Rival) -> io::Result<()> {
+        unlink(&open_directory(&self.mount.get())?, &rival.file_name)
+    }
+
+    /// Lists the claims, and deletes conflicting ones whose daemon is dead.
+    pub(super) fn snapshot(&mut self) -> io::Result<Snapshot> {
+        let directory = open_directory(&self.mount.get())?;
+        let own_name = self.own.file_name();
+        let mut snapshot = Snapshot { has_own_claim: false, rivals: Vec::new() };
+        self.renew_lock();
+        for entry in Dir::read_from(&directory)? {
+            let entry = entry?;
+            let Ok(name) = entry.file_name().to_str() else { continue };
+            if name == own_name {
+                snapshot.has_own_claim = self.is_own_file(&directory, name)?;
+                continue;
+            }
+            let Some(claim) = Claim::parse(name).filter(|claim| claim.overlaps(&self.own)) else { continue };
+            match self.liveness(&directory, name, &claim)? {
+                Liveness::Dead => unlink(&directory, name)?,
+                liveness => {
+                    let holds_lock = liveness == Liveness::Locked;
+                    snapshot.rivals.push(Rival { claim, holds_lock, file_name: name.to_owned() });
+                }
+            }
+        }
+        Ok(snapshot)
+    }
+
+    /// An eviction drops a client's locks without notifying it, so the lock is requested again at every check. If that
+    /// fails for good, the file is closed and the claim counts as missing, so that it is published again.
+    fn renew_lock(&mut self) {
+        if let Some(file) = self.file.as_ref().filter(|_| self.own.locked)
+            && let Err(errno) = rustix::fs::flock(file, FlockOperation::NonBlockingLockExclusive)
+            && errno != Errno::WOULDBLOCK
+        {
+            tracing::debug!("cannot renew the lock on this daemon's claim: {errno}");
+            self.file = None;
+        }
+    }
+
+    /// False after a remount, when the open file belongs to the old mount.
+    fn is_own_file(&self, directory: &OwnedFd, name: &str) -> io::Result<bool> {
+        let Some(Ok(open)) = self.file.as_ref().map(rustix::fs::fstat) else { return Ok(false) };
+        match rustix::fs::statat(directory, name, AtFlags::SYMLINK_NOFOLLOW) {
+            Ok(listed) => Ok((listed.st_dev, listed.st_ino) == (open.st_dev, open.st_ino)),
+            Err(Errno::NOENT) => Ok(false),
+            Err(errno) => Err(errno.into()),
+        }
+    }
+
+    fn liveness(&self, directory: &OwnedFd, name: &str, claim: &Claim) -> io::Result<Liveness> {
+        if claim.locked && self.own.locked {
+            let probe = rustix::fs::openat(directory, name, OPEN_CLAIM, Mode::empty())
+                .and_then(|file| rustix::fs::flock(&file, FlockOperation::NonBlockingLockShared));
+            return match probe {
+                Ok(()) | Err(Errno::NOENT) => Ok(Liveness::Dead),
+                Err(Errno::WOULDBLOCK) => Ok(Liveness::Locked),
+                // The other daemon runs as another user.
+                Err(Errno::ACCESS) => Ok(Liveness::Unknown),
+                Err(errno) => Err(errno.into()),
+            };
+        }
+        let is_gone = |pid| rustix::process::test_kill_process(pid) == Err(Errno::SRCH);
+        let is_local = !claim.machine.is_empty() && claim.machine == self.own.machine;
+        let is_dead = is_local && Pid::from_raw(claim.pid.max(0)).is_some_and(is_gone);
+        Ok(if is_dead { Liveness::Dead } else { Liveness::Unknown })
+    }
+}
+
+fn unlink(directory: &OwnedFd, name: &str) -> io::Result<()> {
+    match rustix::fs::unlinkat(directory, name, AtFlags::empty()) {
+        Ok(()) | Err(Errno::NOENT) => Ok(()),
+        Err(errno) => Err(errno.into()),
+    }
+}
+
+/// Opens the directory, and creates it if it is missing. A directory that users can write to is rejected: they could stop
+/// the daemon with a forged claim.
+fn open_directory(mount: &Mount) -> io::Result<OwnedFd> {
+    let directory = match open_existing(mount) {
+        Err(Errno::NOENT) => create_on_first_mdt(mount)?,
+        result => result?,
+    };
+    let stat = rustix::fs::fstat(&directory)?;
+    let has_trusted_owner = stat.st_uid == 0 || stat.st_uid == rustix::process::geteuid().as_raw();
+    if !has_trusted_owner || Mode::from_raw_mode(stat.st_mode).intersects(Mode::WGRP | Mode::WOTH) {
+        let text = "it must belong to root, and only its owner may have write permission";
+        return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
+    }
+    Ok(directory)
+}
+
+fn open_existing(mount: &Mount) -> Result<OwnedFd, Errno> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    rustix::fs::openat(mount.root(), GUARD_DIRECTORY, flags, Mode::empty())
+}
+
+/// Nothing works without MDT 0, whereas the daemon must be able to start while any other MDT is down.
+fn create_on_first_mdt(mount: &Mount) -> Result<OwnedFd, Errno> {
+    let mut attempts = 0;
+    loop {
+        match rustix::fs::mkdirat(mount.root(), GUARD_DIRECTORY, Mode::from_raw_mode(0o755)) {
+            Err(Errno::EXIST) => return open_existing(mount),
+            result => result?,
+        }
+        let directory = open_existing(mount)?;
+        let mdt = sys::fid_of(directory.as_fd()).and_then(|fid| mount.mdt_of(fid)).unwrap_or(0);
+        attempts += 1;
+        if mdt == 0
+            || attempts == MAX_PLACEMENT_ATTEMPTS
+            || rustix::fs::unlinkat(mount.root(), GUARD_DIRECTORY, AtFlags::REMOVEDIR).is_err()
+        {
+            return Ok(directory);
+        }
+    }
+}

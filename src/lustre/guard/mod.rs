@@ -1,0 +1,230 @@
+//! The guard against a second daemon for the same file system.
+//!
+//! Two daemons would both dispatch, and a REMOVE that runs twice can destroy a file's only copy. They may share nothing but
+//! the file system, so each keeps a locked [`Claim`] file in a directory there:
+//!
+//! - A daemon publishes its claim first and lists the directory afterwards. It serves only if no conflicting claim is
+//!   there, so of two daemons that start together at most one serves.
+//! - A claim whose lock is free belongs to a dead daemon and is deleted at once. A restart therefore waits for nothing.
+//! - The serving daemon deletes every conflicting claim that appears. That is its answer, and the newcomer exits.
+//! - A newcomer that gets no answer waits for as long as the lock is held. Without a lock that both can see (the mount
+//!   options `noflock` and `localflock`), it deletes the claim after [`ANSWER_TIMEOUT`] and serves.
+//! - A serving daemon that finds another claim in place of its own has been replaced, and stops.
+
+mod claim;
+mod directory;
+
+use std::io;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::time::{Duration, Instant};
+
+pub use self::claim::Claim;
+use self::directory::{Claims, Rival};
+use super::GUARD_DIRECTORY;
+use super::link::CurrentMount;
+
+/// How often a serving daemon lists the claims.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a starting daemon checks whether it has been answered.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a serving daemon has to answer a newcomer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a stopping daemon waits for its claim to be deleted. A leftover claim is harmless.
+const WITHDRAW_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// What the guard reports to the daemon.
+#[derive(Debug)]
+pub(crate) enum Verdict {
+    /// This daemon may serve.
+    Granted,
+    /// Another daemon holds its lock but does not answer. Another verdict follows.
+    Waiting(Claim),
+    /// Another daemon is serving, so this one must not start.
+    Refused(Claim),
+    /// Another daemon has taken over, so this one must stop.
+    Replaced(Claim),
+    /// The claims could not be read, for a reason that may pass.
+    Failed(io::Error),
+}
+
+/// Keeps this daemon's claim, on a thread of its own because every call can wait for an MDT. Dropping it withdraws the claim.
+#[derive(Debug)]
+pub(crate) struct Guard {
+    stop: Sender<()>,
+    /// Disconnects when the thread ends.
+    ended: Receiver<()>,
+}
+
+impl Guard {
+    pub(crate) fn start(
+        mount: CurrentMount,
+        archive_ids: &[u32],
+        report: impl Fn(Verdict) + Send + 'static,
+    ) -> io::Result<Self> {
+        let (stop, stopped) = channel();
+        let (running, ended) = channel();
+        let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let own = Claim::new(&host, rustix::process::getpid().as_raw_pid(), archive_ids, machine_id());
+        let keeper = Keeper { claims: Claims::new(mount.clone(), own), mount, stopped };
+        std::thread::Builder::new().name("guard".into()).spawn(move || {
+            keeper.run(&report);
+            drop(running);
+        })?;
+        Ok(Self { stop, ended })
+    }
+}
+
+impl Drop for Guard {
+    fn drop(&mut self) {
+        // Both calls fail if the thread has already ended.
+        let _ = self.stop.send(());
+        let _ = self.ended.recv_timeout(WITHDRAW_TIMEOUT);
+    }
+}
+
+/// Identifies this boot and this PID namespace. Empty if they cannot be read, which matches no other daemon's.
+fn machine_id() -> String {
+    let read = || -> io::Result<String> {
+        let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
+        let namespace = std::fs::read_link("/proc/self/ns/pid")?;
+        Ok(format!("{:08x}", crc32fast::hash(format!("{boot}{}", namespace.display()).as_bytes())))
+    };
+    read().unwrap_or_default()
+}
+
+/// Whether the daemon cannot write a claim until an administrator changes something. It then serves with an alert, as it
+/// did before the guard existed. A full file system in particular must not keep the daemon from archiving.
+fn is_lasting(error: &io::Error) -> bool {
+    const LASTING: [i32; 5] = [libc::EROFS, libc::ENOSPC, libc::EDQUOT, libc::ENOTDIR, libc::ELOOP];
+    error.kind() == io::ErrorKind::PermissionDenied
+        || error.raw_os_error().is_some_and(|errno| LASTING.contains(&errno))
+}
+
+struct Keeper {
+    claims: Claims,
+    mount: CurrentMount,
+    stopped: Receiver<()>,
+}
+
+impl Keeper {
+    fn run(mut self, report: &dyn Fn(Verdict)) {
+        let first = match self.acquire(report) {
+            Ok(verdict) => verdict,
+            Err(error) if is_lasting(&error) => Some(self.without_claim(&error)),
+            Err(error) => Some(Verdict::Failed(error)),
+        };
+        match first {
+            Some(Verdict::Granted) => {
+                report(Verdict::Granted);
+                if let Some(successor) = self.defend() {
+                    report(Verdict::Replaced(successor));
+                }
+            }
+            Some(verdict) => report(verdict),
+            None => {}
+        }
+        if let Err(error) = self.claims.withdraw() {
+            tracing::debug!("cannot delete this daemon's claim: {error}");
+        }
+    }
+
+    /// Sleeps, and returns false if the daemon is stopping.
+    fn sleep(&self, time: Duration) -> bool {
+        self.stopped.recv_timeout(time) == Err(RecvTimeoutError::Timeout)
+    }
+
+    /// Decides whether this daemon may start. Returns `None` if it is stopped before that is known.
+    fn acquire(&mut self, report: &dyn Fn(Verdict)) -> io::Result<Option<Verdict>> {
+        self.claims.publish()?;
+        let mut published = Instant::now();
+        loop {
+            let snapshot = self.claims.snapshot()?;
+            let mut pause = POLL_INTERVAL;
+            match (snapshot.rivals.first(), snapshot.has_own_claim) {
+                (None, true) => return Ok(Some(Verdict::Granted)),
+                (Some(rival), false) => return Ok(Some(Verdict::Refused(rival.claim.clone()))),
+                (None, false) => self.claims.publish()?,
+                (Some(_), true) if published.elapsed() < ANSWER_TIMEOUT => {}
+                (Some(_), true) => match snapshot.rivals.iter().find(|rival| rival.holds_lock) {
+                    Some(holder) => {
+                        report(Verdict::Waiting(holder.claim.clone()));
+                        // The other daemon may be starting too, and waiting for this one. Stepping back for a random
+                        // time lets one of the two go first.
+                        self.claims.withdraw()?;
+                        if !self.sleep(Duration::from_millis(200 + crate::system::random()? % 800)) {
+                            return Ok(None);
+                        }
+                        self.claims.publish()?;
+                        published = Instant::now();
+                    }
+                    None => {
+                        for rival in &snapshot.rivals {
+                            tracing::warn!(
+                                "{} holds no lock and does not answer: taking over from it",
+                                rival.claim
+                            );
+                            self.claims.remove(rival)?;
+                        }
+                        pause = Duration::ZERO;
+                    }
+                },
+            }
+            if !self.sleep(pause) {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// A daemon that cannot write its own claim still respects the claims that it can read.
+    fn without_claim(&mut self, error: &io::Error) -> Verdict {
+        if let Some(rival) =
+            self.claims.snapshot().ok().and_then(|snapshot| snapshot.rivals.into_iter().next())
+        {
+            return Verdict::Refused(rival.claim);
+        }
+        self.note_unguarded(error);
+        Verdict::Granted
+    }
+
+    /// Answers newcomers until the daemon stops, or returns the daemon that has replaced it.
+    fn defend(&mut self) -> Option<Claim> {
+        while self.sleep(CHECK_INTERVAL) {
+            match self.check() {
+                Ok(Some(successor)) => return Some(successor),
+                Ok(None) => self.mount.health().unguarded = None,
+                Err(error) => self.note_unguarded(&error),
+            }
+        }
+        None
+    }
+
+    fn check(&mut self) -> io::Result<Option<Claim>> {
+        let mut snapshot = self.claims.snapshot()?;
+        if snapshot.has_own_claim {
+            return snapshot.rivals.iter().try_for_each(|rival| self.refuse(rival)).map(|()| None);
+        }
+        if snapshot.rivals.is_empty() {
+            // The claim was deleted by a purge tool or an administrator, or the file system was mounted again.
+            self.claims.publish()?;
+            snapshot = self.claims.snapshot()?;
+        }
+        Ok(snapshot.rivals.into_iter().next().map(|rival| rival.claim))
+    }
+
+    fn refuse(&self, rival: &Rival) -> io::Result<()> {
+        tracing::warn!("{} tried to serve this file system and was refused", rival.claim);
+        self.mount.health().refused = Some((rival.claim.clone(), Instant::now()));
+        self.claims.remove(rival)
+    }
+
+    fn note_unguarded(&self, error: &io::Error) {
+        let directory = self.mount.get().path().join(GUARD_DIRECTORY);
+        let text = format!("cannot keep this daemon's claim in {}: {error}", directory.display());
+        if self.mount.health().unguarded.replace(text.clone()).is_none() {
+            tracing::warn!("{text}; a second daemon for this file system would not be stopped");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

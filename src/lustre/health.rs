@@ -1,0 +1,38 @@
+//! The state of the registration and of the guard against a second daemon, as `status` reports it.
+
+use std::time::Instant;
+
+use super::guard::Claim;
+
+/// Written by the threads that talk to Lustre and read by the API.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Health {
+    /// Set while the daemon is not registered with the MDTs.
+    pub unregistered: Option<Unregistered>,
+    /// When the latest successful registration began.
+    pub registered_at: Option<Instant>,
+    /// Indexes of the MDTs whose HSM coordinator is stopped.
+    pub stopped_mdts: Vec<u32>,
+    /// The reason why a second daemon could not be detected.
+    pub unguarded: Option<String>,
+    /// The latest daemon that was refused because this one is running, and when.
+    pub refused: Option<(Claim, Instant)>,
+}
+
+/// A period without a registration.
+#[derive(Debug, Clone)]
+pub(crate) struct Unregistered {
+    pub since: Instant,
+    /// The latest error. `None` while the first attempt is still waiting for an MDT.
+    pub error: Option<String>,
+}
+
+impl Health {
+    /// Starts a period without a registration, or updates the error of the current one.
+    pub(super) fn note_unregistered(&mut self, error: Option<String>) {
+        let period = self.unregistered.get_or_insert(Unregistered { since: Instant::now(), error: None });
+        if error.is_some() {
+            period.error = error;
+        }
+    }
+}

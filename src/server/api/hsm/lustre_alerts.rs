@@ -1,0 +1,94 @@
+//! Alerts about the registration with the MDTs and about other daemons.
+
+use std::time::{Duration, Instant};
+
+use crate::lustre::health::Health;
+use crate::lustre::tunables::enable_advice;
+use crate::ops::{Alert, Severity};
+
+/// Renewing the registration normally takes milliseconds and is not worth an alert.
+const REGISTRATION_GRACE: Duration = Duration::from_secs(5);
+/// How long a refused daemon is reported. It exits, so there is no later sign of whether it was disabled.
+const REFUSAL_SHOWN: Duration = Duration::from_secs(3600);
+
+pub(super) fn lustre_alerts(health: &Health, fsname: &str, now: Instant) -> Vec<Alert> {
+    let mut alerts = Vec::new();
+    let mut add = |severity, kind: &str, about: &str, text: String| {
+        alerts.push(Alert { severity, kind: kind.to_owned(), about: about.to_owned(), text, command: None });
+    };
+    if let Some(period) = &health.unregistered
+        && (period.error.is_some() || now.saturating_duration_since(period.since) >= REGISTRATION_GRACE)
+    {
+        let cause = period.error.as_deref().unwrap_or("an MDT does not answer");
+        let text = format!("the daemon is not registered with the MDTs, so new requests wait there: {cause}");
+        add(Severity::Critical, "not_registered", "", text);
+    }
+    for index in &health.stopped_mdts {
+        let mdt = format!("{fsname}-MDT{index:04x}");
+        let text = format!(
+            "the HSM coordinator of {mdt} is stopped and rejects all requests: {}",
+            enable_advice(&mdt)
+        );
+        add(Severity::Critical, "coordinator_stopped", &mdt, text);
+    }
+    if let Some((other, at)) = &health.refused
+        && now.saturating_duration_since(*at) < REFUSAL_SHOWN
+    {
+        let text =
+            format!("{other} tried to serve {fsname} as a second daemon and was refused; disable its unit");
+        add(Severity::Warning, "second_daemon", other.host(), text);
+    }
+    if let Some(cause) = &health.unguarded {
+        add(
+            Severity::Warning,
+            "unguarded",
+            "",
+            format!("a second daemon for {fsname} would not be stopped: {cause}"),
+        );
+    }
+    alerts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::lustre::guard::Claim;
+    use crate::lustre::health::Unregistered;
+
+    #[test]
+    fn alerts_follow_the_state_and_its_age() {
+        let since = Instant::now();
+        let unregistered = |error: Option<&str>| Health {
+            unregistered: Some(Unregistered { since, error: error.map(str::to_owned) }),
+            ..Health::default()
+        };
+        let refused =
+            Health { refused: Claim::parse("host=hsm2,pid=9").zip(Some(since)), ..Health::default() };
+        let cases = [
+            (Health::default(), 0, None),
+            (unregistered(None), 4, None),
+            (unregistered(None), 5, Some(("not_registered", "an MDT does not answer"))),
+            (unregistered(Some("ENXIO")), 0, Some(("not_registered", "ENXIO"))),
+            (
+                Health { stopped_mdts: vec![26], ..Health::default() },
+                0,
+                Some(("coordinator_stopped", "-P mdt.lus-MDT001a")),
+            ),
+            (refused.clone(), 3599, Some(("second_daemon", "hsm2 (pid 9)"))),
+            (refused, 3600, None),
+            (
+                Health { unguarded: Some("read-only".into()), ..Health::default() },
+                0,
+                Some(("unguarded", "read-only")),
+            ),
+        ];
+        for (health, age_s, expected) in cases {
+            let alerts = lustre_alerts(&health, "lus", since + Duration::from_secs(age_s));
+            match (alerts.as_slice(), expected) {
+                ([], None) => {}
+                ([alert], Some((kind, text))) if alert.kind == kind && alert.text.contains(text) => {}
+                _ => panic!("{health:?} after {age_s} s: {alerts:?}"),
+            }
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Starts the guard against a second daemon and acts on its verdicts.
+
+use std::time::Duration;
+
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+
+use super::DaemonError;
+use super::signals::Signals;
+use crate::lustre::GUARD_DIRECTORY;
+use crate::lustre::guard::{Claim, Guard, Verdict};
+use crate::lustre::kuc::Copytool;
+use crate::lustre::link::CurrentMount;
+use crate::system::supervisor;
+
+/// After this time without a verdict, the log explains the delay.
+const SLOW_VERDICT: Duration = Duration::from_secs(10);
+
+/// The right to serve a file system.
+pub(super) struct SoleDaemon {
+    _guard: Guard,
+    verdicts: UnboundedReceiver<Verdict>,
+}
+
+impl SoleDaemon {
+    /// Waits until this daemon may serve. Returns `None` if a signal stops it first.
+    ///
+    /// `adopted` is the registration inherited from the previous run. It is ended when the wait gets long, so that the MDTs
+    /// do not send requests to a daemon that is not serving.
+    pub(super) async fn acquire(
+        mount: &CurrentMount,
+        archive_ids: &[u32],
+        adopted: &mut Option<Copytool>,
+        signals: &mut Signals,
+    ) -> Result<Option<Self>, DaemonError> {
+        let (report, mut verdicts) = unbounded_channel();
+        let guard = Guard::start(mount.clone(), archive_ids, move |verdict| drop(report.send(verdict)))?;
+        let fsname = mount.get().fsname().to_owned();
+        let directory = mount.get().path().join(GUARD_DIRECTORY);
+        let mut explained = String::new();
+        loop {
+            let reason = tokio::select! {
+                verdict = verdicts.recv() => match verdict {
+                    Some(Verdict::Granted) => return Ok(Some(Self { _guard: guard, verdicts })),
+                    Some(Verdict::Refused(other) | Verdict::Replaced(other)) => {
+                        return Err(DaemonError::SecondDaemon { fsname, other });
+                    }
+                    Some(Verdict::Failed(source)) => return Err(DaemonError::Claim { directory, source }),
+                    None => return Err(std::io::Error::other("the guard thread has ended").into()),
+                    Some(Verdict::Waiting(other)) => {
+                        *adopted = None;
+                        format!(
+                            "not serving {fsname} yet: {other} holds the lock but does not answer. Stop that daemon; if its \
+                             host is down, the lock is freed when Lustre evicts the client"
+                        )
+                    }
+                },
+                () = tokio::time::sleep(SLOW_VERDICT), if explained.is_empty() => format!(
+                    "not serving {fsname} yet: Lustre is slow to answer for {}. MDT 0 is down, or it is about to evict the \
+                     client of a failed daemon",
+                    directory.display()
+                ),
+                name = signals.stop.next() => {
+                    tracing::info!("Got signal {name}, exiting");
+                    return Ok(None);
+                }
+            };
+            if reason != explained {
+                tracing::warn!("{reason}");
+                supervisor::status(&reason);
+                explained = reason;
+            }
+        }
+    }
+}
+
+/// Completes when another daemon has taken over. Without a Lustre there is no guard, and it never completes.
+pub(super) async fn replaced(sole: Option<&mut SoleDaemon>) -> Claim {
+    if let Some(sole) = sole
+        && let Some(Verdict::Replaced(successor)) = sole.verdicts.recv().await
+    {
+        return successor;
+    }
+    std::future::pending().await
+}
