@@ -30,8 +30,14 @@ fn ocf_root() -> Option<TestDirectory> {
     Some(root)
 }
 
-/// As Lustre 2.17.57 prints it.
+/// Prints as Lustre 2.17.57 does. A ping takes 20 ms, and the NID `fd00:0::1@tcp` is this host.
 const LNETCTL: &str = r#"#!/bin/sh
+if [ "$1" = ping ]; then
+    [ "$2" = --timeout ] && [ "$LUSTRE_VERSION" != 2.10.8 ] && [ ! -e "$OCF_ROOT/$4.dead" ] || exit 255
+    [ "$4" = fd00:0::1@tcp ] && primary=192.0.2.1@tcp || primary=$4
+    printf 'ping:\n-     primary nid: %s\n      Multi-Rail: true\n' "$primary"
+    exit 0
+fi
 [ -e "$OCF_ROOT/$OCF_RESKEY_CRM_meta_on_node.down" ] && status=down || status=up
 echo "net:
 -     net type: lo
@@ -44,10 +50,15 @@ echo "net:
             status: $status"
 "#;
 
+/// From Lustre 2.16 on, the timeout of `lctl ping` is in milliseconds.
 const LCTL: &str = r#"#!/bin/sh
 case $1 in
-list_nids) echo 192.0.2.1@tcp ;;
-ping) [ ! -e "$OCF_ROOT/$2.dead" ] ;;
+--version) echo "lctl ${LUSTRE_VERSION:-2.17.0}" ;;
+list_nids) printf '192.0.2.1@tcp\nfd00::1@tcp\n' ;;
+ping)
+    case $LUSTRE_VERSION in 2.1[6-9].*) [ "$3" -ge 20 ] || exit 1 ;; esac
+    [ ! -e "$OCF_ROOT/$2.dead" ]
+    ;;
 esac
 "#;
 
@@ -160,18 +171,24 @@ fn a_group_leaves_a_host_whose_network_is_down() {
 fn networks_and_peers_are_checked() {
     let Some(root) = ocf_root() else { return };
     fs::write(root.join("192.0.2.9@tcp.dead"), "").unwrap();
-    for (networks, peers, code) in [
-        ("tcp0", "", 0),
-        ("tcp, o2ib", "", 1),
-        ("", "192.0.2.9@tcp,192.0.2.2@tcp", 0),
-        ("", "192.0.2.1@tcp0 192.0.2.9@tcp", 1),
-        ("", "192.0.2.1@tcp", 0),
+    for (version, networks, peers, code) in [
+        ("2.17.0", "tcp0", "", 0),
+        ("2.17.0", "tcp, o2ib", "", 1),
+        ("2.17.0", "", "192.0.2.9@tcp,192.0.2.2@tcp", 0),
+        ("2.17.0", "", "192.0.2.1@tcp0 192.0.2.9@tcp", 1),
+        ("2.17.0", "", "fd00:0::1@tcp 192.0.2.9@tcp", 1),
+        ("2.17.0", "", "192.0.2.1@tcp", 0),
+        ("2.12.9", "", "192.0.2.2@tcp", 0),
+        ("2.12.9", "", "192.0.2.9@tcp", 1),
+        ("2.10.8", "", "192.0.2.2@tcp", 0),
+        ("2.10.8", "", "192.0.2.9@tcp", 1),
     ] {
         let run = |action: &str| {
             let mut agent = Command::new(root.join("resource.d/coordinatool/lnet"));
             agent.arg(action).env("OCF_ROOT", root.path()).env("OCF_RESOURCE_INSTANCE", root.path());
             agent.env("PATH", format!("{}:/usr/bin:/bin", root.join("lib/coordinatool").display()));
             agent
+                .env("LUSTRE_VERSION", version)
                 .env("OCF_RESKEY_networks", networks)
                 .env("OCF_RESKEY_peers", peers)
                 .output()
@@ -179,7 +196,11 @@ fn networks_and_peers_are_checked() {
                 .status
                 .code()
         };
-        assert_eq!(["start", "stop", "monitor"].map(run), [code, 0, 7].map(Some), "{networks} {peers}");
+        assert_eq!(
+            ["start", "stop", "monitor"].map(run),
+            [code, 0, 7].map(Some),
+            "{version} {networks} {peers}"
+        );
     }
 }
 
