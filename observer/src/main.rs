@@ -1,5 +1,6 @@
 //! `coordinatool-observer`: see the library.
 
+use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -40,7 +41,8 @@ fn try_plugin(name: &str, options: &Options) -> Result<(), String> {
 
 /// Listens until told to stop.
 fn run(options: &Options) -> Result<(), String> {
-    tracing_subscriber::fmt().with_writer(std::io::stderr).with_target(false).without_time().init();
+    let logs = tracing_subscriber::fmt().with_writer(std::io::stderr).with_target(false).without_time();
+    logs.with_ansi(std::io::stderr().is_terminal()).init();
     let open = |certificate| Endpoint::open(Role::Agent, Paths::beside(certificate), Trust::default());
     let tls = options.certificate.as_deref().map(open).transpose().map_err(|error| error.to_string())?;
     runtime()?.block_on(async {

@@ -7,7 +7,8 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 /// Where parameters are; which one is where differs between versions (`cfs_get_param_paths`, libcfs/libcfs/util/param.c).
-const ROOTS: [&str; 3] = ["proc/fs/lustre", "sys/fs/lustre", "sys/kernel/debug/lustre"];
+const ROOTS: [&str; 4] =
+    ["proc/fs/lustre", "sys/fs/lustre", "sys/kernel/debug/lustre", "sys/kernel/debug/lnet"];
 /// No file that is read whole is longer, in bytes: what is more would be no figure.
 const MAX_FILE: u64 = 16 << 20;
 /// Problems that are kept.
@@ -16,7 +17,7 @@ const MAX_PROBLEMS: usize = 8;
 /// The parameters of this machine.
 #[derive(Debug)]
 pub struct Parameters {
-    roots: [PathBuf; 3],
+    roots: [PathBuf; ROOTS.len()],
     problems: RefCell<BTreeSet<String>>,
 }
 

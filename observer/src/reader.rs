@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Signal, set_parent_process_death_signal};
 use rustix::time::{ClockId, clock_gettime};
+use serde::Deserialize;
 use serde_json::value::RawValue;
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, Command};
@@ -51,9 +52,31 @@ pub struct State {
     pub reading: Option<Instant>,
     /// Why the last process found nothing.
     pub problem: Option<String>,
+    /// The parts of the source that the last successful process could not read.
+    partial_failures: Vec<String>,
+}
+
+/// The field that the facts of any source can have.
+#[derive(Default, Deserialize)]
+struct Problems {
+    problems: Vec<String>,
 }
 
 impl State {
+    /// Whether the last reading failed, wholly or in part.
+    pub(crate) fn is_failing(&self) -> bool {
+        self.problem.is_some() || !self.partial_failures.is_empty()
+    }
+
+    /// Stores the partial failures in `facts`, and logs those that the previous reading did not have.
+    fn note_partial_failures(&mut self, origin: &Origin, facts: &RawValue) {
+        let Problems { problems } = serde_json::from_str(facts.get()).unwrap_or_default();
+        for problem in problems.iter().filter(|problem| !self.partial_failures.contains(problem)) {
+            tracing::warn!(source = origin.name(), "metrics are missing: {problem}");
+        }
+        self.partial_failures = problems;
+    }
+
     /// What was read, unless it is too old to be told as what is.
     pub fn fresh(&self, source: Source, now: Instant) -> Option<&Found> {
         self.fresh_for(source.period(), now)
@@ -157,6 +180,7 @@ async fn keep(readings: Readings, origin: Origin, options: Options) {
             state.reading = None;
             state.problem = result.as_ref().err().cloned();
             if let Ok((facts, metrics)) = result {
+                state.note_partial_failures(&origin, &facts);
                 state.found =
                     Some(Found { facts: facts.into(), metrics, since, uptime, took: since.elapsed() });
             }

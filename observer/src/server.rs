@@ -34,6 +34,10 @@ static READING: Family = Family::gauge(
     "coordinatool_observer_reading_seconds",
     "For how long a process has been waiting for a source, in seconds",
 );
+static FAILING: Family = Family::gauge(
+    "coordinatool_observer_failing",
+    "1 if the last reading of a source failed wholly or in part, else 0",
+);
 
 /// Answers for as long as the process runs.
 pub async fn serve(listener: TcpListener, tls: Option<Endpoint>, readings: Readings) {
@@ -115,6 +119,7 @@ fn metrics(readings: &Readings) -> String {
             ours.add(&AGE, &labels, since(found.since));
         }
         ours.add(&READING, &labels, state.reading.map_or(0, since));
+        ours.add(&FAILING, &labels, state.is_failing().into());
     }
     let fresh = all.iter().filter_map(|(source, state)| state.fresh_for(source.period(), now));
     merge(fresh.map(|found| &*found.metrics)) + &ours.text()

@@ -18,8 +18,11 @@ use printed::{parameters, path};
 fn ours() -> BTreeSet<String> {
     let root = tempfile::tempdir().unwrap();
     for (name, text) in parameters() {
-        // Which of the three it is in differs, and does not matter.
-        let directory = if name.contains("stats") { "sys/kernel/debug/lustre" } else { "sys/fs/lustre" };
+        let directory = match name.as_str() {
+            "lnet_memused" => "sys/kernel/debug/lnet",
+            _ if name.contains("stats") => "sys/kernel/debug/lustre",
+            _ => "sys/fs/lustre",
+        };
         let path = root.path().join(directory).join(path(&name));
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, text).unwrap();

@@ -73,7 +73,28 @@ fn start(root: &Path, address: &Path, options: &[&str]) -> Child {
     command.args(["--listen", "127.0.0.1:0", "--address-file"]).arg(address);
     command.arg("--root").arg(root).arg("--run-dir").arg(root.join("run"));
     command.arg("--plugins").arg(root.join("plugins"));
+    command.env("PATH", path_with_mocks(root)).stderr(fs::File::create(root.join("log")).unwrap());
     command.args(options).spawn().unwrap()
+}
+
+fn path_with_mocks(root: &Path) -> String {
+    format!("{}:/usr/bin:/bin", root.join("bin").display())
+}
+
+/// Installs or replaces a mock program in one step.
+fn mock(root: &Path, name: &str, script: &str) {
+    fs::create_dir_all(root.join("bin")).unwrap();
+    harness::write_program(&root.join("draft"), &format!("#!/bin/sh\n{script}\n"));
+    fs::rename(root.join("draft"), root.join("bin").join(name)).unwrap();
+}
+
+/// Reads one source once, and returns its facts and metrics.
+fn read(root: &Path, source: &str) -> (Value, String) {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_coordinatool-observer"));
+    command.arg("--root").arg(root).args(["read", source]).env("PATH", path_with_mocks(root));
+    let output = String::from_utf8(command.output().unwrap().stdout).unwrap();
+    let (facts, metrics) = output.split_once('\n').unwrap();
+    (serde_json::from_str(facts).unwrap(), metrics.to_owned())
 }
 
 fn wait<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
@@ -191,6 +212,76 @@ fn a_plugin_that_hangs_lies_or_crashes_costs_its_own_part() {
 
     fs::remove_dir_all(folder).unwrap();
     wait("the end of all plugins", || (!observer.get("/api/v1/observer").contains("plugin:")).then_some(()));
+}
+
+#[test]
+fn a_failing_source_is_a_metric_and_is_logged_once_without_colours() {
+    let observer = Observer::start(&["--period", "1"]);
+    let root = observer.root.path();
+    let wait_failing = |value: u8| {
+        let series = format!("coordinatool_observer_failing{{source=\"network\"}} {value}\n");
+        wait(&series, || observer.get("/metrics").contains(&series).then_some(()));
+    };
+    mock(root, "lnetctl", "printf 'show:\\n  descr: Operation not permitted\\n'; exit 1");
+    wait_failing(1);
+    let first_reading = observer.source("network")["uptime_ms"].clone();
+    wait("another reading", || (observer.source("network")["uptime_ms"] != first_reading).then_some(()));
+    mock(root, "lnetctl", "echo '- nid: 0@lo'");
+    wait_failing(0);
+    let log = fs::read_to_string(root.join("log")).unwrap();
+    let reported = "lnetctl net show -v 4: exit status: 1: show: descr: Operation not permitted";
+    assert_eq!(log.matches(reported).count(), 1, "{log}");
+    assert!(!log.contains('\x1b'), "{log:?}");
+}
+
+#[test]
+fn the_unit_grants_the_capability_that_lnetctl_needs() {
+    let unit = include_str!("../../systemd/coordinatool-observer.service");
+    let granted = unit.lines().find_map(|line| line.strip_prefix("CapabilityBoundingSet=")).unwrap();
+    assert!(granted.split(' ').any(|capability| capability == "CAP_NET_ADMIN"), "{granted}");
+}
+
+#[test]
+fn old_and_stopped_pacemakers_and_unused_zfs_are_no_problem() {
+    let root = tempfile::tempdir().unwrap();
+    let xml = r#"echo '<crm_mon version="2.0.2"><nodes><node name="oss1" online="true"/></nodes></crm_mon>'"#;
+    for (script, host, problem) in [
+        (format!("[ $1 = --as-xml ] || exit 64; {xml}"), Some("oss1"), None),
+        ("exit 102".to_owned(), None, None),
+        ("[ $1 = --as-xml ] && exit 107; exit 1".to_owned(), None, None),
+        (
+            "echo denied >&2; exit 4".to_owned(),
+            None,
+            Some("crm_mon -1 --output-as=xml: exit status: 4: denied"),
+        ),
+    ] {
+        mock(root.path(), "crm_mon", &script);
+        let (facts, _) = read(root.path(), "cluster");
+        assert_eq!((facts["hosts"][0]["name"].as_str(), facts["problems"][0].as_str()), (host, problem));
+    }
+    mock(root.path(), "zpool", "echo 'The ZFS modules are not loaded.' >&2; exit 1");
+    assert_eq!(read(root.path(), "storage").0["problems"], Value::Null);
+}
+
+#[test]
+fn targets_of_lustre_2_12_are_read() {
+    let root = tempfile::tempdir().unwrap();
+    for (path, text) in [
+        ("osd-ldiskfs/fs-MDT0000/kbytesfree", "990\n"),
+        ("mdd/fs-MDT0000/changelog_users", "current index: 12\nID    index (idle seconds)\ncl1   10 (327)\n"),
+        ("mgs/MGS/live/fs", ""),
+        ("mgs/MGS/live/nodemap", ""),
+        ("mgs/MGS/live/params", ""),
+    ] {
+        let path = root.path().join("proc/fs/lustre").join(path);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+    }
+    let (facts, metrics) = read(root.path(), "targets");
+    assert_eq!(facts["mgs_of"], serde_json::json!(["fs"]));
+    assert_eq!(facts["targets"][0]["free_kilobytes"], 990);
+    assert!(metrics.contains("lustre_changelog_current_index{target=\"fs-MDT0000\"} 12\n"), "{metrics}");
+    assert_eq!(metrics.matches("lustre_changelog_user_index{").count(), 1, "{metrics}");
 }
 
 #[test]

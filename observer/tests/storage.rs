@@ -115,7 +115,10 @@ fn paths_and_disks_fail_one_after_the_other() {
         metrics.contains("coordinatool_storage_state{source=\"storage\",kind=\"raid\",id=\"md0\"} 2\n"),
         "{metrics}"
     );
-    assert!(metrics.contains("id=\"sda\",name=\"io_errors\"} 8\n"), "{metrics}");
+    assert!(metrics.contains("id=\"sdd\",name=\"io_errors\"} 3\n"), "{metrics}");
+    // This disk works. Its count includes the commands that it rejected when it was probed.
+    assert!(metrics.contains("id=\"sdc\",name=\"rejected_commands\"} 2\n"), "{metrics}");
+    assert!(!metrics.contains("id=\"sdc\",name=\"io_errors\""), "{metrics}");
 }
 
 #[test]

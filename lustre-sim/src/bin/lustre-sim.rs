@@ -306,7 +306,8 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let wanted = std::env::var("LUSTRE_SIM_LOG").ok().and_then(|wanted| wanted.parse::<Targets>().ok());
     let wanted = wanted.unwrap_or_else(|| Targets::new().with_default(tracing::Level::WARN));
-    let logs = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+    let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stderr());
+    let logs = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(is_terminal);
     tracing_subscriber::registry().with(logs.with_filter(wanted)).init();
     match run(arguments) {
         Ok(code) => code,

@@ -4,8 +4,11 @@ use roxmltree::{Document, Node};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::{is_installed, output_of};
+use super::command::{CommandError, is_installed, output_of};
 use crate::parameters::Parameters;
+
+/// Exit codes of `crm_mon` while Pacemaker is stopped: `CRM_EX_DISCONNECT` from version 2.0 on, `ENOTCONN` before.
+const NOT_RUNNING: [i32; 2] = [102, 107];
 
 /// A server of the cluster.
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -30,16 +33,33 @@ struct Resource {
     hosts: Vec<String>,
 }
 
-/// Reads it. Nothing where there is no Pacemaker.
+/// Returns no facts if Pacemaker is not installed or not running. It often stays installed after a migration.
 pub fn read(parameters: &Parameters) -> Value {
     if !is_installed("crm_mon") {
         return json!({});
     }
-    let found = output_of("crm_mon", &["-1", "--output-as=xml"]).and_then(|text| parse(&text));
+    let found = match crm_mon() {
+        Ok(xml) => parse(&xml),
+        Err(error) if is_stopped(&error) => Ok(json!({})),
+        Err(error) => Err(error.to_string()),
+    };
     found.unwrap_or_else(|problem| {
         parameters.note_problem(problem);
         json!({})
     })
+}
+
+/// Pacemaker 2.0.3 replaced `--as-xml` with `--output-as=xml`.
+fn crm_mon() -> Result<String, CommandError> {
+    match output_of("crm_mon", &["-1", "--output-as=xml"]) {
+        Err(error) if !is_stopped(&error) => output_of("crm_mon", &["--as-xml"])
+            .map_err(|second| if is_stopped(&second) { second } else { error }),
+        result => result,
+    }
+}
+
+fn is_stopped(error: &CommandError) -> bool {
+    error.exit_code().is_some_and(|code| NOT_RUNNING.contains(&code))
 }
 
 fn parse(text: &str) -> Result<Value, String> {

@@ -2,6 +2,7 @@
 
 mod clients;
 mod cluster;
+mod command;
 mod host;
 mod jobs;
 mod network;
@@ -12,7 +13,6 @@ mod usage;
 
 use std::io::Write;
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use clap::ValueEnum;
@@ -128,7 +128,7 @@ impl Source {
             Self::Clients => clients::read(&parameters, &mut metrics),
             Self::Jobs => jobs::read(&parameters, &mut metrics),
             Self::Usage => usage::read(&parameters, &mut metrics),
-            Self::Network => network::read(&parameters, &mut metrics),
+            Self::Network => network::read(&parameters, root, &mut metrics),
             Self::Storage => storage::read(&parameters, root, &mut metrics),
             Self::Cluster => cluster::read(&parameters),
         };
@@ -146,22 +146,4 @@ fn component(target: &str) -> Option<&'static str> {
     [("OST", "ost"), ("MDT", "mdt"), ("MGS", "mgt")]
         .into_iter()
         .find_map(|(prefix, component)| last.starts_with(prefix).then_some(component))
-}
-
-/// What a command prints. The error names it.
-fn output_of(program: &str, arguments: &[&str]) -> Result<String, String> {
-    let command = || format!("{program} {}", arguments.join(" "));
-    let output = Command::new(program).args(arguments).output();
-    let output = output.map_err(|error| format!("{}: {error}", command()))?;
-    if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        return Err(format!("{}: {}: {}", command(), output.status, said.trim()));
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-}
-
-/// Whether a program is there. A server without ZFS has no pools, and that is no problem.
-fn is_installed(program: &str) -> bool {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path).any(|directory| directory.join(program).is_file())
 }

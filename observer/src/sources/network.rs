@@ -1,8 +1,10 @@
 //! LNet, as `lnetctl` tells of it.
 
+use std::path::Path;
+
 use serde_json::{Value, json};
 
-use super::output_of;
+use super::command::{is_installed, output_of};
 use crate::formats::network::{Interface, interfaces, numbers};
 use crate::metrics::{Family, Metrics};
 use crate::parameters::Parameters;
@@ -19,17 +21,21 @@ static BYTES: [(&str, Family); 3] = [
     ("drop_length", Family::counter("lustre_drop_bytes_total", "Bytes dropped")),
 ];
 
-/// Reads it.
-pub fn read(parameters: &Parameters, metrics: &mut Metrics) -> Value {
-    let ask = |arguments: &[&str]| {
-        lnetctl(arguments).unwrap_or_else(|problem| {
-            parameters.note_problem(problem);
-            String::new()
-        })
+/// Returns no interfaces, and no problem, on a host that has neither `lnetctl` nor the LNet module.
+pub fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Value {
+    let lnetctl = |arguments: &[&str]| {
+        output_of("lnetctl", arguments).map_err(|error| parameters.note_problem(error.to_string())).ok()
     };
-    let (shown, counted, settings) =
-        (ask(&["net", "show", "-v", "4"]), ask(&["stats", "show"]), ask(&["global", "show"]));
+    let has_lnet = is_installed("lnetctl") || root.join("sys/module/lnet").exists();
+    let shown = if has_lnet { lnetctl(&["net", "show", "-v", "4"]) } else { None };
+    let Some(shown) = shown else { return json!({ "interfaces": [] }) };
     let interfaces = interfaces(&shown);
+    if interfaces.is_empty() {
+        // A configured LNet has at least the loopback interface.
+        parameters.note_problem("lnetctl net show lists no interface: LNet is not configured".to_owned());
+    }
+    let counted = lnetctl(&["stats", "show"]).unwrap_or_default();
+    let settings = lnetctl(&["global", "show"]).unwrap_or_default();
     for interface in &interfaces {
         measure(interface, metrics);
     }
@@ -55,8 +61,4 @@ fn measure(interface: &Interface, metrics: &mut Metrics) {
     if let Some(health) = interface.health {
         metrics.add(&HEALTH, &labels, health);
     }
-}
-
-fn lnetctl(arguments: &[&str]) -> Result<String, String> {
-    output_of("lnetctl", arguments)
 }

@@ -80,6 +80,8 @@ struct Target {
     device: Option<String>,
     mounted_on: Option<String>,
     size_kilobytes: Option<u64>,
+    /// Includes the space that is reserved for root.
+    free_kilobytes: Option<u64>,
     available_kilobytes: Option<u64>,
     inodes: Option<u64>,
     free_inodes: Option<u64>,
@@ -117,8 +119,10 @@ pub fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Valu
         numbers(parameters, &format!("osp/{name}"), &PEERS, &labels, metrics);
     }
     operations::of_mounts(parameters, metrics);
-    // A file for each file system (`lproc_mgs_add_live`, lustre/mgs/lproc_mgs.c).
-    json!({ "targets": targets, "mgs_of": parameters.names("mgs/MGS/live") })
+    // A file for each file system (`lproc_mgs_add_live`, lustre/mgs/lproc_mgs.c), and for two logs of the MGS itself.
+    let mut file_systems = parameters.names("mgs/MGS/live");
+    file_systems.retain(|name| !["params", "nodemap"].contains(&name.as_str()));
+    json!({ "targets": targets, "mgs_of": file_systems })
 }
 
 /// Adds the numbers of a directory, and returns them in order.
@@ -146,7 +150,7 @@ fn target(
 ) -> Target {
     let labels = [("component", component), ("target", &*name)];
     let disk = format!("osd-{backend}/{name}");
-    let [available, _, size, free_inodes, inodes] = numbers(parameters, &disk, &SPACE, &labels, metrics);
+    let [available, free, size, free_inodes, inodes] = numbers(parameters, &disk, &SPACE, &labels, metrics);
     operations::of_disk(parameters, &disk, &labels, metrics);
 
     // What clients talk to.
@@ -192,6 +196,7 @@ fn target(
         device,
         mounted_on,
         size_kilobytes: size,
+        free_kilobytes: free,
         available_kilobytes: available,
         inodes,
         free_inodes,
@@ -218,7 +223,9 @@ fn changelog(parameters: &Parameters, mdt: &str, metrics: &mut Metrics) {
         .find_map(|name| parameters.text(&format!("mdd/{name}/changelog_users")));
     let text = text.unwrap_or_default();
     for line in text.lines() {
-        if let Some(index) = line.strip_prefix("current_index:").and_then(|index| index.trim().parse().ok()) {
+        // Lustre 2.12 prints a space (`mdd_changelog_users_seq_show`, lustre/mdd/mdd_lproc.c).
+        let current = line.strip_prefix("current_index:").or_else(|| line.strip_prefix("current index:"));
+        if let Some(index) = current.and_then(|index| index.trim().parse().ok()) {
             metrics.add(&CHANGELOG, &[("target", mdt)], index);
             continue;
         }

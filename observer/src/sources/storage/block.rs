@@ -35,7 +35,21 @@ pub fn components(block: &Path, failed_paths: &BTreeSet<&str>) -> BTreeMap<Strin
         }
         all.insert(id, device);
     }
+    for (id, device) in &mut all {
+        count_scsi_errors(device, &block.join(id));
+    }
     all
+}
+
+/// `ioerr_cnt` counts every SCSI command with a non-zero result (`scsi_complete` in drivers/scsi/scsi_lib.c), including the
+/// optional commands that a healthy disk rejects when it is probed. It is reported as I/O errors only for an unhealthy disk.
+fn count_scsi_errors(disk: &mut Component, directory: &Path) {
+    let count = text(directory, "device/ioerr_cnt");
+    let count = count.and_then(|count| u64::from_str_radix(count.strip_prefix("0x")?, 16).ok());
+    disk.count("rejected_commands", count);
+    if matches!(disk.state, Some(Health::Degraded | Health::Failed)) {
+        disk.count("io_errors", count);
+    }
 }
 
 fn is_failed(component: &Component) -> bool {
@@ -72,9 +86,6 @@ fn device(directory: &Path, name: &str) -> Component {
     device.wwid = plain_wwid(if kind == "multipath" { id } else { wwid.as_deref().unwrap_or_default() });
     device.describe("model", text(directory, "device/model"));
     device.describe("serial", text(directory, "device/serial").or_else(|| text(directory, "serial")));
-    let errors = text(directory, "device/ioerr_cnt");
-    device
-        .count("io_errors", errors.and_then(|count| u64::from_str_radix(count.strip_prefix("0x")?, 16).ok()));
     // `sdev_states` of drivers/scsi/scsi_sysfs.c, and `nvme_sysfs_show_state` of drivers/nvme/host.
     if let Some(state) = text(directory, "device/state") {
         let health = match state.as_str() {

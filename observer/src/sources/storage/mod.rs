@@ -9,7 +9,7 @@ use coordinatool::system::block::{SECTOR, entries, text};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::{is_installed, output_of};
+use super::command::{is_installed, output_of};
 use crate::component::Component;
 use crate::formats::{multipath, zpool};
 use crate::metrics::Metrics;
@@ -54,7 +54,13 @@ pub fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Valu
     let mounts = fs::read_to_string(root.join("proc/self/mounts")).unwrap_or_default();
     let ask = |program, arguments: &[&str]| {
         let answer = if is_installed(program) { output_of(program, arguments) } else { Ok(String::new()) };
-        answer.map_err(|problem| parameters.note_problem(problem)).unwrap_or_default()
+        answer.unwrap_or_else(|error| {
+            // The ZFS tools can be installed on a server that does not use ZFS (`libzfs_error_init` in OpenZFS).
+            if !error.message.contains("ZFS modules") {
+                parameters.note_problem(error.to_string());
+            }
+            String::new()
+        })
     };
     let pools = zpools(&ask("zpool", &["list", "-Hp", "-o", "name,size,free,health"]));
     let has_multipath =
