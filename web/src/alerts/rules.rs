@@ -10,7 +10,7 @@ use crate::address::Address;
 use crate::events::Part;
 use crate::figures::Kind;
 use crate::site::daemon::Daemon;
-use crate::site::manager::mounts;
+use crate::site::manager::{mounting_resource, mounts};
 use crate::site::report::Pacemaker;
 use crate::site::storage::PLUGIN;
 use crate::site::target::{State, Target};
@@ -188,6 +188,16 @@ fn of_server(name: &str, server: &Server) -> Vec<Alert> {
                 .advise("Look for a disk or target that hangs. There:", "journalctl -k"),
         });
     }
+    for (part, source) in server.sources.iter().filter(|(_, source)| source.stuck.is_none()) {
+        if let Some(problem) = source.lasting_problem() {
+            let text = format!("{part} metrics are missing: {problem}");
+            let alert = about.alert(Warning, &format!("{part} incomplete"), text);
+            found.push(alert.advise(
+                "The observer logs the cause. On that server:",
+                "journalctl -u coordinatool-observer",
+            ));
+        }
+    }
     for interface in server.network.interfaces.iter().filter(|interface| interface.status == "down") {
         let alert = about.alert(Critical, &interface.nid, format!("the interface {} is down", interface.nid));
         found.push(alert.advise("See to its cable and driver. There:", "lnetctl net show -v"));
@@ -202,20 +212,28 @@ fn of_server(name: &str, server: &Server) -> Vec<Alert> {
 
 /// A manager knows of a failover before the observers do, and of a target whose observer is down.
 fn is_said_to_run(site: &Site, target: &Target) -> bool {
-    let host = site
-        .group_of(target)
-        .filter(|group| group.phase == Phase::Running)
-        .and_then(|group| group.location.as_ref());
+    let Some(group) = site.group_of(target).filter(|group| group.phase == Phase::Running) else {
+        return false;
+    };
+    let Some(host) = &group.location else { return false };
+    // The manager also knows first of a restart on the same server.
+    let started_at = mounting_resource(group, target).and_then(|resource| resource.on.get(host));
+    let read_at = site.servers.get(&target.server).map(|server| server.targets_read_at);
+    let is_reading_older =
+        started_at.zip(read_at).is_some_and(|(seen, read_at)| read_at <= seconds(seen.since) + 1);
     site.managers.values().all(|manager| manager.contact == Contact::Answers)
-        && host.is_some_and(|host| {
-            target.state == State::Unknown || !is_same_host(host.as_str(), &target.server)
-        })
+        && (target.state == State::Unknown
+            || !is_same_host(host.as_str(), &target.server)
+            || is_reading_older)
 }
 
 fn of_target(site: &Site, target: &Target) -> Vec<Alert> {
     let about = About { part: Part::Lustre, subject: target.name(), page: "/target" };
     let mut found = Vec::new();
-    if target.state != State::Mounted && !is_said_to_run(site, target) {
+    if target.state != State::Mounted
+        && !site.is_stopped_deliberately(target)
+        && !is_said_to_run(site, target)
+    {
         let text = match target.state {
             State::Unmounted => format!("is not mounted; it was on {}", target.server),
             _ if target.server.is_empty() => "is on no server that answers".to_owned(),
@@ -278,6 +296,30 @@ mod tests {
         for (server, now, alerts) in [("x", 100, 0), ("y", 105, 0), ("y", 115, 0), ("x", 120, 1)] {
             crate::site::tests::hear(&mut site, server, now, now, json!([{"name": "a-MDT0000"}]));
             assert_eq!(find(&site).len(), alerts, "{now}");
+        }
+    }
+
+    #[test]
+    fn a_source_that_keeps_failing_is_an_alert() {
+        let mut site = Site::default();
+        let failed = json!(["lnetctl: Operation not permitted"]);
+        for (reading, problems, expected) in [
+            (1, &failed, ""),
+            (1, &failed, ""),
+            (2, &failed, "network metrics are missing: lnetctl: Operation not permitted"),
+            (3, &json!([]), ""),
+            (4, &failed, ""),
+        ] {
+            let source = json!({"age_seconds": 0, "uptime_ms": reading, "facts": {"problems": problems}});
+            let answer = json!({"sources": {"network": source}}).to_string();
+            let next =
+                site.servers.entry("x".to_owned()).or_default().next("x", answer.as_bytes(), 1).unwrap();
+            site.update_server("x", next.into(), 1);
+            assert_eq!(
+                find(&site).into_iter().map(|alert| alert.text).collect::<String>(),
+                expected,
+                "{reading}"
+            );
         }
     }
 

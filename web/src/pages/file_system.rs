@@ -6,7 +6,7 @@ use super::parts::{link, list, or_dash, share};
 use super::{Page, View, servers, target};
 use crate::address::Address;
 use crate::figures::{Combine, Kind};
-use crate::site::target::{Target, total};
+use crate::site::target::{Target, space_used, total};
 use crate::units::{Unit, bytes};
 
 pub fn page(view: &View<'_>) -> Option<Page> {
@@ -54,8 +54,8 @@ pub fn page(view: &View<'_>) -> Option<Page> {
 /// How full the OSTs are together.
 pub fn space(targets: &[&Target]) -> Markup {
     let osts = targets.iter().filter(|target| target.kind == Kind::Ost);
-    let size = osts.filter_map(|target| target.facts.size_kilobytes).sum::<f64>() * 1024.0;
-    html! { (share(Some(f64::from(total(targets, "used")) / size))) @if size > 0.0 { " of " (bytes(size)) } }
+    let size = osts.clone().filter_map(|target| target.facts.size_kilobytes).sum::<f64>() * 1024.0;
+    html! { (share(space_used(osts.copied()))) @if size > 0.0 { " of " (bytes(size)) } }
 }
 
 /// The emptiest and the fullest OST.

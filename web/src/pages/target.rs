@@ -23,7 +23,7 @@ pub fn page(view: &View<'_>) -> Option<Page> {
     let content = html! {
         (view.alerts_about(|alert| alert.subject == name || alert.subject == target.server))
         dl.card {
-            div { dt { "State" } dd { (state(target)) } }
+            div { dt { "State" } dd { (state(view, target)) } }
             div { dt { "File system" } dd { (link("/fs", &target.file_system)) } }
             div { dt { "Server" } dd { (server(target)) } }
             div { dt { "Standby" } dd { (standby(view, target)) } }
@@ -72,7 +72,7 @@ pub fn table(view: &View<'_>, targets: &[&Target]) -> Markup {
         |target| {
             html! {
                 th { (link("/target", target.name())) }
-                td { (state(target)) }
+                td { (state(view, target)) }
                 td { (server(target)) }
                 td { (standby(view, target)) }
                 td.name { (or_dash(target.facts.device.as_ref())) }
@@ -134,8 +134,9 @@ fn standby(view: &View<'_>, target: &Target) -> Markup {
     list(view.site.standby(target).into_iter().map(|name| link("/server", name)))
 }
 
-fn state(target: &Target) -> Markup {
+fn state(view: &View<'_>, target: &Target) -> Markup {
     match (target.state, target.recovery()) {
+        _ if view.site.is_stopped_deliberately(target) => badge("plain", "stopped"),
         (State::Unmounted, _) => badge("critical", "not mounted"),
         (State::Unknown, _) => badge("critical", "unknown"),
         (State::Mounted, None) => badge("well", "mounted"),

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use coordinatool::ha::command::Progress;
 use coordinatool::ha::ids::HostId;
 use coordinatool::ha::state::Event;
-use coordinatool::ha::status::{GroupStatus, Status};
+use coordinatool::ha::status::{GroupStatus, Phase, ResourceStatus, Status};
 
 use super::Contact;
-use super::target::Target;
+use super::target::{Target, split_name};
 
 #[derive(Debug, Clone, Default)]
 pub struct Manager {
@@ -31,13 +31,14 @@ pub struct Failover<'a> {
 }
 
 impl Manager {
-    /// Failovers and moves, the last first.
+    /// Failovers and moves, the last first. A start on another host after a deliberate stop is neither.
     pub fn failovers(&self) -> impl Iterator<Item = Failover<'_>> {
         let mut ran = HashMap::new();
         let mut changes = Vec::new();
         for (end, event) in self.events.iter().enumerate().filter(|(_, event)| event.event == "running") {
             let Some(to) = &event.host else { continue };
             if let Some((begin, from)) = ran.insert(&event.object, (end, to)).filter(|(_, from)| *from != to)
+                && !was_stopped_deliberately(&self.events[begin + 1..end], &event.object, from)
             {
                 changes.push((&self.events[begin + 1..=end], event.object.as_str(), from, to));
             }
@@ -63,6 +64,46 @@ impl Manager {
             Failover { group, from, to, steps }
         })
     }
+
+    /// Whether an operator has stopped a target, or it is being started again after such a stop.
+    pub fn is_down_deliberately(&self, target: &Target) -> bool {
+        let mut groups = self.status.iter().flat_map(|status| &status.groups);
+        let Some(group) = groups.find(|group| mounts(group, target)) else { return false };
+        let mut chain = std::iter::successors(mounting_resource(group, target), |child| {
+            group.resources.iter().find(|resource| Some(&resource.id) == child.parent.as_ref())
+        });
+        if group.stopped_by_operator || chain.any(|resource| resource.stopped_by_operator) {
+            return true;
+        }
+        let id = group.id.as_str();
+        let last_run = self.events.iter().rposition(|event| event.event == "running" && event.object == id);
+        matches!(group.phase, Phase::Planned | Phase::Starting)
+            && last_run.is_some_and(|index| {
+                let host = self.events[index].host.as_ref();
+                host.is_some_and(|host| was_stopped_deliberately(&self.events[index + 1..], id, host))
+            })
+    }
+}
+
+/// Whether a group that ran on `host` went down on an operator's command. `events` are those since it began to run there.
+fn was_stopped_deliberately(events: &[Event], group: &str, host: &HostId) -> bool {
+    let mut is_commanded = false;
+    for event in events {
+        match event.event.as_str() {
+            "stop" if event.object == group => return is_commanded || event.by != "manager",
+            "start" if event.object == group => return false,
+            "site_shutdown" => is_commanded = true,
+            // A group that is not named after a target can belong to any file system.
+            "fs_stop" | "fs_nids" => {
+                is_commanded |= split_name(group).is_none_or(|(_, system)| system == event.object);
+            }
+            "move" | "failed" if event.object == group => is_commanded = false,
+            "lost" | "leaving" | "deactivate" if event.object == host.as_str() => is_commanded = false,
+            "failback" => is_commanded = false,
+            _ => {}
+        }
+    }
+    false
 }
 
 /// Whether the command of this number goes on.
@@ -80,11 +121,16 @@ pub fn hosts(group: &GroupStatus) -> impl Iterator<Item = &str> {
 
 /// Whether a group mounts a target: a resource is called like it, or names its device or mount point on its server.
 pub fn mounts(group: &GroupStatus, target: &Target) -> bool {
+    mounting_resource(group, target).is_some()
+}
+
+/// The resource of a group that mounts a target. See [`mounts`].
+pub fn mounting_resource<'a>(group: &'a GroupStatus, target: &Target) -> Option<&'a ResourceStatus> {
     let is_its = |value| {
         [&target.facts.device, &target.facts.mounted_on].iter().any(|known| known.as_ref() == Some(value))
     };
     let is_there = hosts(group).any(|host| super::is_same_host(host, &target.server));
-    group.resources.iter().any(|resource| {
+    group.resources.iter().find(|resource| {
         resource.id.as_str() == target.name() || is_there && resource.parameters.values().any(is_its)
     })
 }
@@ -93,23 +139,40 @@ pub fn mounts(group: &GroupStatus, target: &Target) -> bool {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_failover_begins_with_its_cause() {
-        let told = "running g a, lost a, connected a, lost a, lost c, fencing a, fence a, start other b, start g b, running g b, \
-                    failed g b, running g b, move g - anna, stop g b, start g a, running g a";
+    /// The steps of each failover in a list of events, each `EVENT OBJECT [HOST [BY]]`.
+    fn failovers(events: &str) -> Vec<String> {
         let event = |text: &str| {
             let words: Vec<&str> = text.split(' ').collect();
             let (host, by) =
                 (words.get(2).map(|host| (*host).into()), words.get(3).unwrap_or(&"manager").to_string());
             Event { at: 0, event: words[0].into(), object: words[1].into(), host, by, comment: None }
         };
-        let manager = Manager { events: told.split(", ").map(event).collect(), ..Manager::default() };
+        let manager = Manager { events: events.split(", ").map(event).collect(), ..Manager::default() };
         let steps = |failover: Failover<'_>| {
             failover.steps.iter().map(|step| &*step.event).collect::<Vec<_>>().join(" ")
         };
-        assert_eq!(
-            manager.failovers().map(steps).collect::<Vec<_>>(),
-            ["move stop start running", "lost fencing fence start running"]
-        );
+        manager.failovers().map(steps).collect()
+    }
+
+    #[test]
+    fn a_failover_begins_with_its_cause() {
+        let told = "running g a, lost a, connected a, lost a, lost c, fencing a, fence a, start other b, start g b, running g b, \
+                    failed g b, running g b, move g - anna, stop g b, start g a, running g a";
+        assert_eq!(failovers(told), ["move stop start running", "lost fencing fence start running"]);
+    }
+
+    #[test]
+    fn a_start_after_a_deliberate_stop_is_no_failover() {
+        for (between, count) in [
+            ("fs_stop fs - anna, stop T a, fs_start fs - anna", 0),
+            ("site_shutdown cluster - anna, stop T a, leaving a, site_start cluster - anna", 0),
+            ("stop T - anna, stop T a, start T - anna", 0),
+            ("fs_stop other - anna, stop T a", 1),
+            ("fs_stop fs - anna, lost a, fence a", 1),
+            ("fs_stop fs - anna, cancel 3 - anna, failed T a, stop T a", 1),
+        ] {
+            let events = format!("running T a, {between}, start T b, running T b").replace('T', "fs-OST0000");
+            assert_eq!(failovers(&events).len(), count, "{between}");
+        }
     }
 }

@@ -149,6 +149,12 @@ impl Site {
         self.clusters().flat_map(|(_, status)| &status.groups).find(|group| manager::mounts(group, target))
     }
 
+    /// Whether a target is not mounted because an operator has stopped it through a manager.
+    pub fn is_stopped_deliberately(&self, target: &Target) -> bool {
+        target.state != State::Mounted
+            && self.managers.values().any(|manager| manager.is_down_deliberately(target))
+    }
+
     /// Servers that could take a target: those of its resource group, or else those that see its disk.
     pub fn standby(&self, target: &Target) -> Vec<&str> {
         let by_disk = || {

@@ -59,6 +59,8 @@ pub struct Target {
     pub device: Option<String>,
     pub mounted_on: Option<String>,
     pub size_kilobytes: Option<f64>,
+    /// Older observers do not report it.
+    pub free_kilobytes: Option<f64>,
     pub available_kilobytes: Option<f64>,
     pub inodes: Option<f64>,
     pub free_inodes: Option<f64>,

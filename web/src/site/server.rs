@@ -26,6 +26,8 @@ pub struct Server {
     /// From 0 to 1.
     pub(crate) cpu: Option<f64>,
     pub(crate) targets: BTreeMap<String, Arc<Target>>,
+    /// When the observer read `targets`, in seconds since 1970.
+    pub(crate) targets_read_at: u64,
     /// File systems whose MGS it runs.
     pub(crate) mgs_of: Vec<String>,
     pub(crate) jobs: Arc<Activity>,
@@ -47,6 +49,15 @@ pub(crate) struct Source {
     pub stuck: Option<String>,
     /// What was left out.
     pub problems: Vec<String>,
+    /// How many readings in a row had `problems`.
+    failed_readings: u32,
+}
+
+impl Source {
+    /// A problem that has outlasted one reading. A single failure is normal while a target or LNet stops.
+    pub fn lasting_problem(&self) -> Option<&String> {
+        self.problems.first().filter(|_| self.failed_readings > 1)
+    }
 }
 
 impl Server {
@@ -65,6 +76,7 @@ impl Server {
                 age: told.age_seconds.map(|age| age as u64),
                 stuck: waiting.map(|seconds| format!("no answer for {}", span(seconds))).or(told.problem),
                 problems: before.problems,
+                failed_readings: before.failed_readings,
             };
             if let Some(facts) = told.facts.filter(|_| told.uptime_ms != before.uptime_ms) {
                 // By the observer's clock: when we happen to ask says little about when it read.
@@ -72,6 +84,8 @@ impl Server {
                     told.uptime_ms.zip(before.uptime_ms).and_then(|(now, before)| now.checked_sub(before));
                 let seconds = elapsed.filter(|_| self.is_fresh(&part)).map(|elapsed| elapsed as f64 / 1000.0);
                 source.problems = from_str::<Problems>(facts.get())?.problems;
+                source.failed_readings =
+                    if source.problems.is_empty() { 0 } else { before.failed_readings.saturating_add(1) };
                 match part.as_str() {
                     "host" => next.take_host(from_str(facts.get())?),
                     "targets" => {
@@ -116,6 +130,7 @@ impl Server {
             target.measure(before, self.clients.connected(&name));
             self.targets.insert(name, target.into());
         }
+        self.targets_read_at = read_at;
         self.mgs_of = told.mgs_of;
     }
 

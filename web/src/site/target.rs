@@ -73,7 +73,7 @@ impl Target {
             "latency" => mean_time(&|name| name == "read" || name == "write"),
             "operations" => sum(&is_operation, 0),
             "mdt_latency" => mean_time(&is_operation).filter(|time| *time > 0.0),
-            "used" => Some((self.facts.size_kilobytes? - self.facts.available_kilobytes?) * 1024.0),
+            "used" => Some(self.used_kilobytes()? * 1024.0),
             "files" => Some(self.facts.inodes? - self.facts.free_inodes?),
             "space" | "mdt_space" => self.space_used(),
             "objects" | "inodes" => self.inodes_used(),
@@ -91,9 +91,14 @@ impl Target {
         self.kind.column(name).map_or(f32::NAN, |column| self.values[column])
     }
 
-    /// From 0 to 1; what is reserved counts as used.
+    /// Without the space that is reserved for root, unless the observer is too old to report the free space.
+    fn used_kilobytes(&self) -> Option<f64> {
+        Some(self.facts.size_kilobytes? - self.facts.free_kilobytes.or(self.facts.available_kilobytes)?)
+    }
+
+    /// See [`space_used`].
     pub fn space_used(&self) -> Option<f64> {
-        Some(1.0 - self.facts.available_kilobytes? / self.facts.size_kilobytes.filter(|size| *size > 0.0)?)
+        space_used([self])
     }
 
     /// From 0 to 1.
@@ -106,6 +111,19 @@ impl Target {
         let recovery = self.facts.recovery.as_ref().filter(|_| self.state == State::Mounted);
         recovery.filter(|recovery| !["COMPLETE", "INACTIVE", ""].contains(&&*recovery.status))
     }
+}
+
+/// The used share of the targets' space, from 0 to 1. As in `lfs df`, it is used / (used + available), so reserved space
+/// counts as neither (`obd_statfs_ratio` in lustre/utils/lfs.c).
+pub fn space_used<'a>(targets: impl IntoIterator<Item = &'a Target>) -> Option<f64> {
+    let (mut used, mut usable) = (0.0, 0.0);
+    for target in targets {
+        if let Some((own, available)) = target.used_kilobytes().zip(target.facts.available_kilobytes) {
+            used += own;
+            usable += own + available;
+        }
+    }
+    (usable > 0.0).then(|| used / usable)
 }
 
 /// A figure of some targets together.

@@ -54,3 +54,14 @@ fn renames_and_transfers_of_an_mdt_count_once() {
         ["operations", "mdt_latency", "rename", "open"].map(|name| site.targets["a-MDT0000"].figure(name));
     assert_eq!(figures, [2.0, 20.0, 1.0, 0.0]);
 }
+
+#[test]
+fn reserved_space_counts_as_neither_used_nor_available() {
+    let mut site = Site::default();
+    let space = |name, free, available| json!({"name": name, "size_kilobytes": 1100, "free_kilobytes": free, "available_kilobytes": available});
+    hear(&mut site, "x", 1, 1, json!([space("a-MDT0000", 1090, 990), space(OST, 100, 0)]));
+    assert_eq!(site.targets["a-MDT0000"].space_used(), Some(0.01));
+    assert_eq!(site.targets[OST].space_used(), Some(1.0));
+    assert_eq!(site.targets[OST].figure("used"), 1000.0 * 1024.0);
+    assert_eq!(target::space_used(site.targets.values().map(|target| &**target)), Some(0.505));
+}

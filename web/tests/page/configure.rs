@@ -87,6 +87,32 @@ impl Pair {
 }
 
 #[test]
+fn a_deliberate_stop_raises_no_alert_and_is_no_failover() {
+    let mut pair = Pair::new();
+    pair.write_draft(2);
+    pair.cluster.run_client("fs create fs --yes");
+    pair.cluster.run_client("move fs-OST0000 --to h0");
+    let targets = ["fs-MDT0000", "fs-OST0000", "other-OST0000"]
+        .map(|name| pair.page.directory.subdirectory(&format!("sys/fs/lustre/osd-ldiskfs/{name}")));
+    let (_observer, address) = pair.page.observe_own_directory();
+    pair.start_page(&format!("observe: h0={address}"));
+    pair.page.shows("/fs?name=fs", "1 MDT, 1 OST");
+
+    pair.cluster.run_client("fs stop fs --no-hsm --yes");
+    pair.page.shows("/ha", "0 of 2 groups run");
+    targets.iter().for_each(|target| fs::remove_dir(target).unwrap());
+    // No manager has stopped the third target.
+    let alerts = pair.page.shows("/alerts", "is not mounted");
+    assert!(alerts.contains("other-OST0000") && !alerts.contains("name=fs-"), "{alerts}");
+    pair.page.shows("/target?name=fs-OST0000", r#"<span class="badge plain">stopped"#);
+
+    // The OST starts on its home h1.
+    pair.cluster.run_client("fs start fs --no-hsm");
+    let status = pair.page.shows("/ha", "2 of 2 groups run");
+    assert!(status.contains("h1 → h0") && !status.contains("h0 → h1"), "{status}");
+}
+
+#[test]
 fn from_empty_disks_to_a_file_system() {
     let mut pair = Pair::new();
     let foreign = pair.cluster.add_disk(2, &["h1"]);
