@@ -2,7 +2,7 @@
 
 use coordinatool::ha::file_system::parameters::logs::{self, Logs};
 use coordinatool::ha::file_system::parameters::{Parameters, resolve};
-use coordinatool::ha::file_system::{clients, llog};
+use coordinatool::ha::file_system::{clients, llog, nids};
 
 /// What an MGS and a server print, after a first line `NAME=VALUE` that somebody types. None of it becomes an option of `lctl`,
 /// or a path out of Lustre's folders.
@@ -10,6 +10,8 @@ pub fn logs(data: &[u8]) {
     let text = String::from_utf8_lossy(data).into_owned();
     assert!(llog::targets(&text).len() <= text.lines().count());
     assert!(clients::nids(&text).len() <= text.lines().count());
+    assert!(llog::active_records(&text).lines().count() <= text.lines().count());
+    assert!(nids::other_mounts(&text, &["testfs0-MDT0000"]).len() <= text.lines().count());
     let version = logs::version(&text).unwrap_or((2, 17));
     let read = logs::wanted("testfs0", version, &text).into_iter().take(2).map(|log| (log, text.clone()));
     let logs = Logs::read("testfs0", version, &read.collect::<Vec<_>>());
@@ -29,10 +31,7 @@ pub fn logs(data: &[u8]) {
     for plan in [known.set(&name, value, true, &[]), known.unset(&name, &[])].into_iter().flatten() {
         let calls = plan.order.on_mgs.iter().chain(plan.order.on_servers.iter().map(|(_, call)| call));
         for word in calls.flatten().filter(|word| word.starts_with('-')) {
-            assert!(
-                ["-P", "-d", "--device"].contains(&word.as_str()) || word.starts_with("--log_idx="),
-                "{word}"
-            );
+            assert!(["-P", "-d", "--device"].contains(&word.as_str()), "{word}");
         }
     }
 }

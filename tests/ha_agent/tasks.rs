@@ -98,6 +98,7 @@ fn target(argument: &str) -> Format {
         label: "fs-OST0001".to_owned(),
         arguments: vec![argument.to_owned()],
         mountpoint: "/mnt/ost1".to_owned(),
+        mount_options: Vec::new(),
     }
 }
 
@@ -249,6 +250,39 @@ fn offline_work_needs_the_right_target_and_leaves_it_unmounted() {
             "umount"
         ]
     );
+}
+
+#[test]
+fn a_failed_assignment_is_not_hidden_by_a_later_one() {
+    let mut server = Server::start("assignments");
+    server.write("lctl.does", "echo 'a: Invalid argument' >&2; exit 22\n");
+    let change = Change::Lctl(["set_param", "a=1", "b=2"].map(str::to_owned).into());
+    assert_eq!(server.change(change), (22, "a: Invalid argument".to_owned()));
+    assert_eq!(server.calls(), ["lctl set_param a=1", "lctl set_param b=2"]);
+}
+
+#[test]
+fn a_raw_log_that_overflows_the_buffer_of_lctl_is_read_in_ranges() {
+    let mut server = Server::start("raw-log");
+    server.write("sys/fs/lustre/version", "2.15.2_ddn1\n");
+    let marker = |index, flags| {
+        format!("echo '- {{ index: {index}, event: marker, flags: {flags}, version: 2.15.2.0 }}'")
+    };
+    let record = |index| format!("echo '- {{ index: {index}, event: set_param }}'");
+    let overflow =
+        "echo 'params: OBD_IOC_LLOG_PRINT failed: Value too large for defined data type' >&2; exit 75";
+    let replies = [
+        format!("{}; {overflow}", marker(1, "0x05")),
+        [record(2), marker(3, "0x06"), marker(4, "0x01")].join("; "),
+        [record(5), marker(6, "0x02")].join("; "),
+    ];
+    server.write("lctl.does", &(replies.join("\n") + "\n"));
+    let printed: Printed =
+        server.ask(Query::Lctl(coordinatool::ha::file_system::llog::print("params"))).unwrap();
+    assert_eq!((printed.code, printed.output.as_str()), (0, "- { index: 5, event: set_param }\n"));
+    let ranges: Vec<_> =
+        server.calls().iter().map(|call| call.split_once("--raw ").unwrap().1.to_owned()).collect();
+    assert_eq!(ranges, ["--start=1", "--start=2 --end=13", "--start=5"]);
 }
 
 #[test]

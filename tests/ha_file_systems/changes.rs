@@ -24,7 +24,10 @@ fn targets_stop_are_checked_and_start_in_order() {
     assert_eq!(stops, STOPS);
     cluster.run_client("fs check fs-OST0000 --repair --yes");
     assert_eq!(cluster.site().count("checked", &ost.serial), 1);
-    assert_eq!(order_of(&mut cluster, "mounted", |it| drop(it.run_client("fs start fs --no-hsm"))), STARTS);
+    assert_eq!(
+        order_of(&mut cluster, "mounted", |it| drop(it.run_client("fs start fs --no-hsm -y"))),
+        STARTS
+    );
     assert_eq!(cluster.seen_by_client("fs"), ["MDT0000", "MDT0001", "OST0000"]);
 }
 
@@ -58,6 +61,67 @@ fn nids_are_replaced() {
 #[test]
 fn nids_are_changed_by_writing_the_logs_anew() {
     renumber(FOUR, true);
+}
+
+#[test]
+fn nids_are_not_changed_while_the_host_of_the_mgs_has_another_mount() {
+    let (cluster, _) = created(patient(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]);
+    cluster.site().make_directory("h0", "/mnt/fs");
+    cluster.site().run("h0", "mount -t lustre 10.0.0.1@tcp:/fs /mnt/fs");
+    let printed = refused(&cluster, "fs nids fs --no-hsm --yes --force");
+    assert!(
+        printed.contains("fails on h0 while it has other Lustre mounts: a client mount of fs"),
+        "{printed}"
+    );
+    assert_eq!(cluster.site().mounted().len(), 2);
+    cluster.run_client("fs nids fs --no-hsm --yes --force --writeconf --dry-run");
+}
+
+#[test]
+fn show_prints_the_nids_in_effect_after_a_cancelled_change() {
+    let (mut cluster, _) = created(patient(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]);
+    let (site, file) = (cluster.site().clone(), cluster.directory().join("ha.d/fs.yaml"));
+    std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("10.0.0.", "10.9.9.")).unwrap();
+    let command = begin(&cluster, "file-systems/fs/nids");
+    wait_job(&cluster, command, "h0", "give it the NIDs");
+    cluster.run_client(&format!("command {command} cancel"));
+    assert!(outcome(&mut cluster, command).is_err());
+    let assert_shown = |source: &str, cause: &str| {
+        let output = cluster.client(&["fs", "show", "fs"]);
+        let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(printed.contains(&format!("clients mount: {source}\n")), "{printed}");
+        assert!(printed.contains(&format!("are not in effect: {cause}")), "{printed}");
+    };
+    let old = "10.0.0.1@tcp:10.0.0.2@tcp:/fs";
+    assert_shown(old, "h0 has 10.0.0.1@tcp");
+
+    let renumber = |network: &str| {
+        site.set_host("h0", &[&format!("{network}.1@tcp")]);
+        site.set_host("h1", &[&format!("{network}.2@tcp")]);
+    };
+    renumber("10.9.9");
+    assert_shown("-", &format!("command {command} has not rewritten"));
+    renumber("10.0.0");
+    cluster.run_client("fs start fs --no-hsm");
+    assert_shown(old, "fs-OST0000 uses the MGS at 10.0.0.1@tcp");
+}
+
+#[test]
+fn mount_options_are_used_at_the_first_mount_and_after_a_move() {
+    let (cluster, _) = planned(patient(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]);
+    let file = cluster.directory().join("ha.d/fs.yaml");
+    let text = std::fs::read_to_string(&file).unwrap();
+    std::fs::write(&file, text.replace("name: OST0000,", "name: OST0000, mount_options: [noscrub],"))
+        .unwrap();
+    let has_option = |host| {
+        let mounts = std::fs::read_to_string(cluster.site().root(host).join("proc/self/mountinfo")).unwrap();
+        mounts.lines().any(|line| line.contains("svname=fs-OST0000") && line.contains(",noscrub"))
+    };
+    cluster.run_client("fs create fs --yes");
+    assert!(has_option("h1"));
+    cluster.run_client("move fs-OST0000 --to h0");
+    wait_mounted(&cluster, "fs-OST0000", "h0");
+    assert!(has_option("h0"));
 }
 
 #[test]

@@ -150,3 +150,48 @@ fn diff_finds_changes_made_by_hand() {
     );
     assert_says(&refused(&cluster, "param set at_max=1 --fs fs"), &["the MGS cannot be asked"]);
 }
+
+#[test]
+fn unset_reaches_a_server_that_has_lost_its_targets() {
+    let cluster = running();
+    cluster.run_client("param set at_max=400");
+    cluster.run_client("move fs-OST0000 --to h0");
+    wait_mounted(&cluster, "fs-OST0000", "h0");
+    assert_says(&cluster.run_client("param get at_max"), &["at_max=400 on h[0-1]"]);
+    cluster.run_client("param unset at_max");
+    assert_eq!(live(&cluster, "h1", "at_max"), "600");
+    cluster.site().run("h1", "lctl set_param at_max=7");
+    assert_says(&refused(&cluster, "param diff"), &["at_max is 7 on h1"]);
+}
+
+#[test]
+fn block_quota_reaches_mdts_and_root_squash_reaches_clients() {
+    let cluster = running();
+    cluster.mount_client("fs");
+    cluster.run_client("param set quota.ost=ug");
+    assert_eq!(live(&cluster, "h0", "osd-*.fs-MDT0000.quota_slave_dt.enabled"), "ug");
+    assert_eq!(live(&cluster, "h0", "osd-*.fs-MDT0000.quota_slave.enabled"), "none");
+    assert_eq!(live(&cluster, "h1", "osd-*.fs-OST0000.quota_slave.enabled"), "ug");
+    cluster.run_client("param set root_squash=99:99");
+    assert_eq!(live(&cluster, "h0", "mdt.*.root_squash"), "99:99");
+    assert_eq!(live(&cluster, CLIENT, "llite.*.root_squash"), "99:99");
+    assert_eq!(cluster.run_client("param diff"), "nothing differs\n");
+}
+
+#[test]
+fn the_logs_of_older_versions_are_read_and_changed() {
+    let cluster = running();
+    let site = cluster.site();
+    site.set_version("h0", "2.15.3");
+    let many: Vec<String> = (1..=50).map(|seconds| format!("at_history={seconds}")).collect();
+    site.run("h0", &format!("lctl set_param -P {}", many.join(" ")));
+    assert_eq!(log(&cluster, "params"), "", "this version stops at the cancelled records");
+    assert_says(&refused(&cluster, "param diff"), &["at_history was set to 50 by hand"]);
+    cluster.run_client("param unset at_history");
+    assert_eq!(cluster.run_client("param diff"), "nothing differs\n");
+
+    site.set_version("h0", "2.12.9");
+    site.run("h0", "lctl conf_param fs.sys.timeout=40");
+    cluster.run_client("param unset timeout");
+    assert!(!log(&cluster, "fs-client").contains("timeout"));
+}

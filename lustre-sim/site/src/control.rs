@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::disk::Disk;
 use crate::exit::{Exit, Result};
 use crate::programs;
-use crate::site::Site;
+use crate::site::{Site, VERSION_FILE};
 
 /// Servers with shared disks in a directory. With SITE/hosts/HOST/bin first in PATH you are on that host.
 #[derive(Debug, Parser)]
@@ -52,6 +52,13 @@ enum Command {
         #[arg(default_value = "")]
         label: String,
     },
+    /// Give a host another version of Lustre, with the known differences of its programs
+    Version {
+        #[arg(value_parser = name)]
+        host: String,
+        /// Such as 2.12.9 or 2.15.3
+        version: String,
+    },
     /// Cut the power of a host: its programs, mounts and parameters are gone
     PowerOff {
         #[arg(value_parser = name)]
@@ -87,8 +94,14 @@ pub fn run() -> Result {
         Command::Sign { serial, kind, label } => {
             Disk { kind: Some(kind), label, ..Disk::default() }.write(&site.disk_path(&serial))?;
         }
+        Command::Version { host, version } if site.hosts.contains_key(&host) => {
+            fs::create_dir_all(site.root(&host).join("sys/fs/lustre"))?;
+            fs::write(site.root(&host).join(VERSION_FILE), version + "\n")?;
+        }
         Command::PowerOff { host } if site.hosts.contains_key(&host) => power_off(&mut site, &host)?,
-        Command::PowerOff { host } => return Err(Exit::new(2, format!("the site has no host {host}"))),
+        Command::PowerOff { host } | Command::Version { host, .. } => {
+            return Err(Exit::new(2, format!("the site has no host {host}")));
+        }
     }
     Ok(())
 }

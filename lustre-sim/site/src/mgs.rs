@@ -189,17 +189,38 @@ impl Mgs {
 
     /// The records of a log with their numbers, as `llog_print` shows them.
     pub fn print(&self, log: &str) -> Vec<(usize, String)> {
-        let (mut printed, mut marker) = (Vec::new(), 1);
+        self.records(log, false)
+    }
+
+    /// The same with markers and cancelled records, as `llog_print --raw` shows them.
+    pub fn print_raw(&self, log: &str) -> Vec<(usize, String)> {
+        self.records(log, true)
+    }
+
+    fn records(&self, log: &str, is_raw: bool) -> Vec<(usize, String)> {
+        // `CM_*` in `lustre_cfg.h`.
+        const START: u8 = 0x1;
+        const END: u8 = 0x2;
+        const SKIP: u8 = 0x4;
+        let (mut printed, mut index) = (Vec::new(), 0);
         for section in self.logs.get(log).into_iter().flatten() {
             let records = match &section.entry {
                 Entry::Setup(records) => records.clone(),
                 Entry::Connection { target, nodes } => connection(log, target, nodes),
                 Entry::Setting(setting) => vec![setting.record.clone()],
             };
-            let numbered = (marker + 1..).zip(&records).filter(|_| !section.cancelled);
-            printed
-                .extend(numbered.map(|(at, record)| (at, format!("- {{ index: {at}, event: {record} }}"))));
-            marker += records.len() + 2;
+            let marker = |flag: u8| {
+                let (flags, cancel_time) = if section.cancelled { (flag | SKIP, 1) } else { (flag, 0) };
+                let text = format!(
+                    "marker, flags: {flags:#04x}, version: 2.17.57.0, createtime: 1, canceltime: {cancel_time}"
+                );
+                (text, is_raw)
+            };
+            let records = records.into_iter().map(|record| (record, is_raw || !section.cancelled));
+            for (record, is_shown) in [marker(START)].into_iter().chain(records).chain([marker(END)]) {
+                index += 1;
+                printed.extend(is_shown.then(|| (index, format!("- {{ index: {index}, event: {record} }}"))));
+            }
         }
         printed
     }

@@ -8,8 +8,6 @@ use glob::{MatchOptions, Pattern};
 use crate::mgs::{self, Mgs, PARAMS, Setting};
 use crate::site::{Mount, Site};
 
-pub const VERSION: &str = "2.17.57";
-
 /// What can be set, with its default, for each kind of device; first what a host has once.
 const TUNABLES: [(&str, &str); 12] = [
     ("", "timeout=100 ldlm_timeout=20 at_min=5 at_max=600 at_history=600 jobid_var=disable jobid_name=%e.%u"),
@@ -32,7 +30,11 @@ const TUNABLES: [(&str, &str); 12] = [
     ("osp", "active=1 max_create_count=20000 max_rpcs_in_flight=8"),
     ("osc", "active=1 checksums=1 max_dirty_mb=428 max_pages_per_rpc=1024 max_rpcs_in_flight=8"),
     ("mdc", "active=1 max_rpcs_in_flight=8 max_mod_rpcs_in_flight=7"),
-    ("llite", "max_read_ahead_mb=1024 max_read_ahead_per_file_mb=256 statahead_max=128 xattr_cache=1"),
+    (
+        "llite",
+        "max_read_ahead_mb=1024 max_read_ahead_per_file_mb=256 statahead_max=128 xattr_cache=1 \
+         root_squash=0:0 nosquash_nids=NONE",
+    ),
 ];
 
 /// A file below `/sys/fs/lustre`, or one of its other places.
@@ -62,13 +64,17 @@ impl Tree {
     pub fn of(site: &Site, host: &str) -> io::Result<Self> {
         let mut tree = Self::default();
         tree.add_tunables("", "");
-        tree.show("version".to_owned(), VERSION);
+        tree.show("version".to_owned(), site.version(host));
         tree.show("health_check".to_owned(), "healthy");
         for mount in site.mounts(host) {
             tree.add_mount(site, host, mount)?;
         }
-        for (path, value) in site.hosts.get(host).into_iter().flat_map(|machine| &machine.values) {
-            tree.parameters.entry(path.clone()).and_modify(|parameter| parameter.value.clone_from(value));
+        for (path, parameter) in &mut tree.parameters {
+            if let Some(value) =
+                site.hosts.get(host).and_then(|machine| machine.values.get(&resolve_link(path)))
+            {
+                parameter.value.clone_from(value);
+            }
         }
         Ok(tree)
     }
@@ -84,6 +90,9 @@ impl Tree {
         self.add_mgc(site, mount);
         let Some(serial) = &mount.serial else {
             self.add_device("llite", format!("{}-{}", mount.fsname, mount.instance()));
+            for kind in ["lov", "lmv"] {
+                self.add_device(kind, format!("{}-cli{kind}-{}", mount.fsname, mount.instance()));
+            }
             for (target, _) in logs.connections(&mgs::client_log(&mount.fsname)) {
                 let kind = if mgs::is_mdt(target) { "mdc" } else { "osc" };
                 self.add_device(kind, format!("{target}-{kind}-{}", mount.instance()));
@@ -105,6 +114,12 @@ impl Tree {
         self.show(format!("{own}/uuid"), format!("{name}_UUID"));
         self.show(format!("{own}/recovery_status"), "status: INACTIVE");
         self.show_exports(site, host, &own, mount);
+        for directory in
+            ["quota_slave", "quota_slave_dt"].into_iter().chain(is_mdt.then_some("quota_slave_md"))
+        {
+            let parameter = Parameter { value: "none".to_owned(), is_writable: true };
+            self.parameters.insert(format!("{osd}/{directory}/enabled"), parameter);
+        }
         if !is_mdt {
             return self.show_usage(site, &own, serial);
         }
@@ -228,7 +243,7 @@ impl Site {
         values.retain(|path, _| tree.parameters.contains_key(path));
         for Setting { pattern, value, .. } in settings {
             let taken = tree.matching(pattern).filter(|(_, parameter)| parameter.takes(value));
-            values.extend(taken.map(|(path, _)| (path.clone(), value.clone())));
+            values.extend(taken.map(|(path, _)| (resolve_link(path), value.clone())));
         }
         Ok(())
     }
@@ -241,6 +256,12 @@ impl Mount {
             if self.serial.is_none() { Some(mgs::client_log(&self.fsname)) } else { self.target.clone() };
         own.map_or_else(Vec::new, |own| vec![own, PARAMS.to_owned()])
     }
+}
+
+/// `quota_slave` is a link to the directory for inodes on an MDT, and to that for blocks on an OST (`qsd_init` in
+/// `lustre/quota/qsd_lib.c`).
+pub fn resolve_link(path: &str) -> String {
+    path.replace("/quota_slave/", if path.contains("-MDT") { "/quota_slave_md/" } else { "/quota_slave_dt/" })
 }
 
 /// Dots become slashes, but not those of a NID (`jt_clean_path` in `lustre/utils/lustre_param.c`).

@@ -11,6 +11,9 @@ use serde::{Deserialize, Serialize};
 use crate::disk::Disk;
 
 pub const STATE: &str = "state.json";
+/// Below the root of a host that does not have [`DEFAULT_VERSION`].
+pub const VERSION_FILE: &str = "sys/fs/lustre/version";
+const DEFAULT_VERSION: &str = "2.17.57";
 
 /// A site, locked.
 #[derive(Debug)]
@@ -77,6 +80,19 @@ impl Site {
 
     pub fn root(&self, host: &str) -> PathBuf {
         self.directory.join("hosts").join(host)
+    }
+
+    /// The version of Lustre on a host.
+    pub fn version(&self, host: &str) -> String {
+        let stored = fs::read_to_string(self.root(host).join(VERSION_FILE));
+        stored.map_or_else(|_| DEFAULT_VERSION.to_owned(), |version| version.trim().to_owned())
+    }
+
+    /// The same as major, minor and patch number.
+    pub fn version_numbers(&self, host: &str) -> [u32; 3] {
+        let version = self.version(host);
+        let mut numbers = version.split('.').map(|number| number.parse().unwrap_or_default());
+        [(); 3].map(|()| numbers.next().unwrap_or_default())
     }
 
     pub fn machine(&mut self, host: &str) -> &mut Machine {

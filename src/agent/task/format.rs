@@ -90,12 +90,23 @@ pub(super) async fn first_mount(step: &Step<'_>, wanted: &Format) -> Result<(), 
     store(step, wanted, Stage::Mounting)?;
     let is_taken =
         |result: &Result<(), Failure>| result.as_ref().is_err_and(|it| it.code == Some(INDEX_IN_USE));
-    let mut result = step.run("mount", &["-t", "lustre", path, mountpoint]).await;
+    let mount = async |extra_option: Option<&str>| {
+        let options: Vec<&str> =
+            wanted.mount_options.iter().map(String::as_str).chain(extra_option).collect();
+        let options = options.join(",");
+        let mut arguments = vec!["-t", "lustre"];
+        if !options.is_empty() {
+            arguments.extend(["-o", &options]);
+        }
+        arguments.extend([path, mountpoint]);
+        step.run("mount", &arguments).await
+    };
+    let mut result = mount(None).await;
     if tried && is_taken(&result) {
         // The MGS takes a target that it knows only with this option, and writes its log anew. For MDT0000 it drops all logs
         // of the file system (`mgs_target_reg` in `lustre/mgs/mgs_handler.c`), which has no other target before that.
         step.note("the MGS knows this index from an earlier try");
-        result = step.run("mount", &["-t", "lustre", "-o", "writeconf", path, mountpoint]).await;
+        result = mount(Some("writeconf")).await;
     }
     let before = intent.map_or(Stage::Formatting, |intent| intent.stage);
     let stage = if result.is_ok() { Stage::Mounted } else { before.after_failed_mount(is_taken(&result)) };

@@ -1,9 +1,11 @@
-//! Questions to `lctl`.
+//! Runs `lctl` for queries and changes, and works around the faults of some versions.
 
 use std::time::Duration;
 
-use super::ask;
+use super::step::Step;
+use super::{Failure, ask, ask_for_up_to};
 use crate::agent::root::Root;
+use crate::ha::file_system::llog;
 use crate::ha::jobs::task::Printed;
 
 /// Its subcommands that change nothing (`cmdlist` in `lustre/utils/lctl.c`).
@@ -20,6 +22,32 @@ const READING: [&str; 9] = [
 ];
 /// Time for it: less than a query has, so that the error says who did not answer.
 const PATIENCE: Duration = Duration::from_secs(25);
+/// A log has at most 64,767 records, and a raw record takes about 120 bytes.
+const MAX_RAW_LOG_BYTES: usize = 16 << 20;
+/// This many records fit into the buffer of `lctl`, even with values of 1 KiB.
+const SHORT_RANGE_RECORDS: u32 = 12;
+/// `lctl` reports `EOVERFLOW` only as text.
+const EOVERFLOW_TEXT: &str = "Value too large";
+
+/// Runs a command that changes something.
+///
+/// The exit code of `set_param` is that of its last assignment (`jt_lcfg_setparam` in `lustre/utils/lustre_param.c`), so each
+/// assignment gets its own call. All are tried, and the first failure is returned.
+pub(super) async fn change(step: &Step<'_>, arguments: &[String]) -> Result<(), Failure> {
+    let is_assignment = |argument: &String| argument.contains('=') && !argument.starts_with('-');
+    match arguments {
+        [command, assignments @ ..]
+            if command == "set_param" && assignments.len() > 1 && assignments.iter().all(is_assignment) =>
+        {
+            let mut result = Ok(());
+            for assignment in assignments {
+                result = result.and(step.run("lctl", &[command, assignment]).await);
+            }
+            result
+        }
+        _ => step.run("lctl", arguments).await,
+    }
+}
 
 /// Runs it, if it only reads.
 pub(super) async fn read(root: &Root, arguments: &[String]) -> Result<Printed, String> {
@@ -31,5 +59,43 @@ pub(super) async fn read(root: &Root, arguments: &[String]) -> Result<Printed, S
     if !READING.contains(&subcommand) {
         return Err(format!("`lctl {subcommand}` is no question; these are: {}", READING.join(", ")));
     }
+    if let [.., log] = arguments
+        && arguments == llog::print(log)
+        && has_incomplete_llog_print(root)
+    {
+        return print_raw_log(root, log).await;
+    }
     ask(root, "lctl", arguments, PATIENCE).await
+}
+
+/// In Lustre 2.15.0 to 2.15.3, `llog_print` stops without an error at the first 64 records that are all cancelled (LU-16167).
+fn has_incomplete_llog_print(root: &Root) -> bool {
+    let version = std::fs::read_to_string(root.path("/sys/fs/lustre/version")).unwrap_or_default();
+    let numbers =
+        version.split(|c: char| !c.is_ascii_digit()).take(3).map_while(|number| number.parse().ok());
+    matches!(numbers.collect::<Vec<u32>>()[..], [2, 15, 0..=3])
+}
+
+/// Reads a log with `--raw`, which also prints cancelled records and so does not stop early, and then drops those records.
+///
+/// `lctl` fetches 64 records into a buffer of 8 KiB, which long raw records overflow (`jt_llog_print_iter` in
+/// `lustre/utils/obd.c`). After an overflow, the next records are fetched as a shorter range.
+async fn print_raw_log(root: &Root, log: &str) -> Result<Printed, String> {
+    let mut raw = String::new();
+    let mut has_overflowed = false;
+    loop {
+        let start = llog::last_index(&raw).map_or(1, |last| last.saturating_add(1));
+        let mut arguments = llog::print(log);
+        arguments.extend(["--raw".to_owned(), format!("--start={start}")]);
+        arguments.extend(
+            has_overflowed.then(|| format!("--end={}", start.saturating_add(SHORT_RANGE_RECORDS - 1))),
+        );
+        let printed = ask_for_up_to(root, "lctl", &arguments, PATIENCE, MAX_RAW_LOG_BYTES).await?;
+        raw.push_str(&printed.output);
+        match (printed.code, has_overflowed) {
+            (0, true) if !printed.output.is_empty() => has_overflowed = false,
+            (1.., false) if printed.errors.contains(EOVERFLOW_TEXT) => has_overflowed = true,
+            _ => return Ok(Printed { output: llog::active_records(&raw), ..printed }),
+        }
+    }
 }

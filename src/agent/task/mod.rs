@@ -158,7 +158,7 @@ async fn change(step: &Step<'_>, change: Change) -> Result<(), Failure> {
         Change::Format(wanted) => format::format(step, &wanted).await,
         Change::FirstMount(wanted) => format::first_mount(step, &wanted).await,
         Change::Offline { device, label, work } => offline::work(step, &device, &label, &work).await,
-        Change::Lctl(arguments) => step.run("lctl", &arguments).await,
+        Change::Lctl(arguments) => lctl::change(step, &arguments).await,
         Change::PowerOff => step.run("systemctl", &["poweroff", "--no-block"]).await,
         Change::Plugin(action) => plugin::apply(step, &action).await,
     }
@@ -171,9 +171,20 @@ async fn ask(
     arguments: &[impl AsRef<str>],
     limit: Duration,
 ) -> Result<Printed, String> {
+    ask_for_up_to(root, name, arguments, limit, MAX_ANSWER).await
+}
+
+/// As [`ask`], for output that is reduced before it is sent.
+async fn ask_for_up_to(
+    root: &Root,
+    name: &str,
+    arguments: &[impl AsRef<str>],
+    limit: Duration,
+    max_bytes: usize,
+) -> Result<Printed, String> {
     let mut command = program::command(root.program(name)?);
     command.args(arguments.iter().map(AsRef::as_ref));
-    let run = program::run(&mut command, b"", Keep::All(MAX_ANSWER), limit).await;
+    let run = program::run(&mut command, b"", Keep::All(max_bytes), limit).await;
     let run = run.map_err(|error| format!("{name}: {error}"))?;
     Ok(Printed { code: exit_code(run.status).into(), output: run.output.text(), errors: run.errors.text() })
 }

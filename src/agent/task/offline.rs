@@ -101,12 +101,20 @@ async fn replace_nids(
     }
     let replaced = async {
         for (target, nids) in targets {
-            step.run("lctl", &["replace_nids", target, nids]).await?;
+            step.run("lctl", &["replace_nids", target, nids]).await.map_err(explain_busy_mgs)?;
         }
         Ok(())
     };
     let replaced = replaced.await;
     replaced.and(step.run("umount", &[mountpoint]).await)
+}
+
+/// The MGS returns `EINPROGRESS` if it is not the only Lustre device of its host, or if a node is connected to it.
+fn explain_busy_mgs(mut failure: Failure) -> Failure {
+    if failure.reason.contains("in progress") {
+        failure.reason += "; unmount all other Lustre targets and clients on this host, and all clients of this MGS, then retry";
+    }
+    failure
 }
 
 #[cfg(test)]

@@ -199,6 +199,11 @@ impl RawGroup {
         let (after, prefers, rules) = Default::default();
         Self { at, root, home, failover, auto_failback, after, prefers, rules }
     }
+
+    /// Sets the clones that the group prefers.
+    pub fn preferring(self, prefers: Names) -> Self {
+        Self { prefers, ..self }
+    }
 }
 
 /// The number of the resource that is named here.

@@ -292,12 +292,14 @@ pub const TARGET: Section = Section {
         ("device", "Its block device, by a path that is the same on all its hosts."),
         ("serial", "The WWN or serial number of that."),
         ("mountpoint", "Where it is mounted. Default: its name in /mnt/lustre."),
+        ("mount_options", "Options for `mount -o`, at every start."),
         ("format", "`fs create` and `fs extend` format it. Default: false."),
         ("format_options", "Further arguments of mkfs.lustre."),
         ("resource", "The resource that mounts it, in place of `hosts`, `device` and `mountpoint`."),
         ("operations", "As of a resource."),
         ("failures", "As of a resource."),
         ("auto_failback", "As of a group."),
+        ("prefers", "As of a group."),
     ],
 };
 

@@ -128,7 +128,10 @@ fn read<'a>(
         Config { settings, notify: notify::read(reader, &fields.get("notify")), ..Config::default() };
     // Servers may be empty, or have nothing but file systems. Groups of processes need no resources.
     let groups = fields.get("resource_groups");
-    let needs_groups = fields.has("resources") || fields.has("clones");
+    // Clones can be there only for the targets of file systems, which bring their own groups.
+    let mut further = further.peekable();
+    let has_targets = fields.has("file_systems") || further.peek().is_some();
+    let needs_groups = if fields.has("clones") { !has_targets } else { fields.has("resources") };
     let needs_resources = groups.node.is_some_and(|groups| !groups::are_processes(groups));
     for (key, is_needed) in
         [("hosts", true), ("resources", needs_resources), ("resource_groups", needs_groups)]

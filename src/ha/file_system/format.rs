@@ -26,6 +26,9 @@ pub struct Format {
     pub arguments: Vec<String>,
     /// Where it is mounted.
     pub mountpoint: String,
+    /// For `mount -o`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mount_options: Vec<String>,
 }
 
 impl Format {
@@ -45,6 +48,7 @@ impl Format {
             label: label(target).to_owned(),
             arguments,
             mountpoint: target.mountpoint.clone(),
+            mount_options: target.mount_options.clone(),
         })
     }
 }
@@ -205,7 +209,7 @@ mod tests {
     fn format(label: &str, argument: &str) -> Format {
         let device = DeviceName { serial: "s1".to_owned(), path: "/dev/a".to_owned() };
         let (label, arguments) = (label.to_owned(), vec![argument.to_owned()]);
-        Format { device, label, arguments, mountpoint: "/mnt/a".to_owned() }
+        Format { device, label, arguments, mountpoint: "/mnt/a".to_owned(), mount_options: Vec::new() }
     }
 
     #[test]

@@ -89,6 +89,33 @@ impl<'a> Record<'a> {
     }
 }
 
+/// Turns the output of `llog_print --raw` into that of `llog_print`: keeps the records between the markers of sections that
+/// are not cancelled (`llog_get_marker_cfg_flags` in `lustre/obdclass/obd_config.c`).
+pub fn active_records(raw: &str) -> String {
+    // From `lustre_cfg.h`.
+    const CM_START: u32 = 0x01;
+    const CM_SKIP: u32 = 0x04;
+    let mut active = String::new();
+    let mut is_active = false;
+    for line in raw.lines() {
+        match Record::read(line).filter(|record| record.field("event") == Some("marker")) {
+            Some(marker) => {
+                let flags = marker.field("flags").and_then(|flags| flags.strip_prefix("0x"));
+                let flags = flags.and_then(|digits| u32::from_str_radix(digits, 16).ok());
+                is_active = flags.is_some_and(|flags| flags & (CM_START | CM_SKIP) == CM_START);
+            }
+            None if is_active => active.extend([line, "\n"]),
+            None => {}
+        }
+    }
+    active
+}
+
+/// The index of the last record that was printed.
+pub(crate) fn last_index(text: &str) -> Option<u32> {
+    text.lines().rev().find_map(|line| Record::read(line)?.field("index")?.parse().ok())
+}
+
 /// The records of a log that set parameters, oldest first.
 pub fn assignments(text: &str) -> impl Iterator<Item = Assignment<'_>> {
     text.lines().filter_map(Record::read).filter_map(|record| record.assignment())

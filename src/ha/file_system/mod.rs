@@ -6,6 +6,7 @@ pub mod draft;
 pub mod format;
 pub mod llog;
 pub mod names;
+pub mod nids;
 pub mod parameters;
 pub mod site;
 pub mod status;
@@ -73,6 +74,8 @@ pub struct Target {
     pub device: String,
     /// Where it is mounted.
     pub mountpoint: String,
+    /// For `mount -o`. Empty for a target with a `resource`, which has its own parameters.
+    pub mount_options: Vec<String>,
     /// See [`device::Device::serial`]. Without one no job touches its device.
     pub serial: Option<String>,
     /// It is ours to format, with these further arguments of `mkfs.lustre`, and is not started before a job has put it into
@@ -92,6 +95,13 @@ pub fn migration(ost: &str) -> (String, &'static str) {
 }
 
 impl Target {
+    /// A host on which both targets can run, if each is an MGS. A server runs only one MGS (`server_start_mgs` in
+    /// `lustre/target/tgt_mount.c`).
+    pub(crate) fn contested_host(&self, other: &Self) -> Option<&HostId> {
+        let are_rivals = self.is_mgs && other.is_mgs && self.name != other.name;
+        self.hosts.iter().find(|host| are_rivals && other.hosts.contains(host))
+    }
+
     /// Its place in the order of starts: the MGS, MDT0000, other MDTs, OSTs.
     pub fn rank(&self) -> u32 {
         match (self.role, self.index) {

@@ -78,12 +78,22 @@ pub fn is_nid(text: &str) -> bool {
         || text == "0@lo"
 }
 
-/// Whether two NIDs are one: Lustre prints the network `tcp0` as `tcp`.
+/// Whether two NIDs are the same address on the same network, however they are spelled.
 pub fn is_same_nid(one: &str, other: &str) -> bool {
-    fn plain(nid: &str) -> &str {
-        nid.strip_suffix('0').filter(|rest| rest.ends_with(char::is_alphabetic)).unwrap_or(nid)
-    }
-    plain(one) == plain(other)
+    canonical_nid(one) == canonical_nid(other)
+}
+
+/// A NID as Lustre prints it: `FD00:0::1@tcp0` becomes `fd00::1@tcp`. Text that is not a NID is returned unchanged.
+pub(crate) fn canonical_nid(nid: &str) -> String {
+    let Some((address, network)) = nid.split_once('@') else { return nid.to_owned() };
+    let address = match (address.parse::<IpAddr>(), address.parse::<u32>()) {
+        (Ok(address), _) => address.to_string(),
+        (_, Ok(number)) => number.to_string(),
+        _ => address.to_owned(),
+    };
+    let kind = network.trim_end_matches(|c: char| c.is_ascii_digit());
+    let number = network[kind.len()..].trim_start_matches('0');
+    format!("{address}@{kind}{number}")
 }
 
 #[cfg(test)]
@@ -139,6 +149,21 @@ mod tests {
             ("0012E3", "0012E3"),
         ] {
             assert_eq!(plain_serial(text), plain);
+        }
+    }
+
+    #[test]
+    fn nids_are_compared_as_addresses() {
+        for (one, other, expected) in [
+            ("FD00:0::1@tcp", "fd00::1@tcp0", true),
+            ("fd00:0000:0:0:0:0:0:00a1@o2ib01", "fd00::a1@o2ib1", true),
+            ("017@kfi0", "17@kfi", true),
+            ("3@bxi3f0", "3@bxi3f", true),
+            ("fd00::1@tcp", "fd00::10@tcp", false),
+            ("10.0.0.1@tcp10", "10.0.0.1@tcp1", false),
+            ("10.0.0.1@tcp", "10.0.0.1@o2ib", false),
+        ] {
+            assert_eq!(is_same_nid(one, other), expected, "{one} {other}");
         }
     }
 

@@ -9,7 +9,7 @@ use crate::ha::config::{Config, Group};
 use crate::ha::file_system::device::DeviceName;
 use crate::ha::file_system::format::{self, Format};
 use crate::ha::file_system::{FileSystem, Role, Target};
-use crate::ha::ids::HostId;
+use crate::ha::ids::{CommandId, HostId};
 use crate::ha::state::State;
 
 /// Ranks of targets are below this.
@@ -75,6 +75,14 @@ pub fn plan(order: &JobOrder, config: &Config, state: &State) -> Result<Planned,
 /// Whether a target waits for a job to put it into service.
 pub fn is_new(target: &Target, state: &State) -> bool {
     target.format.is_some() && state.in_service.get(&target.name) != target.serial.as_ref()
+}
+
+/// The latest `fs nids` command of a file system, if it has not written the new NIDs to all targets and the MGS.
+pub(crate) fn unfinished_nid_change(system: &str, state: &State) -> Option<CommandId> {
+    let what = Planned::new("fs_nids", system, Vec::new()).what;
+    let (id, _) = state.commands.iter().rfind(|(_, command)| command.what == what)?;
+    let rewrites = |job: &&Job| matches!(job.goal, JobGoal::Changed { change: Change::Offline { .. }, .. });
+    state.jobs.get(id)?.jobs.iter().filter(rewrites).any(|job| !job.is_done()).then_some(*id)
 }
 
 /// The parameter that keeps all MDTs from making objects on an OST when it is 0 (`max_create_count_store` in
@@ -216,6 +224,17 @@ impl<'a> Site<'a> {
                 "{} has no target with `format: true` that is not in service.",
                 system.name
             ));
+        }
+        for mgs in new.iter().filter(|target| target.is_mgs) {
+            if let Some((other, host)) =
+                self.targets().find_map(|(_, other)| Some((other, mgs.contested_host(other)?)))
+            {
+                return conflict(format!(
+                    "{} and {} are each an MGS and can both run on {host}, but a server runs only one MGS. \
+                     Share one MGS between the file systems (`mgs: NAME`), or give them separate hosts.",
+                    mgs.name, other.name
+                ));
+            }
         }
         let job = |target: &&Target| Job::new(&target.name, 0, JobGoal::InService(system.name.clone()));
         let mut planned = Planned::new(event, &system.name, new.iter().map(job).collect());

@@ -93,6 +93,17 @@ fn orders_become_jobs() {
 }
 
 #[test]
+fn a_second_mgs_is_not_formatted_for_the_hosts_of_another() {
+    let site = SITE.replace("serial: o0}", "serial: o0, format: true}");
+    let config = load(&site, "site").unwrap_or_else(|problems| panic!("{problems:?}")).config;
+    let refusal = plan(&JobOrder::Create("solo".into()), &config, &State::default()).unwrap_err().message;
+    assert!(
+        refusal.starts_with("solo-MDT0000 and home-MGT are each an MGS and can both run on a"),
+        "{refusal}"
+    );
+}
+
+#[test]
 fn what_is_new_retired_or_stopped_on_purpose_is_not_started() {
     let mut state = State::default();
     state.retired.insert("scratch-OST0001".into());

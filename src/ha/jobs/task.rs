@@ -148,7 +148,11 @@ impl std::fmt::Display for Change {
                 write!(f, "mkfs.lustre {} {}", format.arguments.join(" "), format.device.path)
             }
             Self::FirstMount(format) => {
-                write!(f, "mount -t lustre {} {}", format.device.path, format.mountpoint)
+                f.write_str("mount -t lustre ")?;
+                if !format.mount_options.is_empty() {
+                    write!(f, "-o {} ", format.mount_options.join(","))?;
+                }
+                write!(f, "{} {}", format.device.path, format.mountpoint)
             }
             Self::Offline { device: DeviceName { path, .. }, work, .. } => match work {
                 OfflineWork::Tunefs(arguments) => write!(f, "tunefs.lustre {} {path}", arguments.join(" ")),

@@ -9,8 +9,11 @@ use crate::exit::{Exit, Result};
 use crate::host::Host;
 use crate::mgs::{self, Entry, PARAMS, Setting};
 use crate::options::Options;
-use crate::parameters::{Tree, VERSION, matcher, path_of};
+use crate::parameters::{Tree, matcher, path_of, resolve_link};
 use crate::site::Site;
+
+/// `llog_print` fetches this many records at a time (`jt_llog_print_iter`).
+const RECORDS_PER_BATCH: usize = 64;
 
 /// One call.
 struct Lctl<'a> {
@@ -34,7 +37,7 @@ pub fn run(host: &Host, arguments: &[String]) -> Result {
     };
     let options = |known| Options::parse(command, known, rest).map_err(|_| usage(command));
     match command.as_str() {
-        "--version" | "version" => println!("lctl {VERSION}"),
+        "--version" | "version" => println!("lctl {}", lctl.site.version(lctl.host)),
         "list_nids" if lctl.site.nids(lctl.host).is_empty() => {
             return Err(Exit::new(1, "IOC_LIBCFS_GET_NI error 100: Network is down"));
         }
@@ -49,7 +52,7 @@ pub fn run(host: &Host, arguments: &[String]) -> Result {
                 println!("config_log: {log}");
             }
         }
-        "llog_print" => lctl.print_log(&options("start|s= end|e=")?)?,
+        "llog_print" => lctl.print_log(&options("start|s= end|e= raw|r")?)?,
         "llog_cancel" => lctl.cancel_record(&options("log_idx|i=")?)?,
         "replace_nids" => lctl.replace_nids(rest)?,
         "del_ost" => lctl.del_ost(&options("dryrun|n target|t=")?)?,
@@ -166,7 +169,7 @@ impl Lctl<'_> {
                     format_args!("error: set_param: setting /sys/fs/lustre/{path}={value}"),
                 ));
             }
-            self.site.machine(self.host).values.insert(path.clone(), value.to_owned());
+            self.site.machine(self.host).values.insert(resolve_link(path), value.to_owned());
             self.site.save(self.host)?;
             if !is_quiet {
                 println!("{}={value}", path.replace('/', "."));
@@ -206,8 +209,17 @@ impl Lctl<'_> {
             return Err(Exit::errno(Errno::NOENT, "OBD_IOC_LLOG_PRINT failed"));
         }
         let limit = |name, default| options.value(name).and_then(|text| text.parse().ok()).unwrap_or(default);
-        let wanted = limit("start", 1)..=limit("end", usize::MAX);
-        for (_, line) in logs.print(log).iter().filter(|(number, _)| wanted.contains(number)) {
+        let (start, end) = (limit("start", 1), limit("end", usize::MAX));
+        let records = if options.has("raw") { logs.print_raw(log) } else { logs.print(log) };
+        // These versions take a batch without output for the end of the log (LU-16167).
+        let stops_early = matches!(self.site.version_numbers(self.host), [2, 15, 0..=3]);
+        let mut next_batch = 0;
+        for (index, line) in records.iter().filter(|(index, _)| (start..=end).contains(index)) {
+            let batch = (index - start) / RECORDS_PER_BATCH;
+            if stops_early && batch > next_batch {
+                break;
+            }
+            next_batch = batch + 1;
             println!("{line}");
         }
         Ok(())
@@ -215,10 +227,13 @@ impl Lctl<'_> {
 
     /// Only the record of a parameter. Those who have read it keep its value.
     fn cancel_record(&self, options: &Options) -> Result {
-        let index = options.value("log_idx").and_then(|index| index.parse().ok());
-        let ([log], Some(index)) = (options.operands.as_slice(), index) else {
-            return Err(usage("llog_cancel"));
+        let mixes_forms = self.site.version_numbers(self.host) >= [2, 13, 0];
+        let (log, index) = match (options.operands.as_slice(), options.value("log_idx")) {
+            ([log], Some(index)) if mixes_forms => (log, index),
+            ([log, index], None) => (log, index.as_str()),
+            _ => return Err(usage("llog_cancel")),
         };
+        let index = index.parse().map_err(|_| usage("llog_cancel"))?;
         if self.site.change_disk(&self.mgs()?, |disk| disk.mgs.cancel(log, index))? {
             return Ok(());
         }

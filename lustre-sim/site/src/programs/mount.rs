@@ -137,9 +137,11 @@ impl Call<'_> {
                 known.ok_or_else(|| self.failed(Errno::IO))?
             }
         };
-        let nosvc = if self.options.contains(&"nosvc") { ",nosvc" } else { "" };
+        // `server_show_options` prints these flags.
+        let flags = ["nosvc", "noscrub"].into_iter().filter(|flag| self.options.contains(flag));
+        let flags: String = flags.flat_map(|flag| [",", flag]).collect();
         let place = if is_mgs { "mgs".to_owned() } else { format!("mgsnode={}", mgs_nodes.join(":")) };
-        let options = format!("svname={}{nosvc},{place},osd=osd-ldiskfs,{}", data.name(), data.mount_options);
+        let options = format!("svname={}{flags},{place},osd=osd-ldiskfs,{}", data.name(), data.mount_options);
         let (serial, fsname) = (Some(serial.to_owned()), data.fsname.clone());
         self.add(
             &mut site,

@@ -31,6 +31,9 @@ pub enum FsOrder {
         /// How it is done.
         #[command(flatten)]
         acting: Acting,
+        /// Accepted for symmetry with the command that stops; a start does not ask for confirmation
+        #[arg(short, long)]
+        yes: bool,
     },
     /// Drain HSM work, then stop all targets, in order
     Stop {
@@ -128,6 +131,9 @@ pub enum SiteOrder {
         /// How it is done.
         #[command(flatten)]
         acting: Acting,
+        /// Accepted for symmetry with the command that stops; a start does not ask for confirmation
+        #[arg(short, long)]
+        yes: bool,
     },
 }
 
@@ -145,7 +151,7 @@ pub async fn run(api: &Api, order: FsOrder) -> Outcome {
         FsOrder::Extend(Make { name, asking }) => {
             confirmation::confirm(api, system(&name, "extend"), asking).await
         }
-        FsOrder::Start { name, hsm, acting } => {
+        FsOrder::Start { name, hsm, acting, .. } => {
             start(api, system(&name, "start"), Some(&name), &hsm, &acting).await
         }
         FsOrder::Stop { name, stopping } => {

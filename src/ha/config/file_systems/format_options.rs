@@ -4,7 +4,9 @@
 use super::super::problem::shown;
 use super::super::read::{Field, Reader};
 
-const FLAGS: [&str; 3] = ["--quiet", "--skipmmp", "--verbose"];
+const FLAGS: [&str; 2] = ["--quiet", "--verbose"];
+/// Only development versions from 2.17.55 on have this option (LU-20091).
+const SKIP_MMP: &str = "--skipmmp";
 const WITH_VALUE: [&str; 9] = [
     "--backfs-mount-opts",
     "--backfstype",
@@ -36,6 +38,14 @@ const IS_OURS: &str = "sets what follows from `name`, `mgs`, `hosts` and `nids`"
 pub(super) fn read(reader: &mut Reader, field: &Field<'_>) -> Vec<String> {
     let mut options = Vec::new();
     for (at, option) in reader.names(field) {
+        if option == SKIP_MMP {
+            let message = "mkfs.lustre of Lustre 2.17.0 and older rejects --skipmmp";
+            reader.warn(
+                &at,
+                message,
+                "remove it: it also turns off the protection against a double mount".to_owned(),
+            );
+        }
         match check(&option) {
             Ok(()) => options.push(option),
             Err(why) => reader.error(&at, format!("{} {why}", shown(&option))),
@@ -50,7 +60,7 @@ fn check(option: &str) -> Result<(), String> {
         _ if option.contains(char::is_control) => "holds a control character",
         "--reformat" | "--replace" => "is never used: only blank devices are formatted, as new targets",
         _ if OURS.contains(&name) => IS_OURS,
-        _ if FLAGS.contains(&option) => return Ok(()),
+        _ if FLAGS.contains(&option) || option == SKIP_MMP => return Ok(()),
         _ if !WITH_VALUE.contains(&name) => {
             return Err(format!("is none of {}=VALUE, {}", WITH_VALUE.join("=VALUE, "), FLAGS.join(", ")));
         }

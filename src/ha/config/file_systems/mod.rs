@@ -2,6 +2,7 @@
 //! any others ([`Systems::join`]); when those stand, the file systems are made of them ([`Systems::resolve`]).
 
 mod format_options;
+mod mount_options;
 mod target;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +17,7 @@ use super::read::{At, Field, Reader};
 use super::resource::Raw;
 use super::yaml::Node;
 use super::{Config, keys};
-use crate::ha::file_system::names::{check_fsname, is_nid};
+use crate::ha::file_system::names::{canonical_nid, check_fsname, is_nid};
 use crate::ha::file_system::{FileSystem, Role, Target};
 use crate::ha::ids::{HostId, ResourceId};
 
@@ -128,9 +129,35 @@ impl Systems {
                 reader.error(at, format!("resource {resource} mounts the target in {line} already"));
             }
         }
+        self.check_one_mgs_per_host(reader);
         let whole =
             |(name, system): (&String, _)| Some((name.clone(), self.whole(reader, name, system)?.into()));
         self.0.iter().filter_map(whole).collect()
+    }
+
+    /// Two MGSs that can run on one host work until a failover, so a site can have them in production. An error would keep its
+    /// manager from starting, and is reported only if they can never run at the same time.
+    fn check_one_mgs_per_host(&self, reader: &mut Reader) {
+        let all: Vec<&RawTarget> = self
+            .0
+            .values()
+            .filter_map(|system| system.targets.iter().find(|raw| raw.target.is_mgs))
+            .collect();
+        for (position, RawTarget { at, target, .. }) in all.iter().enumerate() {
+            for other in all[..position].iter().map(|raw| &raw.target) {
+                let Some(host) = target.contested_host(other) else { continue };
+                let conflict =
+                    format!("{} and {} are each an MGS, and a server runs only one", target.name, other.name);
+                let hint =
+                    "share one MGS between the file systems (`mgs: NAME`), or give them separate hosts"
+                        .to_owned();
+                if target.hosts.len() == 1 && other.hosts.len() == 1 {
+                    reader.error_with_hint(at, format!("{conflict}: both can run only on {host}"), hint);
+                } else {
+                    reader.warn(at, format!("{conflict}: a failover that brings both to {host} fails"), hint);
+                }
+            }
+        }
     }
 
     fn whole(&self, reader: &mut Reader, name: &str, raw: &RawSystem) -> Option<FileSystem> {
@@ -212,7 +239,7 @@ fn nids(reader: &mut Reader, field: &Field<'_>, hosts: &Hosts) -> BTreeMap<HostI
                 let hint =
                     "write each as `lctl list_nids` prints it: [10.0.0.1@tcp, 10.1.0.1@o2ib]".to_owned();
                 reader.error_with_hint(at, format!("\"{}\" is not a NID", shown(nid)), hint);
-            } else if let Some(line) = taken(reader, &mut places, nid.clone(), at) {
+            } else if let Some(line) = taken(reader, &mut places, canonical_nid(nid), at) {
                 reader.warn(at, format!("{nid} is there already, in {line}"), None);
             }
         }

@@ -7,7 +7,7 @@ use super::super::host::Hosts;
 use super::super::read::{At, Field, Reader};
 use super::super::resource::{self, Raw};
 use super::super::{Config, keys};
-use super::format_options;
+use super::{format_options, mount_options};
 use crate::ha::file_system::names::{parse_target, plain_serial, short_name};
 use crate::ha::file_system::{Role, Target};
 use crate::ha::ids::HostId;
@@ -15,7 +15,8 @@ use crate::ha::protocol::ResourceSpec;
 use crate::ha::storage;
 
 /// Keys that say what the resource and the group of a target are.
-const DERIVING: [&str; 6] = ["hosts", "device", "mountpoint", "operations", "failures", "auto_failback"];
+const DERIVING: [&str; 8] =
+    ["hosts", "device", "mountpoint", "mount_options", "operations", "failures", "auto_failback", "prefers"];
 /// Names that the kernel gives in the order in which it finds devices.
 const UNSTABLE: [&str; 4] = ["/dev/sd", "/dev/vd", "/dev/nvme", "/dev/dm-"];
 
@@ -42,7 +43,8 @@ pub(super) fn read(reader: &mut Reader, item: Field<'_>, system: &str, hosts: &H
         reader.error(&fields.get("mgs").at, "an MGT is an MGS, an MDT may be one, an OST is none");
     }
     let resource = fields.get("resource");
-    let derived = resource.node.is_none().then(|| derive(reader, &fields, &name, hosts));
+    let mount_options = mount_options::read(reader, &fields.get("mount_options"));
+    let derived = resource.node.is_none().then(|| derive(reader, &fields, &name, &mount_options, hosts));
     for key in DERIVING.into_iter().filter(|key| derived.is_none() && fields.has(key)) {
         reader.error(&fields.get(key).at, "a target with `resource` has this from its resource and group");
     }
@@ -55,6 +57,7 @@ pub(super) fn read(reader: &mut Reader, item: Field<'_>, system: &str, hosts: &H
         hosts: Vec::new(),
         device: String::new(),
         mountpoint: String::new(),
+        mount_options,
         serial: reader.optional_name(&fields.get("serial")).map(plain_serial),
         format: format(reader, &fields),
     };
@@ -112,7 +115,13 @@ fn is_path(text: &str) -> bool {
         && parts.is_some_and(|mut parts| parts.all(|part| !matches!(part, "" | "." | "..")))
 }
 
-fn derive(reader: &mut Reader, fields: &Field<'_>, name: &str, all: &Hosts) -> (Raw, RawGroup) {
+fn derive(
+    reader: &mut Reader,
+    fields: &Field<'_>,
+    name: &str,
+    mount_options: &[String],
+    all: &Hosts,
+) -> (Raw, RawGroup) {
     for key in ["hosts", "device"].into_iter().filter(|key| !fields.has(key)) {
         let hint = "a target has `hosts` and `device`, or `resource`".to_owned();
         reader.error_with_hint(&fields.at.key(key), "this key is missing", hint);
@@ -132,7 +141,7 @@ fn derive(reader: &mut Reader, fields: &Field<'_>, name: &str, all: &Hosts) -> (
         }
     }
     let mountpoint = reader.text_that(&fields.get("mountpoint"), "is not a plain absolute path", is_path);
-    let parameters = BTreeMap::from(
+    let mut parameters = BTreeMap::from(
         [
             // Without a device it is still no twin of another one without.
             ("target", device.unwrap_or(name)),
@@ -141,11 +150,15 @@ fn derive(reader: &mut Reader, fields: &Field<'_>, name: &str, all: &Hosts) -> (
         ]
         .map(|(key, value)| (key.to_owned(), value.trim_end_matches('/').to_owned())),
     );
+    if !mount_options.is_empty() {
+        parameters.insert("mountoptions".to_owned(), format!("-o {}", mount_options.join(",")));
+    }
     let spec = ResourceSpec { id: name.into(), kind: "lustre/Lustre".to_owned(), parameters };
     let mut raw = Raw::new(fields.at.clone(), spec);
     resource::read_tuning(reader, fields, &mut raw);
     let auto_failback = reader.boolean(&fields.get("auto_failback")).unwrap_or(false);
-    (raw, RawGroup::plain(fields.at.key("name"), name.into(), hosts, auto_failback))
+    let group = RawGroup::plain(fields.at.key("name"), name.into(), hosts, auto_failback);
+    (raw, group.preferring(reader.names(&fields.get("prefers"))))
 }
 
 fn hosts(reader: &mut Reader, field: &Field<'_>, all: &Hosts) -> Vec<HostId> {

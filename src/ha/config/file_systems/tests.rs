@@ -1,7 +1,7 @@
 use crate::ha::config::{Config, File, Loaded, Problem, difference, load, load_with};
 
 const MAIN: &str = "\
-hosts: [{hostname: a, self_protection: 60}, {hostname: b, self_protection: 60}, {hostname: x-c}]
+hosts: [{hostname: a, self_protection: 60}, {hostname: b, self_protection: 60}, {hostname: x-c}, {hostname: d}]
 resources:
 - {name: pool, kind: heartbeat/ZFS, parameters: {pool: tank}, dependents: [mgs]}
 - {name: mgs, kind: lustre/Lustre, parameters: {target: tank/o, mountpoint: /mnt/o/}}
@@ -33,7 +33,7 @@ targets:
 ";
 const OTHER: &str = "\
 name: other
-targets: [{name: MDT0000, hosts: a, device: /dev/y}, {name: MGT, hosts: a, device: /dev/z}]
+targets: [{name: MDT0000, hosts: a, device: /dev/y}, {name: MGT, hosts: d, device: /dev/z}]
 ";
 
 /// With one change in whichever file has that text first.
@@ -137,8 +137,29 @@ fn each_mistake_is_told_once_with_its_file_line_and_key() {
         (
             "mgs: home",
             "mgs: other",
-            "work.yaml:5: targets[0].format: work-MDT0000 is not formatted without the NIDs of a",
+            "work.yaml:5: targets[0].format: work-MDT0000 is not formatted without the NIDs of d",
         ),
+        (
+            "/w,",
+            "/w, mount_options: '-o acl',",
+            "work.yaml:5: targets[0].mount_options: mount option \"-o acl\" must begin",
+        ),
+        (
+            "/w,",
+            "/w, mount_options: 'skpath=/a b',",
+            "work.yaml:5: targets[0].mount_options: mount option \"skpath=/a b\" must not",
+        ),
+        (
+            "/w,",
+            "/w, mount_options: [acl, writeconf],",
+            "work.yaml:5: targets[0].mount_options: mount option \"writeconf\" is for",
+        ),
+        (
+            "s0",
+            "s0, mount_options: acl",
+            "home.yaml:4: targets[0].mount_options: a target with `resource` has this from",
+        ),
+        ("/w,", "/w, prefers: [net],", "work.yaml:5: targets[0].prefers: there is no clone \"net\""),
         ("10.0.0.3@tcp", "10.0.0.3", "work.yaml:3: nids.x-c: \"10.0.0.3\" is not a NID"),
         (
             "'--mkfsoptions=-i 4096'",
@@ -177,11 +198,49 @@ fn what_may_go_wrong_at_a_failover_is_warned_of() {
             "/dev/sdb, mountpoint: /w",
             "ha.d/work.yaml:6: targets[1].mountpoint: work-OST000a is mounted on /w",
         ),
+        (
+            "hosts: d",
+            "hosts: b",
+            "ha.d/other.yaml:2: targets[1]: other-MGT and home-MDT0000 are each an MGS, and a server runs only one: a failover",
+        ),
+        (
+            "'--mkfsoptions=-i 4096'",
+            "--skipmmp",
+            "ha.d/home.yaml:12: targets[2].format_options: mkfs.lustre of Lustre 2.17.0",
+        ),
+        (
+            "b: 10.0.0.2@tcp",
+            "b: ['FD00:0::1@tcp', 'fd00::1@tcp0']",
+            "ha.d/home.yaml:2: nids.b: fd00::1@tcp0 is there already",
+        ),
         ("[b, a]", "[b, x-c]", "ha.yaml:1: hosts[2]: host x-c cannot be fenced"),
     ] {
         let told: Vec<_> = changed(old, new).unwrap().warnings.iter().map(ToString::to_string).collect();
         assert!(told.len() == 1 && told[0].starts_with(said), "{said}: {told:#?}");
     }
+}
+
+#[test]
+fn two_mgss_that_have_only_the_same_host_are_an_error() {
+    let second =
+        "file_systems: [{name: z, targets: [{name: MDT0000, mgs: true, hosts: d, device: /dev/x}]}]\n";
+    let problems = changed("", second).unwrap_err();
+    assert!(problems[0].to_string().contains("both can run only on d"), "{problems:?}");
+}
+
+#[test]
+fn a_target_has_mount_options_and_prefers_clones() {
+    let text = "
+hosts: [{hostname: a}]
+resources: [{name: net, kind: lnet}]
+clones: [{root: net}]
+file_systems:
+- name: fs
+  targets: [{name: MDT0000, mgs: true, hosts: a, device: /dev/x, prefers: [net], mount_options: [acl, 'skpath=/k/,noscrub']}]
+";
+    let config = load(text, "f").unwrap_or_else(|problems| panic!("{problems:#?}")).config;
+    assert_eq!(config.resources["fs-MDT0000"].spec.parameters["mountoptions"], "-o acl,skpath=/k/,noscrub");
+    assert_eq!(config.groups["fs-MDT0000"].prefers.join(" "), "net");
 }
 
 #[test]

@@ -44,7 +44,9 @@ impl Parameters {
         if logs.method() == Method::SetParam {
             on_mgs.push(call(["set_param", "-P", &format!("{name}={value}")]));
             // One setting is to hold, whichever log a node has read last.
-            for old in replaced.iter().filter(|old| old.setting.conf_param.is_some()) {
+            for old in
+                replaced.iter().filter(|old| old.setting.conf_param.is_some() || old.setting.name != name)
+            {
                 on_mgs.extend(removal(old)?);
             }
         } else {
@@ -81,6 +83,12 @@ impl Parameters {
         }));
         if logs.method() == Method::SetParam {
             notes.extend(also_for(name, neighbours));
+            if name::is_squash_of_mdts(name) {
+                notes.push(
+                    "clients older than Lustre 2.15.2 ignore this name; the short name reaches them too"
+                        .to_owned(),
+                );
+            }
         }
         let setting = Setting { name: name.to_owned(), value: Some(value), before: self.before(name) };
         Ok(self.plan(setting, on_mgs, on_servers, notes))
@@ -174,9 +182,9 @@ impl Parameters {
         if let Some(recorded) = self.recorded(name) {
             return recorded.before.clone();
         }
-        let first = &self.values_of(name).next()?.value;
-        let is_common =
-            self.values_of(name).all(|live| live.value == *first && holding(self.settings(), live).is_none());
+        let active = || self.values_of(name).filter(|live| !self.standbys.contains(&live.host));
+        let first = &active().next()?.value;
+        let is_common = active().all(|live| live.value == *first && holding(self.settings(), live).is_none());
         // A choice reads back as `crc32 adler [crc32c]`, which cannot be written.
         (is_common && !first.contains(" [") && !first.contains("] ")).then(|| first.clone())
     }
@@ -227,7 +235,8 @@ fn removal(Logged { setting, records }: &Logged) -> Result<Vec<Vec<String>>, Den
         }
         Some(own) if conf_param::cannot_be_deleted(own) => {
             let cancel = |(log, index): &(String, u32)| {
-                call(["--device", "MGS", "llog_cancel", log, &format!("--log_idx={index}")])
+                // Lustre 2.12 rejects `--log_idx` after a positional argument (`jt_llog_cancel` in `lustre/utils/obd.c`).
+                call(["--device", "MGS", "llog_cancel", log, &index.to_string()])
             };
             records.iter().map(cancel).collect()
         }

@@ -64,6 +64,7 @@ impl Parameters {
         for live in values {
             match holding(settings.iter(), live) {
                 None => unset.push(live),
+                Some(_) if self.standbys.contains(&live.host) => {}
                 Some(setting) if self.same(&live.name, &setting.value, &live.value) == Some(false) => {
                     found.push(on_server(
                         DifferenceKind::NotAsLogged,

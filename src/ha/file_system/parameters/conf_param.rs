@@ -1,7 +1,7 @@
 //! The names of `lctl conf_param`, `scratch-OST0003.osc.max_dirty_mb`, and how they relate to those of `get_param`
 //! (`mgs_write_log_param` in `lustre/mgs/mgs_llog.c`).
 
-use super::name::{covers, overlap, widen};
+use super::name::{covers, overlap, partial_name, widen};
 use crate::ha::file_system::llog::Assignment;
 
 /// What `sys.` takes besides `jobid_var` (`mgs_write_log_sys`).
@@ -9,7 +9,7 @@ const SYS_NUMBERS: [&str; 7] =
     ["timeout", "ldlm_timeout", "at_min", "at_max", "at_extra", "at_early_margin", "at_history"];
 
 /// What is set for all MDTs at once, and copied to `llite`.
-const SQUASH: [&str; 2] = ["root_squash", "nosquash_nids"];
+pub(super) const SQUASH: [&str; 2] = ["root_squash", "nosquash_nids"];
 
 /// What is set target by target: the subsystem for `conf_param` and for `get_param`, the kind of the targets, and what follows
 /// their names in those of the devices.
@@ -56,13 +56,20 @@ pub(super) fn translate(name: &str, system: &str) -> Option<String> {
 /// The names for `conf_param` that set a parameter on these targets; none if it cannot.
 pub(super) fn names(name: &str, system: &str, targets: &[String]) -> Vec<String> {
     let whole = |short: &str| covers(name, &widen(short, system)).then(|| format!("{system}.{short}"));
-    if let Some(quota) = ["quota.mdt", "quota.ost"].into_iter().find(|short| widen(short, system) == name) {
-        return whole(quota).into_iter().collect();
+    let is_name_of = |short: &&str| {
+        let full = widen(short, system);
+        full == name || partial_name(&full).is_some_and(|partial| partial == name)
+    };
+    if let Some(quota) = ["quota.mdt", "quota.ost"].into_iter().find(is_name_of) {
+        return vec![format!("{system}.{quota}")];
     }
     match name.splitn(3, '.').collect::<Vec<_>>()[..] {
         [leaf] if leaf == "jobid_var" || SYS_NUMBERS.contains(&leaf) => vec![format!("{system}.sys.{leaf}")],
         ["llite", _, leaf] => whole(&format!("llite.{leaf}")).into_iter().collect(),
-        ["mdt", _, leaf] if SQUASH.contains(&leaf) => whole(&format!("mdt.{leaf}")).into_iter().collect(),
+        ["mdt" | "*", _, leaf] if SQUASH.contains(&leaf) => {
+            let is_for_all = covers(name, &format!("mdt.{system}-*.{leaf}"));
+            is_for_all.then(|| format!("{system}.mdt.{leaf}")).into_iter().collect()
+        }
         [subsystem, device, leaf] => {
             let Some((own, _, kind, ending)) =
                 BY_TARGET.iter().find(|(_, other, ..)| covers(other, subsystem))
@@ -99,11 +106,11 @@ mod tests {
             ("osc.fs-OST000a*.max_dirty_mb", "fs-OST000a.osc.max_dirty_mb"),
             ("llite.fs-*.statahead_max", "fs.llite.statahead_max"),
             ("mdt.fs-*.hsm.max_requests", "fs-MDT0000.mdt.hsm.max_requests"),
-            ("mdt.fs-*.root_squash", "fs.mdt.root_squash"),
+            ("*.fs-*.root_squash", "fs.mdt.root_squash"),
             ("mdt.fs-MDT0000.root_squash", ""),
             ("lod.fs-*.qos_maxage", "fs-MDT0000.lov.qos_maxage"),
             ("obdfilter.fs-OST0000.brw_size", "fs-OST0000.ost.brw_size"),
-            ("osd-*.fs-OST*.quota_slave.enabled", "fs.quota.ost"),
+            ("osd-*.fs-*.quota_slave_dt.enabled", "fs.quota.ost"),
             ("ost.OSS.ost_io.threads_max", ""),
         ] {
             let found = names(name, "fs", &targets);

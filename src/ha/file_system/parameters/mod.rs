@@ -14,6 +14,8 @@ pub mod status;
 mod tests;
 mod value;
 
+use std::collections::BTreeSet;
+
 pub use change::{Plan, was_removed_already};
 pub use name::resolve;
 
@@ -32,6 +34,8 @@ pub struct Parameters {
     /// Oldest first.
     changes: Vec<ParameterChange>,
     values: Vec<LiveValue>,
+    /// Servers that run no target of the file system now, but can after a failover.
+    standbys: BTreeSet<HostId>,
     warnings: Vec<String>,
 }
 
@@ -39,8 +43,14 @@ impl Parameters {
     /// Begins with the logs, and with the changes that are recorded for all file systems of the MGS.
     pub fn new(system: &str, logs: Option<Logs>, mut changes: Vec<ParameterChange>) -> Self {
         changes.retain(|change| name::concerns(&change.setting.name, system));
-        let mut known =
-            Self { system: system.to_owned(), logs, changes, values: Vec::new(), warnings: Vec::new() };
+        let mut known = Self {
+            system: system.to_owned(),
+            logs,
+            changes,
+            values: Vec::new(),
+            standbys: BTreeSet::new(),
+            warnings: Vec::new(),
+        };
         if let Some(mut logs) = known.logs.take_if(|logs| logs.shows_removed()) {
             logs.settings.retain(|logged| {
                 known.last_change(&logged.setting).is_none_or(|last| last.setting.value.is_some())
@@ -56,6 +66,12 @@ impl Parameters {
     /// Notes that something could not be read.
     pub fn warn(&mut self, warning: String) {
         self.warnings.push(warning);
+    }
+
+    /// Marks servers as standbys. A standby keeps node-wide values such as `at_max` from the time when it ran a target. It
+    /// reads the logs only at its next mount, so it need not have the values that are set.
+    pub(crate) fn set_standbys(&mut self, hosts: BTreeSet<HostId>) {
+        self.standbys = hosts;
     }
 
     /// The names of the catalog, then those of other parameters that are set or were.
@@ -128,7 +144,10 @@ impl Parameters {
 impl Permanent {
     /// Whether setting or unsetting a name replaces it. `conf_param` has a setting for each target where `set_param` has one pattern.
     fn belongs_to(&self, name: &str) -> bool {
-        if self.conf_param.is_some() { name::covers(name, &self.name) } else { name == self.name }
+        if self.conf_param.is_some() {
+            return name::covers(name, &self.name);
+        }
+        name == self.name || name::partial_name(name).is_some_and(|partial| partial == self.name)
     }
 }
 

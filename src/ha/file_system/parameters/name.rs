@@ -4,7 +4,7 @@
 use glob::Pattern;
 
 use super::catalog::CATALOG;
-use super::conf_param;
+use super::conf_param::{self, SQUASH};
 use crate::config::suggest::did_you_mean;
 
 /// The longest name, in bytes. The MGS finds a setting again by a marker that holds no more (`cm_comment` of `struct cfg_marker`).
@@ -89,7 +89,11 @@ pub(super) fn widen(short: &str, system: &str) -> String {
         return short.to_owned();
     }
     match (subsystem, rest) {
-        ("quota", "mdt" | "ost") => format!("osd-*.{system}-{}*.quota_slave.enabled", rest.to_uppercase()),
+        ("quota", "mdt") => format!("osd-*.{system}-MDT*.quota_slave.enabled"),
+        // MDTs enforce block quota too, for Data-on-MDT (`qsd_init` in `lustre/quota/qsd_lib.c`).
+        ("quota", "ost") => format!("osd-*.{system}-*.quota_slave_dt.enabled"),
+        // Clients have these under `llite`. Before 2.15.2 they ignore a setting that begins with `mdt` (LU-15625).
+        ("mdt", leaf) if SQUASH.contains(&leaf) => format!("*.{system}-*.{leaf}"),
         ("ost", _) if !second.is_empty() => format!("ost.OSS.{rest}"),
         ("mds", _) => format!("mds.MDS.{rest}"),
         ("ldlm", _) => format!("ldlm.namespaces.{system}-*.{rest}"),
@@ -97,6 +101,29 @@ pub(super) fn widen(short: &str, system: &str) -> String {
         _ if has_devices(subsystem) => format!("{subsystem}.{system}-*.{rest}"),
         _ => short.to_owned(),
     }
+}
+
+/// The name that reaches only some of the devices that need a setting: the OSTs for block quota, the MDTs for root squash.
+/// Administrators and earlier versions of this program have set these names, and a setting of the full name replaces them.
+pub(super) fn partial_name(name: &str) -> Option<String> {
+    match name.split('.').collect::<Vec<_>>()[..] {
+        // On an OST, `quota_slave` is a link to `quota_slave_dt`.
+        [subsystem, devices, "quota_slave_dt", leaf] => {
+            let osts = match devices.strip_suffix('*') {
+                _ if devices.contains("-OST") => devices.to_owned(),
+                Some(prefix) if prefix.is_empty() || prefix.ends_with('-') => format!("{prefix}OST*"),
+                _ => return None,
+            };
+            Some(format!("{subsystem}.{osts}.quota_slave.{leaf}"))
+        }
+        ["*", devices, leaf] if SQUASH.contains(&leaf) => Some(format!("mdt.{devices}.{leaf}")),
+        _ => None,
+    }
+}
+
+/// Whether a name sets root squash on MDTs only.
+pub(super) fn is_squash_of_mdts(name: &str) -> bool {
+    matches!(name.split('.').collect::<Vec<_>>()[..], ["mdt", _, leaf] if SQUASH.contains(&leaf))
 }
 
 fn has_devices(subsystem: &str) -> bool {
@@ -120,11 +147,19 @@ pub(super) fn concerns(name: &str, system: &str) -> bool {
 
 /// Whether `pattern` stands for all that `name` does.
 pub(super) fn covers(pattern: &str, name: &str) -> bool {
+    let is_of_osts = name.split('.').nth(1).is_some_and(|devices| devices.contains("-OST"));
     all_parts(pattern, name, matches)
+        || (is_of_osts && partial_name(name).is_some_and(|linked| all_parts(pattern, &linked, matches)))
 }
 
 /// Whether something may have both names. Of two patterns only the beginnings and the ends are compared.
 pub(super) fn overlap(one: &str, other: &str) -> bool {
+    let through_link =
+        |one, other| partial_name(one).is_some_and(|partial| patterns_overlap(&partial, other));
+    patterns_overlap(one, other) || through_link(one, other) || through_link(other, one)
+}
+
+fn patterns_overlap(one: &str, other: &str) -> bool {
     fn ends(part: &str) -> Option<(&str, &str)> {
         Some((&part[..part.find(['*', '?', '['])?], &part[part.rfind(['*', '?', ']'])? + 1..]))
     }
@@ -161,7 +196,8 @@ pub(super) fn is_readable(name: &str) -> bool {
         ["ost", "OSS" | "*", service, leaf] | ["mds", "MDS" | "*", service, leaf] if is_pattern(service) => {
             leaf
         }
-        [subsystem, device, leaf] | [subsystem, device, "hsm" | "quota_slave", leaf]
+        [subsystem, device, leaf]
+        | [subsystem, device, "hsm" | "quota_slave" | "quota_slave_dt" | "quota_slave_md", leaf]
             if (has_devices(subsystem) || subsystem == "*")
                 && is_pattern(subsystem)
                 && is_pattern(device) =>
@@ -187,7 +223,8 @@ mod tests {
             ("hsm.max_requests", "mdt.fs-*.hsm.max_requests"),
             ("mdt.hsm.policy", "mdt.fs-*.hsm.policy"),
             ("timeout", "timeout"),
-            ("quota.ost", "osd-*.fs-OST*.quota_slave.enabled"),
+            ("quota.ost", "osd-*.fs-*.quota_slave_dt.enabled"),
+            ("root_squash", "*.fs-*.root_squash"),
             ("ost_io.threads_max", "ost.OSS.ost_io.threads_max"),
             ("ost.OSS.ost.threads_min", "ost.OSS.ost.threads_min"),
             ("lru_size", "ldlm.namespaces.fs-*.lru_size"),
@@ -220,6 +257,10 @@ mod tests {
             ("osc.fs-*.a", "osc.fs2-*.a", false, false),
             ("osc.fs-OST000[0-3]*.a", "osc.fs-OST0002-osc-ffff.a", true, true),
             ("mdt.*.a", "mdt.fs-MDT0000.hsm.a", false, false),
+            ("osd-*.*.quota_slave.a", "osd-zfs.fs-OST0000.quota_slave_dt.a", true, true),
+            ("osd-*.*.quota_slave.a", "osd-zfs.fs-MDT0000.quota_slave_dt.a", false, false),
+            ("osd-*.*.quota_slave.a", "osd-*.fs-*.quota_slave_dt.a", false, true),
+            ("osd-*.fs-MDT*.quota_slave.a", "osd-*.fs-*.quota_slave_dt.a", false, false),
         ] {
             assert_eq!((covers(one, other), overlap(one, other)), (covered, overlapping), "{one} {other}");
         }

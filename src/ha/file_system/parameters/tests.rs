@@ -241,7 +241,7 @@ fn unsetting_leads_back() {
         (
             &["fs-client - sys.at_extra=9", "fs-MDT0000 - sys.at_extra=9", "on a at_extra=9"],
             "at_extra",
-            "--device MGS llog_cancel fs-MDT0000 --log_idx=1 | --device MGS llog_cancel fs-client --log_idx=0 | a: set_param at_extra=30",
+            "--device MGS llog_cancel fs-MDT0000 1 | --device MGS llog_cancel fs-client 0 | a: set_param at_extra=30",
         ),
         (&["fs-OST0001 fs quota.ost=ug"], "quota.ost", "conf_param -d fs.quota.ost"),
         (&["set at_extra=9"], "at_extra", "--device MGS llog_catlist"),
@@ -311,5 +311,64 @@ fn an_edit_does_not_begin_from_what_only_some_targets_have() {
     ] {
         let status = site((2, 17), facts).status(&["osp.fs-*.max_create_count".to_owned()]);
         assert_eq!(status.parameters[0].present(), expected, "{facts:?}");
+    }
+}
+
+#[test]
+fn block_quota_and_root_squash_reach_every_device_that_enforces_them() {
+    for (facts, typed, expected) in [
+        (
+            &["fs-OST0001 fs quota.ost=u", "on a osd-zfs.fs-MDT0000.quota_slave_dt.enabled=u"][..],
+            "quota.ost=ug",
+            "set_param -P osd-*.fs-*.quota_slave_dt.enabled=ug | conf_param -d fs.quota.ost \
+             | a: set_param osd-zfs.fs-MDT0000.quota_slave_dt.enabled=ug",
+        ),
+        (
+            &["P osd-*.fs-OST*.quota_slave.enabled=u", "P osd-*.fs-MDT*.quota_slave.enabled=u"],
+            "quota.ost=g",
+            "set_param -P osd-*.fs-*.quota_slave_dt.enabled=g | set_param -P -d osd-*.fs-OST*.quota_slave.enabled",
+        ),
+        (
+            &["P osd-*.fs-OST*.quota_slave.enabled=u", "on a osd-zfs.fs-OST0001.quota_slave_dt.enabled=u"],
+            "quota.ost",
+            "set_param -P -d osd-*.fs-OST*.quota_slave.enabled | a: set_param osd-zfs.fs-OST0001.quota_slave_dt.enabled=none",
+        ),
+        (
+            &["fs-MDT0000 fs-MDT0000 mdt.root_squash=9:9", "P mdt.fs-*.root_squash=8:8"],
+            "root_squash=7:7",
+            "set_param -P *.fs-*.root_squash=7:7 | conf_param -d fs.mdt.root_squash | set_param -P -d mdt.fs-*.root_squash",
+        ),
+        (
+            &["fs-MDT0000 fs-MDT0000 mdt.root_squash=9:9"],
+            "mdt.fs-*.root_squash=7:7",
+            "set_param -P mdt.fs-*.root_squash=7:7 | note: *.fs-*.root_squash=9:9 stays in the logs, and gives way where both apply \
+             | note: clients older than Lustre 2.15.2 ignore this name; the short name reaches them too",
+        ),
+    ] {
+        assert_eq!(outcome(&site((2, 17), facts), typed), expected);
+    }
+    let earlier = [
+        "set osd-*.fs-OST*.quota_slave.enabled=u",
+        "P osd-*.fs-OST*.quota_slave.enabled=u",
+        "on a osd-zfs.fs-OST0001.quota_slave_dt.enabled=u",
+        "set mdt.fs-*.root_squash=8:8",
+        "P mdt.fs-*.root_squash=8:8",
+        "on a mdt.fs-MDT0000.root_squash=8:8",
+    ];
+    assert_eq!(differences(&site((2, 17), &earlier)), []);
+}
+
+#[test]
+fn a_standby_may_lack_a_setting_but_may_not_keep_a_removed_one() {
+    for (facts, expected) in [
+        (&["set at_max=400", "P at_max=400", "on a at_max=400", "on b at_max=600"][..], ""),
+        (
+            &["on a at_max=600", "on b at_max=400"],
+            "at_max is 400 on b; it is not set, and its default is 600",
+        ),
+    ] {
+        let mut known = site((2, 17), facts);
+        known.set_standbys(["b".into()].into());
+        assert_eq!(differences(&known).into_iter().map(|found| found.message).collect::<String>(), expected);
     }
 }

@@ -1,5 +1,6 @@
 //! `/api/v1/ha/file-systems` and `/api/v1/ha/devices`: what there is, and drafts of what could be. Nothing here changes anything.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::extract::{Path, Query as Asked, State, rejection::QueryRejection};
@@ -15,11 +16,12 @@ use crate::ha::config::Config;
 use crate::ha::engine::Engine;
 use crate::ha::file_system::device::{HostSurvey, Survey, Surveys};
 use crate::ha::file_system::draft::{self, Registered};
-use crate::ha::file_system::llog;
 use crate::ha::file_system::names::check_fsname;
 use crate::ha::file_system::site::Site;
-use crate::ha::file_system::status::{FileSystemStatus, Listing};
-use crate::ha::ids::HostId;
+use crate::ha::file_system::status::{FileSystemStatus, Listing, TargetState};
+use crate::ha::file_system::{llog, nids};
+use crate::ha::ids::{CommandId, HostId};
+use crate::ha::jobs::plan;
 use crate::ha::jobs::task::{Printed, QUERY_TIME, Query};
 use crate::server::ha::handle::Manager;
 use crate::server::ha::reload;
@@ -141,12 +143,30 @@ async fn listing(context: &Context) -> Result<Listing, Problem> {
     let in_force = manager.config().await?;
     let (config, surveys) =
         tokio::join!(with_drafts(context, &in_force), surveys(manager, &in_force, false, QUICK));
-    let (config, problems) =
-        config.map_or_else(|problems| (in_force, problems), |config| (config, Vec::new()));
+    let (config, mut warnings) =
+        config.map_or_else(|problems| (in_force.clone(), problems), |config| (config, Vec::new()));
     let drafted = config.clone();
-    let known = manager.read(move |engine| known(engine, &drafted)).await?;
+    let (known, nid_changes) =
+        manager.read(move |engine| (known(engine, &drafted), nid_changes(engine))).await?;
     let site = Site { config: &config, surveys: &surveys };
-    Ok(Listing { file_systems: site.complete(known), warnings: [problems, site.silences()].concat() })
+    let mut file_systems = site.complete(known);
+    warnings.extend(site.silences());
+    for status in &mut file_systems {
+        let is_new = status.targets.iter().all(|target| target.state == TargetState::New);
+        if let Some(system) = in_force.file_systems.get(&status.name).filter(|_| !is_new)
+            && let Some(mismatch) = nids::mismatch(site, system, nid_changes.get(&status.name).copied())
+        {
+            status.source = mismatch.source;
+            warnings.push(mismatch.warning);
+        }
+    }
+    Ok(Listing { file_systems, warnings })
+}
+
+/// The unfinished `fs nids` commands, by file system.
+fn nid_changes(engine: &Engine) -> BTreeMap<String, CommandId> {
+    let unfinished = |name: &String| Some((name.clone(), plan::unfinished_nid_change(name, engine.state())?));
+    engine.config().file_systems.keys().filter_map(unfinished).collect()
 }
 
 /// Each file system as it is in force, with the targets that only its file has.

@@ -13,10 +13,10 @@ use crate::ha::command::Command;
 use crate::ha::config::{self, Config};
 use crate::ha::file_system::device::Survey;
 use crate::ha::file_system::parameters::logs::{self, Version};
-use crate::ha::file_system::{FileSystem, Role, Target, clients, migration};
+use crate::ha::file_system::{FileSystem, Role, Target, clients, format, migration, nids};
 use crate::ha::ids::HostId;
 use crate::ha::jobs::order::{JobOrder, Retirement};
-use crate::ha::jobs::task::Query;
+use crate::ha::jobs::task::{Printed, Query};
 use crate::server::ha::handle::Manager;
 use crate::server::ha::reload;
 
@@ -117,6 +117,37 @@ impl<'a> Given<'a> {
         (count > 0).then(|| format!("{name} is mounted by {hosts}: {}", nids.join(", ")))
     }
 
+    /// Refuses `fs nids` before anything is stopped if `lctl replace_nids` would fail. That step runs on the first host of the
+    /// MGS that is available, so other mounts on its remaining hosts are only a warning.
+    async fn check_mgs_is_alone(&mut self, name: &str) -> Result<(), Problem> {
+        let Some(system) = self.config.0.file_systems.get(name).cloned() else { return Ok(()) };
+        let mgs_host = self.location(&system.mgs).await;
+        let query = Query::Lctl(vec!["dl".to_owned()]);
+        let answers = self.manager.query_all::<Printed>(system.mgs.hosts.clone(), &query).await;
+        let answered = answers.into_iter().filter_map(|(host, answer)| Some((host, answer.ok()?)));
+        for (position, (host, devices)) in answered.enumerate() {
+            // Every separate MGT has the same label.
+            let own = system
+                .targets
+                .iter()
+                .filter(|target| target.role != Role::Mgt || mgs_host.as_ref() == Some(&host));
+            let others = nids::other_mounts(&devices.output, &own.map(format::label).collect::<Vec<_>>());
+            if others.is_empty() {
+                continue;
+            }
+            let problem = format!(
+                "lctl replace_nids fails on {host} while it has other Lustre mounts: {}",
+                others.join(", ")
+            );
+            if position == 0 {
+                let fix = "Move or unmount them first, or use --writeconf.".to_owned();
+                return Err(Problem { code: StatusCode::CONFLICT, errors: vec![problem, fix] });
+            }
+            self.notes.before.push(format!("warning: {problem}"));
+        }
+        Ok(())
+    }
+
     /// How far an OST is retired; says what is left on it.
     async fn retirement(&mut self, name: &str) -> Retirement {
         let mut systems = self.config.0.file_systems.values().cloned();
@@ -197,6 +228,9 @@ pub async fn file_system(
     }
     if matches!(order, JobOrder::Stop(_) | JobOrder::Nids { .. }) {
         given.mind_clients(Some(&name)).await?;
+    }
+    if matches!(order, JobOrder::Nids { writeconf: false, .. }) {
+        given.check_mgs_is_alone(&name).await?;
     }
     given.give(order).await
 }

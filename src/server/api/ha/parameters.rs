@@ -90,8 +90,10 @@ struct Site {
     /// The other file systems of its MGS.
     neighbours: Vec<String>,
     mgs: Option<HostId>,
-    /// Where its MDTs and OSTs are mounted. Other hosts have not read its logs.
+    /// Where its MDTs and OSTs are mounted.
     servers: BTreeSet<HostId>,
+    /// The other hosts of these targets, except those that follow another MGS.
+    standbys: BTreeSet<HostId>,
     unmounted: Vec<String>,
     /// The hosts of those: one that does not answer may have them.
     doubtful: BTreeSet<HostId>,
@@ -123,10 +125,19 @@ impl Site {
             target.role != Role::Mgt && !matches!(target.state, TargetState::New | TargetState::Retired)
         });
         let unmounted = || targets.iter().filter(|target| target.location.is_none());
+        let servers: BTreeSet<HostId> = targets.iter().filter_map(|target| target.location.clone()).collect();
+        // A host that runs a target of another MGS has its node-wide values from there.
+        let foreign =
+            all.values().filter(|other| other.mgs.name != own.mgs.name).flat_map(|other| &other.targets);
+        let foreign_servers: BTreeSet<&HostId> =
+            foreign.filter_map(|target| engine.target_location(target)).collect();
+        let hosts = targets.iter().flat_map(|target| &target.hosts);
+        let standbys = hosts.filter(|host| !servers.contains(*host) && !foreign_servers.contains(host));
         Ok(Self {
+            standbys: standbys.cloned().collect(),
             neighbours: sharing().filter(|name| **name != system).cloned().collect(),
             mgs: engine.target_location(&own.mgs).cloned(),
-            servers: targets.iter().filter_map(|target| target.location.clone()).collect(),
+            servers,
             unmounted: unmounted().map(|target| target.name.clone()).collect(),
             doubtful: unmounted().flat_map(|target| target.hosts.clone()).collect(),
             retired: engine.state().retired.iter().cloned().collect(),
@@ -148,13 +159,14 @@ impl Site {
             warnings.push(format!("not known to be mounted: {}", self.unmounted.join(", ")));
         }
         let mut parameters = Parameters::new(&self.system, logs, self.changes.clone());
+        parameters.set_standbys(self.standbys.clone());
+        let compared = &self.servers | &self.standbys;
         let names = only.map_or_else(|| parameters.names(), |name| vec![name.to_owned()]);
         if let Some(question) = Parameters::question(&names) {
-            for (host, answer) in manager
-                .query_all::<Printed>(&self.servers | &self.doubtful, &task::Query::Lctl(question))
-                .await
+            for (host, answer) in
+                manager.query_all::<Printed>(&compared | &self.doubtful, &task::Query::Lctl(question)).await
             {
-                if answer.is_ok() && !self.servers.contains(&host) {
+                if answer.is_ok() && !compared.contains(&host) {
                     continue;
                 }
                 match values(&host, answer) {

@@ -284,6 +284,7 @@ impl Author {
             hosts: hosts.map(host_id).into(),
             device,
             mountpoint: format!("/mnt/{name}"),
+            mount_options: Vec::new(),
             serial: Some(serial),
             format: Some(Vec::new()),
             name,

@@ -43,6 +43,11 @@ impl Site {
         self.control(&[&["host", host], nids].concat());
     }
 
+    /// Gives a host another version of Lustre, such as `2.12.9`.
+    pub fn set_version(&self, host: &str, version: &str) {
+        self.control(&["version", host, version]);
+    }
+
     /// Adds a blank disk of so many MiB, or shows one to more hosts: `["h0:sdb", "h1:sdc"]`.
     pub fn add_disk(&self, serial: &str, size: u32, seen: &[&str]) {
         self.control(&[&["disk", serial, "--size", &size.to_string()], seen].concat());

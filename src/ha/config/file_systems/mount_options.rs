@@ -1,0 +1,36 @@
+//! The key `mount_options` of a target.
+
+use super::super::problem::shown;
+use super::super::read::{Field, Reader};
+
+/// Options for a single mount by hand (mount.lustre(8)). At every start they would erase the configuration logs, leave the
+/// target or its MGS out of service, or hide the device from the resource agent.
+const ONE_TIME_OPTIONS: [&str; 7] = ["loop", "noclient", "nomgs", "nosvc", "remount", "virgin", "writeconf"];
+
+/// Returns the valid options, and reports the others. An item can hold several options with commas between them.
+pub(super) fn read(reader: &mut Reader, field: &Field<'_>) -> Vec<String> {
+    let mut options = Vec::new();
+    for (at, item) in reader.one_or_more(field) {
+        for option in item.split(',') {
+            match check(option) {
+                Ok(()) => options.push(option.to_owned()),
+                Err(why) => reader.error(&at, format!("mount option \"{}\" {why}", shown(option))),
+            }
+        }
+    }
+    options
+}
+
+fn check(option: &str) -> Result<(), &'static str> {
+    let name = option.split_once('=').map_or(option, |(name, _)| name);
+    if !name.starts_with(|first: char| first.is_ascii_alphabetic()) {
+        Err("must begin with a letter; leave out the -o")
+    } else if option.contains(|c: char| c.is_whitespace() || c.is_control() || "*?[".contains(c)) {
+        // `lustre/conf/resource/Lustre` passes the options to the shell without quotes.
+        Err("must not contain blanks or wildcards")
+    } else if ONE_TIME_OPTIONS.contains(&name) {
+        Err("is for a single mount by hand, not for every start")
+    } else {
+        Ok(())
+    }
+}
