@@ -69,6 +69,10 @@ name! {
     Identity
 }
 name! {
+    /// The storage behind a resource as its hosts name it, whatever the resource's kind: `pool tank`, `device /dev/sdb`.
+    StorageName
+}
+name! {
     /// One boot of a host's kernel (`/proc/sys/kernel/random/boot_id`).
     BootId
 }

@@ -49,6 +49,11 @@ pub fn is_target(spec: &ResourceSpec) -> bool {
     (mounts || spec.kind.to_ascii_lowercase().ends_with("/lustre")) && !is_remote(spec)
 }
 
+/// Whether resources of this kind use their device together with other resources.
+pub(super) fn is_used_jointly(kind: &str) -> bool {
+    SHARING.contains(&kind)
+}
+
 /// Names of the parameters that say which storage a resource uses. Empty: they do not say it.
 pub(super) fn naming(kind: &str, parameters: &BTreeMap<String, String>) -> Vec<&'static str> {
     let device = device_parameter(kind, parameters).map(|(name, _)| name);
@@ -59,7 +64,7 @@ fn device_parameter<'a>(
     kind: &str,
     parameters: &'a BTreeMap<String, String>,
 ) -> Option<(&'static str, &'a str)> {
-    if SHARING.contains(&kind) {
+    if is_used_jointly(kind) {
         return None;
     }
     DEVICES.iter().find_map(|name| {

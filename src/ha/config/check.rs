@@ -6,8 +6,7 @@ use super::fencing;
 use super::model::{Config, FenceLevel, Resource};
 use super::on_server;
 use super::read::{At, Reader, show};
-use crate::ha::ids::{HostId, Identity, ResourceId};
-use crate::ha::storage;
+use crate::ha::ids::{HostId, Identity, ResourceId, StorageName};
 
 /// Where resources and hosts are written.
 pub(super) struct Places {
@@ -24,9 +23,8 @@ impl Places {
     }
 }
 
-/// Parameters that name the storage behind a resource, whatever its kind.
-const DEVICES: &[(&str, &str)] =
-    &[("lustre/Lustre", "target"), ("heartbeat/Filesystem", "device"), ("heartbeat/Raid1", "raiddev")];
+/// Kinds that need their device for themselves.
+const EXCLUSIVE_KINDS: [&str; 3] = ["lustre/Lustre", "heartbeat/Filesystem", "heartbeat/Raid1"];
 /// Parameters that name a directory that something is mounted on.
 const MOUNT_POINTS: &[(&str, &str)] =
     &[("lustre/Lustre", "mountpoint"), ("heartbeat/Filesystem", "directory")];
@@ -101,42 +99,66 @@ fn leases(reader: &mut Reader, config: &Config, places: &Places) {
     }
 }
 
-/// Two resources that are one.
+/// Two resources that are one. A host-local name, such as a pool's, means two devices if the resources share no host.
 fn twins(reader: &mut Reader, config: &Config, places: &Places) {
-    let mut by_identity: BTreeMap<&Identity, &ResourceId> = BTreeMap::new();
-    let mut by_device: BTreeMap<&str, &Resource> = BTreeMap::new();
+    let mut by_identity: BTreeMap<&Identity, Vec<&Resource>> = BTreeMap::new();
+    let mut by_storage: BTreeMap<StorageName, Vec<&Resource>> = BTreeMap::new();
+    let mut reused = Vec::new();
     // In the order of the file, so that the second one is told.
     let mut order: Vec<(&At, &ResourceId)> = places.resources.iter().map(|(id, at)| (at, id)).collect();
     order.sort();
     for (at, id) in order {
         let Some(resource) = config.resources.get(id) else { continue };
-        // What another machine serves may be mounted by many.
-        let own = Some(&resource.spec).filter(|spec| !storage::is_remote(spec));
-        let device = own.and_then(|spec| storage::device(spec).or_else(|| parameter(resource, DEVICES)));
-        let user = device.and_then(|device| by_device.get(device).copied());
-        let mounts = |resource: &Resource| DEVICES.iter().any(|(kind, _)| *kind == resource.spec.kind);
-        let mounted = user.filter(|other| mounts(other) && mounts(resource)).map(|other| &other.spec.id);
-        let same = by_identity.get(&resource.identity).copied().or(mounted);
+        let place = places.parameter(id, at, "device");
+        let storage = StorageName::of(&resource.spec);
+        let is_local = storage.as_ref().is_some_and(StorageName::is_host_local);
+        let is_apart = |other: &Resource| is_local && !config.share_a_host(resource, other);
+        let users = || storage.iter().filter_map(|storage| by_storage.get(storage)).flatten().copied();
+        let mounts = |resource: &Resource| EXCLUSIVE_KINDS.contains(&resource.spec.kind.as_str());
+        let is_same = |other: &&Resource| {
+            (mounts(other) && mounts(resource)) || Resource::differ_only_in_mount(&other.spec, &resource.spec)
+        };
+        let identical = by_identity.get(&resource.identity).into_iter().flatten().copied();
+        let same = identical.chain(users().filter(is_same)).find(|other| !is_apart(other));
         if let Some(other) = same {
+            let other = &other.spec.id;
             let line = places.resources.get(other).map(|first| reader.line(first, at)).unwrap_or_default();
-            let device = device.or_else(|| storage::pool(&resource.spec));
-            let what =
-                device.map_or("kind and the same parameters".to_owned(), |device| format!("device {device}"));
+            let what = storage.as_ref().map_or("kind and the same parameters".to_owned(), |name| {
+                format!("device {}", name.as_written())
+            });
             let message = format!("resource {id} is the same {what} as {other} in {line}");
-            let hint = "one device belongs to one resource; parameters must tell two apart".to_owned();
-            reader.error_with_hint(&places.parameter(id, at, "device"), message, hint);
+            let hint = if is_local {
+                "one device belongs to one resource; a name may repeat only in groups without a common host"
+            } else {
+                "one device belongs to one resource; parameters must tell two apart"
+            };
+            reader.error_with_hint(&place, message, hint.to_owned());
             continue;
         }
+        by_identity.entry(&resource.identity).or_default().push(resource);
+        let Some(name) = &storage else { continue };
         // A lock or a check of the device, perhaps: then it belongs into the group.
-        if let (Some(other), Some(device)) = (user.filter(|other| other.group != resource.group), device) {
+        if let Some(other) = users().find(|other| other.group != resource.group && !is_apart(other)) {
             let other = &other.spec.id;
-            let message = format!("{id} uses {device} like {other}, and they may be on different hosts");
-            reader.warn(&places.parameter(id, at, "device"), message, None);
+            let message =
+                format!("{id} uses {} like {other}, and they may be on different hosts", name.as_written());
+            reader.warn(&place, message, None);
         }
-        by_identity.insert(&resource.identity, id);
-        if let Some(device) = device {
-            by_device.entry(device).or_insert(resource);
+        if let Some(other) = users().find(|other| is_apart(other)) {
+            reused.push((place, format!("{id} and {} both use {name}", other.spec.id)));
         }
+        by_storage.entry(name.clone()).or_default().push(resource);
+    }
+    // One warning for all: a site that names its pools alike does so on every pair.
+    if let Some((place, first)) = reused.first() {
+        let more = match reused.len() - 1 {
+            0 => String::new(),
+            more => format!(" (resources with a repeated name: {more} more)"),
+        };
+        let message =
+            format!("{first}; they have no host in common, so they count as different devices{more}");
+        let hint = "if their hosts see the same disks, keep only one of the resources".to_owned();
+        reader.warn(place, message, hint);
     }
 }
 
@@ -163,12 +185,12 @@ fn mount_points(reader: &mut Reader, config: &Config, places: &Places) {
 
 /// Datasets that are mounted by a resource which does not wait for their pool.
 fn pools(reader: &mut Reader, config: &Config, places: &Places) {
-    let pools: BTreeMap<&str, &ResourceId> = config
-        .resources
-        .iter()
-        .filter(|(_, resource)| resource.spec.kind == "heartbeat/ZFS")
-        .filter_map(|(id, resource)| Some((resource.spec.parameters.get("pool")?.as_str(), id)))
-        .collect();
+    let mut pools: BTreeMap<&str, Vec<&Resource>> = BTreeMap::new();
+    for resource in config.resources.values().filter(|resource| resource.spec.kind == "heartbeat/ZFS") {
+        if let Some(pool) = resource.spec.parameters.get("pool") {
+            pools.entry(pool).or_default().push(resource);
+        }
+    }
     for (id, resource) in
         config.resources.iter().filter(|(_, resource)| resource.spec.kind == "lustre/Lustre")
     {
@@ -176,9 +198,12 @@ fn pools(reader: &mut Reader, config: &Config, places: &Places) {
         else {
             continue;
         };
-        let Some(pool) = target.split('/').next().and_then(|pool| pools.get(pool)) else { continue };
+        let Some(named) = target.split('/').next().and_then(|pool| pools.get(pool)) else { continue };
+        // Other pairs may have a pool of this name too.
+        let own = named.iter().find(|pool| config.share_a_host(resource, pool));
+        let Some(pool) = own.or(named.first()).map(|pool| &pool.spec.id) else { continue };
         let mut above = resource.parent.as_ref();
-        while let Some(parent) = above.filter(|parent| parent != pool) {
+        while let Some(parent) = above.filter(|parent| *parent != pool) {
             above = config.resources.get(parent).and_then(|resource| resource.parent.as_ref());
         }
         if let (None, Some(at)) = (above, places.resources.get(id)) {

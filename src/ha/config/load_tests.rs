@@ -269,6 +269,7 @@ fn one_device_is_one_resource_whatever_else_is_said_of_it() {
         ("llnl/lustre", "dataset: tank/ost0, mountpoint: /a", "dataset: tank/ost0, mountpoint: /b"),
         ("llnl/zpool", "pool: tank", "pool: tank, import_options: -f"),
         ("site/mount", "device: /dev/sdb, target: /a", "device: /dev/sdb, target: /b"),
+        ("site/volume", "target: volume7", "target: volume7, mountpoint: /b"),
     ] {
         let problems = two((kind, one), (kind, other)).expect_err(one);
         assert!(problems.len() == 1 && problems[0].message.contains("is the same device"), "{problems:#?}");
@@ -283,6 +284,7 @@ fn one_device_is_one_resource_whatever_else_is_said_of_it() {
         ("heartbeat/sfex", "device: /dev/sdb, index: 1", "device: /dev/sdb, index: 2"),
         ("site/address", "device: eth0, ip: 10.0.0.1", "device: eth0, ip: 10.0.0.2"),
         ("ceph/rbd", "pool: rbd, name: one", "pool: rbd, name: two"),
+        ("heartbeat/iscsi", "target: iqn.2026-01.a, portal: one", "target: iqn.2026-01.a, portal: two"),
     ] {
         two((kind, one), (kind, other)).unwrap_or_else(|problems| panic!("{kind}: {problems:#?}"));
     }
@@ -293,6 +295,42 @@ fn one_device_is_one_resource_whatever_else_is_said_of_it() {
         warnings.iter().any(|warning| warning.message.contains("uses /dev/sdb like r0")),
         "{warnings:#?}"
     );
+}
+
+#[test]
+fn a_host_local_name_may_repeat_on_pairs_without_a_common_host() {
+    let pairs = |kind: &str, parameters: &str, third: &str| {
+        let text = format!(
+            "hosts: [{{hostname: a}}, {{hostname: b}}, {{hostname: c}}, {{hostname: d}}]\n\
+             resources:\n- {{name: r0, kind: {kind}, parameters: {{{parameters}}}}}\n\
+             - {{name: r1, kind: {kind}, parameters: {{{parameters}}}}}\n\
+             resource_groups:\n- {{root: r0, home_host: a, failover_hosts: [b]}}\n\
+             - {{root: r1, home_host: d, failover_hosts: [{third}]}}\n"
+        );
+        load(&text, "f")
+    };
+    for (kind, parameters) in [
+        ("heartbeat/ZFS", "pool: tank"),
+        ("lustre/Lustre", "target: /dev/mapper/mpatha, mountpoint: /o"),
+        ("lustre/Lustre", "target: tank/ost, mountpoint: /o"),
+        ("heartbeat/LVM-activate", "vgname: data, vg_access_mode: system_id"),
+        ("site/volume", "target: volume7"),
+    ] {
+        let warnings = pairs(kind, parameters, "c").expect(parameters).warnings;
+        assert!(
+            warnings.iter().any(|warning| warning.message.contains("count as different devices")),
+            "{warnings:#?}"
+        );
+        assert!(pairs(kind, parameters, "b").is_err(), "{parameters} with a common host");
+    }
+    for (kind, parameters) in [
+        ("lustre/Lustre", "target: /dev/disk/by-id/wwn-0x5000c50000000001, mountpoint: /o"),
+        ("lustre/Lustre", "target: /dev/mapper/3600a098000a4b28d000003ae5a2f3c11, mountpoint: /o"),
+        ("heartbeat/Filesystem", "device: UUID=12-34, directory: /o, fstype: xfs"),
+        ("heartbeat/IPaddr2", "ip: 10.0.0.1"),
+    ] {
+        assert!(pairs(kind, parameters, "c").is_err(), "{parameters} is the same on all hosts");
+    }
 }
 
 #[test]

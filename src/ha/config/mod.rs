@@ -22,6 +22,7 @@ mod read;
 mod resource;
 mod rules;
 mod settings;
+mod storage_names;
 mod yaml;
 
 pub use difference::difference;

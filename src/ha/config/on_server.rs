@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::load::Loaded;
 use super::model::{Config, Parameter, Resource};
 use super::problem::Problem;
-use crate::ha::ids::HostId;
+use crate::ha::ids::{HostId, StorageName};
 use crate::ha::storage;
 
 /// What is installed on the machine that is asked. An error says what is wrong; what cannot be known here is fine.
@@ -92,7 +92,7 @@ pub fn check_installed(loaded: &Loaded, installed: &dyn Installed) -> Vec<Proble
 
 /// Resources that are one by the meta-data of their agent. `unique` has the parameters of each kind that it calls unique.
 pub fn check_unique(loaded: &Loaded, unique: &BTreeMap<String, Vec<String>>) -> Vec<Problem> {
-    let mut seen: BTreeMap<(&str, Vec<&str>), &str> = BTreeMap::new();
+    let mut seen: BTreeMap<(&str, Vec<&str>), Vec<&Resource>> = BTreeMap::new();
     let mut problems = Vec::new();
     for (id, resource) in &loaded.config.resources {
         let Some(names) = unique.get(&resource.spec.kind) else { continue };
@@ -101,8 +101,13 @@ pub fn check_unique(loaded: &Loaded, unique: &BTreeMap<String, Vec<String>>) -> 
         if values.is_empty() || storage::is_remote(&resource.spec) || Resource::is_instance(&resource.spec) {
             continue;
         }
-        let other = *seen.entry((&resource.spec.kind, values)).or_insert(id.as_str());
-        if other != id.as_str() {
+        let is_local = StorageName::of(&resource.spec).is_some_and(|name| name.is_host_local());
+        let earlier = seen.entry((&resource.spec.kind, values)).or_default();
+        let other =
+            earlier.iter().copied().find(|other| !is_local || loaded.config.share_a_host(resource, other));
+        earlier.push(resource);
+        if let Some(other) = other {
+            let other = &other.spec.id;
             let names = names.join(", ");
             let message =
                 format!("resource {id} is the same as {other} for its agent, which calls {names} unique");

@@ -41,6 +41,8 @@ fn join(mut newer: State, older: State) -> State {
             known.entry(host).or_insert(candidate);
         }
     }
+    // The joined candidates may link hosts that one of the two states kept apart. Without scopes, all of them are linked.
+    newer.storage_scopes.retain(|storage, scopes| older.storage_scopes.get(storage) == Some(scopes));
     newer.lineage.join(&older.lineage);
     newer.epoch = newer.epoch.max(older.epoch);
     newer

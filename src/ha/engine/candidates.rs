@@ -7,7 +7,7 @@ use super::hosts::HostEntry;
 use super::knowledge::{Known, Subject, SubjectId};
 use super::machine::Engine;
 use crate::ha::config::Resource;
-use crate::ha::ids::{HostId, Identity, ResourceId};
+use crate::ha::ids::{HostId, Identity, ResourceId, StorageName};
 use crate::ha::protocol::{Action, ResourceSpec};
 use crate::ha::state::Record;
 use crate::ha::state::record::CandidateHost;
@@ -17,6 +17,7 @@ impl Engine {
     /// Brings hosts, subjects and candidates in line with the configuration and the state. What is known stays known.
     pub(super) fn take_configuration(&mut self, now: Now) {
         self.take_hosts(now);
+        self.find_reused_storage_names();
         for subject in self.subjects.values_mut() {
             subject.current = false;
         }
@@ -155,6 +156,9 @@ impl Engine {
             spec: spec.clone(),
             identity: identity.clone(),
             aliases: BTreeSet::new(),
+            storage: StorageName::of(spec),
+            same_storage: BTreeSet::new(),
+            scoped: false,
             current: false,
             on: std::collections::BTreeMap::new(),
             wanted_since: None,
@@ -278,6 +282,7 @@ impl Engine {
     /// Which groups care about which host.
     pub(super) fn index_groups(&mut self) {
         self.find_aliases();
+        self.link_by_storage();
         self.find_retired_processes();
         self.groups_of.clear();
         for (id, resource) in self

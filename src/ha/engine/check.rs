@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::hosts::Stage;
+use super::knowledge::SubjectId;
 use super::machine::Engine;
 use crate::ha::ids::{HostId, Identity};
 use crate::ha::protocol::Action;
@@ -25,13 +26,13 @@ impl Engine {
 
     /// What is one thing is ordered to start on one host at most, and that one is a recorded candidate.
     fn check_starts(&self) {
-        let mut starting: BTreeMap<&Identity, &HostId> = BTreeMap::new();
-        for subject in self.subjects.values() {
+        let mut starting: BTreeMap<(&Identity, Option<SubjectId>), &HostId> = BTreeMap::new();
+        for (id, subject) in &self.subjects {
             for (host, known) in &subject.on {
                 if !matches!(known.pending, Some((_, Action::Start))) {
                     continue;
                 }
-                let other = starting.insert(&subject.identity, host);
+                let other = starting.insert((&subject.identity, subject.scoped.then_some(*id)), host);
                 assert!(
                     other.is_none_or(|other| other == host),
                     "{} is ordered to start on {host} and {other:?}",

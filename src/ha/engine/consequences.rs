@@ -1,32 +1,26 @@
-//! What a new configuration would change for what runs.
+//! The preview of a reload: its effect on running resources.
+//!
+//! The preview applies the new configuration to a scratch engine, so it identifies resources by the same code as the reload.
 
+use super::event::{LostState, Start};
 use super::machine::Engine;
-use crate::ha::config::Config;
+use crate::ha::config::{Config, Group};
+use crate::ha::ids::{HostId, ResourceId};
+use crate::ha::state::State;
+use crate::time::Now;
 
 impl Engine {
-    pub(super) fn consequences_of_reload(&self, new: &Config) -> Vec<String> {
+    pub(super) fn consequences_of_reload(&self, now: Now, new: &Config) -> Vec<String> {
         let mut consequences = Vec::new();
         if new.settings.etcd != self.config.settings.etcd {
             consequences.push("what is said of etcd holds for each manager from its next start".to_owned());
         }
-        for (id, group) in &self.config.groups {
-            let location = self.location(group);
-            match (new.groups.get(id), location) {
-                (None, Some(host)) if group.rules.level.is_some() => consequences.push(format!("{id} is stopped on {host}")),
-(None, Some(host)) => {
-                    consequences.push(format!("{id} is forgotten; it goes on running on {host}"))
-                }
-                (Some(new), Some(host)) if !new.hosts().any(|other| *other == host) => {
-                    consequences
-                        .push(format!("{id} moves away from {host}, which is not one of its hosts any more"));
-                }
-                (Some(new), Some(host)) if new.rules.level != group.rules.level => consequences.push(format!("processes of {id} that its new level lacks are stopped on {host}, then the others started")),
-_ => {}
-            }
+        let after = self.scratch_with(now, new);
+        for group in self.config.groups.values() {
+            consequences.extend(self.consequences_of_removal(group, &after));
         }
-        for id in new.groups.keys().filter(|id| !self.config.groups.contains_key(*id)) {
-            consequences
-                .push(format!("{id} is looked for on all its hosts, then started if it runs nowhere"));
+        for group in new.groups.values() {
+            consequences.extend(self.consequences_for_group(group, &after));
         }
         for (id, resource) in &new.resources {
             if self.config.resources.get(id).is_some_and(|old| old.spec != resource.spec) {
@@ -36,5 +30,140 @@ _ => {}
             }
         }
         consequences
+    }
+
+    /// An engine with this engine's knowledge and operator decisions, right after a reload. Its effects are never carried out.
+    fn scratch_with(&self, now: Now, config: &Config) -> Self {
+        let state = State {
+            candidates: self.state.candidates.clone(),
+            storage_scopes: self.state.storage_scopes.clone(),
+            groups: self.state.groups.clone(),
+            hosts: self.state.hosts.clone(),
+            maintenance_until: self.state.maintenance_until,
+            went_back: self.state.went_back.clone(),
+            in_service: self.state.in_service.clone(),
+            retired: self.state.retired.clone(),
+            ..State::default()
+        };
+        let start = Start {
+            config: config.clone(),
+            manage: self.manage_by_default,
+            state,
+            lost: LostState::No,
+            new_manager: self.manager,
+            run: self.run,
+        };
+        let mut scratch = Self {
+            superseded: self.superseded,
+            subjects: self.subjects.clone(),
+            by_name: self.by_name.clone(),
+            by_identity: self.by_identity.clone(),
+            unique: self.unique.clone(),
+            next_subject: self.next_subject,
+            ..Self::idle(now, start)
+        };
+        scratch.take_configuration(now);
+        scratch
+    }
+
+    /// The effect on those members of a running group that no resource of the new configuration replaces.
+    fn consequences_of_removal(&self, group: &Group, after: &Self) -> Option<String> {
+        let id = &group.id;
+        let host = self.location(group)?;
+        let is_removed = !after.config.groups.contains_key(id);
+        if group.rules.level.is_some() {
+            return is_removed.then(|| format!("{id} is stopped on {host}"));
+        }
+        let is_in_a_group = |name: &ResourceId| {
+            after
+                .config
+                .resources
+                .get(name)
+                .is_some_and(|resource| after.config.groups.contains_key(&resource.group))
+        };
+        let is_forgotten = |member: &&ResourceId| {
+            let subject = self.subject_of(member).into_iter();
+            subject
+                .flat_map(|(subject, _)| after.same_resource(subject))
+                .all(|(_, other)| !is_in_a_group(&other.spec.id))
+        };
+        let forgotten: Vec<&ResourceId> = group.members.iter().filter(is_forgotten).collect();
+        if is_removed && forgotten.len() == group.members.len() {
+            return Some(format!("{id} is forgotten; it goes on running on {host}"));
+        }
+        let runs = |member: &&ResourceId| self.known(member, &host).is_some_and(|known| known.is_here());
+        let names: Vec<&str> = forgotten.into_iter().filter(runs).map(ResourceId::as_str).collect();
+        (!names.is_empty())
+            .then(|| format!("no longer managed, and left running on {host}: {}", names.join(", ")))
+    }
+
+    /// The effect on a group of the new configuration.
+    fn consequences_for_group(&self, group: &Group, after: &Self) -> Vec<String> {
+        let id = &group.id;
+        let old = self.config.groups.get(id);
+        let is_managed = after.acts() && after.is_managed(id);
+        let is_stopped = after.is_stopped_by_operator(group);
+        let places = after.whereabouts(group);
+        if places.len() > 1 && !after.is_shared(group) {
+            if old.is_some_and(|old| self.whereabouts(old).len() > 1) {
+                return Vec::new();
+            }
+            let hosts: Vec<&str> = places.keys().map(HostId::as_str).collect();
+            return vec![format!(
+                "{id} will be frozen: its resources are active on more than one host ({})",
+                hosts.join(", ")
+            )];
+        }
+        let location = if after.is_shared(group) {
+            old.and_then(|old| self.location(old))
+        } else {
+            after.location(group)
+        };
+        let Some(host) = location else {
+            let then =
+                if is_managed && !is_stopped { "then started if it runs nowhere" } else { "but not started" };
+            return old
+                .is_none()
+                .then(|| format!("{id} is looked for on all its hosts, {then}"))
+                .into_iter()
+                .collect();
+        };
+        let mut consequences = Vec::new();
+        let stays = group.hosts().any(|own| *own == host);
+        for member in group.members.iter().filter(|member| !self.config.resources.contains_key(*member)) {
+            let Some(previous) = after.active_under_other_name(member, &host) else { continue };
+            let mut text = format!("{member} is the same resource as {previous}, which runs on {host}");
+            if stays {
+                text.push_str(&format!(
+                    "; it keeps running if its resource agent finds it under the new definition, otherwise {id} must be stopped and started"
+                ));
+            }
+            consequences.push(text);
+        }
+        if !stays && is_managed {
+            consequences.push(format!(
+                "{id} moves away from {host}, which is not one of its hosts any more: it is stopped there as soon as one of its hosts can run it"
+            ));
+        } else if !stays {
+            consequences.push(format!(
+                "{id} stays on {host}, which is not one of its hosts any more, until it is managed"
+            ));
+        } else if old.is_some_and(|old| old.rules.level != group.rules.level) {
+            consequences.push(format!(
+                "processes of {id} that its new level lacks are stopped on {host}, then the others started"
+            ));
+        } else if old.is_none() && consequences.is_empty() {
+            consequences.push(format!("{id} stays on {host}, where its resources run"));
+        }
+        consequences
+    }
+
+    /// The name under which a resource of the configuration is active on a host, if that is not its own.
+    fn active_under_other_name(&self, resource: &ResourceId, host: &HostId) -> Option<&ResourceId> {
+        let (subject, _) = self.subject_of(resource)?;
+        let active = self
+            .same_resource(subject)
+            .filter(|(_, other)| other.on.get(host).is_some_and(|known| known.is_here()));
+        active.map(|(_, other)| &other.spec.id).find(|name| *name != resource)
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::ha::ids::{HostId, Identity, OrderId};
+use crate::ha::ids::{HostId, Identity, OrderId, StorageName};
 use crate::ha::ocf::{Monitored, Recovery};
 use crate::ha::protocol::{Action, ResourceSpec};
 use crate::time::{Mono, Wall};
@@ -14,12 +14,17 @@ use crate::time::{Mono, Wall};
 pub(super) struct SubjectId(pub(super) u32);
 
 /// What is known of one definition of a resource.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Subject {
     pub(super) spec: Arc<ResourceSpec>,
     pub(super) identity: Identity,
     /// Others that are the same thing by what their agent calls unique ([`super::unique`]).
     pub(super) aliases: BTreeSet<SubjectId>,
+    pub(super) storage: Option<StorageName>,
+    /// Definitions that may use the same storage, one of the two being removed ([`super::same_storage`]).
+    pub(super) same_storage: BTreeSet<SubjectId>,
+    /// Its storage name means different devices on different hosts, so an equal identity alone does not link it to another.
+    pub(super) scoped: bool,
     /// It is defined like this in the present configuration.
     pub(super) current: bool,
     /// Hosts on which it may be active: of the configuration, or of an earlier one.

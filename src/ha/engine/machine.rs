@@ -23,6 +23,7 @@ use crate::ha::config::Config;
 use crate::ha::fencing::DeviceAnswer;
 use crate::ha::ids::{
     CallId, CommandId, Epoch, GroupId, HostId, Identity, LinkId, ManagerId, ManagerRun, OrderId, ResourceId,
+    StorageName,
 };
 use crate::ha::state::{Event as HistoryEvent, Record, State};
 use crate::time::{Mono, Now};
@@ -57,6 +58,8 @@ pub struct Engine {
     pub(super) current: FxHashMap<ResourceId, SubjectId>,
     pub(super) by_name: FxHashMap<ResourceId, BTreeSet<SubjectId>>,
     pub(super) by_identity: FxHashMap<Identity, BTreeSet<SubjectId>>,
+    /// Storage names that the configuration uses for different devices on different hosts.
+    pub(super) reused_names: BTreeSet<StorageName>,
     /// The parameters that each kind calls unique, as far as agents have told.
     pub(super) unique: BTreeMap<String, BTreeSet<Vec<String>>>,
     pub(super) groups: BTreeMap<GroupId, GroupEntry>,
@@ -124,9 +127,32 @@ impl Caller {
 impl Engine {
     /// Begins a leadership epoch. The effects hold its record and the first connections.
     pub fn new(now: Now, start: Start, effects: &mut Effects) -> Self {
-        let manager = start.state.manager.unwrap_or(start.new_manager);
+        let new_manager = start.new_manager;
         let epoch = Epoch(start.state.epoch.0.saturating_add(1));
-        let mut engine = Self {
+        let mut engine = Self::idle(now, start);
+        engine.detach_copy(new_manager);
+        engine.begin_epoch(epoch);
+        engine.resume_clock(now);
+        let mode = if engine.manage { "manages" } else { "observes" };
+        engine.note(now, "manager_started", "cluster", None, Some(format!("epoch {epoch}, {mode}")));
+        engine.take_groups(now);
+        engine.identify_candidates();
+        engine.take_configuration(now);
+        engine.begin_succession(now);
+        engine.recover_intents(now);
+        engine.end_interrupted_commands();
+        engine.resume_jobs(now);
+        engine.resume_moves();
+        engine.schedule_maintenance(now);
+        engine.settle(now);
+        engine.hand_out(effects);
+        engine
+    }
+
+    /// An engine that has not yet read its configuration or state, and has no effects.
+    pub(super) fn idle(now: Now, start: Start) -> Self {
+        let manager = start.state.manager.unwrap_or(start.new_manager);
+        Self {
             manage: start.config.settings.manage.unwrap_or(start.manage),
             manage_by_default: start.manage,
             config: start.config,
@@ -148,6 +174,7 @@ impl Engine {
             current: FxHashMap::default(),
             by_name: FxHashMap::default(),
             by_identity: FxHashMap::default(),
+            reused_names: BTreeSet::new(),
             unique: BTreeMap::new(),
             groups: BTreeMap::new(),
             groups_of: BTreeMap::new(),
@@ -176,24 +203,7 @@ impl Engine {
             next_call: 1,
             next_subject: 1,
             next_power: 0,
-        };
-        engine.detach_copy(start.new_manager);
-        engine.begin_epoch(epoch);
-        engine.resume_clock(now);
-        let mode = if engine.manage { "manages" } else { "observes" };
-        engine.note(now, "manager_started", "cluster", None, Some(format!("epoch {epoch}, {mode}")));
-        engine.take_groups(now);
-        engine.identify_candidates();
-        engine.take_configuration(now);
-        engine.begin_succession(now);
-        engine.recover_intents(now);
-        engine.end_interrupted_commands();
-        engine.resume_jobs(now);
-        engine.resume_moves();
-        engine.schedule_maintenance(now);
-        engine.settle(now);
-        engine.hand_out(effects);
-        engine
+        }
     }
 
     /// Takes one event and adds records and effects. A shell gives all messages that have arrived before it gives

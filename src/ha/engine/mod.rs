@@ -41,6 +41,7 @@ mod processes;
 mod proofs;
 mod queries;
 mod reload;
+mod same_storage;
 mod status;
 mod steps;
 mod succession;

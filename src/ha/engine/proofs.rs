@@ -61,10 +61,18 @@ impl Engine {
         let wanted = self.subjects.get(&subject);
         let named = wanted.and_then(|wanted| self.by_name.get(&wanted.spec.id));
         let same = wanted.and_then(|wanted| self.by_identity.get(&wanted.identity));
-        let old = named.into_iter().flatten().filter(move |id| !same.is_some_and(|same| same.contains(id)));
-        let old = old.filter(|id| self.subjects.get(id).is_some_and(|other| !other.current));
-        let aliases = wanted.into_iter().flat_map(|wanted| &wanted.aliases);
-        same.into_iter().flatten().chain(old).chain(aliases).filter_map(|id| self.subjects.get_key_value(id))
+        let same = same.filter(|_| wanted.is_some_and(|wanted| !wanted.scoped));
+        let is_listed = move |id: &SubjectId| same.map_or(*id == subject, |same| same.contains(id));
+        let itself = self.subjects.get_key_value(&subject).filter(|_| same.is_none());
+        let is_old = move |id: &SubjectId| {
+            named.is_some_and(|named| named.contains(id))
+                && self.subjects.get(id).is_some_and(|other| !other.current)
+        };
+        let old = named.into_iter().flatten().filter(move |id| !is_listed(id) && is_old(id));
+        let linked = wanted.into_iter().flat_map(|wanted| wanted.aliases.union(&wanted.same_storage));
+        let linked = linked.filter(move |id| !is_old(id));
+        let others = same.into_iter().flatten().chain(old).chain(linked);
+        itself.into_iter().chain(others.filter_map(|id| self.subjects.get_key_value(id)))
     }
 
     /// What is missing for a proof that `known` is not active on `host`.

@@ -27,6 +27,12 @@ impl State {
                     }
                 }
             }
+            Record::StorageScopes { storage, scopes } if scopes.is_empty() => {
+                self.storage_scopes.remove(storage);
+            }
+            Record::StorageScopes { storage, scopes } => {
+                self.storage_scopes.insert(storage.clone(), scopes.clone());
+            }
             Record::FenceIntent { id, host, action, until, automatic, at, reason: _ } => {
                 self.clock = self.clock.map(|_| *at);
                 self.last_fence = self.last_fence.max(*id);

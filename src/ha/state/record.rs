@@ -9,7 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{JobRecord, Lineage, Position};
 use crate::ha::command::{Goal, Progress};
-use crate::ha::ids::{BootId, CommandId, Epoch, FenceId, GroupId, HostId, Identity, ManagerId, ResourceId};
+use crate::ha::ids::{
+    BootId, CommandId, Epoch, FenceId, GroupId, HostId, Identity, ManagerId, ResourceId, StorageName,
+};
 use crate::ha::jobs::job::Jobs;
 use crate::ha::jobs::order::ParameterChange;
 use crate::ha::protocol::ResourceSpec;
@@ -23,6 +25,9 @@ pub const FAILURES: usize = 100;
 pub const ATTEMPTS: usize = 50;
 /// How many ended commands are kept.
 pub const COMMANDS: usize = 200;
+
+/// For each candidate host of a storage name, the hosts that may see the same device under that name.
+pub type StorageScopes = BTreeMap<HostId, BTreeSet<HostId>>;
 
 /// One change of the durable state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +59,13 @@ pub enum Record {
         identity: Identity,
         /// Where.
         host: HostId,
+    },
+    /// A storage name means different devices on different hosts.
+    StorageScopes {
+        /// The name.
+        storage: StorageName,
+        /// All its scopes from now on. Empty: the name means one device everywhere.
+        scopes: StorageScopes,
     },
     /// A host's power is about to be changed.
     FenceIntent {
@@ -325,6 +337,9 @@ pub struct State {
     pub epoch: Epoch,
     /// Where each resource may be active.
     pub candidates: BTreeMap<Identity, BTreeMap<HostId, CandidateHost>>,
+    /// Scopes of the storage names that mean different devices on different hosts.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub storage_scopes: BTreeMap<StorageName, StorageScopes>,
     /// Attempts to fence each host that count, oldest first.
     pub fences: BTreeMap<HostId, Vec<FenceAttempt>>,
     /// Hosts whose fence devices are not believed, and why.

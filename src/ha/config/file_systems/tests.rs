@@ -121,8 +121,8 @@ fn each_mistake_is_told_once_with_its_file_line_and_key() {
         ("/dev/sda", "-oloop", "work.yaml:5: targets[0].device: \"-oloop\" is neither"),
         ("/w,", "/,", "work.yaml:5: targets[0].mountpoint: \"/\" is not a plain"),
         (
-            "/dev/sdb",
-            "tank/o",
+            "[x-c], device: /dev/sdb",
+            "[a], device: tank/o",
             "work.yaml:6: targets[1].device: resource work-OST000a is the same device tank/o as mgs in ha.yaml:4",
         ),
         (", device: /dev/sdb", "", "work.yaml:6: targets[1].device: this key is missing"),

@@ -330,7 +330,7 @@ impl Engine {
             }
             Command::Reload { config } => Ok(Plan {
                 what: "reload the configuration".to_owned(),
-                consequences: self.consequences_of_reload(&config),
+                consequences: self.consequences_of_reload(now, &config),
                 then: Then::Reload(config),
                 ..Plan::new("reload", "cluster")
             }),

@@ -17,6 +17,7 @@ mod play;
 mod played;
 mod proofs;
 mod reloads;
+mod same_storage;
 mod shutdowns;
 mod unfencing;
 

@@ -1,0 +1,134 @@
+//! The name of the storage behind a resource, independent of the resource's kind and other parameters.
+//!
+//! An [`Identity`](crate::ha::ids::Identity) is exact: equal identities are one resource. A [`StorageName`] is wider. It links a
+//! removed definition to its replacement although the kind changed, or although the device is named by a plain word.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::model::{Config, Resource};
+use crate::ha::ids::{HostId, StorageName};
+use crate::ha::protocol::ResourceSpec;
+use crate::ha::storage;
+
+/// Parameters that select a part of a `target` or `device` that is a plain word: one of the addresses on `device: eth0`
+/// (`heartbeat/Route`), or one of the paths to an iSCSI target (`heartbeat/iscsi`).
+const SELECTORS: [&str; 5] = ["ip", "address", "destination", "portal", "lun"];
+/// Parameters that only choose where and how a device is mounted.
+const MOUNT_PARAMETERS: [&str; 3] = ["mountpoint", "directory", "options"];
+/// Device names that come from the disk itself, so that they mean the same disk on every host.
+const GLOBAL_PREFIXES: [&str; 13] = [
+    "/dev/disk/by-id/",
+    "/dev/disk/by-uuid/",
+    "/dev/disk/by-partuuid/",
+    "/dev/disk/by-label/",
+    "/dev/disk/by-partlabel/",
+    "/dev/mapper/eui.",
+    "/dev/mapper/uuid.",
+    "UUID=",
+    "PARTUUID=",
+    "LABEL=",
+    "PARTLABEL=",
+    "-U",
+    "-L",
+];
+/// Length of the shortest WWID after which multipath names a map: the designator type and a 64-bit NAA identifier, in hex.
+const MIN_WWID_DIGITS: usize = 17;
+
+impl StorageName {
+    /// The storage that a resource uses exclusively, if its parameters name one.
+    pub(crate) fn of(spec: &ResourceSpec) -> Option<Self> {
+        if Resource::is_instance(spec) || storage::is_remote(spec) || storage::is_used_jointly(&spec.kind) {
+            return None;
+        }
+        let value = |name: &str| {
+            let value = spec.parameters.get(name)?.trim().trim_end_matches('/');
+            (!value.is_empty()).then_some(value)
+        };
+        let device = |device: &str| format!("device {device}");
+        let pool = |pool: &str| format!("pool {pool}");
+        let plain_word = || {
+            let word = value("target").or_else(|| value("device"))?;
+            let selectors = SELECTORS.iter().filter_map(|name| Some(format!(" {name}={}", value(name)?)));
+            Some(device(word) + &selectors.collect::<String>())
+        };
+        // Equal identities must give equal names, so these kinds use the parameters of `Resource::identity_of`.
+        let name = match spec.kind.as_str() {
+            "lustre/Lustre" => value("target").map(device),
+            "heartbeat/Filesystem" => value("device").map(device),
+            "heartbeat/Raid1" => value("raiddev").map(device),
+            "heartbeat/ZFS" => value("pool").map(pool),
+            "heartbeat/LVM-activate" => value("vgname").map(|group| match value("lvname") {
+                Some(volume) => format!("logical volume {group}/{volume}"),
+                None => format!("volume group {group}"),
+            }),
+            "heartbeat/IPaddr2" => None,
+            _ => storage::device(spec)
+                .map(device)
+                .or_else(|| storage::pool(spec).map(pool))
+                .or_else(plain_word),
+        };
+        name.map(Self::from)
+    }
+
+    /// The device or pool as the configuration writes it.
+    pub(super) fn as_written(&self) -> &str {
+        ["device ", "pool "].iter().find_map(|kind| self.as_str().strip_prefix(kind)).unwrap_or(self.as_str())
+    }
+
+    /// Whether two hosts can have different storage under this name, as with `tank` or `/dev/mapper/mpatha`.
+    pub(crate) fn is_host_local(&self) -> bool {
+        let Some(device) = self.as_str().strip_prefix("device ") else { return true };
+        let is_wwid = |map: &str| map.bytes().take_while(u8::is_ascii_hexdigit).count() >= MIN_WWID_DIGITS;
+        !GLOBAL_PREFIXES.iter().any(|prefix| device.starts_with(prefix))
+            && !device.strip_prefix("/dev/mapper/").is_some_and(is_wwid)
+    }
+}
+
+impl Resource {
+    /// Whether two definitions with the same [`StorageName`] activate it in the same way. A lock or a health check of a device
+    /// names the device too, but does not replace its mount.
+    pub(in crate::ha) fn is_same_use(one: &ResourceSpec, other: &ResourceSpec) -> bool {
+        let mounts = |spec: &ResourceSpec| storage::mountpoint(spec).is_some();
+        let imports = |spec: &ResourceSpec| {
+            let kind = spec.kind.to_ascii_lowercase();
+            storage::pool(spec).is_some() && (kind.contains("zfs") || kind.contains("zpool"))
+        };
+        one.kind == other.kind || (mounts(one) && mounts(other)) || (imports(one) && imports(other))
+    }
+
+    /// Whether two definitions differ at most in where and how they are mounted.
+    pub(super) fn differ_only_in_mount(one: &ResourceSpec, other: &ResourceSpec) -> bool {
+        let counts = |(name, _): &(&String, &String)| !MOUNT_PARAMETERS.contains(&name.as_str());
+        one.kind == other.kind
+            && one.parameters.iter().filter(counts).eq(other.parameters.iter().filter(counts))
+    }
+}
+
+impl Config {
+    /// The hosts on which a resource may run.
+    pub(crate) fn hosts_of<'a>(&'a self, resource: &Resource) -> impl Iterator<Item = &'a HostId> + use<'a> {
+        self.groups.get(&resource.group).into_iter().flat_map(|group| group.hosts())
+    }
+
+    /// Whether a host may run both resources.
+    pub(crate) fn share_a_host(&self, one: &Resource, other: &Resource) -> bool {
+        self.hosts_of(one).any(|host| self.hosts_of(other).any(|own| own == host))
+    }
+
+    /// Host-local names that stand for several devices: resources without a common host use them.
+    pub(crate) fn reused_storage_names(&self) -> BTreeSet<StorageName> {
+        let mut users: BTreeMap<StorageName, Vec<&Resource>> = BTreeMap::new();
+        let mut reused = BTreeSet::new();
+        for resource in self.resources.values() {
+            let Some(name) = StorageName::of(&resource.spec).filter(StorageName::is_host_local) else {
+                continue;
+            };
+            let earlier = users.entry(name.clone()).or_default();
+            if earlier.iter().any(|other| !self.share_a_host(resource, other)) {
+                reused.insert(name);
+            }
+            earlier.push(resource);
+        }
+        reused
+    }
+}

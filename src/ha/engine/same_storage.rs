@@ -1,0 +1,187 @@
+//! Links each removed resource definition to the configured resources that may use the same storage.
+//!
+//! Normally a [`StorageName`] means one device in the whole cluster, and a removed definition is linked to every resource that
+//! uses the name. A host-local name such as `tank` can mean a different device on each server pair. For such a name the state
+//! holds a *scope* per candidate host: the hosts that may see the same device. The scope is stored because the candidates alone do
+//! not show, after a restart, whether a resource was removed from one pair or renamed and moved to another.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::knowledge::{Subject, SubjectId};
+use super::machine::Engine;
+use crate::ha::config::Resource;
+use crate::ha::ids::{HostId, StorageName};
+use crate::ha::state::Record;
+use crate::ha::state::record::StorageScopes;
+
+/// A definition that uses a storage name.
+struct User<'a> {
+    id: SubjectId,
+    subject: &'a Subject,
+    /// Its hosts in the configuration. Empty for a removed definition.
+    hosts: BTreeSet<&'a HostId>,
+}
+
+/// All definitions that use one storage name.
+#[derive(Default)]
+struct Users<'a> {
+    configured: Vec<User<'a>>,
+    removed: Vec<User<'a>>,
+}
+
+impl Engine {
+    /// Finds the names that the configuration reuses. Must run before its candidates are recorded: until now a name without scopes
+    /// meant one device on all of its recorded hosts.
+    pub(super) fn find_reused_storage_names(&mut self) {
+        self.reused_names = self.config.reused_storage_names();
+        if self.reused_names.is_empty() {
+            return;
+        }
+        let mut recorded: BTreeMap<StorageName, BTreeSet<HostId>> = BTreeMap::new();
+        for (host, candidate) in self.state.candidates.values().flatten() {
+            if let Some(storage) = StorageName::of(&candidate.spec)
+                && self.reused_names.contains(&storage)
+                && !self.state.storage_scopes.contains_key(&storage)
+            {
+                recorded.entry(storage).or_default().insert(host.clone());
+            }
+        }
+        for (storage, hosts) in recorded {
+            let scopes = hosts.iter().map(|host| (host.clone(), hosts.clone())).collect();
+            self.record(Record::StorageScopes { storage, scopes });
+        }
+    }
+
+    /// Updates [`Subject::same_storage`], [`Subject::scoped`] and the stored scopes.
+    pub(super) fn link_by_storage(&mut self) {
+        let mut links = Vec::new();
+        let mut scoped = BTreeSet::new();
+        let mut records = Vec::new();
+        let no_scopes = StorageScopes::new();
+        for (storage, users) in self.users_of_storage() {
+            let stored = self.state.storage_scopes.get(storage);
+            let needs_scopes =
+                self.reused_names.contains(storage) || (stored.is_some() && !users.removed.is_empty());
+            let mut scopes = StorageScopes::new();
+            if needs_scopes {
+                scoped.extend(users.configured.iter().chain(&users.removed).map(|user| user.id));
+                scopes = users.link_within_scopes(stored.unwrap_or(&no_scopes), &mut links);
+            } else {
+                for removed in &users.removed {
+                    let others = users
+                        .configured
+                        .iter()
+                        .filter(|user| user.subject.identity != removed.subject.identity);
+                    links.extend(users.links(removed, others));
+                }
+            }
+            if scopes != *stored.unwrap_or(&no_scopes) {
+                records.push(Record::StorageScopes { storage: storage.clone(), scopes });
+            }
+        }
+        for record in records {
+            self.record(record);
+        }
+        for (id, subject) in &mut self.subjects {
+            subject.scoped = scoped.contains(id);
+            subject.same_storage.clear();
+        }
+        for (id, other) in links.into_iter().flat_map(|(one, other)| [(one, other), (other, one)]) {
+            if let Some(subject) = self.subjects.get_mut(&id) {
+                subject.same_storage.insert(other);
+            }
+        }
+    }
+
+    /// The users of each name that is reused, has scopes, or belongs to a removed definition. Most clusters have no such name.
+    fn users_of_storage(&self) -> BTreeMap<&StorageName, Users<'_>> {
+        let removed = self.subjects.values().filter(|subject| !subject.current);
+        let names = removed.filter_map(|subject| subject.storage.as_ref());
+        let names = names.chain(&self.reused_names).chain(self.state.storage_scopes.keys());
+        let mut all: BTreeMap<_, _> = names.map(|name| (name, Users::default())).collect();
+        for (id, subject) in &self.subjects {
+            let Some(users) = subject.storage.as_ref().and_then(|name| all.get_mut(name)) else { continue };
+            match self.config.resources.get(&subject.spec.id).filter(|_| subject.current) {
+                Some(resource) => users.configured.push(User {
+                    id: *id,
+                    subject,
+                    hosts: self.config.hosts_of(resource).collect(),
+                }),
+                None => users.removed.push(User { id: *id, subject, hosts: BTreeSet::new() }),
+            }
+        }
+        all
+    }
+}
+
+impl<'a> User<'a> {
+    /// Its configured hosts and its candidates.
+    fn all_hosts(&self) -> impl Iterator<Item = &'a HostId> {
+        self.hosts.iter().copied().chain(self.subject.on.keys())
+    }
+
+    fn has_name_of(&self, other: &Self) -> bool {
+        self.subject.spec.id == other.subject.spec.id
+    }
+}
+
+impl<'a> Users<'a> {
+    /// Links a removed definition to those of `successors` that can replace it. One with another identity cannot if the removed
+    /// definition only got new parameters and kept its name.
+    fn links<'b>(
+        &'b self,
+        removed: &'b User<'a>,
+        successors: impl Iterator<Item = &'b User<'a>>,
+    ) -> impl Iterator<Item = (SubjectId, SubjectId)> {
+        let kept_its_name = self.configured.iter().any(|user| user.has_name_of(removed));
+        let replaces = move |user: &&User<'a>| {
+            user.subject.identity == removed.subject.identity
+                || (!kept_its_name && Resource::is_same_use(&user.subject.spec, &removed.subject.spec))
+        };
+        successors.filter(replaces).map(|user| (removed.id, user.id))
+    }
+
+    /// Links the removed definitions of a reused name, and returns the new scopes.
+    ///
+    /// The successors of a removed definition are the resources with its name or with a host in its scope. If there are none, it
+    /// may have been renamed and moved at once, so every resource that is new to this storage name is a successor. It then shares
+    /// a scope with its successors, which keeps the link until it is proven stopped everywhere.
+    fn link_within_scopes(
+        &self,
+        before: &StorageScopes,
+        links: &mut Vec<(SubjectId, SubjectId)>,
+    ) -> StorageScopes {
+        let mut scopes = StorageScopes::new();
+        let mut widen = |user: &User<'a>, scope: &BTreeSet<&HostId>| {
+            for host in user.all_hosts() {
+                scopes.entry(host.clone()).or_default().extend(scope.iter().copied().cloned());
+            }
+        };
+        for user in &self.configured {
+            widen(user, &user.all_hosts().collect());
+        }
+        let is_new = |user: &&User<'a>| {
+            !user.all_hosts().any(|host| before.contains_key(host))
+                && !self.removed.iter().any(|removed| removed.has_name_of(user))
+        };
+        let new: Vec<&User<'a>> = self.configured.iter().filter(is_new).collect();
+        for removed in &self.removed {
+            // A host without a scope was reported by its agent: its device may be that of any pair.
+            let is_unknown = removed.all_hosts().any(|host| !before.contains_key(host));
+            let mut scope: BTreeSet<&HostId> = removed.all_hosts().collect();
+            scope.extend(removed.all_hosts().filter_map(|host| before.get(host)).flatten());
+            let follows =
+                |user: &&User<'a>| is_unknown || user.has_name_of(removed) || !user.hosts.is_disjoint(&scope);
+            let mut successors: Vec<&User<'a>> = self.configured.iter().filter(follows).collect();
+            if successors.is_empty() {
+                successors.clone_from(&new);
+            }
+            scope.extend(successors.iter().flat_map(|user| user.hosts.iter().copied()));
+            for user in successors.iter().chain([&removed]) {
+                widen(user, &scope);
+            }
+            links.extend(self.links(removed, successors.into_iter()));
+        }
+        scopes
+    }
+}

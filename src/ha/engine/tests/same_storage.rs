@@ -1,0 +1,173 @@
+//! Renamed resources, and storage names that repeat on unrelated server pairs.
+
+use std::time::Duration;
+
+use super::play::Play;
+use crate::ha::command::Command;
+use crate::ha::config::{Config, load};
+use crate::ha::engine::LostState;
+
+const TANK: &str = "kind: heartbeat/ZFS, parameters: {pool: tank}";
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// Hosts h0 to h5, and one group per entry: its resource's name, definition and hosts.
+fn cluster(groups: &[(&str, &str, &str)]) -> Config {
+    let mut text = "hosts:\n".to_owned();
+    for host in 0..6 {
+        text += &format!("- {{hostname: h{host}, fencing: [{{agent: fence_x}}]}}\n");
+    }
+    text += "resources:\n";
+    for (name, definition, _) in groups {
+        text += &format!("- {{name: {name}, {definition}}}\n");
+    }
+    text += "resource_groups:\n";
+    for (name, _, hosts) in groups {
+        let (home, failover) = hosts.split_once(' ').unwrap_or((hosts, ""));
+        text += &format!("- {{root: {name}, home_host: {home}, failover_hosts: [{failover}]}}\n");
+    }
+    load(&text, "test").unwrap().config
+}
+
+fn running(groups: &[(&str, &str, &str)]) -> Play {
+    let mut play = Play::new(cluster(groups));
+    for (name, _, hosts) in groups {
+        play.until(name, |play| play.is_on(name, &hosts[..2]));
+    }
+    play.log.clear();
+    play
+}
+
+fn two_pairs() -> Play {
+    running(&[("a", TANK, "h0 h1"), ("b", TANK, "h2 h3")])
+}
+
+/// Returns the preview.
+fn reload(play: &mut Play, groups: &[(&str, &str, &str)]) -> String {
+    let command = || Command::Reload { config: Box::new(cluster(groups)) };
+    let preview = play.ask_for(command(), true).unwrap().consequences;
+    assert_eq!(play.ask(command()).unwrap().consequences, preview);
+    preview.join("\n")
+}
+
+fn restart(play: &mut Play) {
+    play.restart(play.engine.state().clone(), LostState::No);
+    play.run(MINUTE);
+}
+
+#[test]
+fn a_renamed_and_moved_resource_is_stopped_first_as_the_preview_announces() {
+    for (old, new) in [
+        (
+            "kind: site/vol, parameters: {target: v7}",
+            "kind: site/vol, parameters: {target: v7, mountpoint: /n}",
+        ),
+        ("kind: site/vol, parameters: {device: v7, t: 1}", "kind: site/vol, parameters: {device: v7, t: 2}"),
+        (
+            "kind: site/vol, parameters: {target: /srv/i.img}",
+            "kind: site/vol, parameters: {target: /srv/i.img, t: 2}",
+        ),
+        (
+            "kind: heartbeat/Filesystem, parameters: {device: /dev/sdb, directory: /o, fstype: lustre}",
+            "kind: lustre/Lustre, parameters: {target: /dev/sdb, mountpoint: /o}",
+        ),
+        (TANK, "kind: llnl/zpool, parameters: {pool: tank}"),
+        (TANK, TANK),
+    ] {
+        let mut play = running(&[("old", old, "h1")]);
+        let preview = reload(&mut play, &[("new", new, "h0")]);
+        assert!(preview.contains("new is the same resource as old, which runs on h1"), "{new}: {preview}");
+        assert!(
+            preview.contains("new moves away from h1") && !preview.contains("goes on running"),
+            "{preview}"
+        );
+        play.until(new, |play| play.is_on("new", "h0"));
+        assert_eq!(play.log, ["stop old h1", "start new h0"], "{new}");
+    }
+}
+
+#[test]
+fn removing_one_address_of_an_interface_does_not_affect_another() {
+    let first = ("first", "kind: site/address, parameters: {device: eth0, ip: 10.0.0.1}", "h0 h1");
+    let second = ("second", "kind: site/address, parameters: {device: eth0, ip: 10.0.0.2}", "h1 h0");
+    let mut play = running(&[first, second]);
+    assert_eq!(reload(&mut play, &[second]), "first is forgotten; it goes on running on h0");
+    play.run(MINUTE);
+    assert!(play.is_on("second", "h1") && play.log.is_empty(), "{:?}", play.log);
+}
+
+#[test]
+fn pairs_with_equal_pool_names_fail_over_independently() {
+    let mut play = two_pairs();
+    play.host("h2").silent = true;
+    play.until("b fails over", |play| play.is_on("b", "h3"));
+    assert!(play.is_on("a", "h0"));
+    assert_eq!(play.log, ["start b h3"]);
+}
+
+#[test]
+fn a_second_pair_with_the_same_pool_name_can_be_added() {
+    let mut play = running(&[("a", TANK, "h0 h1")]);
+    let preview = reload(&mut play, &[("a", TANK, "h0 h1"), ("b", TANK, "h2 h3")]);
+    assert_eq!(preview, "b is looked for on all its hosts, then started if it runs nowhere");
+    play.until("b starts", |play| play.is_on("b", "h2"));
+    assert_eq!(play.log, ["start b h2"]);
+}
+
+#[test]
+fn a_pool_removed_from_one_pair_is_not_taken_for_that_of_the_other() {
+    let mut play = two_pairs();
+    assert_eq!(reload(&mut play, &[("b", TANK, "h2 h3")]), "a is forgotten; it goes on running on h0");
+    play.run(MINUTE);
+    restart(&mut play);
+    play.crash("h2");
+    play.until("b fails over", |play| play.is_on("b", "h3"));
+    assert_eq!(play.log, ["start b h3"]);
+    play.host("h0").active.clear();
+    play.until("the scopes are dropped", |play| play.engine.state().storage_scopes.is_empty());
+}
+
+#[test]
+fn a_reused_pool_name_that_is_renamed_and_moved_waits_for_its_old_host_across_a_restart() {
+    for hosts in ["h4 h5", "h1 h4"] {
+        let mut play = two_pairs();
+        play.host("h0").hung.insert(("stop", "a".into()));
+        let preview = reload(&mut play, &[("c", TANK, hosts), ("b", TANK, "h2 h3")]);
+        assert!(preview.contains("c is the same resource as a, which runs on h0"), "{preview}");
+        play.run(Duration::from_secs(10));
+        play.restart(play.engine.state().clone(), LostState::No);
+        play.run(Duration::from_secs(10));
+        assert_eq!(play.log, ["stop a h0"]);
+        assert!(play.is_on("b", "h2"));
+        play.end("h0", 0);
+        play.until("c starts", |play| play.is_on("c", &hosts[..2]));
+    }
+}
+
+#[test]
+fn two_pairs_that_are_renamed_at_once_each_keep_their_own_pool() {
+    let mut play = two_pairs();
+    reload(&mut play, &[("c", TANK, "h1 h4"), ("d", TANK, "h3 h5")]);
+    play.until("both have moved", |play| play.is_on("c", "h1") && play.is_on("d", "h3"));
+    let position = |line: &str| play.log.iter().position(|logged| logged == line).unwrap();
+    assert!(position("stop a h0") < position("start c h1") && position("stop b h2") < position("start d h3"));
+}
+
+#[test]
+fn the_preview_announces_a_freeze() {
+    let mut play = two_pairs();
+    let preview = reload(&mut play, &[("c", TANK, "h4 h5")]);
+    assert_eq!(preview, "c will be frozen: its resources are active on more than one host (h0, h2)");
+    play.run(MINUTE);
+    assert_eq!(play.group("c").phase, crate::ha::status::Phase::Frozen);
+    assert!(play.log.is_empty(), "{:?}", play.log);
+}
+
+#[test]
+fn the_preview_does_not_announce_a_move_of_an_unmanaged_group() {
+    let mut play = running(&[("a", TANK, "h0 h1")]);
+    play.ask(Command::Unmanage { group: "a".into() }).unwrap();
+    let preview = reload(&mut play, &[("a", TANK, "h2 h3")]);
+    assert!(preview.starts_with("a stays on h0"), "{preview}");
+    play.run(MINUTE);
+    assert!(play.log.is_empty(), "{:?}", play.log);
+}
