@@ -168,6 +168,8 @@ fn unset_reaches_a_server_that_has_lost_its_targets() {
 fn block_quota_reaches_mdts_and_root_squash_reaches_clients() {
     let cluster = running();
     cluster.mount_client("fs");
+    cluster.site().run("h0", "lctl conf_param fs.quota.ost=u");
+    cluster.site().run("h0", "lctl conf_param fs.mdt.root_squash=8:8");
     cluster.run_client("param set quota.ost=ug");
     assert_eq!(live(&cluster, "h0", "osd-*.fs-MDT0000.quota_slave_dt.enabled"), "ug");
     assert_eq!(live(&cluster, "h0", "osd-*.fs-MDT0000.quota_slave.enabled"), "none");
@@ -175,6 +177,9 @@ fn block_quota_reaches_mdts_and_root_squash_reaches_clients() {
     cluster.run_client("param set root_squash=99:99");
     assert_eq!(live(&cluster, "h0", "mdt.*.root_squash"), "99:99");
     assert_eq!(live(&cluster, CLIENT, "llite.*.root_squash"), "99:99");
+    for name in ["fs-client", "fs-MDT0000", "fs-OST0000"] {
+        assert!(!log(&cluster, name).contains("parameter:"), "{}", log(&cluster, name));
+    }
     assert_eq!(cluster.run_client("param diff"), "nothing differs\n");
 }
 

@@ -6,6 +6,7 @@ use harness::TestDirectory;
 use harness::ha::Site;
 
 const SESSION: &str = include_str!("../data/lustre/mkfs-mount-params.txt");
+const EDGE_CASES: &str = include_str!("../data/lustre/server-edge-cases.txt");
 const PARTNERS: &str = "--servicenode=192.168.77.1@tcp --servicenode=192.168.77.2@tcp";
 const OST: &str = "mkfs.lustre --ost --fsname=testfs0 --mgsnode=192.168.77.1@tcp";
 
@@ -88,6 +89,56 @@ fn a_real_session_is_typed_again() {
     assert_eq!((count, site.violations()), (SESSION.matches("\n[exit ").count(), vec![]));
 }
 
+/// Three hosts as in [`EDGE_CASES`]: the MGS, an MDT and an OST on s1, an MDT and a blank disk on s2, and the client c2.
+fn site_of_edge_cases() -> (Site, TestDirectory) {
+    let directory = TestDirectory::new("site");
+    let site = Site::new(directory.join("site"));
+    for (host, nid) in [("s1", "192.168.77.1@tcp"), ("s2", "192.168.77.2@tcp"), ("c2", "192.168.77.4@tcp")] {
+        site.set_host(host, &[nid]);
+        site.set_version(host, "2.17.57_62_gc881f8e_dirty");
+    }
+    let target = |role: &str| format!("{role} --fsname=testfs --mgsnode=192.168.77.1@tcp");
+    for (host, disk, options) in [
+        ("s1", "vdb", "--mgs".to_owned()),
+        ("s1", "vde", target("--mdt --index=0")),
+        ("s2", "vde", target("--mdt --index=1")),
+        ("s1", "vdf", target("--ost --index=0")),
+    ] {
+        site.add_disk(&format!("{host}{disk}"), 1000, &[&format!("{host}:{disk}")]);
+        site.make_directory(host, &format!("/srv/{disk}"));
+        site.run(host, &format!("mkfs.lustre {options} /dev/{disk}"));
+        site.run(host, &format!("mount -t lustre /dev/{disk} /srv/{disk}"));
+    }
+    site.add_disk("blank", 2048, &["s2:vdb"]);
+    site.make_directory("c2", "/mnt/lustre");
+    site.run("c2", "mount -t lustre 192.168.77.1@tcp:/testfs /mnt/lustre");
+    (site, directory)
+}
+
+#[test]
+fn failures_and_empty_results_match_a_real_lustre() {
+    let (site, _directory) = site_of_edge_cases();
+    // `lfs find` repeats its error for each directory entry, and `mkfs.lustre` parses its options twice.
+    let without_repeats = |text: &str| {
+        let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
+        lines.dedup();
+        lines
+    };
+    let session = format!("\n{EDGE_CASES}");
+    let steps: Vec<&str> = session.split("\n$ ").skip(1).collect();
+    assert_eq!(steps.len(), EDGE_CASES.matches("\n[exit ").count());
+    let mut differences = Vec::new();
+    for step in steps {
+        let (line, real) = step.split_once('\n').unwrap();
+        let (host, command) = line.split_once(": ").unwrap();
+        let mock = typed(&site, host, command);
+        if without_repeats(&mock) != without_repeats(real) {
+            differences.push(format!("$ {line}\n-- real:\n{real}\n-- mock:\n{mock}"));
+        }
+    }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
+}
+
 #[test]
 fn a_power_cut_leaves_what_was_written_so_far() {
     let (site, _directory) = real_site();
@@ -122,6 +173,13 @@ fn a_power_cut_leaves_what_was_written_so_far() {
     play(&site, "a: lfs df => testfs0-OST0001_UUID: Input/output error\na: lfs df => [OST:7]");
     assert_eq!((site.count("format-begun", "spare"), site.count("formatted", "spare")), (3, 1));
     assert_eq!(site.violations(), []);
+}
+
+#[test]
+fn a_real_raw_log_is_reduced_to_the_records_that_lctl_prints() {
+    let raw = include_str!("../data/lustre/llog_print.raw.txt");
+    let active = coordinatool::ha::file_system::llog::active_records(raw);
+    assert_eq!(active, include_str!("../data/lustre/llog_print.not-raw.txt"));
 }
 
 #[test]

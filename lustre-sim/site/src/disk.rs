@@ -8,6 +8,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use crate::mgs::Mgs;
+use crate::nids::split_nodes;
 
 // `LDD_F_*` in `include/uapi/linux/lustre/lustre_disk.h`.
 pub const MDT: u32 = 0x1;
@@ -93,7 +94,7 @@ impl Mountdata {
 
     /// `server_make_name` in `include/uapi/linux/lustre/lustre_disk.h`.
     pub fn label(&self) -> String {
-        let marks = [(VIRGIN, ':'), (WRITECONF, '=')];
+        let marks = [(WRITECONF, '='), (VIRGIN, ':')];
         self.name_with(marks.iter().find(|(flag, _)| self.has(*flag)).map_or('-', |(_, mark)| *mark))
     }
 
@@ -108,6 +109,6 @@ impl Mountdata {
     /// The hosts in `mgsnode` or `failover.node`, each as its NIDs with commas between them.
     pub fn nodes(&self, key: &str) -> Vec<String> {
         let values = self.parameters.iter().filter(|(name, _)| name == key);
-        values.flat_map(|(_, value)| value.split(':')).map(str::to_owned).collect()
+        values.flat_map(|(_, value)| split_nodes(value)).map(str::to_owned).collect()
     }
 }

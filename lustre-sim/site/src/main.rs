@@ -10,6 +10,7 @@ mod exit;
 mod host;
 mod ledger;
 mod mgs;
+mod nids;
 mod options;
 mod parameters;
 mod programs;

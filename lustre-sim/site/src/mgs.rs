@@ -179,6 +179,10 @@ impl Mgs {
         self.entries(log).filter_map(|entry| if let Entry::Setting(it) = entry { Some(it) } else { None })
     }
 
+    pub fn has_setting(&self, log: &str, pattern: &str) -> bool {
+        self.settings(log).any(|setting| setting.pattern == pattern)
+    }
+
     /// The targets that the reader of a log talks to, and where.
     pub fn connections(&self, log: &str) -> impl Iterator<Item = (&str, &[String])> + use<'_> {
         self.entries(log).filter_map(|entry| match entry {

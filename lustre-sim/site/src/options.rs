@@ -17,7 +17,15 @@ impl Options {
             let mut all = known.split_whitespace().map(|one| (one.trim_end_matches('='), one.ends_with('=')));
             let found = all.find(|(names, _)| names.split('|').any(|one| one == name));
             let found = found.map(|(names, has_value)| (names.split('|').next().unwrap_or(names), has_value));
-            found.ok_or_else(|| Exit::new(22, format!("{program}: unrecognized option '{name}'")))
+            found.ok_or_else(|| {
+                Exit::new(
+                    22,
+                    format!(
+                        "{program}: unrecognized option '{}{name}'",
+                        if name.len() > 1 { "--" } else { "-" }
+                    ),
+                )
+            })
         };
         let mut options = Self::default();
         let mut rest = arguments.iter().cloned();

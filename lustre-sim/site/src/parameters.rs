@@ -153,6 +153,7 @@ impl Tree {
             systems.entry(mgs::fsname(target)).or_default().push(target);
         }
         self.show(format!("{own}/filesystems"), systems.keys().copied().collect::<Vec<_>>().join("\n"));
+        self.show(format!("{own}/live/{PARAMS}"), format!("fsname: {PARAMS}\nflags: 0x20     gen: 1"));
         for (name, targets) in systems {
             let text =
                 format!("fsname: {name}\nflags: 0x20     gen: {}\n{}", targets.len(), targets.join("\n"));

@@ -4,6 +4,9 @@ use rustix::io::Errno;
 
 use crate::mgs::{self, Mgs, Setting};
 
+/// Parameters that are set for all MDTs at once, and copied to the clients.
+pub const SQUASH: [&str; 2] = ["root_squash", "nosquash_nids"];
+
 /// The logs and settings for `DEVICE.KIND.NAME=VALUE`. A kind that is not known is ignored, as by the real one.
 pub fn settings(logs: &Mgs, operand: &str, delete: bool) -> Result<Vec<(String, Setting)>, Errno> {
     let (key, value) = operand.split_once('=').or(delete.then_some((operand, ""))).ok_or(Errno::INVAL)?;
@@ -27,6 +30,8 @@ pub fn settings(logs: &Mgs, operand: &str, delete: bool) -> Result<Vec<(String, 
             let all = logs.logs.keys().filter(|log| mgs::fsname(log) == system);
             all.map(|log| (log.clone(), setting.clone())).collect()
         }
+        ("quota", _) => quota(logs, system, name, if delete { "none" } else { value })?,
+        ("llite", _) | ("mdt", true) if SQUASH.contains(&name) => return Err(Errno::INVAL),
         ("llite", false) => vec![setting(&client, &client, &format!("llite.{system}-*"))],
         ("osc" | "mdc", true) => {
             let mut all =
@@ -39,7 +44,14 @@ pub fn settings(logs: &Mgs, operand: &str, delete: bool) -> Result<Vec<(String, 
         }
         ("llite", true) | ("osc" | "mdc", false) => return Err(Errno::INVAL),
         ("mdt", false) => {
-            logs.mdts(system).iter().map(|mdt| setting(mdt, mdt, &format!("mdt.{mdt}"))).collect()
+            let mut all: Vec<_> =
+                logs.mdts(system).iter().map(|mdt| setting(mdt, mdt, &format!("mdt.{mdt}"))).collect();
+            if SQUASH.contains(&name) {
+                let (log, mut copy) = setting(&client, &client, &format!("llite.{system}-*"));
+                copy.record = copy.record.replace("parameter: mdt.", "parameter: llite.");
+                all.push((log, copy));
+            }
+            all
         }
         ("lov", true) => vec![setting(device, &format!("{device}-mdtlov"), &format!("lod.{device}-mdtlov"))],
         ("mdt" | "mdd" | "lod", true) => own(kind),
@@ -48,6 +60,23 @@ pub fn settings(logs: &Mgs, operand: &str, delete: bool) -> Result<Vec<(String, 
         ("mdd" | "lod" | "ost" | "osd", false) => return Err(Errno::NODEV),
         _ => Vec::new(),
     })
+}
+
+/// `mgs_write_log_quota`: into the logs of all targets.
+fn quota(logs: &Mgs, system: &str, pool: &str, value: &str) -> Result<Vec<(String, Setting)>, Errno> {
+    let directory = match pool {
+        _ if value != "none" && !value.contains(['u', 'g', 'p']) => return Err(Errno::INVAL),
+        "mdt" => "quota_slave_md",
+        "ost" => "quota_slave_dt",
+        _ => return Err(Errno::INVAL),
+    };
+    let setting = Setting {
+        pattern: format!("osd-*.{system}-*.{directory}.enabled"),
+        value: value.to_owned(),
+        record: format!("conf_param, device: {system}, parameter: quota.{pool}={value}"),
+    };
+    let targets = logs.targets.iter().filter(|target| mgs::fsname(target) == system);
+    Ok(targets.map(|log| (log.clone(), setting.clone())).collect())
 }
 
 /// `mgs_write_log_sys`. It wants a number even to delete one, so that cannot be done.

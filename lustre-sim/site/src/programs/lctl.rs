@@ -5,15 +5,19 @@ use std::collections::BTreeSet;
 use rustix::io::Errno;
 
 use super::conf_param;
-use crate::exit::{Exit, Result};
+use crate::exit::{Exit, Result, strerror};
 use crate::host::Host;
 use crate::mgs::{self, Entry, PARAMS, Setting};
+use crate::nids::{canonical_node, split_nodes};
 use crate::options::Options;
 use crate::parameters::{Tree, matcher, path_of, resolve_link};
 use crate::site::Site;
 
 /// `llog_print` fetches this many records at a time (`jt_llog_print_iter`).
 const RECORDS_PER_BATCH: usize = 64;
+
+/// Printed last whenever the search for a device has failed.
+const NO_DEVICES: &str = "Reader error: 'No devices found' at 0";
 
 /// One call.
 struct Lctl<'a> {
@@ -26,7 +30,10 @@ pub fn run(host: &Host, arguments: &[String]) -> Result {
     let arguments = match arguments {
         [option, device, rest @ ..] if option == "--device" => {
             if device.trim_start_matches('$') != "MGS" || lctl.mgs().is_err() {
-                return Err(Exit::errno(Errno::INVAL, format_args!("No device found for name {device}")));
+                return Err(Exit::new(
+                    1,
+                    format!("No device found for name {device}: Invalid argument\n{NO_DEVICES}"),
+                ));
             }
             rest
         }
@@ -91,10 +98,17 @@ fn each(operands: &[String], mut run: impl FnMut(&str) -> Result) -> Result {
 impl Lctl<'_> {
     /// The serial of the disk of the MGS that runs here.
     fn mgs(&self) -> Result<String> {
+        self.mgs_for("")
+    }
+
+    /// The same for a command that adds a line of its own to the error.
+    fn mgs_for(&self, own_line: &str) -> Result<String> {
         let mount = self.site.mounts(self.host).iter().find(|mount| mount.is_mgs);
-        mount
-            .map(|mount| mount.mgs.clone())
-            .ok_or_else(|| Exit::new(19, "This command must be run on the MGS."))
+        mount.map(|mount| mount.mgs.clone()).ok_or_else(|| {
+            let first =
+                "No device found for name MGS: Invalid argument\nThis command must be run on the MGS.";
+            Exit::new(Errno::NODEV.raw_os_error(), format!("{first}\n{own_line}{NO_DEVICES}"))
+        })
     }
 
     fn list_devices(&self) -> Result {
@@ -142,18 +156,51 @@ impl Lctl<'_> {
         if options.operands.is_empty() {
             return Err(usage("set_param"));
         }
-        each(&options.operands, |operand| {
+        let split = |operand: &str| {
             let wrong = || Exit::errno(Errno::INVAL, format_args!("error: set_param: setting {operand}"));
             let (name, value) =
                 operand.split_once('=').or(delete.then_some((operand, ""))).ok_or_else(wrong)?;
-            if !delete && !options.has("permanent") {
-                return self.set_here(name, value, options.has("no-name"));
-            }
-            // Nobody looks whether there is such a parameter.
-            let record = format!("set_param, device: general, parameter: {name}, value: {value}");
-            let setting = Setting { pattern: name.to_owned(), value: value.to_owned(), record };
-            self.publish(&self.mgs()?, PARAMS, &setting, delete)
-        })
+            Ok::<_, Exit>((name.to_owned(), value.to_owned()))
+        };
+        if delete || options.has("permanent") {
+            return each(&options.operands, |operand| {
+                let (name, value) = split(operand)?;
+                self.set_permanently(&name, &value, delete)
+            });
+        }
+        // Every failure is printed, but the exit code is that of the last assignment.
+        let mut result = Ok(());
+        for operand in &options.operands {
+            let (name, value) = split(operand)?;
+            result =
+                self.set_here(&name, &value, options.has("no-name")).map_err(|Exit { code, message }| {
+                    eprintln!(
+                        "{message}\nerror: set_param: setting '{}'='{value}': {}",
+                        path_of(&name),
+                        strerror(code)
+                    );
+                    Exit::new(code, "")
+                });
+        }
+        result
+    }
+
+    /// The MGS does not check that the parameter exists (`mgs_set_param2` in `lustre/mgs/mgs_llog.c`).
+    fn set_permanently(&mut self, name: &str, value: &str, delete: bool) -> Result {
+        const FAILED: &str = "error: executing set_param";
+        let mgs = self.mgs_for(&format!("{FAILED}: No such device\n"))?;
+        let logs = self.site.disk(&mgs)?.mgs;
+        if name.starts_with("llite.") && conf_param::SQUASH.iter().any(|leaf| name.ends_with(leaf)) {
+            return Err(Exit::errno(Errno::INVAL, FAILED));
+        } else if delete && !logs.has_setting(PARAMS, name) {
+            return Err(Exit::errno(Errno::NOENT, FAILED));
+        }
+        let devices = name.split_once('.').map_or("", |(_, rest)| rest);
+        let mut systems = logs.targets.iter().map(|target| mgs::fsname(target));
+        let device = systems.find(|system| devices.contains(system)).unwrap_or("general");
+        let record = format!("set_param, device: {device}, parameter: {name}, value: {value}");
+        let setting = Setting { pattern: name.to_owned(), value: value.to_owned(), record };
+        self.publish(&mgs, PARAMS, &setting, delete)
     }
 
     fn set_here(&mut self, pattern: &str, value: &str, is_quiet: bool) -> Result {
@@ -162,11 +209,13 @@ impl Lctl<'_> {
             return Err(no_parameter("set_param", pattern));
         }
         for (path, parameter) in tree.matching(pattern) {
-            if !parameter.takes(value) {
-                let errno = if parameter.is_writable { Errno::INVAL } else { Errno::ACCESS };
+            let file = format!("/sys/fs/lustre/{path}");
+            if !parameter.is_writable {
+                return Err(Exit::errno(Errno::ACCESS, format_args!("error: set_param: opening '{file}'")));
+            } else if !parameter.takes(value) {
                 return Err(Exit::errno(
-                    errno,
-                    format_args!("error: set_param: setting /sys/fs/lustre/{path}={value}"),
+                    Errno::INVAL,
+                    format_args!("error: set_param: setting {file}={value}"),
                 ));
             }
             self.site.machine(self.host).values.insert(resolve_link(path), value.to_owned());
@@ -180,9 +229,17 @@ impl Lctl<'_> {
 
     fn conf_param(&mut self, options: &Options) -> Result {
         let [operand] = options.operands.as_slice() else { return Err(usage("conf_param")) };
-        let (mgs, delete) = (self.mgs()?, options.has("d"));
-        let settings = conf_param::settings(&self.site.disk(&mgs)?.mgs, operand, delete);
-        for (log, setting) in settings.map_err(|errno| Exit::errno(errno, "error: conf_param"))? {
+        let failed = |errno| Exit::errno(errno, "error: conf_param");
+        let mgs = self.mgs_for("error: conf_param: No such device\n")?;
+        let (logs, delete) = (self.site.disk(&mgs)?.mgs, options.has("d"));
+        let settings = conf_param::settings(&logs, operand, delete).map_err(failed)?;
+        // Quota goes into all logs, and `mgs_write_log_direct_all` ignores those that do not have it.
+        let is_missing =
+            settings.first().is_some_and(|(log, setting)| !logs.has_setting(log, &setting.pattern));
+        if delete && is_missing && !operand.contains(".quota.") {
+            return Err(failed(Errno::NOENT));
+        }
+        for (log, setting) in settings {
             self.publish(&mgs, &log, &setting, delete)?;
         }
         Ok(())
@@ -206,7 +263,7 @@ impl Lctl<'_> {
         let [log] = options.operands.as_slice() else { return Err(usage("llog_print")) };
         let logs = self.site.disk(&self.mgs()?)?.mgs;
         if log != PARAMS && !logs.logs.contains_key(log) {
-            return Err(Exit::errno(Errno::NOENT, "OBD_IOC_LLOG_PRINT failed"));
+            return Err(Exit::errno(Errno::NOENT, format_args!("{log}: OBD_IOC_LLOG_PRINT failed")));
         }
         let limit = |name, default| options.value(name).and_then(|text| text.parse().ok()).unwrap_or(default);
         let (start, end) = (limit("start", 1), limit("end", usize::MAX));
@@ -237,10 +294,7 @@ impl Lctl<'_> {
         if self.site.change_disk(&self.mgs()?, |disk| disk.mgs.cancel(log, index))? {
             return Ok(());
         }
-        Err(Exit::new(
-            1,
-            format!("llog_cancel: cancel catalog '{log}:{index}' failed: No such file or directory"),
-        ))
+        Err(Exit::errno(Errno::NOENT, format_args!("llog_cancel: cancel catalog '{log}:{index}' failed")))
     }
 
     /// Only while nothing but the MGS runs (`mgs_replace_nids` in `lustre/mgs/mgs_llog.c`).
@@ -250,10 +304,12 @@ impl Lctl<'_> {
         let mut near = self.site.all_mounts().filter(|(host, mount)| *host == self.host || mount.mgs == mgs);
         if near.any(|(_, mount)| !mount.is_mgs || mount.target.is_some()) {
             return Err(Exit::errno(Errno::INPROGRESS, "error: replace_nids"));
-        } else if mgs::fsname(target).is_empty() || nids.split([',', ':']).any(|nid| !nid.contains('@')) {
+        } else if mgs::fsname(target).is_empty()
+            || split_nodes(nids).flat_map(|node| node.split(',')).any(|nid| !nid.contains('@'))
+        {
             return Err(Exit::errno(Errno::INVAL, "error: replace_nids"));
         }
-        let replace = |nodes: &mut Vec<String>| *nodes = nids.split(':').map(str::to_owned).collect();
+        let replace = |nodes: &mut Vec<String>| *nodes = split_nodes(nids).map(canonical_node).collect();
         Ok(self.site.change_disk(&mgs, |disk| disk.mgs.change_nodes(target, replace))?)
     }
 

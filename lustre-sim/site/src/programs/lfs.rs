@@ -60,7 +60,12 @@ impl Client {
         let site = host.site()?;
         let mut clients = site.mounts(&host.name).iter().filter(|mount| mount.serial.is_none());
         let mount = clients.find(|mount| path.is_none_or(|path| Path::new(path).starts_with(&mount.point)));
-        let missing = || Exit::errno(Errno::NODEV, format_args!("lfs: {}", path.unwrap_or("no client")));
+        let missing = || match path {
+            Some(path) if host.resolve(path).is_none() => {
+                Exit::errno(Errno::NOENT, format_args!("lfs: failed for '{path}'"))
+            }
+            _ => Exit::errno(Errno::NODEV, format_args!("lfs: {}", path.unwrap_or("no client"))),
+        };
         let mount = mount.ok_or_else(missing)?.clone();
         let logs = site.disk(&mount.mgs)?.mgs;
         let target = |(name, nodes): (&str, _)| {
@@ -100,6 +105,10 @@ impl Client {
     }
 
     fn find(&self, below: &str, ost: Option<&str>) -> Result {
+        if let Some(ost) = ost.filter(|ost| !self.targets.iter().any(|target| target.is(ost))) {
+            eprintln!("lfs find: invalid obduuid '{ost}'");
+            return Err(Exit::errno(Errno::INVAL, format_args!("lfs: failed for '{}{below}'", self.point)));
+        }
         for (target, file) in self.files()? {
             if Path::new(&file).starts_with(below) && ost.is_none_or(|ost| target.is(ost)) {
                 println!("{}{file}", self.point);

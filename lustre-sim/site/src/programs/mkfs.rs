@@ -3,6 +3,7 @@
 use crate::disk::{Disk, MDT, MGS, Mountdata, NEED_INDEX, NO_PRIMNODE, OST, UPDATE, VIRGIN, WRITECONF};
 use crate::exit::{Exit, Result, strerror};
 use crate::host::Host;
+use crate::nids::{canonical_node, split_nodes};
 use crate::options::Options;
 use crate::site::Site;
 
@@ -30,7 +31,12 @@ pub fn mkfs(host: &Host, arguments: &[String]) -> Result {
     }
     let mut data = Mountdata { flags: NEED_INDEX | UPDATE | VIRGIN, ..Mountdata::default() };
     call.edit(&mut data)?;
-    call.complete(&mut data)?;
+    call.check(&data)?;
+    if host.resolve(&call.path).is_none() {
+        eprintln!("mkfs.lustre: {} apparently does not exist", call.path);
+        return Err(call.fatal(2, "unable to prepare backend (2)"));
+    }
+    call.complete(&mut data);
     if call.is_dry_run() {
         return Ok(());
     }
@@ -82,11 +88,12 @@ pub fn tunefs(host: &Host, arguments: &[String]) -> Result {
         data.flags |= UPDATE;
     }
     call.edit(&mut data)?;
-    if data == before && !call.options.has("erase-params") {
+    if call.options.given.iter().all(|(name, _)| ["dryrun", "quiet", "verbose"].contains(name)) {
         call.say("exiting because there is no change.");
         return Ok(());
     }
-    call.complete(&mut data)?;
+    call.check(&data)?;
+    call.complete(&mut data);
     if call.is_dry_run() {
         return Ok(());
     }
@@ -106,7 +113,9 @@ pub fn tunefs(host: &Host, arguments: &[String]) -> Result {
 
 impl<'a> Call<'a> {
     fn new(program: &'static str, known: &'static str, host: &'a Host, arguments: &[String]) -> Result<Self> {
-        let options = Options::parse(program, known, arguments)?;
+        let options = Options::parse(program, known, arguments).map_err(|Exit { code, message }| {
+            Exit::new(code, format!("{message}\n{program}: exiting with {code} ({})", strerror(code)))
+        })?;
         let problem = match options.operands.as_slice() {
             [path] => return Ok(Self { program, host, path: path.clone(), options }),
             [] => format!(
@@ -188,18 +197,19 @@ impl<'a> Call<'a> {
     }
 
     fn add_node(&self, data: &mut Mountdata, key: &str, nids: &str) -> Result {
-        if let Some(bad) = nids.split([',', ':']).find(|nid| !nid.contains('@')) {
+        if let Some(bad) = split_nodes(nids).flat_map(|node| node.split(',')).find(|nid| !nid.contains('@')) {
             return Err(self.wrong(&format!("Cannot resolve hostname '{bad}'.")));
         }
+        let nids = split_nodes(nids).map(canonical_node).collect::<Vec<_>>().join(":");
         match data.parameters.iter_mut().find(|(name, _)| name == key) {
             Some((_, present)) => *present += &format!(":{nids}"),
-            None => data.parameters.push((key.to_owned(), nids.to_owned())),
+            None => data.parameters.push((key.to_owned(), nids)),
         }
         Ok(())
     }
 
-    /// Checks what is to be written, adds the defaults, and shows it.
-    fn complete(&self, data: &mut Mountdata) -> Result {
+    /// Rejects data that lacks a required option.
+    fn check(&self, data: &Mountdata) -> Result {
         let may_lack_mgs = self.program == "tunefs.lustre"
             && (self.options.has("dryrun") || self.options.has("erase-params"));
         let lacks_mgs = !data.has(MGS) && data.nodes("mgsnode").is_empty() && !may_lack_mgs;
@@ -210,9 +220,11 @@ impl<'a> Call<'a> {
             (lacks_mgs, "Must specify --mgsnode"),
             (data.has(MDT | OST) && data.fsname.is_empty(), "Must specify --fsname for MDT/OST device"),
         ];
-        if let Some((_, problem)) = problems.iter().find(|(is, _)| *is) {
-            return Err(self.fatal(22, problem));
-        }
+        problems.iter().find(|(is, _)| *is).map_or(Ok(()), |(_, problem)| Err(self.fatal(22, problem)))
+    }
+
+    /// Adds the defaults, and prints the result.
+    fn complete(&self, data: &mut Mountdata) {
         if data.has(MDT | OST) && data.has(NEED_INDEX) {
             eprintln!(
                 "warning: {}: for Lustre 2.4 and later, the target index must be specified with --index",
@@ -228,7 +240,6 @@ impl<'a> Call<'a> {
                 format!("{}errors=remount-ro", if data.has(OST) { "" } else { "user_xattr," });
         }
         self.show("Permanent disk data", &data.label(), data);
-        Ok(())
     }
 
     fn is_dry_run(&self) -> bool {

@@ -8,6 +8,7 @@ use crate::disk::{MDT, MGS, Mountdata, NEED_INDEX, OST, UPDATE, VIRGIN, WRITECON
 use crate::exit::{Exit, Result};
 use crate::host::Host;
 use crate::mgs::client_log;
+use crate::nids::{canonical_node, split_nodes};
 use crate::options::Options;
 use crate::site::{Mount, Site};
 
@@ -63,7 +64,7 @@ pub fn umount(host: &Host, arguments: &[String]) -> Result {
 impl Call<'_> {
     fn client(&self, nodes: &str, fsname: &str) -> Result {
         let mut site = self.host.site()?;
-        let mgs_nodes: Vec<String> = nodes.split(':').map(str::to_owned).collect();
+        let mgs_nodes: Vec<String> = split_nodes(nodes).map(canonical_node).collect();
         let mgs = site.find_mgs(&mgs_nodes).ok_or_else(|| self.failed(Errno::IO))?;
         let (logs, first) = (site.disk(&mgs)?.mgs, format!("{fsname}-MDT0000"));
         let root = logs.connections(&client_log(fsname)).find(|(target, _)| *target == first);
