@@ -52,6 +52,24 @@ fn a_directory_comes_back_at_its_pace() {
 }
 
 #[test]
+fn the_restore_command_does_not_count_as_a_read() {
+    let bed = Testbed::start("ahead-explicit");
+    let _daemon = Daemon::start(&bed, &settings("directory"));
+    let _mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
+    let files = FileSet::create(&bed, 0..6);
+    release(&files, "");
+    let named = [files.path(0), files.path(2)];
+    let output = bed.client_with_lustre(
+        &["restore", "--wait", named[0].to_str().unwrap(), named[1].to_str().unwrap()],
+        "",
+    );
+    assert!(output.status.success(), "{output:?}");
+    // Reads in the other directory come later, so file 4 would be requested before file 5 is back.
+    read(&files, &[1, 3]);
+    wait_for_exactly(&bed, &files, &[0, 1, 2, 3, 5]);
+}
+
+#[test]
 fn what_was_archived_with_one_hint_comes_back_after_a_restart() {
     let bed = Testbed::start("ahead-hint");
     let index = bed.directory().join("hints");

@@ -37,6 +37,54 @@ fn a_missing_copy_is_the_worst_alert_there_is() {
     assert!(!says(&bed, &["status"]).contains("DATA LOST"));
 }
 
+#[test]
+fn a_mover_without_its_archive_fails_no_restore_and_is_taken_out() {
+    let bed = Testbed::start("seen-unmounted");
+    let daemon = Daemon::start(&bed, &Settings::new().line("archive_id 1"));
+    let _good = MoverSettings::new(&bed, "good", 1).start(&bed);
+    let files = FileSet::create(&bed, 0..12);
+    files.archive(&Request::archive(1));
+    files.wait_archived();
+    files.wait_ended();
+    files.release();
+    let _bad = MoverSettings::new(&bed, "bad", 2).own_archive(&bed).start(&bed);
+    daemon.wait_mover("bad");
+    files.restore(&Request::default());
+    files.wait_restored();
+    files.check_contents();
+    files.wait_ended();
+    files.check_each_done_once("RESTORE");
+    bed.wait("the quarantine is reported", || says(&bed, &["status"]).contains("mover bad is in quarantine"));
+    assert!(!daemon.log().contains("DATA LOST"));
+}
+
+#[test]
+fn a_truncated_copy_is_not_restored_until_its_size_is_accepted() {
+    let bed = Testbed::start("seen-truncated");
+    let _daemon = Daemon::start(&bed, &Settings::new().line("archive_id 1"));
+    let mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
+    let files = FileSet::create(&bed, 0..1);
+    std::fs::write(files.path(0), [7; 5000]).unwrap();
+    files.archive(&Request::archive(1));
+    files.wait_archived();
+    files.wait_ended();
+    files.release();
+    let truncate = |path| std::fs::File::options().write(true).open(path).unwrap().set_len(100).unwrap();
+    truncate(std::fs::read_dir(mover.archive()).unwrap().next().unwrap().unwrap().path());
+    files.restore(&Request::default());
+    bed.wait("the loss is reported", || says(&bed, &["status"]).contains("DATA LOST"));
+    files.wait_ended();
+    assert_ne!(files.states()[0] & harness::RELEASED, 0);
+    assert_eq!(std::fs::metadata(files.path(0)).unwrap().len(), 5000);
+    assert!(mover.log().contains("the copy has 100 bytes, but the file had 5000"), "{}", mover.log());
+
+    truncate(files.path(0));
+    files.restore(&Request::default());
+    bed.wait("the file is restored", || files.states()[0] & harness::RELEASED == 0);
+    assert_eq!(std::fs::read(files.path(0)).unwrap(), [7; 100]);
+    bed.wait("the alert is cleared", || !says(&bed, &["status"]).contains("DATA LOST"));
+}
+
 /// A file that is gone needs no copy.
 #[test]
 fn a_restore_of_a_file_that_is_gone_is_no_loss() {
@@ -90,6 +138,10 @@ fn what_waits_at_its_mdt_is_explained() {
     let why = says(&bed, &["explain", &fids[0]]);
     assert!(why.contains("ARCHIVE waits at its MDT") && why.contains("max_requests are in use"), "{why}");
     assert!(says(&bed, &["explain", &fids[1]]).contains("no request is here"));
+    let exit_code = |arguments: &[&str]| bed.client(arguments, "").status.code();
+    assert_eq!(exit_code(&["explain", &fids[0]]), Some(0));
+    assert_eq!(exit_code(&["explain", "--json", &fids[0]]), Some(0));
+    assert_eq!(exit_code(&["explain", &fids[1]]), Some(3));
 
     let lists =
         ["hsm_control", "hsm.max_requests", "hsm.actions"].map(|name| bed.lustre().parameter_text(name));
@@ -106,6 +158,7 @@ fn what_waits_at_its_mdt_is_explained() {
     bed.lustre().set_parameter("hsm.max_requests", "1");
     bed.lustre().set_parameter("hsm_control", "enabled");
     daemon.wait_known(1);
+    assert!(!says(&bed, &["status"]).contains("not handed over"));
     files.part(2..3).archive(&Request::archive(1));
     let lists = ["hsm_control", "hsm.max_requests"].map(|name| bed.lustre().parameter_text(name));
     bed.client(&["reconcile", "-"], &lists.join("\n"));

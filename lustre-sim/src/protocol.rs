@@ -48,6 +48,8 @@ pub const OP_GET_LAYOUT: u64 = (1 << 32) + 3;
 pub const OP_SET_LAYOUT: u64 = (1 << 32) + 4;
 /// Attributes by name in `.lustre/fid` (the argument of `IOC_MDC_GETFILEINFO_V2`): the body is the FID.
 pub const OP_GETATTR: u64 = (1 << 32) + 5;
+/// The extended attribute `trusted.som` of the file behind the first descriptor.
+pub const OP_GET_SOM: u64 = (1 << 32) + 16;
 
 const REQUEST_HEAD: usize = 32;
 const REPLY_HEAD: usize = 16;

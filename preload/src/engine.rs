@@ -222,6 +222,7 @@ impl Engine {
         let event = match record.kind {
             Kind::Begun => Event::Begun { key },
             Kind::Ended => Event::Ended(End { key, dfid, status, unheard, cancel }),
+            Kind::NoCopy => Event::Withheld(End { key, dfid, status, unheard, cancel }),
             Kind::Abandoned => Event::Abandoned { key },
         };
         self.feed(event);

@@ -22,6 +22,7 @@ mod memory;
 mod net;
 mod real;
 mod record;
+mod restore_size;
 mod shared;
 
 use std::ffi::{CStr, c_char, c_int};
@@ -39,6 +40,7 @@ use engine::Chore;
 use handle::Handle;
 use real::{Ct, Hcp};
 use record::{Kind, Record};
+use restore_size::Shortfall;
 
 /// How long begin and progress wait for a lapsed lease before they give an action up.
 const LEASE_PATIENCE: Duration = Duration::from_secs(3);
@@ -282,7 +284,14 @@ pub unsafe extern "C" fn llapi_hsm_action_begin(
         if let Err(rc) = admit(&attempt) {
             return rc;
         }
+        let removes = attempt.action == abi::HSMA_REMOVE;
+        if removes && !handle.shared.try_begin_remove(&attempt.key) {
+            return -libc::ECANCELED;
+        }
         let rc = call();
+        if removes && rc != 0 {
+            handle.shared.end_remove(&attempt.key);
+        }
         if rc == 0 {
             // SAFETY: begin succeeded, so there is a handle.
             attempts::insert(unsafe { *phcp } as usize, &attempt);
@@ -380,25 +389,31 @@ pub unsafe extern "C" fn llapi_hsm_action_progress(
         if attempt.action != abi::HSMA_RESTORE {
             return call();
         }
-        // The first progress under the volatile file's FID would bind the restore to this mover for ever (Lustre
-        // mdt_coordinator.c): another could never finish it. The file's own FID does not.
-        let progress = hsm_progress {
-            hp_fid: lu_fid::from(key.fid),
-            hp_cookie: key.cookie,
-            // SAFETY: not null, and the caller passes an extent.
-            hp_extent: unsafe { he.read_unaligned() },
-            hp_flags: hp_flags as u16,
-            ..hsm_progress::default()
-        };
-        // SAFETY: the argument of this request is a struct hsm_progress.
-        let rc = unsafe { libc::ioctl(handle.mnt_fd(), ioctl::HSM_PROGRESS, &progress) };
-        if rc < 0 { -io::Error::last_os_error().raw_os_error().unwrap_or(libc::EIO) } else { rc }
+        // SAFETY: not null, and the caller passes an extent.
+        restore_progress(&attempt, unsafe { he.read_unaligned() }, hp_flags)
     })
+}
+
+/// Reports the progress of a restore to its MDT. Returns 0 or a negative errno.
+fn restore_progress(attempt: &Attempt, extent: hsm_extent, hp_flags: c_int) -> c_int {
+    // The first progress under the volatile file's FID would bind the restore to this mover for ever (Lustre
+    // mdt_coordinator.c): another could never finish it. The file's own FID does not.
+    let progress = hsm_progress {
+        hp_fid: lu_fid::from(attempt.key.fid),
+        hp_cookie: attempt.key.cookie,
+        hp_extent: extent,
+        hp_flags: hp_flags as u16,
+        ..hsm_progress::default()
+    };
+    // SAFETY: the argument of this request is a struct hsm_progress.
+    let rc = unsafe { libc::ioctl(attempt.handle.mnt_fd(), ioctl::HSM_PROGRESS, &progress) };
+    if rc < 0 { -io::Error::last_os_error().raw_os_error().unwrap_or(libc::EIO) } else { rc }
 }
 
 /// Ends an action at the MDT through the real library, and at the server.
 ///
 /// The end of an attempt that was stopped frees everything but does not reach the request: it may be another mover's.
+/// A restore that wrote less than the released file had fails with EBADMSG.
 ///
 /// # Safety
 ///
@@ -423,31 +438,115 @@ pub unsafe extern "C" fn llapi_hsm_action_end(
         let Some(attempt) = attempts::take(hcp as usize) else { return call(hp_flags, errval) };
         let Attempt { key, handle, .. } = attempt;
         let _inside = handle.enter();
-        // That the cancel succeeded, the MDT would take for the success of what was cancelled (it knows one cookie for both):
-        // a file would be called archived without a copy.
-        let errval = if attempt.action == abi::HSMA_CANCEL && errval == 0 { libc::ECANCELED } else { errval };
-        if attempt.action != abi::HSMA_CANCEL && !handle.is_dead() && must_withhold(&attempt, errval) {
+        let is_cancel = attempt.action == abi::HSMA_CANCEL;
+        // SAFETY: the real begin made it, and it has not ended.
+        let is_short = errval == 0 && !handle.is_dead() && unsafe { is_short_restore(&attempt, hcp) };
+        let errval = match errval {
+            // That the cancel succeeded, the MDT would take for the success of what was cancelled (it knows one cookie for
+            // both): a file would be called archived without a copy.
+            0 if is_cancel => libc::ECANCELED,
+            0 if is_short => libc::EBADMSG,
+            errval => errval,
+        };
+        let rc = if let Some(reason) = reason_to_withhold(&attempt, errval) {
             // SAFETY: the real begin made it and nobody else uses it during end.
             unsafe { withhold(hcp) };
             let rc = call(0, if errval == 0 { libc::ESTALE } else { errval });
-            if !handle.shared.may_begin(&key) {
-                handle.tell(&record(&attempt, Kind::Abandoned, 0));
+            report_withheld(&attempt, reason, errval, rc)
+        } else {
+            let rc = call(hp_flags, errval);
+            // SAFETY: as above; end clears the place when it frees the handle.
+            if rc == -libc::EINVAL && unsafe { *phcp } == hcp && !hcp.is_null() {
+                attempts::insert(hcp as usize, &attempt);
+                return rc;
             }
-            handle.pump(false);
-            return rc;
+            let status = status_of(attempt.action, errval, rc);
+            let unheard = errval == 0 && status != 0 && !is_cancel;
+            handle.tell(&Record { unheard, ..record(&attempt, Kind::Ended, status) });
+            rc
+        };
+        if attempt.action == abi::HSMA_REMOVE {
+            handle.shared.end_remove(&key);
         }
-        let rc = call(hp_flags, errval);
-        // SAFETY: as above; end clears the place when it frees the handle.
-        if rc == -libc::EINVAL && unsafe { *phcp } == hcp && !hcp.is_null() {
-            attempts::insert(hcp as usize, &attempt);
-            return rc;
-        }
-        let status = status_of(attempt.action, errval, rc);
-        let unheard = errval == 0 && status != 0 && attempt.action != abi::HSMA_CANCEL;
-        handle.tell(&Record { unheard, ..record(&attempt, Kind::Ended, status) });
         handle.pump(false);
-        rc
+        if is_short { -libc::EBADMSG } else { rc }
     })
+}
+
+/// Whether an attempt is a restore that wrote less than the released file had. Logs the sizes if so.
+///
+/// # Safety
+///
+/// `hcp` is the action of `attempt`, and has not ended.
+unsafe fn is_short_restore(attempt: &Attempt, hcp: *const Hcp) -> bool {
+    if attempt.action != abi::HSMA_RESTORE {
+        return false;
+    }
+    let fid = attempt.key.fid;
+    // SAFETY: the caller passes a live action, and it is a restore.
+    let shortfall = unsafe { restore_size::shortfall(attempt.handle, fid, hcp) };
+    let Some(Shortfall { released_bytes, restored_bytes }) = shortfall else { return false };
+    let text = format!(
+        "restore of {fid} failed: the copy has {restored_bytes} bytes, but the file had {released_bytes} bytes at its release. \
+         The file stays released. To accept the incomplete copy, run `truncate -s {restored_bytes}` on the file"
+    );
+    log::line(Level::Error, &text);
+    true
+}
+
+/// Why the end of an action does not reach the MDT.
+#[derive(Debug, Clone, Copy)]
+enum Withhold {
+    /// The attempt was stopped: the request may be another mover's by now.
+    Stopped,
+    /// The acknowledgement of a cancel, while the REMOVE is running. The MDT would keep the file marked as archived although
+    /// its copy is being deleted, so the REMOVE's own result must count.
+    RemoveIsRunning,
+    /// A restore found no usable copy. The error would fail blocked readers, and another mover may find the copy.
+    NoCopy,
+}
+
+fn reason_to_withhold(attempt: &Attempt, errval: c_int) -> Option<Withhold> {
+    let Attempt { key, handle, action, .. } = *attempt;
+    let errno = errval.saturating_abs();
+    if handle.is_dead() {
+        return None;
+    }
+    if action == abi::HSMA_CANCEL {
+        // With ENOSYS the copytool declines the cancel, and the request goes on.
+        return (errno != libc::ENOSYS && !handle.shared.try_cancel(&key))
+            .then_some(Withhold::RemoveIsRunning);
+    }
+    if must_withhold(attempt, errval) {
+        return Some(Withhold::Stopped);
+    }
+    let no_copy = action == abi::HSMA_RESTORE
+        && [libc::ENOENT, libc::EBADMSG].contains(&errno)
+        // The C version's daemon, which grants no leases, would never end the request at the MDT.
+        && handle.shared.has_lease()
+        // ENOENT also occurs if the file was deleted, or if a restarted MDT has forgotten the request.
+        && !engine::is_gone(handle, &key.fid)
+        && restore_progress(attempt, hsm_extent::default(), 0) == 0;
+    no_copy.then_some(Withhold::NoCopy)
+}
+
+/// Tells the daemon about an end that was withheld. `rc` is the result of the real end; returns the result for the copytool.
+fn report_withheld(attempt: &Attempt, reason: Withhold, errval: c_int, rc: c_int) -> c_int {
+    let Attempt { key, handle, .. } = attempt;
+    match reason {
+        Withhold::Stopped => {
+            if !handle.shared.may_begin(key) {
+                handle.tell(&record(attempt, Kind::Abandoned, 0));
+            }
+            return rc;
+        }
+        Withhold::RemoveIsRunning => {
+            log::line(Level::Warn, &format!("cancel of {key} ignored: its REMOVE has already begun"));
+            handle.tell(&record(attempt, Kind::Ended, libc::ENOSYS));
+        }
+        Withhold::NoCopy => handle.tell(&record(attempt, Kind::NoCopy, errval.saturating_abs())),
+    }
+    0
 }
 
 /// What the daemon hears of an end: the copytool's error, or the MDT's if there is none. ENOENT if the MDT has not even taken

@@ -25,6 +25,8 @@ pub type Begin =
 pub type Progress = unsafe extern "C" fn(*mut Hcp, *const hsm_extent, u64, c_int) -> c_int;
 /// `llapi_hsm_action_end`.
 pub type End = unsafe extern "C" fn(*mut *mut Hcp, *const hsm_extent, c_int, c_int) -> c_int;
+/// `llapi_hsm_action_get_fd`.
+pub type ActionFd = unsafe extern "C" fn(*const Hcp) -> c_int;
 /// `llapi_search_fsname`.
 pub type SearchFsname = unsafe extern "C" fn(*const c_char, *mut c_char) -> c_int;
 
@@ -79,6 +81,8 @@ real! {
     progress: Progress = c"llapi_hsm_action_progress";
     /// The real end.
     end: End = c"llapi_hsm_action_end";
+    /// A new descriptor of the file that an action reads or writes.
+    action_fd: ActionFd = c"llapi_hsm_action_get_fd";
     /// The name of the file system mounted at a path.
     search_fsname: SearchFsname = c"llapi_search_fsname";
 }

@@ -19,6 +19,8 @@ pub enum Kind {
     Ended,
     /// The end was withheld from the MDT.
     Abandoned,
+    /// A restore found no usable copy. Its error was withheld from the MDT, and the daemon decides.
+    NoCopy,
 }
 
 /// One record.
@@ -47,6 +49,7 @@ impl Record {
             Kind::Begun => 1,
             Kind::Ended => 2,
             Kind::Abandoned => 3,
+            Kind::NoCopy => 4,
         };
         let mut out = [0; LEN];
         let mut at = 0;
@@ -79,6 +82,7 @@ impl Record {
             1 => Kind::Begun,
             2 => Kind::Ended,
             3 => Kind::Abandoned,
+            4 => Kind::NoCopy,
             _ => return None,
         };
         let cookie = take(&mut rest).map(u64::from_ne_bytes)?;
@@ -113,6 +117,7 @@ mod tests {
             (Kind::Ended, 125, false, true),
             (Kind::Ended, 2, true, false),
             (Kind::Abandoned, -1, false, false),
+            (Kind::NoCopy, 74, false, false),
         ] {
             let record = Record {
                 kind,

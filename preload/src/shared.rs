@@ -3,7 +3,7 @@
 
 use std::io;
 use std::ptr::NonNull;
-use std::sync::atomic::{AtomicI32, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI32, AtomicU32, AtomicU64, Ordering, fence};
 
 use coordinatool::hsm::{Mono, RequestKey};
 use lustreapi_sys::Fid;
@@ -12,6 +12,9 @@ use lustreapi_sys::Fid;
 const SLOTS: usize = 1 << 17;
 /// Places where one request may be. When all are taken the oldest refusal is forgotten; by then its attempt is long over.
 const WINDOW: usize = 32;
+
+/// Counters of running REMOVEs. Requests share them by hash: after a collision a cancel is ignored, which is always safe.
+const REMOVE_COUNTERS: usize = 1 << 16;
 
 /// Never used.
 const EMPTY: u32 = 0;
@@ -83,6 +86,7 @@ pub struct Shared {
     /// Counts refusals.
     generation: AtomicU64,
     slots: [Slot; SLOTS],
+    running_removes: [AtomicU32; REMOVE_COUNTERS],
 }
 
 impl Shared {
@@ -158,10 +162,14 @@ impl Shared {
 
     /// Stops all attempts at a request and lets none begin.
     pub fn refuse(&self, key: &RequestKey) {
-        let generation = self.generation.fetch_add(1, Ordering::AcqRel) + 1;
+        self.block(key, self.generation.fetch_add(1, Ordering::AcqRel) + 1);
+    }
+
+    /// Lets no attempt begin, and stops those that began before `generation`.
+    fn block(&self, key: &RequestKey, generation: u64) {
         if let Some((slot, ..)) = self.known(key).next() {
             // In place, so that it is never unknown in between.
-            slot.generation.store(generation, Ordering::Release);
+            slot.generation.fetch_max(generation, Ordering::AcqRel);
             return slot.state.store(REFUSED, Ordering::Release);
         }
         let slot = loop {
@@ -200,6 +208,48 @@ impl Shared {
         for slot in self.known(key).map(|(slot, ..)| slot) {
             slot.state.store(REVIVED, Ordering::Release);
         }
+    }
+
+    fn running_removes(&self, key: &RequestKey) -> &AtomicU32 {
+        &self.running_removes[place(key) % REMOVE_COUNTERS]
+    }
+
+    /// Counts a REMOVE as running, unless it may not begin. [`Self::end_remove`] must follow a success.
+    ///
+    /// This and [`Self::try_cancel`] each write first and read afterwards, so in a race at least one of them fails.
+    pub fn try_begin_remove(&self, key: &RequestKey) -> bool {
+        self.running_removes(key).fetch_add(1, Ordering::SeqCst);
+        fence(Ordering::SeqCst);
+        let may_begin = self.may_begin(key);
+        if !may_begin {
+            self.end_remove(key);
+        }
+        may_begin
+    }
+
+    /// A REMOVE no longer runs.
+    pub fn end_remove(&self, key: &RequestKey) {
+        // A parent and its child can both end the same action, so the counter may be zero already.
+        let _ =
+            self.running_removes(key).fetch_update(Ordering::SeqCst, Ordering::SeqCst, |n| n.checked_sub(1));
+    }
+
+    /// Keeps a request from beginning, so that its cancel can be acknowledged. Fails if it is a REMOVE that has begun.
+    pub fn try_cancel(&self, key: &RequestKey) -> bool {
+        let is_removing = || self.running_removes(key).load(Ordering::SeqCst) > 0;
+        if is_removing() {
+            return false;
+        }
+        let was_allowed = self.may_begin(key);
+        self.block(key, 0);
+        fence(Ordering::SeqCst);
+        if !is_removing() {
+            return true;
+        }
+        if was_allowed {
+            self.revive(key);
+        }
+        false
     }
 
     /// Whether an attempt may begin.
@@ -284,6 +334,27 @@ mod tests {
             shared.revive(&key(1));
         }
         assert_eq!(shared.known(&key(1)).count(), 1);
+    }
+
+    #[test]
+    fn a_remove_and_its_cancel_never_both_succeed() {
+        let shared = Shared::new().unwrap();
+        assert!(shared.try_cancel(&key(1)) && !shared.try_begin_remove(&key(1)));
+        assert!(shared.try_begin_remove(&key(2)) && !shared.try_cancel(&key(2)));
+        assert!(!shared.is_stopped(&key(2), 0));
+        let barrier = std::sync::Barrier::new(2);
+        let race = |attempt: fn(&Shared, &RequestKey) -> bool| {
+            let at_once = |cookie| {
+                barrier.wait();
+                attempt(shared, &key(cookie))
+            };
+            (10..2000).map(at_once).collect::<Vec<bool>>()
+        };
+        std::thread::scope(|scope| {
+            let cancelled = scope.spawn(|| race(Shared::try_cancel));
+            let begun = race(Shared::try_begin_remove);
+            assert!(begun.into_iter().zip(cancelled.join().unwrap()).all(|both| both != (true, true)));
+        });
     }
 
     #[test]

@@ -136,6 +136,46 @@ fn a_cancel_and_the_cancelled_action_are_both_acknowledged() {
     puppet.finish();
 }
 
+/// A copytool that holds a REMOVE (item 0) and its cancel (item 1), and has begun neither.
+fn with_remove_and_cancel(server: &Server) -> (Puppet, Peer) {
+    let (mut puppet, mut peer) = server.puppet(&[]);
+    puppet.order("loop");
+    for action in [REMOVE, CANCEL] {
+        peer.expect("recv");
+        peer.work(1, &[item(action, 7, 7, "")]);
+        puppet.line("list");
+    }
+    peer.expect("recv");
+    (puppet, peer)
+}
+
+#[test]
+fn a_remove_does_not_begin_after_its_cancel_was_acknowledged() {
+    let server = Server::start();
+    let (mut puppet, mut peer) = with_remove_and_cancel(&server);
+    assert_eq!(puppet.call("begin-error 1"), 0);
+    assert_eq!(puppet.call("end 1 0"), 0);
+    assert_eq!(puppet.call("begin 0"), -libc::ECANCELED);
+    assert_eq!(peer.expect("done")["status"], libc::ECANCELED);
+    puppet.finish();
+}
+
+#[test]
+fn the_cancel_of_a_running_remove_is_not_acknowledged_to_the_mdt() {
+    let server = Server::start();
+    let (mut puppet, mut peer) = with_remove_and_cancel(&server);
+    assert_eq!(puppet.call("begin 0"), 0);
+    assert_eq!(puppet.call("begin-error 1"), 0);
+    assert_eq!(puppet.call("end 1 0"), 0);
+    assert_eq!(peer.expect("done")["goes_on"], 1);
+    assert_eq!(puppet.call("end 0 0"), 0);
+    assert_eq!(peer.expect("done")["status"], 0);
+    let asked = puppet.asked();
+    let ends: Vec<_> = asked.iter().filter(|line| line.starts_with("end cookie=0x7 ")).collect();
+    assert_eq!(ends, ["end cookie=0x7 oid=0x7 flags=0 errval=0"]);
+    puppet.finish();
+}
+
 /// An end that was sent but not acknowledged when the server went away. C 0.4: the done is "lost if the socket dies before
 /// send ('will resolve on reconnect' but the item is already deleted from its tree, so the server re-runs it)".
 #[test]

@@ -3,6 +3,11 @@
 pub(super) const ENOENT: i32 = 2;
 pub(super) const EBUSY: i32 = 16;
 pub(super) const ENOSYS: i32 = 38;
+/// The mover library ends a restore with this error if the copy is shorter than the released file. ext4 and XFS return it for a
+/// failed checksum, which also means that the copy is damaged.
+pub(super) const EBADMSG: i32 = 74;
+/// Errors of a restore or a remove which mean that the mover found no usable copy.
+pub(super) const NO_COPY: [i32; 2] = [ENOENT, EBADMSG];
 pub(super) const ECANCELED: i32 = 125;
 /// Those with which the MDT may take the same end later: EINTR, EIO, EAGAIN, EBUSY, ENODEV, ENOTCONN, ESHUTDOWN,
 /// ETIMEDOUT, EHOSTUNREACH, EINPROGRESS.

@@ -115,6 +115,9 @@ pub enum Message {
     Done(Done),
     /// `done` of a mover of ours whose copytool succeeded while the MDT did not take its end: the status is the MDT's.
     Unheard(Done),
+    /// `done` of a restore whose copytool found no usable copy. The mover library has not reported the error to the MDT, so
+    /// the request is still active there and blocked readers keep waiting.
+    Withheld(Done),
     /// `done` of a mover of ours that cannot cancel: it goes on with the request.
     GoesOn,
     /// `done` without cookie or FID.

@@ -39,6 +39,17 @@ pub struct Attempt {
     pub failed: Wall,
 }
 
+/// Whether a mover is left that could look for a copy which other movers did not find.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum UntriedMover {
+    /// One is connected and accepts requests.
+    Available,
+    /// All of them are disconnected, drained or in quarantine.
+    Unavailable,
+    /// Every known mover of the archive has been tried.
+    NoneLeft,
+}
+
 /// What the error of a mover says of the archive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Blame {

@@ -12,6 +12,8 @@ use crate::time::Mono;
 
 /// The data of a restore that nobody waits for yet.
 pub const HINT: &str = "ahead=1";
+/// The data of a restore that names its files and must not count as a read.
+pub const EXPLICIT_HINT: &str = "ahead=0";
 /// The most files of one set that are looked at in one go.
 pub const MAX_FILES: usize = 10_000;
 /// Reads of a set count together for so long, and it is restored once in that time.

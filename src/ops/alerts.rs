@@ -91,7 +91,7 @@ pub fn alerts(facts: &Facts<'_>) -> Vec<Alert> {
         let more = count.saturating_sub(files.len() as u64);
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
         let text = format!(
-            "DATA LOST: the archive has no copy of {}: {}{more}",
+            "DATA LOST: the archive has no copy of {}: {}{more} (a truncated copy counts as missing)",
             plural(count, "released file"),
             files.join(", ")
         );
@@ -224,6 +224,22 @@ pub fn alerts(facts: &Facts<'_>) -> Vec<Alert> {
     }
     alerts.sort_by_key(|alert| alert.severity);
     alerts
+}
+
+/// The alert for released files whose copies were not found while some movers could not be tried. `files` names the first ones.
+pub fn unconfirmed_copies_alert(count: u64, files: &[String]) -> Option<Alert> {
+    (count > 0).then(|| Alert {
+        severity: Severity::Warning,
+        kind: "copy_not_found".to_owned(),
+        about: String::new(),
+        text: format!(
+            "no copy found so far for {} (first: {}); the restores are repeated when the other movers of the archive are \
+             available",
+            plural(count, "released file"),
+            files.join(", ")
+        ),
+        command: Some("coordinatool-client movers".to_owned()),
+    })
 }
 
 /// What needs attention at the store.

@@ -13,7 +13,7 @@ mod text;
 
 pub use crate::hsm::Counters;
 pub use crate::hsm::reconcile::Reconciled;
-pub use alerts::{Alert, Facts, Severity, alerts, store_alerts};
+pub use alerts::{Alert, Facts, Severity, alerts, store_alerts, unconfirmed_copies_alert};
 pub use event::{Event, Kind as EventKind};
 pub use flow::{
     ByteCount, CancelReport, ClassLoad, DeadLetter, ErrorCount, Load, MdtLoad, Mover, NamedLoad, OwnerLoad,

@@ -22,9 +22,6 @@ const THREADS: usize = 4;
 const TOGETHER: usize = 32;
 /// After this long a file's owner is given up on.
 const DEADLINE: Duration = Duration::from_secs(10);
-/// Answers that are remembered, and for how long: a file that is archived is often released and restored soon.
-const REMEMBERED: usize = 65_536;
-const REMEMBER: Duration = Duration::from_secs(60);
 /// The longest name of a job that is taken (`LUSTRE_JOBID_SIZE` is 32, NUL included).
 const MAX_JOB: usize = 256;
 
@@ -42,7 +39,7 @@ impl Lookups {
             threads: THREADS,
             batch: TOGETHER,
             patience: Patience::SinceAsked(DEADLINE),
-            remembered: (REMEMBERED, REMEMBER),
+            remembered: (0, Duration::ZERO),
         };
         Pool::start(Owners(mount), sizes, tell).map(Self)
     }
@@ -62,6 +59,11 @@ impl Oracle for Owners {
 
     fn key(&(key, _): &Self::Question) -> RequestKey {
         key
+    }
+
+    /// A file's size can change between two requests: that is the usual reason for archiving it again.
+    fn lasts(_attributes: &Attributes) -> bool {
+        false
     }
 
     fn ask(&self, batch: &[Self::Question]) -> BTreeMap<Fid, Attributes> {

@@ -41,6 +41,8 @@ pub enum Event<'a> {
     },
     /// The copytool ended an action, and the MDT was told.
     Ended(End),
+    /// A restore found no usable copy, and the MDT was not told: the daemon tries another mover or reports the error.
+    Withheld(End),
     /// An attempt was given up without telling the MDT: a begin was refused, or the end was withheld because the lease had
     /// lapsed. The daemon gets the request back.
     Abandoned {

@@ -30,6 +30,8 @@ enum Stage {
 #[derive(Debug)]
 struct Unacked {
     end: End,
+    /// The MDT was not told of this end.
+    withheld: bool,
     /// What to claim it with at the next `ehlo`; `None` when the copytool still runs the request (a cancel was
     /// acknowledged) or the daemon never told us about it.
     item: Option<ActionItem>,
@@ -94,10 +96,10 @@ impl Flights {
     }
 
     /// The copytool has ended: the end waits to be sent.
-    pub(super) fn ended(&mut self, end: End) {
+    pub(super) fn ended(&mut self, end: End, withheld: bool) {
         self.moves += 1;
         let item = if end.cancel { None } else { self.flights.remove(&end.key).map(|flight| flight.item) };
-        self.unacked.push_back(Unacked { end, item });
+        self.unacked.push_back(Unacked { end, withheld, item });
     }
 
     /// Forgets a request without an end. Returns its item.
@@ -111,11 +113,11 @@ impl Flights {
         self.unacked.retain(|unacked| unacked.end.key != *key);
     }
 
-    /// The next end that is to be sent on this connection; it counts as sent.
-    pub(super) fn next_unsent(&mut self) -> Option<End> {
+    /// The next end that is to be sent on this connection, and whether it was withheld from the MDT. It counts as sent.
+    pub(super) fn next_unsent(&mut self) -> Option<(End, bool)> {
         let unacked = self.unacked.get(self.sent)?;
         self.sent += 1;
-        Some(unacked.end)
+        Some((unacked.end, unacked.withheld))
     }
 
     /// The daemon answered the oldest end that was sent.
@@ -142,6 +144,11 @@ impl Flights {
     /// Whether the copytool holds this request.
     pub(super) fn holds(&self, key: &RequestKey) -> bool {
         self.flights.contains_key(key)
+    }
+
+    /// Whether the copytool holds this request and has not begun it.
+    pub(super) fn awaits_begin(&self, key: &RequestKey) -> bool {
+        self.flights.get(key).is_some_and(|flight| flight.stage != Stage::Begun)
     }
 
     /// The item of a request that was taken and never begun.

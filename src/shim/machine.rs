@@ -98,12 +98,15 @@ impl Shim {
             Event::Received { conn, bytes } => self.received(now, conn, bytes, effects),
             Event::WorkWanted => self.wanted = true,
             Event::Begun { key } => self.flights.begun(&key),
+            // The end of an attempt that was refused after it ended is of no interest to the daemon.
+            Event::Ended(end) | Event::Withheld(end) if self.refused.contains(&end.key) => {}
             Event::Ended(end) => {
-                // The end of an attempt that was refused after it ended is of no interest to the daemon.
-                if !self.refused.contains(&end.key) {
-                    self.flights.ended(end);
+                self.flights.ended(end, false);
+                if end.cancel && end.status != ENOSYS {
+                    self.cancel_acknowledged(end.key, effects);
                 }
             }
+            Event::Withheld(end) => self.flights.ended(end, true),
             Event::Abandoned { key } => {
                 if self.flights.forget(&key).is_some() {
                     self.refused.insert(key);
@@ -142,8 +145,10 @@ impl Shim {
         effects.extend(self.link.attempt(now, self.config.handshake_timeout));
         if let Some(conn) = self.link.ready_conn() {
             let mut bytes = Vec::new();
-            while let Some(end) = self.flights.next_unsent() {
-                let write = if end.cancel && end.status == ENOSYS {
+            while let Some((end, withheld)) = self.flights.next_unsent() {
+                let write = if withheld {
+                    client::write_withheld
+                } else if end.cancel && end.status == ENOSYS {
                     client::write_goes_on
                 } else if end.unheard && !end.cancel {
                     client::write_unheard
@@ -310,6 +315,18 @@ impl Shim {
         }
     }
 
+    /// The MDT and the daemon take the request for cancelled, so it must not begin any more.
+    fn cancel_acknowledged(&mut self, key: RequestKey, effects: &mut Vec<Effect>) {
+        if self.flights.awaits_begin(&key) {
+            self.flights.forget(&key);
+            self.refused.insert(key);
+            effects.push(Effect::Refused { key });
+        } else {
+            // The library blocked new attempts before it acknowledged the cancel. None is pending, so the block can go.
+            effects.push(Effect::Revived { key });
+        }
+    }
+
     /// Whether the copytool took a request and returned silently: its file is gone, which is nothing unusual for a REMOVE, or
     /// the copytool does nothing at all, for so long that the request is not in a queue of its own.
     fn was_dropped(&self, key: &RequestKey, gone: bool) -> bool {
@@ -327,7 +344,7 @@ impl Shim {
         let why = if status == ENOENT { "its file is gone" } else { "the copytool is idle" };
         log(effects, Level::Warn, format!("{key} was taken but never begun, and {why}: ended"));
         let end = super::End { key: *key, dfid: item.dfid, status, unheard: false, cancel: false };
-        self.flights.ended(end);
+        self.flights.ended(end, false);
         self.refused.insert(*key);
         effects.push(Effect::Refused { key: *key });
         effects.push(Effect::EndAtLustre { item, errno });

@@ -74,6 +74,11 @@ pub fn write_unheard(cookie: u64, dfid: Fid, status: i32, out: &mut Vec<u8>) {
     begin_done(cookie, dfid, status, out).int("unheard", 1).end();
 }
 
+/// Appends `done` of a restore that found no usable copy, and whose error the library has not reported to the MDT.
+pub fn write_withheld(cookie: u64, dfid: Fid, status: i32, out: &mut Vec<u8>) {
+    begin_done(cookie, dfid, status, out).int("withheld", 1).end();
+}
+
 /// Appends `lock`.
 pub fn write_lock(lock: Lock, out: &mut Vec<u8>) {
     let value = match lock {

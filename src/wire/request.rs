@@ -130,6 +130,7 @@ struct Fields<'f> {
     status: Number,
     goes_on: Number,
     unheard: Number,
+    withheld: Number,
     items: Option<(Vec<ActionItem>, usize)>,
     locked: Number,
     verbose: Number,
@@ -147,6 +148,7 @@ impl<'de> Member<'de> for Fields<'_> {
             "status" => self.status = next(map, Integer)?,
             "goes_on" => self.goes_on = next(map, Integer)?,
             "unheard" => self.unheard = next(map, Integer)?,
+            "withheld" => self.withheld = next(map, Integer)?,
             "locked" => self.locked = next(map, Integer)?,
             "verbose" => self.verbose = next(map, Integer)?,
             "serial" => self.serial = next(map, Integer)?,
@@ -253,7 +255,13 @@ impl Fields<'_> {
         // No error may become a success by being cut to 32 bits.
         let status = status.clamp(i64::from(i32::MIN), i64::from(i32::MAX)) as i32;
         let done = Done { cookie, dfid, status };
-        if status != 0 && is_set(self.unheard) { Message::Unheard(done) } else { Message::Done(done) }
+        if status != 0 && is_set(self.unheard) {
+            Message::Unheard(done)
+        } else if status != 0 && is_set(self.withheld) {
+            Message::Withheld(done)
+        } else {
+            Message::Done(done)
+        }
     }
 }
 

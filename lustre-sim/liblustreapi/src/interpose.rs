@@ -1,4 +1,5 @@
-//! Functions of the C library that behave differently on Lustre: `ioctl` and the extended attribute `lustre.lov`.
+//! Functions of the C library that behave differently on Lustre: `ioctl` and the extended attributes `lustre.lov` and
+//! `trusted.som`.
 //!
 //! A copytool that links liblustreapi finds them here before libc's, and so does a program started with this library
 //! preloaded. On anything that is not in an embedded Lustre they are the plain system calls.
@@ -127,18 +128,34 @@ unsafe fn is_layout(name: *const c_char) -> bool {
     !name.is_null() && unsafe { CStr::from_ptr(name) } == c"lustre.lov"
 }
 
-/// `fgetxattr` that knows `lustre.lov`.
+/// The operation that reads an attribute, if the server has it.
+///
+/// # Safety
+/// `name` must be a C string.
+unsafe fn read_operation(name: *const c_char) -> Option<u64> {
+    if name.is_null() {
+        return None;
+    }
+    // SAFETY: the caller vouches for the string.
+    match unsafe { CStr::from_ptr(name) }.to_bytes() {
+        b"lustre.lov" => Some(protocol::OP_GET_LAYOUT),
+        b"trusted.som" => Some(protocol::OP_GET_SOM),
+        _ => None,
+    }
+}
+
+/// `fgetxattr` that knows `lustre.lov` and `trusted.som`.
 ///
 /// # Safety
 /// As for fgetxattr(2).
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fgetxattr(fd: c_int, name: *const c_char, value: *mut c_void, size: usize) -> isize {
     // SAFETY: the caller vouches for the name.
-    if unsafe { is_layout(name) }
+    if let Some(operation) = unsafe { read_operation(name) }
         && let Some(root) = Root::of_fd(fd)
     {
         let mut out = [0u8; MAX_ARGUMENT];
-        let (rc, len) = root.call(protocol::OP_GET_LAYOUT, &[], &[fd], &mut out);
+        let (rc, len) = root.call(operation, &[], &[fd], &mut out);
         if rc < 0 {
             set_errno(-rc);
             return -1;

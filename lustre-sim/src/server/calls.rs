@@ -222,6 +222,11 @@ impl<'a> Server<'a> {
                 let set = state.tree.known(fid).and_then(|known| known.layout.clone());
                 Ok((0, set.unwrap_or_else(|| default_layout(fid, released))))
             }
+            protocol::OP_GET_SOM => {
+                let mut state = self.shared.lock();
+                let fid = state.fid_of(fd, None)?;
+                Ok((0, state.tree.size_on_mdt(fid).map_err(|_| Errno::NODATA)?))
+            }
             protocol::OP_SET_LAYOUT => {
                 /// `LOV_USER_MAGIC_V1`, `_V3`, `_COMP_V1`, `_SPECIFIC`.
                 const MAGICS: [u32; 4] = [0x0bd1_0bd0, 0x0bd3_0bd0, 0x0bd6_0bd0, 0x0bd5_0bd0];
@@ -582,6 +587,7 @@ fn name(op: u64, body: &[u8]) -> String {
         protocol::OP_VOLATILE => "CREATE_VOLATILE",
         protocol::OP_CLIENT_UUID => "CLIENT_UUID",
         protocol::OP_GET_LAYOUT => "GET_LAYOUT",
+        protocol::OP_GET_SOM => "GET_SOM",
         protocol::OP_SET_LAYOUT => "SET_LAYOUT",
         protocol::OP_GETATTR => "GETFILEINFO",
         _ => return format!("{op:#x}"),

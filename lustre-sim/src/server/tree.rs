@@ -42,6 +42,8 @@ pub struct Known {
     path: PathBuf,
     /// The layout that was set.
     pub layout: Option<Vec<u8>>,
+    /// Its size when it was released, until it is restored. An imported file has none.
+    size_at_release: Option<u64>,
 }
 
 /// What a file's inode says now.
@@ -184,7 +186,17 @@ impl Tree {
         }
         let inode = (metadata.dev(), metadata.ino());
         self.by_inode.insert(inode, fid);
-        self.files.insert(fid, Known { inode, volatile, sample: Sample::of(&metadata), path, layout: None });
+        self.files.insert(
+            fid,
+            Known {
+                inode,
+                volatile,
+                sample: Sample::of(&metadata),
+                path,
+                layout: None,
+                size_at_release: None,
+            },
+        );
         Ok(())
     }
 
@@ -250,7 +262,22 @@ impl Tree {
         let (file, metadata) = self.open_rw(fid)?;
         file.set_len(0)?;
         file.set_len(metadata.len())?;
+        if let Some(known) = self.files.get_mut(&fid) {
+            known.size_at_release = Some(metadata.len());
+        }
         self.settle(fid, &file, &metadata)
+    }
+
+    /// The value of `trusted.som` (`struct lustre_som_attrs`). The size is STRICT from a release until a restore or a truncate
+    /// (Lustre `mdt_hsm_release`, `mdt_lsom_update`). Lustre's STALE after a restore is reported as LAZY.
+    pub(super) fn size_on_mdt(&mut self, fid: Fid) -> io::Result<Vec<u8>> {
+        const SOM_FL_STRICT: u64 = 1;
+        const SOM_FL_LAZY: u64 = 4;
+        let (_, metadata) = self.open_rw(fid)?;
+        let is_strict =
+            self.files.get(&fid).is_some_and(|known| known.size_at_release == Some(metadata.len()));
+        let flags = if is_strict { SOM_FL_STRICT } else { SOM_FL_LAZY };
+        Ok([flags, metadata.len(), metadata.blocks()].map(u64::to_le_bytes).concat())
     }
 
     /// Gives a file the data of a volatile file, which then has none. The file's times stay.
@@ -260,6 +287,9 @@ impl Tree {
         to.set_len(0)?;
         io::copy(&mut from, &mut to)?;
         from.set_len(0)?;
+        if let Some(known) = self.files.get_mut(&fid) {
+            known.size_at_release = None;
+        }
         self.settle(fid, &to, &metadata)?;
         self.resample(volatile, &from.metadata()?);
         let layout = self.files.get_mut(&volatile).and_then(|known| known.layout.take());

@@ -122,13 +122,19 @@ pub fn is_subcommand(word: &std::ffi::OsStr) -> bool {
 /// Runs one: arguments from the program's name on.
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     let parsed = Options::command().bin_name("coordinatool-client").try_get_matches_from(args);
-    let options = match parsed.and_then(|matches| Options::from_arg_matches(&matches)) {
+    let mut options = match parsed.and_then(|matches| Options::from_arg_matches(&matches)) {
         Ok(options) => options,
         Err(error) => return usage(&error),
     };
     if let Command::Completion { shell } = options.command {
         print(&complete::script(shell, "coordinatool-client"));
         return Outcome::Done.into();
+    }
+    // The daemon takes a restore without data for a read, and would restore other files ahead.
+    if let Command::Restore(restore) = &mut options.command
+        && restore.data.is_empty()
+    {
+        crate::hsm::restore_ahead::EXPLICIT_HINT.clone_into(&mut restore.data);
     }
     if let Some(outcome) = files::run(&options) {
         return ended(outcome);

@@ -19,7 +19,7 @@ fn nothing(json: bool, text: &str) -> Outcome {
     Outcome::Nothing
 }
 
-/// `explain`: 3 when none of the files has a request.
+/// `explain`: 3 when none of the files has a request, neither here nor waiting at its MDT.
 pub async fn explain(api: &Api, options: &ExplainOptions) -> Run {
     let mut found = false;
     let mut reports: Vec<Value> = Vec::new();
@@ -31,10 +31,11 @@ pub async fn explain(api: &Api, options: &ExplainOptions) -> Run {
         if options.plain.json {
             let report: Value = api.get(&path).await?;
             found |= report["requests"].as_array().is_some_and(|requests| !requests.is_empty());
+            found |= !report["at_mdt"].is_null();
             reports.push(report);
         } else {
             let report: FileReport = api.get(&path).await?;
-            found |= !report.requests.is_empty();
+            found |= !report.requests.is_empty() || report.at_mdt.is_some();
             print(&page(&render::report(&report, name), columns()));
         }
     }

@@ -154,6 +154,7 @@ impl Coordinator {
     pub(super) fn insert(&mut self, item: &ActionItem, kind: Kind) -> Handle {
         let handle = self.dispatch.admit(&mut self.cx, &mut self.movers, item, kind, is_truncated(item));
         self.mdt.admitted(&mut self.cx, handle);
+        self.avoid_tried_movers(handle);
         self.views.admitted(&mut self.cx, handle);
         self.cx.counts.admitted += 1;
         self.cx.counts.pending[kind.at()] += 1;

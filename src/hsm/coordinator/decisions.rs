@@ -77,6 +77,7 @@ impl Coordinator {
                 self.drop_waiting(handle, effects);
                 self.mdt.not_alive(&mut self.cx, target, effects);
             }
+            Decision::NoCopy(target, path) => self.copy_is_missing(target, path, effects),
             Decision::End(handle, errno) => {
                 self.report(handle, Line::Done(self.cx.table.dfid(handle), errno), effects);
                 self.end_undone(handle, errno, effects);

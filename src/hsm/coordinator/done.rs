@@ -83,6 +83,7 @@ impl Coordinator {
         } else if !self.is_final(handle, done.status, unacknowledged, effects) {
             return;
         }
+        let tried = if done.status == 0 { Vec::new() } else { self.tried_movers(handle) };
         self.stop(handle);
         if cancelled == Some(true) && done.status != 0 {
             self.views.set_outcome(handle, Outcome::Cancelled, done.status);
@@ -97,7 +98,7 @@ impl Coordinator {
             self.mdt.end(&self.cx, self.cx.table.item(handle, true), errno, effects);
         }
         if cancelled.is_none() {
-            self.mdt.look_for_copy(&mut self.cx, handle, done.status, effects);
+            self.mdt.look_for_copy(&mut self.cx, handle, &tried, done.status, effects);
         }
         self.forget(handle, effects);
         if kind == Kind::Remove && done.status == 0 {
@@ -111,7 +112,8 @@ impl Coordinator {
         let mover = self.cx.table.at(handle).owner;
         let ours = self.movers.at(mover).features.lease;
         // First: an MDT that restarted knows nothing of a request whose list came twice before that.
-        if let Some(lost) = self.mdt.unacknowledged_end(&self.cx, handle, status, unacknowledged, ours) {
+        let lost = self.mdt.unacknowledged_end(&self.cx, handle, status, unacknowledged, ours);
+        if let Some(lost) = self.remove_elsewhere(handle, status, effects).or(lost) {
             // It is not the mover's error that it could not say that it succeeded.
             if !unacknowledged {
                 self.judge_mover(mover, handle, status, Blame::No);
@@ -121,6 +123,9 @@ impl Coordinator {
         }
         let blame = if unacknowledged { Blame::No } else { self.judge_archive(handle, status, effects) };
         self.judge_mover(mover, handle, status, blame);
+        if status == 0 {
+            self.blame_for_missed_copy(handle, mover);
+        }
         let name = &self.movers.at(mover).id;
         match self.mdt.ended_by_mover(&mut self.cx, handle, name, status, blame, effects) {
             AfterEnd::Final => return true,

@@ -3,6 +3,7 @@
 mod admission;
 mod bulk_cancel;
 mod cancel;
+mod copy_search;
 mod decisions;
 mod done;
 mod invariants;
@@ -50,6 +51,8 @@ pub struct Coordinator {
     reading: Option<Box<Reading>>,
     /// Cancels of operators that are going on.
     bulk_cancels: BTreeMap<AskId, BulkCancel>,
+    /// A mover became available or unavailable in this step.
+    availability_changed: bool,
     terminated: bool,
 }
 
@@ -59,7 +62,17 @@ impl Coordinator {
         let (cx, mut movers) = (Context::new(config, seed, now), Movers::default());
         movers.name_hosts(&cx);
         let (dispatch, mdt, views, bulk_cancels) = Default::default();
-        Self { cx, movers, dispatch, mdt, views, reading: None, bulk_cancels, terminated: false }
+        Self {
+            cx,
+            movers,
+            dispatch,
+            mdt,
+            views,
+            reading: None,
+            bulk_cancels,
+            availability_changed: false,
+            terminated: false,
+        }
     }
 
     /// Takes one event and appends to `effects` what follows from it.
@@ -100,6 +113,9 @@ impl Coordinator {
             Event::Reconfigured(config) => self.reconfigure(*config),
             Event::Tick => {}
         }
+        if std::mem::take(&mut self.availability_changed) {
+            self.review_copy_searches(false, effects);
+        }
         self.work_slice(effects);
         self.dispatch.review(&mut self.cx, &mut self.movers);
         self.dispatch(effects);
@@ -137,14 +153,17 @@ impl Coordinator {
             }
             Message::EhloBadArchiveId => self.movers.ehlo_bad_archive_id(conn, mover, effects),
             Message::Recv(recv) => {
+                let is_first = self.movers.at(mover).recv.is_none();
                 let Some(is_new) = self.movers.recv(&mut self.cx, conn, mover, recv, effects) else { return };
                 if is_new {
                     self.dispatch.place_mover(&mut self.cx, &mut self.movers, mover);
                 }
+                self.availability_changed |= is_first;
                 self.dispatch.wake_mover(mover);
             }
             Message::Done(done) => self.done(conn, mover, done, false, effects),
             Message::Unheard(done) => self.done(conn, mover, done, true, effects),
+            Message::Withheld(done) => self.withheld(conn, mover, done, effects),
             Message::GoesOn => {
                 tracing::info!(mover = %self.movers.at(mover).id, "the mover cannot cancel: it goes on");
                 effects.reply(conn, Reply::Done);

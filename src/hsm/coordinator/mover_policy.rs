@@ -12,6 +12,7 @@ impl Coordinator {
     pub(super) fn policy_changed(&mut self, name: &str, change: Option<MoverChange>) {
         if let Some(change) = change {
             self.views.mover_changed(&self.cx, name, change);
+            self.availability_changed = true;
         }
         if let Some(mover) = self.movers.mover_named(name) {
             self.movers.review_pauses_later();

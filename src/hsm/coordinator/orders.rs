@@ -50,6 +50,7 @@ impl Coordinator {
             Order::Resume { archive_id } => {
                 let movers = self.movers.resume(&mut self.cx, archive_id)?;
                 self.dispatch.capacities_changed(&mut self.cx, &mut self.movers, movers);
+                self.mdt.archive_resumed(&mut self.cx, archive_id, effects);
             }
         }
         Ok(Some(reply))

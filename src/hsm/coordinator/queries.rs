@@ -69,6 +69,12 @@ impl Coordinator {
         self.mdt.view().missing_copies()
     }
 
+    /// Released files whose copies were not found while some movers of the archive could not be tried. Takes time in proportion
+    /// to the number of failed requests.
+    pub fn unconfirmed_copies(&self) -> MissingCopies {
+        self.mdt.view().unconfirmed_copies()
+    }
+
     /// How many failed requests are given up, and how many are kept in all; those that are tried right now left out.
     pub fn letter_counts(&self) -> (u64, u64) {
         self.mdt.view().failed_counts()

@@ -113,6 +113,7 @@ impl Coordinator {
     pub(super) fn disconnected(&mut self, conn: ConnId, effects: &mut Effects) {
         let Some(mover) = self.movers.disconnect(&mut self.cx, conn) else { return };
         self.dispatch.mover_left(&mut self.cx, &mut self.movers, mover);
+        self.availability_changed |= self.movers.at(mover).recv.is_some();
         self.review_quarantines();
         if !self.movers.begin_grace(&mut self.cx, mover) {
             return self.grace_ended(mover, effects);
@@ -150,7 +151,11 @@ impl Coordinator {
         if host != NIL {
             self.views.mover_changed(&self.cx, &self.movers.at(mover).id, MoverChange::Gone);
         }
+        let has_worked = self.movers.at(mover).recv.is_some();
         self.movers.forget(&mut self.cx, mover, self.dispatch.view().hosts.at(host).is_unused(), effects);
+        if has_worked {
+            self.review_copy_searches(true, effects);
+        }
     }
 
     /// Puts requests of movers that are gone, or that came back without them, into the queue again.

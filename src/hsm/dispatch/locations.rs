@@ -93,13 +93,14 @@ impl Dispatch {
         key: &ClassKey,
         handle: Handle,
     ) -> (u32, Option<Place>) {
-        if !cx.config.locates(key.kind) {
+        let redirected = self.redirected_to(handle);
+        if redirected.is_some() || !cx.config.locates(key.kind) {
             if let Some(known) = self.locations.known.get_mut(&handle) {
                 // The position stays: the request may still lie in the order of its tape.
                 known.tape = LAPSED;
                 known.place = None;
             }
-            return (NIL, None);
+            return (NIL, redirected);
         }
         let away = matches!(key.place, Place::Host(host) if movers.connected_of(&[host]).next().is_none());
         match self.locations.known.get(&handle) {

@@ -8,6 +8,7 @@
 //!   `started`, `stopped`, `removed`
 //! - its class: `renew_class`, `next_to_reclassify`, `other_class`, `set_class`, `refresh_class`
 //! - its owner and location: `look_up`, `looked_up`, `locate`, `located`, `review_tape_of`
+//! - a copy that was not found: `redirect`, `tried_movers`, `review_redirects`
 //! - movers: `mover_added`, `await_mover`, `place_mover`, `refresh_mover`, `capacities_changed`, `mover_left`,
 //!   `mover_expired`
 //! - who is served: `wake_mover`, `wake_class`, `wake_everyone`, `begin_round`, `next_mover`
@@ -32,12 +33,13 @@ mod no_eligible_mover;
 mod priorities;
 mod queues;
 mod reclassify;
+mod redirects;
 mod run_queues;
 mod schedule;
 mod tapes;
 mod wakeups;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rustc_hash::FxHashMap;
 
@@ -59,6 +61,7 @@ use locations::Locations;
 use no_eligible_mover::{Scan, Unserved};
 use priorities::Deficits;
 use queues::{Class, RunQueues};
+use redirects::Redirect;
 use tapes::Tapes;
 
 pub(super) use batches::TagKey;
@@ -87,6 +90,7 @@ pub(super) struct Dispatch {
     lookups: Lookups,
     tapes: Tapes,
     locations: Locations,
+    redirects: BTreeMap<Handle, Redirect>,
     tags: Interned<TagKey, Tag>,
     limited: Limited,
     unserved: Unserved,
@@ -191,6 +195,7 @@ impl Dispatch {
     pub fn removed(&mut self, cx: &mut Context, handle: Handle, class: u32) {
         self.lookups.files.remove(&handle);
         self.forget_location(handle);
+        self.redirects.remove(&handle);
         self.release_class(cx, class);
         self.disarm_unserved(cx);
     }

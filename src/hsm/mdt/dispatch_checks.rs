@@ -25,7 +25,7 @@ use crate::hsm::timers::Timer;
 use crate::time::Mono;
 
 /// How long answers count, from when the questions were asked.
-const FRESH: Duration = Duration::from_secs(10);
+pub(super) const FRESH: Duration = Duration::from_secs(10);
 /// How many requests may be asked about for one mover at a time, and how far ahead of what it got.
 pub const AHEAD: u32 = 64;
 /// How many requests may wait for answers. Each is small; this keeps an MDT that is away from making us ask it about
@@ -179,6 +179,9 @@ impl Mdt {
                 && !self.is_copy_gone(cx, handle)
                 && self.checks.unpurged.len() < MOST_SEQUENCES
                 && !self.checks.unpurged.contains(&request.fid.seq),
+            may_be_forgotten: request.kind == Kind::Archive
+                && cx.keepalive_interval().is_some()
+                && !self.restart_checks.is_confirmed(request, cx.now.mono),
             may_be_archived: request.kind == Kind::Archive
                 && (request.has(RECOVERED) || self.late_archives.may_have(request.fid, request.queued)),
             removed: self.is_copy_gone(cx, handle),
@@ -309,7 +312,11 @@ impl Mdt {
         let check = self.checks.of.answered_by(&handle, number)?;
         match *answer {
             LustreAnswer::KeptAlive { errno: 0, .. } if check.alive.hear(0) => {
-                cx.table.set(handle, LISTED, false)
+                cx.table.set(handle, LISTED, false);
+                // A restarted MDT knows its restores again, so they prove nothing.
+                if cx.table.at(handle).kind == Kind::Archive {
+                    self.restart_checks.confirm(cx.table.at(handle), check.asked);
+                }
             }
             LustreAnswer::KeptAlive { errno, .. } if check.alive.hear(errno) => {}
             LustreAnswer::State { state, .. } if check.state.hear(state) => {}

@@ -45,6 +45,8 @@ pub struct Subject {
     pub listed: bool,
     /// The MDT may have been purged while nobody was here to be told of it.
     pub(super) may_be_purged: bool,
+    /// An ARCHIVE that its MDT may have forgotten in a restart.
+    pub(super) may_be_forgotten: bool,
     /// An archive of the same file may have stopped while this one waited.
     pub(super) may_be_archived: bool,
     /// A REMOVE of a copy that is known to be gone.
@@ -61,7 +63,11 @@ impl Subject {
             Kind::Archive => self.may_be_archived || self.must_wait,
             Kind::Restore => self.ended_before,
         };
-        let alive = self.kind == Kind::Remove || self.ended_before || self.listed || self.may_be_purged;
+        let alive = self.kind == Kind::Remove
+            || self.ended_before
+            || self.listed
+            || self.may_be_purged
+            || self.may_be_forgotten;
         Topics { alive, state, logged: self.may_be_purged }
     }
 
@@ -142,6 +148,7 @@ mod tests {
             ended_before: false,
             listed: false,
             may_be_purged: false,
+            may_be_forgotten: false,
             may_be_archived: false,
             removed: false,
             must_wait: false,

@@ -48,6 +48,10 @@ pub struct Failure {
     pub stage: Stage,
     /// Path of a released file of which the archive has no copy.
     pub missing: Option<String>,
+    /// Path of a released file whose copy was not found, while some movers of the archive could not be tried.
+    pub(super) unconfirmed: Option<String>,
+    /// The movers that found no usable copy, in the order in which they were tried.
+    pub(super) without_copy: Vec<String>,
     /// Its place among all.
     pub order: u64,
 }
@@ -79,6 +83,10 @@ struct Record {
     attempts: Vec<(u64, String, i32, i64, i64)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     missing: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    unconfirmed: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    without_copy: Vec<String>,
 }
 
 impl Failure {
@@ -93,6 +101,8 @@ impl Failure {
             refused: None,
             stage: Stage::Dead,
             missing: None,
+            unconfirmed: None,
+            without_copy: Vec::new(),
             order: 0,
         }
     }
@@ -183,6 +193,8 @@ impl Failure {
             due,
             attempts: self.attempts.iter().map(attempt).collect(),
             missing: self.missing.clone(),
+            unconfirmed: self.unconfirmed.clone(),
+            without_copy: self.without_copy.clone(),
         };
         // Plain members of plain types: this cannot fail.
         serde_json::to_string(&record).unwrap_or_default()
@@ -229,6 +241,8 @@ impl Failure {
         });
         let failure = Self {
             missing: record.missing,
+            unconfirmed: record.unconfirmed,
+            without_copy: record.without_copy,
             attempts: attempts.take(MOST_ATTEMPTS).collect(),
             failures: record.failures,
             spared: record.spared.min(record.failures),

@@ -33,7 +33,7 @@ impl<'a> MdtView<'a> {
     }
 
     pub fn waiting_at_mdts(&self) -> &'a BTreeMap<(u64, Action), u64> {
-        &self.0.waiting_at_mdts
+        self.0.waiting_at_mdts.counts()
     }
 
     /// How many attempts at this action failed for the file, as far as is known.
@@ -73,14 +73,13 @@ impl<'a> MdtView<'a> {
     }
 
     pub fn missing_copies(&self) -> MissingCopies {
-        let mut missing = MissingCopies::default();
-        for path in self.0.failed.all.values().filter_map(|failure| failure.missing.as_ref()) {
-            missing.count += 1;
-            if missing.files.len() < MOST_NAMED {
-                missing.files.push(path.clone());
-            }
-        }
-        missing
+        count_files(self.0.failed.all.values().filter_map(|failure| failure.missing.as_ref()))
+    }
+
+    pub fn unconfirmed_copies(&self) -> MissingCopies {
+        let failures = self.0.failed.all.values();
+        let stopped = failures.filter(|failure| failure.stage == Stage::Dead && failure.missing.is_none());
+        count_files(stopped.filter_map(|failure| failure.unconfirmed.as_ref()))
     }
 
     /// Fills in the gauges of this part.
@@ -91,4 +90,15 @@ impl<'a> MdtView<'a> {
         counts.letters = self.0.failed.all.len() as u64;
         counts.letters_unlisted = self.0.failed.unlisted;
     }
+}
+
+fn count_files<'a>(paths: impl Iterator<Item = &'a String>) -> MissingCopies {
+    let mut missing = MissingCopies::default();
+    for path in paths {
+        missing.count += 1;
+        if missing.files.len() < MOST_NAMED {
+            missing.files.push(path.clone());
+        }
+    }
+    missing
 }

@@ -53,13 +53,15 @@ pub struct LostRequest {
     pub(super) back: bool,
     /// With what error its mover ended it.
     pub(super) status: i32,
+    /// The mover that reported that error.
+    pub(super) mover: String,
     /// Its end was refused before: when the MDT still has it, it is ended there.
     pub(super) last: bool,
 }
 
 impl LostRequest {
     pub(super) fn new(stage: Stage) -> Self {
-        Self { stage, since: Mono(0), tries: 0, back: false, status: 0, last: false }
+        Self { stage, since: Mono(0), tries: 0, back: false, status: 0, mover: String::new(), last: false }
     }
 }
 

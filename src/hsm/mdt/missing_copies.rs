@@ -1,16 +1,22 @@
-//! Released files whose copy is not in the archive: lost data, unless somebody finds it elsewhere.
+//! Restores and removes for which a mover found no usable copy.
 //!
-//! A copytool that finds no copy ends the restore with ENOENT (`lhsmtool_posix.c`, `ct_restore`). It says the same when the file
-//! is gone, and so does an MDT that has forgotten the request. So the file is looked at: when it is there and still released, the
-//! failed request is kept until the file is restored or an operator forgets it, whatever else fails.
+//! A copytool reports a missing copy with ENOENT (`lhsmtool_posix.c`, `ct_restore` and `ct_remove`). It reports the same error if
+//! the archive is not mounted on its host, so one report proves nothing. The record of the failed request lists the movers that
+//! have been tried, and the request is repeated until one mover finds the copy or none is left.
+//!
+//! ENOENT can also mean that the file was deleted. A copy therefore counts as lost only if the file still exists and is released.
+//! That record is kept until the file is restored or an operator forgets it.
 
-use super::Mdt;
+use super::failed_request::{Failure, Stage};
+use super::lost_requests::{self, LostRequest};
 use super::retries::Then;
-use crate::hsm::action::{Kind, RequestKey};
+use super::{Decision, Mdt};
+use crate::hsm::action::{Kind, RequestKey, Target};
 use crate::hsm::context::Context;
 use crate::hsm::effect::Effects;
-use crate::hsm::errno::ENOENT;
+use crate::hsm::errno::{ENOENT, NO_COPY};
 use crate::hsm::lustre_call::LustreCall;
+use crate::hsm::outcome::UntriedMover;
 use crate::hsm::table::Handle;
 
 /// Files whose copies are missing.
@@ -22,16 +28,129 @@ pub struct MissingCopies {
     pub files: Vec<String>,
 }
 
+impl Failure {
+    /// The path of a released file whose search for a copy has stopped without finding one.
+    fn stopped_search(&self) -> Option<&String> {
+        let no_copy = self.attempts.back().is_some_and(|attempt| NO_COPY.contains(&attempt.errno));
+        let stopped = self.stage == Stage::Dead && no_copy && !self.without_copy.is_empty();
+        self.unconfirmed.as_ref().or(self.missing.as_ref()).filter(|_| stopped)
+    }
+}
+
 impl Mdt {
-    /// A request has ended for good with this status: was there no copy to restore?
-    pub fn look_for_copy(&mut self, cx: &mut Context, handle: Handle, status: i32, effects: &mut Effects) {
-        let request = cx.table.at(handle);
-        let (key, kind) = (request.key(), request.kind);
-        if kind != Kind::Restore || status != ENOENT || !cx.config.ask_lustre {
+    /// The movers that found no copy in earlier attempts at the action of this request.
+    pub fn movers_without_copy(&self, cx: &Context, handle: Handle) -> &[String] {
+        if self.failed.all.is_empty() {
+            return &[];
+        }
+        self.failed.all.get(&cx.table.target(handle)).map_or(&[], |failure| &failure.without_copy)
+    }
+
+    /// The same for a request that has just succeeded. Empty if the search had stopped in between, because an administrator may
+    /// have put the copy back during that time.
+    pub fn movers_proved_wrong(&self, cx: &Context, handle: Handle) -> Vec<String> {
+        if self.failed.all.is_empty() {
+            return Vec::new();
+        }
+        let failure = self.failed.all.get(&cx.table.target(handle));
+        let failure = failure.filter(|failure| failure.missing.is_none() && failure.unconfirmed.is_none());
+        failure.map_or_else(Vec::new, |failure| failure.without_copy.clone())
+    }
+
+    /// Adjusts the list of tried movers for a request that has just arrived.
+    pub(super) fn continue_copy_search(&mut self, cx: &Context, handle: Handle) {
+        if self.failed.all.is_empty() {
             return;
         }
-        self.keep_failed(cx, handle, "", ENOENT, Then::NoCopy, effects);
+        let Some(failure) = self.failed.all.get_mut(&cx.table.target(handle)) else { return };
+        if failure.stage == Stage::Dead {
+            // A user sent this request. The archive may have been repaired, so every mover is tried again.
+            failure.without_copy.clear();
+            failure.unconfirmed = None;
+        } else if failure.item.cookie == cx.table.at(handle).cookie {
+            // The MDT restarted and sent the request again: the last ENOENT may have come from the MDT, not from the archive.
+            failure.without_copy.pop();
+        }
+    }
+
+    /// Records a failed attempt that another mover is going to repeat. `tried` ends with the mover of that attempt.
+    pub fn record_tried_movers(
+        &mut self,
+        cx: &mut Context,
+        handle: Handle,
+        tried: &[String],
+        status: i32,
+        effects: &mut Effects,
+    ) {
+        self.record_no_copy(cx, handle, tried, status, Then::OtherMover, effects);
+    }
+
+    fn record_no_copy(
+        &mut self,
+        cx: &mut Context,
+        handle: Handle,
+        tried: &[String],
+        status: i32,
+        then: Then,
+        effects: &mut Effects,
+    ) {
+        self.keep_failed(cx, handle, tried.last().map_or("", String::as_str), status, then, effects);
         let target = cx.table.target(handle);
+        let Some(failure) = self.failed.all.get_mut(&target) else { return };
+        // These attempts do not count against `retry_limit`.
+        failure.spared += 1;
+        for mover in tried {
+            if !failure.without_copy.contains(mover) {
+                failure.without_copy.push(mover.clone());
+            }
+        }
+        self.store_failure(cx, &target, effects);
+    }
+
+    /// Whether a request may be submitted to its MDT again for another mover. A full list of failed requests would drop the
+    /// record of the tried movers, and the search would never end.
+    fn can_resubmit(&self, cx: &Context) -> bool {
+        self.failed.all.len() < cx.config.dead_letters
+    }
+
+    /// Prepares to submit a REMOVE again for another mover, if its file still has a copy as far as the MDT knows. Returns `None`
+    /// if that is not possible now.
+    pub fn repeat_remove(
+        &mut self,
+        cx: &mut Context,
+        handle: Handle,
+        tried: &[String],
+        effects: &mut Effects,
+    ) -> Option<LostRequest> {
+        if !self.can_look_into(cx) || !self.can_resubmit(cx) {
+            return None;
+        }
+        self.record_tried_movers(cx, handle, tried, ENOENT, effects);
+        Some(LostRequest::new(lost_requests::Stage::Look))
+    }
+
+    /// Drops the record of a search whose request is no longer needed.
+    pub(super) fn end_copy_search(&mut self, cx: &Context, handle: Handle, effects: &mut Effects) {
+        if !self.movers_without_copy(cx, handle).is_empty() {
+            self.clear_failure(cx.table.target(handle), effects);
+        }
+    }
+
+    /// A request has ended at its MDT with `status`. If it is a restore that found no copy, checks whether the file is still
+    /// released; [`Decision::NoCopy`] follows if it is. `tried` ends with the mover of the last attempt.
+    pub fn look_for_copy(
+        &mut self,
+        cx: &mut Context,
+        handle: Handle,
+        tried: &[String],
+        status: i32,
+        effects: &mut Effects,
+    ) {
+        if !is_restore_without_copy(cx, handle, status) {
+            return;
+        }
+        self.record_no_copy(cx, handle, tried, status, Then::NoCopy, effects);
+        let (key, target) = (cx.table.at(handle).key(), cx.table.target(handle));
         if self.failed.all.contains_key(&target) {
             let number = self.failed.sought.ask(&mut cx.table, key, target);
             effects.ask(LustreCall::Released { key, number });
@@ -41,31 +160,88 @@ impl Mdt {
     /// Whether a file is released, and where it is.
     pub(super) fn copy_looked_for(
         &mut self,
-        cx: &Context,
         key: RequestKey,
         number: u64,
         released: Result<Option<String>, i32>,
         effects: &mut Effects,
-    ) {
-        let Some(target) = self.failed.sought.take(&key, number) else { return };
+    ) -> Decision {
+        let Some(target) = self.failed.sought.take(&key, number) else { return Decision::Wait };
         match released {
             Ok(Some(path)) => {
                 let path = if path.is_empty() { key.fid.to_string() } else { path };
-                tracing::error!(
-                    %key, path,
-                    "DATA LOST: this file is released, and the archive has no copy of it. Look for the copy elsewhere; `lfs \
-                     hsm_set --lost` makes readers fail at once"
-                );
-                if let Some(failure) = self.failed.all.get_mut(&target) {
-                    failure.missing = Some(path);
-                    self.failed.expendable.remove(&failure.order);
-                    self.store_failure(cx, &target, effects);
-                }
+                return Decision::NoCopy(target, path);
             }
             Ok(None) | Err(ENOENT) => self.clear_failure(target, effects),
             Err(errno) => {
                 tracing::warn!(%key, errno, "no copy was found, and its MDT does not say whether that matters")
             }
         }
+        Decision::Wait
     }
+
+    /// Decides the next step for a released file of which the tried movers found no copy.
+    pub fn decide_missing_copy(
+        &mut self,
+        cx: &mut Context,
+        target: Target,
+        path: String,
+        untried: impl Fn(Target, &[String]) -> UntriedMover,
+        effects: &mut Effects,
+    ) {
+        let can_resubmit = self.can_resubmit(cx);
+        let Some(failure) = self.failed.all.get_mut(&target) else { return };
+        let (fid, tried) = (target.0, failure.without_copy.join(", "));
+        match untried(target, &failure.without_copy) {
+            UntriedMover::Available if can_resubmit && !failure.truncated => {
+                tracing::info!(%fid, tried, "no copy found: submitting the restore again for another mover");
+                self.retry_now(cx, target, effects);
+            }
+            UntriedMover::Available | UntriedMover::Unavailable => {
+                tracing::warn!(%fid, path, tried, "no copy found, and the other movers of the archive cannot be tried now");
+                failure.unconfirmed = Some(path);
+                self.store_failure(cx, &target, effects);
+            }
+            UntriedMover::NoneLeft => {
+                tracing::error!(
+                    %fid, path, tried,
+                    "DATA LOST: this file is released, and no mover found a complete copy in the archive. Check that the \
+                     archive is mounted, then look for the copy elsewhere; `lfs hsm_set --lost` makes readers fail at once"
+                );
+                failure.unconfirmed = None;
+                failure.missing = Some(path);
+                self.failed.expendable.remove(&failure.order);
+                self.store_failure(cx, &target, effects);
+            }
+        }
+    }
+
+    /// Continues stopped searches for which a mover has become available. With `mover_forgotten`, also reports the loss of the
+    /// copies whose last untried mover is gone. Takes time in proportion to the number of failed requests.
+    pub fn review_missing_copies(
+        &mut self,
+        cx: &mut Context,
+        untried: impl Fn(Target, &[String]) -> UntriedMover,
+        mover_forgotten: bool,
+        effects: &mut Effects,
+    ) {
+        let can_resubmit = self.can_resubmit(cx);
+        let has_changed = |target: &Target, failure: &Failure| match untried(*target, &failure.without_copy) {
+            UntriedMover::Available => can_resubmit && !failure.truncated,
+            UntriedMover::Unavailable => false,
+            UntriedMover::NoneLeft => mover_forgotten && failure.unconfirmed.is_some(),
+        };
+        let changed = |(target, failure): (&Target, &Failure)| {
+            let path = failure.stopped_search()?;
+            has_changed(target, failure).then(|| (*target, path.clone()))
+        };
+        let searches: Vec<(Target, String)> = self.failed.all.iter().filter_map(changed).collect();
+        for (target, path) in searches {
+            self.decide_missing_copy(cx, target, path, &untried, effects);
+        }
+    }
+}
+
+/// Whether `status` ends a restore for lack of a usable copy, and the MDT can be queried about the file.
+pub(super) fn is_restore_without_copy(cx: &Context, handle: Handle, status: i32) -> bool {
+    cx.table.at(handle).kind == Kind::Restore && NO_COPY.contains(&status) && cx.config.ask_lustre
 }

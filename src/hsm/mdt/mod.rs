@@ -6,10 +6,13 @@
 //! - the life of a request: `admitted`, `came_bound`, `redelivered`, `take_out`, `started`, `stopped`, `removed`
 //! - before it is sent: `allow_checks`, `check_first`, `check_if_copy_gone`, `look_ahead`, `lost_before_dispatch`,
 //!   `forget_check`
-//! - a mover has ended it: `unacknowledged_end`, `unacknowledged_remove`, `ended_by_mover`, `look_for_copy`, `copy_removed`
+//! - a mover has ended it: `unacknowledged_end`, `unacknowledged_remove`, `ended_by_mover`, `copy_removed`
+//! - a mover found no copy: `record_tried_movers`, `repeat_remove`, `look_for_copy`, `decide_missing_copy`,
+//!   `review_missing_copies`, `movers_without_copy`, `movers_proved_wrong`
 //! - it ends here: `end`, `end_undone`, `end_cancelled`, `unbind`
 //! - it may be lost: `look_into`, `look_into_requeued`, `arm_lost`, `keep_alive_soon`, `reconcile`, `reconcile_slice`
-//! - it has failed: `given_up`, `not_alive`, `clear_failure`, `retry_given_up`, `retry_failed`, `forget_failed`
+//! - it has failed: `given_up`, `not_alive`, `clear_failure`, `retry_given_up`, `retry_failed`, `forget_failed`,
+//!   `archive_resumed`
 //! - the MDT speaks: `check_answered`, `lustre_answered`, `lustre_ended`, `told_timeout`
 //! - time and the store: `due`, `recover`
 //! - rules (reads): `may_send`, `is_blocked`, `has_ended`, `is_copy_gone`, `can_look_into`, `cancel_error`, `may_be_claimed`,
@@ -28,13 +31,13 @@ mod pending_ends;
 mod questions;
 mod reconcile;
 mod removed_copies;
+mod restart_checks;
 mod restarts;
 mod retries;
 mod unacknowledged_ends;
+mod undelivered;
 
-use std::collections::BTreeMap;
-
-use crate::hsm::action::{Action, ActionItem, Kind, RequestKey};
+use crate::hsm::action::{ActionItem, Kind, RequestKey, Target};
 use crate::hsm::collections::Recent;
 use crate::hsm::context::Context;
 use crate::hsm::effect::Effects;
@@ -48,7 +51,9 @@ use keepalive::KeepAlive;
 use lost_requests::LostRequests;
 use pending_ends::PendingEnds;
 use removed_copies::RemovedCopies;
+use restart_checks::RestartChecks;
 use retries::Failures;
+use undelivered::Undelivered;
 
 pub(super) use dispatch_checks::AHEAD;
 pub use failed_request::FailedRequest;
@@ -62,6 +67,7 @@ pub(super) use unacknowledged_ends::AfterEnd;
 pub(super) struct Mdt {
     checks: Checks,
     late_archives: LateArchives,
+    restart_checks: RestartChecks,
     lost: LostRequests,
     bound: BoundRestores,
     removed: RemovedCopies,
@@ -69,7 +75,7 @@ pub(super) struct Mdt {
     keepalive: KeepAlive,
     failed: Failures,
     reconciling: Option<Box<reconcile::Run>>,
-    waiting_at_mdts: BTreeMap<(u64, Action), u64>,
+    waiting_at_mdts: Undelivered,
     /// Keys of the requests that ended last: a mover that still claims one must not bring it back to life.
     tombstones: Recent<RequestKey, ()>,
 }
@@ -102,6 +108,8 @@ pub enum Decision {
     Failed(Handle, i32),
     /// It must not be done: it ends with this errno, here and at the MDT.
     End(Handle, i32),
+    /// A restore found no copy, and its file is still released at this path: [`Mdt::decide_missing_copy`] follows.
+    NoCopy(Target, String),
 }
 
 impl Mdt {
@@ -113,7 +121,10 @@ impl Mdt {
     pub fn admitted(&mut self, cx: &mut Context, handle: Handle) {
         if self.tombstones.remove(&cx.table.at(handle).key()) {
             cx.table.set(handle, ENDED_BEFORE, true);
+        } else {
+            self.count_delivery(cx, handle);
         }
+        self.continue_copy_search(cx, handle);
         self.arm_keepalive(cx);
     }
 
@@ -205,8 +216,7 @@ impl Mdt {
             }
             LustreAnswer::Logged { key, number, logged } => self.log_answered(cx, key, number, logged),
             LustreAnswer::Released { key, number, released } => {
-                self.copy_looked_for(cx, key, number, released, effects);
-                Decision::Wait
+                self.copy_looked_for(key, number, released, effects)
             }
             LustreAnswer::Requested { key, number, errno } => {
                 match self.bound_requested(cx, key, number, errno) {

@@ -5,9 +5,10 @@
 //! is here: what it shows as started and is not here is adopted if the MDT still knows it, which closes the gap between the
 //! KUC pipe and the store; what is here and not there is dropped, or requested again, if the MDT does not know it.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
 use super::questions::Questions;
+use super::undelivered::Undelivered;
 use super::{Decision, Mdt};
 use crate::hsm::action::{Action, ActionItem, Kind, RequestKey};
 use crate::hsm::context::Context;
@@ -56,7 +57,7 @@ pub struct Run {
     began: i64,
     report: Reconciled,
     /// What was not given to an agent yet, by sequence and action.
-    waiting: BTreeMap<(u64, Action), u64>,
+    waiting: Undelivered,
     /// Handles of what was listed, one bit for each.
     seen: Vec<u64>,
     sequences: BTreeSet<u64>,
@@ -145,7 +146,7 @@ impl Mdt {
             phase: Phase::Reading,
             began: cx.now.wall.0,
             report,
-            waiting: BTreeMap::new(),
+            waiting: Undelivered::default(),
             seen: Vec::new(),
             sequences: BTreeSet::new(),
             found: VecDeque::new(),
@@ -187,7 +188,10 @@ impl Mdt {
             (ListedStatus::Cancelled | ListedStatus::Ended, _) => {}
             (ListedStatus::Waiting, _) => {
                 run.report.waiting += 1;
-                *run.waiting.entry((key.fid.seq, record.item.action)).or_insert(0) += 1;
+                // The listing may be older than the request's completion.
+                if !self.has_ended(key) {
+                    run.waiting.add(key, record.item.action);
+                }
             }
             (ListedStatus::Started | ListedStatus::Cancelling, _)
                 if self.has_ended(key) || self.pending_ends.contains(&key) => {}
@@ -199,6 +203,16 @@ impl Mdt {
                 run.report.elsewhere += 1;
             }
             _ => run.found(key, Found::Missing(Box::new(record))),
+        }
+    }
+
+    /// A request has arrived, so it no longer waits at its MDT.
+    pub(super) fn count_delivery(&mut self, cx: &Context, handle: Handle) {
+        let request = cx.table.at(handle);
+        let (key, action) = (request.key(), request.kind.action());
+        self.waiting_at_mdts.delivered(key, action);
+        if let Some(run) = &mut self.reconciling {
+            run.waiting.delivered(key, action);
         }
     }
 

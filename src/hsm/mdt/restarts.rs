@@ -293,6 +293,7 @@ impl Mdt {
                 if removed {
                     self.forget_removed(key.fid, effects);
                 }
+                self.end_copy_search(cx, handle, effects);
                 return Decision::Drop(handle);
             }
             Stage::First if cx.table.at(handle).has(LISTED) => self.ask_now(cx, handle, Stage::Logged),
@@ -373,6 +374,7 @@ impl Mdt {
             }
             ENOENT => {
                 tracing::info!(%key, "the file of a forgotten request is gone: dropped");
+                self.end_copy_search(cx, handle, effects);
                 cx.counts.given_up += 1;
                 Decision::Drop(handle)
             }

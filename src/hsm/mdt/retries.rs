@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::Mdt;
 use super::failed_request::{Failure, Stage};
 use super::questions::Questions;
-use crate::hsm::action::{RequestKey, Target};
+use crate::hsm::action::{Kind, RequestKey, Target};
 use crate::hsm::collections::Deadlines;
 use crate::hsm::context::Context;
 use crate::hsm::effect::Effects;
@@ -40,6 +40,8 @@ const MOST_ASKS: u32 = 1440;
 pub(super) enum Then {
     /// It is run again without the MDT being asked.
     Again,
+    /// Its mover found no copy, and another mover is tried next.
+    OtherMover,
     /// The MDT is asked again, within limits.
     Retry,
     /// The same; its archive may be what failed, so its file is there whatever the error says.
@@ -136,7 +138,7 @@ impl Mdt {
         effects: &mut Effects,
     ) {
         let target = cx.table.target(handle);
-        let is_gone = errno == ENOENT && ![Then::NoCopy, Then::Suspect, Then::Resume].contains(&then);
+        let is_gone = errno == ENOENT && matches!(then, Then::Again | Then::Retry | Then::GiveUp);
         if errno == ECANCELED || is_gone || cx.config.dead_letters == 0 {
             return self.clear_failure(target, effects);
         }
@@ -167,9 +169,9 @@ impl Mdt {
         let wanted = match then {
             Then::Retry | Then::Suspect => tried <= limit,
             Then::Resume => true,
-            Then::Again | Then::GiveUp | Then::NoCopy => false,
+            Then::Again | Then::OtherMover | Then::GiveUp | Then::NoCopy => false,
         };
-        let stage = if then == Then::Again {
+        let stage = if matches!(then, Then::Again | Then::OtherMover) {
             Stage::Alive
         } else if wanted && !failure.truncated {
             let doubled = backoff.saturating_mul(1 << tried.saturating_sub(1).min(20));
@@ -178,7 +180,7 @@ impl Mdt {
             Stage::Dead
         };
         match stage {
-            Stage::Dead => {
+            Stage::Dead if then != Then::NoCopy => {
                 tracing::warn!(key = %failure.item.key(), errno, failures = failure.failures, "given up");
             }
             Stage::Waiting(_) => cx.counts.retries_planned += 1,
@@ -199,6 +201,25 @@ impl Mdt {
             }
         }
         self.arm_retries(cx);
+    }
+
+    /// Submits a failed request to its MDT again without a delay.
+    pub(super) fn retry_now(&mut self, cx: &mut Context, target: Target, effects: &mut Effects) {
+        self.move_failure(cx, target, Stage::Waiting(cx.now.mono), effects);
+        self.arm_retries(cx);
+    }
+
+    /// An operator has resumed an archive: its failed ARCHIVEs no longer wait for `retry_backoff_ms`.
+    pub fn archive_resumed(&mut self, cx: &mut Context, archive_id: u32, effects: &mut Effects) {
+        let waiting =
+            self.failed.all.iter().filter(|(_, failure)| matches!(failure.stage, Stage::Waiting(_)));
+        let targets = waiting.map(|(target, _)| *target);
+        let targets: Vec<Target> =
+            targets.filter(|&(_, kind, id)| kind == Kind::Archive && id == archive_id).collect();
+        for target in targets {
+            self.move_failure(cx, target, Stage::Waiting(cx.now.mono), effects);
+        }
+        self.retry_due(cx, effects);
     }
 
     /// The request that was taken for another attempt at this one was the failed one itself, and has ended now.
@@ -346,6 +367,7 @@ impl Mdt {
             // The automatic attempts begin anew after this one.
             failure.spared = failure.failures;
             failure.asks = 0;
+            failure.without_copy.clear();
             if failure.stage != Stage::Asking {
                 self.failed.set_stage(target, Stage::Waiting(cx.now.mono));
             }

@@ -1,6 +1,7 @@
 //! Ends of which the MDT may not have heard: it had restarted, or the mover was at the wrong one.
 
 use super::lost_requests::{LostRequest, Stage};
+use super::missing_copies::is_restore_without_copy;
 use super::retries::Then;
 use super::{Decision, Mdt};
 use crate::hsm::action::Kind;
@@ -52,11 +53,14 @@ impl Mdt {
             Blame::Perhaps => Then::Suspect,
             Blame::Yes => Then::Resume,
         };
-        self.keep_failed(cx, handle, mover, status, then, effects);
+        // `look_for_copy` records such a failure once it is clear that the error did not come from the MDT.
+        if !is_restore_without_copy(cx, handle, status) {
+            self.keep_failed(cx, handle, mover, status, then, effects);
+        }
         if kind == Kind::Restore
             && let Some(lost) = self.unacknowledged_restore(cx, handle, status)
         {
-            return AfterEnd::LookInto(lost);
+            return AfterEnd::LookInto(LostRequest { mover: mover.to_owned(), ..lost });
         }
         if again {
             cx.table.set(handle, REDELIVERED, false);
@@ -86,6 +90,9 @@ impl Mdt {
             status == ENOENT || cut_off || (lost_at_mdt && ![0, ECANCELED].contains(&status));
         if kind == Kind::Restore || !unacknowledged || !self.can_look_into(cx) {
             return None;
+        }
+        if told && status == ENOENT {
+            self.restart_checks.suspect_restart(cx.now.mono);
         }
         let again = self.lost.looked_into.again((key.fid, kind, cut_off), cx.now.mono);
         if again && !lost_at_mdt && !told {
@@ -132,6 +139,11 @@ impl Mdt {
         Some(LostRequest { status, last, ..LostRequest::new(Stage::Acknowledged) })
     }
 
+    /// The mover that failed a request which is being checked with its MDT, and the error.
+    fn reported_failure(&self, handle: Handle) -> (Option<String>, i32) {
+        self.lost.of.get(&handle).map_or((None, ENOENT), |lost| (Some(lost.mover.clone()), lost.status))
+    }
+
     /// The MDT says that it knows a request.
     pub(super) fn alive_at_mdt(
         &mut self,
@@ -146,11 +158,11 @@ impl Mdt {
         {
             return self.known_at_mdt(cx, handle);
         }
-        let status = self.lost.of.get(&handle).map_or(ENOENT, |lost| lost.status);
+        let (mover, status) = self.reported_failure(handle);
         let item = cx.table.item(handle, true);
         tracing::warn!(key = %item.key(), status, "the MDT waits for a restore whose end it has refused twice: it is told an error");
         self.record_end(cx, &item, status, effects);
-        self.look_for_copy(cx, handle, status, effects);
+        self.look_for_copy(cx, handle, mover.as_slice(), status, effects);
         self.end_at_lustre(cx, item, status, true, effects);
         Decision::Failed(handle, status)
     }
@@ -168,8 +180,8 @@ impl Mdt {
             self.ask_later(cx, handle);
             return Decision::Wait;
         }
-        let status = self.lost.of.get(&handle).map_or(ENOENT, |lost| lost.status);
-        self.look_for_copy(cx, handle, status, effects);
+        let (mover, status) = self.reported_failure(handle);
+        self.look_for_copy(cx, handle, mover.as_slice(), status, effects);
         Decision::Failed(handle, status)
     }
 }

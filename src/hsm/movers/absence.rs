@@ -61,7 +61,7 @@ impl Movers {
     /// The second connection that claimed the name of a mover which is gone now takes its place.
     pub fn successor(&mut self, cx: &mut Context, mover: u32, effects: &mut Effects) -> Option<Hello> {
         let host = self.entries.at(mover).host;
-        let (conn, ehlo) = self.claims.remove(&host)?;
+        let (conn, ehlo, _) = self.claims.remove(&host)?;
         cx.timers.clear(&Timer::Probe(host));
         Some(self.adopt(cx, conn, self.of_connection(conn)?, host, ehlo, effects))
     }

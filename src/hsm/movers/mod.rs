@@ -10,7 +10,8 @@
 //!   `said_done`, `count_done`, `stopped`
 //! - it goes: `disconnect`, `begin_grace`, `successor`, `retire`, `next_retired`, `renew_grace`, `forget`
 //! - what it may be given: `order`, `resume`, `judge_mover`, `judge_archive`, `release_if_needed`, `review_pauses_later`
-//! - the same, for dispatch: `refresh_allowance`, `charge_mover`, `discharge_mover`, `review_pauses`
+//! - copies that it did not find: `next_for_copy`, `untried_for_copy`, `blame_for_missed_copy`
+//! - what it may be given, for dispatch: `refresh_allowance`, `charge_mover`, `discharge_mover`, `review_pauses`
 //! - names: `name_hosts`, `intern_host`, `pin_located`, `add_absent`
 //! - time and the store: `due`, `persist`, `recover`, `recover_policy`
 //! - who is there (reads): `at`, `host`, `of_connection`, `mover_named`, `connected_of`, `connected_movers`, `everyone`,
@@ -21,6 +22,7 @@
 
 mod absence;
 mod cancels;
+mod copy_search;
 mod hosts;
 mod leases;
 mod paused_archives;
@@ -30,6 +32,7 @@ mod quarantine;
 mod refused;
 mod registry;
 mod sessions;
+mod slow_start;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,6 +46,7 @@ use crate::hsm::effect::Effects;
 use crate::hsm::event::{ConnId, Ehlo};
 use crate::hsm::table::{Handle, State};
 use crate::hsm::timers::Timer;
+use crate::time::Mono;
 use cancels::Cancel;
 use hosts::Host;
 use paused_archives::Pauses;
@@ -69,8 +73,8 @@ pub(super) struct Movers {
     disconnected: BTreeMap<u64, u32>,
     conns: FxHashMap<ConnId, u32>,
     hosts: Interned<Box<str>, Host>,
-    /// Second connections that claim the name of a host, and what they said.
-    claims: BTreeMap<u32, (ConnId, Ehlo)>,
+    /// Second connections that claim the name of a host, their `ehlo`, and when the probe of the first connection ends.
+    claims: BTreeMap<u32, (ConnId, Ehlo, Mono)>,
     refused: Refused,
     /// Movers with our library, by name: what they run may be given to others.
     movable: BTreeSet<Arc<str>>,
@@ -130,7 +134,11 @@ impl Movers {
     pub fn started(&mut self, cx: &mut Context, handle: Handle, mover: u32) {
         let entry = self.entries.at_mut(mover);
         cx.table.link(&mut entry.active, NIL, handle);
-        entry.running[cx.table.at(handle).kind.at()] += 1;
+        let kind = cx.table.at(handle).kind;
+        entry.running[kind.at()] += 1;
+        if kind == Kind::Archive {
+            self.archive_started(cx, mover);
+        }
     }
 
     /// It has the request no longer.
@@ -144,7 +152,11 @@ impl Movers {
     /// It has sent a `done`, whatever comes of that: a cancel is too late.
     pub fn said_done(&mut self, cx: &mut Context, handle: Handle, mover: u32, good: bool) {
         self.drop_cancel(cx, handle);
-        self.entries.at_mut(mover).pace.add(PACE, cx.now.mono, good);
+        let entry = self.entries.at_mut(mover);
+        entry.pace.add(PACE, cx.now.mono, good);
+        if good && cx.table.at(handle).kind == Kind::Archive {
+            entry.slow_start.succeeded(cx.now.mono);
+        }
     }
 
     /// It has ended a request that was not cancelled.

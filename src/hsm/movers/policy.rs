@@ -11,6 +11,7 @@ use hashbrown::HashMap;
 use hashbrown::hash_map::EntryRef;
 use rustc_hash::FxBuildHasher;
 
+use super::copy_search::CopyMisses;
 use super::quarantine::Quarantine;
 use super::{Movers, PolicyDue};
 use crate::hsm::action::{Kind, Target};
@@ -33,6 +34,7 @@ pub struct Policy {
     pub times: u32,
     pub window: Window,
     pub failed: u64,
+    pub(super) copy_misses: CopyMisses,
     /// What it told, by errno.
     pub errors: BTreeMap<i32, u64>,
     /// Bytes of what it ended well, by kind and archive id, as far as they are known.
@@ -233,6 +235,7 @@ impl Movers {
         let Some((name, _)) = due else {
             return self.policies.review_at.take_if(|at| *at <= cx.now.mono).map(|_| PolicyDue::Quarantines);
         };
+        self.widen_archive_window(cx, &name);
         let change = self.quarantine_over(cx, &name);
         Some(PolicyDue::Of(name, change))
     }

@@ -2,16 +2,19 @@
 //!
 //! A mover goes into quarantine when it has had `quarantine_errors` errors within `quarantine_window_ms` and more errors
 //! than successes, and only while others can do everything that it does. Errors that say more about the file than about the
-//! mover do not count, nor do those of an archive to which it cannot write ([`super::paused_archives`]).
+//! mover do not count, nor do those of an archive to which it cannot write ([`super::paused_archives`]). A missing copy
+//! counts once another mover has found it ([`super::copy_search`]).
 
 use std::time::Duration;
 
 use super::Movers;
+use super::copy_search::CopyMisses;
 use super::policy::Policy;
 use super::registry::MoverChange;
+use crate::hsm::action::Kind;
 use crate::hsm::collections::NIL;
 use crate::hsm::context::Context;
-use crate::hsm::errno::{EBUSY, ECANCELED, ENOENT, ENOSYS};
+use crate::hsm::errno::{EBUSY, ECANCELED, ENOENT, ENOSYS, NO_COPY};
 use crate::hsm::outcome::Blame;
 use crate::hsm::table::Handle;
 use crate::time::Mono;
@@ -42,6 +45,15 @@ impl Movers {
         let mover = cx.table.at(handle).owner;
         let policy = self.policies.get_mut(&self.entries.at(mover).id);
         policy.count(cx.table.target(handle), errno, size);
+        if cx.table.at(handle).kind != Kind::Archive {
+            if NO_COPY.contains(&errno) {
+                policy.copy_misses.reported = policy.copy_misses.reported.saturating_add(1);
+                return None;
+            }
+            if errno == 0 {
+                policy.copy_misses = CopyMisses::default();
+            }
+        }
         // EBUSY: the file changed while it was archived.
         if blame == Blame::Yes || [ECANCELED, ENOENT, ENOSYS, EBUSY].contains(&errno) {
             return None;
@@ -69,7 +81,7 @@ impl Movers {
     }
 
     /// Whether others can do everything that a mover does.
-    fn can_spare(&self, mover: u32) -> bool {
+    pub(super) fn can_spare(&self, mover: u32) -> bool {
         let entry = self.entries.at(mover);
         if entry.host == NIL {
             return false;
@@ -87,7 +99,7 @@ impl Movers {
         }
     }
 
-    fn begin_quarantine(&mut self, cx: &mut Context, name: &str) -> MoverChange {
+    pub(super) fn begin_quarantine(&mut self, cx: &mut Context, name: &str) -> MoverChange {
         let policy = self.policies.get_mut(name);
         let factor = 1u32.checked_shl(policy.times).unwrap_or(LONGEST).min(LONGEST);
         policy.times = policy.times.saturating_add(1);
@@ -111,6 +123,7 @@ impl Movers {
         let policy = self.policies.get_mut(name);
         policy.quarantine = None;
         policy.times = 0;
+        policy.copy_misses = CopyMisses::default();
         policy.window = Default::default();
         self.policies.quarantined.remove(name);
         self.policies.changed.insert(name.into());
@@ -123,7 +136,9 @@ impl Movers {
         self.policies.get(name).filter(|policy| over(policy))?;
         tracing::info!(mover = name, "the mover is tried again");
         self.policies.changed.insert(name.into());
-        self.policies.get_mut(name).quarantine = Some(Quarantine::Trial(NIL));
+        let policy = self.policies.get_mut(name);
+        policy.quarantine = Some(Quarantine::Trial(NIL));
+        policy.copy_misses = CopyMisses::default();
         Some(MoverChange::Trial)
     }
 

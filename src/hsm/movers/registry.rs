@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::Movers;
+use super::slow_start::SlowStart;
 use crate::hsm::collections::{NIL, Window};
 use crate::hsm::context::Context;
 use crate::hsm::event::{ConnId, Features, Recv};
@@ -32,6 +33,7 @@ pub struct Mover {
     pub waiting: Option<u64>,
     /// How many more requests of all kinds it may be given; `None` for any number.
     pub allowance: Option<u32>,
+    pub(super) slow_start: SlowStart,
     /// What it serves, sorted; empty for all.
     pub archive_ids: Vec<u32>,
     pub features: Features,
@@ -74,7 +76,7 @@ impl Mover {
         let Some(recv) = self.recv else {
             return 0;
         };
-        let max = [recv.max_restore, recv.max_remove, recv.max_archive][kind];
+        let max = [recv.max_restore, recv.max_remove, recv.max_archive.or(self.slow_start.window)][kind];
         let room = max.map_or(u32::MAX, |max| max.saturating_sub(self.running[kind]));
         room.min(self.allowance.unwrap_or(u32::MAX))
     }

@@ -68,21 +68,29 @@ impl Movers {
             return Some(self.adopt(cx, conn, mover, host, ehlo, effects));
         };
         if self.claims.contains_key(&host) {
-            self.remember_refused(cx, conn, &ehlo);
+            // This is no proof of a second copytool: while the daemon is stopped, one mover leaves several abandoned connections
+            // in the listen queue. The running probe decides.
             effects.refuse(conn, "ehlo", 17, "id already used by another client");
             return None;
         }
         tracing::info!(mover = %id, "a second connection claims the id of a live mover");
         self.entries.at_mut(mover).said_ehlo = true;
-        self.claims.insert(host, (conn, ehlo));
+        self.claims.insert(host, (conn, ehlo, cx.now.mono + PROBE));
         cx.timers.set(Timer::Probe(host), cx.now.mono + PROBE);
         effects.visible.push(Effect::Probe { conn: live });
         None
     }
 
     /// The first peer still lives.
-    pub(super) fn probe_ended(&mut self, cx: &Context, host: u32, effects: &mut Effects) {
-        let Some((conn, ehlo)) = self.claims.remove(&host) else {
+    pub(super) fn probe_ended(&mut self, cx: &mut Context, host: u32, effects: &mut Effects) {
+        // The daemon was stopped, and has not read yet whether the first connection was closed meanwhile.
+        if let Some((_, _, deadline)) = self.claims.get_mut(&host)
+            && cx.now.mono.since(*deadline) > PROBE
+        {
+            *deadline = cx.now.mono + PROBE;
+            return cx.timers.set(Timer::Probe(host), *deadline);
+        }
+        let Some((conn, ehlo, _)) = self.claims.remove(&host) else {
             return;
         };
         self.remember_refused(cx, conn, &ehlo);
@@ -183,7 +191,7 @@ impl Movers {
     pub fn is_introduced(&self, mover: u32) -> bool {
         let entry = self.entries.at(mover);
         entry.said_ehlo
-            && (entry.host != NIL || !self.claims.values().any(|(conn, _)| Some(*conn) == entry.conn))
+            && (entry.host != NIL || !self.claims.values().any(|(conn, ..)| Some(*conn) == entry.conn))
     }
 
     /// Answers an `ehlo` with what the mover may not go on with. What came to it up to sequence number `before`, and was not

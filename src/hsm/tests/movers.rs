@@ -244,3 +244,21 @@ fn redelivery_runs_a_failed_attempt_again() {
         assert_eq!(s.core.counters().running[2], 0);
     }
 }
+
+/// While the daemon is stopped, a mover gives up one connection after another. They all wait in the listen queue.
+#[test]
+fn abandoned_connections_of_one_mover_are_not_reported_as_duplicate_ids() {
+    let mut s = Session::with_mover(config());
+    s.mover(2, "m0");
+    s.mover(3, "m0");
+    // The daemon is stopped again before it has read that the connections are closed.
+    s.now.mono += Duration::from_secs(120);
+    (1..=3).for_each(|conn| drop(s.disconnect(conn)));
+    assert!(ehlo_reply(&s.mover(4, "m0"), 4).is_some());
+    s.pass(10);
+    assert_eq!(s.core.refused_movers(s.now), []);
+
+    s.mover(5, "m0");
+    s.pass(10);
+    assert_eq!(s.core.refused_movers(s.now).len(), 1, "a second live copytool is still reported");
+}

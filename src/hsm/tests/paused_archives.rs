@@ -256,3 +256,41 @@ fn retries_that_do_not_fit_into_the_list_are_counted() {
     }
     assert_eq!((s.core.letter_counts(), s.core.counters().letters_unlisted), ((0, 3), 7));
 }
+
+/// A mover without `max_archive` that requests work until it gets none. Returns how many requests it got.
+fn take_all(s: &mut Session) -> usize {
+    std::iter::repeat_with(|| s.work(1, ANY).len()).take_while(|&count| count > 0).sum()
+}
+
+#[test]
+fn a_mover_without_a_limit_does_not_fail_the_whole_queue() {
+    let mut s = Session::with_mover(asking());
+    s.lustre((1..=500).map(|oid| archive(oid, "")).collect());
+    assert_eq!(take_all(&mut s), 16);
+    for oid in 1..=16 {
+        assert_eq!(cookies(&s.done(1, oid.into(), oid, ENOSPC), 1), [0; 0]);
+    }
+    assert_eq!((cookies(&s.pass(30), 1), s.waiting()), (vec![], 484));
+}
+
+#[test]
+fn the_slow_start_ends_with_a_success_and_widens_without_one() {
+    let mut s = Session::with_mover(asking());
+    s.lustre((1..=500).map(|oid| archive(oid, "")).collect());
+    assert_eq!(take_all(&mut s), 16);
+    for more in [16, 32] {
+        assert_eq!(cookies(&s.pass(1), 1).len() + take_all(&mut s), more);
+    }
+    assert_eq!(cookies(&s.done(1, 1, 1, 0), 1).len() + take_all(&mut s), 436);
+}
+
+#[test]
+fn resume_submits_the_failed_requests_of_that_archive_at_once() {
+    let mut s = Session::with_mover(config());
+    for (oid, archive_id) in [(1, 1), (2, 2)] {
+        s.runs(ActionItem { archive_id, ..archive(oid, "") });
+        s.done(1, oid.into(), oid, ENOSPC);
+    }
+    assert_eq!(asked(&s.pass(15)), [0; 0]);
+    assert_eq!(asked(&s.obeys(Order::Resume { archive_id: 1 })), [1]);
+}

@@ -154,7 +154,8 @@ fn no_archive_is_given_out_while_the_end_of_another_is_owed() {
         s.pass(40);
         assert_eq!(cookies(&s.state(of_file(1, 2), 0), 1), [0; 0], "it is still owed");
         s.ended(1, 0);
-        assert_eq!(cookies(&s.pass(40), 1), if waits { vec![2] } else { vec![] });
+        s.pass(5);
+        assert_eq!(cookies(&s.alive(of_file(1, 2), 0), 1), if waits { vec![2] } else { vec![] });
     }
 }
 

@@ -187,6 +187,7 @@ fn needed(message: &Message) -> Access {
         | Message::Recv(_)
         | Message::Done(_)
         | Message::Unheard(_)
+        | Message::Withheld(_)
         | Message::DoneIncomplete
         | Message::GoesOn
         | Message::Lease { .. } => Access::Mover,
@@ -199,7 +200,11 @@ fn command(message: &Message) -> &'static str {
     match message {
         Message::Ehlo(_) | Message::EhloBadArchiveId => "ehlo",
         Message::Recv(_) => "recv",
-        Message::Done(_) | Message::Unheard(_) | Message::DoneIncomplete | Message::GoesOn => "done",
+        Message::Done(_)
+        | Message::Unheard(_)
+        | Message::Withheld(_)
+        | Message::DoneIncomplete
+        | Message::GoesOn => "done",
         Message::Queue(_) => "queue",
         Message::Lock(_) => "lock",
         Message::Status { .. } => "status",

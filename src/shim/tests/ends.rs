@@ -156,3 +156,20 @@ fn what_an_idle_copytool_took_is_ended() {
         assert_eq!(rig.shim.in_flight(), 0);
     }
 }
+
+#[test]
+fn an_acknowledged_cancel_keeps_its_request_from_beginning() {
+    let mut rig = Rig::ready(ShimConfig::default(), Duration::ZERO);
+    rig.hand_out(vec![item(Action::Remove, 1)]);
+    rig.take();
+    rig.feed(Event::Ended(End { cancel: true, ..end(1, 125) }));
+    assert!(rig.effects.contains(&Effect::Refused { key: key(1) }));
+    assert_eq!((rig.dones(), rig.shim.holds(&key(1))), (vec![(1, 125)], false));
+}
+
+#[test]
+fn a_withheld_error_is_marked_for_the_daemon() {
+    let mut rig = Rig::running(&[1]);
+    rig.feed(Event::Withheld(end(1, 2)));
+    assert!(rig.sent().contains(&Message::Withheld(Done { cookie: 1, dfid: key(1).fid, status: 2 })));
+}

@@ -167,7 +167,7 @@ impl World {
             let since = self.known_since();
             let state = &mut self.movers[mover];
             if item.action == Action::Cancel {
-                self.cancel(mover, item);
+                self.cancel(mover, item)?;
                 continue;
             }
             if !state.plan.archives.is_empty() && !state.plan.archives.contains(&item.archive_id) {
@@ -211,7 +211,7 @@ impl World {
                 continue;
             }
             let life = state.life;
-            let delay = self.rng.below(5_000_000);
+            let delay = self.rng.below(5_000_000) + self.time_in_copytool_queue(action);
             self.after(delay, Task::Step { mover, life, attempt: number });
         }
         Ok(())
@@ -269,14 +269,24 @@ impl World {
             }
             return Ok(());
         }
+        let c = state.plan.c;
         if item.action == Action::Archive && !attempt.readable && self.blocks_archive(item.fid) {
             let read = Call::Access { fid: item.fid };
             self.call(client, read, Then::Readable { mover, life, attempt: number });
             return Ok(());
         }
+        if item.action == Action::Remove && attempt.cancel_acked && !attempt.cannot_cancel && !c {
+            return Err(format!(
+                "mover{mover} carries out REMOVE {} after it acknowledged the cancel",
+                item.key()
+            ));
+        }
         let error = match self.cannot_write(mover, item) {
             0 if self.copy_fails(mover) => EIO,
-            0 => self.copy(&attempt)?,
+            0 => match self.cannot_find(mover, item) {
+                0 => self.copy(&attempt)?,
+                errno => errno,
+            },
             errno => errno,
         };
         self.movers[mover].attempts.entry(number).and_modify(|attempt| attempt.error = error);
@@ -346,6 +356,9 @@ impl World {
     fn end(&mut self, mover: usize, number: u64) -> Result<(), String> {
         let state = &self.movers[mover];
         let Some(attempt) = state.attempts.get(&number) else { return Ok(()) };
+        if self.withholds_error(mover, &attempt.item, attempt.error) {
+            return self.withhold_error(mover, number);
+        }
         let fid = attempt.volatile.filter(|_| attempt.error == 0).unwrap_or(attempt.item.fid);
         let end = end_of(&attempt.item, fid, attempt.error, attempt.data_version);
         let then = Then::Ended { mover, life: state.life, attempt: number };
@@ -407,21 +420,35 @@ impl World {
         self.shim(mover, Event::Abandoned { key: attempt.item.key() })
     }
 
-    fn cancel(&mut self, mover: usize, item: ActionItem) {
+    fn cancel(&mut self, mover: usize, item: ActionItem) -> Result<(), String> {
         self.given_up.insert(item.key());
         let state = &mut self.movers[mover];
         let errno = match state.plan.cancels {
-            OnCancel::Ignore => return,
+            OnCancel::Ignore => return Ok(()),
             OnCancel::Acknowledge => ECANCELED,
             OnCancel::Unsupported => ENOSYS,
         };
+        // As `preload` does: a REMOVE that has begun is not cancelled, and a cancelled request does not begin.
+        let arbitrates = errno == ECANCELED && !state.plan.c;
+        let is_remove = |a: &&Attempt| a.item.key() == item.key() && a.item.action == Action::Remove;
+        if arbitrates && let Some(remove) = state.attempts.values().find(is_remove) {
+            if remove.begun {
+                self.report.cancels_of_running_removes += 1;
+                let end =
+                    EndOf { key: item.key(), dfid: item.dfid, status: ENOSYS, unheard: false, cancel: true };
+                return self.shim(mover, Event::Ended(end));
+            }
+            self.report.removes_not_begun += 1;
+        }
         for attempt in state.attempts.values_mut().filter(|a| a.item.key() == item.key()) {
+            attempt.dead |= arbitrates && !attempt.begun;
             attempt.cancel_acked = errno == ECANCELED;
             attempt.cannot_cancel = errno == ENOSYS;
         }
         let (life, client) = (state.life, state.client);
         let end = end_of(&item, item.fid, errno, 0);
         self.call(client, Call::CopyEnd(end), Then::CancelEnded { mover, life, item: Box::new(item) });
+        Ok(())
     }
 
     pub(super) fn cancel_ended(&mut self, mover: usize, item: &ActionItem) -> Result<(), String> {

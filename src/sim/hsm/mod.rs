@@ -9,6 +9,7 @@ mod exclusive;
 mod faults;
 mod judge;
 mod mdts;
+mod missing_copies;
 mod mover;
 mod operator;
 mod orders;

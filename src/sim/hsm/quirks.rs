@@ -9,7 +9,7 @@ use super::mover::Mover;
 use super::scenario::{SECOND, Scenario};
 use super::tasks::Task;
 use super::world::World;
-use crate::hsm::RequestKey;
+use crate::hsm::{Action, RequestKey};
 use crate::sim::network::LinkId;
 use crate::sim::rng::Rng;
 
@@ -85,6 +85,15 @@ impl World {
         }
         self.report.hung += 1;
         self.quirk_rng.between(60, 300) * SECOND
+    }
+
+    /// For how long a request waits inside the copytool before it begins. Some REMOVEs wait long enough for a cancel to arrive.
+    pub(super) fn time_in_copytool_queue(&mut self, action: Action) -> u64 {
+        if action == Action::Remove && self.quirk_rng.one_in(2) {
+            self.quirk_rng.below(8 * SECOND)
+        } else {
+            0
+        }
     }
 
     /// A mover is stopped for a while; its connections stand, and its kernel answers for it.

@@ -79,6 +79,16 @@ report! {
     sick: "copies failed by a sick mover", true;
     /// Copies that failed because their archive took nothing.
     unwritable: "copies to an archive that takes nothing", true;
+    /// Restores and removes on a mover whose archive was not mounted.
+    copies_not_found: "copies that a mover did not find", true;
+    /// Restores from a truncated copy.
+    copies_truncated: "copies that a mover found truncated", true;
+    /// Errors of restores that the mover library reported to the daemon only.
+    errors_withheld: "restore errors withheld from the MDT", true;
+    /// Cancels that the mover library did not acknowledge because their REMOVE had begun.
+    cancels_of_running_removes: "cancels that met a running remove", false;
+    /// REMOVEs that did not begin because their cancel had been acknowledged.
+    removes_not_begun: "removes cancelled before their begin", false;
     /// Times that a mover was kept from an archive for that.
     archive_pauses: "pauses of archives", true;
     /// Failed requests that the daemon had the MDT take again.

@@ -237,6 +237,9 @@ impl World {
                 }
                 let answer = super::service::answer_of(&call, result);
                 self.tell_daemon(boot, Event::LustreAnswered(answer))?;
+                if let LustreCall::Released { key, .. } = call {
+                    self.check_no_false_loss(key.fid)?;
+                }
             }
             // No MDT was up, or the old registration was still there: the daemon tries again.
             Then::Registered { boot } if errno != 0 => {

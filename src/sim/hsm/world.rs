@@ -9,6 +9,7 @@ use lustreapi_sys::Fid;
 use super::archives::Archives;
 use super::daemon::Daemon;
 use super::exclusive::Began;
+use super::missing_copies::{self, BadView};
 use super::mover::Mover;
 use super::operator::Operator;
 use super::orphans::Orphan;
@@ -94,6 +95,8 @@ pub(super) struct World {
     pub locked: BTreeSet<Fid>,
     /// What is wrong with the archives.
     pub archives: Archives,
+    /// The mover, if any, that does not find the copies.
+    pub bad_view: Option<BadView>,
     /// What the back end holds.
     pub backend: BTreeMap<Fid, u64>,
     /// Restores that are bound to a mover of which the daemon has forgotten that it had them.
@@ -160,6 +163,7 @@ impl World {
             site_rng: Rng::stream(seed, "site, later"),
             order_rng: Rng::stream(seed, "operators"),
             archives: Archives::new(seed),
+            bad_view: missing_copies::draw(seed, scenario.movers.len()),
             scenario,
             seed,
             agenda: BTreeMap::new(),

@@ -14,7 +14,7 @@ use crate::hsm::time::Wall;
 use crate::lustre::tunables::Remark;
 use crate::ops::{
     CancelReport, Counts, Facts, History, Mover, PausedArchive, Severity, Status, Store, Stranded, Top,
-    alerts, store_alerts,
+    alerts, store_alerts, unconfirmed_copies_alert,
 };
 use crate::server::handle::Stopping;
 use crate::server::shell::Shell;
@@ -30,6 +30,7 @@ struct Moment {
     given_up: u64,
     paused: Vec<CorePaused>,
     missing: MissingCopies,
+    unconfirmed: MissingCopies,
     waiting_at_mdts: u64,
     refused: Vec<(String, String)>,
 }
@@ -71,6 +72,7 @@ fn moment(shell: &Shell) -> Moment {
             given_up,
             paused,
             missing: core.missing_copies(),
+            unconfirmed: core.unconfirmed_copies(),
             waiting_at_mdts: core.waiting_at_mdts().values().sum(),
             refused: core.refused_movers(now).into_iter().map(|refused| (refused.id, refused.peer)).collect(),
         }
@@ -112,7 +114,7 @@ fn obstacle(remark: &Remark) -> (Severity, String) {
 pub async fn gather(context: &Context) -> Result<Status, Stopping> {
     let walk = context.walk(TAGS).await?;
     let mdts = mdts::gather(context).await?;
-    let Moment { mut status, given_up, paused, missing, waiting_at_mdts, refused } =
+    let Moment { mut status, given_up, paused, missing, unconfirmed, waiting_at_mdts, refused } =
         context.core.with(moment).await?;
     let obstacles: Vec<(Severity, String)> = mdts.obstacles.iter().map(obstacle).collect();
     status.fsname = context.fsname.to_string();
@@ -137,6 +139,7 @@ pub async fn gather(context: &Context) -> Result<Status, Stopping> {
         obstacles: &obstacles,
     });
     status.alerts.extend(store_alerts(&status.store));
+    status.alerts.extend(unconfirmed_copies_alert(unconfirmed.count, &unconfirmed.files));
     status.alerts.extend(lustre_alerts(&context.intake.health(), &context.fsname, std::time::Instant::now()));
     status.alerts.sort_by_key(|alert| alert.severity);
     Ok(status)

@@ -1,0 +1,91 @@
+//! Detects a restore from a truncated copy before Lustre replaces the released file with it.
+//!
+//! Lustre accepts restored data of any size. The size that `stat` shows for a released file is no reference either: `truncate`
+//! changes it at the MDT before it triggers the restore (llite_lib.c `ll_setattr_raw`), and `lhsm import` accepts any size. The
+//! reference is the extended attribute `trusted.som`. A release stores the size there as STRICT (mdt_open.c `mdt_hsm_release`),
+//! and every later change of the size makes it LAZY (mdt_som.c `mdt_lsom_update`; the same in Lustre 2.12.9, 2.15.8 and 2.17).
+//! Without a STRICT size nothing is checked.
+//!
+//! A longer copy is accepted: a file in a read-write PCC grows while Lustre regards it as released.
+
+use std::ffi::CString;
+use std::fs::File;
+use std::os::fd::{AsRawFd, FromRawFd};
+
+use lustreapi_sys::Fid;
+
+use crate::handle::Handle;
+use crate::real::{self, Hcp};
+
+/// The size of `struct lustre_som_attrs`: flags (u16), padding, size (u64) and blocks (u64), little-endian.
+const SOM_BYTES: usize = 24;
+/// `SOM_FL_STRICT`: the size is known to be correct.
+const SOM_STRICT: u16 = 1;
+
+/// The sizes of a restore that wrote too little.
+#[derive(Debug, Clone, Copy)]
+pub struct Shortfall {
+    /// The size of the file at its release.
+    pub released_bytes: u64,
+    /// The size of the restored data.
+    pub restored_bytes: u64,
+}
+
+/// Returns the sizes if the restored data is shorter than the file was at its release. `None` also if a size is unknown.
+///
+/// # Safety
+///
+/// `hcp` is a restore that the real begin made and that has not ended.
+pub unsafe fn shortfall(handle: &Handle, fid: Fid, hcp: *const Hcp) -> Option<Shortfall> {
+    let action_fd = real::action_fd()?;
+    // SAFETY: the caller passes a live action.
+    let fd = unsafe { action_fd(hcp) };
+    if fd < 0 {
+        return None;
+    }
+    // SAFETY: liblustreapi returns a duplicate, which its caller has to close.
+    let volatile = unsafe { File::from_raw_fd(fd) };
+    let restored_bytes = volatile.metadata().ok()?.len();
+    let released_bytes = size_at_release(handle, fid)?;
+    (restored_bytes < released_bytes).then_some(Shortfall { released_bytes, restored_bytes })
+}
+
+fn size_at_release(handle: &Handle, fid: Fid) -> Option<u64> {
+    let name = CString::new(fid.file_name()).ok()?;
+    // liblustreapi opens the released file in the same way, which does not wait for the restore.
+    let flags = libc::O_RDONLY | libc::O_NOFOLLOW | libc::O_NONBLOCK | libc::O_CLOEXEC;
+    // SAFETY: the name is NUL-terminated.
+    let fd = unsafe { libc::openat(handle.by_fid_fd(), name.as_ptr(), flags) };
+    if fd < 0 {
+        return None;
+    }
+    // SAFETY: the descriptor was just opened and has no other owner.
+    let file = unsafe { File::from_raw_fd(fd) };
+    let mut som = [0u8; SOM_BYTES];
+    // SAFETY: the name is NUL-terminated, and the buffer has the given length.
+    let len = unsafe {
+        libc::fgetxattr(file.as_raw_fd(), c"trusted.som".as_ptr(), som.as_mut_ptr().cast(), som.len())
+    };
+    strict_size(som.get(..usize::try_from(len).ok()?)?)
+}
+
+fn strict_size(som: &[u8]) -> Option<u64> {
+    let flags = u16::from_le_bytes(*som.first_chunk()?);
+    let size = u64::from_le_bytes(*som.get(8..)?.first_chunk()?);
+    (flags == SOM_STRICT).then_some(size)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_strict_size_is_a_reference() {
+        let som = |flags: u64| [flags, 3 << 20, 6144].map(u64::to_le_bytes).concat();
+        assert_eq!(strict_size(&som(1)), Some(3 << 20));
+        for unknown_stale_or_lazy in [0, 2, 4] {
+            assert_eq!(strict_size(&som(unknown_stale_or_lazy)), None);
+        }
+        assert_eq!(strict_size(&som(1)[..15]), None);
+    }
+}

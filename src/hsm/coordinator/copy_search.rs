@@ -1,0 +1,127 @@
+//! A restore or a remove whose copy one mover did not find goes to the other movers of the archive.
+
+use super::Coordinator;
+use crate::hsm::action::{Kind, Target};
+use crate::hsm::config::{HostRule, HsmConfig};
+use crate::hsm::effect::{Effects, Reply};
+use crate::hsm::errno::{ENOENT, NO_COPY};
+use crate::hsm::event::{ConnId, Done};
+use crate::hsm::mdt::LostRequest;
+use crate::hsm::movers::Movers;
+use crate::hsm::outcome::{Blame, Outcome, UntriedMover};
+use crate::hsm::table::{Handle, REDELIVERED};
+use crate::hsm::views::Line;
+
+/// Returns the rule for whether another mover is left. `locator_host strict` forbids every mover but the located one.
+fn untried<'a>(
+    config: &HsmConfig,
+    movers: &'a Movers,
+) -> impl Fn(Target, &[String]) -> UntriedMover + use<'a> {
+    let is_strict = config.locating.as_ref().is_some_and(|locating| locating.host == HostRule::Strict);
+    let is_bound = [Kind::Restore, Kind::Remove, Kind::Archive].map(|kind| is_strict && config.locates(kind));
+    move |target, tried| {
+        if is_bound[target.1.at()] { UntriedMover::NoneLeft } else { movers.untried_for_copy(target, tried) }
+    }
+}
+
+impl Coordinator {
+    /// The movers that a running request has been given to in this search, the present one last.
+    pub(super) fn tried_movers(&self, handle: Handle) -> Vec<String> {
+        let present = &*self.movers.at(self.cx.table.at(handle).owner).id;
+        let earlier = self.dispatch.tried_movers(handle).iter().map(String::as_str);
+        earlier.filter(|name| *name != present).chain([present]).map(str::to_owned).collect()
+    }
+
+    fn can_try_another(&self, handle: Handle, tried: &[String]) -> bool {
+        untried(&self.cx.config, &self.movers)(self.cx.table.target(handle), tried) == UntriedMover::Available
+    }
+
+    /// Keeps a new, loose request away from the movers that did not find its copy in earlier attempts.
+    pub(super) fn avoid_tried_movers(&mut self, handle: Handle) {
+        let tried = self.mdt.movers_without_copy(&self.cx, handle);
+        if !tried.is_empty() && self.can_try_another(handle, tried) {
+            self.dispatch.redirect(&self.cx, &mut self.movers, handle, tried.to_vec());
+            self.dispatch.renew_class(&mut self.cx, &mut self.movers, handle);
+        }
+    }
+
+    /// A mover found no copy to restore, and has not reported that to the MDT. The request goes to another mover, or the
+    /// coordinator reports the error.
+    pub(super) fn withheld(&mut self, conn: ConnId, mover: u32, done: Done, effects: &mut Effects) {
+        let is_restore = |handle: &Handle| self.cx.table.at(*handle).kind == Kind::Restore;
+        let handle = self.cx.table.find_running(done.cookie, done.dfid, mover).filter(is_restore);
+        let Some(handle) = handle.filter(|_| NO_COPY.contains(&done.status)) else {
+            return self.done(conn, mover, done, false, effects);
+        };
+        if self.movers.cancel_of(handle).is_some() {
+            self.end_cancelled(handle, effects);
+        } else {
+            self.restore_found_no_copy(handle, mover, done, effects);
+        }
+        effects.reply(conn, Reply::Done);
+    }
+
+    fn restore_found_no_copy(&mut self, handle: Handle, mover: u32, done: Done, effects: &mut Effects) {
+        let (key, tried) = (self.cx.table.at(handle).key(), self.tried_movers(handle));
+        self.movers.said_done(&mut self.cx, handle, mover, false);
+        self.judge_mover(mover, handle, done.status, Blame::No);
+        if self.can_try_another(handle, &tried) {
+            tracing::info!(%key, mover = %self.movers.at(mover).id, status = done.status, "no usable copy found: trying another mover");
+            self.mdt.record_tried_movers(&mut self.cx, handle, &tried, done.status, effects);
+            self.dispatch.redirect(&self.cx, &mut self.movers, handle, tried);
+            self.cx.table.set(handle, REDELIVERED, false);
+            return self.requeue(handle, effects);
+        }
+        self.report(handle, Line::Done(done.dfid, done.status), effects);
+        self.mdt.end(&self.cx, self.cx.table.item(handle, true), done.status, effects);
+        self.stop(handle);
+        self.views.set_outcome(handle, Outcome::Done, done.status);
+        self.movers.count_done(&mut self.cx, mover, Kind::Restore);
+        self.mdt.look_for_copy(&mut self.cx, handle, &tried, done.status, effects);
+        self.forget(handle, effects);
+        self.dispatch.release_file(&mut self.cx, &mut self.movers, key.fid);
+    }
+
+    /// If a running REMOVE found no copy and another mover may find it: how the request is to be submitted again.
+    pub(super) fn remove_elsewhere(
+        &mut self,
+        handle: Handle,
+        status: i32,
+        effects: &mut Effects,
+    ) -> Option<LostRequest> {
+        if self.cx.table.at(handle).kind != Kind::Remove || status != ENOENT || !self.cx.config.ask_lustre {
+            return None;
+        }
+        let tried = self.tried_movers(handle);
+        if !self.can_try_another(handle, &tried) {
+            return None;
+        }
+        self.mdt.repeat_remove(&mut self.cx, handle, &tried, effects)
+    }
+
+    /// `finder` has completed a request, so the movers that reported its copy as missing were wrong.
+    pub(super) fn blame_for_missed_copy(&mut self, handle: Handle, finder: u32) {
+        for name in self.mdt.movers_proved_wrong(&self.cx, handle) {
+            let Some(mover) = self.movers.mover_named(&name).filter(|&mover| mover != finder) else {
+                continue;
+            };
+            let needed = self.dispatch.own_queue(&self.movers, mover) > 0;
+            if let Some(change) = self.movers.blame_for_missed_copy(&mut self.cx, mover, needed) {
+                self.policy_changed(&name, Some(change));
+            }
+        }
+    }
+
+    /// A restore found no copy, and its file is still released.
+    pub(super) fn copy_is_missing(&mut self, target: Target, path: String, effects: &mut Effects) {
+        let untried = untried(&self.cx.config, &self.movers);
+        self.mdt.decide_missing_copy(&mut self.cx, target, path, untried, effects);
+    }
+
+    /// Updates all searches after the set of available movers has changed.
+    pub(super) fn review_copy_searches(&mut self, mover_forgotten: bool, effects: &mut Effects) {
+        self.dispatch.review_redirects(&mut self.cx, &mut self.movers);
+        let untried = untried(&self.cx.config, &self.movers);
+        self.mdt.review_missing_copies(&mut self.cx, untried, mover_forgotten, effects);
+    }
+}

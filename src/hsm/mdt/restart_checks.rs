@@ -1,0 +1,61 @@
+//! Decides whether the MDT of a queued ARCHIVE may have restarted since the request arrived.
+//!
+//! A restarted MDT has forgotten its ARCHIVEs and rejects their completion, so a mover would copy the file for nothing. Nothing
+//! announces a restart, and the next keepalive can be a quarter of an hour away. One keepalive before each ARCHIVE would be
+//! expensive, and is not needed: an MDT forgets all requests at once. If it still knows one request, it also knows every request
+//! that arrived later.
+
+use std::collections::BTreeMap;
+
+use super::dispatch_checks::FRESH;
+use crate::hsm::table::Request;
+use crate::time::Mono;
+
+/// The number of FID sequences above which expired entries are dropped.
+const MAX_SEQUENCES: usize = 1024;
+
+/// A period during which an MDT did not restart.
+#[derive(Debug, Clone, Copy)]
+struct Uptime {
+    /// When the request arrived that the MDT has confirmed.
+    from: Mono,
+    /// When the MDT was queried.
+    until: Mono,
+}
+
+/// What is known about restarts of the MDTs.
+#[derive(Debug, Default)]
+pub(super) struct RestartChecks {
+    /// By FID sequence: all files of one sequence are on the same MDT.
+    uptimes: BTreeMap<u64, Uptime>,
+    /// When an MDT last rejected the completion of a request as unknown.
+    suspected_at: Option<Mono>,
+}
+
+impl RestartChecks {
+    /// Whether the MDT is known not to have restarted between the arrival of a request and at most [`FRESH`] ago.
+    pub(super) fn is_confirmed(&self, request: &Request, now: Mono) -> bool {
+        let is_recent =
+            |at: Mono| at + FRESH >= now && self.suspected_at.is_none_or(|suspected| at >= suspected);
+        let covers = |uptime: &Uptime| uptime.from <= request.queued && is_recent(uptime.until);
+        is_recent(request.queued) || self.uptimes.get(&request.fid.seq).is_some_and(covers)
+    }
+
+    /// The MDT knew this ARCHIVE when it was queried at `asked`.
+    pub(super) fn confirm(&mut self, request: &Request, asked: Mono) {
+        if self.is_confirmed(request, asked) {
+            return;
+        }
+        if self.uptimes.len() >= MAX_SEQUENCES {
+            self.uptimes.retain(|_, uptime| uptime.until + FRESH >= asked);
+        }
+        if self.uptimes.len() < MAX_SEQUENCES {
+            self.uptimes.insert(request.fid.seq, Uptime { from: request.queued, until: asked });
+        }
+    }
+
+    /// An MDT may have restarted: earlier confirmations no longer count.
+    pub(super) fn suspect_restart(&mut self, now: Mono) {
+        self.suspected_at = Some(now);
+    }
+}

@@ -1,0 +1,87 @@
+//! Which mover looks next for a copy that others did not find, and when a mover that misses copies is put into quarantine.
+
+use super::Movers;
+use super::quarantine::Quarantine;
+use super::registry::MoverChange;
+use crate::hsm::action::Target;
+use crate::hsm::collections::NIL;
+use crate::hsm::context::Context;
+use crate::hsm::outcome::UntriedMover;
+
+/// How many copies a mover may miss in a row if `quarantine_errors` is not set. One miss can be a stale cache on its host.
+const DEFAULT_MAX_MISSES: u32 = 3;
+
+/// A mover's reports of missing copies since it last found one, or since its quarantine changed.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct CopyMisses {
+    pub(super) reported: u32,
+    /// How many of these copies another mover found.
+    disproved: u32,
+}
+
+impl Movers {
+    /// Whether a mover has requested work of this kind and archive, and is not among `tried`. An anonymous mover has no queue of
+    /// its own, so a request cannot be directed to it.
+    fn is_untried(&self, mover: u32, (_, kind, archive_id): Target, tried: &[String]) -> bool {
+        let entry = self.entries.at(mover);
+        let Some(recv) = entry.recv else { return false };
+        let max = [recv.max_restore, recv.max_remove, recv.max_archive][kind.at()];
+        entry.host != NIL
+            && max != Some(0)
+            && entry.serves(archive_id)
+            && !tried.iter().any(|name| **name == *entry.id)
+    }
+
+    fn accepts_requests(&self, mover: u32) -> bool {
+        !self.is_barred(mover) && self.policy(mover).is_none_or(|policy| policy.most != Some(0))
+    }
+
+    /// The mover that should look for the copy next: preferably one that has missed no copy lately, and then the least loaded.
+    pub fn next_for_copy(&self, target: Target, tried: &[String]) -> Option<u32> {
+        let misses_copies = |mover| self.policy(mover).is_some_and(|policy| policy.copy_misses.reported > 0);
+        self.connected_movers()
+            .filter(|&mover| self.is_untried(mover, target, tried) && self.accepts_requests(mover))
+            .min_by_key(|&mover| (misses_copies(mover), self.entries.at(mover).load()))
+    }
+
+    /// Whether a mover is left that has not looked for the copy.
+    pub fn untried_for_copy(&self, target: Target, tried: &[String]) -> UntriedMover {
+        let mut known = self.connected.values().chain(self.disconnected.values());
+        if self.next_for_copy(target, tried).is_some() {
+            UntriedMover::Available
+        } else if known.any(|&mover| self.is_untried(mover, target, tried)) {
+            UntriedMover::Unavailable
+        } else {
+            UntriedMover::NoneLeft
+        }
+    }
+
+    /// Another mover has found a copy that `mover` reported as missing. `needed`: requests wait for `mover` alone.
+    ///
+    /// The quarantine covers all actions: a mover whose archive is not mounted would write new copies to its local disk.
+    pub fn blame_for_missed_copy(
+        &mut self,
+        cx: &mut Context,
+        mover: u32,
+        needed: bool,
+    ) -> Option<MoverChange> {
+        let name = self.entries.at(mover).id.clone();
+        let policy = self.policies.get_mut(&name);
+        let misses = &mut policy.copy_misses;
+        // The report is older than the mover's last success or its release from quarantine.
+        if misses.disproved >= misses.reported {
+            return None;
+        }
+        misses.disproved += 1;
+        policy.window.add(cx.config.quarantine.window, cx.now.mono, false);
+        let max_misses = match (policy.quarantine, cx.config.quarantine.errors) {
+            (Some(Quarantine::Until(_)), _) => return None,
+            (Some(Quarantine::Trial(_)), _) => 1,
+            (None, 0) => DEFAULT_MAX_MISSES,
+            (None, errors) => errors,
+        };
+        tracing::warn!(mover = %name, "mover missed a copy that another mover found: check that the archive is mounted on its host");
+        let too_many = misses.disproved >= max_misses;
+        (too_many && !needed && self.can_spare(mover)).then(|| self.begin_quarantine(cx, &name))
+    }
+}

@@ -1,0 +1,70 @@
+//! Slow start for the ARCHIVEs of a mover without `max_archive`.
+//!
+//! Such a mover would receive the whole queue before its first error arrives, and every request would fail before the archive is
+//! paused. So a mover that has archived nothing lately starts with a small window. Its first success removes the limit. The
+//! window also doubles each second, because some copytools collect many requests before they complete any.
+
+use std::time::Duration;
+
+use super::Movers;
+use crate::hsm::action::Kind;
+use crate::hsm::collections::NIL;
+use crate::hsm::context::Context;
+use crate::time::Mono;
+
+/// How many ARCHIVEs a mover may run at first.
+const INITIAL_WINDOW: u32 = 16;
+/// How long the window stays full before it doubles.
+const GROWTH_INTERVAL: Duration = Duration::from_secs(1);
+/// For how long a successful ARCHIVE shows that the mover can write.
+const SUCCESS_LIFETIME: Duration = Duration::from_secs(10);
+
+/// The slow start of one mover.
+#[derive(Debug, Default)]
+pub(super) struct SlowStart {
+    /// How many ARCHIVEs it may run; `None` for any number.
+    pub(super) window: Option<u32>,
+    grows_at: Option<Mono>,
+    last_success: Option<Mono>,
+}
+
+impl SlowStart {
+    pub(super) fn succeeded(&mut self, now: Mono) {
+        *self = Self { last_success: Some(now), ..Self::default() };
+    }
+}
+
+impl Movers {
+    /// A mover has been given an ARCHIVE.
+    pub(super) fn archive_started(&mut self, cx: &mut Context, mover: u32) {
+        let now = cx.now.mono;
+        let entry = self.entries.at_mut(mover);
+        let running = entry.running[Kind::Archive.at()];
+        let state = &mut entry.slow_start;
+        if running == 1 {
+            let is_unlimited = entry.recv.is_some_and(|recv| recv.max_archive.is_none());
+            let is_unproven = state.last_success.is_none_or(|at| now.since(at) > SUCCESS_LIFETIME);
+            let pauses = cx.config.ask_lustre && !cx.config.archive_pause.is_zero();
+            // The timer that widens the window finds the mover by its name.
+            let is_named = entry.host != NIL;
+            state.window = (is_unlimited && is_unproven && pauses && is_named).then_some(INITIAL_WINDOW);
+            state.grows_at = None;
+        }
+        if state.window.is_some_and(|window| running >= window) && state.grows_at.is_none() {
+            state.grows_at = Some(now + GROWTH_INTERVAL);
+            let name = entry.id.clone();
+            self.wake_mover_at(cx, now + GROWTH_INTERVAL, &name);
+        }
+    }
+
+    /// Doubles the window of a mover if that is due.
+    pub(super) fn widen_archive_window(&mut self, cx: &Context, name: &str) {
+        let Some(mover) = self.mover_named(name) else { return };
+        let entry = self.entries.at_mut(mover);
+        let running = entry.running[Kind::Archive.at()];
+        let state = &mut entry.slow_start;
+        if state.grows_at.take_if(|at| *at <= cx.now.mono).is_some() {
+            state.window = state.window.map(|window| window.max(running).saturating_mul(2));
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Movers that do not see the archive's copies, or see them truncated, and the check that this is not reported as lost data.
+//!
+//! All of it has a random stream of its own.
+
+use libc::{EBADMSG, ENOENT};
+use lustre_sim::mdt::{Call, mdt_index_of};
+use lustreapi_sys::Fid;
+
+use super::scenario::SECOND;
+use super::tasks::Then;
+use super::world::World;
+use crate::hsm::config::HostRule;
+use crate::hsm::{Action, ActionItem};
+use crate::shim::{End, Event};
+use crate::sim::rng::Rng;
+
+/// One mover whose view of the archive is wrong until the faults end.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct BadView {
+    mover: usize,
+    /// When it begins, in nanoseconds.
+    from: u64,
+    /// The copies are truncated instead of missing.
+    truncated: bool,
+}
+
+/// Generates this part of a run.
+pub(super) fn draw(seed: u64, movers: usize) -> Option<BadView> {
+    let mut rng = Rng::stream(seed, "missing copies");
+    let mover = rng.below(movers as u64) as usize;
+    let view = BadView { mover, from: rng.below(30 * SECOND), truncated: rng.one_in(3) };
+    rng.one_in(3).then_some(view)
+}
+
+impl World {
+    /// The error with which a mover fails to find the copy for `item`; 0 if it finds it.
+    pub(super) fn cannot_find(&mut self, mover: usize, item: &ActionItem) -> i32 {
+        let applies = |view: &BadView| view.mover == mover && view.from <= self.now && !self.calm;
+        let Some(view) = self.bad_view.filter(applies) else { return 0 };
+        match item.action {
+            Action::Restore | Action::Remove if !view.truncated => {
+                self.report.copies_not_found += 1;
+                ENOENT
+            }
+            // Only our library compares sizes.
+            Action::Restore if !self.movers[mover].plan.c => {
+                self.report.copies_truncated += 1;
+                EBADMSG
+            }
+            _ => 0,
+        }
+    }
+
+    /// Whether the mover library keeps the error of an attempt from the MDT, so that another mover can be tried.
+    pub(super) fn withholds_error(&self, mover: usize, item: &ActionItem, error: i32) -> bool {
+        let mdt = mdt_index_of(item.fid).and_then(|index| self.fs.mdts().get(index as usize));
+        let is_active =
+            mdt.is_some_and(|mdt| mdt.running().any(|running| running.record.cookie == item.cookie));
+        item.action == Action::Restore
+            && [ENOENT, EBADMSG].contains(&error)
+            && !self.movers[mover].plan.c
+            && self.fs.file(item.fid).is_some()
+            && is_active
+    }
+
+    /// Ends an attempt at the daemon only.
+    pub(super) fn withhold_error(&mut self, mover: usize, number: u64) -> Result<(), String> {
+        let state = &mut self.movers[mover];
+        let client = state.client;
+        let Some(attempt) = state.attempts.remove(&number) else { return Ok(()) };
+        if let Some(volatile) = attempt.volatile {
+            self.call(client, Call::Close { fid: volatile }, Then::Nobody);
+        }
+        let (key, dfid, status) = (attempt.item.key(), attempt.item.dfid, attempt.error);
+        self.report.errors_withheld += 1;
+        self.note(format_args!("mover{mover}: withholds error {status} of {key}"));
+        self.shim(mover, Event::Withheld(End { key, dfid, status, unheard: false, cancel: false }))
+    }
+
+    /// In a run without other faults, a copy that the first mover can restore is never reported as lost.
+    pub(super) fn check_no_false_loss(&self, fid: Fid) -> Result<(), String> {
+        let (scenario, first) = (&self.scenario, &self.movers[0].plan);
+        let is_quiet = scenario.fault_every == 0 && scenario.orders.every == 0;
+        let is_strict =
+            scenario.config.locating.as_ref().is_some_and(|locating| locating.host == HostRule::Strict);
+        let first_finds_it = self.backend.contains_key(&fid)
+            && !first.strays
+            && self.bad_view.is_none_or(|view| view.mover != 0);
+        let Some(daemon) = self.daemon.as_ref().filter(|_| is_quiet && !is_strict && first_finds_it) else {
+            return Ok(());
+        };
+        if daemon.core.dead_letters().iter().any(|failed| failed.key.fid == fid && failed.missing.is_some()) {
+            return Err(format!("{fid} is reported as lost, although mover0 can restore it"));
+        }
+        Ok(())
+    }
+}
