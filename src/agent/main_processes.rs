@@ -15,13 +15,39 @@ pub struct MainProcesses {
     directory: PathBuf,
 }
 
+/// The process that the agent started for an operation.
+#[derive(Debug, Clone, Copy)]
+pub struct MainProcess {
+    pub pid: i32,
+    /// When it started, in clock ticks since boot.
+    pub start_ticks: u64,
+}
+
 impl MainProcesses {
+    /// The files in a state directory, as an earlier run left them.
+    pub fn at(state: &Path) -> Self {
+        Self { directory: state.join("leaders") }
+    }
+
+    /// The operations that have a file.
+    pub fn orders(&self) -> Vec<OrderId> {
+        let entries = fs::read_dir(&self.directory).into_iter().flatten().flatten();
+        entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
+    }
+
+    /// The main process of an operation, if its file is complete.
+    pub fn read(&self, order: OrderId) -> Option<MainProcess> {
+        let text = fs::read_to_string(self.path(order)).ok()?;
+        let (pid, start) = text.trim_end().split_once(' ')?;
+        Some(MainProcess { pid: pid.parse().ok()?, start_ticks: start.parse().ok()? })
+    }
+
     /// In a state directory. Of operations other than these everything is forgotten.
     ///
     /// # Errors
     /// When there can be no such directory.
     pub fn open(state: &Path, alive: &[OrderId]) -> io::Result<Self> {
-        let directory = state.join("leaders");
+        let Self { directory } = Self::at(state);
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
         for entry in fs::read_dir(&directory)?.flatten() {
             let order = entry.file_name().to_str().and_then(|name| name.parse().ok());
@@ -58,13 +84,11 @@ impl MainProcesses {
 
     /// Whether an operation's own process is known to have ended.
     pub fn is_gone(&self, order: OrderId) -> bool {
-        let Ok(text) = fs::read_to_string(self.path(order)) else { return false };
-        let Some((pid, begun)) = text.trim_end().split_once(' ') else { return false };
-        let Ok(pid) = pid.parse::<u32>() else { return false };
+        let Some(MainProcess { pid, start_ticks }) = self.read(order) else { return false };
         match fs::read_to_string(format!("/proc/{pid}/stat")) {
             // What is left of a process that nobody waits for does nothing any more.
             Ok(stat) => state_and_start(&stat)
-                .is_some_and(|(state, start)| start != begun || matches!(state, "Z" | "X")),
+                .is_some_and(|(state, start)| start.parse() != Ok(start_ticks) || matches!(state, "Z" | "X")),
             // The second is what reading about a process gives that ends at this moment.
             Err(error) => matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ESRCH)),
         }
@@ -81,6 +105,12 @@ pub fn write_own(path: &Path) {
     let Ok(stat) = fs::read_to_string("/proc/self/stat") else { return };
     let Some((_, start)) = state_and_start(&stat) else { return };
     let _ = fs::write(path, format!("{} {start}\n", std::process::id()));
+}
+
+/// When a process started, in clock ticks since boot.
+pub fn start_ticks(pid: i32) -> Option<u64> {
+    let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
+    state_and_start(&String::from_utf8_lossy(&stat))?.1.parse().ok()
 }
 
 /// The state, and the time when it was started, of `/proc/PID/stat` (proc_pid_stat(5)).

@@ -120,7 +120,11 @@ fn run(options: &Options) -> Result<(), Failure> {
     let isolation = if options.no_cgroups {
         Isolation::scan(&key)
     } else {
-        Isolation::new(&key, options.cgroup_root.as_deref())
+        Isolation::new(
+            &key,
+            options.cgroup_root.as_deref(),
+            main_processes::MainProcesses::at(&options.state_dir),
+        )
     };
     let alive = isolation.populated();
     let main_processes = main_processes::MainProcesses::open(&options.state_dir, &alive)

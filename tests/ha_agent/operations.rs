@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
 
 use coordinatool::ha::ocf::Outcome;
 use coordinatool::ha::protocol::{Action, FromAgent, Refusal, ToAgent};
@@ -133,6 +134,51 @@ fn children_that_left_their_session_are_found_and_killed() {
         let pid = fs::read_to_string(&escaped).unwrap();
         let gone = || (!fs::exists(format!("/proc/{}/cwd", pid.trim())).unwrap()).then_some(());
         assert_eq!(poll(patience(), gone), Some(()), "{options:?}");
+    }
+}
+
+/// On cgroup v1, `systemctl daemon-reload` can move a process like this.
+#[test]
+fn a_process_that_was_moved_out_of_its_cgroup_keeps_the_operation_unfinished() {
+    let freezer = "/sys/fs/cgroup/freezer";
+    let has_version_1 = fs::exists(format!("{freezer}/cgroup.procs")).unwrap();
+    let version_1 = ["--cgroup-root", freezer];
+    for options in [Some(&[][..]), has_version_1.then_some(&version_1[..])].into_iter().flatten() {
+        for restarts in [false, true] {
+            let mut agent = Agent::with("moved", options);
+            let mut manager = agent.manager(1);
+            let (child, go) = (agent.file("child"), agent.file("go"));
+            let say = format!(
+                "sleep 1000 & echo $$ $! > {child}; while [ ! -e {go} ]; do sleep 0.05; done; exit 1"
+            );
+            let order = manager.order("a", Action::Start, &say);
+            let pids =
+                poll(patience(), || fs::read_to_string(&child).ok().filter(|text| text.ends_with('\n')))
+                    .unwrap();
+            // An agent without permission to create cgroups finds its processes by their environment anyway.
+            if let Some(hierarchy) = agent.cgroup_hierarchy() {
+                for pid in pids.split_whitespace() {
+                    fs::write(hierarchy.join("cgroup.procs"), pid).unwrap();
+                }
+            }
+            if restarts {
+                agent.restart();
+                manager = agent.manager(2);
+                assert!(manager.unfinished.iter().any(|left| left.order == order), "{options:?}");
+                assert!(Command::new("kill").args(pids.split_whitespace()).status().unwrap().success());
+                assert_eq!(manager.finished(order).outcome, Outcome::Lost);
+            } else {
+                fs::write(&go, "").unwrap();
+                assert!(manager.finished(order).unfinished, "{options:?}");
+                manager.emptied(order);
+            }
+            let is_gone = |pid| !fs::exists(format!("/proc/{pid}/cwd")).unwrap();
+            assert_eq!(
+                poll(patience(), || pids.split_whitespace().all(is_gone).then_some(())),
+                Some(()),
+                "{options:?}"
+            );
+        }
     }
 }
 

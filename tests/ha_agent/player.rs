@@ -104,6 +104,13 @@ impl Agent {
         }
     }
 
+    /// The mount point of the cgroup hierarchy that it uses, from its log.
+    pub fn cgroup_hierarchy(&self) -> Option<PathBuf> {
+        let log = self.process.log();
+        let (_, rest) = log.split_once("a cgroup of its own below ")?;
+        Some(Path::new(rest.split(' ').next()?).parent()?.to_owned())
+    }
+
     /// A file that scripts of the test may use.
     pub fn file(&self, name: &str) -> String {
         self.directory.join(name).display().to_string()
@@ -115,7 +122,7 @@ impl Drop for Agent {
         self.process.kill();
         // What it started has its agent's name in its environment.
         let marks = format!("coordinatool-agent-{}", host(&self.directory));
-        for mount in ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"] {
+        for mount in ["/sys/fs/cgroup", "/sys/fs/cgroup/unified", "/sys/fs/cgroup/freezer"] {
             for entry in fs::read_dir(mount).into_iter().flatten().flatten() {
                 if entry.file_name().to_string_lossy().starts_with(&marks) {
                     remove(&entry.path());

@@ -1,4 +1,9 @@
-//! Cgroups: version 2, alone or beside version 1 ("hybrid"), else any hierarchy of version 1.
+//! Cgroups: version 2, alone or beside version 1 ("hybrid"), else a hierarchy of version 1.
+//!
+//! Of version 1, `freezer` is preferred because systemd does not manage it. In the hierarchies that it manages, such as `pids`, a
+//! `daemon-reload` moves every process of a unit without `Delegate=` back into the unit's cgroup (systemd 239 of RHEL 8.10:
+//! `unit_deserialize` in `src/core/unit.c`, `unit_create_cgroup` in `src/core/cgroup.c`, `cg_migrate_everywhere` and
+//! `cgroup_controller_table` in `src/basic/cgroup-util.c`).
 
 use std::fs;
 use std::io;
@@ -14,11 +19,24 @@ const DEPTH: usize = 16;
 /// A directory with a cgroup for each operation.
 #[derive(Debug, Clone)]
 pub struct Cgroups {
-    base: PathBuf,
-    /// Whose.
-    pub agent: String,
+    /// New operations get their cgroups here.
+    base: Base,
+    /// Directories that an earlier run of this agent used in other hierarchies. Its operations may still be running.
+    earlier: Vec<Base>,
+}
+
+/// The agent's directory in one hierarchy.
+#[derive(Debug, Clone)]
+struct Base {
+    directory: PathBuf,
     /// Version 2 knows of itself whether it is populated, and can be killed as a whole.
     unified: bool,
+}
+
+impl Base {
+    fn path(&self, order: OrderId) -> PathBuf {
+        self.directory.join(order.to_string())
+    }
 }
 
 impl Cgroups {
@@ -31,11 +49,22 @@ impl Cgroups {
             Some(root) => vec![(root.to_owned(), root.join("cgroup.controllers").exists())],
             None => mounted(&fs::read_to_string("/proc/self/mounts")?),
         };
+        Self::open_in(agent, mounts)
+    }
+
+    fn open_in(agent: &str, mounts: Vec<(PathBuf, bool)>) -> io::Result<Self> {
+        let name = format!("coordinatool-agent-{agent}");
+        let mut bases =
+            mounts.into_iter().map(|(mount, unified)| Base { directory: mount.join(&name), unified });
         let mut failed = io::Error::new(io::ErrorKind::NotFound, "no cgroup file system is mounted");
-        for (mount, unified) in mounts {
-            let base = mount.join(format!("coordinatool-agent-{agent}"));
-            match create(&base) {
-                Ok(()) => return Ok(Self { base, agent: agent.to_owned(), unified }),
+        while let Some(base) = bases.next() {
+            match create(&base.directory) {
+                Ok(()) => {
+                    return Ok(Self {
+                        base,
+                        earlier: bases.filter(|base| base.directory.is_dir()).collect(),
+                    });
+                }
                 Err(error) => failed = error,
             }
         }
@@ -44,12 +73,17 @@ impl Cgroups {
 
     /// Where.
     pub fn describe(&self) -> String {
-        let version = if self.unified { 2 } else { 1 };
-        format!("{} (version {version})", self.base.display())
+        let version = if self.base.unified { 2 } else { 1 };
+        format!("{} (version {version})", self.base.directory.display())
     }
 
-    fn path(&self, order: OrderId) -> PathBuf {
-        self.base.join(order.to_string())
+    /// Whether new operations get cgroups of version 2.
+    pub fn is_unified(&self) -> bool {
+        self.base.unified
+    }
+
+    fn bases(&self) -> impl Iterator<Item = &Base> {
+        std::iter::once(&self.base).chain(&self.earlier)
     }
 
     /// A cgroup for an operation: the file that a process writes itself into.
@@ -57,45 +91,48 @@ impl Cgroups {
     /// # Errors
     /// When it cannot be made.
     pub fn create(&self, order: OrderId) -> io::Result<PathBuf> {
-        let path = self.path(order);
+        let path = self.base.path(order);
         create(&path).map(|()| path.join("cgroup.procs"))
     }
 
     /// Whether any process is in it, or below it. What cannot be read counts as populated.
     pub fn is_populated(&self, order: OrderId) -> bool {
-        populated(&self.path(order), self.unified, 0)
+        self.bases().any(|base| populated(&base.path(order), base.unified, 0))
     }
 
     /// Kills everything in it.
     pub fn kill(&self, order: OrderId) {
-        let path = self.path(order);
-        if self.unified && fs::write(path.join("cgroup.kill"), "1").is_ok() {
-            return;
+        for base in self.bases() {
+            let path = base.path(order);
+            if !base.unified || fs::write(path.join("cgroup.kill"), "1").is_err() {
+                kill(&path, 0);
+            }
         }
-        kill(&path, 0);
     }
 
     /// Removes it, with those below it, so that nothing can enter it any more. False when it is still there, since something
     /// entered it meanwhile.
     pub fn remove(&self, order: OrderId) -> bool {
-        let path = self.path(order);
-        remove(&path, 0);
-        match fs::symlink_metadata(&path) {
-            Err(error) => error.kind() == io::ErrorKind::NotFound,
-            Ok(_) => {
-                tracing::debug!("{} is still there", path.display());
-                false
+        self.bases().all(|base| {
+            let path = base.path(order);
+            remove(&path, 0);
+            match fs::symlink_metadata(&path) {
+                Err(error) => error.kind() == io::ErrorKind::NotFound,
+                Ok(_) => {
+                    tracing::debug!("{} is still there", path.display());
+                    false
+                }
             }
-        }
+        })
     }
 
     /// Operations whose cgroups are populated. Others are removed.
     pub fn populated(&self) -> Vec<OrderId> {
         let mut found = Vec::new();
-        for path in directories(&self.base) {
+        for path in self.bases().flat_map(|base| directories(&base.directory)) {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             let Ok(order) = name.parse() else { continue };
-            if self.is_populated(order) || !self.remove(order) {
+            if !found.contains(&order) && (self.is_populated(order) || !self.remove(order)) {
                 found.push(order);
             }
         }
@@ -111,8 +148,8 @@ fn mounted(mounts: &str) -> Vec<(PathBuf, bool)> {
         let has = |wanted: &str| options.split(',').any(|option| option == wanted);
         let rank = match kind {
             "cgroup2" => 0,
-            "cgroup" if has("pids") => 1,
-            "cgroup" if has("freezer") => 2,
+            "cgroup" if has("freezer") => 1,
+            "cgroup" if has("pids") => 2,
             "cgroup" if has("name=systemd") => 4,
             "cgroup" => 3,
             _ => continue,
@@ -183,28 +220,42 @@ mod tests {
             cgroup /sys/fs/cgroup/systemd cgroup rw,name=systemd 0 0\n\
             cgroup /sys/fs/cgroup/cpu cgroup rw,cpu 0 0\n\
             cgroup /sys/fs/cgroup/pids cgroup rw,pids 0 0\n\
+            cgroup /sys/fs/cgroup/freezer cgroup rw,freezer 0 0\n\
             cgroup2 /sys/fs/cgroup/unified cgroup2 rw,nsdelegate 0 0\n";
         let found: Vec<_> = mounted(hybrid);
         assert_eq!(found[0], ("/sys/fs/cgroup/unified".into(), true));
-        assert_eq!(found[1], ("/sys/fs/cgroup/pids".into(), false));
-        assert_eq!(found.len(), 4);
+        assert_eq!(found[1], ("/sys/fs/cgroup/freezer".into(), false));
+        assert_eq!(found[2], ("/sys/fs/cgroup/pids".into(), false));
+        assert_eq!(found.len(), 5);
         assert!(mounted("proc /proc proc rw 0 0\nbroken").is_empty());
     }
 
     #[test]
     fn what_something_entered_meanwhile_is_not_gone() {
         let directory = tempfile::tempdir().unwrap();
-        let (base, agent) = (directory.path().to_owned(), "a".to_owned());
-        let cgroups = Cgroups { base, agent, unified: true };
+        let cgroups = Cgroups::open_in("a", vec![(directory.path().to_owned(), true)]).unwrap();
         let order: OrderId = "1-0000000000000001-1".parse().unwrap();
         assert!(cgroups.remove(order), "there is none");
         let file = cgroups.create(order).unwrap();
-        fs::write(cgroups.path(order).join("cgroup.events"), "populated 0\n").unwrap();
+        fs::write(cgroups.base.path(order).join("cgroup.events"), "populated 0\n").unwrap();
         // As a cgroup with a process in it, this directory cannot be removed.
         fs::write(&file, "17\n").unwrap();
         assert!(!cgroups.is_populated(order));
         assert!(!cgroups.remove(order));
         assert_eq!(cgroups.populated(), [order]);
+    }
+
+    #[test]
+    fn an_operation_that_an_earlier_version_began_in_another_hierarchy_is_found() {
+        let (freezer, pids) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let (freezer, pids) = ((freezer.path().to_owned(), false), (pids.path().to_owned(), false));
+        let order: OrderId = "1-0000000000000001-1".parse().unwrap();
+        let before = Cgroups::open_in("a", vec![pids.clone()]).unwrap();
+        fs::write(before.create(order).unwrap(), "17\n").unwrap();
+        let after = Cgroups::open_in("a", vec![freezer.clone(), pids]).unwrap();
+        assert!(after.base.directory.starts_with(freezer.0));
+        assert!(after.is_populated(order));
+        assert_eq!(after.populated(), [order]);
     }
 
     #[test]

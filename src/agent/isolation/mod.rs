@@ -3,12 +3,15 @@
 
 mod cgroup;
 mod scan;
+mod strays;
 
 use std::ffi::OsString;
 use std::io;
 use std::path::Path;
 
 use self::scan::Scan;
+use self::strays::Strays;
+use super::main_processes::MainProcesses;
 use crate::ha::ids::OrderId;
 use crate::ha::protocol;
 
@@ -20,19 +23,21 @@ pub const AGENT: &str = "COORDINATOOL_AGENT";
 /// Keeps operations apart.
 #[derive(Debug, Clone)]
 pub enum Isolation {
-    /// A cgroup for each operation.
-    Cgroups(cgroup::Cgroups),
+    /// A cgroup for each operation, and a search for processes that were moved out of it.
+    Cgroups(cgroup::Cgroups, Strays),
     /// By their environment.
     Scan(Scan),
 }
 
 impl Isolation {
     /// Cgroups where they can be had, else a scan. `agent` tells the agents of one machine apart.
-    pub fn new(agent: &str, root: Option<&Path>) -> Self {
+    pub fn new(agent: &str, root: Option<&Path>, main_processes: MainProcesses) -> Self {
         match cgroup::Cgroups::open(agent, root) {
             Ok(cgroups) => {
                 tracing::info!("each operation gets a cgroup of its own below {}", cgroups.describe());
-                Self::Cgroups(cgroups)
+                let scan = Scan { agent: agent.to_owned() };
+                let strays = Strays { scan, main_processes, own_session_only: cgroups.is_unified() };
+                Self::Cgroups(cgroups, strays)
             }
             Err(error) => {
                 tracing::warn!(
@@ -52,7 +57,7 @@ impl Isolation {
     /// As managers are told.
     pub fn kind(&self) -> protocol::Isolation {
         match self {
-            Self::Cgroups(_) => protocol::Isolation::Cgroup,
+            Self::Cgroups(..) => protocol::Isolation::Cgroup,
             Self::Scan(_) => protocol::Isolation::Scan,
         }
     }
@@ -63,7 +68,7 @@ impl Isolation {
     /// When there can be no cgroup for it.
     pub fn prepare(&self, order: OrderId) -> io::Result<OsString> {
         match self {
-            Self::Cgroups(cgroups) => cgroups.create(order).map(OsString::from),
+            Self::Cgroups(cgroups, _) => cgroups.create(order).map(OsString::from),
             Self::Scan(_) => Ok(format!("-{}", std::process::id()).into()),
         }
     }
@@ -71,8 +76,7 @@ impl Isolation {
     /// The variables by which its processes can be told.
     pub fn variables(&self, order: OrderId) -> [(&'static str, String); 2] {
         let agent = match self {
-            Self::Cgroups(cgroups) => &cgroups.agent,
-            Self::Scan(scan) => &scan.agent,
+            Self::Cgroups(_, Strays { scan, .. }) | Self::Scan(scan) => &scan.agent,
         };
         [(ORDER, order.to_string()), (AGENT, agent.to_owned())]
     }
@@ -80,7 +84,11 @@ impl Isolation {
     /// Whether any process of an operation is there. In doubt there is.
     pub async fn is_populated(&self, order: OrderId) -> bool {
         match self {
-            Self::Cgroups(cgroups) => cgroups.is_populated(order),
+            Self::Cgroups(cgroups, strays) => {
+                cgroups.is_populated(order)
+                    || (strays.tracks(order)
+                        && in_a_thread(strays, order, Strays::exist).await.unwrap_or(true))
+            }
             Self::Scan(scan) => in_a_thread(scan, order, Scan::is_populated).await.unwrap_or(true),
         }
     }
@@ -89,7 +97,12 @@ impl Isolation {
     /// [`Isolation::is_populated`], and call again.
     pub async fn kill(&self, order: OrderId) {
         match self {
-            Self::Cgroups(cgroups) => cgroups.kill(order),
+            Self::Cgroups(cgroups, strays) => {
+                cgroups.kill(order);
+                if strays.tracks(order) {
+                    in_a_thread(strays, order, Strays::kill).await.unwrap_or_default();
+                }
+            }
             Self::Scan(scan) => in_a_thread(scan, order, Scan::kill).await.unwrap_or_default(),
         }
     }
@@ -99,7 +112,7 @@ impl Isolation {
     #[must_use]
     pub fn remove(&self, order: OrderId) -> bool {
         match self {
-            Self::Cgroups(cgroups) => cgroups.remove(order),
+            Self::Cgroups(cgroups, _) => cgroups.remove(order),
             Self::Scan(_) => true,
         }
     }
@@ -107,18 +120,26 @@ impl Isolation {
     /// All operations that have processes; leftovers of others are removed.
     pub fn populated(&self) -> Vec<OrderId> {
         match self {
-            Self::Cgroups(cgroups) => cgroups.populated(),
+            Self::Cgroups(cgroups, strays) => {
+                let mut found = cgroups.populated();
+                for order in strays.main_processes.orders() {
+                    if !found.contains(&order) && strays.exist(order) {
+                        found.push(order);
+                    }
+                }
+                found
+            }
             Self::Scan(scan) => scan.populated(),
         }
     }
 }
 
 /// A look at all processes takes long where there are many, and for ever at one whose memory the kernel holds locked.
-async fn in_a_thread<T: Send + 'static>(
-    scan: &Scan,
+async fn in_a_thread<F: Clone + Send + 'static, T: Send + 'static>(
+    finder: &F,
     order: OrderId,
-    look: fn(&Scan, OrderId) -> T,
+    look: fn(&F, OrderId) -> T,
 ) -> Option<T> {
-    let scan = scan.clone();
-    tokio::task::spawn_blocking(move || look(&scan, order)).await.ok()
+    let finder = finder.clone();
+    tokio::task::spawn_blocking(move || look(&finder, order)).await.ok()
 }

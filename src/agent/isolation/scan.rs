@@ -29,7 +29,12 @@ impl Scan {
 
     /// Kills those of an order.
     pub fn kill(&self, order: OrderId) {
-        for pid in self.processes(order) {
+        self.kill_each(order, self.processes(order));
+    }
+
+    /// Kills these processes, if they still belong to the order.
+    pub(super) fn kill_each(&self, order: OrderId, processes: Vec<Pid>) {
+        for pid in processes {
             let Ok(process) = pidfd_open(pid, PidfdFlags::empty()) else { continue };
             // The number may have gone to another process before it was opened.
             if self.order_of(pid) == Some(order) {
@@ -46,13 +51,13 @@ impl Scan {
         orders.into_iter().collect()
     }
 
-    fn order_of(&self, pid: Pid) -> Option<OrderId> {
+    pub(super) fn order_of(&self, pid: Pid) -> Option<OrderId> {
         let environment = fs::read(format!("/proc/{}/environ", pid.as_raw_nonzero())).ok()?;
         order_in(&environment, &self.agent)
     }
 }
 
-fn all() -> Vec<Pid> {
+pub(super) fn all() -> Vec<Pid> {
     let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
     entries.flatten().filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)).collect()
 }

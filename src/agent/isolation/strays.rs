@@ -1,0 +1,54 @@
+//! Processes of a start, stop or job step that were moved out of its cgroup. The operation is not finished while one is alive.
+
+use nix::unistd::getsid;
+use rustix::process::Pid;
+
+use super::scan::{self, Scan};
+use crate::agent::main_processes::{self, MainProcess, MainProcesses};
+use crate::ha::ids::OrderId;
+
+/// Finds such processes by the order in their environment.
+///
+/// Only likely candidates are examined, because reading the environment of an unrelated process can block, for example while it
+/// waits for a page of a hung file system.
+#[derive(Debug, Clone)]
+pub struct Strays {
+    pub scan: Scan,
+    pub main_processes: MainProcesses,
+    /// With cgroup v2 a process leaves its cgroup only on request, as a daemon that is given a systemd scope does. Then only the
+    /// operation's own session is examined. With v1, every process that is younger than the operation is.
+    pub own_session_only: bool,
+}
+
+impl Strays {
+    /// Whether an operation can have any: probes and monitors change nothing, so they are not tracked.
+    pub fn tracks(&self, order: OrderId) -> bool {
+        self.main_processes.path(order).exists()
+    }
+
+    /// Whether an operation has any. Checked twice, like [`Scan::is_populated`].
+    pub fn exist(&self, order: OrderId) -> bool {
+        !self.processes(order).is_empty() || !self.processes(order).is_empty()
+    }
+
+    /// Sends them SIGKILL.
+    pub fn kill(&self, order: OrderId) {
+        self.scan.kill_each(order, self.processes(order));
+    }
+
+    fn processes(&self, order: OrderId) -> Vec<Pid> {
+        let Some(main) = self.main_processes.read(order) else { return Vec::new() };
+        let candidates = scan::all().into_iter().filter(|pid| self.is_candidate(*pid, main));
+        candidates.filter(|pid| self.scan.order_of(*pid) == Some(order)).collect()
+    }
+
+    fn is_candidate(&self, pid: Pid, main: MainProcess) -> bool {
+        let pid = pid.as_raw_nonzero().get();
+        if self.own_session_only {
+            // `exec-in` makes the main process a session leader.
+            getsid(Some(nix::unistd::Pid::from_raw(pid))).is_ok_and(|session| session.as_raw() == main.pid)
+        } else {
+            main_processes::start_ticks(pid).is_some_and(|start| start >= main.start_ticks)
+        }
+    }
+}
