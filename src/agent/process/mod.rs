@@ -91,8 +91,9 @@ impl Process<'_> {
             Task::Process(Mode::Once | Mode::Respawn, _) => return supervisor::start(self),
             Task::Process(mode, line) => {
                 let status = self.command(line)?.status()?;
-                if *mode == Mode::Test && !status.success() {
-                    wrong = format!("the test has failed ({status})");
+                if !status.success() {
+                    let what = if *mode == Mode::Test { "the test has failed" } else { "the command failed" };
+                    wrong = format!("{what} ({status})");
                 }
             }
             Task::Root(_) | Task::Eligibility(..) => {}

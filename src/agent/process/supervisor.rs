@@ -77,6 +77,10 @@ async fn supervise(process: &Process<'_>, mode: Mode, line: &str) -> io::Result<
             _ = &mut stop => return end(group).await,
         };
         if mode != Mode::Respawn {
+            if !status.success() {
+                // The monitor then reports the process as degraded, with this reason.
+                fs::write(process.file("started"), format!("the command failed ({status})"))?;
+            }
             return Ok(());
         }
         let _ = kill_process_group(group, Signal::KILL);

@@ -13,6 +13,9 @@ use crate::client::table::{Table, columns};
 use crate::tls::authority::Request;
 use crate::tls::{Authority, Identity, Paths, Role};
 
+/// Where agents, managers and the HSM daemon read their certificates by default.
+const TLS_DIRECTORY: &str = "/etc/coordinatool/tls";
+
 /// What to do with certificates.
 #[derive(Debug, Subcommand)]
 pub enum CaCommand {
@@ -89,6 +92,12 @@ pub fn run(command: &CaCommand) -> Outcome {
                 let paths = Authority::paths(dir);
                 say(&format!("{}: the authority's certificate, for every host", paths.certificate.display()));
                 say(&format!("{}: its key; keep it secret, and off the servers", paths.key.display()));
+                if is_for_etcd(dir) {
+                    say(
+                        "next: `ca issue manager --role manager` with this --dir; etcd_certificate in ha.yaml names that certificate",
+                    );
+                    return Outcome::Done;
+                }
                 say("next: `ca issue manager --role manager`, and `ca issue` with the names of all servers;");
                 say(
                     "for HSM: `ca issue HOST --role server`, and `ca issue --role mover` with the ids of all movers",
@@ -125,6 +134,11 @@ fn issue(options: &Issue) -> Outcome {
         RoleName::ReadOnly => Role::ReadOnly,
         RoleName::Web => Role::Web,
     };
+    let destination = if is_for_etcd(&options.dir) {
+        "a directory for etcd's certificates there, such as /etc/coordinatool/etcd; they must not replace those that the agents trust".to_owned()
+    } else {
+        format!("{TLS_DIRECTORY} there")
+    };
     let mut outcome = Outcome::Done;
     for name in names {
         let mut request = Request::new(&name, role);
@@ -138,7 +152,7 @@ fn issue(options: &Issue) -> Outcome {
         request.renew = options.renew;
         match authority.issue(&request) {
             Ok(Paths { certificate, key, .. }) => say(&format!(
-                "{name} ({role}): {} and {}; copy both and ca.crt to /etc/coordinatool/tls there",
+                "{name} ({role}): {} and {}; copy both and ca.crt to {destination}",
                 certificate.display(),
                 key.display()
             )),
@@ -146,6 +160,16 @@ fn issue(options: &Issue) -> Outcome {
         }
     }
     outcome
+}
+
+/// Whether an authority is the separate one for etcd, judged by the word "etcd" in its name or in that of its directory.
+fn is_for_etcd(dir: &Path) -> bool {
+    let has_word = |name: &str| {
+        name.split(|c: char| !c.is_ascii_alphabetic()).any(|word| word.eq_ignore_ascii_case("etcd"))
+    };
+    dir.file_name().is_some_and(|name| has_word(&name.to_string_lossy()))
+        || Identity::load(&Authority::paths(dir))
+            .is_ok_and(|identity| identity.peer().names.iter().any(|name| has_word(name)))
 }
 
 /// A certificate as `ca show` shows it.
@@ -215,4 +239,21 @@ fn show(dir: &Path, json: bool) -> Outcome {
     table.print(columns(), &mut out);
     say(out.trim_end());
     outcome
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_authority_for_etcd_is_recognized_by_its_name_or_directory() {
+        for (directory, name, expected) in
+            [("ca", "lustre", false), ("ca", "etcd", true), ("etcd-ca", "lustre", true)]
+        {
+            let parent = tempfile::tempdir().unwrap();
+            let directory = parent.path().join(directory);
+            Authority::create(&directory, name).unwrap();
+            assert_eq!(is_for_etcd(&directory), expected, "{directory:?} {name}");
+        }
+    }
 }

@@ -296,7 +296,7 @@ fn host_cells(host: &HostStatus, now: i64, options: &StatusOptions) -> Vec<Strin
         notes.push("deactivated".to_owned());
     }
     if host.fenced {
-        notes.push("fenced, not again before it is reset".to_owned());
+        notes.push("fenced and not reset since".to_owned());
     }
     if let Some(until) = host.maintenance_until {
         notes.push(format!("maintenance until {}", moment(until)));

@@ -173,7 +173,7 @@ pool3   lab/res  frozen         unmanaged, unknown on oss2, silent for 9 s, 1 fa
   ! oss2 is not proven off:; its device is silent
 
 HOST  STATE  POWER  NOTES
-oss2  off    off    fenced, not again before it is reset, its fence devices say so, for 1 min
+oss2  off    off    fenced and not reset since, its fence devices say so, for 1 min
 ";
     assert_eq!(shown(&trouble(), &StatusOptions { abnormal: true, ..Default::default() }), wanted);
     let all = shown(&trouble(), &StatusOptions::default());
