@@ -24,6 +24,7 @@ cluster:
   monitor_interval: 5s
   monitor: {failures: 2}        # looks in a row that fail before anything is stopped
   lustre_order: true            # MGS, MDT0000, other MDTs, OSTs
+  check_service_nodes: true     # no failover to a host on which clients do not look
   shutdown_wait: 0s             # groups of a rebooted server wait so long for it
   failback_after: 10m           # auto_failback only to a host that stays well
   leave_after: 30s              # a preferred clone is down so long: groups leave

@@ -110,3 +110,40 @@ fn what_is_mounted_is_imported_untouched_and_fails_over() {
     let devices = cluster.ask("GET", "/api/v1/ha/devices", "").json();
     assert_eq!(devices["response"]["hosts"][1]["survey"]["devices"][0]["signature"]["label"], "MGS");
 }
+
+#[test]
+fn a_target_fails_over_only_to_its_service_nodes() {
+    let mut cluster = Cluster::with_site(Shape::hosts(3));
+    let all = ["h0", "h1", "h2"];
+    for (host, role, point) in [
+        ("h0", "--mgs --mdt", "/mnt/mdt"),
+        (
+            "h2",
+            "--ost --mgsnode=10.0.0.1@tcp --servicenode=10.0.0.3@tcp --servicenode=10.0.0.2@tcp",
+            "/mnt/ost",
+        ),
+    ] {
+        let (disk, site) = (cluster.add_disk(1, &all), cluster.site());
+        site.run(host, &format!("mkfs.lustre {role} --fsname=home --index=0 {}", disk.path));
+        all.iter().for_each(|host| site.make_directory(host, point));
+        site.run(host, &format!("mount -t lustre {} {point}", disk.path));
+    }
+    start(&mut cluster);
+    says(&cluster, "fs import home --config -y", 0, &["- name: OST0000 hosts: [h2, h1]"]);
+    cluster.wait_phase(&["home-MDT0000", "home-OST0000"], "running");
+
+    // A later edit puts a host first on which clients do not look.
+    let file = cluster.directory().join("ha.d/home.yaml");
+    let edited = std::fs::read_to_string(&file).unwrap().replace("[h2, h1]", "[h2, h0, h1]");
+    std::fs::write(&file, edited).unwrap();
+    cluster.run_client("reload -y");
+    let is_warned = || {
+        cluster.run_client("status").contains("h0: it is not a service node of home-OST0000").then_some(())
+    };
+    assert_eq!(harness::poll(harness::patience(), is_warned), Some(()), "{}", cluster.run_client("status"));
+    says(&cluster, &format!("validate {}", file.display()), 0, &["h0 is not a service node of home-OST0000"]);
+    says(&cluster, "move home-OST0000 --to h0", 1, &["clients do not look for home-OST0000 on h0"]);
+    cluster.run_client("fence h2");
+    let moved = || cluster.site().mounted().get("home-OST0000").cloned().filter(|host| host != "h2");
+    assert_eq!(harness::poll(harness::patience(), moved).as_deref(), Some("h1"));
+}

@@ -134,7 +134,7 @@ async fn run(options: Options) -> Outcome {
         Command::Command(options) => return jobs::run(&api, options).await,
         Command::Fs(command) => return fs::run(&api, command).await,
         Command::Site(order) => return fs::orders::site(&api, order).await,
-        Command::Validate(options) => return validate::run(&options).await,
+        Command::Validate(options) => return validate::run_with(&api, &options).await,
         Command::Discover(options) => return fs::drafts::discover(&api, &options).await,
         Command::Import(options) => return import::run(&options),
         Command::Completion { shell, halo } => return completion(shell, halo),

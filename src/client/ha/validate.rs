@@ -9,14 +9,16 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
+use super::api::Api;
 use super::options::ValidateOptions;
-use super::{Outcome, complain, print, say};
+use super::{Outcome, complain, manager_socket, print, say};
 use crate::client::hsm::render::count;
 use crate::client::table::{Table, columns};
 use crate::ha::config::{
     Config, FenceLevel, Group, Host, HostFiles, Installed, Loaded, Problem, check_host, check_installed,
     check_mode, check_unique,
 };
+use crate::ha::file_system::service_nodes::ServiceNodes;
 use crate::ha::ids::HostId;
 use crate::ha::ocf::metadata::Metadata;
 use crate::system::fence_path::AgentPath;
@@ -28,6 +30,8 @@ use crate::system::program::{self, RunError};
 pub(super) const MAX_FILE: u64 = 64 << 20;
 /// How long a command of the system may take.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// How long the manager may take to return the service nodes. `validate` must also work while no manager runs.
+const MANAGER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Where a configuration is looked for.
 const FILES: [&str; 2] = ["/etc/coordinatool/ha.yaml", "/etc/halo/halo.conf"];
 
@@ -43,6 +47,11 @@ struct Report {
 
 /// Checks what the options say.
 pub async fn run(options: &ValidateOptions) -> Outcome {
+    run_with(&Api::new(&manager_socket(None)), options).await
+}
+
+/// As [`run`], with the manager that is queried for service nodes.
+pub(super) async fn run_with(api: &Api, options: &ValidateOptions) -> Outcome {
     let Some(path) = options.file.clone().or_else(usual_file) else {
         let text = format!("there is no configuration: neither {} nor {}", FILES[0], FILES[1]);
         if options.json {
@@ -55,8 +64,18 @@ pub async fn run(options: &ValidateOptions) -> Outcome {
     };
     let path = whole(path);
     let mut report = check(&path);
+    let service_nodes = match &report.loaded {
+        Some(loaded) => check_service_nodes(api, loaded).await,
+        None => Some(Vec::new()),
+    };
+    report.warnings.extend(service_nodes.iter().flatten().cloned());
     if !options.json {
         report.print(&path);
+        if service_nodes.is_none() {
+            say(
+                "\nthe hosts of targets were not compared with their service nodes: that needs a running manager",
+            );
+        }
     }
     if let Some(loaded) = report.loaded.as_ref().filter(|_| options.host_checks) {
         let problems = here(loaded, &options.ocf_root).await;
@@ -78,6 +97,33 @@ pub async fn run(options: &ValidateOptions) -> Outcome {
         (Some(_), Some(problems)) if !problems.is_empty() => Outcome::Failed,
         _ => Outcome::Done,
     }
+}
+
+/// Warnings about hosts on which clients do not look for a target. `None` if the manager does not answer.
+async fn check_service_nodes(api: &Api, loaded: &Loaded) -> Option<Vec<Problem>> {
+    let config = &loaded.config;
+    if config.file_systems.is_empty() || !config.settings.check_service_nodes {
+        return Some(Vec::new());
+    }
+    let answer = tokio::time::timeout(MANAGER_TIMEOUT, api.get::<ServiceNodes>("/api/v1/ha/service-nodes"));
+    let nodes = answer.await.ok()?.ok()?;
+    let mut warnings = Vec::new();
+    for (name, system) in &config.file_systems {
+        for target in &system.targets {
+            let (file, line) = loaded.place_of(&target.resource);
+            for host in nodes.unreachable_hosts(config, system, target) {
+                let message = format!(
+                    "{host} is not a service node of {}: clients do not look for the target there",
+                    target.name
+                );
+                let hint = format!(
+                    "remove {host} from its hosts, or register the NIDs with `coordinatool-client fs nids {name}`"
+                );
+                warnings.push(Problem { line, ..Problem::of_file(file, message).hint(hint) });
+            }
+        }
+    }
+    Some(warnings)
 }
 
 /// A file of `ha.d` means nothing by itself: the configuration that it belongs to.

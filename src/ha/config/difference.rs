@@ -85,6 +85,7 @@ fn settings(old: &Settings, new: &Settings) -> Vec<String> {
         monitor_failures,
         shutdown_wait,
         lustre_order,
+        check_service_nodes,
         failback_after,
         leave_after,
         blast_radius_percent,
@@ -120,6 +121,7 @@ fn settings(old: &Settings, new: &Settings) -> Vec<String> {
     change(&mut all, "monitor failures", monitor_failures, new.monitor_failures);
     change(&mut all, "shutdown_wait", show(*shutdown_wait), show(new.shutdown_wait));
     change(&mut all, "lustre_order", lustre_order, new.lustre_order);
+    change(&mut all, "check_service_nodes", check_service_nodes, new.check_service_nodes);
     change(&mut all, "failback_after", show(*failback_after), show(new.failback_after));
     change(&mut all, "leave_after", show(*leave_after), show(new.leave_after));
     change(&mut all, "blast_radius", blast_radius_percent, new.blast_radius_percent);

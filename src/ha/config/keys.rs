@@ -87,6 +87,10 @@ pub const CLUSTER: Section = Section {
             "Start Lustre's targets in its order: MGS, MDT0000, other MDTs, OSTs. Default: true.",
         ),
         (
+            "check_service_nodes",
+            "Start the targets of file systems only on hosts whose NIDs they have registered with the MGS. Default: true.",
+        ),
+        (
             "failback_after",
             "With `auto_failback`, a group returns home when that has been well for so long. Default: 10m.",
         ),

@@ -121,6 +121,8 @@ pub struct Settings {
     pub shutdown_wait: Duration,
     /// Start Lustre's targets in Lustre's order.
     pub lustre_order: bool,
+    /// Start the targets of file systems only on hosts on which clients look for them.
+    pub check_service_nodes: bool,
     /// With `auto_failback`, a group returns to a host that has been well for so long.
     pub failback_after: Duration,
     /// A group leaves a host where a clone that it prefers has been down for so long.
@@ -168,6 +170,7 @@ impl Default for Settings {
             monitor_failures: 2,
             shutdown_wait: Duration::ZERO,
             lustre_order: true,
+            check_service_nodes: true,
             failback_after: Duration::from_secs(600),
             leave_after: Duration::from_secs(30),
             unfinished_limit: Duration::from_secs(60),

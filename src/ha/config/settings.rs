@@ -20,6 +20,7 @@ pub(super) fn read(reader: &mut Reader, cluster: Field<'_>) -> Settings {
     let mut flag = |key, value: &mut bool| *value = reader.boolean(&fields.get(key)).unwrap_or(*value);
     flag("startup_fencing", &mut settings.startup_fencing);
     flag("lustre_order", &mut settings.lustre_order);
+    flag("check_service_nodes", &mut settings.check_service_nodes);
     flag("power_on_after_fence", &mut settings.power_on_after_fence);
 
     let mut time = |key, value: &mut Duration, least| {

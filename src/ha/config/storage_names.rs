@@ -44,7 +44,7 @@ impl StorageName {
             let value = spec.parameters.get(name)?.trim().trim_end_matches('/');
             (!value.is_empty()).then_some(value)
         };
-        let device = |device: &str| format!("device {device}");
+        let device = |device: &str| Self::of_device(device).to_string();
         let pool = |pool: &str| format!("pool {pool}");
         let plain_word = || {
             let word = value("target").or_else(|| value("device"))?;
@@ -68,6 +68,11 @@ impl StorageName {
                 .or_else(plain_word),
         };
         name.map(Self::from)
+    }
+
+    /// The name of a block device or dataset.
+    pub(crate) fn of_device(device: &str) -> Self {
+        format!("device {device}").into()
     }
 
     /// The device or pool as the configuration writes it.

@@ -3,12 +3,14 @@
 use super::event::LostState;
 use super::hosts::MustFence;
 use super::machine::Engine;
+use crate::ha::config::FenceAttempts;
 use crate::ha::ids::{GroupId, HostId};
 use crate::ha::protocol::Isolation;
 use crate::ha::status::{Alert, HostState, Phase, Severity};
+use crate::time::Now;
 
 impl Engine {
-    pub(super) fn alerts(&self) -> Vec<Alert> {
+    pub(super) fn alerts(&self, now: Now) -> Vec<Alert> {
         let mut alerts = Vec::new();
         let mut add = |severity, object: &str, text: String, command: Option<String>, since: i64| {
             alerts.push(Alert { severity, object: object.to_owned(), text, command, since });
@@ -99,11 +101,8 @@ impl Engine {
                 let attempts = self.state.fences.get(id).into_iter().flatten();
                 let done = attempts.into_iter().any(|attempt| matches!(attempt.result, Some((true, _))));
                 let what = if done { "it was fenced" } else { "fencing it was tried, without success yet" };
-                let text = if silent {
-                    "fencing it failed, and is not tried by itself again".to_owned()
-                } else {
-                    format!("{what}; by default that is not done by itself again before a reset")
-                };
+                let what = if silent { "fencing it failed" } else { what };
+                let text = format!("{what}; {}", self.state_of_automatic_fencing(now, id));
                 add(Severity::Warning, id.as_str(), text, Some(command), since);
             }
             if let Some((why, _)) = &host.unfencing_failed {
@@ -157,6 +156,20 @@ impl Engine {
         }
         alerts.sort();
         alerts
+    }
+
+    /// Whether a host that was fenced would be fenced again without an operator.
+    fn state_of_automatic_fencing(&self, now: Now, id: &HostId) -> String {
+        let FenceAttempts::Within { count, window } = self.config.settings.fence_attempts else {
+            return "automatic fencing of it is disabled until it is reset".to_owned();
+        };
+        let used = self.fencings_within(now, id, window);
+        let attempts = format!("{used} of {count} attempts used in the last {} s", window.as_secs());
+        if u32::try_from(used).is_ok_and(|used| used < count) {
+            format!("automatic fencing stays enabled ({attempts})")
+        } else {
+            format!("automatic fencing of it is suspended ({attempts})")
+        }
     }
 
     /// What gets the groups of a lost host on, unless that is under way.

@@ -69,6 +69,7 @@ impl Engine {
             self.schedule_first_look(now, subject, &host);
         }
         self.take_file_systems(now);
+        self.take_service_nodes(now);
         self.touch_all();
     }
 
@@ -210,10 +211,10 @@ impl Engine {
     /// A definition that is in force no more was proven stopped on a host: it is no candidate any longer.
     pub(super) fn settle_former(&mut self, now: Now, subject: SubjectId, host: &HostId) {
         self.stop_what_died(now, subject, host);
-        let Some(entry) = self.subjects.get_mut(&subject) else { return };
+        let Some(entry) = self.subjects.get(&subject) else { return };
         let former =
             entry.on.get(host).is_some_and(|known| known.former && known.is_stopped() && known.is_quiet());
-        if former {
+        if former && !self.is_being_changed(entry, host) {
             self.drop_candidate(subject, host);
         }
     }

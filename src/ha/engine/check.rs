@@ -105,7 +105,7 @@ impl Engine {
         if !self.groups.values().any(|group| down(group.phase)) {
             return;
         }
-        let alerts = self.alerts();
+        let alerts = self.alerts(self.clock);
         for (id, group) in self.groups.iter().filter(|(_, group)| down(group.phase)) {
             let alert = alerts.iter().find(|alert| alert.object == id.as_str());
             assert!(

@@ -148,6 +148,11 @@ pub enum Effect {
         /// How long it may take. It is killed then.
         timeout: Duration,
     },
+    /// Kill a fence agent that is still running. No [`Event::Fenced`] is expected for it any more.
+    CancelCall {
+        /// The call of [`Effect::CallDevice`].
+        call: CallId,
+    },
     /// Answer an operator.
     Reply {
         /// To whom.

@@ -85,6 +85,12 @@ impl Engine {
             self.touched.append(&mut self.held_back);
         }
         self.follow_instance(now, &group, phase);
+        if was != phase
+            && matches!(phase, Phase::Running | Phase::Partial)
+            && let Some(host) = self.location(&group)
+        {
+            self.reread_service_nodes_of(now, &group, &host);
+        }
         // Not only the command that waits for it: after a restart of the manager nobody does.
         if matches!(phase, Phase::Running | Phase::Partial)
             && let Some(host) = self.location(&group)

@@ -200,6 +200,7 @@ impl Engine {
                 if epoch == self.state.epoch =>
             {
                 self.add_started(&id, &started);
+                self.reread_nids_of(now, &id);
                 self.sealed(now, &id, link, unfinished);
             }
             (_, FromAgent::Heartbeat { number }) => {

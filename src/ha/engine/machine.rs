@@ -16,6 +16,7 @@ use super::jobs::JobsEntry;
 use super::knowledge::{Subject, SubjectId};
 use super::orders::Given;
 use super::queries::Asked;
+use super::service_nodes::ServiceNodesEntry;
 use super::succession::Succession;
 use super::timers::{Timer, Timers};
 use crate::ha::command::Goal;
@@ -80,6 +81,7 @@ pub struct Engine {
     pub(super) called_on: BTreeSet<HostId>,
     pub(super) goals: BTreeMap<CommandId, Goal>,
     pub(super) jobs: JobsEntry,
+    pub(super) service_nodes: ServiceNodesEntry,
     /// Moves that an earlier run of the manager began.
     pub(super) interrupted_moves: InterruptedMoves,
     /// When so many hosts were gone last that nothing was fenced.
@@ -189,6 +191,7 @@ impl Engine {
             called_on: BTreeSet::new(),
             goals: BTreeMap::new(),
             jobs: JobsEntry::default(),
+            service_nodes: ServiceNodesEntry::default(),
             interrupted_moves: BTreeMap::new(),
             cut_off_at: None,
             retries: BTreeMap::new(),
@@ -265,6 +268,7 @@ impl Engine {
             Timer::Takeover => self.touch_all(),
             Timer::Succession => self.end_succession(),
             Timer::Jobs => self.follow_jobs(now),
+            Timer::ServiceNodes => self.poll_service_nodes(now),
             Timer::Clock => self.keep_time(now),
             Timer::Maintenance => self.end_maintenance(now),
         }

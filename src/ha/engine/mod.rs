@@ -42,6 +42,7 @@ mod proofs;
 mod queries;
 mod reload;
 mod same_storage;
+mod service_nodes;
 mod status;
 mod steps;
 mod succession;

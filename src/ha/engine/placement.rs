@@ -96,6 +96,11 @@ impl Engine {
 
     /// Whether a group can be started on a host, whatever failed there. Clones run on deactivated hosts as well.
     pub(super) fn can_take(&self, group: &Group, id: &HostId) -> Result<(), Obstacle> {
+        self.is_no_service_node(group, id).map_or_else(|| self.is_available(group, id), Err)
+    }
+
+    /// As [`Self::can_take`], whether or not clients would find the group's targets on the host.
+    pub(super) fn is_available(&self, group: &Group, id: &HostId) -> Result<(), Obstacle> {
         let Some(host) = self.hosts.get(id) else { return Err(Obstacle::Other(format!("{id} is unknown"))) };
         let flags = self.state.hosts.get(id);
         if flags.is_some_and(|flags| flags.deactivated && (group.clone_of.is_none() || flags.left)) {

@@ -3,6 +3,7 @@
 use super::event::Effect;
 use super::jobs::Topic;
 use super::machine::Engine;
+use super::service_nodes::Source;
 use crate::ha::command::{Denied, DeniedKind};
 use crate::ha::ids::{HostId, OrderId, ReplyToken};
 use crate::ha::jobs::task::Query;
@@ -23,6 +24,7 @@ pub(super) enum Asker {
     Operator(ReplyToken),
     /// What they have asked, and when.
     Jobs(Topic, Mono),
+    ServiceNodes(Source),
 }
 
 impl Engine {
@@ -79,6 +81,7 @@ impl Engine {
         match asker {
             Asker::Operator(token) => self.pass_back(token, answer),
             Asker::Jobs(topic, asked) => self.jobs_answered(now, &host, (topic, asked), answer),
+            Asker::ServiceNodes(source) => self.service_nodes_answered(now, source, answer),
         }
     }
 

@@ -24,9 +24,10 @@ impl Engine {
             .map(|group| (group.position, self.group_status(now, group)))
             .collect();
         groups.sort_by_key(|(position, _)| *position);
-        let mut alerts = self.alerts();
+        let mut alerts = self.alerts(now);
         alerts.extend(self.without_failover(now));
         alerts.extend(self.alias_alerts());
+        alerts.extend(self.service_node_alerts());
         alerts.extend(self.new_target_alerts());
         alerts.sort();
         Status {

@@ -33,6 +33,8 @@ pub(super) enum Timer {
     Clock,
     /// Look at jobs.
     Jobs,
+    /// Read the NIDs of hosts and targets.
+    ServiceNodes,
 }
 
 /// All deadlines.

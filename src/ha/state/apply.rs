@@ -33,6 +33,12 @@ impl State {
             Record::StorageScopes { storage, scopes } => {
                 self.storage_scopes.insert(storage.clone(), scopes.clone());
             }
+            Record::ServiceNodes { target, nids } if nids.is_empty() => {
+                self.service_nodes.remove(target);
+            }
+            Record::ServiceNodes { target, nids } => {
+                self.service_nodes.insert(target.clone(), nids.clone());
+            }
             Record::FenceIntent { id, host, action, until, automatic, at, reason: _ } => {
                 self.clock = self.clock.map(|_| *at);
                 self.last_fence = self.last_fence.max(*id);

@@ -67,6 +67,13 @@ pub enum Record {
         /// All its scopes from now on. Empty: the name means one device everywhere.
         scopes: StorageScopes,
     },
+    /// The NIDs at which clients look for a target.
+    ServiceNodes {
+        /// The target, such as `scratch-OST0003`.
+        target: String,
+        /// Its NIDs. Empty: they are not known.
+        nids: Vec<String>,
+    },
     /// A host's power is about to be changed.
     FenceIntent {
         /// The attempt.
@@ -340,6 +347,9 @@ pub struct State {
     /// Scopes of the storage names that mean different devices on different hosts.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub storage_scopes: BTreeMap<StorageName, StorageScopes>,
+    /// The NIDs at which clients look for each target.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub service_nodes: BTreeMap<String, Vec<String>>,
     /// Attempts to fence each host that count, oldest first.
     pub fences: BTreeMap<HostId, Vec<FenceAttempt>>,
     /// Hosts whose fence devices are not believed, and why.

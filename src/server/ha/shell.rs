@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::mpsc as threads;
 
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::task::AbortHandle;
 
 use super::batching::Batching;
 use super::etcd::leader::EtcdStore;
@@ -16,7 +17,7 @@ use super::links::{Call, Link};
 use crate::ha::command::{Accepted, Denied, DeniedKind, Request};
 use crate::ha::engine::{CommitGate, ConnectError, Effect, Effects, Engine, Event, Released, Start};
 use crate::ha::fencing::DeviceAction;
-use crate::ha::ids::{LinkId, ReplyToken};
+use crate::ha::ids::{CallId, LinkId, ReplyToken};
 use crate::ha::protocol::{ToAgent, frame};
 use crate::ha::state::{self, Event as Happened, Record};
 use crate::ha::status::{Alert, Severity, Status};
@@ -43,6 +44,8 @@ pub struct Shell {
     agents: Rc<AgentPath>,
     /// Turns of calls that only check whether a device works: at a start, every device is checked.
     checks: Rc<Semaphore>,
+    /// Fence agents that are running. Aborting a task kills all its processes.
+    calls: BTreeMap<CallId, AbortHandle>,
     events: mpsc::Sender<Event>,
     store: Store,
     gate: CommitGate,
@@ -104,6 +107,7 @@ impl Shell {
             endpoint: parts.endpoint,
             agents: Rc::new(parts.agents),
             checks: Rc::new(Semaphore::new(CHECKS_AT_ONCE)),
+            calls: BTreeMap::new(),
             events,
             store: parts.store,
             gate: CommitGate::default(),
@@ -159,6 +163,9 @@ impl Shell {
             if let Store::Etcd(etcd) = &mut self.store {
                 etcd.leader.disconnected(*link);
             }
+        }
+        if let Event::Fenced { call, .. } = &event {
+            self.calls.remove(call);
         }
         let mut effects = Effects::default();
         self.engine.handle(self.clock.now(), event, &mut effects);
@@ -264,7 +271,7 @@ impl Shell {
                     Store::File(_) => None,
                 };
                 let turns = checks.then(|| Rc::clone(&self.checks));
-                tokio::task::spawn_local(async move {
+                let task = tokio::task::spawn_local(async move {
                     let _turn = match &turns {
                         Some(turns) => turns.acquire().await.ok(),
                         None => None,
@@ -273,6 +280,12 @@ impl Shell {
                         fence_agent::call_before(latest, &agents, &device, &host, action, timeout).await;
                     let _ = events.send(Event::Fenced { call, answer }).await;
                 });
+                self.calls.insert(call, task.abort_handle());
+            }
+            Effect::CancelCall { call } => {
+                if let Some(task) = self.calls.remove(&call) {
+                    task.abort();
+                }
             }
             Effect::Reply { token, answer } => {
                 if let Some(reply) = self.replies.remove(&token) {

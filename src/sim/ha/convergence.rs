@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use super::device_names::disk_of;
 use super::world::{Task, World};
 use crate::ha::ids::GroupId;
 use crate::ha::status::Phase;
@@ -59,16 +60,16 @@ impl World {
             return found;
         }
         for group in manager.config.groups.values() {
-            let things: Vec<&String> = group
+            let things: Vec<String> = group
                 .members
                 .iter()
-                .filter_map(|member| manager.config.resources.get(member)?.spec.parameters.get("target"))
+                .filter_map(|member| disk_of(&manager.config.resources.get(member)?.spec))
                 .collect();
             let places: Vec<usize> = (0..self.hosts.len())
-                .filter(|host| things.iter().any(|thing| self.hosts[*host].active.contains_key(*thing)))
+                .filter(|host| things.iter().any(|thing| self.hosts[*host].active.contains_key(thing)))
                 .collect();
             let whole = places.len() == 1
-                && things.iter().all(|thing| self.hosts[places[0]].active.contains_key(*thing));
+                && things.iter().all(|thing| self.hosts[places[0]].active.contains_key(thing));
             let shown = status.groups.iter().find(|shown| shown.id == group.id);
             if !whole || shown.is_none_or(|shown| shown.phase != Phase::Running) {
                 let shown = shown.map(|shown| (shown.phase, shown.waits_for.clone()));

@@ -6,6 +6,7 @@ use super::clock::{MILLI, SECOND};
 use super::machines::Kernel;
 use super::managers::ManagerInput;
 use super::world::{ManagerTask, Task, World};
+use crate::ha::command::Command;
 use crate::ha::config::{FenceDevice, Parameter};
 use crate::ha::engine::Event;
 use crate::ha::fencing::{DeviceAction, DeviceAnswer};
@@ -66,6 +67,8 @@ pub(super) enum DeviceStep {
     Switch { device: usize, on: bool },
     /// It behaves again.
     Recover { device: usize },
+    /// An operator does not wait for this manager's fence agent, switches the host off by hand, and confirms it.
+    OffByHand { manager: usize },
 }
 
 /// A call of a fence agent that has not ended.
@@ -118,6 +121,11 @@ impl World {
         if behaviour == Behaviour::Slow || (self.rng.devices.one_in(20) && !self.jobs.has_one_fault()) {
             time = self.rng.devices.between(1, 8) * SECOND;
         }
+        let has_operator = self.scenario.faults.operator > 0 && self.scenario.config.file_systems.is_empty();
+        if action == DeviceAction::Off && has_operator && !self.calm && self.rng.operator.one_in(4) {
+            time = time.max(2 * SECOND);
+            self.after(100 * MILLI, Task::Device { host, step: DeviceStep::OffByHand { manager } });
+        }
         // A BMC that has lost its power answers nobody.
         let dead = outlet == 0 && !self.hosts[plug].bmc_lives();
         let switches = matches!(action, DeviceAction::Off | DeviceAction::On);
@@ -163,6 +171,22 @@ impl World {
         self.managers[manager].calls.insert(call, entry);
         let life = self.managers[manager].life;
         self.after(time.min(timeout), Task::CallEnds { manager, life, call });
+    }
+
+    /// A manager kills a fence agent. The device may have received its command already, so it still switches.
+    pub(super) fn cancel_call(&mut self, manager: usize, call: CallId) {
+        if self.managers[manager].calls.remove(&call).is_some() {
+            self.report.cancelled_calls += 1;
+        }
+    }
+
+    /// A manager has accepted `confirm-off`: the operator may now power the host on, so no fence agent may still be running for it.
+    pub(super) fn judge_confirmed_off(&mut self, manager: usize, host: &HostId) {
+        let number = self.number_of(host);
+        let mut calls = self.managers[manager].calls.values();
+        if calls.any(|call| call.host == number && call.action == DeviceAction::Off) {
+            self.fail(format!("a fence agent can still switch {host} off after confirm-off"));
+        }
     }
 
     /// A call of a fence agent ends.
@@ -216,6 +240,12 @@ impl World {
                     self.report.powered_off += 1;
                 }
                 self.power_changed(host);
+            }
+            DeviceStep::OffByHand { manager } => {
+                self.tell(format_args!("an operator switches h{host} off"));
+                self.device_step(host, DeviceStep::Switch { device: 0, on: false });
+                self.report.confirmed += 1;
+                self.command(manager, Command::ConfirmOff { host: self.hosts[host].id.clone() });
             }
             DeviceStep::Recover { device } => {
                 if let Some(device) = self.hosts[host].devices.get_mut(device) {

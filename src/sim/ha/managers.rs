@@ -429,6 +429,7 @@ impl World {
             Effect::CallDevice { call, host, device, action, .. } => {
                 self.call_device(number, call, &host, &device, action);
             }
+            Effect::CancelCall { call } => self.cancel_call(number, call),
             Effect::Reply { token, answer } => self.judge_reply(number, token, answer),
             Effect::Answer { .. } => {}
         }

@@ -6,6 +6,7 @@
 mod agents;
 mod clock;
 mod convergence;
+mod device_names;
 mod devices;
 mod elections;
 mod etcd;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::clock::SECOND;
+use super::device_names::disk_of;
 use super::devices::Behaviour;
 use super::machines::{Cause, Kernel};
 use super::managers::ManagerInput;
@@ -240,11 +241,8 @@ impl World {
     fn thaw(&mut self, group: &GroupId) {
         let config = &self.managers[self.leader].config;
         let Some(group) = config.groups.get(group) else { return };
-        let things: Vec<String> = group
-            .members
-            .iter()
-            .filter_map(|member| config.resources.get(member)?.spec.parameters.get("target").cloned())
-            .collect();
+        let things: Vec<String> =
+            group.members.iter().filter_map(|member| disk_of(&config.resources.get(member)?.spec)).collect();
         let places: Vec<usize> = (0..self.hosts.len())
             .filter(|host| things.iter().any(|thing| self.hosts[*host].active.contains_key(thing)))
             .collect();

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::device_names::{disk_of, is_cabled};
 use super::scenario::{host_id, in_order};
 use super::world::World;
 use crate::ha::command::Command;
@@ -16,7 +17,7 @@ impl World {
         let groups: Vec<GroupId> = config.groups.keys().cloned().collect();
         let rng = &mut self.rng.operator;
         let Some(group) = rng.pick(&groups).and_then(|id| config.groups.get(id)).cloned() else { return };
-        let kind = rng.below(7);
+        let kind = rng.below(9);
         let what = match kind {
             0 => change_hosts(&mut config, &group, self.hosts.len(), rng),
             1 => back_to(&mut config, &self.scenario.config),
@@ -24,9 +25,12 @@ impl World {
             3 => rename(&mut config, &group, rng),
             4 => retarget(&mut config, &group, rng),
             5 => remove_group(&mut config, &group),
-            _ => remove_host(&mut config, rng),
+            6 => remove_host(&mut config, rng),
+            _ => rename_and_move(&mut config, &group, self.hosts.len(), rng),
         };
         let Some(what) = what else { return };
+        self.report.renamed_and_moved += u64::from(kind > 6);
+        self.report.reloads_with_reused_name += u64::from(!config.reused_storage_names().is_empty());
         self.tell(format_args!("another configuration: {what}"));
         self.report.reloads += 1;
         let config = self.write_configuration(config);
@@ -51,11 +55,8 @@ impl World {
     /// What is active on a host that no configuration knows any more is stopped by hand.
     pub(super) fn stop_strangers(&mut self) {
         let config = &self.managers[self.leader].config;
-        let known: Vec<String> = config
-            .resources
-            .values()
-            .filter_map(|resource| resource.spec.parameters.get("target").cloned())
-            .collect();
+        let known: Vec<String> =
+            config.resources.values().filter_map(|resource| disk_of(&resource.spec)).collect();
         let mut strangers = Vec::new();
         for (number, host) in self.hosts.iter().enumerate() {
             let things = host.active.keys().filter(|thing| !known.contains(thing));
@@ -73,7 +74,10 @@ impl World {
 }
 
 fn change_hosts(config: &mut Config, group: &Group, hosts: usize, rng: &mut Rng) -> Option<String> {
-    let mut all: Vec<HostId> = (0..hosts).map(host_id).filter(|id| config.hosts.contains_key(id)).collect();
+    let mut all: Vec<HostId> = (0..hosts)
+        .map(host_id)
+        .filter(|id| config.hosts.contains_key(id) && is_cabled(config, group, id))
+        .collect();
     if all.len() < 2 {
         return None;
     }
@@ -129,6 +133,18 @@ fn rename(config: &mut Config, group: &Group, rng: &mut Rng) -> Option<String> {
     Some(format!("{old} is called {new}"))
 }
 
+/// Only the device shows that the resource is the same as before.
+fn rename_and_move(config: &mut Config, group: &Group, hosts: usize, rng: &mut Rng) -> Option<String> {
+    let renamed = rename(config, group, rng)?;
+    let after = config.groups.get(&group.id)?.clone();
+    let id = after.members.iter().find(|member| !group.members.contains(member))?;
+    let mut resource = (**config.resources.get(id)?).clone();
+    resource.spec.parameters.insert("mountpoint".to_owned(), format!("/mnt/{id}"));
+    put(config, resource);
+    let moved = change_hosts(config, &after, hosts, rng)?;
+    Some(format!("{renamed}, with another mount point; {moved}"))
+}
+
 /// Another device under the same name.
 fn retarget(config: &mut Config, group: &Group, rng: &mut Rng) -> Option<String> {
     let mut resource = some_member(config, group, rng)?;
@@ -161,7 +177,7 @@ fn remove_host(config: &mut Config, rng: &mut Rng) -> Option<String> {
     for group in groups {
         let mut left: Vec<HostId> = group.hosts().filter(|host| **host != gone).cloned().collect();
         if left.is_empty() {
-            left.extend(config.hosts.keys().next().cloned());
+            left.push(config.hosts.keys().find(|host| is_cabled(config, &group, host))?.clone());
         }
         let home = left.remove(0);
         let group = Group { home, failover: left, ..(*group).clone() };

@@ -117,10 +117,16 @@ report! {
     hands: "things done by hand", true;
     /// Configurations changed.
     reloads: "configurations changed", true;
+    /// Resources that got another name, another mount point and other hosts in one reload.
+    renamed_and_moved: "resources renamed and moved at once", true;
+    /// Reloads while one device name meant different devices on different hosts.
+    reloads_with_reused_name: "reloads with a device name on two pairs", true;
     /// Clocks set.
     clocks: "clocks set", true;
     /// Hosts confirmed to be off.
     confirmed: "hosts confirmed to be off", true;
+    /// Fence agents that were killed because an operator confirmed that the host is off.
+    cancelled_calls: "fence calls cancelled", true;
     /// Watchdogs that fired.
     watchdogs: "watchdogs that fired", true;
     /// Hosts that only a reboot by hand could mend.

@@ -138,6 +138,7 @@ impl Scenario {
                 group.rules.floats = !names.one_in(4);
             }
         }
+        super::device_names::vary(&mut config, seed);
         if with_etcd {
             let lease = Duration::from_secs(names.between(2, 10));
             config.settings.etcd = Some(Etcd { members: Vec::new(), certificate: None, lease });

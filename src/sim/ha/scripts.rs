@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::clock::MILLI;
+use super::device_names::disk_of;
 use super::jobs::Running;
 use super::machines::{Cause, Thing};
 use super::script_faults::Plan;
@@ -81,7 +82,7 @@ pub(super) enum ScriptStep {
 impl World {
     /// An agent runs an operation.
     pub(super) fn run_script(&mut self, host: usize, order: OrderId, operation: Operation) {
-        let thing = operation.resource.parameters.get("target").cloned().unwrap_or_default();
+        let thing = disk_of(&operation.resource).unwrap_or_default();
         let resource = operation.resource.id.clone();
         if operation.action == Action::Start || operation.action == Action::Stop {
             self.tell(format_args!("h{host}: {:?} {resource} ({thing})", operation.action));

@@ -101,6 +101,15 @@ impl Engine {
         let mut consequences = vec![format!(
             "{host} counts as off until it is heard again; if it is not, two servers may mount one target and destroy it"
         )];
+        match self.power.get(&host).map(|run| run.kind) {
+            Some(PowerKind::Fence { .. }) => consequences.push(format!(
+                "the running attempt to fence {host} is cancelled; its fence device may still carry out a command that it has received"
+            )),
+            Some(PowerKind::WaitOut) => consequences.push(format!(
+                "a fence call of an earlier manager may still switch {host} off: power it on with `ha power on {host}`, which is refused until that call has expired"
+            )),
+            _ => {}
+        }
         consequences.extend(
             self.groups_on(&host).into_iter().map(|group| format!("{group} may be started on another host")),
         );

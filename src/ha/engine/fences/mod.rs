@@ -405,9 +405,21 @@ impl Engine {
             return;
         }
         let Some(run) = self.power.remove(host) else { return };
+        self.cancel_calls(host, &run);
         self.end_attempt(now, host, &run, false, why);
         if let Some(command) = run.command {
             self.power_command_over(now, host, command, run.kind, why);
+        }
+    }
+
+    /// A fence agent that kept trying could switch the host off after an operator has powered it on again.
+    fn cancel_calls(&mut self, host: &HostId, run: &PowerRun) {
+        let caller = Caller::Power(host.clone(), run.number);
+        let calls: Vec<CallId> =
+            self.calls.iter().filter(|(_, other)| **other == caller).map(|(call, _)| *call).collect();
+        for call in calls {
+            self.calls.remove(&call);
+            self.effect(Effect::CancelCall { call });
         }
     }
 

@@ -131,7 +131,8 @@ impl Engine {
         if self.state.maintenance_until.is_some() {
             return Err(Halt::Waits("the cluster is in maintenance".to_owned()));
         }
-        self.can_take(group, host).map_err(|obstacle| Halt::Waits(obstacle.to_string()))
+        // A step needs no service node: it may be the one that registers this host's NIDs.
+        self.is_available(group, host).map_err(|obstacle| Halt::Waits(obstacle.to_string()))
     }
 
     /// All changes but those of plugins do no harm if they are made twice, so one whose end was lost is made again.
@@ -194,7 +195,8 @@ impl Engine {
             let waits = |_| Halt::Waits(format!("it is not known to be off yet; {confirm}"));
             return self.prove_off(look.now, id, look.since).map_err(waits);
         }
-        let is_told = host.departure.is_some() || self.jobs.unfinished.values().any(|(on, _)| on == id);
+        let is_told =
+            host.departure.is_some() || self.jobs.unfinished.values().any(|change| change.host == *id);
         match look.ends.last() {
             Some(end) if !end.outcome.succeeded() && end.outcome != Outcome::Lost => {
                 return Err(Halt::Fails(end.to_string()));

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::ha::engine::knowledge::Subject;
 use crate::ha::engine::machine::Engine;
 use crate::ha::engine::timers::Timer;
 use crate::ha::file_system::Target;
@@ -39,7 +40,7 @@ impl Engine {
 
     /// Finds out anew which groups are held.
     pub(super) fn hold_groups(&mut self, now: Now) {
-        let changed: BTreeSet<_> = self.jobs.unfinished.values().map(|(_, name)| name).collect();
+        let changed: BTreeSet<_> = self.jobs.unfinished.values().map(|change| &change.name).collect();
         let is_changed = |serial: &String| changed.contains(&task::operation_on(serial));
         let held = self
             .targets()
@@ -47,12 +48,32 @@ impl Engine {
                 plan::is_new(target, &self.state) || target.serial.as_ref().is_some_and(is_changed)
             })
             .filter_map(|target| Some(self.config.resources.get(&target.resource)?.group.clone()));
-        let held: BTreeSet<GroupId> = held.collect();
+        let held: BTreeSet<GroupId> = held.chain(self.groups_on_changed_devices()).collect();
         let before = std::mem::replace(&mut self.jobs.held, held);
         for group in before.symmetric_difference(&self.jobs.held).cloned().collect::<Vec<_>>() {
             self.renew_proofs(now, &group);
             self.touched.insert(group);
         }
+    }
+
+    /// Whether a change to the device of a resource is unfinished on a host. The host then stays a candidate of the resource.
+    pub(in crate::ha::engine) fn is_being_changed(&self, subject: &Subject, host: &HostId) -> bool {
+        let mut changes = self.jobs.unfinished.values();
+        subject.storage.is_some()
+            && changes.any(|change| change.host == *host && change.storage == subject.storage)
+    }
+
+    /// Groups with a resource that uses, or replaces one that used, the device path of an unfinished change.
+    fn groups_on_changed_devices(&self) -> BTreeSet<GroupId> {
+        if self.jobs.unfinished.is_empty() {
+            return BTreeSet::new();
+        }
+        let changed = self
+            .subjects
+            .iter()
+            .filter(|(_, subject)| subject.on.keys().any(|host| self.is_being_changed(subject, host)));
+        let same = changed.flat_map(|(id, _)| self.same_resource(*id));
+        same.filter_map(|(id, _)| self.group_of(*id)).collect()
     }
 
     /// What was seen of a group before a job had it is no proof for a start.

@@ -19,7 +19,7 @@ pub(super) use self::answers::Topic;
 use super::machine::Engine;
 use super::timers::Timer;
 use crate::ha::command::Progress;
-use crate::ha::ids::{CommandId, GroupId, HostId, OrderId, ResourceId};
+use crate::ha::ids::{CommandId, GroupId, HostId, OrderId, ResourceId, StorageName};
 use crate::ha::jobs::job::{Fact, Job, JobGoal};
 use crate::ha::jobs::order::ParameterChange;
 use crate::ha::jobs::status::{Control, StepEnd};
@@ -37,10 +37,20 @@ pub(super) struct JobsEntry {
     /// Commands that go on.
     open: BTreeMap<CommandId, OpenCommand>,
     /// Changes whose processes are not all gone, on hosts that are connected, whoever ordered them.
-    unfinished: BTreeMap<OrderId, (HostId, ResourceId)>,
+    unfinished: BTreeMap<OrderId, UnfinishedChange>,
     answers: Answers,
     /// See [`holds`].
     held: BTreeSet<GroupId>,
+}
+
+/// A change whose processes are not all gone.
+#[derive(Debug)]
+struct UnfinishedChange {
+    host: HostId,
+    /// The name of the operation. It holds the serial of the device, if the change has one.
+    name: ResourceId,
+    /// The device by its path, which still identifies the target after a reload has dropped or changed its serial.
+    storage: Option<StorageName>,
 }
 
 #[derive(Debug)]

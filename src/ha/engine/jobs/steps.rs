@@ -1,10 +1,10 @@
 //! Steps: the orders of jobs, and what comes of them.
 
-use super::{Halt, Look};
+use super::{Halt, Look, UnfinishedChange};
 use crate::ha::command::Progress;
 use crate::ha::engine::event::Effect;
 use crate::ha::engine::machine::Engine;
-use crate::ha::ids::{CommandId, HostId, LinkId, OrderId};
+use crate::ha::ids::{CommandId, HostId, LinkId, OrderId, StorageName};
 use crate::ha::jobs::job::Job;
 use crate::ha::jobs::status::{Step, StepEnd};
 use crate::ha::jobs::task::{self, Change, Secrets};
@@ -30,8 +30,11 @@ impl Engine {
         let number = self.state.jobs.get(&look.command).map_or(0, |all| all.last_step) + 1;
         let step = Step { number, what, host: host.clone(), order, began: look.now.wall.0, end: None };
         self.record_job(JobRecord::Step { command: look.command, job: look.index, step });
+        self.forget_rewritten_nids(look.now, change);
         self.with_open_job(look.command, look.index, |job| job.quiet_since = None);
-        self.jobs.unfinished.insert(order, (host.clone(), name));
+        self.jobs
+            .unfinished
+            .insert(order, UnfinishedChange { host: host.clone(), name, storage: storage_of(change) });
         self.hold_groups(look.now);
         Err(doing)
     }
@@ -42,7 +45,7 @@ impl Engine {
         if let Some(why) = self.takes_no_tasks(host) {
             return Err(Halt::Waits(why));
         }
-        if self.jobs.unfinished.values().filter(|(on, _)| on == host).count() >= AT_ONCE {
+        if self.jobs.unfinished.values().filter(|change| change.host == *host).count() >= AT_ONCE {
             return Err(Halt::Waits(format!("{host} runs {AT_ONCE} steps already")));
         }
         let again = look.since + self.config.settings.heartbeat_interval;
@@ -62,9 +65,10 @@ impl Engine {
     /// Waits while anybody's change to a device is unfinished.
     pub(super) fn await_device(&mut self, look: &Look, serial: &str) -> Result<(), Halt> {
         let name = task::operation_on(serial);
-        let Some((host, _)) = self.jobs.unfinished.values().find(|(_, other)| *other == name).cloned() else {
+        let Some(change) = self.jobs.unfinished.values().find(|change| change.name == name) else {
             return Ok(());
         };
+        let host = change.host.clone();
         self.with_open_job(look.command, look.index, |job| job.quiet_since = None);
         Err(Halt::Waits(format!("an earlier operation on its device goes on on {host}")))
     }
@@ -80,7 +84,8 @@ impl Engine {
         self.end_step(now, end.order, end.outcome, end.reason);
         self.effect(Effect::Send { link, message: ToAgent::Forget { orders: vec![end.order] } });
         if end.unfinished {
-            self.jobs.unfinished.insert(end.order, (host.clone(), end.resource));
+            let change = UnfinishedChange { host: host.clone(), name: end.resource, storage: None };
+            self.jobs.unfinished.entry(end.order).or_insert(change);
             self.hold_groups(now);
         } else {
             self.step_emptied(now, end.order);
@@ -110,7 +115,11 @@ impl Engine {
 
     /// An agent that is sealed tells of a change that is not over.
     pub(in crate::ha::engine) fn note_unfinished_step(&mut self, now: Now, host: &HostId, left: &Unfinished) {
-        self.jobs.unfinished.insert(left.order, (host.clone(), left.resource.id.clone()));
+        let change =
+            left.resource.parameters.get(task::TASK).and_then(|text| serde_json::from_str(text).ok());
+        let storage = change.as_ref().and_then(storage_of);
+        let name = left.resource.id.clone();
+        self.jobs.unfinished.insert(left.order, UnfinishedChange { host: host.clone(), name, storage });
         self.hold_groups(now);
     }
 
@@ -118,7 +127,7 @@ impl Engine {
     pub(in crate::ha::engine) fn forget_steps_on(&mut self, now: Now, host: &HostId) {
         self.jobs.answers.outdate(host);
         let before = self.jobs.unfinished.len();
-        self.jobs.unfinished.retain(|_, (on, _)| on != host);
+        self.jobs.unfinished.retain(|_, change| change.host != *host);
         if self.jobs.unfinished.len() < before {
             self.hold_groups(now);
         }
@@ -183,4 +192,8 @@ impl Engine {
             None => Progress::Failed { reason: "cancelled".to_owned() },
         }
     }
+}
+
+fn storage_of(change: &Change) -> Option<StorageName> {
+    change.device().map(|device| StorageName::of_device(&device.path))
 }

@@ -324,3 +324,40 @@ fn a_confirmation_fails_over_at_once_but_an_interrupted_fencing_is_still_waited_
     play.until("it is waited out", |play| play.engine.state().fences["h1"][0].result.is_some());
     play.ask(on).unwrap();
 }
+
+#[test]
+fn a_confirmation_cancels_the_running_fence_call() {
+    let mut play = Play::at_home(pair());
+    play.hold.insert(DeviceAction::Off);
+    play.host("h1").silent = true;
+    play.until("the fence agent runs", |play| !play.held.is_empty());
+    play.crash("h1");
+    let accepted = play.ask(Command::ConfirmOff { host: "h1".into() }).unwrap();
+    assert!(accepted.consequences.iter().any(|line| line.contains("is cancelled")), "{accepted:?}");
+    assert!(play.held.is_empty(), "{:?}", play.held);
+    play.runs_on("h0", "h0");
+}
+
+#[test]
+fn the_alert_of_a_fenced_host_tells_whether_automatic_fencing_is_disabled() {
+    let window = Duration::from_secs(3600);
+    for (attempts, expected) in [
+        (FenceAttempts::OnceUntilReset, "automatic fencing of it is disabled until it is reset"),
+        (FenceAttempts::Within { count: 3, window }, "automatic fencing stays enabled (1 of 3 attempts used"),
+        (
+            FenceAttempts::Within { count: 1, window },
+            "automatic fencing of it is suspended (1 of 1 attempts used",
+        ),
+    ] {
+        let mut config = pair();
+        config.settings.fence_attempts = attempts;
+        let mut play = Play::at_home(config);
+        play.host("h1").silent = true;
+        play.runs_on("h0", "h0");
+        let alerts = play.status().alerts;
+        assert!(
+            alerts.iter().any(|alert| alert.object == "h1" && alert.text.contains(expected)),
+            "{alerts:#?}"
+        );
+    }
+}

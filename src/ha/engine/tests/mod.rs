@@ -19,6 +19,7 @@ mod proofs;
 mod reloads;
 mod same_storage;
 mod shutdowns;
+mod targets;
 mod unfencing;
 
 use std::time::Duration;

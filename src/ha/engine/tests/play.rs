@@ -371,6 +371,10 @@ impl Play {
                 };
                 vec![Event::Fenced { call, answer }]
             }
+            Effect::CancelCall { call } => {
+                self.held.retain(|(held, ..)| *held != call);
+                Vec::new()
+            }
             Effect::Answer { .. } => Vec::new(),
             Effect::Reply { answer, .. } => {
                 self.replies.push_back(answer);

@@ -1,11 +1,12 @@
 //! A file system as it is mounted. Nothing of it is ours to format.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::text::Text;
 use super::{Draft, Registered};
 use crate::ha::file_system::Role;
-use crate::ha::file_system::names::{is_same_nid, short_name};
+use crate::ha::file_system::names::short_name;
+use crate::ha::file_system::service_nodes::ServiceNodes;
 use crate::ha::file_system::site::{Mount, Site};
 use crate::ha::ids::HostId;
 
@@ -35,7 +36,8 @@ pub fn from_mounted(site: Site<'_>, name: &str, registered: &Registered) -> Resu
     warnings.extend(
         missing.map(|target| format!("{target} is known to the MGS but not mounted: add it by hand")),
     );
-    warnings.extend(mounts.iter().flat_map(|mount| doubts(site, mount, &mount.name(name), registered)));
+    let nodes = service_nodes(site, name, &mounts, registered);
+    warnings.extend(mounts.iter().flat_map(|mount| doubts(site, mount, &mount.name(name), &nodes)));
 
     let mut text = Text::default();
     text.comments([
@@ -55,7 +57,9 @@ pub fn from_mounted(site: Site<'_>, name: &str, registered: &Registered) -> Resu
         if let Some(resource) = site.resource(mount) {
             text.key("resource", resource.spec.id.as_str());
         } else {
-            text.hosts(&site.hosts(mount));
+            let mut hosts = site.hosts(mount);
+            hosts.retain(|host| !is_left_out(site, mount, &mount.name(name), host, &nodes));
+            text.hosts(&hosts);
             text.key("device", &mount.target.device);
             text.key("mountpoint", &mount.target.mountpoint);
         }
@@ -95,8 +99,30 @@ fn obstacles(site: Site<'_>, name: &str, mounts: &[Mount<'_>]) -> Vec<String> {
     all
 }
 
+/// The NIDs of the hosts, and those at which clients look for the targets. A separate MGT is expected where MDT0000 looks for it.
+fn service_nodes(site: Site<'_>, name: &str, mounts: &[Mount<'_>], registered: &Registered) -> ServiceNodes {
+    let mut targets = registered.clone();
+    let mgt = mounts.iter().find(|mount| mount.role == Role::Mgt);
+    let mdt = mounts.iter().find(|mount| (mount.role, mount.index) == (Role::Mdt, 0));
+    if let Some((mgt, mdt)) = mgt.zip(mdt) {
+        let nids = mdt.target.mgs_nodes.iter().flat_map(|node| node.split(','));
+        targets.insert(mgt.name(name), nids.filter(|nid| *nid != "0@lo").map(str::to_owned).collect());
+    }
+    let hosts = site.answers().map(|(host, survey)| (host.clone(), survey.nids.clone())).collect();
+    ServiceNodes { targets, hosts }
+}
+
+/// Whether a host that sees the device of a target is left out of its `hosts`.
+fn is_left_out(site: Site<'_>, mount: &Mount<'_>, name: &str, host: &HostId, nodes: &ServiceNodes) -> bool {
+    site.config.settings.check_service_nodes
+        && site.resource(mount).is_none()
+        && mount.role != Role::Mgt
+        && host != mount.host
+        && nodes.is_unreachable(name, host, &BTreeMap::new())
+}
+
 /// What may keep a target from failing over.
-fn doubts(site: Site<'_>, mount: &Mount<'_>, name: &str, registered: &Registered) -> Vec<String> {
+fn doubts(site: Site<'_>, mount: &Mount<'_>, name: &str, nodes: &ServiceNodes) -> Vec<String> {
     let hosts = site.hosts(mount);
     let mut all = Vec::new();
     if site.resource(mount).is_none() {
@@ -115,11 +141,13 @@ fn doubts(site: Site<'_>, mount: &Mount<'_>, name: &str, registered: &Registered
             all.push(format!("{name} cannot fail over to {host}, which calls its device {paths}: give that one name on all hosts"));
         }
     }
-    let Some(known) = registered.get(name) else { return all };
-    for host in hosts.iter().filter(|host| !site.nids(host).is_empty()) {
-        if !site.nids(host).iter().any(|nid| known.iter().any(|other| is_same_nid(nid, other))) {
-            all.push(format!("clients do not look for {name} on {host}: `fs nids` tells them"));
-        }
+    for host in hosts.iter().filter(|host| nodes.is_unreachable(name, host, &BTreeMap::new())) {
+        let advice = if is_left_out(site, mount, name, host, nodes) {
+            ", so it is left out of its hosts: to fail over to it, add it there and run `fs nids`"
+        } else {
+            ": `fs nids` tells them"
+        };
+        all.push(format!("clients do not look for {name} on {host}{advice}"));
     }
     all
 }

@@ -189,6 +189,10 @@ fn what_is_mounted_becomes_a_file_system_that_loads() {
         (&[], both, "c 2 label=fs-MDT0000 mgs", "# fs-MDT0000 is mounted on a AND on c"),
         (&[], both, "c silent", "# fs-OST0007 is known to the MGS but not mounted"),
         (&[], both, "ab 2 label=fs-OST0007", "# clients do not look for fs-OST0007 on b"),
+        (&[], both, "ab 2 label=fs-OST0007", " fs-OST0007=2@a."),
+        (&[], both, "cba 2 label=fs-OST0007", " fs-OST0007=2@ca."),
+        (&[], both, "ab 2 label=fs-OST0007; b nolnet", " fs-OST0007=2@a."),
+        (&[], mdt, "ab 2 label=MGS", "# clients do not look for fs-MGT on b: "),
         (&[], mdt, "c 2 label=MGS; a 3 label=MGS", "fs-MGT: fs-MGT=3@a fs-MDT0000=1@ba."),
         (&[], "b 1 label=fs-MDT0000 node=0@lo", "a 2 label=MGS; b 3 label=MGS", "fs-MGT=3@b "),
         (

@@ -63,6 +63,11 @@ pub async fn one(State(context): State<Context>, Path(name): Path<String>) -> An
     Ok(good(StatusCode::OK, found?))
 }
 
+/// `GET /api/v1/ha/service-nodes`
+pub async fn service_nodes(State(Context { manager, .. }): State<Context>) -> Answer {
+    Ok(good(StatusCode::OK, manager.read(Engine::service_nodes).await?))
+}
+
 /// What may be said with `GET devices`.
 #[derive(Debug, Deserialize)]
 pub struct Depth {

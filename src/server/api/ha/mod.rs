@@ -59,6 +59,7 @@ pub fn router(context: Context) -> Router {
         .route("/ha/targets/{name}/{verb}", post(job_orders::target))
         .route("/ha/site/{verb}", post(job_orders::site))
         .route("/ha/devices", get(inventory::devices))
+        .route("/ha/service-nodes", get(inventory::service_nodes))
         .route("/ha/file-systems", get(inventory::list))
         .route("/ha/file-systems/{name}", get(inventory::one))
         .route("/ha/file-systems/{name}/draft", get(inventory::draft))

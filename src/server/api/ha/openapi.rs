@@ -68,6 +68,11 @@ const OPERATIONS: &[Operation] = &[
     jobs("/api/v1/ha/site/shutdown", "Stop everything, and shut the servers down, `except` some"),
     jobs("/api/v1/ha/site/start", "Power the servers on, `except` some, and start what was stopped"),
     read(
+        "/api/v1/ha/service-nodes",
+        "The NIDs at which clients look for each target, and the NIDs of each host",
+        &[],
+    ),
+    read(
         "/api/v1/ha/devices",
         "The block devices of each host, with what is written on them",
         &[("signatures", "boolean")],

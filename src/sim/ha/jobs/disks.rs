@@ -173,6 +173,13 @@ impl World {
     /// `lctl`, as far as jobs call it.
     pub(super) fn lctl(&self, host: usize, arguments: &[String]) -> Printed {
         let failed = |code, errors: &str| Printed { code, output: String::new(), errors: errors.to_owned() };
+        if arguments == ["list_nids"] {
+            return Printed {
+                code: 0,
+                output: self.survey(host, false).nids.join("\n"),
+                errors: String::new(),
+            };
+        }
         let Some(mgt) = self.mgt().filter(|mgt| self.mounted_as(host, *mgt).is_some()) else {
             return failed(ENODEV, "No device found for name MGS: Invalid argument");
         };
@@ -193,19 +200,24 @@ impl World {
         for (number, (name, serial)) in registered.iter().enumerate() {
             let disk =
                 self.jobs.disks.iter().find(|disk| disk.serial == serial.trim_start_matches(NEIGHBOUR));
-            let mut arguments = disk.into_iter().flat_map(|disk| disk.mountdata.iter().flatten());
-            let node = arguments.find_map(|one| one.strip_prefix("--servicenode=")).unwrap_or("10.9.9.9@tcp");
+            let arguments = disk.into_iter().flat_map(|disk| disk.mountdata.iter().flatten());
+            let mut nodes = arguments.filter_map(|one| one.strip_prefix("--servicenode="));
+            let node = nodes.next().unwrap_or("10.9.9.9@tcp");
             let (client, all, role) =
                 if name.contains("-MDT") { ("mdc", "clilmv", "mdt") } else { ("osc", "clilov", "ost") };
             let (at, index) =
-                (10 * number + 14, u16::from_str_radix(&name[name.len() - 4..], 16).unwrap_or(0));
+                (20 * number + 14, u16::from_str_radix(&name[name.len() - 4..], 16).unwrap_or(0));
             let (device, all) = (format!("{name}-{client}"), format!("{SYSTEM}-{all}"));
-            let records = [
+            let mut records = vec![
                 format!("add_uuid, nid: {node}(0x20000c0a84d01), node: {node}"),
                 format!("attach, device: {device}, type: {client}, UUID: {all}_UUID"),
                 format!("setup, device: {device}, UUID: {name}_UUID, node: {node}"),
-                format!("add_{client}, device: {all}, {role}: {name}_UUID, index: {index}, gen: 1"),
             ];
+            for partner in nodes {
+                records.push(format!("add_uuid, nid: {partner}(0x20000c0a84d02), node: {partner}"));
+                records.push(format!("add_conn, device: {device}, node: {partner}"));
+            }
+            records.push(format!("add_{client}, device: {all}, {role}: {name}_UUID, index: {index}, gen: 1"));
             for (at, record) in (at..).zip(records) {
                 let _ = writeln!(output, "- {{ index: {at}, event: {record} }}");
             }

@@ -87,6 +87,7 @@ impl World {
                     self.judge.managers[manager].decided.stopped.remove(&group);
                 }
             }
+            Command::ConfirmOff { host } => self.judge_confirmed_off(manager, &host),
             Command::Steer { command, steering } => self.judge_steering(manager, token, command, steering),
             _ => {}
         }

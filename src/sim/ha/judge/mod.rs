@@ -19,6 +19,7 @@ use crate::ha::ids::{
     CallId, CommandId, Epoch, FenceId, GroupId, HostId, LinkId, ManagerId, ManagerRun, OrderId, ReplyToken,
 };
 use crate::ha::protocol::{Action, FromAgent, Hello, Operation, ToAgent};
+use crate::sim::ha::device_names::disk_of;
 use crate::time::Mono;
 
 /// What the judge knows.
@@ -162,7 +163,7 @@ impl Judge {
     pub(super) fn learn(&mut self, config: &Config) {
         let thing = |id| -> Option<Thing> {
             let resource: &std::sync::Arc<crate::ha::config::Resource> = config.resources.get(id)?;
-            resource.spec.parameters.get("target").cloned()
+            disk_of(&resource.spec)
         };
         for (id, resource) in &config.resources {
             let parent = resource.parent.as_ref().and_then(thing);
@@ -313,7 +314,7 @@ impl World {
                 // A restarted agent counts a start as over once a look says that it runs; its script ends with the next stop.
                 let adopted = |cgroup: &Cgroup| {
                     cgroup.was_seen_running
-                        && started.iter().any(|spec| spec.parameters.get("target") == Some(&cgroup.thing))
+                        && started.iter().any(|spec| disk_of(spec).as_ref() == Some(&cgroup.thing))
                 };
                 let told = |order: &OrderId| unfinished.iter().any(|left| left.order == *order);
                 let hidden = self.hosts[host]

@@ -1,0 +1,98 @@
+//! Targets of file systems: service nodes, and the hold during a job step.
+
+use std::time::Duration;
+
+use super::play::Play;
+use crate::ha::command::Command;
+use crate::ha::config::{Config, File, load_with};
+use crate::ha::engine::LostState;
+use crate::ha::file_system::device::DeviceName;
+use crate::ha::ids::{Epoch, ManagerRun, OrderId};
+use crate::ha::jobs::task::{Change, OfflineWork, Secrets};
+use crate::ha::protocol::{Action, Unfinished};
+use crate::ha::state::State;
+use crate::ha::status::Severity;
+
+const MDT: &str = "fs-MDT0000";
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// Three hosts, and a file system of one target with these keys.
+fn file_system(keys: &str) -> Config {
+    let hosts = (0..3).map(|host| format!("- {{hostname: h{host}, fencing: [{{agent: fence_x}}]}}\n"));
+    let text = format!(
+        "name: fs\nnids: {{h0: [10.0.0.1@tcp], h1: [10.0.0.2@tcp], h2: [10.0.0.3@tcp]}}\n\
+         targets: [{{name: MDT0000, mgs: true, {keys}}}]"
+    );
+    let files = [File { name: "fs.yaml".to_owned(), text }];
+    load_with(&format!("hosts:\n{}", hosts.collect::<String>()), "ha.yaml", &files).unwrap().config
+}
+
+/// A manager that has stored these NIDs of the target in an earlier run.
+fn registered_at(nids: &[&str], hosts: &str) -> Play {
+    let service_nodes = [(MDT.to_owned(), nids.iter().map(ToString::to_string).collect())].into();
+    let config = file_system(&format!("device: /dev/mapper/m, hosts: [{hosts}]"));
+    let mut play = Play::with(config, true, State { service_nodes, ..State::default() }, LostState::No);
+    play.until("it runs at home", |play| play.is_on(MDT, "h0"));
+    play
+}
+
+fn starts(play: &Play) -> Vec<&str> {
+    play.log.iter().filter_map(|line| line.strip_prefix("start fs-MDT0000 ")).collect()
+}
+
+#[test]
+fn stored_service_nodes_decide_the_failover_of_the_mgs_itself() {
+    let mut play = registered_at(&["10.0.0.1@tcp", "10.0.0.3@tcp"], "h0, h1, h2");
+    play.crash("h0");
+    play.until("it fails over", |play| play.is_on(MDT, "h2"));
+    assert_eq!(starts(&play), ["h0", "h2"]);
+}
+
+#[test]
+fn without_another_service_node_the_target_stays_down_with_an_alert() {
+    let mut play = registered_at(&["10.0.0.1@tcp"], "h0, h1");
+    play.crash("h0");
+    play.run(MINUTE);
+    assert_eq!(starts(&play), ["h0"]);
+    let waits = play.group(MDT).waits_for.join("; ");
+    assert!(waits.contains("clients do not look for fs-MDT0000 on h1"), "{waits}");
+}
+
+#[test]
+fn a_target_without_any_service_node_is_started_and_raises_a_critical_alert() {
+    let alerts = registered_at(&["10.9.9.9@tcp"], "h0, h1").status().alerts;
+    let found = alerts.iter().find(|alert| alert.object == MDT && alert.severity == Severity::Critical);
+    assert!(found.is_some_and(|alert| alert.text.contains("only at 10.9.9.9@tcp")), "{alerts:#?}");
+}
+
+#[test]
+fn a_reload_does_not_lift_the_hold_of_a_running_e2fsck() {
+    for after in [
+        "device: /dev/mapper/m, hosts: [h0, h1]",
+        "device: /dev/mapper/m, hosts: [h0, h1], serial: other",
+        "device: /dev/mapper/alias, hosts: [h0, h1]",
+        "device: /dev/mapper/m, hosts: [h1, h2]",
+    ] {
+        let mut play = Play::new(file_system("device: /dev/mapper/m, hosts: [h0, h1], serial: s1"));
+        assert!(starts(&play).is_empty());
+        let device = DeviceName { serial: "s1".to_owned(), path: "/dev/mapper/m".to_owned() };
+        let check =
+            Change::Offline { device, label: MDT.to_owned(), work: OfflineWork::Check { repair: true } };
+        let resource = check.operation("job", &Secrets::new()).resource;
+        let order = OrderId { epoch: Epoch(1), run: ManagerRun(0), number: 1 };
+        play.host("h0").unfinished.push(Unfinished {
+            order,
+            resource,
+            action: Action::Change,
+            outcome: None,
+        });
+        play.run(MINUTE);
+        play.ask(Command::Reload { config: Box::new(file_system(after)) }).unwrap();
+        play.run(MINUTE);
+        play.restart(play.engine.state().clone(), LostState::No);
+        play.run(MINUTE);
+        assert!(starts(&play).is_empty(), "{after}: {:?}", play.log);
+        play.end("h0", 0);
+        play.until("it starts once e2fsck has ended", |play| starts(play).len() == 1);
+    }
+}

@@ -1,0 +1,107 @@
+//! Service nodes: the hosts on which clients look for a target.
+//!
+//! Clients try only the NIDs that the target registered with the MGS (`--servicenode` or `--failnode` of mkfs.lustre(8)). A target
+//! mounts on any other host too, but is unreachable there, unless the clients have `dynamic_nids` enabled
+//! (`mgc_apply_recover_logs` in `lustre/mgc/mgc_request.c`, 2.17).
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::names::is_same_nid;
+use super::{FileSystem, Target};
+use crate::ha::config::Config;
+use crate::ha::ids::HostId;
+
+/// The NIDs that the manager has read from the servers.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ServiceNodes {
+    /// The NIDs at which clients look for each target.
+    pub targets: BTreeMap<String, Vec<String>>,
+    /// The NIDs of each host on which LNet is running.
+    pub hosts: BTreeMap<HostId, Vec<String>>,
+}
+
+impl ServiceNodes {
+    /// The configured hosts of a target that are known not to be its service nodes.
+    pub fn unreachable_hosts<'a>(
+        &self,
+        config: &Config,
+        system: &FileSystem,
+        target: &'a Target,
+    ) -> Vec<&'a HostId> {
+        if !config.settings.check_service_nodes || self.has_floating_nid(config, target) {
+            return Vec::new();
+        }
+        target.hosts.iter().filter(|host| self.is_unreachable(&target.name, host, &system.nids)).collect()
+    }
+
+    /// Whether a host is known not to be a service node of a target. `configured` adds to the NIDs that were read from the hosts.
+    pub fn is_unreachable(
+        &self,
+        target: &str,
+        host: &HostId,
+        configured: &BTreeMap<HostId, Vec<String>>,
+    ) -> bool {
+        let Some(registered) = self.targets.get(target).filter(|nids| !nids.is_empty()) else { return false };
+        let mut own = self.hosts.get(host).into_iter().chain(configured.get(host)).flatten().peekable();
+        if own.peek().is_some() {
+            return !own.any(|nid| registered.iter().any(|other| is_same_nid(nid, other)));
+        }
+        // An idle server may not have loaded LNet yet. It is no service node if all registered NIDs belong to other hosts.
+        let known = || self.hosts.values().chain(configured.values()).flatten();
+        registered.iter().all(|nid| known().any(|other| is_same_nid(nid, other)))
+    }
+
+    /// Whether a registered NID is an address that moves with the target's group, so that the partner does not have it yet.
+    fn has_floating_nid(&self, config: &Config, target: &Target) -> bool {
+        let group =
+            config.resources.get(&target.resource).and_then(|resource| config.groups.get(&resource.group));
+        let members =
+            group.into_iter().flat_map(|group| &group.members).filter_map(|id| config.resources.get(id));
+        let registered = || self.targets.get(&target.name).into_iter().flatten();
+        members
+            .filter_map(|member| member.spec.parameters.get("ip"))
+            .any(|address| registered().any(|nid| nid.split('@').next() == Some(address.as_str())))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ha::config::{File, load_with};
+
+    fn unreachable(main: &str, registered: &[&str], seen: &[(&str, &str)]) -> String {
+        let main = format!(
+            "hosts: [{{hostname: a}}, {{hostname: b}}, {{hostname: c}}]
+resource_groups: [{{root: mdt, home_host: a, failover_hosts: [b, c]}}]
+resources:
+- {{name: mdt, kind: lustre/Lustre, parameters: {{target: /dev/m, mountpoint: /m}}, dependents: [address]}}
+- {{name: address, kind: heartbeat/IPaddr2, parameters: {{ip: 10.0.0.99}}}}
+{main}"
+        );
+        let text =
+            "name: fs\nnids: {a: [10.0.0.1@tcp]}\ntargets: [{name: MDT0000, mgs: true, resource: mdt}]";
+        let files = [File { name: "fs.yaml".to_owned(), text: text.to_owned() }];
+        let config = load_with(&main, "ha.yaml", &files).unwrap().config;
+        let nodes = ServiceNodes {
+            targets: [("fs-MDT0000".to_owned(), registered.iter().map(ToString::to_string).collect())].into(),
+            hosts: seen.iter().map(|(host, nid)| ((*host).into(), vec![(*nid).to_owned()])).collect(),
+        };
+        let system = &config.file_systems["fs"];
+        nodes.unreachable_hosts(&config, system, &system.targets[0]).into_iter().map(HostId::as_str).collect()
+    }
+
+    #[test]
+    fn only_hosts_that_are_known_to_lack_a_registered_nid_are_unreachable() {
+        let all = [("b", "10.0.0.2@tcp"), ("c", "10.0.0.3@tcp")];
+        let pair = ["10.0.0.1@tcp0", "10.0.0.3@tcp"];
+        assert_eq!(unreachable("", &pair, &all), "b");
+        assert_eq!(unreachable("", &[], &all), "", "the MGS was not read yet");
+        assert_eq!(unreachable("", &pair, &all[1..]), "b", "b has no LNet, but both NIDs belong to others");
+        assert_eq!(unreachable("", &pair, &all[..1]), "b", "c has no LNet, and may own the second NID");
+        assert_eq!(unreachable("", &["10.0.0.99@tcp"], &all), "", "the NID moves with the group");
+        assert_eq!(unreachable("cluster: {check_service_nodes: false}", &pair, &all), "");
+    }
+}

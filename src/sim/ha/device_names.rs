@@ -1,0 +1,54 @@
+//! Device names that do not identify a device by themselves: plain words, and one name for different disks on different hosts.
+
+use std::sync::Arc;
+
+use super::scenario::host_id;
+use crate::ha::config::{Config, Group, Resource};
+use crate::ha::ids::HostId;
+use crate::ha::protocol::ResourceSpec;
+use crate::sim::rng::Rng;
+
+/// A parameter that only the simulator reads: which half of the hosts, the even or the odd ones, is cabled to the disk.
+const SIDE: &str = "side";
+
+/// The disk that a resource really uses.
+pub(super) fn disk_of(spec: &ResourceSpec) -> Option<String> {
+    let target = spec.parameters.get("target")?;
+    Some(spec.parameters.get(SIDE).map_or_else(|| target.clone(), |side| format!("{target} of side {side}")))
+}
+
+/// Whether a host is cabled to all disks of a group.
+pub(super) fn is_cabled(config: &Config, group: &Group, host: &HostId) -> bool {
+    let number: usize = host.as_str().trim_start_matches('h').parse().unwrap_or(0);
+    let members = group.members.iter().filter_map(|member| config.resources.get(member));
+    members
+        .filter_map(|member| member.spec.parameters.get(SIDE))
+        .all(|side| *side == (number % 2).to_string())
+}
+
+/// In some runs, gives the resources a kind of which the manager knows nothing, or gives two groups the same device name.
+pub(super) fn vary(config: &mut Config, seed: u64) {
+    let mut rng = Rng::stream(seed, "device names");
+    if rng.one_in(4) {
+        for resource in config.resources.values_mut().map(Arc::make_mut) {
+            "site/volume".clone_into(&mut resource.spec.kind);
+            resource.identity = Resource::identify(&resource.spec);
+        }
+    }
+    let hosts = config.hosts.len();
+    let floats = config.groups.values().any(|group| group.rules.floats);
+    if hosts < 4 || config.groups.len() < 2 || floats || rng.one_in(2) {
+        return;
+    }
+    for (side, group) in config.groups.values_mut().map(Arc::make_mut).take(2).enumerate() {
+        group.home = host_id(side);
+        group.failover = vec![host_id(side + 2)];
+        let Some(resource) = group.members.last().and_then(|member| config.resources.get_mut(member)) else {
+            continue;
+        };
+        let resource = Arc::make_mut(resource);
+        resource.spec.parameters.insert("target".to_owned(), "mpatha".to_owned());
+        resource.spec.parameters.insert(SIDE.to_owned(), side.to_string());
+        resource.identity = Resource::identify(&resource.spec);
+    }
+}
