@@ -167,6 +167,7 @@ targets! {
     frames_from_agent
     ha_config
     cltab
+    pacemaker
     etcd_answers
     store_frames
     spill_frames

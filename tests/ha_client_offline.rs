@@ -239,12 +239,22 @@ fn configurations_of_others_are_imported() {
     assert_eq!(ha(&["import", &old, "--secrets", secrets.to_str().unwrap()]).code, Some(1));
 
     let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/pacemaker");
-    for file in ["site.xml", "site-pcs-0.10.txt", "site-pcs-0.11.10.txt"] {
+    for file in ["site.xml", "site-pcs-0.10.txt", "site-pcs-0.11.10.txt", "site-crm-4.4.txt"] {
         let ran = ha(&["import", data.join(file).to_str().unwrap()]);
         assert_eq!(ran.code, Some(0), "{ran:?}");
         assert!(ran.out.contains("prefers: [healthLNET]"), "{ran:?}");
         assert!(valid(&ran.out).contains("  oss1  oss2      pool1 ost0 ost1\n"), "{ran:?}");
     }
+    // crmsh masks passwords, and the mask must not be stored as one.
+    let masked = directory.path().join("masked");
+    let crm = data.join("site-crm-4.4.txt");
+    let ran = ha(&["import", crm.to_str().unwrap(), "--secrets", masked.to_str().unwrap()]);
+    assert!(ran.code == Some(1) && ran.err.contains("hides the value of fence-mds1-password"), "{ran:?}");
+    assert!(masked.join("fence-oss-community").exists() && !masked.join("fence-mds1-password").exists());
+    let mut relative = program("coordinatool-client");
+    relative.args(["ha", "import", &old, "--secrets", "relative"]).current_dir(directory.path());
+    let ran = run(relative);
+    assert!(ran.code == Some(0) && directory.path().join("relative/oss1-password").exists(), "{ran:?}");
     let ran = ha(&["import", data.join("small.xml").to_str().unwrap()]);
     assert!(ran.code == Some(1) && ran.err.contains("left out: clone ms"), "{ran:?}");
     for (text, says) in [

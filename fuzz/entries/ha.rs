@@ -1,7 +1,7 @@
 //! What an administrator, or HALO, wrote.
 
 use coordinatool::client::ha::draft::{Draft, Host, render};
-use coordinatool::client::ha::import::openmosix;
+use coordinatool::client::ha::import::{openmosix, translate_pacemaker};
 use coordinatool::ha::election::gateway;
 use std::path::Path;
 
@@ -120,4 +120,24 @@ pub fn cltab(data: &[u8]) {
     for command in loaded.config.resources.values().filter_map(|one| one.spec.parameters.get("command")) {
         assert!(cltab.contains(command), "{command:?}");
     }
+}
+
+/// A Pacemaker configuration as XML, or as pcs or crmsh print it. Each resource is imported at most once, and only onto nodes of
+/// the cluster. Without an error, every reference in the result is defined.
+pub fn pacemaker(data: &[u8]) {
+    let Some((draft, errors)) = translate_pacemaker(&String::from_utf8_lossy(data)) else { return };
+    let in_groups = draft.groups.iter().flat_map(|group| &group.resources);
+    let resources: Vec<_> = in_groups.chain(draft.clones.iter().flat_map(|clone| &clone.resources)).collect();
+    let names: std::collections::BTreeSet<_> = resources.iter().map(|resource| &resource.name).collect();
+    assert_eq!(names.len(), resources.len());
+    for group in &draft.groups {
+        for name in group.failover.iter().chain([&group.home]) {
+            assert!(draft.hosts.iter().any(|host| host.name == *name));
+        }
+        assert!(group.prefers.iter().chain(&group.apart_from).all(|name| names.contains(name)));
+    }
+    let mut references =
+        resources.iter().flat_map(|resource| resource.after.iter().chain(&resource.dependents));
+    assert!(!errors.is_empty() || references.all(|name| names.contains(name)));
+    drop(load(&render(&draft), "f"));
 }

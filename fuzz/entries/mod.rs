@@ -39,6 +39,7 @@ pub const TARGETS: &[Target] = &[
     ("frames_from_agent", frames::from_agent),
     ("ha_config", ha::config),
     ("cltab", ha::cltab),
+    ("pacemaker", ha::pacemaker),
     ("etcd_answers", ha::etcd),
     ("store_frames", store::store_frames),
     ("spill_frames", store::spill_frames),

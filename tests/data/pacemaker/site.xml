@@ -86,7 +86,6 @@
           <nvpair id="r5a" name="target" value="pool1/ost1"/>
           <nvpair id="r5b" name="mountpoint" value="/mnt/ost1"/>
         </instance_attributes>
-        <meta_attributes id="ost1-meta"><nvpair id="r5c" name="target-role" value="Stopped"/></meta_attributes>
       </primitive>
       <clone id="healthLNET-clone">
         <primitive id="healthLNET" class="ocf" provider="lustre" type="healthLNET">
@@ -102,6 +101,8 @@
       <rsc_location id="l4" rsc="pool1" node="oss2" score="50"/>
       <rsc_location id="l5" rsc="pool1"><rule id="l5r" score="-INFINITY" boolean-op="or"><expression id="l5e1" attribute="pingd" operation="lt" value="1"/><expression id="l5e2" attribute="pingd" operation="not_defined"/></rule></rsc_location>
       <rsc_location id="l6" rsc="healthLNET-clone" node="oss1" score="0"/>
+      <rsc_location id="l7" rsc="healthLNET-clone" node="oss2" score="0"/>
+      <rsc_location id="l8" rsc-pattern="^ost[0-9]+$"><rule id="l8r" score="0" boolean-op="or"><expression id="l8e1" attribute="#uname" operation="eq" value="oss1"/><expression id="l8e2" attribute="#uname" operation="eq" value="oss2"/></rule></rsc_location>
       <rsc_order id="o1" first="pool1" then="ost0"/>
       <rsc_order id="o2" first="pool1" then="ost1" kind="Mandatory"/>
       <rsc_order id="o3" first="mds" then="ost0" kind="Optional"/>
@@ -113,6 +114,7 @@
     <fencing-topology>
       <fencing-level id="t1" target="oss1" index="1" devices="kdump"/>
       <fencing-level id="t2" target="oss1" index="2" devices="fence-oss"/>
+      <fencing-level id="t3" target-pattern="^mds1" index="1" devices="fence-mds1"/>
     </fencing-topology>
     <rsc_defaults><meta_attributes id="rsc-options"><nvpair id="d1" name="resource-stickiness" value="200"/></meta_attributes></rsc_defaults>
     <op_defaults><meta_attributes id="op-options"><nvpair id="d2" name="timeout" value="120s"/></meta_attributes></op_defaults>

@@ -90,6 +90,8 @@ pub struct Group {
     pub failover: Vec<String>,
     /// Clones that it goes by.
     pub prefers: Vec<String>,
+    /// Groups that it never shares a host with.
+    pub apart_from: Vec<String>,
     /// Other keys.
     pub settings: Vec<(&'static str, String)>,
     /// The root first.
@@ -138,6 +140,11 @@ impl Resource {
 }
 
 impl Group {
+    /// Returns the home and then the failover hosts.
+    pub(crate) fn hosts(&self) -> impl Iterator<Item = &String> {
+        std::iter::once(&self.home).chain(&self.failover)
+    }
+
     /// Has everything of the group started after its root.
     pub fn depend_on_root(&mut self) {
         if let [root, others @ ..] = self.resources.as_mut_slice() {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use super::{Device, Draft, Host, Process, ProcessGroup, Resource};
+use super::{Device, Draft, Group, Host, Process, ProcessGroup, Resource};
 use crate::ha::file_system::draft::scalar;
 
 /// A number, time or boolean that is ours, else a text.
@@ -133,7 +133,7 @@ impl File {
 /// The file. Hosts that only groups name are the last ones.
 pub fn render(draft: &Draft) -> String {
     let mut known: BTreeSet<&str> = draft.hosts.iter().map(|host| host.name.as_str()).collect();
-    let named = draft.groups.iter().flat_map(|group| std::iter::once(&group.home).chain(&group.failover));
+    let named = draft.groups.iter().flat_map(Group::hosts);
     let others: Vec<Host> = named.filter(|name| known.insert(name)).map(|name| Host::named(name)).collect();
     let mut file = File::default();
     for note in &draft.notes {
@@ -166,8 +166,10 @@ pub fn render(draft: &Draft) -> String {
             if group.failover.is_empty() { "  # fill in which other hosts reach its disks" } else { "" };
         file.line(&format!("    failover_hosts: {}{unknown}", list(&group.failover)));
         file.settings("    ", &group.settings);
-        if !group.prefers.is_empty() {
-            file.line(&format!("    prefers: {}", list(&group.prefers)));
+        for (key, names) in [("prefers", &group.prefers), ("apart_from", &group.apart_from)] {
+            if !names.is_empty() {
+                file.line(&format!("    {key}: {}", list(names)));
+            }
         }
     }
     if !draft.clones.is_empty() {
@@ -184,7 +186,6 @@ pub fn render(draft: &Draft) -> String {
 mod tests {
     use super::*;
     use crate::client::ha::discover::{layout, parse};
-    use crate::client::ha::draft::Group;
 
     #[test]
     fn texts_are_quoted_where_they_must_be() {

@@ -1,48 +1,47 @@
 //! From a configuration that can be read, HALO's of any age among them, to a draft.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use super::Imported;
+use super::report::Report;
 use super::secrets::Secrets;
-use crate::client::ha::draft::{Device, Draft, Group, Host, Resource};
-use crate::ha::config::{self, Config, FenceDevice, Parameter};
+use crate::client::ha::draft::{Device, Draft, Group, Host, Resource, render};
+use crate::ha::config::{self, Config, FenceDevice, Loaded, Parameter};
 
-/// Writes a configuration anew.
-pub(super) fn import(config: &Config, secrets: &mut Secrets) -> Imported {
+/// Copies the keys that HALO has, and reports any other setting of the file.
+pub(super) fn import(loaded: &Loaded, secrets: &mut Secrets, report: &mut Report) -> Draft {
+    let config = &loaded.config;
     let mut hosts: Vec<_> = config.hosts.values().collect();
     hosts.sort_by_key(|host| host.position);
     let hosts = hosts.into_iter().map(|host| self::host(host, secrets)).collect();
     let mut groups: Vec<_> = config.groups.values().filter(|group| group.clone_of.is_none()).collect();
     groups.sort_by_key(|group| group.position);
     let groups = groups.into_iter().map(|group| self::group(config, group)).collect();
-    let mut lost = Vec::new();
-    if has_more(config) {
-        lost.push("what HALO has no keys for: this file is read as it is, and needs no import".to_owned());
+    let draft = Draft { hosts, groups, ..Draft::default() };
+    for warning in &loaded.warnings {
+        report.warn(format!("line {}: {}", warning.line, warning.message));
     }
-    Imported { draft: Draft { hosts, groups, ..Draft::default() }, lost, ..Imported::default() }
+    // Loading the draft again finds every lost setting, including those that are added to the configuration later.
+    let copy = config::load(&render(&draft), "the result");
+    if !copy.is_ok_and(|copy| without_secrets(&copy.config) == without_secrets(config)) {
+        report.error(
+            "settings that HALO does not have; use this file as it is, because it needs no import".to_owned(),
+        );
+    }
+    draft
 }
 
-/// Whether there is more than HALO's keys can say.
-fn has_more(config: &Config) -> bool {
-    let resource = |resource: &config::Resource| {
-        let times = [
-            resource.start_timeout,
-            resource.stop_timeout,
-            resource.monitor_timeout,
-            resource.monitor_interval,
-        ];
-        times.iter().any(Option::is_some)
-            || config::Resource::is_instance(&resource.spec)
-            || !resource.after.is_empty()
-            || resource.monitor_depth != 0
-            || resource.failures != config::FailurePolicy::default()
-    };
-    let host = |host: &config::Host| host.self_protection.is_some() || host.fencing.len() > 1;
-    config.settings != config::Settings::default()
-        || !config.file_systems.is_empty()
-        || config.resources.values().any(|found| resource(found))
-        || config.hosts.values().any(|found| host(found))
-        || config.groups.values().any(|group| group.auto_failback || group.rules != config::Rules::default())
+/// Blanks the secrets of fence devices, which the import moves into files.
+fn without_secrets(config: &Config) -> Config {
+    let mut config = config.clone();
+    let levels = config.hosts.values_mut().flat_map(|host| &mut Arc::make_mut(host).fencing);
+    for device in levels.flat_map(|level| &mut level.devices) {
+        let values = Arc::make_mut(device).parameters.values_mut();
+        for value in values.filter(|value| !matches!(value, Parameter::Plain(_))) {
+            *value = Parameter::File(String::new());
+        }
+    }
+    config
 }
 
 fn host(host: &config::Host, secrets: &mut Secrets) -> Host {

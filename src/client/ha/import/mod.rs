@@ -1,18 +1,24 @@
-//! `import`: makes a configuration of the files in which other programs describe the same servers, and says what it could not
-//! carry over.
+//! `import`: converts the configurations of other programs into one HA configuration.
+//!
+//! Every part of an input is translated, known to be irrelevant, or reported. If the result lacks a resource or a restriction of
+//! the input, the command fails.
 
 mod halo;
+mod ldev;
+mod merge;
 pub mod openmosix;
 mod pacemaker;
+mod report;
 mod secrets;
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 
+use self::merge::merge;
+use self::pacemaker::Format;
+use self::report::Report;
 use self::secrets::Secrets;
-use super::discover::{layout, parse};
 use super::draft::{self, Draft};
 use super::{Outcome, complain, print, validate};
 use crate::ha::config;
@@ -21,7 +27,7 @@ use crate::system::files::read_up_to;
 /// `import`.
 #[derive(Debug, Args)]
 pub struct ImportOptions {
-    /// ldev.conf, HALO's configuration of any age, `cibadmin -Q`, `pcs config`, cltab with hactl; - reads standard input
+    /// ldev.conf, HALO's configuration of any age, `cibadmin -Q`, `pcs config`, `crm configure show`, cltab with hactl; - reads standard input
     #[arg(required = true, value_name = "FILE")]
     pub files: Vec<PathBuf>,
     /// Write the passwords of fence devices into files of this directory
@@ -35,75 +41,96 @@ pub struct ImportOptions {
     pub hosts: Vec<String>,
 }
 
-/// What a file became, and what did not.
-#[derive(Debug, Default)]
-struct Imported {
-    draft: Draft,
-    /// What holds differently here, or is to be done by hand.
-    notes: Vec<String>,
-    /// What is missing in the result: a target, another resource, a fence device.
-    lost: Vec<String>,
-}
-
-/// Reads the files and prints the configuration. Fails if something is missing in it.
+/// Reads the files and prints the configuration. Fails if it lacks a resource or a restriction of the files.
 pub fn run(options: &ImportOptions) -> Outcome {
-    let mut all = Draft::default();
-    let mut secrets = Secrets::new(options.secrets.as_deref());
-    let (mut notes, mut outcome) = (Vec::new(), Outcome::Done);
     let Ok(hosts) = super::text::hosts(&options.hosts).map_err(|error| complain(&error)) else {
         return Outcome::Usage;
     };
-    let mut files: Vec<_> =
-        options.files.iter().map(|path| (path.display().to_string(), content(path))).collect();
-    let mut levels = None;
-    if files.iter().any(|(_, text)| text.as_deref().is_ok_and(openmosix::is_cltab)) {
-        files.retain(|(_, text)| {
-            text.as_deref().ok().and_then(openmosix::hactl).map(|found| levels = Some(found)).is_none()
-        });
-    }
-    for (shown, text) in files {
-        let read = text.and_then(|text| match &levels {
-            _ if !openmosix::is_cltab(&text) => read(&text, &shown, options, &mut secrets),
-            Some(levels) => Ok(openmosix::import(&text, levels)),
-            None => Err(vec![format!("{shown}: name its hactl as well, in which each line is GROUP LEVEL")]),
-        });
-        let mut imported = match read {
-            Ok(imported) => imported,
-            Err(errors) => {
-                errors.iter().for_each(|error| complain(error));
-                return Outcome::Failed;
-            }
-        };
-        imported.notes.extend(join(&mut all, imported.draft));
-        let lost = imported.lost.into_iter().map(|lost| format!("left out: {lost}")).collect::<Vec<_>>();
-        if !lost.is_empty() {
-            outcome = Outcome::Failed;
+    // The configuration needs absolute paths.
+    let directory = match options.secrets.as_deref().map(std::path::absolute).transpose() {
+        Ok(directory) => directory,
+        Err(error) => return Outcome::failed(format!("--secrets: {error}")),
+    };
+    let mut secrets = Secrets::new(directory.as_deref());
+    let mut report = Report::default();
+    let mut all = match read_all(options, &mut secrets, &mut report) {
+        Ok(all) => all,
+        Err(errors) => {
+            errors.iter().for_each(|error| complain(error));
+            return Outcome::Failed;
         }
-        notes.extend(lost.into_iter().chain(imported.notes).map(|note| format!("{shown}: {note}")));
-    }
-    join(
-        &mut all,
-        Draft { hosts: hosts.iter().map(|name| draft::Host::named(name)).collect(), ..Draft::default() },
-    );
+    };
+    let hosts = hosts.iter().map(|name| draft::Host::named(name)).collect();
+    merge(&mut all, Draft { hosts, ..Draft::default() }, &mut report);
     if all.hosts.is_empty() && !all.processes.is_empty() {
         all.hosts.push(draft::Host::named(&crate::system::hostname()));
-        notes.push(
+        report.warn(
             "a cltab names no hosts, so this one stands for them: add the others, or give --hosts".to_owned(),
         );
     }
-    match secrets.write() {
-        Ok(more) => notes.extend(more),
-        Err(error) => return Outcome::failed(error),
+    if let Err(error) = secrets.write(&mut report) {
+        return Outcome::failed(error);
     }
-    notes.iter().for_each(|note| complain(note));
+    // On a terminal the errors come last, where they stay visible. In the file they come first.
+    report.warnings.iter().chain(&report.errors).for_each(|message| complain(message));
     all.notes.push("Written by `import`. Read it all, then check it with `validate`.".to_owned());
-    all.notes.extend(notes);
+    if !report.errors.is_empty() {
+        all.notes.push("INCOMPLETE: resolve each `left out` below before you use this file.".to_owned());
+    }
+    all.notes.extend(report.errors.iter().chain(&report.warnings).cloned());
     let text = draft::render(&all);
     print(&text);
-    // What is wrong would be found by `validate` as well, but nobody should have to look for it.
+    // `validate` would find these too, but the exit code must already show them.
     let problems = config::load(&text, "the result").err().unwrap_or_default();
     problems.iter().for_each(|problem| complain(&problem.to_string()));
-    if problems.is_empty() { outcome } else { Outcome::Failed }
+    if problems.is_empty() && report.errors.is_empty() { Outcome::Done } else { Outcome::Failed }
+}
+
+/// Translates a Pacemaker configuration in any supported format, without reading or writing files. Returns the draft and the
+/// errors, or `None` if the text is not such a configuration. This is the entry point for fuzzing.
+#[doc(hidden)]
+pub fn translate_pacemaker(text: &str) -> Option<(Draft, Vec<String>)> {
+    let mut report = Report::default();
+    let draft = pacemaker::import(text, Format::detect(text)?, &mut Secrets::new(None), &mut report).ok()?;
+    Some((draft, report.errors))
+}
+
+/// Reads and merges all files. Fails if one of them cannot be read at all.
+fn read_all(
+    options: &ImportOptions,
+    secrets: &mut Secrets,
+    report: &mut Report,
+) -> Result<Draft, Vec<String>> {
+    let mut files = Vec::new();
+    for path in &options.files {
+        files.push((path.display().to_string(), content(path)?));
+    }
+    let mut hactls = Vec::new();
+    if files.iter().any(|(_, text)| openmosix::is_cltab(text)) {
+        files.retain(|(_, text)| openmosix::hactl(text).map(|levels| hactls.push(levels)).is_none());
+    }
+    let mut all = Draft::default();
+    for (file, text) in files {
+        let mut own = Report::default();
+        let draft = match hactls.as_slice() {
+            _ if !openmosix::is_cltab(&text) => read(&text, &file, options, secrets, &mut own)?,
+            [levels] => openmosix::import(&text, levels, &mut own),
+            [] => {
+                return Err(vec![format!(
+                    "{file}: name its hactl as well, in which each line is GROUP LEVEL"
+                )]);
+            }
+            _ => {
+                return Err(vec![format!(
+                    "{file}: more than one file is empty or a hactl; name exactly one"
+                )]);
+            }
+        };
+        merge(&mut all, draft, &mut own);
+        own.errors.iter().for_each(|error| report.error(format!("{file}: left out: {error}")));
+        own.warnings.iter().for_each(|warning| report.warn(format!("{file}: {warning}")));
+    }
+    Ok(all)
 }
 
 fn content(path: &Path) -> Result<String, Vec<String>> {
@@ -117,77 +144,25 @@ fn content(path: &Path) -> Result<String, Vec<String>> {
     Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n"))
 }
 
-/// Reads a file of a kind that its text tells.
+/// Detects the format of a file and translates it.
 fn read(
     text: &str,
     file: &str,
     options: &ImportOptions,
     secrets: &mut Secrets,
-) -> Result<Imported, Vec<String>> {
-    let wrong = |error: String| vec![format!("{file}: {error}")];
-    let begins = |begin: &str| text.lines().any(|line| line.starts_with(begin));
-    if text.trim_start().starts_with('<') {
-        return Ok(pacemaker::import(&pacemaker::cib(text).map_err(wrong)?, secrets));
+    report: &mut Report,
+) -> Result<Draft, Vec<String>> {
+    if let Some(format) = Format::detect(text) {
+        return pacemaker::import(text, format, secrets, report)
+            .map_err(|error| vec![format!("{file}: {error}")]);
     }
-    if begins("Pacemaker Nodes:") || begins("Stonith Devices:") || begins("Resources:") {
-        return Ok(pacemaker::import(&pacemaker::pcs(text), secrets));
-    }
-    if begins("primitive ") {
-        let message = "this is the language of crm; `cibadmin -Q` prints what can be read here";
-        return Err(wrong(message.to_owned()));
-    }
-    let ldev = parse::ldev_conf(text, file);
-    if !ldev.lines.is_empty() {
-        let (groups, notes) = layout::groups(&[], &ldev.lines, options.mountpoints.trim_end_matches('/'));
-        let lost = if ldev.incomplete { ldev.warnings.clone() } else { Vec::new() };
-        let notes = if ldev.incomplete { notes } else { ldev.warnings.into_iter().chain(notes).collect() };
-        return Ok(Imported { draft: Draft { groups, ..Draft::default() }, notes, lost });
+    if let Some(draft) = ldev::import(text, &options.mountpoints, report) {
+        return Ok(draft);
     }
     let loaded = config::load(text, file);
     let loaded = loaded.map_err(|problems| problems.iter().map(ToString::to_string).collect::<Vec<_>>())?;
-    Ok(halo::import(&loaded.config, secrets))
+    Ok(halo::import(&loaded, secrets, report))
 }
 
-/// Adds what a further file says. What is there already stays as it is; a host gets the fence devices that it had not.
-fn join(all: &mut Draft, more: Draft) -> Vec<String> {
-    let mut notes = Vec::new();
-    all.cluster.extend(more.cluster);
-    all.processes.extend(more.processes);
-    all.cluster.dedup_by(|one, other| one.0 == other.0);
-    for host in more.hosts {
-        match all.hosts.iter_mut().find(|known| known.name == host.name) {
-            Some(known) if known.fencing.is_empty() => *known = host,
-            Some(_) => {}
-            None => all.hosts.push(host),
-        }
-    }
-    // Each pair of servers may have been a cluster of its own, with the same clones.
-    for clone in more.clones {
-        match all.clones.iter_mut().find(|known| known.resources == clone.resources) {
-            Some(known) => known.hosts.extend(clone.hosts),
-            None => all.clones.push(clone),
-        }
-    }
-    let device = |resource: &draft::Resource| {
-        let device = resource.parameters.iter().find(|(name, _)| ["target", "pool"].contains(&name.as_str()));
-        device.map(|(_, value)| value.clone())
-    };
-    let resources = || all.groups.iter().flat_map(|group| &group.resources);
-    let known: BTreeSet<String> =
-        resources().map(|resource| resource.name.clone()).chain(resources().filter_map(device)).collect();
-    for group in more.groups {
-        let is_known = |resource: &&draft::Resource| {
-            known.contains(&resource.name) || device(resource).is_some_and(|device| known.contains(&device))
-        };
-        match group.resources.iter().find(is_known) {
-            Some(resource) => {
-                notes.push(format!(
-                    "{} is in a file before this one: group {} is as that has it",
-                    resource.name, group.root
-                ));
-            }
-            None => all.groups.push(group),
-        }
-    }
-    notes
-}
+#[cfg(test)]
+mod tests;

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Imported;
-use crate::client::ha::draft::{Process, ProcessGroup};
+use super::report::Report;
+use crate::client::ha::draft::{Draft, Process, ProcessGroup};
 use crate::ha::process::Mode;
 
 /// The level of each group.
@@ -78,11 +78,11 @@ fn levels(field: &str, wanted: &str) -> Vec<String> {
     field.split(',').map(str::trim).filter(|level| !level.is_empty()).map(str::to_owned).collect()
 }
 
-pub(super) fn import(text: &str, wanted: &Levels) -> Imported {
-    let mut imported = Imported::default();
-    (imported.draft.processes, imported.lost) = cltab(text, wanted);
-    imported.notes.push("stop mosha on all nodes first: what it has started is not found here".to_owned());
-    imported
+pub(super) fn import(text: &str, wanted: &Levels, report: &mut Report) -> Draft {
+    let (processes, errors) = cltab(text, wanted);
+    errors.into_iter().for_each(|error| report.error(error));
+    report.warn("stop mosha on all nodes first: what it has started is not found here".to_owned());
+    Draft { processes, ..Draft::default() }
 }
 
 #[cfg(test)]

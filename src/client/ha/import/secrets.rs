@@ -6,6 +6,13 @@ use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use super::report::Report;
+
+/// Whether a value only stands for a secret: crmsh masks passwords with asterisks, and `cibsecret` leaves `lrm://` in the CIB.
+pub(super) fn is_hidden(value: &str) -> bool {
+    ["******", "lrm://"].contains(&value)
+}
+
 /// Where they are expected unless something else is said.
 const DIRECTORY: &str = "/etc/coordinatool/secrets";
 
@@ -43,26 +50,31 @@ impl Secrets {
     ///
     /// # Errors
     /// Fails if a file is there already, or cannot be written.
-    pub fn write(&self) -> Result<Vec<String>, String> {
+    pub fn write(&self, report: &mut Report) -> Result<(), String> {
         let path = |name: &String| self.directory.join(name);
+        for (name, value) in &self.files {
+            let task = format!("write the secret into {} (mode 0600)", path(name).display());
+            match (is_hidden(value), self.write) {
+                (true, true) => {
+                    report.error(format!("left out: the input hides the value of {name}; {task}"))
+                }
+                (true, false) => report.warn(format!("{task}; the input hides its value")),
+                (false, false) => report.warn(format!("{task}, or use --secrets DIR")),
+                (false, true) => {}
+            }
+        }
         if !self.write {
-            let note = |name: &String| {
-                format!(
-                    "write its secret into {} (mode 0600), or have --secrets DIR do it",
-                    path(name).display()
-                )
-            };
-            return Ok(self.files.keys().map(note).collect());
+            return Ok(());
         }
         let wrong = |path: &Path, error: std::io::Error| format!("{}: {error}", path.display());
         let made = DirBuilder::new().recursive(true).mode(0o700).create(&self.directory);
         made.map_err(|error| wrong(&self.directory, error))?;
-        for (name, value) in &self.files {
+        for (name, value) in self.files.iter().filter(|(_, value)| !is_hidden(value)) {
             let path = path(name);
             let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
             let written = file.and_then(|mut file| writeln!(file, "{value}"));
             written.map_err(|error| wrong(&path, error))?;
         }
-        Ok(Vec::new())
+        Ok(())
     }
 }

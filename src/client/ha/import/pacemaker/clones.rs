@@ -1,99 +1,103 @@
-//! Clones, and the constraints that keep other resources near them.
+//! Translates clones, and recognizes those that are health checks.
 
-use std::collections::BTreeSet;
-
-use super::resources::{hosts, is_run_here, resource};
-use super::{Cluster, Container, Primitive, Rule};
+use super::cluster::{Cluster, Container, Primitive};
+use super::rules::HealthCheck;
+use super::{operations, options, placement, values};
 use crate::client::ha::draft::Cloned;
-use crate::client::ha::import::Imported;
+use crate::client::ha::import::report::Report;
 
-/// Agents that tell of their host's health by a node attribute, with the default of their parameter `name`.
-const CHECKS: [(&str, &str); 3] = [("healthLNET", "pingd"), ("healthLUSTRE", "lustred"), ("ping", "pingd")];
+/// Agents that publish the health of their node in a node attribute, with the default of their parameter `name`.
+const CHECK_AGENTS: [(&str, &str); 3] =
+    [("healthLNET", "pingd"), ("healthLUSTRE", "lustred"), ("ping", "pingd")];
 
-fn members<'a>(cluster: &'a Cluster, clone: &'a Container) -> impl Iterator<Item = &'a Primitive> {
-    cluster.primitives.iter().filter(|one| clone.members.contains(&one.id))
+/// The clones of the result.
+#[derive(Default)]
+pub(super) struct Clones<'a> {
+    pub imported: Vec<ImportedClone<'a>>,
+    pub checks: Vec<HealthCheck>,
 }
 
-fn hosts_of<'a>(cluster: &'a Cluster, clone: &Container) -> Vec<(&'a str, i64)> {
-    hosts(cluster, &BTreeSet::from([clone.id.as_str()]))
+pub(super) struct ImportedClone<'a> {
+    members: Vec<&'a Primitive>,
+    /// The name of the clone in the result, which is that of its first resource.
+    pub name: &'a str,
+    pub draft: Cloned,
 }
 
-/// Why a clone has no counterpart here.
-fn obstacle(cluster: &Cluster, clone: &Container) -> Option<&'static str> {
-    let is_set = |name: &str| {
-        clone.meta.get(name).is_some_and(|value| !["false", "no", "off", "0"].contains(&value.as_str()))
+impl<'a> Clones<'a> {
+    /// Finds a clone by its id, or by the id of anything inside it.
+    pub fn find(&self, id: &str) -> Option<&ImportedClone<'a>> {
+        self.imported
+            .iter()
+            .find(|clone| clone.members.iter().any(|member| member.ids().any(|own| own == id)))
+    }
+}
+
+impl ImportedClone<'_> {
+    pub fn is_health_check(&self) -> bool {
+        self.members.iter().all(|member| default_attribute(member).is_some())
+    }
+}
+
+fn default_attribute(primitive: &Primitive) -> Option<&'static str> {
+    CHECK_AGENTS.iter().find(|(kind, _)| *kind == primitive.kind).map(|(_, attribute)| *attribute)
+}
+
+/// Returns the reason why a clone has no counterpart, with the fix.
+fn obstacle(clone: &Container, members: &[&Primitive], host_count: usize) -> Option<&'static str> {
+    // Pacemaker 3 makes a clone globally unique if it has several instances on a node.
+    let has_several = clone.meta.get("clone-node-max").is_some_and(|count| count != "1");
+    let is_unique = options::differs(&clone.meta, "globally-unique", false)
+        || (has_several && !clone.meta.contains_key("globally-unique"));
+    let has_none = clone.meta.get("clone-node-max").is_some_and(|count| count == "0");
+    let covers_hosts = |limit: &String| {
+        values::score(limit)
+            .is_some_and(|limit| usize::try_from(limit).is_ok_and(|limit| limit >= host_count))
     };
-    let hosts = hosts_of(cluster, clone).len();
-    if is_set("promotable") || is_set("globally-unique") {
-        Some("instances are all alike here")
-    } else if clone
-        .meta
-        .get("clone-max")
-        .is_some_and(|most| most.parse().is_ok_and(|most: usize| most < hosts))
-    {
-        Some("there is one instance on each of its hosts here, whatever clone-max says")
-    } else if hosts == 0 {
-        Some("its location constraints leave it no host")
-    } else if clone.members.is_empty() || !members(cluster, clone).all(is_run_here) {
-        Some("only OCF resource agents and units of systemd are run")
+    if is_unique || options::differs(&clone.meta, "promotable", false) {
+        Some("promotable and globally unique clones are not supported; leave it under Pacemaker")
+    } else if has_none || !clone.meta.get("clone-max").is_none_or(covers_hosts) {
+        Some(
+            "it has fewer instances than hosts; add it to `clones` by hand, with the hosts that should run it",
+        )
+    } else if host_count == 0 {
+        Some("its location constraints allow no host; add it to `clones` by hand if it should run")
     } else {
-        None
+        members.iter().find_map(|member| operations::obstacle(member))
     }
 }
 
-fn carried(cluster: &Cluster) -> impl Iterator<Item = &Container> {
-    cluster.clones.iter().filter(|clone| obstacle(cluster, clone).is_none())
-}
-
-/// Whether an id is that of a clone which is carried over.
-pub(super) fn is_carried(cluster: &Cluster, id: &str) -> bool {
-    carried(cluster).any(|clone| clone.id == id)
-}
-
-/// Whether a rule goes by what a clone finds out.
-fn reads(cluster: &Cluster, rule: &Rule, clone: &Container) -> bool {
-    members(cluster, clone).any(|one| {
-        let default = CHECKS.iter().find(|(kind, _)| *kind == one.kind).map(|(_, name)| *name);
-        let attribute = default.map(|default| one.parameters.get("name").map_or(default, String::as_str));
-        rule.words.iter().any(|word| Some(word.as_str()) == attribute)
-    })
-}
-
-/// The clones that something with these ids is tied to, by a rule, an order or a colocation.
-pub(super) fn preferred(cluster: &Cluster, ids: &BTreeSet<&str>) -> Vec<String> {
-    let is_tied = |clone: &&Container| {
-        cluster.rules.iter().any(|rule| ids.contains(&*rule.resource) && reads(cluster, rule, clone))
-            || cluster.orders.iter().any(|order| order.first == clone.id && ids.contains(&*order.then))
-            || cluster
-                .colocations
-                .iter()
-                .any(|one| one.with == clone.id && one.score > 0 && ids.contains(&*one.resource))
-    };
-    carried(cluster).filter(is_tied).filter_map(|clone| clone.members.first().cloned()).collect()
-}
-
-/// Carries clones over, and tells of those that are not, and of rules that go by none.
-pub(super) fn clones(cluster: &Cluster, imported: &mut Imported) -> Vec<Cloned> {
-    for rule in &cluster.rules {
-        if !carried(cluster).any(|clone| reads(cluster, rule, clone)) {
-            imported.notes.push(format!("location rule for {}", rule.resource));
-        }
-    }
-    let mut all = Vec::new();
+pub(super) fn translate<'a>(cluster: &'a Cluster, report: &mut Report) -> Clones<'a> {
+    let mut clones = Clones::default();
     for clone in &cluster.clones {
-        if let Some(why) = obstacle(cluster, clone) {
-            imported.lost.push(format!("clone {}: {why}", clone.id));
+        let members: Vec<&Primitive> =
+            cluster.primitives.iter().filter(|primitive| primitive.ancestors.contains(&clone.id)).collect();
+        let Some(root) = members.first().copied() else { continue };
+        let candidates = placement::candidates(cluster, &[], &members, report);
+        if let Some(obstacle) = obstacle(clone, &members, candidates.len()) {
+            report.error(format!("clone {}: {obstacle}", clone.id));
             continue;
         }
-        let next = |number: usize| clone.members.get(number + 1).cloned().into_iter().collect();
-        let resources = members(cluster, clone).enumerate().map(|(number, one)| {
-            let mut resource = resource(cluster, one, next(number), 1, imported);
-            // A check fails here for as long as the network does, and must come back with it.
-            resource.failures.retain(|(key, _)| *key != "threshold");
-            resource
-        });
-        let hosts = hosts_of(cluster, clone).into_iter().map(|(host, _)| host.to_owned()).collect();
-        all.push(Cloned { hosts, resources: resources.collect() });
+        let hosts: Vec<String> = candidates.iter().map(|candidate| candidate.host.to_owned()).collect();
+        let mut resources = Vec::new();
+        for (index, member) in members.iter().enumerate() {
+            options::check_state(member, &root.id, report);
+            let mut resource = operations::resource(cluster, member, 1, report);
+            resource.dependents.extend(members.get(index + 1).map(|next| next.id.clone()));
+            if let Some(default) = default_attribute(member) {
+                // A check fails for as long as the network is down, and must recover with it.
+                resource.failures.retain(|(key, _)| *key != "threshold");
+                let multiplier = member.parameters.get("multiplier").and_then(|text| text.parse().ok());
+                clones.checks.push(HealthCheck {
+                    clone: root.id.clone(),
+                    attribute: member.parameters.get("name").map_or(default, String::as_str).to_owned(),
+                    minimum: multiplier.unwrap_or(1),
+                    hosts: hosts.clone(),
+                });
+            }
+            resources.push(resource);
+        }
+        clones.imported.push(ImportedClone { members, name: &root.id, draft: Cloned { hosts, resources } });
     }
-    all
+    clones
 }

@@ -1,165 +1,313 @@
-//! From stonith devices and their topology to the fence levels of hosts.
+//! Translates stonith devices and the fencing topology into the fence levels of each host.
+//!
+//! A level is imported with all its devices or not at all: a part of a level can report success while the host still has power.
 
 use std::collections::BTreeMap;
 
-use super::{Cluster, Primitive};
+use super::cluster::{Cluster, Level, Node, Primitive, Target};
+use super::operations::duration;
+use super::values::format_duration;
 use crate::client::ha::draft::{Device, Host};
-use crate::client::ha::import::Imported;
-use crate::client::ha::import::secrets::Secrets;
+use crate::client::ha::import::report::Report;
+use crate::client::ha::import::secrets::{Secrets, is_hidden};
 use crate::ha::config::is_secret;
 
-/// Hosts with their fence devices.
-pub(super) fn hosts(cluster: &Cluster, secrets: &mut Secrets, imported: &mut Imported) -> Vec<Host> {
-    let mut devices: BTreeMap<&str, Vec<(&str, Device)>> = BTreeMap::new();
-    for primitive in cluster.primitives.iter().filter(|primitive| primitive.class == "stonith") {
-        if !primitive.kind.starts_with("fence_") {
-            let what = format!(
-                "fence device {}: {} is no agent of the fence-agents API",
-                primitive.id, primitive.kind
-            );
-            imported.lost.push(what);
-            continue;
-        }
-        let targets = targets(cluster, primitive, imported);
-        if targets.is_empty() {
-            imported
-                .lost
-                .push(format!("fence device {}: it does not say which hosts it powers off", primitive.id));
-        }
-        for (node, plug) in targets {
-            let device = device(cluster, primitive, node, plug.as_deref(), secrets);
-            devices.entry(node).or_default().push((&primitive.id, device));
-        }
-        unused(primitive, imported);
-    }
-    let mut host = |node: &String| {
-        let mut own = devices.remove(node.as_str()).unwrap_or_default();
-        let mut levels: Vec<_> = cluster.levels.iter().filter(|level| level.node == *node).collect();
-        levels.sort_by_key(|level| level.index);
-        let mut fencing = Vec::new();
-        for level in levels {
-            let mut take = |id: &String| {
-                let place = own.iter().position(|(device, _)| device == id);
-                if place.is_none() {
-                    imported.lost.push(format!(
-                        "fence device {id} in level {} of {node}: it is not for {node}",
-                        level.index
-                    ));
-                }
-                place.map(|place| own.remove(place).1)
-            };
-            fencing.push(level.devices.iter().filter_map(&mut take).collect());
-        }
-        // Without a topology any device will do; with one, only what is in it. A dump is written before the power is off, or never.
-        if fencing.is_empty() {
-            own.sort_by_key(|(_, device)| device.agent != "fence_kdump");
-            fencing = own.into_iter().map(|(_, device)| vec![device]).collect();
-        }
-        fencing.retain(|level: &Vec<Device>| !level.is_empty());
-        Host { fencing, ..Host::named(node) }
-    };
-    cluster.nodes.iter().map(&mut host).collect()
-}
-
-/// Which nodes a device powers off, with the name that each has there.
-fn targets<'a>(
-    cluster: &'a Cluster,
-    primitive: &Primitive,
-    imported: &mut Imported,
-) -> Vec<(&'a str, Option<String>)> {
-    let known = |name: &str| cluster.nodes.iter().find(|node| *node == name).map(String::as_str);
-    let get = |name: &str| primitive.parameters.get(name).map(String::as_str).unwrap_or_default();
-    let separated = |text: &'static [char], from: &str| -> Vec<String> {
-        from.split(text).map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect()
-    };
-    let map = separated(&[';', ' ', '\t'], get("pcmk_host_map"));
-    let mapped: Vec<_> = map
-        .iter()
-        .filter_map(|pair| pair.split_once([':', '=']))
-        .filter_map(|(node, plug)| Some((known(node)?, Some(plug.to_owned()))))
-        .collect();
-    let listed = separated(&[',', ';', ' ', '\t'], get("pcmk_host_list"));
-    let listed: Vec<_> = listed.iter().filter_map(|node| Some((known(node)?, None))).collect();
-    if !mapped.is_empty() || !listed.is_empty() {
-        let more = listed.into_iter().filter(|(node, _)| !mapped.iter().any(|(mapped, _)| mapped == node));
-        return mapped.iter().cloned().chain(more).collect();
-    }
-    // Pacemaker asks the device then. Its name, or what it is told, may say as much.
-    let says = |node: &&String| {
-        let names = |text: &str| {
-            let mut parts = text.split(|c: char| !c.is_ascii_alphanumeric());
-            parts.any(|part| part == node.as_str()) || text == node.as_str()
-        };
-        names(&primitive.id) || primitive.parameters.values().any(|value| names(value))
-    };
-    let said: Vec<_> = cluster.nodes.iter().filter(says).collect();
-    if let [node] = said.as_slice() {
-        imported.notes.push(format!("fence device {}: by its name it is taken for {node}'s", primitive.id));
-        return vec![(node.as_str(), None)];
-    }
-    Vec::new()
-}
-
-/// Times that Pacemaker keeps beside the agent's parameters.
-const TAKEN: &[&str] = &[
+/// Parameters that Pacemaker interprets itself and that are translated.
+const TRANSLATED: &[&str] = &[
+    "pcmk_delay_base",
+    "pcmk_host_argument",
+    "pcmk_host_check",
     "pcmk_host_list",
     "pcmk_host_map",
-    "pcmk_host_check",
-    "pcmk_off_timeout",
     "pcmk_off_retries",
-    "pcmk_delay_base",
+    "pcmk_off_timeout",
+    "pcmk_reboot_retries",
+    "pcmk_reboot_timeout",
 ];
 
-fn unused(primitive: &Primitive, imported: &mut Imported) {
-    let unused =
-        |name: &&String| name.starts_with("pcmk_") && !TAKEN.contains(&name.as_str()) || is_action(name);
-    for name in primitive.parameters.keys().filter(unused) {
-        imported.notes.push(format!("{name} of fence device {} means nothing here", primitive.id));
-    }
+/// Parameters that tune queries of the device, or that stop nodes from fencing each other. Only the manager fences.
+const IRRELEVANT: &[&str] = &[
+    "pcmk_delay_max",
+    "pcmk_list_action",
+    "pcmk_list_retries",
+    "pcmk_list_timeout",
+    "pcmk_monitor_action",
+    "pcmk_monitor_retries",
+    "pcmk_monitor_timeout",
+    "pcmk_on_retries",
+    "pcmk_on_timeout",
+    "pcmk_status_retries",
+    "pcmk_status_timeout",
+];
+
+/// Parameters of the agent that the manager sets itself.
+const RESERVED: [&str; 3] = ["action", "nodename", "option"];
+
+/// A usable device for one node.
+struct Outlet<'a> {
+    primitive: &'a Primitive,
+    /// The name of the node on the device, from `pcmk_host_map`.
+    alias: Option<&'a str>,
 }
 
-/// What the manager says itself.
-fn is_action(name: &str) -> bool {
-    matches!(name, "action" | "nodename" | "option")
+/// Returns all hosts with their fence levels.
+pub(super) fn hosts(cluster: &Cluster, secrets: &mut Secrets, report: &mut Report) -> Vec<Host> {
+    let topologies: Vec<_> = cluster.nodes.iter().map(|node| topology(cluster, node, report)).collect();
+    let mut outlets: BTreeMap<&str, Vec<Outlet<'_>>> = BTreeMap::new();
+    for primitive in &cluster.fence_devices {
+        if !is_usable(primitive, report) {
+            continue;
+        }
+        let in_level =
+            |levels: &Option<Vec<Vec<&str>>>| levels.iter().flatten().flatten().any(|id| *id == primitive.id);
+        let users = cluster.nodes.iter().zip(&topologies).filter(|(_, levels)| in_level(levels));
+        for (node, alias) in targets(cluster, primitive, users.map(|(node, _)| node).collect(), report) {
+            outlets.entry(node).or_default().push(Outlet { primitive, alias });
+        }
+    }
+    let mut hosts = Vec::new();
+    for (node, topology) in cluster.nodes.iter().zip(topologies) {
+        let outlets = outlets.remove(node.name.as_str()).unwrap_or_default();
+        let mut host = Host::named(&node.name);
+        for level in topology.map(|topology| levels(node, &topology, &outlets, report)).unwrap_or_default() {
+            host.fencing.push(
+                level.into_iter().map(|outlet| device(cluster, outlet, node, secrets, report)).collect(),
+            );
+        }
+        hosts.push(host);
+    }
+    hosts
+}
+
+/// Returns the device ids of each level of a node, or `None` if they are uncertain. Levels for the node's name hide those for
+/// patterns and attributes, and among the latter Pacemaker picks at random (`find_topology_for_host`, Pacemaker 3.0).
+fn topology<'a>(cluster: &'a Cluster, node: &Node, report: &mut Report) -> Option<Vec<Vec<&'a str>>> {
+    if cluster.has_unreadable_level {
+        return None;
+    }
+    let mut by_name = Vec::new();
+    let mut by_selector: BTreeMap<String, Vec<&Level>> = BTreeMap::new();
+    for level in &cluster.levels {
+        match &level.target {
+            Target::Node(name) if *name == node.name => by_name.push(level),
+            Target::Pattern(pattern) if pattern.is_match(&node.name) => {
+                by_selector.entry(pattern.to_string()).or_default().push(level);
+            }
+            Target::Attribute { name, value } if node.attributes.get(name) == Some(value) => {
+                by_selector.entry(format!("{name}={value}")).or_default().push(level);
+            }
+            _ => {}
+        }
+    }
+    if by_name.is_empty() && by_selector.len() > 1 {
+        let selectors = by_selector.into_keys().collect::<Vec<_>>().join(" and ");
+        report.error(format!(
+            "fencing of {}: the levels for {selectors} all match; write its `fencing` by hand",
+            node.name
+        ));
+        return None;
+    }
+    let levels = if by_name.is_empty() { by_selector.into_values().flatten().collect() } else { by_name };
+    // Pacemaker joins levels that have the same index.
+    let mut by_index: BTreeMap<u32, Vec<&str>> = BTreeMap::new();
+    for level in levels {
+        by_index.entry(level.index).or_default().extend(level.devices.iter().map(String::as_str));
+    }
+    Some(by_index.into_values().collect())
+}
+
+fn levels<'a>(
+    node: &Node,
+    topology: &[Vec<&str>],
+    outlets: &'a [Outlet<'a>],
+    report: &mut Report,
+) -> Vec<Vec<&'a Outlet<'a>>> {
+    let name = &node.name;
+    if topology.is_empty() {
+        // Without a topology any one device is enough. fence_kdump must come first, while the host still has power.
+        let mut outlets: Vec<_> = outlets.iter().collect();
+        outlets.sort_by_key(|outlet| outlet.primitive.kind != "fence_kdump");
+        return outlets.into_iter().map(|outlet| vec![outlet]).collect();
+    }
+    for Outlet { primitive, .. } in outlets {
+        if !topology.iter().flatten().any(|id| *id == primitive.id) {
+            report.warn(format!(
+                "fence device {} is in no fencing level of {name}, and is not used for it",
+                primitive.id
+            ));
+        }
+    }
+    let mut levels = Vec::new();
+    for ids in topology {
+        let find = |id: &&str| outlets.iter().find(|outlet| outlet.primitive.id == *id).ok_or(id.to_string());
+        match ids.iter().map(find).collect() {
+            Ok(level) => levels.push(level),
+            Err(missing) => report.error(format!(
+                "fencing level {} of {name}: {missing} is not a usable device for this host; write the complete level by hand",
+                ids.join(",")
+            )),
+        }
+    }
+    levels
+}
+
+/// Whether a device can be imported. Reports the parameters that have no counterpart.
+fn is_usable(primitive: &Primitive, report: &mut Report) -> bool {
+    let object = format!("fence device {}", primitive.id);
+    let agent = &primitive.kind;
+    if primitive.is_disabled() {
+        report.warn(format!("{object} is disabled (target-role=Stopped), and is not imported"));
+        return false;
+    }
+    if !agent.starts_with("fence_") {
+        report.error(format!(
+            "{object}: {agent} does not use the fence-agents API; add a fence_* agent by hand"
+        ));
+        return false;
+    }
+    if ["fence_scsi", "fence_mpath"].contains(&agent.as_str()) {
+        report.error(format!(
+            "{object}: {agent} needs unfencing, which is not supported; add a power fence device"
+        ));
+    }
+    for (name, value) in &primitive.parameters {
+        match (name.as_str(), value.as_str()) {
+            (name, _) if TRANSLATED.contains(&name) || IRRELEVANT.contains(&name) => {}
+            ("action" | "option" | "pcmk_reboot_action", "off" | "reboot")
+            | ("pcmk_off_action", "off")
+            | ("pcmk_on_action", "on")
+            | ("pcmk_status_action", "status") => {}
+            ("action" | "option" | "pcmk_off_action" | "pcmk_on_action" | "pcmk_reboot_action", _) => report.error(format!(
+                "{object}: {name}={value} is not supported; check that the actions off, on and status work with this agent"
+            )),
+            ("pcmk_action_limit" | "pcmk_status_action", _) => {
+                report.warn(format!("{object}: {name}={value} is not imported"));
+            }
+            (name, _) if name.starts_with("pcmk_") => report.unknown(&format!("{object}: parameter {name}")),
+            _ => {}
+        }
+    }
+    true
+}
+
+/// Returns the nodes that a device can fence, with their aliases. `users` are the nodes that have the device in a level.
+fn targets<'a>(
+    cluster: &'a Cluster,
+    primitive: &'a Primitive,
+    users: Vec<&'a Node>,
+    report: &mut Report,
+) -> BTreeMap<&'a str, Option<&'a str>> {
+    let id = &primitive.id;
+    let entries = |name: &str, separators: &'static [char]| {
+        let text = primitive.parameters.get(name).map_or("", String::as_str);
+        text.split(separators).filter(|entry| !entry.is_empty())
+    };
+    let mut listed: Vec<_> =
+        entries("pcmk_host_list", &[',', ';', ' ', '\t']).map(|name| (name, None)).collect();
+    for entry in entries("pcmk_host_map", &[';', ' ', '\t']) {
+        // A comma separates plugs of one node. Another colon after it would be a second node, which Pacemaker misreads.
+        let is_plain = |alias: &str| !alias.is_empty() && !alias.contains(['\\', ':', '=']);
+        match entry.split_once([':', '=']).filter(|(_, alias)| is_plain(alias)) {
+            Some((name, alias)) => listed.push((name, Some(alias))),
+            None => {
+                report.error(format!(
+                    "fence device {id}: {entry:?} in pcmk_host_map is not NODE:PLUG; add the device by hand"
+                ));
+                return BTreeMap::new();
+            }
+        }
+    }
+    let mut targets = BTreeMap::new();
+    for (name, alias) in &listed {
+        match cluster.node(name) {
+            Some(node) => drop(targets.insert(node.name.as_str(), *alias)),
+            None => report.warn(format!("fence device {id} lists {name}, which is not a cluster node")),
+        }
+    }
+    if listed.is_empty() {
+        targets.extend(users.into_iter().map(|node| (node.name.as_str(), None)));
+    }
+    // Pacemaker queries the device at run time. A guess from names could power off the wrong host.
+    if targets.is_empty() {
+        report.error(format!(
+            "fence device {id}: the input does not show which hosts it powers off; set pcmk_host_list and import again, \
+             or add the device by hand"
+        ));
+    }
+    targets
 }
 
 fn device(
     cluster: &Cluster,
-    primitive: &Primitive,
-    node: &str,
-    plug: Option<&str>,
+    outlet: &Outlet<'_>,
+    node: &Node,
     secrets: &mut Secrets,
+    report: &mut Report,
 ) -> Device {
-    let get = |name: &str| primitive.parameters.get(name);
+    let Outlet { primitive, alias } = *outlet;
+    let object = format!("fence device {}", primitive.id);
+    let get = |name: &str| primitive.parameters.get(name).map(String::as_str);
     let mut device = Device { agent: primitive.kind.clone(), ..Device::default() };
     for (name, value) in &primitive.parameters {
-        let is_plug = plug.is_some() && matches!(name.as_str(), "plug" | "port");
-        if name.starts_with("pcmk_") || is_action(name) || is_plug {
+        // Pacemaker replaces `dynamic` with the name of the node.
+        let is_placeholder = ["plug", "port"].contains(&name.as_str()) && value == "dynamic";
+        if name.starts_with("pcmk_") || RESERVED.contains(&name.as_str()) || is_placeholder {
             continue;
         }
-        if is_secret(name) {
+        if is_secret(name) || is_hidden(value) {
             device.secrets.push((name.clone(), secrets.keep(&format!("{}-{name}", primitive.id), value)));
         } else {
             device.parameters.push((name.clone(), value.clone()));
         }
     }
-    if let Some(plug) = plug {
-        device.parameters.push(("plug".to_owned(), plug.to_owned()));
+    if let Some(other) = get("nodename").filter(|name| !name.eq_ignore_ascii_case(&node.name)) {
+        report.error(format!(
+            "{object}: the agent gets nodename={} instead of {other}; set `plug` by hand",
+            node.name
+        ));
     }
-    // A time may be given for each node: `oss1:5s;oss2:0s`.
-    let delay = get("pcmk_delay_base").and_then(|text| {
-        let own =
-            text.split([';', ' ']).find_map(|part| part.split_once(':').filter(|(name, _)| *name == node));
-        own.map(|(_, time)| time).or(Some(text.as_str()).filter(|text| !text.contains(':')))
-    });
-    let timeout = get("pcmk_off_timeout").or_else(|| cluster.properties.get("stonith-timeout"));
-    for (name, value) in
-        [("timeout", timeout.and_then(|text| super::time(text))), ("delay", delay.and_then(super::time))]
-    {
-        device.settings.extend(value.map(|value| (name, value)));
+    // Without an alias, agents take the plug from `nodename`.
+    let (names, value) = match get("pcmk_host_argument") {
+        None | Some("plug" | "port") => (vec!["plug", "port"], alias),
+        Some("none") => (Vec::new(), None),
+        Some(name) => (vec![name], alias.or(Some(&node.name))),
+    };
+    if let Some((name, value)) = names.first().zip(value) {
+        match device.parameters.iter().find(|(fixed, _)| names.contains(&fixed.as_str())) {
+            None => device.parameters.push(((*name).to_owned(), value.to_owned())),
+            Some((fixed, other)) if alias.is_some() && other != value => report.error(format!(
+                "{object}: {fixed}={other} contradicts {}:{value} in pcmk_host_map; set the right plug by hand",
+                node.name
+            )),
+            Some(_) => {}
+        }
     }
-    let attempts = get("pcmk_off_retries")
-        .filter(|text| text.parse().is_ok_and(|count: u32| (1..=100).contains(&count)));
-    device.settings.extend(attempts.map(|count| ("attempts", count.clone())));
+    device.settings = settings(cluster, primitive, node, &object, report);
     device
+}
+
+fn settings(
+    cluster: &Cluster,
+    primitive: &Primitive,
+    node: &Node,
+    object: &str,
+    report: &mut Report,
+) -> Vec<(&'static str, String)> {
+    let get = |name: &str| primitive.parameters.get(name).map(String::as_str);
+    // The delay is one time, or one for each node: `oss1:5s;oss2:0s`.
+    let delay = get("pcmk_delay_base").and_then(|text| {
+        let mut per_node = text.split([';', ' ']).filter_map(|entry| entry.split_once(':'));
+        let own = per_node.find(|(name, _)| name.eq_ignore_ascii_case(&node.name));
+        own.map(|(_, time)| time).or(Some(text).filter(|text| !text.contains(':')))
+    });
+    let default_timeout = cluster.properties.get("stonith-timeout").map(String::as_str);
+    let timeout = get("pcmk_off_timeout").or(get("pcmk_reboot_timeout")).or(default_timeout);
+    let mut settings = Vec::new();
+    for (key, text) in [("timeout", timeout), ("delay", delay)] {
+        let time = text.and_then(|text| duration(object, key, text, report));
+        settings.extend(time.map(|time| (key, format_duration(time))));
+    }
+    let attempts = get("pcmk_off_retries").or(get("pcmk_reboot_retries"));
+    settings.extend(attempts.map(|count| ("attempts", count.to_owned())));
+    settings
 }

@@ -1,33 +1,38 @@
-//! From orders and colocations, which may be any graph, to the trees that groups are here.
+//! Turns the start order of a group, which can be any acyclic graph, into a tree.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Colocation, Order};
+/// Pairs of resources of which the first starts before the second. It never has a cycle.
+#[derive(Default)]
+pub(super) struct Graph(BTreeSet<(usize, usize)>);
 
-/// Each resource of an ordered list of sets after the one before; members of a `loose` set only after the whole set before it.
-pub(super) fn of_sets(sets: &[Vec<String>], loose: bool, mandatory: bool) -> Vec<Order> {
-    let mut orders = Vec::new();
-    let mut add = |first: &String, then: &String| {
-        orders.push(Order { first: first.clone(), then: then.clone(), mandatory });
-    };
-    for set in sets.iter().filter(|_| !loose) {
-        set.windows(2).for_each(|pair| add(&pair[0], &pair[1]));
-    }
-    for pair in sets.windows(2) {
-        if loose {
-            pair[0].iter().for_each(|first| pair[1].iter().for_each(|then| add(first, then)));
-        } else if let (Some(first), Some(then)) = (pair[0].last(), pair[1].first()) {
-            add(first, then);
+impl Graph {
+    /// Adds an edge unless it would close a cycle. Returns whether the graph has the edge now.
+    pub fn add(&mut self, first: usize, then: usize) -> bool {
+        let mut seen = BTreeSet::from([then]);
+        let mut pending = vec![then];
+        while let Some(next) = pending.pop() {
+            pending.extend(self.successors(next).filter(|successor| seen.insert(*successor)));
         }
+        if seen.contains(&first) {
+            return false;
+        }
+        self.0.insert((first, then));
+        true
     }
-    orders
-}
 
-/// All resources of colocated sets are together.
-pub(super) fn colocated_sets(sets: &[Vec<String>], score: i64) -> Vec<Colocation> {
-    let all: Vec<&String> = sets.iter().flatten().collect();
-    let together = |pair: &[&String]| Colocation { resource: pair[1].clone(), with: pair[0].clone(), score };
-    all.windows(2).map(together).collect()
+    fn successors(&self, first: usize) -> impl Iterator<Item = usize> {
+        self.0.range((first, 0)..=(first, usize::MAX)).map(|(_, then)| *then)
+    }
+
+    /// Returns the edges between the sorted `members`, as positions in that list.
+    pub fn among(&self, members: &[usize]) -> BTreeSet<(usize, usize)> {
+        let edges = members.iter().enumerate().flat_map(|(position, first)| {
+            self.successors(*first)
+                .filter_map(move |then| Some((position, members.binary_search(&then).ok()?)))
+        });
+        edges.collect()
+    }
 }
 
 /// Resources that run on one host, as a tree: each with what is started after it, the root first. `orders` are pairs of places in

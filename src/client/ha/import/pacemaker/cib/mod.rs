@@ -1,0 +1,229 @@
+//! Reads the tree of a CIB into a [`Cluster`] (Pacemaker's schemas in `xml/*.rng`), and reports every part that was not read.
+
+mod constraints;
+mod locations;
+mod resources;
+
+use std::collections::BTreeMap;
+
+use super::cluster::{Cluster, Level, Node, Pairs, Target};
+use super::element::Element;
+use super::{options, values};
+use crate::client::ha::import::report::Report;
+
+/// This property set has priority over all others, regardless of scores.
+const BOOTSTRAP_OPTIONS: &str = "cib-bootstrap-options";
+
+struct Reader<'a> {
+    /// Elements by name and id.
+    index: BTreeMap<(&'a str, &'a str), &'a Element>,
+    /// The resources that an id in a constraint stands for: a resource for itself, a tag or template for its users.
+    references: BTreeMap<&'a str, Vec<&'a str>>,
+    /// Resources that are not inside a group or clone. Patterns match only these.
+    top_level: Vec<&'a str>,
+    cluster: Cluster,
+    report: &'a mut Report,
+}
+
+/// Reads a `<cib>` or its `<configuration>`.
+pub(super) fn read(root: &Element, report: &mut Report) -> Result<Cluster, String> {
+    let configuration = match (root.name.as_str(), root.children(&["configuration"]).as_slice()) {
+        ("cib", [configuration]) => *configuration,
+        ("cib", _) => return Err("<cib> must contain exactly one <configuration>".to_owned()),
+        ("configuration", _) => root,
+        (name, _) => return Err(format!("<{name}> instead of Pacemaker's <cib>")),
+    };
+    // The attributes of the root are version counters and the state of the last election.
+    root.attributes().for_each(drop);
+    let mut reader = Reader {
+        index: BTreeMap::new(),
+        references: BTreeMap::new(),
+        top_level: Vec::new(),
+        cluster: Cluster::default(),
+        report,
+    };
+    configuration.index(&mut reader.index);
+    reader.configuration(configuration);
+    for status in root.children(&["status"]) {
+        reader.status(status);
+    }
+    let mut unread = Vec::new();
+    root.unread(&mut unread);
+    for part in unread {
+        reader.report.unknown(&part);
+    }
+    Ok(reader.cluster)
+}
+
+/// Returns the named children of all sections with this name.
+fn entries<'a>(parent: &'a Element, section: &str, names: &[&str]) -> Vec<&'a Element> {
+    parent.children(&[section]).into_iter().flat_map(|section| section.children(names)).collect()
+}
+
+impl<'a> Reader<'a> {
+    fn configuration(&mut self, configuration: &'a Element) {
+        self.cluster.properties = self.merge(entries(configuration, "crm_config", &["cluster_property_set"]));
+        options::normalize_properties(&mut self.cluster.properties);
+        let mut defaults = self.merge(entries(configuration, "rsc_defaults", &["meta_attributes"]));
+        options::check_meta("resource defaults", &defaults, self.report);
+        self.cluster.operation_defaults =
+            self.merge(entries(configuration, "op_defaults", &["meta_attributes"]));
+        // Pacemaker 1 also has these defaults as properties.
+        for (property, name, target) in [
+            ("default-resource-stickiness", "resource-stickiness", &mut defaults),
+            ("default-action-timeout", "timeout", &mut self.cluster.operation_defaults),
+        ] {
+            if let Some(value) = self.cluster.properties.remove(property) {
+                target.entry(name.to_owned()).or_insert(value);
+            }
+        }
+        for node in entries(configuration, "nodes", &["node"]) {
+            self.node(node);
+        }
+        self.resources(configuration, defaults);
+        for tag in entries(configuration, "tags", &["tag"]) {
+            self.tag(tag);
+        }
+        self.constraints(configuration);
+        for level in entries(configuration, "fencing-topology", &["fencing-level"]) {
+            match self.level(level) {
+                Ok(level) => self.cluster.levels.push(level),
+                Err(cause) => {
+                    self.cluster.has_unreadable_level = true;
+                    self.reject(level, &cause, "write `fencing` for the hosts that have none");
+                }
+            }
+        }
+        for alert in entries(configuration, "alerts", &["alert"]) {
+            alert.skip();
+            self.report
+                .warn(format!("alert {}: Pacemaker's alert agents are not called; use `notify`", alert.id()));
+        }
+        for acls in configuration.children(&["acls"]) {
+            if !acls.children(&["acl_role", "acl_target", "acl_group", "acl_user"]).is_empty() {
+                self.report
+                    .warn("ACLs are not imported; access depends on the roles of certificates".to_owned());
+            }
+            acls.skip();
+        }
+    }
+
+    /// Reports an element as a whole.
+    fn reject(&mut self, element: &Element, cause: &str, fix: &str) {
+        element.skip();
+        self.report.error(format!("{}: {cause}; {fix}", element.place()));
+    }
+
+    /// Follows the `id-ref` of an element, if it has one.
+    fn resolve(&mut self, element: &'a Element) -> Option<&'a Element> {
+        let Some(id) = element.get("id-ref") else { return Some(element) };
+        let target = self.index.get(&(element.name.as_str(), id)).copied();
+        let target = target.filter(|target| target.peek("id-ref").is_none());
+        if target.is_none() {
+            self.reject(element, &format!("id-ref {id} is not defined"), "import the complete CIB");
+        }
+        target
+    }
+
+    /// Reads the attribute sets of an element that have this name.
+    fn pairs(&mut self, parent: &'a Element, name: &str) -> Pairs {
+        self.merge(parent.children(&[name]))
+    }
+
+    /// Merges attribute sets. The highest score wins, then the first set (`pcmk__cmp_nvpair_blocks`, Pacemaker 3.0).
+    fn merge(&mut self, sets: Vec<&'a Element>) -> Pairs {
+        let mut ranked = Vec::new();
+        for set in sets {
+            let Some(set) = self.resolve(set) else { continue };
+            if !set.children(&["rule"]).is_empty() {
+                let cause = "its values apply only where or when a rule matches";
+                self.reject(set, cause, "set one value by hand that is right on every host and at all times");
+                continue;
+            }
+            match values::score(set.get("score").unwrap_or("0")) {
+                Some(score) => ranked.push(((set.id() != BOOTSTRAP_OPTIONS, -score), set)),
+                None => self.reject(set, "its score is invalid", "correct it in the input"),
+            }
+        }
+        ranked.sort_by_key(|(rank, _)| *rank);
+        let mut pairs = Pairs::new();
+        for pair in ranked.into_iter().flat_map(|(_, set)| set.children(&["nvpair"])) {
+            let Some(source) = self.resolve(pair) else { continue };
+            match (pair.get("name").or(source.get("name")), source.get("value")) {
+                (None, _) => self.reject(pair, "it has no name", "correct it in the input"),
+                // Pacemaker treats both as not set.
+                (Some(_), None | Some("#default")) => {}
+                (Some(name), Some(value)) => {
+                    pairs.entry(name.to_owned()).or_insert_with(|| value.to_owned());
+                }
+            }
+        }
+        pairs
+    }
+
+    fn node(&mut self, node: &'a Element) {
+        let Some(name) = node.get("uname").filter(|name| self.cluster.node(name).is_none()) else {
+            return self.reject(node, "its name is missing or repeated", "correct it in the input");
+        };
+        if let Some(kind) = node.get("type").filter(|kind| !["member", "normal"].contains(kind)) {
+            let cause = format!("{name} is a node of type {kind}");
+            return self.reject(
+                node,
+                &cause,
+                "if it is a server, add it to `hosts` and to its groups by hand",
+            );
+        }
+        skip_utilization(node);
+        let attributes = self.pairs(node, "instance_attributes");
+        options::check_node(name, &attributes, self.report);
+        let id = node.peek("id").map(str::to_owned);
+        self.cluster.nodes.push(Node { name: name.to_owned(), id, attributes });
+    }
+
+    fn tag(&mut self, tag: &'a Element) {
+        // A tag may also name objects that are not resources. Constraints ignore those.
+        let members = tag.children(&["obj_ref"]).into_iter().map(Element::id);
+        let is_resource = |id: &&str| self.references.get(id).is_some_and(|ids| *ids == [*id]);
+        let members = members.filter(is_resource).collect();
+        self.references.insert(tag.id(), members);
+    }
+
+    fn level(&self, level: &Element) -> Result<Level, String> {
+        let target = match (level.get("target"), level.get("target-pattern"), level.get("target-attribute")) {
+            (Some(name), None, None) => {
+                let node = self.cluster.node(name).ok_or_else(|| format!("{name} is not a cluster node"))?;
+                Target::Node(node.name.clone())
+            }
+            (None, Some(pattern), None) => Target::Pattern(values::pattern(pattern)?),
+            (None, None, Some(name)) => {
+                if !self.cluster.nodes.iter().any(|node| node.attributes.contains_key(name)) {
+                    return Err(format!("no node in the input has the attribute {name}"));
+                }
+                let value = level.get("target-value").ok_or("it has no target-value")?;
+                Target::Attribute { name: name.to_owned(), value: value.to_owned() }
+            }
+            _ => return Err("it needs exactly one target".to_owned()),
+        };
+        let index = level.get("index").and_then(|index| index.parse().ok()).ok_or("its index is invalid")?;
+        let devices = level.get("devices").ok_or("it has no devices")?;
+        Ok(Level { target, index, devices: devices.split(',').map(|id| id.trim().to_owned()).collect() })
+    }
+
+    /// The status section is history, except for transient node attributes: these can put a node in standby.
+    fn status(&mut self, status: &Element) {
+        for node in status.children(&["node_state"]) {
+            let sets = entries(node, "transient_attributes", &["instance_attributes"]);
+            let pairs = sets.into_iter().flat_map(|set| set.children(&["nvpair"]));
+            let pairs = pairs.filter_map(|pair| Some((pair.get("name")?.into(), pair.get("value")?.into())));
+            let attributes: Pairs = pairs.collect();
+            options::check_node(node.get("uname").unwrap_or(node.id()), &attributes, self.report);
+            self.cluster.transient_attributes.extend(attributes.into_keys());
+        }
+        status.skip();
+    }
+}
+
+/// Utilization has an effect only with a `placement-strategy`, which is reported.
+fn skip_utilization(element: &Element) {
+    element.children(&["utilization"]).into_iter().for_each(Element::skip);
+}

@@ -1,0 +1,139 @@
+//! Reads `<resources>`, and applies templates and inheritance.
+
+use super::super::cluster::{Container, Operation, Pairs, Primitive};
+use super::super::element::Element;
+use super::super::options;
+use super::{Reader, entries, skip_utilization};
+
+/// The settings that a resource takes from the group and clone around it.
+#[derive(Clone, Default)]
+struct Inherited {
+    ancestors: Vec<String>,
+    parameters: Pairs,
+    meta: Pairs,
+}
+
+impl<'a> Reader<'a> {
+    pub(super) fn resources(&mut self, configuration: &'a Element, defaults: Pairs) {
+        // A template is read through the primitives that use it. Unused templates have no effect.
+        let templates = entries(configuration, "resources", &["template"]);
+        self.references.extend(templates.iter().map(|template| (template.id(), Vec::new())));
+        let inherited = Inherited { meta: defaults, ..Inherited::default() };
+        for element in
+            entries(configuration, "resources", &["primitive", "group", "clone", "master", "bundle"])
+        {
+            self.top_level.push(element.id());
+            self.resource(element, &inherited);
+        }
+        for template in templates {
+            if self.references.get(template.id()).is_some_and(Vec::is_empty) {
+                template.skip();
+            }
+        }
+    }
+
+    fn resource(&mut self, element: &'a Element, inherited: &Inherited) {
+        let id = element.id();
+        if id.is_empty() || self.references.contains_key(id) {
+            return self.reject(element, "its id is missing or repeated", "correct it in the input");
+        }
+        self.references.insert(id, vec![id]);
+        match element.name.as_str() {
+            "primitive" => self.primitive(element, inherited),
+            "bundle" => self.reject(element, "containers are not supported", "run it as a systemd unit"),
+            _ => self.container(element, inherited),
+        }
+    }
+
+    /// Overrides inherited settings with those of an element.
+    fn inherit(&mut self, element: &'a Element, inherited: &mut Inherited) {
+        skip_utilization(element);
+        let meta = self.pairs(element, "meta_attributes");
+        options::check_meta(&format!("{} {}", element.name, element.id()), &meta, self.report);
+        inherited.meta.extend(meta);
+        inherited.parameters.extend(self.pairs(element, "instance_attributes"));
+    }
+
+    fn container(&mut self, element: &'a Element, inherited: &Inherited) {
+        let is_group = element.name == "group";
+        let mut inherited = inherited.clone();
+        inherited.ancestors.push(element.id().to_owned());
+        self.inherit(element, &mut inherited);
+        let first_member = self.cluster.primitives.len();
+        let first_device = self.cluster.fence_devices.len();
+        for child in element.children(if is_group { &["primitive"] } else { &["primitive", "group"] }) {
+            self.resource(child, &inherited);
+        }
+        let members: Vec<String> =
+            self.cluster.primitives[first_member..].iter().map(|member| member.id.clone()).collect();
+        if members.is_empty() {
+            return;
+        }
+        if self.cluster.fence_devices.len() > first_device {
+            self.report.error(format!(
+                "{}: it mixes fence devices and resources; check that the resources do not depend on the devices",
+                element.place()
+            ));
+        }
+        let mut container = Container { id: element.id().to_owned(), members, meta: inherited.meta };
+        if element.name == "master" {
+            container.meta.insert("promotable".to_owned(), "true".to_owned());
+        }
+        let containers = if is_group { &mut self.cluster.groups } else { &mut self.cluster.clones };
+        containers.push(container);
+    }
+
+    fn primitive(&mut self, element: &'a Element, inherited: &Inherited) {
+        let mut template = None;
+        if let Some(name) = element.get("template") {
+            template = self.index.get(&("template", name)).copied();
+            if template.is_none() {
+                let cause = format!("template {name} is not defined");
+                return self.reject(element, &cause, "import the complete CIB");
+            }
+            self.references.entry(name).or_default().push(element.id());
+        }
+        let mut inherited = inherited.clone();
+        for source in template.into_iter().chain([element]) {
+            self.inherit(source, &mut inherited);
+        }
+        let mut operations = self.operations(element);
+        if let Some(template) = template {
+            // An operation of the primitive replaces those of the template with the same name.
+            let mut defaults = self.operations(template);
+            defaults.retain(|default| operations.iter().all(|own| own.name != default.name));
+            operations.extend(defaults);
+        }
+        let attribute = |name: &str| template.unwrap_or(element).get(name).unwrap_or_default().to_owned();
+        let primitive = Primitive {
+            id: element.id().to_owned(),
+            class: attribute("class"),
+            provider: attribute("provider"),
+            kind: attribute("type"),
+            parameters: inherited.parameters,
+            meta: inherited.meta,
+            operations,
+            ancestors: inherited.ancestors,
+        };
+        if primitive.class == "stonith" {
+            self.cluster.fence_devices.push(primitive);
+        } else {
+            self.cluster.primitives.push(primitive);
+        }
+    }
+
+    fn operations(&mut self, element: &'a Element) -> Vec<Operation> {
+        let mut operations = Vec::new();
+        for list in element.children(&["operations"]) {
+            let Some(list) = self.resolve(list) else { continue };
+            for operation in list.children(&["op"]) {
+                let mut settings = self.pairs(operation, "instance_attributes");
+                settings.extend(self.pairs(operation, "meta_attributes"));
+                settings.extend(operation.attributes().map(|(name, value)| (name.into(), value.into())));
+                let name = settings.remove("name").unwrap_or_default();
+                operations.push(Operation { name, settings });
+            }
+        }
+        operations
+    }
+}

@@ -1,0 +1,125 @@
+//! Builds the groups of the result: their trees, hosts and rules.
+//!
+//! A ban of hosts where a health check fails becomes `prefers`, which differs on purpose in one case: if the check fails on all
+//! hosts, as when a switch or the pinged peer is down, Pacemaker stops the group and the manager leaves it running.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::clones::Clones;
+use super::cluster::{Cluster, Primitive};
+use super::placement::{self, Candidate};
+use super::relations::Relations;
+use super::{operations, options, order, values};
+use crate::client::ha::draft::Group;
+use crate::client::ha::import::report::Report;
+
+pub(super) fn translate<'a>(cluster: &'a Cluster, clones: &Clones<'a>, report: &mut Report) -> Vec<Group> {
+    let relations = Relations::new(cluster, clones, report);
+    let mut groups = BTreeMap::new();
+    for (key, members) in relations.groups() {
+        groups.extend(group(cluster, clones, &relations, key, &members, report).map(|group| (key, group)));
+    }
+    for (key, others) in &relations.apart {
+        let names = others.iter().filter_map(|other| Some(groups.get(other)?.root.clone())).collect();
+        if let Some(group) = groups.get_mut(key) {
+            group.apart_from = names;
+        }
+    }
+    groups.into_values().collect()
+}
+
+fn group(
+    cluster: &Cluster,
+    clones: &Clones<'_>,
+    relations: &Relations<'_>,
+    key: usize,
+    indices: &[usize],
+    report: &mut Report,
+) -> Option<Group> {
+    let (sorted, dependents, is_chain) = order::tree(indices.len(), &relations.starts.among(indices));
+    let primitive = |position: &usize| relations.primitives[indices[*position]];
+    let members: Vec<&Primitive> = sorted.iter().map(primitive).collect();
+    let root = members.first()?.id.clone();
+    let names = members.iter().map(|member| member.id.as_str()).collect::<Vec<_>>().join(", ");
+
+    let mut candidates = placement::candidates(cluster, &clones.checks, &members, report);
+    for hosts in relations.confined_to.get(&key).into_iter().flatten() {
+        candidates.retain(|candidate| hosts.iter().any(|host| host == candidate.host));
+    }
+    let Some((home, others)) = candidates.split_first() else {
+        report.error(format!(
+            "group {root}: the constraints allow no host for all of {names}; add the group by hand if it should run"
+        ));
+        return None;
+    };
+
+    let mut resources = Vec::new();
+    for position in &sorted {
+        options::check_state(primitive(position), &root, report);
+        let mut resource = operations::resource(cluster, primitive(position), candidates.len(), report);
+        resource.dependents =
+            dependents.get(position).into_iter().flatten().map(|next| primitive(next).id.clone()).collect();
+        resource.after = relations
+            .after
+            .get(&indices[*position])
+            .into_iter()
+            .flatten()
+            .map(|id| (*id).to_owned())
+            .collect();
+        resources.push(resource);
+    }
+
+    let mut prefers: BTreeSet<&str> = relations.prefers.get(&key).cloned().unwrap_or_default();
+    for location in members.iter().flat_map(|member| placement::locations(cluster, member)) {
+        let checks = clones.checks.iter().filter(|check| location.rule.reads(&check.attribute));
+        prefers.extend(checks.map(|check| check.clone.as_str()));
+    }
+
+    let mut notes = Vec::new();
+    if is_chain {
+        notes.push(format!(
+            "the start order is not a tree, so the resources start one after another: {names}"
+        ));
+    }
+    if others.is_empty() && cluster.nodes.len() > 1 {
+        notes.push(format!("the constraints allow only {}, so the group cannot fail over", home.host));
+    } else if others.first().is_some_and(|second| second.score == home.score) {
+        notes.push(format!("no host is preferred; {} is the home because it is listed first", home.host));
+    }
+    for clone in &prefers {
+        notes.push(format!(
+            "it prefers hosts where {clone} runs, but is not stopped if {clone} fails on all of them"
+        ));
+    }
+    notes.iter().for_each(|note| report.warn(format!("group {root}: {note}")));
+
+    let fails_back = fails_back(&members, home, others, report);
+    Some(Group {
+        root,
+        home: home.host.to_owned(),
+        failover: others.iter().map(|other| other.host.to_owned()).collect(),
+        prefers: prefers.into_iter().map(str::to_owned).collect(),
+        apart_from: Vec::new(),
+        settings: fails_back.then(|| ("auto_failback", "true".to_owned())).into_iter().collect(),
+        resources,
+        notes,
+    })
+}
+
+/// Whether the score of the home outweighs the stickiness on every other host.
+fn fails_back(
+    members: &[&Primitive],
+    home: &Candidate<'_>,
+    others: &[Candidate<'_>],
+    report: &mut Report,
+) -> bool {
+    let mut stickiness = 0;
+    for member in members {
+        let text = member.meta("resource-stickiness").unwrap_or("0");
+        match values::score(text) {
+            Some(score) => stickiness = values::add_scores(stickiness, score),
+            None => report.unknown(&format!("resource {}: resource-stickiness={text}", member.id)),
+        }
+    }
+    others.first().is_some_and(|second| home.score > values::add_scores(second.score, stickiness))
+}

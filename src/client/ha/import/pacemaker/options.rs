@@ -1,0 +1,222 @@
+//! Classifies cluster properties, meta attributes and node attributes (`lib/common/options.c`, Pacemaker 3.0). A property or
+//! meta attribute that is not listed here is an error.
+
+use super::cluster::{Pairs, Primitive};
+use super::values::{self, boolean};
+use crate::client::ha::import::report::Report;
+
+/// Properties that record Pacemaker's state, or tune its membership, quorum, logging and throttling. The manager needs no
+/// quorum of servers, and starts a resource only with proof that it runs nowhere else.
+const IRRELEVANT_PROPERTIES: &[&str] = &[
+    "batch-limit",
+    "cluster-delay",
+    "cluster-infrastructure",
+    "cluster-ipc-limit",
+    "cluster-recheck-interval",
+    "concurrent-fencing",
+    "crmd-finalization-timeout",
+    "crmd-integration-timeout",
+    "crmd-transition-delay",
+    "dc-deadtime",
+    "dc-version",
+    "election-timeout",
+    "enable-acl",
+    "enable-startup-probes",
+    "expected-quorum-votes",
+    "fence-reaction",
+    "fencing-reaction",
+    "have-watchdog",
+    "join-finalization-timeout",
+    "join-integration-timeout",
+    "last-lrm-refresh",
+    "load-threshold",
+    "migration-limit",
+    "no-quorum-policy",
+    "node-action-limit",
+    "node-pending-timeout",
+    "pe-error-series-max",
+    "pe-input-series-max",
+    "pe-warn-series-max",
+    "priority-fencing-delay",
+    "shutdown-escalation",
+    "transition-delay",
+    // These modify a property that is reported.
+    "node-health-base",
+    "node-health-green",
+    "node-health-red",
+    "node-health-yellow",
+    "shutdown-lock-limit",
+];
+
+/// Properties for which the manager has its own behavior, with the key or command that controls it.
+const REPLACED_PROPERTIES: &[(&str, &str)] = &[
+    ("start-failure-is-fatal", "`failures`"),
+    ("startup-fencing", "`startup_fencing`"),
+    ("stonith-action", "`power_on_after_fence`"),
+    ("stonith-max-attempts", "`fence_attempts`"),
+    ("stop-orphan-actions", "`ha reload`"),
+    ("stop-orphan-resources", "`ha reload`"),
+];
+
+const TRANSLATED_META: &[&str] = &[
+    "clone-max",
+    "failure-timeout",
+    "globally-unique",
+    "is-managed",
+    "maintenance",
+    "migration-threshold",
+    "promotable",
+    "resource-stickiness",
+    "target-role",
+];
+
+/// Meta attributes that are comments, or that only matter together with a feature that is reported.
+const IRRELEVANT_META: &[&str] = &[
+    "allow-unhealthy-nodes",
+    "clone-node-max",
+    "comment",
+    "container-attribute-target",
+    "description",
+    "interleave",
+    "master-max",
+    "master-node-max",
+    "promoted-max",
+    "promoted-node-max",
+];
+
+/// Renames the properties of Pacemaker 3.0.2 to their older names.
+pub(super) fn normalize_properties(properties: &mut Pairs) {
+    for (new, old) in [
+        ("cancel-removed-actions", "stop-orphan-actions"),
+        ("fencing-action", "stonith-action"),
+        ("fencing-enabled", "stonith-enabled"),
+        ("fencing-max-attempts", "stonith-max-attempts"),
+        ("fencing-timeout", "stonith-timeout"),
+        ("fencing-watchdog-timeout", "stonith-watchdog-timeout"),
+        ("stop-removed-resources", "stop-orphan-resources"),
+    ] {
+        if let Some(value) = properties.remove(new) {
+            properties.insert(old.to_owned(), value);
+        }
+    }
+}
+
+/// Returns the keys of `cluster`, and reports the properties that have no counterpart.
+pub(super) fn cluster_settings(properties: &Pairs, report: &mut Report) -> Vec<(&'static str, String)> {
+    let mut settings = Vec::new();
+    for (name, value) in properties {
+        let property = format!("property {name}={value}");
+        if let Some((_, key)) = REPLACED_PROPERTIES.iter().find(|(known, _)| known == name) {
+            report.warn(format!("{property} is not imported; see {key}"));
+            continue;
+        }
+        match (name.as_str(), value.as_str(), boolean(value)) {
+            (name, ..) if IRRELEVANT_PROPERTIES.contains(&name) => {}
+            ("cluster-name", "", _) => {}
+            ("cluster-name", ..) => settings.push(("name", value.clone())),
+            ("maintenance-mode", _, Some(true)) => {
+                settings.push(("manage", "false".to_owned()));
+                report.warn(format!("{property}: imported as `manage: false`"));
+            }
+            ("stonith-enabled", _, Some(false)) => {
+                report.warn(format!(
+                    "{property}: a lost host must still be fenced before its groups fail over"
+                ));
+            }
+            ("stonith-timeout", ..) | ("symmetric-cluster" | "stonith-enabled", _, Some(_)) => {}
+            ("maintenance-mode" | "stop-all-resources" | "shutdown-lock", _, Some(false))
+            | ("placement-strategy", "default", _)
+            | ("node-health-strategy", "none", _) => {}
+            ("stonith-watchdog-timeout", ..)
+                if values::duration(value).is_some_and(|time| time.is_zero()) => {}
+            ("stonith-watchdog-timeout", ..) => {
+                report.error(format!("{property}: SBD is not supported; set `self_protection` or `fencing`"));
+            }
+            ("stop-all-resources", ..) => {
+                report.error(format!("{property}: run `ha stop` for each group before you enable `manage`"));
+            }
+            ("shutdown-lock", ..) => {
+                report.error(format!(
+                    "{property}: groups fail over when a host shuts down; set `shutdown_wait`"
+                ));
+            }
+            ("placement-strategy", ..) => report.error(format!(
+                "{property}: hosts have no capacity limits; use `apart_from` or shorter `failover_hosts`"
+            )),
+            ("node-health-strategy", ..) => report.error(format!(
+                "{property}: health attributes are not read; use `test`, or a clone with `prefers`"
+            )),
+            _ => report.unknown(&property),
+        }
+    }
+    settings
+}
+
+/// Reports the meta attributes of one object that have no counterpart.
+pub(super) fn check_meta(object: &str, meta: &Pairs, report: &mut Report) {
+    for (name, value) in meta {
+        let setting = format!("{object}: {name}={value}");
+        match (name.as_str(), value.as_str(), boolean(value)) {
+            (name, ..) if TRANSLATED_META.contains(&name) || IRRELEVANT_META.contains(&name) => {}
+            // The manager always requires fencing before a failover.
+            ("requires", "nothing" | "quorum" | "fencing", _)
+            | ("multiple-active", "block", _)
+            | ("clone-min" | "priority", "0", _)
+            | ("allow-migrate" | "notify", _, Some(false))
+            | ("collocated" | "critical", _, Some(true)) => {}
+            ("allow-migrate" | "collocated" | "critical" | "ordered" | "priority", ..) => {
+                report.warn(format!("{setting} is not imported"));
+            }
+            ("requires" | "provides", "unfencing", _) => {
+                report.error(format!("{setting}: unfencing is not supported; use a power fence device"));
+            }
+            ("multiple-active", ..) => {
+                report.warn(format!("{setting}: a group that is active twice is frozen, as with `block`"));
+            }
+            ("notify" | "clone-min", ..) => report.error(format!(
+                "{setting}: the instances of a clone are independent; check that the agent works without it"
+            )),
+            ("remote-node", ..) => {
+                report.error(format!(
+                    "{setting}: guest nodes are not supported; add the guest to `hosts` by hand"
+                ));
+            }
+            _ => report.unknown(&format!("{object}: meta attribute {name}")),
+        }
+    }
+}
+
+/// Whether a flag is set to anything but `default`. An invalid value counts as set.
+pub(super) fn differs(pairs: &Pairs, name: &str, default: bool) -> bool {
+    pairs.get(name).is_some_and(|value| boolean(value) != Some(default))
+}
+
+/// Reports a disabled or unmanaged resource. The manager keeps these states in its journal, not in the configuration.
+pub(super) fn check_state(primitive: &Primitive, group: &str, report: &mut Report) {
+    let id = &primitive.id;
+    if let Some(role) = primitive.meta("target-role").filter(|role| !role.eq_ignore_ascii_case("started")) {
+        report.error(format!(
+            "resource {id}: target-role={role} is not part of a configuration; run `ha stop {id}` before you enable `manage`"
+        ));
+    }
+    if differs(&primitive.meta, "is-managed", true) || differs(&primitive.meta, "maintenance", false) {
+        report.error(format!(
+            "resource {id}: it is unmanaged, which is not part of a configuration; run `ha unmanage {group}` before you \
+             enable `manage`"
+        ));
+    }
+}
+
+/// Reports a node in standby or maintenance. Other node attributes only matter to rules and fencing levels.
+pub(super) fn check_node(node: &str, attributes: &Pairs, report: &mut Report) {
+    for (state, fix) in [
+        ("standby", format!("run `ha deactivate {node}`")),
+        ("maintenance", "run `ha unmanage` for each of its groups".to_owned()),
+    ] {
+        if differs(attributes, state, false) {
+            report.error(format!(
+                "node {node}: {state} is not part of a configuration; {fix} before you enable `manage`"
+            ));
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Computes the hosts that location constraints allow.
+
+use std::collections::BTreeMap;
+
+use super::cluster::{Cluster, Location, Primitive};
+use super::options;
+use super::rules::{Context, HealthCheck, Undecidable};
+use super::values::add_scores;
+use crate::client::ha::import::report::Report;
+
+/// An allowed host.
+#[derive(Debug)]
+pub(super) struct Candidate<'a> {
+    pub host: &'a str,
+    pub score: i64,
+}
+
+/// The location constraints of a primitive, its group and its clone.
+pub(super) fn locations<'a>(
+    cluster: &'a Cluster,
+    primitive: &'a Primitive,
+) -> impl Iterator<Item = &'a Location> {
+    primitive.ids().filter_map(|id| cluster.locations.get(id)).flatten()
+}
+
+/// Returns the hosts on which every one of these resources may run, best first.
+pub(super) fn candidates<'a>(
+    cluster: &'a Cluster,
+    checks: &[HealthCheck],
+    members: &[&Primitive],
+    report: &mut Report,
+) -> Vec<Candidate<'a>> {
+    let mut candidates = Vec::new();
+    for node in &cluster.nodes {
+        let context = Context { cluster, checks, node };
+        let mut scores = BTreeMap::new();
+        let mut is_allowed = true;
+        for member in members {
+            is_allowed &= allows(&context, member, &mut scores, report);
+        }
+        if is_allowed {
+            candidates.push(Candidate { host: &node.name, score: scores.into_values().fold(0, add_scores) });
+        }
+    }
+    candidates.sort_by_key(|candidate| -candidate.score);
+    candidates
+}
+
+/// Whether a resource may run on a node. Stores the score of the resource, its group and its clone by their ids.
+///
+/// Pacemaker never starts a resource on a node with a negative score, even a finite one (`pcmk__node_available`). Scores of
+/// different ids are not offset against each other here, which can only exclude more hosts.
+fn allows<'a>(
+    context: &Context<'_>,
+    primitive: &'a Primitive,
+    scores: &mut BTreeMap<&'a str, i64>,
+    report: &mut Report,
+) -> bool {
+    let cluster = context.cluster;
+    let is_opt_in = options::differs(&cluster.properties, "symmetric-cluster", true);
+    let needs_exclusive = locations(cluster, primitive).any(|location| location.is_exclusive);
+    let mut is_enabled = !is_opt_in && !needs_exclusive;
+    let mut is_banned = false;
+    let clone = cluster.clones.iter().find(|clone| primitive.ancestors.contains(&clone.id));
+    for id in primitive.ids() {
+        // A constraint on a resource inside a clone does not enable a node for the clone.
+        let can_enable = clone.is_none_or(|clone| clone.id == id);
+        let mut total = 0;
+        for location in cluster.locations.get(id).into_iter().flatten() {
+            match location.rule.evaluate(context) {
+                Ok(None) => {}
+                Ok(Some(score)) => {
+                    total = add_scores(total, score);
+                    is_enabled |= can_enable && (location.is_exclusive || !needs_exclusive);
+                }
+                Err(Undecidable(input)) if location.rule.can_ban() => report.error(format!(
+                    "{}: the rule depends on {input}; remove the hosts that it bans from `home_host` and \
+                     `failover_hosts`, or give the group a `test`",
+                    location.place
+                )),
+                Err(Undecidable(input)) => report.warn(format!(
+                    "{}: the preference depends on {input}, and is not imported",
+                    location.place
+                )),
+            }
+        }
+        is_banned |= total < 0;
+        scores.insert(id, total);
+    }
+    is_enabled && !is_banned
+}

@@ -1,0 +1,229 @@
+//! Evaluates location rules for each node at import time (`lib/common/rules.c`, Pacemaker 3.0).
+//!
+//! The HA configuration has fixed host lists. A rule that depends on the time, or on a node attribute that is set at run time,
+//! has no fixed result. The exception is the attribute of a health check, for which rules are evaluated as on a healthy node.
+
+use std::cmp::Ordering;
+
+use super::cluster::{Cluster, Node};
+use super::values;
+
+#[derive(Debug, Clone)]
+pub(super) struct Rule {
+    pub score: RuleScore,
+    pub condition: Condition,
+}
+
+#[derive(Debug, Clone)]
+pub(super) enum RuleScore {
+    Fixed(i64),
+    /// The score is the value of this node attribute.
+    Attribute(String),
+}
+
+#[derive(Debug, Clone)]
+pub(super) enum Condition {
+    All(Vec<Condition>),
+    Any(Vec<Condition>),
+    Defined(String),
+    NotDefined(String),
+    Compare {
+        attribute: String,
+        operator: Operator,
+        value: String,
+        as_number: bool,
+    },
+    /// Cannot be evaluated at import time. The text completes "the rule depends on".
+    Unsupported(String),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Operator {
+    Equal,
+    NotEqual,
+    Less,
+    LessOrEqual,
+    Greater,
+    GreaterOrEqual,
+}
+
+/// A cloned agent that publishes the health of its node in a node attribute: 0 if it is down, else a positive number.
+#[derive(Debug)]
+pub(super) struct HealthCheck {
+    /// The name of the clone in the result.
+    pub clone: String,
+    pub attribute: String,
+    /// The lowest value on a healthy node, which is the agent's `multiplier`.
+    pub minimum: i64,
+    pub hosts: Vec<String>,
+}
+
+/// The reason why a rule has no fixed result. The text completes "the rule depends on".
+#[derive(Debug)]
+pub(super) struct Undecidable(pub String);
+
+enum Value<'a> {
+    Undefined,
+    Fixed(&'a str),
+    AtLeast(i64),
+}
+
+/// The inputs of a rule on one node.
+pub(super) struct Context<'a> {
+    pub cluster: &'a Cluster,
+    pub checks: &'a [HealthCheck],
+    pub node: &'a Node,
+}
+
+impl Operator {
+    pub fn parse(text: &str) -> Option<Self> {
+        Some(match text {
+            "eq" => Self::Equal,
+            "ne" => Self::NotEqual,
+            "lt" => Self::Less,
+            "lte" => Self::LessOrEqual,
+            "gt" => Self::Greater,
+            "gte" => Self::GreaterOrEqual,
+            _ => return None,
+        })
+    }
+
+    pub fn is_equality(self) -> bool {
+        matches!(self, Self::Equal | Self::NotEqual)
+    }
+
+    fn accepts(self, ordering: Ordering) -> bool {
+        match self {
+            Self::Equal => ordering.is_eq(),
+            Self::NotEqual => ordering.is_ne(),
+            Self::Less => ordering.is_lt(),
+            Self::LessOrEqual => ordering.is_le(),
+            Self::Greater => ordering.is_gt(),
+            Self::GreaterOrEqual => ordering.is_ge(),
+        }
+    }
+}
+
+impl Rule {
+    /// The rule of a location constraint that names a node.
+    pub fn for_node(node: &str, score: i64) -> Self {
+        let condition = Condition::Compare {
+            attribute: "#uname".to_owned(),
+            operator: Operator::Equal,
+            value: node.to_owned(),
+            as_number: false,
+        };
+        Self { score: RuleScore::Fixed(score), condition }
+    }
+
+    /// Whether the rule can keep a resource off a node.
+    pub fn can_ban(&self) -> bool {
+        !matches!(self.score, RuleScore::Fixed(0..))
+    }
+
+    pub fn reads(&self, attribute: &str) -> bool {
+        matches!(&self.score, RuleScore::Attribute(name) if name == attribute)
+            || self.condition.reads(attribute)
+    }
+
+    /// Returns the score on a node, or `None` if the rule does not match the node.
+    pub fn evaluate(&self, context: &Context<'_>) -> Result<Option<i64>, Undecidable> {
+        if !self.condition.holds(context)? {
+            return Ok(None);
+        }
+        let name = match &self.score {
+            RuleScore::Fixed(score) => return Ok(Some(*score)),
+            RuleScore::Attribute(name) => name,
+        };
+        match context.value(name)? {
+            // Pacemaker 2 bans a node that lacks the attribute. Pacemaker 3 skips the rule, which is less strict.
+            Value::Undefined => Ok(Some(-values::INFINITY)),
+            Value::AtLeast(minimum) => Ok(Some(minimum.min(values::INFINITY))),
+            Value::Fixed(text) => values::score(text)
+                .map(Some)
+                .ok_or_else(|| Undecidable(format!("node attribute {name}, which is not a score"))),
+        }
+    }
+}
+
+impl Condition {
+    fn reads(&self, name: &str) -> bool {
+        match self {
+            Self::All(parts) | Self::Any(parts) => parts.iter().any(|part| part.reads(name)),
+            Self::Defined(attribute) | Self::NotDefined(attribute) | Self::Compare { attribute, .. } => {
+                attribute == name
+            }
+            Self::Unsupported(_) => false,
+        }
+    }
+
+    fn holds(&self, context: &Context<'_>) -> Result<bool, Undecidable> {
+        match self {
+            Self::All(parts) => combine(parts, false, context),
+            Self::Any(parts) => combine(parts, true, context),
+            Self::Defined(name) => Ok(!matches!(context.value(name)?, Value::Undefined)),
+            Self::NotDefined(name) => Ok(matches!(context.value(name)?, Value::Undefined)),
+            Self::Unsupported(reason) => Err(Undecidable(reason.clone())),
+            Self::Compare { attribute, operator, value, as_number } => {
+                let ordering = match context.value(attribute)? {
+                    Value::Undefined => return Ok(*operator == Operator::NotEqual),
+                    Value::Fixed(actual) => compare(actual, value, *as_number),
+                    Value::AtLeast(minimum) => {
+                        let is_numeric = *as_number || operator.is_equality();
+                        let threshold = value.parse::<i64>().ok().filter(|_| is_numeric);
+                        // The result must be the same for the minimum and for every greater value.
+                        threshold.map(|threshold| minimum.cmp(&threshold)).filter(|at_minimum| {
+                            at_minimum.is_ge()
+                                && operator.accepts(*at_minimum) == operator.accepts(Ordering::Greater)
+                        })
+                    }
+                };
+                let undecidable = || Undecidable(format!("a comparison of {attribute} with {value}"));
+                ordering.map(|ordering| operator.accepts(ordering)).ok_or_else(undecidable)
+            }
+        }
+    }
+}
+
+/// Evaluates `and` (`decisive` is false) or `or` (true). One decisive part is enough, even if others are undecidable.
+fn combine(parts: &[Condition], decisive: bool, context: &Context<'_>) -> Result<bool, Undecidable> {
+    let mut result = Ok(!decisive);
+    for part in parts {
+        match part.holds(context) {
+            Ok(value) if value == decisive => return Ok(decisive),
+            Ok(_) => {}
+            Err(reason) => result = Err(reason),
+        }
+    }
+    result
+}
+
+fn compare(actual: &str, reference: &str, as_number: bool) -> Option<Ordering> {
+    if as_number {
+        Some(actual.parse::<i64>().ok()?.cmp(&reference.parse().ok()?))
+    } else {
+        Some(actual.to_ascii_lowercase().cmp(&reference.to_ascii_lowercase()))
+    }
+}
+
+impl Context<'_> {
+    fn value(&self, name: &str) -> Result<Value<'_>, Undecidable> {
+        let mut checks = self.checks.iter().filter(|check| check.attribute == name).peekable();
+        if checks.peek().is_some() {
+            let local = checks.filter(|check| check.hosts.contains(&self.node.name));
+            return Ok(local.map(|check| check.minimum).min().map_or(Value::Undefined, Value::AtLeast));
+        }
+        // An attribute that no node has in the configuration can only come from a resource agent or a script.
+        let is_permanent = !self.cluster.transient_attributes.contains(name)
+            && self.cluster.nodes.iter().any(|node| node.attributes.contains_key(name));
+        match (name, &self.node.id) {
+            ("#uname", _) => Ok(Value::Fixed(&self.node.name)),
+            ("#id", Some(id)) => Ok(Value::Fixed(id)),
+            ("#kind", _) => Ok(Value::Fixed("cluster")),
+            _ if is_permanent => {
+                Ok(self.node.attributes.get(name).map_or(Value::Undefined, |text| Value::Fixed(text)))
+            }
+            _ => Err(Undecidable(format!("node attribute {name}, which has no fixed value in the input"))),
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Parses the constraints in the output of `crm configure show`. Each function gets the words after the constraint's id.
+
+use super::super::element::Element;
+use super::super::values;
+use super::{Word, expression, resource_ref};
+
+/// Marks a set of at most two resources, which would otherwise look like a plain constraint.
+const SET_MARKER: &str = "_rsc_set_";
+
+/// Parses `100:`, `inf:` or `-inf:`.
+pub(super) fn score(word: &Word) -> Option<&str> {
+    match word.text.strip_suffix(':')? {
+        "inf" | "+inf" => Some("INFINITY"),
+        "-inf" => Some("-INFINITY"),
+        number => values::score(number).map(|_| number),
+    }
+}
+
+/// Parses `RESOURCE | /PATTERN/ | { SETS }`, options, and then `SCORE: NODE` or rules.
+pub(super) fn location(mut element: Element, words: &[Word]) -> Option<Element> {
+    let (subject, mut rest) = words.split_first()?;
+    if subject.is("{") {
+        let end = rest.iter().position(|word| word.is("}"))?;
+        let sets = sets(&rest[..end], "role", element.line)?;
+        element = element.with_children(sets);
+        rest = &rest[end + 1..];
+    } else if let Some(pattern) = subject.text.strip_prefix('/') {
+        element.set("rsc-pattern", pattern.strip_suffix('/')?);
+    } else {
+        element.set("rsc", &subject.text);
+    }
+    let mut parts = rest.split(|word| word.is("rule"));
+    match without_options(&mut element, parts.next()?).as_slice() {
+        [] => {}
+        [weight, node] => element = element.with("score", score(weight)?).with("node", &node.text),
+        _ => return None,
+    }
+    for words in parts {
+        element.push(rule(words, element.line)?);
+    }
+    Some(element)
+}
+
+/// Sets the words `name=value` as attributes, and returns the others.
+fn without_options(element: &mut Element, words: &[Word]) -> Vec<Word> {
+    words.iter().filter_map(Word::pair).for_each(|(name, value)| element.set(name, value));
+    words.iter().filter(|word| word.pair().is_none()).cloned().collect()
+}
+
+/// Parses `[$id=ID] [$role=ROLE] [SCORE: | ATTRIBUTE:] EXPRESSION [and|or EXPRESSION]...`, or `$id-ref=ID`.
+fn rule(mut words: &[Word], line: usize) -> Option<Element> {
+    let mut rule = Element::new("rule", line);
+    while let Some((name, value)) = words.first().and_then(Word::pair) {
+        rule.set(name.strip_prefix('$')?, value);
+        words = &words[1..];
+    }
+    let Some(first) = words.first() else { return Some(rule) };
+    match (score(first), first.text.strip_suffix(':')) {
+        (Some(score), _) => rule.set("score", score),
+        (None, Some(attribute)) => rule.set("score-attribute", attribute),
+        (None, None) => rule.set("score", "INFINITY"),
+    }
+    let words = &words[usize::from(first.text.ends_with(':'))..];
+    let has = |operator: &str| words.iter().any(|word| word.is(operator));
+    let operator = if has("or") { "or" } else { "and" };
+    if has("or") && has("and") {
+        return None;
+    }
+    for part in words.split(|word| word.is(operator)) {
+        let part: Vec<&str> = part.iter().map(|word| word.text.as_str()).collect();
+        rule.push(expression(&part, line)?);
+    }
+    Some(rule.with("boolean-op", operator))
+}
+
+/// Parses `[KIND: | SCORE:] RESOURCE[:ACTION]... [symmetrical=BOOL]`.
+pub(super) fn order(mut element: Element, words: &[Word]) -> Option<Element> {
+    let first = words.first()?;
+    match (score(first), first.text.strip_suffix(':')) {
+        (Some(score), _) => element.set("score", score),
+        (None, Some(kind)) => element.set("kind", kind),
+        (None, None) => {}
+    }
+    let words = &words[usize::from(first.text.ends_with(':'))..];
+    related(element, words, "action", [("first", "first-action"), ("then", "then-action")])
+}
+
+/// Parses `SCORE: RESOURCE[:ROLE]... [node-attribute=NAME]`.
+pub(super) fn colocation(element: Element, words: &[Word]) -> Option<Element> {
+    let (weight, words) = words.split_first()?;
+    related(
+        element.with("score", score(weight)?),
+        words,
+        "role",
+        [("rsc", "rsc-role"), ("with-rsc", "with-rsc-role")],
+    )
+}
+
+/// Parses the resources of an order or colocation. `sides` names the attributes of a constraint without sets, and `qualifier`
+/// the attribute of a set for the text after a colon.
+fn related(
+    mut element: Element,
+    words: &[Word],
+    qualifier: &str,
+    sides: [(&str, &str); 2],
+) -> Option<Element> {
+    let end = words.iter().rposition(|word| word.pair().is_none())? + 1;
+    let (words, options) = words.split_at(end);
+    without_options(&mut element, options);
+    if words.len() != sides.len() || words[0].is(SET_MARKER) {
+        let sets = sets(words, qualifier, element.line)?;
+        return Some(element.with_children(sets));
+    }
+    for (word, (resource, qualifier)) in words.iter().zip(sides) {
+        element = match word.text.split_once(':') {
+            Some((id, value)) => element.with(resource, id).with(qualifier, value),
+            None => element.with(resource, &word.text),
+        };
+    }
+    Some(element)
+}
+
+/// Parses resource sets. `( a b )` is not sequential, and `[ a b ]` also has `require-all=false`. Outside brackets, a new set
+/// starts where the action or role changes.
+fn sets(mut words: &[Word], qualifier: &str, line: usize) -> Option<Vec<Element>> {
+    let suffix = |word: &Word| word.text.split_once(':').map(|(_, suffix)| suffix.to_owned());
+    let closing = |word: &Word| {
+        [("(", ")"), ("[", "]")].into_iter().find(|(open, _)| word.is(open)).map(|(_, close)| close)
+    };
+    let mut sets = Vec::new();
+    while let Some((first, rest)) = words.split_first() {
+        if first.is(SET_MARKER) {
+            words = rest;
+            continue;
+        }
+        let mut set = Element::new("resource_set", line);
+        let members;
+        if let Some(close) = closing(first) {
+            let end = rest.iter().position(|word| word.is(close))?;
+            members = without_options(&mut set, &rest[..end]);
+            if set.peek("sequential").is_none() {
+                set.set("sequential", "false");
+            }
+            words = &rest[end + 1..];
+        } else {
+            let length = words
+                .iter()
+                .take_while(|word| closing(word).is_none() && suffix(word) == suffix(first))
+                .count();
+            members = words[..length].to_vec();
+            words = &words[length..];
+        }
+        let common = suffix(members.first()?);
+        if members.iter().any(|member| suffix(member) != common) {
+            return None;
+        }
+        if let Some(value) = &common {
+            set.set(qualifier, value);
+        }
+        let ids = members.iter().filter_map(|member| member.text.split(':').next());
+        sets.push(set.with_children(ids.map(|id| resource_ref(id, line))));
+    }
+    Some(sets)
+}

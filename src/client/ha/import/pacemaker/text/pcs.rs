@@ -1,0 +1,217 @@
+//! Parses the output of `pcs config`. The layout differs between pcs 0.9 and 0.10 (RHEL 7 and 8), and 0.11 and 0.12 (RHEL 9
+//! and 10). A line that fits none of them is an error.
+
+use std::collections::BTreeSet;
+
+use super::super::element::Element;
+use super::pcs_lines::{Line, Token, Unparsed, tree};
+use super::{Sections, nvpair, pcs_constraints};
+use crate::client::ha::import::report::Report;
+
+/// Lines that stand for an empty section.
+const PLACEHOLDERS: [&str; 3] = ["No alerts defined", "No defaults set", "No tags defined"];
+
+struct Parser<'a> {
+    sections: Sections,
+    nodes: BTreeSet<String>,
+    report: &'a mut Report,
+}
+
+pub(in super::super) fn parse(text: &str, report: &mut Report) -> Element {
+    report.warn(
+        "`pcs config` omits node attributes such as standby, and some other settings; prefer `cibadmin -Q`"
+            .to_owned(),
+    );
+    let mut parser = Parser { sections: Sections::default(), nodes: BTreeSet::new(), report };
+    for mut section in tree(text) {
+        section.below.retain(|line| !PLACEHOLDERS.contains(&line.text.as_str()));
+        if let Err(unparsed) = parser.section(&section) {
+            parser.reject(&unparsed);
+        }
+    }
+    parser.sections.into_configuration()
+}
+
+impl Parser<'_> {
+    fn reject(&mut self, Unparsed(number): &Unparsed) {
+        self.report
+            .error(format!("line {number}: unknown syntax; import the output of `cibadmin -Q` instead"));
+    }
+
+    fn section(&mut self, section: &Line) -> Result<(), Unparsed> {
+        let name = match section.head() {
+            "Cluster Name" if section.below.is_empty() => {
+                let name = nvpair("cluster-name", section.rest(), section.number);
+                let set = section.element("cluster_property_set").with("score", "-INFINITY");
+                self.sections.add("crm_config", set.with_children([name]));
+                return Ok(());
+            }
+            "Cluster Properties" => {
+                self.sections.add("crm_config", attribute_set(section, "cluster_property_set")?);
+                return Ok(());
+            }
+            // These describe Corosync.
+            "Corosync Nodes" | "Quorum" | "UID/GID" => return Ok(()),
+            "Pacemaker Nodes" => "nodes",
+            "Resources" | "Stonith Devices" => "resources",
+            "Fencing Levels" => "fencing-topology",
+            "Resources Defaults" => "rsc_defaults",
+            "Operations Defaults" => "op_defaults",
+            "Alerts" => "alerts",
+            "Tags" => "tags",
+            head if head.ends_with(" Constraints") => "constraints",
+            _ => return Err(section.unparsed()),
+        };
+        if !section.rest().is_empty() {
+            return Err(section.unparsed());
+        }
+        for line in &section.below {
+            match self.entry(name, section, line) {
+                Ok(elements) => elements.into_iter().for_each(|element| self.sections.add(name, element)),
+                Err(unparsed) => {
+                    self.reject(&unparsed);
+                    if name == "fencing-topology" {
+                        // An invalid level keeps devices from becoming alternatives.
+                        self.sections.add(name, line.element("fencing-level"));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Parses one entry of a section. `name` is the section of the CIB.
+    fn entry(&mut self, name: &str, section: &Line, line: &Line) -> Result<Vec<Element>, Unparsed> {
+        Ok(match name {
+            "nodes" => {
+                let names: Vec<String> = line.whole().split_whitespace().map(str::to_owned).collect();
+                self.nodes.extend(names.iter().cloned());
+                names.iter().map(|name| line.element("node").with("uname", name)).collect()
+            }
+            "resources" => vec![resource(line)?],
+            "fencing-topology" => self.levels(line)?,
+            "constraints" => pcs_constraints::parse(section.head(), line, self.report)?,
+            "alerts" => vec![line.element("alert").with("id", first_word(line.rest()))],
+            "tags" => {
+                let text = line.whole();
+                let members =
+                    text.split_whitespace().skip(1).map(|id| line.element("obj_ref").with("id", id));
+                vec![line.element("tag").with("id", first_word(&text)).with_children(members)]
+            }
+            _ if line.head().starts_with("Meta Attrs") => vec![attribute_set(line, "meta_attributes")?],
+            _ => vec![line.element("meta_attributes").with_children(nvpairs(line)?)],
+        })
+    }
+
+    /// Parses `Target (node): oss1` with `Level 1: a b`, or the older `Target: oss1` with `Level 1 - a,b`.
+    fn levels(&self, line: &Line) -> Result<Vec<Element>, Unparsed> {
+        let target = line.rest();
+        // The older layout does not show the kind of the target.
+        let attributes = match (line.head(), target.split_once('=')) {
+            ("Target (node)" | "Node", _) => vec![("target", target)],
+            ("Target", _) if self.nodes.contains(target) => vec![("target", target)],
+            ("Target (attribute)" | "Target", Some((name, value))) => {
+                vec![("target-attribute", name), ("target-value", value)]
+            }
+            ("Target (regexp)" | "Target", _) => vec![("target-pattern", target)],
+            _ => return Err(line.unparsed()),
+        };
+        let mut levels = Vec::new();
+        for level in &line.below {
+            let text = level.whole();
+            let words: Vec<&str> =
+                text.split([' ', ',', ':']).filter(|word| !["", "-"].contains(word)).collect();
+            let ["Level", index, devices @ ..] = words.as_slice() else { return Err(level.unparsed()) };
+            let mut element =
+                level.element("fencing-level").with("index", index).with("devices", &devices.join(","));
+            attributes.iter().for_each(|(name, value)| element.set(name, value));
+            levels.push(element);
+        }
+        if levels.is_empty() { Err(line.unparsed()) } else { Ok(levels) }
+    }
+}
+
+fn first_word(text: &str) -> &str {
+    text.split_whitespace().next().unwrap_or_default()
+}
+
+/// Parses `a=b c=d`, or the older `a: b`.
+fn nvpairs(line: &Line) -> Result<Vec<Element>, Unparsed> {
+    if let Some(name) = first_word(&line.text).strip_suffix(':').filter(|name| !name.contains('=')) {
+        return Ok(vec![nvpair(name, &line.whole_rest(), line.number)]);
+    }
+    pairs_in(line, line.tokens(&line.whole())?)
+}
+
+fn pairs_in(line: &Line, tokens: Vec<Token>) -> Result<Vec<Element>, Unparsed> {
+    let pair = |token| match token {
+        Token::Pair(name, value) => Some(Ok(nvpair(&name, &value, line.number))),
+        Token::Id(_) => None,
+        Token::Word(_) => Some(Err(line.unparsed())),
+    };
+    tokens.into_iter().filter_map(pair).collect()
+}
+
+/// Parses `Attributes: ID score=1` with pairs below it, or the older `Attributes: a=b`.
+fn attribute_set(line: &Line, name: &str) -> Result<Element, Unparsed> {
+    let mut set = line.element(name);
+    let tokens = line.tokens(line.rest())?;
+    if let Some(Token::Word(id)) = tokens.first() {
+        set.set("id", id);
+        if line.apply(line.rest(), &mut set)?.len() > 1 {
+            return Err(line.unparsed());
+        }
+    } else {
+        set = set.with_children(pairs_in(line, tokens)?);
+    }
+    for inner in &line.below {
+        if inner.head() == "Rule" || inner.text.starts_with("Rule (") {
+            // A set with any rule is reported, so the content of the rule is not needed.
+            set.push(inner.element("rule"));
+        } else {
+            set = set.with_children(nvpairs(inner)?);
+        }
+    }
+    Ok(set)
+}
+
+fn resource(line: &Line) -> Result<Element, Unparsed> {
+    let name = match line.head() {
+        "Resource" => "primitive",
+        "Group" => "group",
+        "Clone" => "clone",
+        "Master" => "master",
+        "Bundle" => return Ok(line.element("bundle").with("id", first_word(line.rest()))),
+        _ => return Err(line.unparsed()),
+    };
+    let id = first_word(line.rest());
+    let mut element = line.element(name).with("id", id);
+    line.apply_all(&line.rest()[id.len()..], &mut element)?;
+    for part in &line.below {
+        element.push(match part.head() {
+            "Description" => continue,
+            "Attributes" => attribute_set(part, "instance_attributes")?,
+            "Meta Attrs" | "Meta Attributes" => attribute_set(part, "meta_attributes")?,
+            "Utilization" => part.element("utilization"),
+            "Operations" => operations(part)?,
+            _ => resource(part)?,
+        });
+    }
+    Ok(element)
+}
+
+/// Parses `monitor: ID` with settings below it, or the older `monitor interval=20s (ID)`, which starts on the heading's line.
+fn operations(heading: &Line) -> Result<Element, Unparsed> {
+    let first = Some((heading, heading.rest().to_owned())).filter(|(_, text)| !text.is_empty());
+    let mut operations = heading.element("operations");
+    for (line, text) in first.into_iter().chain(heading.below.iter().map(|line| (line, line.whole()))) {
+        let mut operation = line.element("op");
+        match line.apply(&text, &mut operation)?.as_slice() {
+            [name] => operation.set("name", name.trim_end_matches(':')),
+            [name, _id] if name.ends_with(':') => operation.set("name", name.trim_end_matches(':')),
+            _ => return Err(line.unparsed()),
+        }
+        operations.push(operation);
+    }
+    Ok(operations)
+}

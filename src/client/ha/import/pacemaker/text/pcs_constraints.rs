@@ -1,0 +1,209 @@
+//! Parses the constraints in the output of `pcs config`. Since pcs 0.11.6 they are sentences.
+
+use super::super::element::Element;
+use super::pcs_lines::{Line, Token, Unparsed};
+use super::{expression, resource_ref};
+use crate::client::ha::import::report::Report;
+
+/// Parses one entry below a heading such as `Location Constraints`.
+pub(super) fn parse(heading: &str, line: &Line, report: &mut Report) -> Result<Vec<Element>, Unparsed> {
+    let name = match heading.split(' ').next() {
+        Some("Location") => "rsc_location",
+        Some("Order" | "Ordering") => "rsc_order",
+        Some("Colocation") => "rsc_colocation",
+        Some("Ticket") => return Ok(vec![line.element("rsc_ticket")]),
+        _ => return Err(line.unparsed()),
+    };
+    match (name, line.head()) {
+        (_, "Resource Sets") => line.below.iter().map(|line| inline_sets(name, line)).collect(),
+        (_, "Set Constraint") => Ok(nested_sets(name, line, report)?.into_iter().collect()),
+        ("rsc_location", "Resource") => locations_of(line, "rsc"),
+        ("rsc_location", "Resource pattern") => locations_of(line, "rsc-pattern"),
+        ("rsc_location", _) => Ok(vec![location_sentence(line)?]),
+        ("rsc_order", _) => {
+            Ok(vec![pair(name, line, "then", [("first", "first-action"), ("then", "then-action")])?])
+        }
+        _ => Ok(vec![pair(name, line, "with", [("rsc", "rsc-role"), ("with-rsc", "with-rsc-role")])?]),
+    }
+}
+
+fn as_strs(words: &[String]) -> Vec<&str> {
+    words.iter().map(String::as_str).collect()
+}
+
+/// Parses `start resource 'a' then start resource 'b'` or `a with b`. `sides` names the attributes for the resource and for its
+/// action or role.
+fn pair(name: &str, line: &Line, separator: &str, sides: [(&str, &str); 2]) -> Result<Element, Unparsed> {
+    let mut element = line.element(name);
+    let words = line.apply(&line.whole(), &mut element)?;
+    let words = as_strs(&words);
+    let parts: Vec<&[&str]> = words.split(|word| *word == separator).collect();
+    if parts.len() != sides.len() {
+        return Err(line.unparsed());
+    }
+    for (part, (resource, qualifier)) in parts.into_iter().zip(sides) {
+        match *part {
+            [id] | ["resource", id] => element.set(resource, id),
+            [prefix, id] | [prefix, "resource", id] => {
+                element.set(resource, id);
+                element.set(qualifier, prefix);
+            }
+            _ => return Err(line.unparsed()),
+        }
+    }
+    Ok(element)
+}
+
+/// Parses `[ROLE] resource [pattern] 'a' [prefers|avoids node 'b' with score 1]` and the options and rules below it.
+fn location_sentence(line: &Line) -> Result<Element, Unparsed> {
+    let mut element = line.element("rsc_location");
+    let mut text = line.text.clone();
+    for part in &line.below {
+        if part.head() == "Rules" {
+            element = element.with_children(rules(part)?);
+        } else {
+            text = text + " " + &part.whole();
+        }
+    }
+    let words = line.apply(&text, &mut element)?;
+    let words = as_strs(&words);
+    let words = match words.as_slice() {
+        ["resource", rest @ ..] => rest,
+        [role, "resource", rest @ ..] => {
+            element.set("role", role);
+            rest
+        }
+        _ => return Err(line.unparsed()),
+    };
+    let (attribute, words) = match words {
+        ["pattern", rest @ ..] if line.text.contains("resource pattern '") => ("rsc-pattern", rest),
+        _ => ("rsc", words),
+    };
+    match *words {
+        [id] => Ok(element.with(attribute, id)),
+        [id, verb @ ("prefers" | "avoids"), "node", node, "with", "score", score] => {
+            let sign = if verb == "avoids" { "-" } else { "" };
+            Ok(element.with(attribute, id).with("node", node).with("score", &format!("{sign}{score}")))
+        }
+        _ => Err(line.unparsed()),
+    }
+}
+
+/// Parses the older `Resource: a` with `Enabled on:`, `Disabled on:` and `Constraint:` below it.
+fn locations_of(resource: &Line, attribute: &str) -> Result<Vec<Element>, Unparsed> {
+    let mut locations = Vec::new();
+    let mut add = |line: &Line, word_attribute: &str, rules: Vec<Element>| {
+        let mut element = line.element("rsc_location").with(attribute, resource.rest()).with_children(rules);
+        let words = line.apply(line.rest(), &mut element)?;
+        let [word] = words.as_slice() else { return Err(line.unparsed()) };
+        locations.push(element.with(word_attribute, word));
+        Ok(())
+    };
+    for part in &resource.below {
+        match part.head() {
+            "Constraint" | "Constraint (expired)" => add(part, "id", rules(part)?)?,
+            "Enabled on" | "Disabled on" => {
+                // pcs 0.9 prints the node on the same line, and 0.10 prints `Node:` lines below.
+                for line in Some(part).filter(|part| !part.rest().is_empty()).into_iter().chain(&part.below) {
+                    add(line, "node", Vec::new())?;
+                }
+            }
+            _ => return Err(part.unparsed()),
+        }
+    }
+    Ok(locations)
+}
+
+/// Parses the rules and expressions below a line.
+fn rules(parent: &Line) -> Result<Vec<Element>, Unparsed> {
+    let parse = |line: &Line| match line.head().split(" (").next() {
+        Some("Rule") => {
+            let mut rule = line.element("rule");
+            line.apply_all(line.rest(), &mut rule)?;
+            Ok(rule.with_children(rules(line)?))
+        }
+        Some("Expression") if line.below.iter().any(|inner| inner.head() == "Date Spec") => {
+            Ok(line.element("date_expression"))
+        }
+        Some("Expression") => {
+            let mut words = Vec::new();
+            for token in line.tokens(&line.whole_rest())? {
+                match token {
+                    Token::Word(word) => words.push(word),
+                    Token::Pair(name, value) => words.push(format!("{name}={value}")),
+                    Token::Id(_) => {}
+                }
+            }
+            expression(&as_strs(&words), line.number).ok_or(line.unparsed())
+        }
+        _ => Err(line.unparsed()),
+    };
+    parent.below.iter().map(parse).collect()
+}
+
+/// Parses the older `set a b sequential=false set c setoptions kind=Optional`.
+fn inline_sets(name: &str, line: &Line) -> Result<Element, Unparsed> {
+    let mut constraint = line.element(name);
+    let mut sets: Vec<Element> = Vec::new();
+    let text = line.whole();
+    let (members, options) = text.split_once(" setoptions").unwrap_or((&text, ""));
+    line.apply_all(options, &mut constraint)?;
+    for token in line.tokens(members)? {
+        if matches!(&token, Token::Word(word) if word == "set") {
+            sets.push(line.element("resource_set"));
+            continue;
+        }
+        let set = sets.last_mut().ok_or(line.unparsed())?;
+        if let Some(id) = token.apply(set) {
+            set.push(resource_ref(&id, line.number));
+        }
+    }
+    Ok(constraint.with_children(sets))
+}
+
+/// Parses `Set Constraint:` with `Resource Set:` lines below it. Returns `None` if the order of the members is uncertain.
+///
+/// pcs 0.11.6 to 0.12.2 sort the members by name (`format_list` in `pcs/cli/constraint/output/set.py`), and the output does not
+/// show the version. Only members that are not sorted are certainly in their real order.
+fn nested_sets(name: &str, line: &Line, report: &mut Report) -> Result<Option<Element>, Unparsed> {
+    let mut constraint = line.element(name).with("id", line.rest());
+    let mut set_count = 0;
+    let mut may_be_reordered = false;
+    for part in &line.below {
+        if part.head() != "Resource Set" {
+            part.apply_all(&part.whole(), &mut constraint)?;
+            continue;
+        }
+        let mut set = part.element("resource_set");
+        let mut members = Vec::new();
+        for inner in &part.below {
+            if inner.head() == "Resources" {
+                members
+                    .extend(inner.whole_rest().split(',').map(|id| id.trim().trim_matches('\'').to_owned()));
+            } else {
+                inner.apply_all(&inner.whole(), &mut set)?;
+            }
+        }
+        let is_sequential = !matches!(set.peek("sequential"), Some("0" | "false"));
+        may_be_reordered |= is_sequential && members.len() > 1 && members.is_sorted();
+        set_count += 1;
+        constraint.push(set.with_children(members.iter().map(|id| resource_ref(id, part.number))));
+    }
+    let order_matters = match name {
+        "rsc_order" => constraint.peek("kind") != Some("Serialize"),
+        // Only the first and the last member of a set are kept apart from the neighboring sets.
+        "rsc_colocation" => {
+            set_count > 1 && constraint.peek("score").is_some_and(|score| score.starts_with('-'))
+        }
+        _ => false,
+    };
+    if order_matters && may_be_reordered {
+        report.error(format!(
+            "{}: pcs prints the members of a set sorted by name, so their order is unknown; import the output of \
+             `cibadmin -Q` instead",
+            constraint.place()
+        ));
+        return Ok(None);
+    }
+    Ok(Some(constraint))
+}

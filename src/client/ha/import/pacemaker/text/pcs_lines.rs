@@ -1,0 +1,140 @@
+//! Splits the output of `pcs config` into nested lines, and lines into tokens.
+
+use super::super::element::Element;
+use super::words;
+
+/// Limits recursion. Lines that are indented deeper become siblings.
+const MAX_DEPTH: usize = 16;
+
+/// A line, and the lines that are indented below it.
+#[derive(Debug)]
+pub(super) struct Line {
+    pub number: usize,
+    pub text: String,
+    pub below: Vec<Line>,
+}
+
+/// The number of a line that could not be parsed.
+pub(super) struct Unparsed(pub usize);
+
+#[derive(Debug)]
+pub(super) enum Token {
+    Word(String),
+    /// `name=value` or `(name:value)`.
+    Pair(String, String),
+    /// `(id: name)` or `(name)`.
+    Id(String),
+}
+
+impl Line {
+    /// `Attributes` of `Attributes: a=b`.
+    pub fn head(&self) -> &str {
+        self.text.split_once(':').map_or(&self.text, |(head, _)| head)
+    }
+
+    /// `a=b` of `Attributes: a=b`.
+    pub fn rest(&self) -> &str {
+        self.text.split_once(':').map_or("", |(_, rest)| rest.trim())
+    }
+
+    /// Joins the line with all below it, because pcs wraps long lines.
+    pub fn whole(&self) -> String {
+        self.below.iter().fold(self.text.clone(), |text, line| text + " " + &line.whole())
+    }
+
+    /// Like [`Self::rest`], with all lines below.
+    pub fn whole_rest(&self) -> String {
+        self.below.iter().fold(self.rest().to_owned(), |text, line| text + " " + &line.whole())
+    }
+
+    pub fn unparsed(&self) -> Unparsed {
+        Unparsed(self.number)
+    }
+
+    pub fn element(&self, name: &str) -> Element {
+        Element::new(name, self.number)
+    }
+
+    /// Splits a part of this line into tokens.
+    pub fn tokens(&self, text: &str) -> Result<Vec<Token>, Unparsed> {
+        let mut tokens = Vec::new();
+        let mut words = words(text).ok_or(self.unparsed())?.into_iter();
+        while let Some(word) = words.next() {
+            if let Some(start) = word.text.strip_prefix('(').filter(|_| !word.is_quoted) {
+                let mut inner = start.to_owned();
+                while !inner.ends_with(')') {
+                    inner = inner + " " + &words.next().ok_or(self.unparsed())?.text;
+                }
+                inner.pop();
+                tokens.extend(parenthesized(&inner));
+            } else if let Some((name, value)) = word.pair() {
+                tokens.push(Token::Pair(name.to_owned(), value.to_owned()));
+            } else {
+                tokens.push(Token::Word(word.text));
+            }
+        }
+        Ok(tokens)
+    }
+
+    /// Sets the pairs and the id in `text` as attributes of an element, and returns the other words.
+    pub fn apply(&self, text: &str, element: &mut Element) -> Result<Vec<String>, Unparsed> {
+        Ok(self.tokens(text)?.into_iter().filter_map(|token| token.apply(element)).collect())
+    }
+
+    /// Like [`Self::apply`], for a text that must have no other words.
+    pub fn apply_all(&self, text: &str, element: &mut Element) -> Result<(), Unparsed> {
+        if self.apply(text, element)?.is_empty() { Ok(()) } else { Err(self.unparsed()) }
+    }
+}
+
+impl Token {
+    /// Sets a pair or an id as an attribute. Returns a word.
+    pub fn apply(self, element: &mut Element) -> Option<String> {
+        match self {
+            Self::Word(word) => return Some(word),
+            Self::Pair(name, value) => element.set(&name, &value),
+            Self::Id(id) => element.set("id", &id),
+        }
+        None
+    }
+}
+
+fn parenthesized(text: &str) -> Vec<Token> {
+    let pair = |name: &str, value: &str| Token::Pair(name.to_owned(), value.trim().to_owned());
+    if text.contains('=') {
+        let token = |word: &str| {
+            word.split_once('=').map_or(Token::Word(word.into()), |(name, value)| pair(name, value))
+        };
+        return text.trim_start_matches("Options:").split_whitespace().map(token).collect();
+    }
+    vec![match text.split_once(':') {
+        Some(("id", id)) => Token::Id(id.trim().to_owned()),
+        Some((name, value)) => pair(name, value),
+        None if text == "non-symmetrical" => pair("symmetrical", "false"),
+        None => Token::Id(text.to_owned()),
+    }]
+}
+
+/// Nests lines by their indentation.
+pub(super) fn tree(text: &str) -> Vec<Line> {
+    let mut open: Vec<(usize, Line)> = Vec::new();
+    let mut all = Vec::new();
+    let mut close = |open: &mut Vec<(usize, Line)>| {
+        let Some((_, line)) = open.pop() else { return };
+        match open.last_mut() {
+            Some((_, above)) => above.below.push(line),
+            None => all.push(line),
+        }
+    };
+    for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
+        let indent = line.len() - line.trim_start().len();
+        while open.last().is_some_and(|(last, _)| *last >= indent) || open.len() > MAX_DEPTH {
+            close(&mut open);
+        }
+        open.push((indent, Line { number, text: line.trim().to_owned(), below: Vec::new() }));
+    }
+    while !open.is_empty() {
+        close(&mut open);
+    }
+    all
+}
