@@ -15,7 +15,7 @@ mod entries;
 const MAX_INPUT: usize = 8192;
 
 /// These take milliseconds for an input: a quarter of the inputs will do.
-const SLOW: &[&str] = &["coordinator", "server_config", "queue_lines", "tls_files", "mgs_logs"];
+const SLOW: &[&str] = &["coordinator", "server_config", "queue_lines", "file_list", "tls_files", "mgs_logs"];
 
 struct Random(u64);
 

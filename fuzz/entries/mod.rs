@@ -60,6 +60,7 @@ pub const TARGETS: &[Target] = &[
     ("api_selection", operators::selection),
     ("client_words", operators::words),
     ("queue_lines", operators::queue_lines),
+    ("file_list", operators::file_list),
     ("api_requests", api::requests),
     ("tls_files", settings::tls),
     ("coordinator", coordinator::anything),

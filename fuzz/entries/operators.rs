@@ -2,11 +2,14 @@
 
 use std::io::{BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
 use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use coordinatool::client::connection::{Target, Way};
+use coordinatool::client::files::list::{self, Entry};
 use coordinatool::client::queue::{ITEMS, Queuer, Summary};
 use coordinatool::hsm::event::{Ehlo, Message};
 use coordinatool::ops::{Cookie, FidText, Select};
@@ -20,6 +23,32 @@ pub fn locator(data: &[u8]) {
     assert!(answers.len() + bad.len() <= text.lines().count());
     if let Ok((answers, bad)) = lines::read_json(data) {
         assert!(answers.len() + bad.len() <= data.len());
+    }
+}
+
+/// A file list: NUL-separated names stay as they are, and so does each line that is the name of a file.
+pub fn file_list(data: &[u8]) {
+    let names = |entries: Vec<Entry>| -> Vec<Vec<u8>> {
+        let name = |entry| match entry {
+            Entry::Path(path) => path.as_os_str().as_bytes().to_vec(),
+            other => panic!("{other:?} is not a path"),
+        };
+        entries.into_iter().map(name).collect()
+    };
+    let parts = |end: u8| data.split(|byte| *byte == end).filter(|part| !part.is_empty()).collect::<Vec<_>>();
+    assert_eq!(names(list::parse(data, true, &|_| false).unwrap()), parts(0));
+    let is_utf16 = data.starts_with(b"\xff\xfe") || data.starts_with(b"\xfe\xff");
+    if !is_utf16
+        && !data.contains(&0)
+        && let Ok(entries) = list::parse(data, false, &|_| true)
+    {
+        assert_eq!(names(entries), parts(b'\n'));
+    }
+    let some_exist = |path: &Path| path.as_os_str().len().is_multiple_of(5);
+    for entry in list::parse(data, false, &some_exist).unwrap_or_default() {
+        if let Entry::Refused { line, cause, .. } = entry {
+            assert!((1..=data.len()).contains(&line) && !cause.contains('\n'), "{line}: {cause}");
+        }
     }
 }
 

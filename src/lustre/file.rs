@@ -3,13 +3,14 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use lustreapi_sys::Fid;
-use lustreapi_sys::abi::{HPS_NONE, hsm_user_item};
+use lustreapi_sys::abi::{HS_DIRTY, HSS_SETMASK, HUA_NONE, hsm_state_set, hsm_user_item};
+use lustreapi_sys::ioctl::HSM_STATE_SET;
 use lustreapi_sys::request::{MAX_LEN, UserRequest};
-use rustix::fs::{FileType, Mode, OFlags, fstat};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, StatxFlags, fstat, statx};
 use rustix::io::Errno;
 
 use super::sys;
@@ -68,10 +69,39 @@ pub fn text(error: &io::Error) -> String {
     }
 }
 
-/// Opens what a path leads to, as `lfs hsm_state` does: that restores nothing.
+/// Opens a file or directory for ioctls, as `lfs hsm_state` does. This does not restore a released file.
+///
+/// A regular file that may be written but not read is opened for writing, as `lfs hsm_set` does. That leaves its data, times
+/// and HSM state unchanged.
+pub(super) fn open_for_ioctl(path: &Path, more_flags: OFlags) -> Result<OwnedFd, Errno> {
+    let flags = OFlags::NONBLOCK | OFlags::CLOEXEC | OFlags::NOCTTY | more_flags;
+    match rustix::fs::open(path, flags | OFlags::RDONLY, Mode::empty()) {
+        // NOCTTY with ASYNC is `O_LOV_DELAY_CREATE` (lustre_user.h): a file without OST objects does not get any.
+        Err(Errno::ACCESS) if path.is_file() => {
+            rustix::fs::open(path, flags | OFlags::WRONLY | OFlags::ASYNC, Mode::empty())
+                .map_err(|_| Errno::ACCESS)
+        }
+        opened => opened,
+    }
+}
+
+/// Opens a regular file for ioctls; symbolic links are followed.
 fn open(path: &Path) -> Result<OwnedFd, LookError> {
-    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC | OFlags::NOCTTY;
-    rustix::fs::open(path, flags, Mode::empty()).map_err(|errno| LookError::Open(errno.into()))
+    let file = open_for_ioctl(path, OFlags::empty()).map_err(|errno| match path.metadata() {
+        Ok(metadata) if metadata.is_dir() => LookError::Directory,
+        // Sockets, for example, cannot be opened.
+        Ok(metadata) if !metadata.is_file() => LookError::Special,
+        _ => LookError::Open(errno.into()),
+    })?;
+    // Only the type: the size would cost a query to the OSTs.
+    let about = statx(&file, "", AtFlags::EMPTY_PATH, StatxFlags::TYPE).map(|about| about.stx_mode.into());
+    // Linux has statx(2) from 4.11.
+    let mode = about.or_else(|_| fstat(&file).map(|stat| stat.st_mode));
+    match FileType::from_raw_mode(mode.map_err(|errno| LookError::Ask(errno.into()))?) {
+        FileType::RegularFile => Ok(file),
+        FileType::Directory => Err(LookError::Directory),
+        _ => Err(LookError::Special),
+    }
 }
 
 fn refused(error: io::Error) -> LookError {
@@ -87,14 +117,10 @@ fn refused(error: io::Error) -> LookError {
 /// See [`LookError`].
 pub fn look(path: &Path) -> Result<HsmFile, LookError> {
     let file = open(path)?;
-    let stat = fstat(&file).map_err(|errno| LookError::Ask(errno.into()))?;
-    match FileType::from_raw_mode(stat.st_mode) {
-        FileType::RegularFile => {}
-        FileType::Directory => return Err(LookError::Directory),
-        _ => return Err(LookError::Special),
-    }
     let state = sys::state_get(file.as_fd()).map_err(refused)?;
     let fid = sys::fid_of(file.as_fd()).map_err(refused)?;
+    // After the state, so that a file that shows as restored has the size that the restore gave it.
+    let stat = fstat(&file).map_err(|errno| LookError::Ask(errno.into()))?;
     Ok(HsmFile {
         fid,
         flags: state.hus_states,
@@ -116,7 +142,22 @@ pub fn under_way(path: &Path) -> Result<Option<u64>, LookError> {
         u64::MAX => 0,
         length => length,
     };
-    Ok((action.hca_state != HPS_NONE).then_some(moved))
+    // `hca_state` is HPS_WAITING even if there is no request.
+    Ok((action.hca_action != HUA_NONE).then_some(moved))
+}
+
+/// Marks the archive copy of a file as outdated, as `lfs hsm_set --dirty` does. The file's owner and root may do this.
+pub(crate) fn mark_dirty(path: &Path) -> io::Result<()> {
+    let file = open_for_ioctl(path, OFlags::empty())?;
+    let mut change = hsm_state_set {
+        hss_valid: HSS_SETMASK,
+        hss_archive_id: 0,
+        hss_setmask: HS_DIRTY.into(),
+        hss_clearmask: 0,
+    };
+    // SAFETY: `file` is open, and `change` is the structure that this request reads.
+    let result = unsafe { libc::ioctl(file.as_raw_fd(), HSM_STATE_SET as libc::Ioctl, &raw mut change) };
+    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
 /// How many files one request may have with so many bytes of data: [`MAX_LEN`]. `None` if the data alone is too long.

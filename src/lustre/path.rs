@@ -1,13 +1,20 @@
-//! FIDs of paths, as `lfs path2fid` finds them.
+//! FIDs of paths, as `lfs path2fid` finds them, and the directory through which a file is opened by its FID.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use lustreapi_sys::Fid;
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{Access, OFlags};
+use rustix::io::Errno;
 
+use super::file::open_for_ioctl;
+use super::mount::Mount;
 use super::sys;
+
+/// Below the root of a file system: has an entry for each FID, though it cannot be listed.
+const BY_FID: &str = ".lustre/fid";
 
 /// Why a path has no FID.
 #[derive(Debug, thiserror::Error)]
@@ -48,8 +55,7 @@ fn hint(error: &io::Error) -> &'static str {
 /// # Errors
 /// See [`PathError`].
 pub fn fid_of(path: &Path) -> Result<Fid, PathError> {
-    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOFOLLOW | OFlags::CLOEXEC | OFlags::NOCTTY;
-    let file = rustix::fs::open(path, flags, Mode::empty())
+    let file = open_for_ioctl(path, OFlags::NOFOLLOW)
         .map_err(|errno| PathError::Open { path: path.to_owned(), source: errno.into() })?;
     sys::fid_of(file.as_fd()).map_err(|source| match source.raw_os_error() {
         Some(libc::ENOTTY | libc::EINVAL | libc::ENOSYS | libc::EOPNOTSUPP) => {
@@ -59,9 +65,85 @@ pub fn fid_of(path: &Path) -> Result<Fid, PathError> {
     })
 }
 
+/// Why files cannot be opened by FID.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ByFidError {
+    #[error("no Lustre file system is mounted on this host")]
+    NotMounted,
+    #[error("the file system `{0}` is not mounted on this host")]
+    UnknownName(String),
+    #[error("several Lustre file systems are mounted ({}); select one with --fs NAME", .0.join(", "))]
+    Ambiguous(Vec<String>),
+    #[error("this user may not open files through {}; use paths, or run the command as root", .0.display())]
+    Forbidden(PathBuf),
+    #[error("{} is not available, as on a subdirectory mount; use paths", .0.display())]
+    Unavailable(PathBuf),
+}
+
+/// The `.lustre/fid` directory of the named file system, or of the only one that is mounted.
+///
+/// The same FID usually exists in every file system, so the working directory does not decide between several.
+#[cfg_attr(not(feature = "hsm-client"), allow(dead_code))]
+pub(crate) fn by_fid_directory(fsname: Option<&str>) -> Result<PathBuf, ByFidError> {
+    let table = std::fs::read("/proc/self/mounts").unwrap_or_default();
+    let mut mounts = client_mounts(&String::from_utf8_lossy(&table));
+    // The embedded Lustre is not in the kernel's table.
+    if let Ok(current) = std::env::current_dir()
+        && let Some(root) = current.ancestors().filter(|above| above.join(BY_FID).is_dir()).last()
+        && let Ok(mount) = Mount::open(root, None)
+    {
+        mounts.insert(mount.fsname().to_owned(), root.to_owned());
+    }
+    let directory = select_mount(mounts, fsname)?.join(BY_FID);
+    match rustix::fs::access(&directory, Access::EXEC_OK) {
+        Ok(()) => Ok(directory),
+        Err(Errno::ACCESS | Errno::PERM) => Err(ByFidError::Forbidden(directory)),
+        Err(_) => Err(ByFidError::Unavailable(directory)),
+    }
+}
+
+/// A mount point for each Lustre file system in `/proc/self/mounts`. A mount of the root wins over one of a subdirectory.
+fn client_mounts(table: &str) -> BTreeMap<String, PathBuf> {
+    let mut mounts = BTreeMap::new();
+    for line in table.lines() {
+        let fields: Vec<&str> = line.split(' ').collect();
+        let [source, point, "lustre", ..] = fields[..] else { continue };
+        // The targets of a server have the same type, but a device as their source.
+        let Some((_, path)) = source.rsplit_once(":/") else { continue };
+        let (name, subdirectory) = path.split_once('/').unwrap_or((path, ""));
+        if subdirectory.is_empty() || !mounts.contains_key(name) {
+            mounts.insert(name.to_owned(), PathBuf::from(point.replace("\\040", " ")));
+        }
+    }
+    mounts
+}
+
+fn select_mount(mut mounts: BTreeMap<String, PathBuf>, fsname: Option<&str>) -> Result<PathBuf, ByFidError> {
+    match fsname {
+        Some(name) => mounts.remove(name).ok_or_else(|| ByFidError::UnknownName(name.to_owned())),
+        None if mounts.len() > 1 => Err(ByFidError::Ambiguous(mounts.into_keys().collect())),
+        None => mounts.into_values().next().ok_or(ByFidError::NotMounted),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_fid_needs_one_file_system() {
+        let scratch = "/dev/sdb /mnt/mdt lustre ro 0 0\n\
+            10.0.0.1@tcp:10.0.0.2@tcp:/scratch /mnt/my\\040scratch lustre rw 0 0\n\
+            10.0.0.1@tcp:/scratch/project /project lustre rw 0 0\n\
+            nfs:/home /home nfs rw 0 0\n";
+        let both = format!("{scratch}10.0.1.1@o2ib:/store /store lustre rw 0 0\n");
+        let select = |table: &str, name| select_mount(client_mounts(table), name);
+        assert_eq!(select(scratch, None), Ok("/mnt/my scratch".into()));
+        assert_eq!(select(&both, Some("store")), Ok("/store".into()));
+        assert_eq!(select(&both, None), Err(ByFidError::Ambiguous(vec!["scratch".into(), "store".into()])));
+        assert_eq!(select(&both, Some("home")), Err(ByFidError::UnknownName("home".into())));
+        assert_eq!(select("", None), Err(ByFidError::NotMounted));
+    }
 
     #[test]
     fn what_is_no_lustre_is_told() {

@@ -374,7 +374,7 @@ fn run(arguments: Arguments) -> Result<ExitCode, Failure> {
             return for_each(&files, |client, file| {
                 let (state, hua, offset, length) = client.action(file)?;
                 let current = CurrentAction {
-                    action: if state == abi::HPS_NONE { None } else { Action::from_hua(hua) },
+                    action: Action::from_hua(hua),
                     running: state == abi::HPS_RUNNING,
                     location: Extent { offset, length },
                 };

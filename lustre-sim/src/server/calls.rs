@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{
-    HSS_ARCHIVE_ID, HSS_CLEARMASK, HSS_SETMASK, HUA_RELEASE, LK_FLG_STOP, hsm_user_import, lu_fid,
+    HPS_RUNNING, HPS_WAITING, HSS_ARCHIVE_ID, HSS_CLEARMASK, HSS_SETMASK, HUA_NONE, HUA_RELEASE, LK_FLG_STOP,
+    hsm_user_import, lu_fid,
 };
 use lustreapi_sys::ioctl as num;
 
@@ -124,14 +125,9 @@ impl<'a> Server<'a> {
                 let fid = self.file(fd)?;
                 match self.call(client, Call::StateGet { fid })? {
                     Answer::State(state) => {
-                        let (action, running, location) = self.action(client, fid)?;
-                        let progress = match (action, running) {
-                            (0, _) => 0,
-                            (_, false) => 1,
-                            (_, true) => 2,
-                        };
-                        let words = [state.flags, state.archive_id, progress, action];
-                        Ok((0, words_and_extent(&words, location)))
+                        // Lustre never fills in the `hus_in_progress_*` fields (`mdt_hsm_state_get`, mdt/mdt_hsm.c).
+                        let words = [state.flags, state.archive_id, 0, 0];
+                        Ok((0, words_and_extent(&words, Extent::NONE)))
                     }
                     _ => Err(Errno::PROTO),
                 }
@@ -147,16 +143,7 @@ impl<'a> Server<'a> {
                 };
                 self.done(client, Call::StateSet { fid, set })
             }
-            num::HSM_ACTION => {
-                let fid = self.file(fd)?;
-                let (action, running, location) = self.action(client, fid)?;
-                let state = match (action, running) {
-                    (0, _) => 0,
-                    (_, false) => 1,
-                    (_, true) => 2,
-                };
-                Ok((0, words_and_extent(&[state, if action == 0 { 1 } else { action }], location)))
-            }
+            num::HSM_ACTION => self.action(client, self.file(fd)?),
             num::HSM_IMPORT => self.import(client, fd, &body),
             num::FID2PATH => self.fid2path(&body, fd),
             num::FID2MDTIDX => {
@@ -312,14 +299,15 @@ impl<'a> Server<'a> {
         self.shared.lock().fid_of(fd, None)
     }
 
-    /// `HUA_*` of what is being done to a file (0: nothing), whether it runs, and where.
-    fn action(&self, client: ClientId, fid: Fid) -> Result<(u32, bool, Extent), Errno> {
-        match self.call(client, Call::CurrentAction { fid })? {
-            Answer::Action(current) => {
-                Ok((current.action.map_or(0, Action::hua), current.running, current.location))
-            }
-            _ => Err(Errno::PROTO),
-        }
+    /// The `struct hsm_current_action` of a file. Without a request the state is `HPS_WAITING`, not `HPS_NONE`:
+    /// `mdt_hsm_get_action` (mdt/mdt_hsm_cdt_client.c, 2.15.8) leaves the status at 0, which is `ARS_WAITING`.
+    fn action(&self, client: ClientId, fid: Fid) -> Reply {
+        let Answer::Action(current) = self.call(client, Call::CurrentAction { fid })? else {
+            return Err(Errno::PROTO);
+        };
+        let state = if current.running { HPS_RUNNING } else { HPS_WAITING };
+        let action = current.action.map_or(HUA_NONE, Action::hua);
+        Ok((0, words_and_extent(&[state, action], current.location)))
     }
 
     fn copytool(

@@ -205,7 +205,7 @@ fn action(call: &Call<'_>, io: &mut Session<'_>) -> io::Result<End> {
     each(call.arguments, io, complaint, |client, file| {
         let (state, hua, offset, length) = client.action(file)?;
         let current = CurrentAction {
-            action: if state == abi::HPS_NONE { None } else { Action::from_hua(hua) },
+            action: Action::from_hua(hua),
             running: state == abi::HPS_RUNNING,
             location: Extent { offset, length },
         };

@@ -1,8 +1,9 @@
 //! `archive`, `restore`, `release`, `remove` and `wait`: what users ask of HSM for their files, on any node that has the file
 //! system mounted.
 //!
-//! Lustre itself is asked, through the files: no daemon is needed, and no other right than the files' own. [`list`] says which
-//! files are meant, [`aim`] what may be asked for them, `request` asks, `wait` looks until it is so, `progress` tells.
+//! Lustre itself is asked, through the files: no daemon is needed, and no other right than the files' own. [`list`] reads file
+//! lists, `select` finds the files that need a request, [`operation`] has Lustre's rules for each action, `request` submits the
+//! requests, `wait` polls for their completion, and `progress` reports it.
 
 mod daemon;
 pub mod list;
@@ -10,12 +11,12 @@ pub mod operation;
 pub mod options;
 mod progress;
 mod request;
+mod select;
 mod wait;
 
 #[doc(hidden)]
 pub use operation as aim;
 
-use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -23,7 +24,6 @@ use std::time::{Duration, Instant};
 use lustreapi_sys::Fid;
 use serde::Serialize;
 
-use self::list::Named;
 use self::operation::Aim;
 use self::options::{Files, Patience};
 use self::progress::Amount;
@@ -31,8 +31,8 @@ use super::console::{complain, print};
 use super::hsm::options::{Command, Options, Place};
 use super::hsm::render::count;
 use super::hsm::{Outcome, Run, Stop, print_json};
-use super::text::{one_line, size, span};
-use crate::lustre::file::{self, LookError, Mounts, most_files};
+use super::text::{size, span};
+use crate::lustre::file::{Mounts, most_files};
 
 /// So many questions are under way at the same time: what takes time is the way to the servers.
 const AT_ONCE: usize = 8;
@@ -43,6 +43,8 @@ struct Job<'a> {
     aim: Aim,
     archive_id: u32,
     data: &'a [u8],
+    /// Archive files that have an up-to-date copy, too.
+    force: bool,
     /// Lustre is asked for it; else somebody has done that.
     asks: bool,
     /// How long to wait for the end; `None` for not at all.
@@ -57,6 +59,8 @@ struct Pending {
     fid: Fid,
     size: u64,
     mount: usize,
+    /// Lustre considers its copy up to date, and ignores an archive request until the file is marked dirty.
+    needs_dirty_flag: bool,
     /// Lustre has taken the request.
     asked: bool,
     /// Bytes that were moved when its request was last looked at.
@@ -88,17 +92,27 @@ impl Report {
     /// Tells a failure at once: the rest may take hours.
     fn fail(&mut self, path: &Path, error: impl Into<String>) {
         let failure = Failure { path: path.display().to_string(), error: error.into() };
-        complain(&format!("{}: {}", one_line(&failure.path), failure.error));
+        complain(&format!("{}: {}", shown(path), failure.error));
         self.failures.push(failure);
+    }
+}
+
+/// A path for a message: in quotes and with escapes if it has characters that would be invisible.
+fn shown(path: &Path) -> String {
+    match path.to_str() {
+        Some(text) if text.trim() == text && !text.contains(char::is_control) => text.to_owned(),
+        _ => format!("{path:?}"),
     }
 }
 
 /// Runs a subcommand about files; `None` if it is another one.
 pub fn run(options: &Options) -> Option<Run> {
     let place = &options.place;
-    let new = |aim| Job { aim, archive_id: 0, data: &[], asks: true, wait: None, place };
+    let new = |aim| Job { aim, archive_id: 0, data: &[], force: false, asks: true, wait: None, place };
     let (job, ask) = match &options.command {
-        Command::Archive(options) => (Job { archive_id: options.archive, ..new(Aim::Archive) }, &options.ask),
+        Command::Archive(options) => {
+            (Job { archive_id: options.archive, force: options.force, ..new(Aim::Archive) }, &options.ask)
+        }
         Command::Restore(ask) => (new(Aim::Restore), ask),
         Command::Remove(ask) => (new(Aim::Remove), ask),
         Command::Release(release) if release.mover().is_none() => {
@@ -135,40 +149,14 @@ fn at_once<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<
     results.into_iter().map(|(_, result)| result).collect()
 }
 
-impl Files {
-    /// All files that are meant.
-    fn find(&self, report: &mut Report) -> Result<Vec<Named>, Stop> {
-        let mut found = Vec::new();
-        let lists = self.from_file.iter().chain(self.files.iter().filter(|file| file.as_os_str() == "-"));
-        if lists.clone().filter(|list| list.as_os_str() == "-").count() > 1 {
-            return Err(Stop::Usage("standard input can be read once only".to_owned()));
-        }
-        if self.files.is_empty() && self.from_file.is_empty() {
-            return Err(Stop::Usage("which files? Name them, or a list with --from-file".to_owned()));
-        }
-        for list in lists {
-            found.extend(list::read(list, self.null).map_err(Stop::Failed)?);
-        }
-        for path in self.files.iter().filter(|file| file.as_os_str() != "-") {
-            if self.recursive && path.is_dir() {
-                found.extend(list::below(path, &mut |path, error| report.fail(&path, file::text(&error))));
-            } else {
-                found.push(Named { path: path.clone(), listed: false });
-            }
-        }
-        Ok(found)
-    }
-}
-
 impl Job<'_> {
     fn run(&self, which: &Files, json: bool) -> Run {
         let most = most_files(self.data.len())
             .ok_or_else(|| Stop::Usage("--data: longer than Lustre takes, which is 1649 bytes".to_owned()))?;
         let begun = Instant::now();
         let mut report = Report::default();
-        let named = which.find(&mut report)?;
         let mut mounts = Mounts::default();
-        let mut pending = self.sort(named, &mut mounts, &mut report);
+        let mut pending = self.select(which, &mut mounts, &mut report)?;
         if self.asks {
             self.request(&mounts, most, &mut pending, &mut report);
         }
@@ -199,49 +187,6 @@ impl Job<'_> {
         })
     }
 
-    /// Looks at all files: what is so already, what cannot be, and what is left.
-    fn sort(&self, named: Vec<Named>, mounts: &mut Mounts, report: &mut Report) -> Vec<Pending> {
-        let looks = at_once(&named, |named| file::look(&named.path));
-        let mut pending = Vec::new();
-        // Lists have names twice, and files have several.
-        let mut known = HashSet::new();
-        for (Named { path, listed }, look) in named.into_iter().zip(looks) {
-            // People write comments into lists.
-            let is_comment = path.as_os_str().as_encoded_bytes().starts_with(b"#");
-            let found = look.map_err(|error| match error {
-                LookError::Directory | LookError::Special if listed => report.left_out += 1,
-                LookError::Open(_) if listed && is_comment => report.left_out += 1,
-                LookError::Directory => report.fail(&path, format!("{error}: -r is for the files below it")),
-                _ => report.fail(&path, error.to_string()),
-            });
-            let Ok(found) = found else { continue };
-            let obstacle = self.aim.obstacle(&found, self.archive_id);
-            // A copy in another archive is not the one that is wanted.
-            let elsewhere =
-                self.aim == Aim::Archive && obstacle.is_some() && found.archive_id != self.archive_id;
-            if self.aim.is_reached(found.flags) && !(elsewhere && self.archive_id != 0) {
-                report.already += 1;
-            } else if let Some(obstacle) = obstacle {
-                report.fail(&path, obstacle);
-            } else {
-                match mounts.of(&path, &found) {
-                    Ok(mount) if !known.insert((mount, found.fid)) => {}
-                    Ok(mount) => pending.push(Pending {
-                        path,
-                        fid: found.fid,
-                        size: found.size,
-                        mount,
-                        asked: !self.asks,
-                        moved: 0,
-                        looked: None,
-                    }),
-                    Err(error) => report.fail(&path, file::text(&error)),
-                }
-            }
-        }
-        pending
-    }
-
     fn summary(&self, report: &Report, asked: u64, left: u64, took: Duration) -> String {
         let (verb, done) = self.aim.words();
         let mut parts = Vec::new();
@@ -269,6 +214,13 @@ impl Job<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn invisible_characters_of_a_path_are_shown() {
+        assert_eq!(shown(Path::new("run 7/\u{e4}")), "run 7/\u{e4}");
+        assert_eq!(shown(Path::new("a ")), r#""a ""#);
+        assert_eq!(shown(Path::new("a\rb")), r#""a\rb""#);
+    }
 
     #[test]
     fn results_are_in_order() {

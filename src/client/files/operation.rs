@@ -46,7 +46,7 @@ impl Aim {
     /// Whether a file is as it should be. An MDT sets these flags before it forgets the request.
     pub fn is_reached(self, flags: u32) -> bool {
         match self {
-            Self::Archive => flags & (HS_ARCHIVED | HS_DIRTY) == HS_ARCHIVED,
+            Self::Archive => flags & (HS_ARCHIVED | HS_DIRTY | HS_LOST) == HS_ARCHIVED,
             Self::Restore => flags & HS_RELEASED == 0,
             Self::Release => flags & HS_RELEASED != 0,
             Self::Remove => flags & (HS_ARCHIVED | HS_EXISTS) == 0,
@@ -60,6 +60,10 @@ impl Aim {
             Self::Archive if is(HS_EXISTS) && archive_id != 0 && archive_id != file.archive_id => {
                 return Some(format!("has a copy in archive {} already: remove that first", file.archive_id));
             }
+            Self::Archive if is(HS_RELEASED) && is(HS_LOST) => {
+                "is lost: its copy is missing from the archive, and Lustre has no data to archive again"
+            }
+            Self::Archive if is(HS_RELEASED) => "is released: restore it before archiving it again",
             Self::Archive if is(HS_NOARCHIVE) => {
                 "is marked not to be archived (lfs hsm_clear --noarchive ends that)"
             }
@@ -80,14 +84,19 @@ impl Aim {
     /// What an error of Lustre means.
     pub fn refusal(self, errno: i32) -> String {
         let why = match (errno, self) {
-            (libc::EAGAIN, _) => "the HSM coordinator of its MDT is disabled or stopping (mdt.*.hsm_control)",
+            // `mdt_hsm_add_actions` (mdt/mdt_hsm_cdt_client.c, 2.15.8). A disabled coordinator does accept requests.
+            (libc::EAGAIN, Self::Archive | Self::Remove | Self::Restore) => {
+                "the HSM coordinator of its MDT is stopped or still starting (see mdt.*.hsm_control on the MDS)"
+            }
             // `hsm_action_permission` (mdt/mdt_hsm_cdt_client.c): only restores, unless the parameters say more.
             (libc::EPERM, Self::Archive | Self::Remove | Self::Restore) => {
                 "Lustre does not let this user ask for it: mdt.*.hsm.user_request_mask, group_request_mask and \
                  other_request_mask say what users may"
             }
+            // The flags were checked before, which leaves the comparison of data versions in `mdt_hsm_release`.
             (libc::EPERM, Self::Release) => {
-                "Lustre does not release it: it was changed, or is another user's"
+                "cannot be released: its data version changed after it was archived, for example by `lfs mirror \
+                 extend` or `split`. Run `coordinatool-client archive --force` on it, then release it"
             }
             // `mdt_hsm_request` (mdt/mdt_hsm.c).
             (libc::EACCES, _) => "it may not be written, or the nodemap of this host does not allow hsm_ops",
@@ -112,7 +121,8 @@ mod tests {
             (HS_EXISTS | HS_ARCHIVED, "==++"),
             (HS_EXISTS | HS_ARCHIVED | HS_DIRTY, "+=-+"),
             (HS_EXISTS | HS_ARCHIVED | HS_RELEASED, "=+=-"),
-            (HS_EXISTS | HS_ARCHIVED | HS_RELEASED | HS_LOST, "=-=-"),
+            (HS_EXISTS | HS_ARCHIVED | HS_RELEASED | HS_LOST, "--=-"),
+            (HS_EXISTS | HS_ARCHIVED | HS_LOST, "+=-+"),
             (HS_NOARCHIVE, "-=-="),
             (HS_EXISTS | HS_ARCHIVED | HS_NORELEASE, "==-+"),
         ];

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use lustreapi_sys::Fid;
 
 use super::operation::Aim;
 use crate::client::hsm::options::{MoverOptions, Plain};
@@ -15,16 +16,16 @@ const FILES: &str = "Which files";
 /// Which files.
 #[derive(Debug, Clone, Default, Args)]
 pub struct Files {
-    /// Files; `-` reads a list of them from standard input
+    /// Paths or FIDs; `-` reads a list of them from standard input
     #[arg(value_name = "FILE")]
     pub files: Vec<PathBuf>,
-    /// Files of this list, one a line, as `find` prints them; `-` for standard input
+    /// Files of this list: one path or FID per line, or the output of `lfs hsm_state` or `rbh-report`; `-` for standard input
     #[arg(long, value_name = "LIST", help_heading = FILES)]
     pub from_file: Vec<PathBuf>,
     /// Names in lists end with a NUL (find -print0), also where a list has only one
     #[arg(short = '0', long, help_heading = FILES)]
     pub null: bool,
-    /// Also all files below directories that are named
+    /// Include all files below directories, whether named here or in a list
     #[arg(short, long, help_heading = FILES)]
     pub recursive: bool,
 }
@@ -69,6 +70,9 @@ pub struct ArchiveOptions {
     /// To this archive [default: that of the file's copy, or the MDT's default]
     #[arg(short = 'A', long, value_name = "ID", default_value_t = 0, hide_default_value = true)]
     pub archive: u32,
+    /// Make a new copy even if Lustre considers the existing one up to date
+    #[arg(long)]
+    pub force: bool,
 }
 
 /// `wait`.
@@ -105,6 +109,9 @@ impl ReleaseOptions {
         let Files { files, from_file, recursive, .. } = &self.which;
         let [name] = files.as_slice() else { return None };
         let mover = name.to_str().filter(|name| !name.contains('/') && *name != "-")?;
+        if mover.parse::<Fid>().is_ok() {
+            return None;
+        }
         let is_file = || crate::lustre::file::look(Path::new(mover)).is_ok();
         let is_mover = from_file.is_empty() && !recursive && !is_file();
         is_mover.then(|| MoverOptions { mover: mover.to_owned(), plain: self.plain })
@@ -124,7 +131,7 @@ mod tests {
         assert_eq!(release(&["mover1"]), Some("mover1".to_owned()));
         // A file here, though not of a Lustre.
         assert_eq!(release(&["Cargo.toml"]), Some("Cargo.toml".to_owned()));
-        for files in [&["./mover1"][..], &["/a"], &["a", "b"], &["-"], &[]] {
+        for files in [&["./mover1"][..], &["/a"], &["a", "b"], &["-"], &["[0x200000401:0x1:0x0]"], &[]] {
             assert_eq!(release(files), None, "{files:?}");
         }
     }

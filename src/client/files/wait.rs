@@ -5,17 +5,22 @@
 
 use std::time::{Duration, Instant};
 
+use lustreapi_sys::abi::HS_DIRTY;
+
+use super::operation::Aim;
 use super::options::Patience;
 use super::progress::{Amount, Progress};
 use super::{Job, Pending, Report, at_once, daemon};
-use crate::lustre::file::{self, LookError, Mounts};
+use crate::lustre::file::{self, HsmFile, LookError, Mounts};
 
 /// The shortest pause between two rounds.
 const SHORTEST: Duration = Duration::from_millis(250);
 /// The longest.
 const LONGEST: Duration = Duration::from_secs(60);
-/// A pause is so many times as long as the round before: the servers have other things to do.
-const REST: u32 = 10;
+/// A pause lasts up to this many times as long as the previous round, to limit the load on the servers.
+const PAUSE_PER_ROUND: u32 = 10;
+/// A pause lasts at most the time waited so far divided by this, so that completion is noticed soon.
+const WAITED_PER_PAUSE: u32 = 10;
 /// How long a round may ask for requests.
 const FOR_REQUESTS: Duration = Duration::from_millis(200);
 
@@ -55,7 +60,7 @@ impl Job<'_> {
             if left.is_zero() {
                 break;
             }
-            std::thread::sleep((round.elapsed() * REST).clamp(SHORTEST, LONGEST).min(left));
+            std::thread::sleep(pause(round.elapsed(), begun.elapsed()).min(left));
         }
         progress.end();
     }
@@ -74,18 +79,38 @@ impl Job<'_> {
         let in_time = || end.is_none_or(|end| Instant::now() < end);
         let looks = at_once(pending, |file| in_time().then(|| file::look(&file.path)));
         let mut looks = looks.into_iter();
-        pending.retain(|file| match looks.next() {
-            Some(Some(Ok(found))) if self.aim.is_reached(found.flags) => {
-                report.done.add(file.size);
-                false
+        pending.retain(|file| {
+            match looks.next().flatten().and_then(|look| self.outcome(file, look)) {
+                None => return true,
+                Some(Ok(())) => report.done.add(file.size),
+                Some(Err(why)) => report.fail(&file.path, why),
             }
-            Some(Some(Err(error))) if is_gone(&error) => {
-                report.fail(&file.path, "was deleted while its request was under way");
-                false
-            }
-            // Whatever else is wrong may pass.
-            _ => true,
+            false
         });
+    }
+
+    /// The result for a file, given its current state; `None` while it is open.
+    fn outcome(&self, file: &Pending, look: Result<HsmFile, LookError>) -> Option<Result<(), String>> {
+        let found = match look {
+            Ok(found) => found,
+            Err(error) => return permanent_error(&error).map(Err),
+        };
+        if found.fid != file.fid {
+            return Some(Err("was replaced by another file while its request was under way".to_owned()));
+        }
+        let shows_old_copy = file.needs_dirty_flag && !file.asked;
+        if shows_old_copy || !self.aim.is_reached(found.flags) {
+            return None;
+        }
+        // Lustre accepts a restored copy of any length. A dirty file has been written to since.
+        if self.aim == Aim::Restore && found.size != file.size && found.flags & HS_DIRTY == 0 {
+            return Some(Err(format!(
+                "was restored with {} bytes, but had {} bytes while released: its copy in the archive is damaged, \
+                 unless a program is writing to the file",
+                found.size, file.size
+            )));
+        }
+        Some(Ok(()))
     }
 
     /// Looks for the requests of some files, those first that were not looked at for longest. Without one, and still not as it
@@ -128,6 +153,45 @@ impl Job<'_> {
     }
 }
 
-fn is_gone(error: &LookError) -> bool {
-    matches!(error, LookError::Open(_)) && matches!(error.errno(), Some(libc::ENOENT | libc::ESTALE))
+/// The message for an error that ends the wait for a file. `None` for one that may pass, as during the recovery of a server.
+fn permanent_error(error: &LookError) -> Option<String> {
+    match (error, error.errno()) {
+        (LookError::Open(_), Some(libc::ENOENT | libc::ESTALE | libc::ENOTDIR)) => {
+            Some("was deleted or renamed while its request was under way".to_owned())
+        }
+        (LookError::Open(_) | LookError::Ask(_), Some(libc::EACCES | libc::EPERM | libc::ELOOP))
+        | (LookError::Directory | LookError::Special | LookError::NotLustre, _) => {
+            Some(format!("cannot be checked any more: {error}"))
+        }
+        (LookError::Open(_) | LookError::Ask(_), _) => None,
+    }
+}
+
+/// How long to sleep after a round of queries that took `round`, when the command has run for `waited`.
+fn pause(round: Duration, waited: Duration) -> Duration {
+    (round * PAUSE_PER_ROUND).min(waited / WAITED_PER_PAUSE).clamp(SHORTEST, LONGEST)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pause_adds_at_most_a_tenth_to_the_wait() {
+        let pause_ms =
+            |round, waited| pause(Duration::from_millis(round), Duration::from_millis(waited)).as_millis();
+        assert_eq!(pause_ms(2000, 5000), 500, "a slow round early in the wait");
+        assert_eq!(pause_ms(2000, 3_600_000), 20_000, "a long wait spares the servers");
+        assert_eq!(pause_ms(1, 3_600_000), 250);
+        assert_eq!(pause_ms(100_000, 3_600_000), 60_000);
+    }
+
+    #[test]
+    fn only_errors_that_may_pass_are_waited_out() {
+        let ends =
+            |errno| permanent_error(&LookError::Open(std::io::Error::from_raw_os_error(errno))).is_some();
+        assert!(ends(libc::ENOENT) && ends(libc::EACCES));
+        assert!(!ends(libc::EIO) && !ends(libc::ESHUTDOWN));
+        assert!(permanent_error(&LookError::NotLustre).is_some());
+    }
 }

@@ -1,13 +1,15 @@
-//! The files that are meant: words of the command line, and lists as `find` and people save them.
+//! File lists, and the files below a directory.
 
-use std::borrow::Cow;
-use std::ffi::OsStr;
+mod hints;
+mod parse;
+mod spelling;
+mod table;
+
 use std::fs::File;
 use std::io;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use crate::config::decode;
+pub use self::parse::{Entry, ListError, parse};
 use crate::system::files::read_up_to;
 
 /// The longest list, in bytes: ten million paths of a hundred.
@@ -22,11 +24,22 @@ pub struct Named {
     pub listed: bool,
 }
 
-/// Reads a list; `-` is standard input.
+/// Reads the paths of a list; `-` is standard input.
 ///
 /// # Errors
-/// Says why it cannot be read.
+/// If the list cannot be read, or has a line that is not a path.
 pub fn read(path: &Path, null: bool) -> Result<Vec<Named>, String> {
+    let named = |entry| match entry {
+        Entry::Path(path) => Some(Ok(Named { path, listed: true })),
+        Entry::Comment => None,
+        Entry::Fid(fid) => Some(Err(format!("{}: {fid} is a FID, not a path", path.display()))),
+        Entry::Refused { line, cause, .. } => Some(Err(format!("{}:{line}: {cause}", path.display()))),
+    };
+    entries(path, null)?.into_iter().filter_map(named).collect()
+}
+
+/// Reads a list; `-` is standard input.
+pub(super) fn entries(path: &Path, null: bool) -> Result<Vec<Entry>, String> {
     let content = match path.as_os_str() == "-" {
         true => read_up_to(io::stdin(), MAX_LIST + 1),
         false => File::open(path).and_then(|file| read_up_to(file, MAX_LIST + 1)),
@@ -35,26 +48,16 @@ pub fn read(path: &Path, null: bool) -> Result<Vec<Named>, String> {
     if content.len() as u64 > MAX_LIST {
         return Err(format!("the list {} is longer than 1 GiB: hand it in in parts", path.display()));
     }
-    Ok(names(&content, null).map(|path| Named { path, listed: true }).collect())
+    parse(&content, null, &may_exist)
+        .map_err(|error| format!("cannot read the list {}: {error}", path.display()))
 }
 
-/// The names of a list: each ends with a NUL if there is one, or if told so, else with a line.
-fn names(content: &[u8], null: bool) -> impl Iterator<Item = PathBuf> {
-    let content = match decode(content) {
-        Cow::Owned(text) => text,
-        Cow::Borrowed(text) => text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text).to_vec(),
-    };
-    let end = if null || content.contains(&0) { 0 } else { b'\n' };
-    let filled = |name: &&[u8]| !name.is_empty() && *name != b"\r";
-    // Saved by Windows, not a name that ends so.
-    let returns =
-        end == b'\n' && content.split(|byte| *byte == end).filter(filled).all(|l| l.ends_with(b"\r"));
-    let of = move |name: &[u8]| {
-        let name = if returns { name.strip_suffix(b"\r").unwrap_or(name) } else { name };
-        PathBuf::from(OsStr::from_bytes(name))
-    };
-    let found: Vec<PathBuf> = content.split(|byte| *byte == end).filter(filled).map(of).collect();
-    found.into_iter()
+/// False only if it is certain that nothing has this name. After any other error the name must not be replaced by a similar one.
+pub(super) fn may_exist(path: &Path) -> bool {
+    use io::ErrorKind::{InvalidFilename, NotADirectory, NotFound};
+    !path
+        .symlink_metadata()
+        .is_err_and(|error| matches!(error.kind(), NotFound | NotADirectory | InvalidFilename))
 }
 
 /// All files below a directory. What cannot be read is told to `failed`.
@@ -85,22 +88,6 @@ pub fn below(directory: &Path, failed: &mut dyn FnMut(PathBuf, io::Error)) -> Ve
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn lists_are_read_as_they_are_saved() {
-        let read = |content: &[u8], null| {
-            names(content, null).map(|path| path.display().to_string()).collect::<Vec<_>>()
-        };
-        assert_eq!(read(b"a b\n\n/c\\d\n#e", false), ["a b", "/c\\d", "#e"]);
-        assert_eq!(read(b"a\nb\0c\0", false), ["a\nb", "c"], "find -print0");
-        assert_eq!(read(b"a\nb", true), ["a\nb"]);
-        assert_eq!(read(b"\xef\xbb\xbfa\r\nb\r\n\r\n", false), ["a", "b"]);
-        assert_eq!(read(b"a\r\nb\n", false), ["a\r", "b"], "a name that ends so");
-        let wide: Vec<u8> =
-            [0xfeff].into_iter().chain("a\r\n\u{e4}\r\n".encode_utf16()).flat_map(u16::to_le_bytes).collect();
-        assert_eq!(read(&wide, false), ["a", "\u{e4}"]);
-        assert_eq!(read(b"", false), [""; 0]);
-    }
 
     #[test]
     fn directories_are_gone_through() {

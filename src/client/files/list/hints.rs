@@ -1,0 +1,45 @@
+//! Explanations for a line that names no file.
+
+use super::parse::Exists;
+use super::spelling::{as_path, trimmed};
+
+/// Limits the lookups for one line.
+const MAX_WORDS: usize = 32;
+
+/// Why a name may be meant for a file that exists. `None` if the file is simply missing.
+pub(super) fn cause(name: &[u8], exists: Exists<'_>) -> Option<String> {
+    let cause = if name.contains(&0x1b) {
+        "the line contains terminal colour codes; produce the list with --color=never"
+    } else if name.starts_with(b"[0x") && !name.contains(&b'/')
+        || name.starts_with(b"0x") && name.contains(&b':')
+    {
+        "a FID must be alone on its line and have the form [0x200000401:0x1:0x0]"
+    } else if let Some(word) = existing_word(name, exists) {
+        return Some(format!(
+            "the line contains the name {:?} and other text; write one name per line, or a table with a `path` column",
+            as_path(word)
+        ));
+    } else if name.starts_with(b"~") || name.contains(&b'$') {
+        "`~` and variables are not expanded in a list"
+    } else if name.iter().any(|byte| b"*?".contains(byte)) {
+        "wildcards are not expanded in a list"
+    } else if name.starts_with(b"file:/") {
+        "write a path, not a URL"
+    } else if name.contains(&b'\\') {
+        "a backslash is neither a separator nor an escape in a list"
+    } else if [name.first(), name.last()].iter().any(|end| matches!(end, Some(b'"' | b'\''))) {
+        "a quote is not closed"
+    } else if str::from_utf8(name).is_err() {
+        "the line is not UTF-8; the list may be saved in another encoding than the file names"
+    } else {
+        return None;
+    };
+    Some(cause.to_owned())
+}
+
+/// The longest word of a line that names a file, as in the output of `ls -l` or `du`.
+fn existing_word<'a>(line: &'a [u8], exists: Exists<'_>) -> Option<&'a [u8]> {
+    let words = line.split(|byte| b" \t,;:|\"'".contains(byte)).map(trimmed);
+    let words = words.filter(|word| !word.is_empty() && word.len() < line.len()).take(MAX_WORDS);
+    words.filter(|word| exists(as_path(word))).max_by_key(|word| word.len())
+}
