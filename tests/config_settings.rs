@@ -147,7 +147,7 @@ fn all_keys_of_c_are_read() {
     assert_eq!(s.reporting_dir.as_deref(), Some(".reporting"));
     assert_eq!(s.hsm.reporting_hint.as_deref(), Some("cr="));
     assert_eq!(s.hsm.reporting_interval, Duration::from_secs(1));
-    assert!(loaded.notes.iter().all(|note| matches!(note, Note::Info(_))), "{:?}", loaded.notes);
+    assert_eq!(warnings(file), [format!("{CONF}:5: skipping archive_on_hosts `tag=none` without hosts")]);
 }
 
 #[test]
@@ -220,6 +220,45 @@ fn bad_values_name_file_line_key_and_what_would_be_right() {
     let two = error(&["/mnt"], &[("COORDINATOOL_CLIENT_GRACE", "x")], "verbose a\nredis_port b\n");
     assert_eq!(two.lines().count(), 3, "{two}");
     assert!(two.contains("COORDINATOOL_CLIENT_GRACE: `x`"), "{two}");
+}
+
+#[test]
+fn lines_that_are_easily_misread_are_warnings() {
+    for (file, want) in [
+        ("host a\nhost b\n", "2: host: this line replaces `a` of line 1; for several hosts write `host a,b`"),
+        ("max_archive 3\n\nMax_Archive 4\n", "3: max_archive: this line replaces `3` of line 1"),
+        ("archive_on_hosts tag=a m1\narchive_on_hosts tag=a m2\n", "all movers of a tag on one line"),
+        ("archive_on_hosts \"tag=a\" m1\n", "the quotes in `\"tag=a\"` are part of the value"),
+        ("client_id \u{201c}m1\u{201d}\n", "quotes"),
+        ("locator command /bin/locate 'a b'\n", "quotes"),
+        ("archive_on_hosts tag=a,m1,m2\n", "without hosts"),
+        ("archive_on_hosts tag=a m1 \\\n", "cannot be continued"),
+        ("archive_on_hosts tag=a m1 // tape\n", "only `#` after a blank begins a comment"),
+        ("archive_on_hosts tag=a m1#tape\n", "`#` included"),
+        ("archive_on_hosts tag=a: m1\n", "the `:` is part of `tag=a:`"),
+        ("archive_on_hosts tag=* m1\n", "not as a pattern"),
+        ("limit_mover mover* max=3\n", "not as a pattern"),
+        ("state_dir /var/lib/hsm;\n", "all of `/var/lib/hsm;` is the value"),
+        ("client_id $HOSTNAME\n", "not expanded"),
+        ("redis_host a b\n", "one name"),
+        ("archive_id 1,010\n", "`010` begins with 0, so it is octal and means 8"),
+        ("limit_user 01000 max=3\n", "means 512"),
+        ("limit_mover 010 max=020\n", "means 16"),
+    ] {
+        let got = warnings(file);
+        assert!(got.len() == 1 && got[0].contains(want), "{file}: {got:?}");
+    }
+    let got = settings(&["/mnt"], &[], "host a\nhost b\narchive_id 010\narchive_on_hosts \"t\" m1\n");
+    assert_eq!((got.host.as_str(), &got.hsm.archive_ids[..]), ("b", &[8][..]), "as in the C version");
+    assert_eq!(got.hsm.host_mappings[0].tag, "\"t\"");
+}
+
+#[test]
+fn ordinary_lines_are_no_warnings() {
+    let file = "host a\nhost a\nport 05123\narchive_id 1\narchive_id 07\nredis_host \"\"\nclient_id 010\n\
+        archive_on_hosts tag=a m[08-11]\narchive_on_hosts tag=b 010\nlimit_user * max=3 bytes=010G\n\
+        limit_hint tag=* max=3\nreconcile_command ssh mds 'lctl get_param $X;'\nsettle_ms 0x10\n";
+    assert_eq!(warnings(file), [""; 0]);
 }
 
 #[test]

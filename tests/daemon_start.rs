@@ -135,6 +135,13 @@ fn a_name_server_that_is_away_is_waited_for() {
     let daemon = Daemon::start(directory.path(), &["--store", "none"], "no name server answers");
     assert!(daemon.line("no name server answers").contains("`coordinatool`"), "{:?}", daemon.log);
     assert!(std::net::TcpStream::connect("127.0.0.1:5123").is_err(), "the name may be another host's");
+    let (code, said) = check(directory.path(), b"store none\n");
+    assert_eq!(code, Some(1), "{said}");
+    assert!(
+        said.contains("the daemon cannot start: no name server answers") && said.contains("/etc/hosts"),
+        "{said}"
+    );
+    assert_eq!(check(directory.path(), b"store none\nhost 127.0.0.1\n").0, Some(0));
 }
 
 /// `timeout` sends its signal to the daemon and to the whole group (coreutils timeout.c); a second one would end it at once.

@@ -98,6 +98,12 @@ fn host(name: &str, found: &mut Vec<Finding>) -> String {
                 ));
                 return host.to_owned();
             }
+            None if matches!(error.kind(), LookupErrorKind::Again) => {
+                found.push(wrong(
+                    "host",
+                    format!("the daemon cannot start: {}", listener::no_name_server(name)),
+                ));
+            }
             None => found.push(unknown("host", name, "port", &error)),
         },
     }

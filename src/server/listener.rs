@@ -43,14 +43,31 @@ pub fn hosts(configured: &str) -> io::Result<String> {
         }
         match look_up(name, None, true) {
             Ok(_) => Ok(name),
-            Err(error) => config::instead_of(name, error.error_num()).ok_or_else(|| unresolved(name, error)),
+            Err(error) => {
+                config::instead_of(name, error.error_num()).ok_or_else(|| unresolved(name, name, error))
+            }
         }
     });
     Ok(meant.collect::<io::Result<Vec<_>>>()?.join(","))
 }
 
-fn unresolved(what: &str, error: LookupError) -> io::Error {
-    io::Error::new(io::ErrorKind::NotFound, format!("cannot resolve {what}: {}", io::Error::from(error)))
+fn unresolved(host: &str, what: &str, error: LookupError) -> io::Error {
+    let text = match error.kind() {
+        LookupErrorKind::Again => no_name_server(host),
+        _ => format!("cannot resolve {what}: {}", io::Error::from(error)),
+    };
+    io::Error::new(io::ErrorKind::NotFound, text)
+}
+
+/// The message for a `host` that cannot be resolved because no name server answers.
+pub(super) fn no_name_server(host: &str) -> String {
+    let default =
+        if host.eq_ignore_ascii_case(config::DEFAULT_HOST) { ", the default of `host`" } else { "" };
+    format!(
+        "no name server answers for `{host}`{default}. Add the name to /etc/hosts, or set `host` to an address \
+         (`host {}` serves only movers on this host)",
+        config::THIS_HOST
+    )
 }
 
 /// Binds the first address of `host` that can be bound and listens. `host` may be several names, separated by commas. `what` is
@@ -121,7 +138,7 @@ pub fn close_others(inherited: &mut Inherited) {
 /// # Errors
 /// Names what nobody knows.
 fn resolve(host: &str, port: &str) -> io::Result<Vec<SocketAddr>> {
-    look_up(host, Some(port), true).map_err(|error| unresolved(&format!("{host}:{port}"), error))
+    look_up(host, Some(port), true).map_err(|error| unresolved(host, &format!("{host}:{port}"), error))
 }
 
 /// Asks the system's resolver, and again for half a minute while no name server answers, if `patient`.
@@ -142,10 +159,7 @@ pub(super) fn look_up(host: &str, port: Option<&str>, patient: bool) -> Result<V
             return Err(error);
         }
         if tries == 1 {
-            tracing::warn!(
-                "no name server answers for `{host}`, trying again for 30 s (`host` may be an address, such as {})",
-                config::THIS_HOST
-            );
+            tracing::warn!("{}; retrying for 30 s", no_name_server(host));
         }
         std::thread::sleep(Duration::from_secs(1));
     }

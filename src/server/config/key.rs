@@ -56,7 +56,7 @@ impl Loader {
             }
             "archive_on_hosts" | "archive_on_hosts_ch" => {
                 let Some(mapping) = host_mapping(value, key == "archive_on_hosts_ch")? else {
-                    self.notes.push(Note::Info(format!("{place}: skipping {key} `{value}` without hosts")));
+                    self.notes.push(Note::Warn(format!("{place}: skipping {key} `{value}` without hosts")));
                     return Ok(());
                 };
                 let names = mapping.hosts.iter().chain(Some(&mapping.tag).filter(|tag| tag.starts_with('=')));

@@ -1,5 +1,6 @@
 //! What the daemon is to do: command line, environment, file and defaults put together.
 
+mod doubts;
 mod key;
 pub(in crate::server) mod movers;
 mod scheduling;
@@ -140,6 +141,7 @@ impl Loader {
                 return self.problem(&shown, format!("cannot read the configuration file: {error}"));
             }
         };
+        let mut earlier = doubts::EarlierLines::default();
         for line in config::lines(&config::decode(&text)) {
             let place = format!("{shown}:{}", line.number);
             let (name, value) = match line.kind {
@@ -154,21 +156,24 @@ impl Loader {
                 self.notes.push(Note::Warn(format!("{place}: {}", config::unknown_key(name, Owner::Server))));
                 continue;
             };
-            if key.owner == Owner::Client {
-                continue;
-            }
             if value.is_empty() && !key.may_be_empty {
                 let text = format!("{place}: skipping `{name}`, which has no value");
                 self.notes.push(Note::Warn(text));
                 continue;
             }
-            match self.set(key.name, value, &place) {
-                Ok(()) if self.problems.is_empty() => {
+            if key.owner != Owner::Client {
+                if let Err(message) = self.set(key.name, value, &place) {
+                    self.problem(&place, format!("{}: {message}", key.name));
+                    continue;
+                }
+                if self.problems.is_empty() {
                     self.notes.push(Note::Info(format!("{place}: {} set to '{value}'", key.name)));
                 }
-                Ok(()) => {}
-                Err(message) => self.problem(&place, format!("{}: {message}", key.name)),
             }
+            let doubts =
+                [doubts::of_value(key.name, value), earlier.replaced_by(line.number, key.name, value)];
+            let warning = |doubt| Note::Warn(format!("{place}: {}: {doubt}", key.name));
+            self.notes.extend(doubts.into_iter().flatten().map(warning));
         }
     }
 

@@ -29,7 +29,7 @@ pub(in crate::server) fn names(text: &str) -> Result<Vec<String>, String> {
 
 /// What is more likely a slip than a part of a name.
 pub(in crate::server) fn doubt(name: &str) -> Option<String> {
-    let odd = name.find(['=', '"', '\'', ';', '<', '>', '(', ')'])?;
+    let odd = name.find(['=', '"', '\'', ';', '<', '>', '(', ')', '#'])?;
     let sign = &name[odd..=odd];
     Some(format!("`{name}` is taken for a name, `{sign}` included"))
 }

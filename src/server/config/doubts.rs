@@ -1,0 +1,132 @@
+//! Warnings about lines that are valid, but probably mean something other than their author intended.
+//!
+//! The meaning of a line stays that of the C version. The keys of movers are checked too, because they share the file.
+
+use std::collections::BTreeMap;
+
+/// Keys whose value is split into words as by a shell.
+const SHELL_QUOTED: [&str; 2] = ["reconcile_command", "restore_ahead"];
+/// Keys whose lines all count. Their parsers reject contradictions.
+const CUMULATIVE: [&str; 5] = ["archive_id", "role", "limit_mover", "limit_hint", "limit_user"];
+/// Keys with one value for each first word.
+const ONE_PER_FIRST_WORD: [&str; 4] =
+    ["archive_on_hosts", "archive_on_hosts_ch", "priority_weight", "share_weight"];
+/// Keys whose value is one name, although their parsers accept blanks in it.
+const ONE_WORD: [&str; 5] = ["client_id", "redis_host", "redis_user", "reporting_hint", "tls_server_name"];
+/// Keys whose value may consist of digits, but is text or always decimal.
+const NEVER_OCTAL: [&str; 17] = [
+    "host",
+    "port",
+    "tls_port",
+    "metrics_listen",
+    "api_listen",
+    "record_max_size",
+    "restore_ahead_bytes",
+    "fsname",
+    "client_id",
+    "api_group",
+    "api_read_group",
+    "local_group",
+    "redis_user",
+    "redis_namespace",
+    "reporting_dir",
+    "reporting_hint",
+    "bulk_hint",
+];
+const QUOTES: [char; 6] = ['"', '\'', '\u{201c}', '\u{201d}', '\u{2018}', '\u{2019}'];
+
+/// The settings that a file has made so far, with their line numbers and values.
+#[derive(Debug, Default)]
+pub(super) struct EarlierLines(BTreeMap<(&'static str, String), (usize, String)>);
+
+impl EarlierLines {
+    /// Records a line. Returns a warning if it replaces another value of an earlier line.
+    pub(super) fn replaced_by(&mut self, line: usize, key: &'static str, value: &str) -> Option<String> {
+        if CUMULATIVE.contains(&key) {
+            return None;
+        }
+        let first_word = value.split_whitespace().next().filter(|_| ONE_PER_FIRST_WORD.contains(&key));
+        let setting = (key, first_word.unwrap_or_default().to_owned());
+        let (earlier_line, earlier) = self.0.insert(setting, (line, value.to_owned()))?;
+        let advice = match key {
+            "host" => format!("; for several hosts write `host {earlier},{value}`"),
+            "archive_on_hosts" | "archive_on_hosts_ch" => "; name all movers of a tag on one line".to_owned(),
+            _ => String::new(),
+        };
+        (earlier != value).then(|| format!("this line replaces `{earlier}` of line {earlier_line}{advice}"))
+    }
+}
+
+/// A warning about syntax that other configuration formats interpret and this one does not.
+pub(super) fn of_value(key: &str, value: &str) -> Option<String> {
+    if value.ends_with('\\') {
+        return Some("the `\\` is part of the value: a line cannot be continued".to_owned());
+    }
+    if SHELL_QUOTED.contains(&key) || (key, value) == ("redis_host", "\"\"") {
+        return None;
+    }
+    let words: Vec<&str> = value.split_whitespace().collect();
+    let is_quoted = |word: &&&str| word.starts_with(QUOTES) || word.ends_with(QUOTES);
+    if let Some(word) = words.iter().find(is_quoted) {
+        return Some(format!("the quotes in `{word}` are part of the value; remove them"));
+    }
+    if value.ends_with(';')
+        || words.iter().skip(1).any(|word| word.starts_with(';') || word.starts_with("//"))
+    {
+        return Some(format!("all of `{value}` is the value: only `#` after a blank begins a comment"));
+    }
+    if value.contains('$') || value.starts_with('~') {
+        return Some(format!("`{value}` is used literally: variables and `~` are not expanded"));
+    }
+    if ONE_WORD.contains(&key) && words.len() > 1 {
+        return Some(format!("`{value}` is used as one name, blanks included"));
+    }
+    pattern(key, &words).or_else(|| octal(key, &words))
+}
+
+/// Tags and names of movers are compared literally.
+fn pattern(key: &str, words: &[&str]) -> Option<String> {
+    let names = match key {
+        "archive_on_hosts" | "archive_on_hosts_ch" => words,
+        "limit_mover" | "role" | "share_weight" => words.get(..1)?,
+        _ => return None,
+    };
+    if let Some(name) = names.iter().find(|name| name.contains(['*', '?', '{'])) {
+        return Some(format!(
+            "`{name}` is used literally, not as a pattern; a range of movers is written mover[0-3]"
+        ));
+    }
+    let name = names.iter().find(|name| name.ends_with(':'))?;
+    Some(format!("the `:` is part of `{name}`; remove it"))
+}
+
+/// As in C, `010` is 8.
+fn octal(key: &str, words: &[&str]) -> Option<String> {
+    let numbers = match key {
+        "archive_on_hosts" | "role" | "locator" => return None,
+        "archive_on_hosts_ch" => words.get(1..2)?,
+        "limit_mover" | "limit_hint" | "share_weight" => words.get(1..)?,
+        _ if NEVER_OCTAL.contains(&key) => return None,
+        _ => words,
+    };
+    numbers.iter().flat_map(|word| word.split(',')).find_map(|word| {
+        let number = word.strip_prefix("max=").or_else(|| word.strip_prefix("rate=")).unwrap_or(word);
+        let digits = &number[..number.bytes().take_while(u8::is_ascii_digit).count()];
+        let octal = u64::from_str_radix(digits.strip_prefix('0')?, 8).ok()?;
+        (digits.parse() != Ok(octal))
+            .then(|| format!("`{digits}` begins with 0, so it is octal and means {octal}"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::keys;
+
+    #[test]
+    fn all_keys_named_here_exist() {
+        for key in [&SHELL_QUOTED[..], &CUMULATIVE, &ONE_PER_FIRST_WORD, &ONE_WORD, &NEVER_OCTAL].concat() {
+            assert!(keys::find(key).is_some(), "{key}");
+        }
+    }
+}
