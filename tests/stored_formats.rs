@@ -5,12 +5,13 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use coordinatool::ha::state::log;
 use coordinatool::store::embedded::SEGMENT_BYTES;
 use coordinatool::store::redis::{Options, RedisStore, Server};
 use coordinatool::store::{EmbeddedStore, Store};
-use harness::{Redis, TestbedSettings};
+use harness::{Redis, TestbedSettings, Value};
 
 fn sample(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/formats").join(name)
@@ -123,4 +124,30 @@ fn state_with_jobs() {
     assert_eq!((last.object.as_str(), &last.end), ("scratch-OST0003", &None));
     assert!(last.steps[0].what.starts_with("mkfs.lustre --ost"));
     assert_eq!(log::recover(&log::file(&state).unwrap()).unwrap().state, state);
+}
+
+#[test]
+fn request_record_1() {
+    // With a limit, `history` prints requests as it has parsed them; without one it copies the lines.
+    let output = Command::new(env!("CARGO_BIN_EXE_coordinatool-client"))
+        .args(["history", "--json", "--limit", "100", "--record-dir"])
+        .arg(sample("record-1"))
+        .output()
+        .unwrap();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{errors}");
+    assert!(
+        errors.contains("3 ended requests are missing") && errors.contains("1 lines cannot be read"),
+        "{errors}"
+    );
+    let objects =
+        |text: &str| -> Vec<Value> { text.lines().map(|line| serde_json::from_str(line).unwrap()).collect() };
+    let stored = objects(&text("record-1/testfs0-20261226T083035.jsonl"));
+    let read = objects(&String::from_utf8(output.stdout).unwrap());
+    assert_eq!((stored.len(), read.len()), (7, 7));
+    for (stored, read) in stored.iter().zip(&read) {
+        for (field, value) in stored.as_object().unwrap() {
+            assert_eq!(read.get(field), Some(value), "{field} of {stored}");
+        }
+    }
 }
