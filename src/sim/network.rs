@@ -116,7 +116,7 @@ pub struct Network<T = ()> {
 
 impl<T> Network<T> {
     /// A network without connections.
-    pub fn new(rng: Rng, max_delay: u64) -> Self {
+    pub(super) fn empty(rng: Rng, max_delay: u64) -> Self {
         Self { links: BTreeMap::new(), last: 0, rng, max_delay }
     }
 
@@ -129,6 +129,11 @@ impl<T> Network<T> {
 }
 
 impl Network {
+    /// A network without connections. Defined for `T = ()` only, so that callers need no type annotation.
+    pub fn new(rng: Rng, max_delay: u64) -> Self {
+        Self::empty(rng, max_delay)
+    }
+
     /// A new connection.
     pub fn connect(&mut self) -> LinkId {
         LinkId(self.open(()))

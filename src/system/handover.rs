@@ -62,6 +62,11 @@ impl Passed {
 }
 
 impl Inherited {
+    /// [`Passed::take`] followed by [`Inherited::sort`], for a caller that knows the archive ids before it opens any descriptor.
+    pub fn take(archive_ids: &[u32]) -> Self {
+        Self::sort(Passed::take(), archive_ids)
+    }
+
     /// Sorts what was passed. A registration for other archive ids than these is given up.
     pub fn sort(passed: Passed, archive_ids: &[u32]) -> Self {
         match passed.0 {

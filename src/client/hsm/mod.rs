@@ -127,7 +127,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
         Err(error) => return usage(&error),
     };
     if let Command::Completion { shell } = options.command {
-        print(&complete::script(shell, "coordinatool-client"));
+        print(&completion(shell));
         return Outcome::Done.into();
     }
     // The daemon takes a restore without data for a read, and would restore other files ahead.
@@ -210,6 +210,11 @@ async fn run(options: Options) -> Run {
         | Command::Wait(_)
         | Command::Completion { .. } => Ok(Outcome::Done),
     }
+}
+
+/// The completion script of `coordinatool-client` for a shell.
+pub fn completion(shell: clap_complete::Shell) -> String {
+    complete::script(shell, "coordinatool-client")
 }
 
 #[cfg(test)]

@@ -161,7 +161,7 @@ impl World {
             now: SECOND,
             agenda: BTreeMap::new(),
             tasks: 0,
-            net: Network::new(stream("network"), scenario.net_delay),
+            net: Network::empty(stream("network"), scenario.net_delay),
             blocked: BTreeSet::new(),
             hosts: Machine::all(&scenario),
             managers: (0..MANAGERS).map(|_| Manager::new(&scenario)).collect(),

@@ -3,6 +3,7 @@
 mod disks;
 pub mod layout;
 pub mod parse;
+pub mod yaml;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,16 +13,12 @@ use clap::Args;
 use tokio::sync::Semaphore;
 
 use self::parse::Found;
-use super::draft::{self, Draft, Host};
 use super::text::{hosts, one_line};
 use super::{Outcome, complain, print};
 use crate::system::program::{self, Keep, Run, RunError};
 
 /// How many hosts are asked at a time.
 const AT_ONCE: usize = 16;
-/// What the file begins with.
-const HEADING: &str =
-    "Written by `discover`. Read it all, give every host a fence device, then check it with `validate`.";
 /// No answer is longer.
 const MAX_ANSWER: usize = 16 << 20;
 
@@ -109,9 +106,8 @@ pub async fn run(options: &DiscoverOptions, verbose: bool) -> Outcome {
     if groups.is_empty() {
         complain("no Lustre target was found");
     }
-    let hosts = found.iter().map(|(host, _)| Host::named(host)).collect();
-    let notes = vec![HEADING.to_owned()];
-    print(&draft::render(&Draft { notes, hosts, groups, ..Draft::default() }));
+    let hosts: Vec<String> = found.into_iter().map(|(host, _)| host).collect();
+    print(&yaml::render(&hosts, &groups));
     outcome
 }
 
