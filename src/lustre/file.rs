@@ -7,10 +7,10 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use lustreapi_sys::Fid;
-use lustreapi_sys::abi::{HS_DIRTY, HSS_SETMASK, HUA_NONE, hsm_state_set, hsm_user_item};
+use lustreapi_sys::abi::{HS_DIRTY, HS_RELEASED, HSS_SETMASK, HUA_NONE, hsm_state_set, hsm_user_item};
 use lustreapi_sys::ioctl::HSM_STATE_SET;
 use lustreapi_sys::request::{MAX_LEN, UserRequest};
-use rustix::fs::{AtFlags, FileType, Mode, OFlags, StatxFlags, fstat, statx};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, SeekFrom, StatxFlags, fstat, seek, statx};
 use rustix::io::Errno;
 
 use super::sys;
@@ -119,15 +119,15 @@ pub fn look(path: &Path) -> Result<HsmFile, LookError> {
     let file = open(path)?;
     let state = sys::state_get(file.as_fd()).map_err(refused)?;
     let fid = sys::fid_of(file.as_fd()).map_err(refused)?;
-    // After the state, so that a file that shows as restored has the size that the restore gave it.
     let stat = fstat(&file).map_err(|errno| LookError::Ask(errno.into()))?;
-    Ok(HsmFile {
-        fid,
-        flags: state.hus_states,
-        archive_id: state.hus_archive_id,
-        size: u64::try_from(stat.st_size).unwrap_or(0),
-        device: stat.st_dev,
-    })
+    // After a restore, `stat` may go on returning the size that the client cached while the file was released (seen on
+    // 2.17.57). A seek to the end always queries the OSTs (`ll_file_seek`, llite/file.c), but would block during a restore.
+    let size = if state.hus_states & HS_RELEASED == 0 {
+        seek(&file, SeekFrom::End(0)).map_err(|errno| LookError::Ask(errno.into()))?
+    } else {
+        u64::try_from(stat.st_size).unwrap_or(0)
+    };
+    Ok(HsmFile { fid, flags: state.hus_states, archive_id: state.hus_archive_id, size, device: stat.st_dev })
 }
 
 /// How many bytes the request of a file has moved, or `None` if its MDT has no request for it. Costs the MDT a look through all
@@ -147,6 +147,7 @@ pub fn under_way(path: &Path) -> Result<Option<u64>, LookError> {
 }
 
 /// Marks the archive copy of a file as outdated, as `lfs hsm_set --dirty` does. The file's owner and root may do this.
+#[cfg_attr(not(feature = "hsm-client"), allow(dead_code))]
 pub(crate) fn mark_dirty(path: &Path) -> io::Result<()> {
     let file = open_for_ioctl(path, OFlags::empty())?;
     let mut change = hsm_state_set {
