@@ -1,10 +1,14 @@
 //! Explanations for a line that names no file.
 
+use std::ops::RangeInclusive;
+
 use super::parse::Exists;
 use super::spelling::{as_path, trimmed};
 
 /// Limits the lookups for one line.
 const MAX_WORDS: usize = 32;
+/// The Unicode block "Combining Diacritical Marks".
+const COMBINING_ACCENTS: RangeInclusive<char> = '\u{300}'..='\u{36f}';
 
 /// Why a name may be meant for a file that exists. `None` if the file is simply missing.
 pub(super) fn cause(name: &[u8], exists: Exists<'_>) -> Option<String> {
@@ -31,6 +35,8 @@ pub(super) fn cause(name: &[u8], exists: Exists<'_>) -> Option<String> {
         "a quote is not closed"
     } else if str::from_utf8(name).is_err() {
         "the line is not UTF-8; the list may be saved in another encoding than the file names"
+    } else if String::from_utf8_lossy(name).contains(|letter| COMBINING_ACCENTS.contains(&letter)) {
+        "the name has combining accents (Unicode NFD, as macOS writes it), and names are compared byte by byte"
     } else {
         return None;
     };

@@ -9,7 +9,7 @@ use lustreapi_sys::Fid;
 
 use super::hints;
 use super::spelling::{as_fid, as_path, is_plain, lfs_path, trimmed, unquoted, without_windows_marks};
-use super::table::{Table, is_column_title, is_robinhood_remark, robinhood_path};
+use super::table::{Table, is_column_title, is_robinhood_remark, robinhood_path, starts_with_cell_error};
 use crate::client::files::at_once;
 use crate::config::decode;
 
@@ -62,6 +62,8 @@ struct Line<'a> {
 #[derive(Clone, Copy)]
 enum Role {
     Name,
+    /// Precedes the first header: a name, or the title of a table.
+    AboveTable,
     Header,
     Row(Table),
 }
@@ -114,11 +116,15 @@ fn lines<'a>(content: &'a [u8], exists: Exists<'_>) -> Vec<Line<'a>> {
         let text = if has_line_ends { text.strip_suffix(b"\r").unwrap_or(text) } else { text };
         text.split(move |byte| has_line_ends && *byte == b'\r')
     });
-    let mut lines = Vec::new();
+    let mut lines: Vec<Line<'a>> = Vec::new();
     let mut table = None;
     for (number, text) in (1..).zip(texts).filter(|(_, text)| !text.is_empty()) {
         let header = Table::of_header(without_windows_marks(text));
         let role = if (header.is_some() || lines.is_empty() && is_column_title(text)) && !names_file(text) {
+            if table.is_none() {
+                let names = lines.iter_mut().rev().take_while(|line| matches!(line.role, Role::Name));
+                names.for_each(|line| line.role = Role::AboveTable);
+            }
             table = header;
             Role::Header
         } else {
@@ -136,12 +142,12 @@ impl Line<'_> {
         let table = match self.role {
             Role::Header => return Some(Entry::Comment),
             Role::Name if is_plain(self.text) => return path(self.text),
-            Role::Name => None,
+            Role::Name | Role::AboveTable => None,
             Role::Row(table) => Some(table),
         };
         let unmarked = without_windows_marks(self.text);
         let bare = trimmed(unmarked);
-        let is_comment = bare.starts_with(b"#") || is_robinhood_remark(bare);
+        let is_comment = bare.starts_with(b"#") && !starts_with_cell_error(bare) || is_robinhood_remark(bare);
         let part = match table {
             Some(table) if !is_comment => table.file_cell(unmarked),
             _ => lfs_path(unmarked).or_else(|| robinhood_path(unmarked)),
@@ -169,6 +175,8 @@ impl Line<'_> {
         }
         let cause = if table.is_some() && part.is_none_or(|cell| trimmed(cell).is_empty()) {
             Some("the row has no path in the column that the table's header names".to_owned())
+        } else if matches!(self.role, Role::AboveTable) {
+            Some("the line is above the header of a table; remove it, or begin it with `#`".to_owned())
         } else {
             hints::cause(cleanest, exists)
         };
@@ -295,6 +303,8 @@ mod tests {
         ] {
             assert_eq!(read(list), ["#", "a", "/l/a, b"], "{list:?}");
         }
+        assert_eq!(read("size,path\n#N/A,a\n#1,b\n"), ["#", "a", "#"]);
+        assert!(read("Input of run 7,\nsize,path\n")[0].contains("above the header"));
         assert_eq!(read("size,fid\n1,[0x1:0x1:0x0]\n"), ["#", "fid [0x1:0x1:0x0]"]);
     }
 
@@ -313,6 +323,7 @@ mod tests {
             (b"[0x200000401:0x1]", "a FID must"),
             (b"\"run7", "quote"),
             (b"m\xe4sh", "not UTF-8"),
+            ("me\u{308}sh".as_bytes(), "combining accents"),
         ] {
             let found = read([b"\n", line].concat());
             assert!(found[0].starts_with("2: no such file: ") && found[0].contains(cause), "{found:?}");

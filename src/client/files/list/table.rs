@@ -13,6 +13,9 @@ const FILE_COLUMNS: [&str; 5] = ["path", "fullpath", "filepath", "filename", "fi
 /// The values in the first column of `rbh-report --dump`.
 const ROBINHOOD_TYPES: [&str; 7] = ["file", "dir", "symlink", "chr", "blk", "fifo", "sock"];
 
+/// The values of spreadsheet cells whose formula has failed.
+const CELL_ERRORS: [&str; 7] = ["#N/A", "#DIV/0!", "#NAME?", "#NULL!", "#NUM!", "#REF!", "#VALUE!"];
+
 /// The layout of a table, according to its header.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Table {
@@ -64,6 +67,11 @@ impl Table {
     pub(super) fn is_empty_row(&self, row: &[u8]) -> bool {
         row.split(|byte| *byte == self.separator).all(|cell| matches!(trimmed(cell), b"" | b"\"\""))
     }
+}
+
+/// Whether a row begins with a cell that looks like a comment, but is a value.
+pub(super) fn starts_with_cell_error(row: &[u8]) -> bool {
+    CELL_ERRORS.iter().any(|error| row.starts_with(error.as_bytes()))
 }
 
 /// Whether the first line of a list is the title of its only column.
