@@ -188,6 +188,7 @@ targets! {
     api_selection
     client_words
     queue_lines
+    file_list
     api_requests
     tls_files
     coordinator

@@ -114,7 +114,7 @@ fn files_are_archived_released_and_removed() {
     let (code, _, errors) = client(&bed, &["remove", "-"], &names);
     assert_eq!((code, errors.matches("is all there is of it\n").count()), (1, 60), "{errors}");
     assert_eq!(client(&bed, &["restore", "--wait", "-r", "tests0", "tests1"], "").0, 0);
-    let (code, out, errors) = client(&bed, &["remove", "--wait", "-r", "."], "");
+    let (code, out, errors) = client(&bed, &["remove", "--wait", "-r", "tests0", "tests1"], "");
     assert!(code == 0 && out.starts_with("60 files removed from the archive"), "{out}{errors}");
     files.wait_removed();
 }
@@ -328,6 +328,12 @@ fn lists_of_people_and_other_programs_are_read() {
     let (code, _, errors) = client(&bed, &["restore", "--fs", "other", fid], "");
     assert!(code == 1 && errors.contains("`other` is not mounted"), "{errors}");
     let fsname = bed.lustre().client().fsname().unwrap();
+    if rustix::process::geteuid().is_root() {
+        let (code, _, errors) = client(&bed, &["restore", "--fs", &fsname, fid], "");
+        assert!(code == 1 && errors.contains("use paths, or run the command as root"), "{errors}");
+        // Gives the user the access that root has.
+        fs::set_permissions(bed.mount(0).join(".lustre/fid"), Permissions::from_mode(0o711)).unwrap();
+    }
     let (code, out, errors) = client(&bed, &["restore", "--wait", "--fs", &fsname, "-"], fid);
     assert!(code == 0 && out.starts_with("1 file restored"), "{out}{errors}");
     files.check_contents();

@@ -5,6 +5,9 @@
 mod server;
 
 use std::ffi::CString;
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 use std::process::Command;
 
 use lustreapi_sys::Fid;
@@ -34,10 +37,7 @@ fn plain_ioctls_reach_the_embedded_lustre_and_others_the_kernel() {
     let sim = Sim::start(&[]);
     let program = sim.dir.path().join("plain_ioctl");
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/plain_ioctl.c");
-    let compiler = std::env::var("CC").unwrap_or_else(|_| "cc".into());
-    assert!(
-        Command::new(compiler).args([source, "-o"]).arg(&program).arg("-ldl").status().unwrap().success()
-    );
+    compile(Path::new(source), &program);
     let file = sim.file("f", b"data");
     sim.client.adopt(&file, Fid::new(0x2_0000_0402, 5, 0)).unwrap();
     let outside = sim.dir.path().join("archive");
@@ -67,6 +67,40 @@ fn plain_ioctls_reach_the_embedded_lustre_and_others_the_kernel() {
     let expected =
         "plain_ioctl: text 7 1.25 2.5 a b c 8 9.125: No such file or directory (2)\nplain_ioctl: no errno\n";
     assert_eq!(errors, expected);
+}
+
+/// Runs `file_calls.sh`, and compares each line with the output of the same script on Lustre 2.17.57.
+#[test]
+fn per_file_calls_give_the_results_of_a_real_lustre() {
+    let sim = Sim::start(&[]);
+    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data");
+    let program = sim.dir.path().join("file_ioctl");
+    compile(&data.join("file_ioctl.c"), &program);
+    // The script also acts as another user.
+    std::fs::set_permissions(sim.dir.path(), Permissions::from_mode(0o755)).unwrap();
+    let search_path = format!("{}:{}", sim.path(".lustre/bin").display(), std::env::var("PATH").unwrap());
+    let output = Command::new("bash")
+        .args([&data.join("file_calls.sh"), sim.client.root(), &program])
+        .env("LD_PRELOAD", sim.path(".lustre/lib/liblustreapi.so.1"))
+        .env("PATH", search_path)
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let embedded = String::from_utf8(output.stdout).unwrap();
+    let real = std::fs::read_to_string(data.join("real/file_calls.txt")).unwrap();
+    let is_root = rustix::process::geteuid().is_root();
+    let real: Vec<&str> = real.lines().take_while(|line| is_root || !line.starts_with("# user")).collect();
+    for (number, (embedded, real)) in (1..).zip(embedded.lines().zip(&real)) {
+        assert_eq!(embedded, *real, "line {number} of real/file_calls.txt");
+    }
+    assert_eq!(embedded.lines().count(), real.len());
+}
+
+fn compile(source: &Path, program: &Path) {
+    let compiler = std::env::var("CC").unwrap_or_else(|_| "cc".into());
+    assert!(
+        Command::new(compiler).arg(source).arg("-o").arg(program).arg("-ldl").status().unwrap().success()
+    );
 }
 
 fn run(sim: &Sim, arguments: &[&str]) -> (i32, String, String) {

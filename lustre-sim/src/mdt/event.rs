@@ -216,6 +216,17 @@ pub enum Call {
         /// The new data version, or the next one.
         version: Option<u64>,
     },
+    /// `chown` and `chmod`.
+    SetPermissions {
+        /// The file.
+        fid: Fid,
+        /// Owner.
+        uid: u32,
+        /// Group.
+        gid: u32,
+        /// Permission bits.
+        mode: u32,
+    },
     /// Reads the data version. Answered by [`Answer::DataVersion`]; 0 when released.
     DataVersion {
         /// The file.

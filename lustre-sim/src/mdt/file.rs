@@ -5,7 +5,7 @@ use lustreapi_sys::abi::{
     HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_LOST, HS_NOARCHIVE, HS_NORELEASE, HS_RELEASED, HSM_FORCE_ACTION,
 };
 
-use super::{Action, ClientId, HsmState};
+use super::{Action, ClientId, Cred, HsmState};
 
 /// A file as the MDT knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -14,6 +14,8 @@ pub struct File {
     pub uid: u32,
     /// Group.
     pub gid: u32,
+    /// Permission bits.
+    pub mode: u32,
     /// Flags and archive id.
     pub hsm: HsmState,
     /// Data version of the archived copy (`mh_arch_ver`). A release compares it with the file's.
@@ -37,6 +39,18 @@ impl File {
     /// Whether the data is only in the archive.
     pub fn released(&self) -> bool {
         self.has(HS_RELEASED)
+    }
+
+    /// Whether a user may open the file for writing.
+    pub(super) fn is_writable_by(&self, cred: &Cred) -> bool {
+        let write_bit = if cred.uid == self.uid {
+            libc::S_IWUSR
+        } else if cred.gids.contains(&self.gid) {
+            libc::S_IWGRP
+        } else {
+            libc::S_IWOTH
+        };
+        cred.admin || self.mode & write_bit != 0
     }
 
     /// Whether release is allowed: archived and clean, not forbidden, not lost (mdt_open.c, `mdt_hsm_release_allow`).

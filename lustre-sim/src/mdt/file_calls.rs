@@ -8,6 +8,7 @@ use lustreapi_sys::abi::{
 
 use super::fs::{SEQUENCES_PER_MDT, first_sequence};
 use super::machine::Blocked;
+use super::request::is_directory;
 use super::{
     Action, Answer, CallId, ClientId, Cred, Effect, Errno, Extent, File, HsmState, LogIndex, Mdt, NewFile,
     Record, RecordStatus, StateSet, Time, UserRequest,
@@ -15,6 +16,8 @@ use super::{
 
 /// Flags that a file's owner may set and clear.
 const USER_FLAGS: u32 = HS_NORELEASE | HS_NOARCHIVE | HS_DIRTY;
+/// Permission bits of a new file.
+const NEW_FILE_MODE: u32 = 0o644;
 /// All flags there are.
 const ALL_FLAGS: u32 = USER_FLAGS | HS_EXISTS | HS_LOST | HS_RELEASED | HS_ARCHIVED | HS_PCCRW | HS_PCCRO;
 
@@ -39,6 +42,7 @@ impl Mdt {
         let file = File {
             uid: new.uid,
             gid: new.gid,
+            mode: NEW_FILE_MODE,
             hsm: HsmState::default(),
             archived_version: 0,
             data_version: self.version,
@@ -159,11 +163,14 @@ impl Mdt {
         Ok(next)
     }
 
-    /// `ll_hsm_release`, `mdt_hsm_release`: EACCES for others than the owner, EBUSY while open, EPERM if the state does not
+    /// `ll_hsm_release`, `mdt_hsm_release`: EACCES without write permission, EBUSY while open, EPERM if the state does not
     /// allow it or the data is not what was archived. Running requests are not looked at.
     pub(super) fn release(&mut self, cred: &Cred, fid: Fid, effects: &mut Vec<Effect>) -> Result<(), Errno> {
+        if is_directory(fid) {
+            return Err(Errno::PERM);
+        }
         let file = self.find_mut(fid)?;
-        if !cred.admin && cred.uid != file.uid {
+        if !file.is_writable_by(cred) {
             return Err(Errno::ACCES);
         }
         if !file.opens.is_empty() {
@@ -234,6 +241,14 @@ impl Mdt {
         file.gid = gid;
         file.data_version = 0;
         effects.push(Effect::DropData { fid });
+        Ok(())
+    }
+
+    pub(super) fn set_permissions(&mut self, fid: Fid, uid: u32, gid: u32, mode: u32) -> Result<(), Errno> {
+        let file = self.find_mut(fid)?;
+        file.uid = uid;
+        file.gid = gid;
+        file.mode = mode;
         Ok(())
     }
 

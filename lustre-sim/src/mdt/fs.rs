@@ -342,6 +342,7 @@ impl FileSystem {
             | Call::Close { fid }
             | Call::Access { fid }
             | Call::Write { fid, .. }
+            | Call::SetPermissions { fid, .. }
             | Call::DataVersion { fid }
             | Call::Release { fid }
             | Call::StateGet { fid }

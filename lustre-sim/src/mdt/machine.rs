@@ -140,6 +140,7 @@ impl Mdt {
             Call::Close { fid } => done(self.close(now, client, fid, effects)),
             Call::Access { fid } => self.access(now, id, client, cred, fid),
             Call::Write { fid, version } => Some(self.write(fid, version).map(Answer::DataVersion)),
+            Call::SetPermissions { fid, uid, gid, mode } => done(self.set_permissions(fid, uid, gid, mode)),
             Call::DataVersion { fid } => {
                 Some(self.find(fid).map(|file| Answer::DataVersion(file.data_version)))
             }

@@ -11,7 +11,7 @@ use super::{
     RecordStatus, Time, UserRequest, directory_sequence, mdt_index_of,
 };
 
-fn is_directory(fid: Fid) -> bool {
+pub(super) fn is_directory(fid: Fid) -> bool {
     fid == ROOT_FID || mdt_index_of(fid).is_some_and(|mdt| fid.seq == directory_sequence(mdt))
 }
 
@@ -84,10 +84,10 @@ impl Mdt {
             }
             let mut archive_id = list_archive_id;
             match self.files.get(&item.fid) {
-                // The copy of a file that is gone may still be removed, by administrators.
-                None if cred.admin && matches!(action, Action::Remove | Action::Cancel) => {}
                 // There is never anything to be done for a directory (`hsm_action_is_needed`).
                 None if is_directory(item.fid) => continue,
+                // The copy of a file that is gone may still be removed, by administrators.
+                None if cred.admin && matches!(action, Action::Remove | Action::Cancel) => {}
                 None => return Err(Errno::NOENT),
                 Some(file) => {
                     self.permission(cred, file, action)?;

@@ -69,6 +69,10 @@ fn fid_bytes(fid: Fid) -> Vec<u8> {
     out
 }
 
+fn is_directory(fd: BorrowedFd<'_>) -> Result<bool, Errno> {
+    Ok(tree::metadata_of(fd).map_err(errno)?.is_dir())
+}
+
 fn action_of_hsma(hsma: u32) -> Result<Action, Errno> {
     [Action::Archive, Action::Restore, Action::Remove, Action::Cancel]
         .into_iter()
@@ -120,6 +124,8 @@ impl<'a> Server<'a> {
             num::HSM_COPY_START => self.copy_start(client, request),
             num::HSM_COPY_END => self.copy_end(client, &body),
             num::HSM_PROGRESS => self.progress(client, &body),
+            // Only directories have this ioctl (`ll_dir_ioctl`, llite/dir.c).
+            num::HSM_REQUEST if !is_directory(fd)? => Err(ENOTTY),
             num::HSM_REQUEST => self.request(client, request),
             num::HSM_STATE_GET => {
                 let fid = self.file(fd)?;
@@ -145,6 +151,8 @@ impl<'a> Server<'a> {
             }
             num::HSM_ACTION => self.action(client, self.file(fd)?),
             num::HSM_IMPORT => self.import(client, fd, &body),
+            // Without the mount option `user_fid2path` (`ll_fid2path`, llite/file.c).
+            num::FID2PATH if !self.cred.admin => Err(Errno::PERM),
             num::FID2PATH => self.fid2path(&body, fd),
             num::FID2MDTIDX => {
                 let fid = body.fid(0)?;
@@ -165,7 +173,7 @@ impl<'a> Server<'a> {
             }
             protocol::ioctl::PATH2FID => Ok((0, fid_bytes(self.shared.lock().fid_of(fd, None)?))),
             protocol::ioctl::GET_MDTIDX => {
-                let fid = self.file(fd)?;
+                let fid = self.shared.lock().fid_of(fd, None)?;
                 Ok((0, mdt_index_of(fid).unwrap_or(0).to_ne_bytes().to_vec()))
             }
             protocol::ioctl::GETMDNAME => {
@@ -294,8 +302,11 @@ impl<'a> Server<'a> {
         }
     }
 
-    /// The FID of a regular file.
+    /// The FID of a regular file. ENOTTY for a directory, which has none of the ioctls of `ll_file_ioctl` (llite/file.c).
     fn file(&self, fd: BorrowedFd<'_>) -> Result<Fid, Errno> {
+        if is_directory(fd)? {
+            return Err(ENOTTY);
+        }
         self.shared.lock().fid_of(fd, None)
     }
 
@@ -415,6 +426,10 @@ impl<'a> Server<'a> {
         let mut items = Vec::with_capacity(count.min(1 << 16));
         for i in 0..count {
             items.push((body.fid(24 + 32 * i)?, body.extent(24 + 32 * i + 16)?));
+        }
+        // The client rejects these before it selects an MDT.
+        if items.iter().any(|(fid, _)| fid.is_zero()) {
+            return Err(Errno::INVAL);
         }
         self.refresh(&items.iter().map(|(fid, _)| *fid).collect::<Vec<_>>());
         if hua == HUA_RELEASE {

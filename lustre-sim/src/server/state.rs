@@ -450,6 +450,7 @@ impl State {
 
     /// Tells the model what happened to a file since it was last looked at.
     pub fn refresh(&mut self, fid: Fid) {
+        self.refresh_permissions(fid);
         match self.tree.look(fid) {
             Look::Same => {}
             Look::Changed => {
@@ -465,6 +466,15 @@ impl State {
                     self.tree.remove(fid);
                 }
             }
+        }
+    }
+
+    /// Passes a `chown` or `chmod` of a file on to the model.
+    fn refresh_permissions(&mut self, fid: Fid) {
+        let (Some(file), Ok(stat)) = (self.fs.file(fid), self.tree.statx(fid)) else { return };
+        let (uid, gid, mode) = (stat.stx_uid, stat.stx_gid, u32::from(stat.stx_mode) & 0o777);
+        if (file.uid, file.gid, file.mode) != (uid, gid, mode) {
+            self.own_call(ClientId(1), Call::SetPermissions { fid, uid, gid, mode });
         }
     }
 

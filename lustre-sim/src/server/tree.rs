@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use lustreapi_sys::Fid;
@@ -77,6 +77,8 @@ impl Tree {
             fs::remove_dir_all(&fid_dir)?;
         }
         fs::create_dir_all(&fid_dir)?;
+        // On Lustre only root may enter it (`mdd_obf_setup`, mdd/mdd_device.c).
+        fs::set_permissions(&fid_dir, fs::Permissions::from_mode(0o700))?;
         fs::write(root.join(protocol::FSNAME_FILE), format!("{fsname}\n"))?;
         Ok(Self {
             mounts: vec![root.clone()],
