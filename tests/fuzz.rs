@@ -157,6 +157,7 @@ targets! {
     wire_message
     wire_reply
     wire_item
+    daemon_claim
     kuc_frames
     action_list
     store_record
