@@ -1,6 +1,6 @@
 #!/bin/bash
 # The README's installation, typed on a fresh host: a minimal Debian 12 of its own, booted by its own systemd, with the
-# embedded Lustre in place of the kernel's. Runs every block of README.md that is marked `sh host`.
+# embedded Lustre in place of the kernel's. Runs every block of README.md that is marked `sh host`, then the acceptance suite.
 #
 #   tests/fresh_host.sh [DIRECTORY]     where tests/packages.sh has left packages; default: it is run first
 #
@@ -16,7 +16,7 @@ packages=${1:-target/packages-dev}
 [[ ${1:-} ]] || tests/packages.sh
 built=$(realpath -m "${CARGO_TARGET_DIR:-target}")/debug
 
-debian=$cache/debian
+debian=$cache/debian-12
 if [[ ! -d $debian ]]; then
 	echo "Getting a minimal Debian 12 ..."
 	if ! command -v debootstrap >/dev/null; then
@@ -26,7 +26,7 @@ if [[ ! -d $debian ]]; then
 	fi
 	mirror=$(apt-get indextargets --format '$(CODENAME) $(REPO_URI)' | sed -n 's/^bookworm //p' | head -n 1)
 	rm -rf "$debian.part"
-	unshare --mount debootstrap --variant=minbase --include=systemd-sysv,rpm,curl bookworm "$debian.part" ${mirror:+"$mirror"} >"$cache/debootstrap.log" ||
+	unshare --mount debootstrap --variant=minbase --include=systemd-sysv,rpm,curl,redis-tools bookworm "$debian.part" ${mirror:+"$mirror"} >"$cache/debootstrap.log" ||
 		{ tail -n 20 "$cache/debootstrap.log" >&2; exit 1; }
 	mv "$debian.part" "$debian"
 fi
@@ -63,12 +63,16 @@ ln -s lustre-sim "$root/usr/sbin/lctl"
 ln -s ../sbin/lustre-sim "$root/usr/bin/lfs"
 install "$built/lustre-sim-copytool" "$root/usr/sbin/lhsmtool_posix"
 install "$built/liblustreapi.so" "$root/usr/lib/liblustreapi.so.1"
+install "$built/lustre-sim-site" "$root/usr/sbin"
+# The server without the package that would start it: Debian's redis-server is this link.
+ln -s redis-check-rdb "$root/usr/bin/redis-server"
+mkdir "$root/mnt/lustre2"
 echo "lustre /mnt/lustre tmpfs" >"$root/etc/fstab"
 cat >"$root/etc/systemd/system/lustre-sim.service" <<'END'
 [Unit]
 RequiresMountsFor=/mnt/lustre
 [Service]
-ExecStart=/usr/sbin/lustre-sim serve --root /mnt/lustre
+ExecStart=/usr/sbin/lustre-sim serve --root /mnt/lustre --mount /mnt/lustre2
 END
 start() { # as process 1 of the host
 	mount --bind "$root" "$root"
@@ -140,7 +144,11 @@ while IFS= read -r line; do
 done <README.md
 
 echo "What the README does not type ..."
-git ls-files -z packaging conf systemd docs tests/fresh_host_checks.sh '*.md' 'LICENSE*' |
+git ls-files -z packaging conf systemd docs tests/fresh_host_checks.sh tests/acceptance tests/ha_agents '*.md' 'LICENSE*' |
 	tar --null --files-from=- -cf - | tar -xf - -C "$root/root/tree"
 on_host timeout 300 bash /root/tree/tests/fresh_host_checks.sh </dev/null
 echo "The README's installation works on a fresh host."
+
+echo "The acceptance suite, on the embedded Lustre ..."
+on_host bash -c 'cd /root/packages/deb && dpkg -i coordinatool{,-client,-lib,-agent}_*.deb' >/dev/null
+on_host timeout 1800 /root/tree/tests/acceptance/embedded/run.sh </dev/null

@@ -189,7 +189,8 @@ impl Keeper {
     /// Answers newcomers until the daemon stops, or returns the daemon that has replaced it.
     fn defend(&mut self) -> Option<Claim> {
         while self.sleep(CHECK_INTERVAL) {
-            match self.check() {
+            // The first call after an eviction fails, and that is when a successor is most likely.
+            match self.check().or_else(|_| self.check()) {
                 Ok(Some(successor)) => return Some(successor),
                 Ok(None) => self.mount.health().unguarded = None,
                 Err(error) => self.note_unguarded(&error),

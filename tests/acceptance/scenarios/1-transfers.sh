@@ -1,0 +1,62 @@
+# Archive, release, restore and remove, with lfs and with coordinatool-client.
+# shellcheck shell=bash disable=SC2154 # The variables are set in lib.sh.
+
+scenario_round_trip() {
+	start_daemon
+	start_mover 1
+	files_on_all_mdts 2
+	archive_and_release "${files[@]}"
+	have_flag released "${files[@]}"
+	check_content "${files[@]}"
+	eventually completed_once RESTORE "${files[@]}"
+	copy=$(copy_of "${files[0]}")
+	lfs hsm_remove "${files[0]}"
+	eventually lack_flag archived "${files[0]}"
+	test ! -e "$copy"
+	eventually is_healthy
+}
+
+scenario_file_commands() {
+	start_daemon
+	start_mover 1
+	mkdir -p run/input
+	create run/a run/input/b 'run/input/c d'
+	client archive --wait -r run
+	have_flag archived run/a run/input/*
+	client release -r run
+	have_flag released run/a run/input/*
+	# A FID, a name with a Windows line end, and a line of lfs hsm_state.
+	{ lfs path2fid run/a; printf 'run/input/b\r\n'; lfs hsm_state 'run/input/c d'; } >"$work/list"
+	client restore --timeout "${timeout_s}s" --from-file "$work/list"
+	lack_flag released run/a run/input/*
+	check_content run/a run/input/*
+	client remove --wait run/a
+	lack_flag archived run/a
+}
+
+scenario_unprivileged_restore() {
+	start_daemon
+	start_mover 1
+	create own
+	chown "$USER_ID:$USER_ID" own
+	archive_and_release own
+	as_user coordinatool-client restore --timeout "${timeout_s}s" own
+	lack_flag released own
+}
+
+scenario_wait_without_a_request() {
+	start_daemon
+	start_mover 1
+	create file
+	archive_and_release file
+	exits_with 1 client wait --timeout "${timeout_s}s" file
+}
+
+scenario_tls() {
+	coordinatool-client psk new "$work/psk"
+	start_daemon "tls on" "tls_port $((PORT + 1))" "plain off" "psk_file $work/psk"
+	start_mover 1
+	create file
+	archive_and_release file
+	check_content file
+}

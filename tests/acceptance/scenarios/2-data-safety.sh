@@ -1,0 +1,84 @@
+# Lost and damaged copies, and requests that would destroy data.
+# shellcheck shell=bash disable=SC2154 # The variables are set in lib.sh.
+
+scenario_missing_copy() {
+	start_daemon
+	start_mover 1
+	create file
+	archive_and_release file
+	copy=$(copy_of file)
+	mv "$copy" "$work/copy"
+	exits_with 1 client restore --timeout "${timeout_s}s" file
+	eventually prints 'DATA LOST' client status
+	mv "$work/copy" "$copy"
+	client retry --all --wait
+	check_content file
+	eventually is_healthy
+}
+
+scenario_truncated_copy() {
+	start_daemon
+	start_mover 1
+	create file
+	archive_and_release file
+	truncate --size 1000 "$(copy_of file)"
+	exits_with 1 client restore --timeout "${timeout_s}s" file
+	eventually prints 'DATA LOST' client status
+	have_flag released file
+}
+
+scenario_file_flagged_lost() {
+	start_daemon
+	start_mover 1
+	create file
+	client archive --wait file
+	rm "$(copy_of file)"
+	lfs hsm_set --lost file
+	client archive --wait file
+	cmp "$(copy_of file)" file
+}
+
+scenario_mover_without_its_archive() {
+	start_daemon "max_restore 1"
+	start_mover 1
+	files_on_all_mdts 3
+	archive_and_release "${files[@]}"
+	mkdir "$work/unmounted"
+	start_mover 2 "$work/unmounted"
+	client restore --timeout "${timeout_s}s" "${files[@]}"
+	check_content "${files[@]}"
+	never_prints 'DATA LOST' client status
+	# The faulty mover must have been given a restore, or the scenario has shown nothing.
+	prints 'No such file' journal "${mover_unit[2]}"
+}
+
+scenario_remove_of_a_released_file() {
+	start_daemon
+	start_mover 1
+	create file
+	client archive --wait file
+	client --lock
+	lfs hsm_remove file
+	eventually holds_requests 1
+	lfs hsm_release file
+	client --unlock
+	eventually holds_requests 0
+	check_content file
+}
+
+scenario_second_daemon() {
+	start_daemon
+	start_mover 1
+	write_configuration second $((PORT + 2))
+	drop_in "$second_daemon" "COORDINATOOL_CONF=$work/second.conf"
+	exits_with 1 systemctl start "$second_daemon"
+	prints '^failed$' systemctl is-active "$second_daemon"
+	eventually prints "pid $(main_pid "$daemon")\) is already serving" journal "$second_daemon"
+	prints 'as a second daemon and was refused' client status
+	is_registered
+	create file
+	client archive --wait file
+	# Once the first daemon has stopped, the second one may serve.
+	systemctl stop "$daemon"
+	systemctl start "$second_daemon"
+}

@@ -1,0 +1,106 @@
+# Restarts and crashes of the daemon, a mover and an MDT.
+# shellcheck shell=bash disable=SC2154 # The variables are set in lib.sh.
+
+queue_archives() { # Leaves archive requests queued in a locked daemon.
+	client --lock
+	files_on_all_mdts 2
+	lfs hsm_archive "${files[@]}"
+	eventually holds_requests ${#files[@]}
+}
+
+finish_archives() {
+	client --unlock
+	eventually have_flag archived "${files[@]}"
+	eventually holds_requests 0
+}
+
+scenario_daemon_restart() {
+	start_daemon
+	start_mover 1
+	queue_archives
+	systemctl restart "$daemon"
+	eventually prints 'took over the registration' journal "$daemon"
+	# The inherited root would be detached if each run had a mount namespace of its own.
+	test "/proc/$(main_pid "$daemon")/ns/mnt" -ef /proc/1/ns/mnt
+	holds_requests ${#files[@]}
+	finish_archives
+	completed_once ARCHIVE "${files[@]}"
+}
+
+scenario_daemon_crash() {
+	start_daemon
+	start_mover 1
+	queue_archives
+	crash "$daemon"
+	holds_requests ${#files[@]}
+	never_prints 'not serving|does not answer' journal "$daemon"
+	finish_archives
+	completed_once ARCHIVE "${files[@]}"
+}
+
+scenario_daemon_crash_with_redis() {
+	command -v redis-server >/dev/null || skip "redis-server is not installed"
+	redis-server --port 0 --unixsocket "$work/redis.sock" --dir "$work" --appendonly yes --save '' >"$work/redis.log" &
+	at_end "kill $!"
+	eventually test -S "$work/redis.sock"
+	start_daemon "redis_host $work/redis.sock" "settle_ms 1000"
+	start_mover 1
+	queue_archives
+	crash "$daemon"
+	prints 'kept in the redis' journal "$daemon"
+	holds_requests ${#files[@]}
+	finish_archives
+}
+
+scenario_mover_crash() {
+	start_daemon
+	start_mover 1
+	files_on_all_mdts 1
+	archive_and_release "${files[@]}"
+	kill -STOP "$(main_pid "${mover_unit[1]}")"
+	lfs hsm_restore "${files[@]}"
+	eventually prints '^running +[1-9] restore' client status
+	crash "${mover_unit[1]}"
+	check_content "${files[@]}"
+}
+
+scenario_reconcile() {
+	start_daemon "store none"
+	queue_archives
+	crash "$daemon"
+	holds_requests 0
+	# The embedded Lustre has no sysfs, from which the daemon reads the UUID of its own client.
+	if [[ -d /sys/fs/lustre ]]; then adopt=own; else adopt=all; fi
+	mdt_get hsm.active_requests | client reconcile --adopt $adopt -
+	holds_requests ${#files[@]}
+	start_mover 1
+	finish_archives
+}
+
+scenario_keepalives() {
+	mdt_set hsm.active_request_timeout=12
+	start_daemon "request_timeout_sec 12"
+	start_mover 1
+	queue_archives
+	# The passing of the MDTs' timeout is the event under test.
+	sleep 20
+	equal "$(lfs hsm_action "${files[@]}" | grep -c 'ARCHIVE running')" ${#files[@]}
+	finish_archives
+}
+
+scenario_mdt_restart() {
+	[[ $restart_mdt ]] || skip "needs --restart-mdt"
+	start_daemon
+	start_mover 1
+	create restored
+	archive_and_release restored
+	queue_archives
+	lfs hsm_restore restored
+	eventually holds_requests $((${#files[@]} + 1))
+	bash -c "$restart_mdt"
+	set_coordinators enabled
+	mdt_set hsm.max_requests=1000 hsm.loop_period=1
+	finish_archives
+	check_content restored
+	never_prints 'mover1' client history --failed
+}

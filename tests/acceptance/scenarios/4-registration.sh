@@ -1,0 +1,52 @@
+# MDTs drop the daemon's registration without notifying it.
+# shellcheck shell=bash disable=SC2154 # The variables are set in lib.sh.
+
+archives_work() {
+	files_on_all_mdts 1
+	client archive --timeout "${timeout_s}s" "${files[@]}"
+	is_registered
+}
+
+scenario_stopped_coordinator() {
+	start_daemon
+	start_mover 1
+	set_coordinators stopped
+	eventually prints "CRITICAL.* stopped.*set_param -P" client status
+	set_coordinators enabled
+	archives_work
+	eventually is_healthy
+}
+
+scenario_quick_coordinator_restart() {
+	start_daemon
+	start_mover 1
+	# A paused daemon cannot see the coordinators while they are stopped.
+	kill -STOP "$(main_pid "$daemon")"
+	set_coordinators stopped
+	set_coordinators enabled
+	equal "$(agent_count)" 0
+	kill -CONT "$(main_pid "$daemon")"
+	archives_work
+}
+
+scenario_other_copytool_exits() {
+	start_daemon
+	start_mover 1
+	# Whether it ends its registration or is killed, it takes the registration of the whole mount along.
+	exits_with 124 timeout 5 lhsmtool_posix --hsm-root "$archive" --archive 2 "$mount"
+	archives_work
+}
+
+scenario_disabled_coordinator() {
+	start_daemon
+	start_mover 1
+	create file
+	set_coordinators disabled
+	lfs hsm_archive file
+	prints 'waits at its MDT' client explain file
+	mdt_get hsm_control hsm.agents hsm.actions | client reconcile -
+	prints 'CRITICAL.* is disabled' client status
+	set_coordinators enabled
+	eventually have_flag archived file
+	eventually never_prints 'not handed over' client status
+}
