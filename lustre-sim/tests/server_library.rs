@@ -69,29 +69,39 @@ fn plain_ioctls_reach_the_embedded_lustre_and_others_the_kernel() {
     assert_eq!(errors, expected);
 }
 
-/// Runs `file_calls.sh`, and compares each line with the output of the same script on Lustre 2.17.57.
 #[test]
 fn per_file_calls_give_the_results_of_a_real_lustre() {
+    compare_with_real_lustre("file", &[]);
+}
+
+#[test]
+fn copytool_calls_give_the_results_of_a_real_lustre() {
+    compare_with_real_lustre("copytool", &["testfs0"]);
+}
+
+/// Runs `KIND_calls.sh`, and compares each line with the output of the same script on Lustre 2.17.57.
+fn compare_with_real_lustre(kind: &str, arguments: &[&str]) {
     let sim = Sim::start(&[]);
     let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data");
-    let program = sim.dir.path().join("file_ioctl");
-    compile(&data.join("file_ioctl.c"), &program);
-    // The script also acts as another user.
+    let program = sim.dir.path().join("ioctl");
+    compile(&data.join(format!("{kind}_ioctl.c")), &program);
+    // A script may also act as another user.
     std::fs::set_permissions(sim.dir.path(), Permissions::from_mode(0o755)).unwrap();
     let search_path = format!("{}:{}", sim.path(".lustre/bin").display(), std::env::var("PATH").unwrap());
     let output = Command::new("bash")
-        .args([&data.join("file_calls.sh"), sim.client.root(), &program])
+        .args([&data.join(format!("{kind}_calls.sh")), sim.client.root(), &program])
+        .args(arguments)
         .env("LD_PRELOAD", sim.path(".lustre/lib/liblustreapi.so.1"))
         .env("PATH", search_path)
         .output()
         .unwrap();
     assert!(output.status.success(), "{output:?}");
     let embedded = String::from_utf8(output.stdout).unwrap();
-    let real = std::fs::read_to_string(data.join("real/file_calls.txt")).unwrap();
+    let real = std::fs::read_to_string(data.join(format!("real/{kind}_calls.txt"))).unwrap();
     let is_root = rustix::process::geteuid().is_root();
     let real: Vec<&str> = real.lines().take_while(|line| is_root || !line.starts_with("# user")).collect();
     for (number, (embedded, real)) in (1..).zip(embedded.lines().zip(&real)) {
-        assert_eq!(embedded, *real, "line {number} of real/file_calls.txt");
+        assert_eq!(embedded, *real, "line {number} of real/{kind}_calls.txt");
     }
     assert_eq!(embedded.lines().count(), real.len());
 }

@@ -2,9 +2,9 @@
 # Prints the results of the daemon's own ioctls and of the MDT parameters that it reads, in every state of the coordinator.
 # real/copytool_calls.txt is the output on a real Lustre with two MDTs; the embedded Lustre must print the same.
 #
-# Usage: copytool_calls.sh MOUNT FSNAME COPYTOOL_IOCTL
+# Usage: copytool_calls.sh MOUNT COPYTOOL_IOCTL FSNAME
 # COPYTOOL_IOCTL is copytool_ioctl.c, compiled. `lctl` must reach MDT 0. No other copytool may be registered.
-export LC_ALL=C mdt=mdt.$2-MDT0000
+export LC_ALL=C mdt=mdt.$3-MDT0000
 cd "$1" || exit 1
 echo data >copytool-calls && sync copytool-calls || exit 1
 
@@ -22,7 +22,7 @@ action() { lfs hsm_action copytool-calls; }
 request() { lfs "hsm_$1" copytool-calls 2>&1 && echo ok; }
 export -f control show action request
 
-"$3" "$1" <<'END'
+"$2" "$1" <<'END'
 # The MDTs
 device
 count

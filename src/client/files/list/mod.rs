@@ -10,6 +10,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 pub use self::parse::{Entry, ListError, parse};
+use crate::lustre::GUARD_DIRECTORY;
 use crate::system::files::read_up_to;
 
 /// The longest list, in bytes: ten million paths of a hundred.
@@ -74,6 +75,8 @@ pub fn below(directory: &Path, failed: &mut dyn FnMut(PathBuf, io::Error)) -> Ve
         };
         for entry in entries {
             match entry.and_then(|entry| Ok((entry.path(), entry.file_type()?))) {
+                // The daemon's claim files are not user data.
+                Ok((path, _)) if path.ends_with(GUARD_DIRECTORY) => {}
                 Ok((path, kind)) if kind.is_dir() => left.push(path),
                 Ok((path, kind)) if kind.is_file() => found.push(Named { path, listed: true }),
                 // Links lead out of the tree or to what is in it.
@@ -93,7 +96,8 @@ mod tests {
     fn directories_are_gone_through() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir_all(dir.path().join("a/b")).unwrap();
-        for name in ["a/b/one", "two"] {
+        std::fs::create_dir(dir.path().join(GUARD_DIRECTORY)).unwrap();
+        for name in ["a/b/one", "two", ".coordinatool/claim"] {
             std::fs::write(dir.path().join(name), "").unwrap();
         }
         std::os::unix::fs::symlink("..", dir.path().join("a/up")).unwrap();
