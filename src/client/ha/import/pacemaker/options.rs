@@ -133,7 +133,7 @@ pub(super) fn cluster_settings(properties: &Pairs, report: &mut Report) -> Vec<(
                 report.error(format!("{property}: SBD is not supported; set `self_protection` or `fencing`"));
             }
             ("stop-all-resources", ..) => {
-                report.error(format!("{property}: run `ha stop` for each group before you enable `manage`"));
+                report.error(format!("{property}: do not enable `manage` while they must stay stopped"));
             }
             ("shutdown-lock", ..) => {
                 report.error(format!(
@@ -191,18 +191,19 @@ pub(super) fn differs(pairs: &Pairs, name: &str, default: bool) -> bool {
     pairs.get(name).is_some_and(|value| boolean(value) != Some(default))
 }
 
-/// Reports a disabled or unmanaged resource. The manager keeps these states in its journal, not in the configuration.
+/// Reports a disabled or unmanaged resource. The manager keeps these states in its journal, not in the configuration,
+/// and rejects `stop`, `unmanage` and `deactivate` until it manages. So the states cannot be set in advance.
 pub(super) fn check_state(primitive: &Primitive, group: &str, report: &mut Report) {
     let id = &primitive.id;
     if let Some(role) = primitive.meta("target-role").filter(|role| !role.eq_ignore_ascii_case("started")) {
         report.error(format!(
-            "resource {id}: target-role={role} is not part of a configuration; run `ha stop {id}` before you enable `manage`"
+            "resource {id}: target-role={role} is not part of a configuration; remove {id} until it should run"
         ));
     }
     if differs(&primitive.meta, "is-managed", true) || differs(&primitive.meta, "maintenance", false) {
         report.error(format!(
-            "resource {id}: it is unmanaged, which is not part of a configuration; run `ha unmanage {group}` before you \
-             enable `manage`"
+            "resource {id}: it is unmanaged, which is not part of a configuration; remove group {group} until the \
+             manager should control it"
         ));
     }
 }
@@ -210,8 +211,8 @@ pub(super) fn check_state(primitive: &Primitive, group: &str, report: &mut Repor
 /// Reports a node in standby or maintenance. Other node attributes only matter to rules and fencing levels.
 pub(super) fn check_node(node: &str, attributes: &Pairs, report: &mut Report) {
     for (state, fix) in [
-        ("standby", format!("run `ha deactivate {node}`")),
-        ("maintenance", "run `ha unmanage` for each of its groups".to_owned()),
+        ("standby", format!("remove {node} from the hosts of all groups")),
+        ("maintenance", "finish the work on the node".to_owned()),
     ] {
         if differs(attributes, state, false) {
             report.error(format!(

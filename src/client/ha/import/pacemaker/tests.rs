@@ -300,11 +300,11 @@ op_defaults timeout=900",
 #[test]
 fn a_dropped_restriction_is_an_error() {
     for (statements, expected) in [
-        ("node n4 attributes standby=on", "ha deactivate n4"),
+        ("node n4 attributes standby=on", "remove n4 from"),
         ("node n4 attributes maintenance=true", "node n4: maintenance"),
         ("node n4:remote", "type remote"),
-        ("primitive c Dummy meta target-role=stopped", "ha stop c"),
-        ("group g a b meta is-managed=no", "ha unmanage a"),
+        ("primitive c Dummy meta target-role=stopped", "remove c until"),
+        ("group g a b meta is-managed=no", "remove group a until"),
         ("primitive c Dummy meta requires=unfencing", "unfencing is not supported"),
         ("primitive c Dummy meta novel=1", "meta attribute novel"),
         ("primitive c Dummy params rule #uname eq n1 device=/dev/c", "when a rule matches"),
@@ -315,7 +315,7 @@ fn a_dropped_restriction_is_an_error() {
         ("primitive c Dummy op monitor interval=5 enabled=false", "enabled=false"),
         ("primitive c Dummy op stop timeout=PT5M", "not a supported duration"),
         ("op_defaults on-fail=block", "stop of a: on-fail=block"),
-        ("property stop-all-resources=true", "ha stop"),
+        ("property stop-all-resources=true", "stay stopped"),
         ("property placement-strategy=balanced", "capacity"),
         ("property novel=1", "property novel=1"),
         ("location l a rule -inf: date lt 2030-01-01", "the date or time"),
@@ -350,7 +350,7 @@ fn a_dropped_restriction_is_an_error() {
 fn a_transient_standby_is_an_error() {
     let status = r#"<status><node_state id="3" uname="oss1"><transient_attributes id="3"><instance_attributes id="s">
         <nvpair id="s1" name="standby" value="on"/></instance_attributes></transient_attributes></node_state></status>"#;
-    Imported::new(&SITE[0].replace("<status/>", status)).expect_error("ha deactivate oss1");
+    Imported::new(&SITE[0].replace("<status/>", status)).expect_error("remove oss1 from");
 }
 
 #[test]
