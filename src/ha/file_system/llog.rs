@@ -112,6 +112,7 @@ pub fn active_records(raw: &str) -> String {
 }
 
 /// The index of the last record that was printed.
+#[cfg_attr(not(feature = "agent"), allow(dead_code))]
 pub(crate) fn last_index(text: &str) -> Option<u32> {
     text.lines().rev().find_map(|line| Record::read(line)?.field("index")?.parse().ok())
 }

@@ -26,6 +26,7 @@ pub fn other_mounts(device_list: &str, own_labels: &[&str]) -> Vec<String> {
 
 /// The configured NIDs of a file system are not, or may not be, the ones in effect.
 #[derive(Debug)]
+#[cfg_attr(not(feature = "daemon"), allow(dead_code))]
 pub(crate) struct Mismatch {
     /// The mount source that clients need now, if it is known.
     pub source: Option<String>,
@@ -34,6 +35,7 @@ pub(crate) struct Mismatch {
 
 /// Compares the configured NIDs with the servers and the mounted targets. `unfinished` is an `fs nids` command that has not
 /// rewritten all targets: its configuration is in force from its beginning.
+#[cfg_attr(not(feature = "daemon"), allow(dead_code))]
 pub(crate) fn mismatch(
     site: Site<'_>,
     system: &FileSystem,

@@ -78,6 +78,7 @@ pub fn is_new(target: &Target, state: &State) -> bool {
 }
 
 /// The latest `fs nids` command of a file system, if it has not written the new NIDs to all targets and the MGS.
+#[cfg_attr(not(feature = "daemon"), allow(dead_code))]
 pub(crate) fn unfinished_nid_change(system: &str, state: &State) -> Option<CommandId> {
     let what = Planned::new("fs_nids", system, Vec::new()).what;
     let (id, _) = state.commands.iter().rfind(|(_, command)| command.what == what)?;

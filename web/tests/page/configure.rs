@@ -93,7 +93,7 @@ fn a_deliberate_stop_raises_no_alert_and_is_no_failover() {
     pair.cluster.run_client("fs create fs --yes");
     pair.cluster.run_client("move fs-OST0000 --to h0");
     let targets = ["fs-MDT0000", "fs-OST0000", "other-OST0000"]
-        .map(|name| pair.page.directory.subdirectory(&format!("sys/fs/lustre/osd-ldiskfs/{name}")));
+        .map(|name| pair.page.directory.subdirectory(format!("sys/fs/lustre/osd-ldiskfs/{name}")));
     let (_observer, address) = pair.page.observe_own_directory();
     pair.start_page(&format!("observe: h0={address}"));
     pair.page.shows("/fs?name=fs", "1 MDT, 1 OST");

@@ -70,6 +70,7 @@ impl Parameters {
 
     /// Marks servers as standbys. A standby keeps node-wide values such as `at_max` from the time when it ran a target. It
     /// reads the logs only at its next mount, so it need not have the values that are set.
+    #[cfg_attr(not(feature = "daemon"), allow(dead_code))]
     pub(crate) fn set_standbys(&mut self, hosts: BTreeSet<HostId>) {
         self.standbys = hosts;
     }
