@@ -221,3 +221,26 @@ fn a_remove_is_tried_once_on_every_mover() {
     tried.sort_unstable();
     assert_eq!((tried, s.waiting(), s.core.counters().letters), (vec![1, 2, 3], 0, 0));
 }
+
+#[test]
+fn a_remove_is_not_repeated_on_movers_that_were_tried_before_the_last_one_was_drained() {
+    let mut s = site(3);
+    let mut untried = vec![1, 2, 3];
+    for cookie in [10, 11, 12] {
+        let key = of_file(1, cookie);
+        if cookie == 12 {
+            drain(&mut s, &format!("m{}", untried[0]), true);
+        }
+        s.lustre(vec![item(Action::Remove, 1, cookie, "")]);
+        s.alive(key, 0);
+        let effects = s.state(key, HS_ARCHIVED);
+        let conn = taker(&mut s, &effects);
+        untried.retain(|other| *other != conn);
+        s.done(conn, cookie, 1, ENOENT);
+        s.pass(1);
+        s.state(key, HS_ARCHIVED);
+        let expected: &[u64] = if cookie < 12 { &[cookie] } else { &[] };
+        assert_eq!(asked(&s.pass(1)), expected);
+        s.answer_request(key, 0);
+    }
+}

@@ -183,6 +183,7 @@ impl World {
     /// A manager has accepted `confirm-off`: the operator may now power the host on, so no fence agent may still be running for it.
     pub(super) fn judge_confirmed_off(&mut self, manager: usize, host: &HostId) {
         let number = self.number_of(host);
+        self.judge.confirmed_off.insert(number, self.hosts[number].boot);
         let mut calls = self.managers[manager].calls.values();
         if calls.any(|call| call.host == number && call.action == DeviceAction::Off) {
             self.fail(format!("a fence agent can still switch {host} off after confirm-off"));

@@ -385,8 +385,9 @@ impl World {
             error => error,
         };
         self.note(format_args!("mover{mover}: ended {} with {status}", attempt.item.key()));
-        // What was cancelled had ended for the daemon.
-        self.archive_ended(mover, &attempt.item, if attempt.cancel_acked { ECANCELED } else { status });
+        // The daemon draws no conclusion about the archive from a cancelled request, even if the copytool went on with it.
+        let is_cancelled = attempt.cancel_acked || attempt.cannot_cancel;
+        self.archive_ended(mover, &attempt.item, if is_cancelled { ECANCELED } else { status });
         let (key, dfid) = (attempt.item.key(), attempt.item.dfid);
         if self.end_is_lost(mover) {
             return self.shim(mover, Event::Abandoned { key });

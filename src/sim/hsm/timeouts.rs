@@ -3,7 +3,7 @@
 //!
 //! All of it has a random stream of its own.
 
-use lustre_sim::mdt::{Action, LedgerEntry, RecordStatus};
+use lustre_sim::mdt::{Action, Errno, LedgerEntry, RecordStatus};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
 
 use super::judge::named;
@@ -136,9 +136,10 @@ impl World {
         // always says so would be asked for ever. Only movers of the C version cannot say that it was the MDT that refused.
         let twice = self.unsaid.contains(&key)
             && self.fs.ledger().any(|other| {
+                let found_no_copy = other.end.as_ref().is_some_and(|end| end.errno == Some(Errno::NOENT));
                 same(other)
                     && other.cookie != entry.cookie
-                    && self.forgotten.contains(&(other.mdt, other.cookie))
+                    && (found_no_copy || self.forgotten.contains(&(other.mdt, other.cookie)))
             });
         // The user had its copy removed after that: another archive would bring it back.
         let removed = self.fs.ledger().any(|other| {

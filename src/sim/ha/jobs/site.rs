@@ -62,6 +62,8 @@ impl World {
                     machine.is_on()
                         && machine.boot == self.jobs.facts.boots[*host]
                         && !self.judge.deceived.contains(host)
+                        // An operator's confirmation stands until the host answers, even if it was powered on meanwhile.
+                        && self.judge.confirmed_off.get(host) != Some(&(machine.boot - 1))
                         // Without a fence device, silence is all that anybody knows.
                         && !self.scenario.config.hosts[&machine.id].fencing.is_empty()
                 };

@@ -29,6 +29,8 @@ pub(super) struct Judge {
     pub(super) parents: BTreeMap<Thing, Thing>,
     /// Hosts whose devices said "off" although they were on: nobody could know better.
     pub(super) deceived: BTreeSet<usize>,
+    /// For each host that an operator has confirmed to be off, the number of its last boot before that.
+    pub(super) confirmed_off: BTreeMap<usize, u64>,
     pub(super) hosts: Vec<HostFacts>,
     pub(super) managers: Vec<ManagerFacts>,
     /// What each order promised, and who gave it.
@@ -145,6 +147,7 @@ impl Judge {
         let mut judge = Self {
             parents: BTreeMap::new(),
             deceived: BTreeSet::new(),
+            confirmed_off: BTreeMap::new(),
             hosts: scenario.wiring.iter().map(|_| HostFacts::default()).collect(),
             managers: (0..super::managers::MANAGERS).map(|_| ManagerFacts::default()).collect(),
             orders: BTreeMap::new(),
