@@ -127,6 +127,18 @@ fn state_with_jobs() {
 }
 
 #[test]
+fn state_with_service_nodes_and_storage_scopes() {
+    let found = log::recover(&fs::read(sample("ha-state-service-nodes")).unwrap()).unwrap();
+    let state = found.state;
+    assert_eq!((found.damage, state.service_nodes.len()), (None, 5));
+    assert_eq!(state.service_nodes["acc-OST0001"], ["192.168.77.2@tcp"]);
+    assert!(
+        !state.storage_scopes.is_empty() && state.storage_scopes.values().all(|scopes| scopes.len() == 2)
+    );
+    assert_eq!(log::recover(&log::file(&state).unwrap()).unwrap().state, state);
+}
+
+#[test]
 fn request_record_1() {
     // With a limit, `history` prints requests as it has parsed them; without one it copies the lines.
     let output = Command::new(env!("CARGO_BIN_EXE_coordinatool-client"))
