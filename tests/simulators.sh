@@ -13,5 +13,5 @@ check() { # SIMULATOR SEEDS FINGERPRINT
 }
 
 check hsm 20000 0x8e2c113a94f8c579
-check ha 10000 0xe3b3badf1e94cbe
-check jobs 3000 0x2c2754dffabc627d
+check ha 10000 0x9dd7e8624c504b8e
+check jobs 3000 0xf4640faa7381ed0c

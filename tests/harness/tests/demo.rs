@@ -123,7 +123,7 @@ fn an_administrators_work_on_the_embedded_lustre() {
     // Nobody serves archive 3, so this waits until it is cancelled.
     demo.expect("date > mine && lfs hsm_archive --archive 3 --data tag=mine mine", "");
     demo.expect(
-        "until coordinatool-client explain mine; do sleep 0.1; done",
+        "until coordinatool-client explain mine | grep waits:; do sleep 0.1; done",
         "no connected mover serves archive 3",
     );
     demo.expect("coordinatool-client cancel --hint tag=mine -y", "cancelled 1 request: 1 waiting, 0 running");
