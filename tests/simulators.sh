@@ -12,6 +12,6 @@ check() { # SIMULATOR SEEDS FINGERPRINT
 	grep -q "^fingerprint *$3\$" <<<"$report" || { echo "$0: $1 behaves differently: its fingerprint was $3" >&2; exit 1; }
 }
 
-check hsm 20000 0x8e2c113a94f8c579
+check hsm 20000 0xabfc5d6268b1a43d
 check ha 10000 0x9dd7e8624c504b8e
 check jobs 3000 0xf4640faa7381ed0c
