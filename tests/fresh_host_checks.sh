@@ -21,10 +21,12 @@ for name in a b c; do seq 1000 | sed "s/^/$name /" >/mnt/lustre/files/$name; don
 sha256sum /mnt/lustre/files/* >sums
 lfs hsm_archive /mnt/lustre/files/*
 within 60 lfs hsm_release /mnt/lustre/files/*
+registered=$(lustre-sim calls | grep -c CT_START)
 systemctl restart $daemon
+# At once: the new daemon renews an inherited registration after ten seconds.
+[[ $(lustre-sim calls | grep -c CT_START) == "$registered" ]] || fail "the registration was not handed over at the restart"
 for name in a b c; do lustre-sim read /mnt/lustre/files/$name | cmp - <(seq 1000 | sed "s/^/$name /"); done
 sha256sum --quiet -c sums
-grep -q 'took over the registration' <(journalctl -u $daemon) || fail "the registration was not handed over at the restart"
 systemctl reload $daemon
 
 # Only root of this host may lock.

@@ -8,7 +8,7 @@
 //! - A claim whose lock is free belongs to a dead daemon and is deleted at once. A restart therefore waits for nothing.
 //! - The serving daemon deletes every conflicting claim that appears. That is its answer, and the newcomer exits.
 //! - A newcomer that gets no answer waits for as long as the lock is held. Without a lock that both can see (the mount
-//!   options `noflock` and `localflock`), it deletes the claim after [`ANSWER_TIMEOUT`] and serves.
+//!   options `noflock` and `localflock`), it deletes the claim after `ANSWER_TIMEOUT` and serves.
 //! - A serving daemon that finds another claim in place of its own has been replaced, and stops.
 
 mod claim;
