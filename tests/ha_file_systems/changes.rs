@@ -39,6 +39,8 @@ fn renumber<const N: usize>(targets: [(&str, &[&str]); N], writeconf: bool) {
     let command = cluster.order("file-systems/fs/nids", &json!({"writeconf": writeconf})).unwrap();
     for (host, nid) in [("h0", "10.9.9.1@tcp"), ("h1", "10.9.9.2@tcp")] {
         wait_job(&cluster, command, host, &format!("give it the NIDs {nid}"));
+        let refusal = refused(&cluster, "start fs-OST0000");
+        assert!(refusal.contains("new addresses"), "{refusal}");
         assert!(site.mounted().is_empty());
         site.set_host(host, &[nid]);
     }
