@@ -127,7 +127,8 @@ fn the_archive_is_full() {
     full.stop();
     guide.shows(&["resume", "1"], 0);
     let _mended = mover(&bed, "mover0", 1).start(&bed);
-    bed.wait("the rest is done", || daemon.status()["done_archive"] == 5);
+    // `done_archive` cannot show this: it reaches 6 once the failed request has been retried.
+    files.wait_archived();
     guide.end();
 }
 
