@@ -24,6 +24,7 @@ pub mod json;
 pub mod shim;
 pub mod time;
 pub mod wire;
+pub mod wwid;
 
 /// The version, and where it is known the commit: `0.1.0 (1234567890ab)`. What programs read has the version alone.
 pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), env!("COORDINATOOL_COMMIT_SHOWN"));

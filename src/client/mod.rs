@@ -12,6 +12,8 @@ pub mod daemons;
 pub mod files;
 #[cfg(feature = "client")]
 pub mod ha;
+#[cfg(feature = "client")]
+pub mod ha_programs;
 pub mod help;
 pub mod hsm;
 pub mod local;
@@ -63,18 +65,18 @@ pub fn program(args: impl IntoIterator<Item = OsString>) -> ExitCode {
 
     #[cfg(feature = "client")]
     if args.first().is_some_and(|name| std::path::Path::new(name).ends_with("halo")) {
-        return ha::halo_main(args.into_iter());
+        return ha_programs::halo_main(args.into_iter());
     }
     if args.get(1).is_some_and(|word| word == complete::ASK) {
         return complete::answer(complete::client(), args.into_iter().skip(2));
     }
     #[cfg(feature = "client")]
     if args.get(1).is_some_and(|word| word == "ha") {
-        return ha::main(args.into_iter().skip(1));
+        return ha_programs::main(args.into_iter().skip(1));
     }
     #[cfg(feature = "client")]
-    if args.get(1).is_some_and(|word| ha::WITHOUT_HA.iter().any(|own| word == own)) {
-        return ha::main(std::iter::once("ha".into()).chain(args.into_iter().skip(1)));
+    if args.get(1).is_some_and(|word| crate::client::ha::WITHOUT_HA.iter().any(|own| word == own)) {
+        return ha_programs::main(std::iter::once("ha".into()).chain(args.into_iter().skip(1)));
     }
     if args.get(1).is_some_and(|word| word == "psk") {
         return psk::main(args.into_iter().skip(1));

@@ -130,6 +130,11 @@ pub fn one_line(text: &str) -> String {
     parts.join("; ").replace(char::is_control, " ")
 }
 
+/// A number of things: `1 request`, `2 requests`.
+pub fn count(number: u64, one: &str) -> String {
+    if number == 1 { format!("1 {one}") } else { format!("{number} {one}s") }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

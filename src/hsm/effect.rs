@@ -4,7 +4,9 @@ use super::action::{ActionItem, RequestKey};
 use super::event::ConnId;
 use super::lookup::{Sought, Wanted};
 use super::lustre_call::LustreCall;
+pub use super::message::{EhloReply, Reply, StatusCursor, WorkList};
 use super::operator::{AskId, OperatorReply};
+pub use super::store_op::StoreOp;
 
 /// What one call of [`super::Coordinator::handle`] asks for.
 ///
@@ -46,37 +48,6 @@ impl Effects {
     pub(super) fn record(&mut self, name: String, value: Option<String>) {
         self.store.push(StoreOp::Note { name, value });
     }
-}
-
-/// One change of the durable state.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum StoreOp {
-    /// A request was admitted. Its data is the original, not what `archive_on_hosts_ch` made of it.
-    Put(ActionItem),
-    /// A mover was given the request.
-    Assign {
-        /// Which request.
-        key: RequestKey,
-        /// The mover's id.
-        mover: String,
-    },
-    /// The request is nobody's again.
-    Unassign {
-        /// Which request.
-        key: RequestKey,
-    },
-    /// The request has ended.
-    Remove {
-        /// Which request.
-        key: RequestKey,
-    },
-    /// A small fact that is no request and must survive a restart: a mover that is drained, a failed request.
-    Note {
-        /// What it is about: `kind/name`, as `drain/mover0`.
-        name: String,
-        /// What is to be known; `None` forgets it.
-        value: Option<String>,
-    },
 }
 
 /// Something visible.
@@ -157,68 +128,3 @@ pub enum Effect {
     /// Nothing runs any more after `lock` 2: stop.
     Terminate,
 }
-
-/// Work for one mover: one archive id, one set of flags.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct WorkList {
-    /// Archive id of all items.
-    pub archive_id: u32,
-    /// Flags of all items.
-    pub flags: u64,
-    /// In the order in which the mover shall begin them; the data is what the mover is to see.
-    pub items: Vec<ActionItem>,
-    /// Whether the peer takes `hai_data_b64`.
-    pub binary_data: bool,
-}
-
-/// Answers of the mover protocol. The codec gives them C's words.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Reply {
-    /// Success of `ehlo`.
-    Ehlo(EhloReply),
-    /// Success of `done`, also for requests that are unknown or not the sender's.
-    Done,
-    /// Answer to `queue`; `status` is 0, or a negative errno as in C.
-    Queue {
-        /// How many were queued.
-        enqueued: u64,
-        /// How many were known already.
-        skipped: u64,
-        /// 0 or an error.
-        status: i32,
-        /// Text of the error, empty for none.
-        error: &'static str,
-    },
-    /// Success of `lock`.
-    Lock,
-    /// Answer to `lease`.
-    Lease {
-        /// Of the request.
-        serial: u64,
-        /// How long the lease holds from when the request was sent, in milliseconds.
-        lease_ms: u64,
-    },
-    /// Any failure.
-    Error {
-        /// `ehlo`, `recv`, `done`, `lock`.
-        command: &'static str,
-        /// As C gives it: 22 or 17, negative for a bad lock value.
-        status: i32,
-        /// C's text.
-        error: &'static str,
-    },
-}
-
-/// What a mover of ours learns in the answer to its `ehlo`. Empty towards C.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct EhloReply {
-    /// The lease granted, in milliseconds from when the `ehlo` was sent; 0 for a peer that knows no leases.
-    pub lease_ms: u64,
-    /// Requests of its `hai_list` that are another mover's by now, or have ended: it must stop them without telling the
-    /// MDT.
-    pub refused: Vec<RequestKey>,
-}
-
-/// A running answer to `status`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct StatusCursor(pub u64);

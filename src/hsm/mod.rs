@@ -21,18 +21,19 @@ pub mod event;
 mod lookup;
 pub mod lustre_call;
 mod mdt;
+pub mod message;
 mod movers;
 pub mod operator;
 mod outcome;
 pub mod reconcile;
 pub mod restore_ahead;
 mod selection;
+pub mod store_op;
 mod table;
 mod timers;
 pub mod views;
 
 pub use crate::time;
-#[cfg(any(feature = "hsm-daemon", feature = "sim"))]
 pub(crate) use collections::index;
 pub use config::limits;
 pub use views::{feed, listing, mover_views, overview, reason};

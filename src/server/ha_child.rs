@@ -12,10 +12,9 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
+pub use crate::server::local_socket::HA_SOCKET as SOCKET;
 use crate::system::service::EXIT_USAGE;
 
-/// Where its API listens, unless told.
-pub const SOCKET: &str = "/run/coordinatool/ha.sock";
 /// How often it is looked after.
 const LOOK: Duration = Duration::from_millis(100);
 /// Pause before it is started again, doubled each time that it did not run for long.

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dns_lookup::{AddrInfoHints, LookupError, LookupErrorKind, getaddrinfo};
 use socket2::{Domain, Socket, Type};
@@ -22,13 +22,11 @@ use super::shell::Shell;
 use super::transport::Transport;
 use crate::config;
 use crate::hsm::ConnId;
+pub use crate::system::file_limit::raise_file_limit;
 use crate::system::handover::Inherited;
+pub use crate::system::rate_limited_log::RateLimitedLog;
 
 const BACKLOG: i32 = 1024;
-/// Descriptors kept for files, Lustre and the store.
-const RESERVED_FILES: u64 = 64;
-/// How often the same warning is logged.
-const COMPLAIN_EVERY: Duration = Duration::from_secs(10);
 
 /// The hosts to listen on, separated by commas: those configured, with this host in place of the default name where nobody
 /// knows that.
@@ -172,60 +170,6 @@ fn listen(address: SocketAddr) -> io::Result<std::net::TcpListener> {
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
     Ok(socket.into())
-}
-
-/// Raises the limit of open files as far as it goes and returns how many connections it allows.
-pub fn raise_file_limit() -> usize {
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
-    let files = match setrlimit(Resource::Nofile, raised) {
-        Ok(()) => limit.maximum,
-        Err(_) => limit.current,
-    };
-    let files = files.unwrap_or(u64::MAX);
-    let room = if files > 4 * RESERVED_FILES { files - RESERVED_FILES } else { files };
-    usize::try_from(room).unwrap_or(usize::MAX)
-}
-
-/// Warns, but not each time.
-#[derive(Debug)]
-pub struct RateLimitedLog {
-    /// Lines in each [`COMPLAIN_EVERY`].
-    most: u32,
-    said: Cell<u32>,
-    since: Cell<Option<Instant>>,
-    silent: Cell<u64>,
-}
-
-impl Default for RateLimitedLog {
-    fn default() -> Self {
-        Self::up_to(1)
-    }
-}
-
-impl RateLimitedLog {
-    /// At most so many lines in ten seconds.
-    pub fn up_to(most: u32) -> Self {
-        Self { most, said: Cell::new(0), since: Cell::new(None), silent: Cell::new(0) }
-    }
-
-    /// Logs a line, or counts it.
-    pub fn log(&self, text: std::fmt::Arguments<'_>) {
-        if self.since.get().is_none_or(|since| since.elapsed() >= COMPLAIN_EVERY) {
-            self.since.set(Some(Instant::now()));
-            self.said.set(0);
-        }
-        if self.said.get() >= self.most {
-            self.silent.set(self.silent.get() + 1);
-            return;
-        }
-        self.said.set(self.said.get() + 1);
-        match self.silent.take() {
-            0 => tracing::warn!("{text}"),
-            silent => tracing::warn!("{text} ({silent} more since the last time)"),
-        }
-    }
 }
 
 /// Accepts peers for ever. `welcome` says why it does not want one.

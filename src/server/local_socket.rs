@@ -73,6 +73,8 @@ pub fn advice(error: &io::Error, fsname: &str, key: &str, none: &str) -> String 
 
 /// Where sockets are, unless told.
 pub const DIRECTORY: &str = "/run/coordinatool";
+/// The default socket of the HA manager's API.
+pub const HA_SOCKET: &str = "/run/coordinatool/ha.sock";
 
 /// Where the API is to be.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

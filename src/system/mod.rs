@@ -5,6 +5,7 @@ pub mod block;
 #[cfg(any(feature = "hsm-daemon", feature = "agent"))]
 pub mod clock;
 pub mod fence_path;
+pub mod file_limit;
 pub mod files;
 #[cfg(any(feature = "daemon", feature = "agent"))]
 pub mod framed;
@@ -17,6 +18,7 @@ pub mod logging;
 #[cfg(feature = "agent")]
 pub mod plugin;
 pub mod program;
+pub mod rate_limited_log;
 #[cfg(any(feature = "hsm-daemon", feature = "agent"))]
 pub mod records_file;
 #[cfg(any(feature = "hsm-daemon", feature = "agent"))]

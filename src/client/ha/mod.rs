@@ -38,7 +38,7 @@ use self::act::{Order, carry_out};
 use self::api::Api;
 use self::options::{Asking, Command, EventsCommand, Hosts, Options, SOCKET, Target};
 use crate::client::console::{PROGRAM, complain, print, run_async, say, usage};
-use crate::client::{complete, remote};
+use crate::client::remote;
 use crate::ha::ids::CommandId;
 
 /// Subcommands that may be typed without `ha`: they are not about failover alone.
@@ -85,25 +85,19 @@ impl From<Outcome> for ExitCode {
     }
 }
 
+/// Returns a shell's completion script for the named program. The caller provides it, because the script also covers the
+/// HSM commands.
+pub type CompletionScript = fn(clap_complete::Shell, &str) -> String;
+
 /// The program `coordinatool-client ha`: arguments from `ha` on.
-pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
+pub fn main(args: impl Iterator<Item = OsString>, script: CompletionScript) -> ExitCode {
     let mut command = Options::command().bin_name("coordinatool-client ha");
     let parsed = command.try_get_matches_from_mut(args);
     let options = match parsed.and_then(|matches| Options::from_arg_matches(&matches)) {
         Ok(options) => options,
         Err(error) => return usage(&error),
     };
-    run_async(run(options))
-}
-
-/// The program `halo`.
-pub fn halo_main(args: impl Iterator<Item = OsString>) -> ExitCode {
-    let mut args = args.peekable();
-    let name = args.next();
-    if args.peek().is_some_and(|word| word == complete::ASK) {
-        return complete::answer(complete::halo(), args.skip(1));
-    }
-    halo::main(name.into_iter().chain(args))
+    run_async(run(options, script))
 }
 
 /// Where the manager listens.
@@ -117,7 +111,7 @@ pub fn manager_socket(given: Option<PathBuf>) -> PathBuf {
     socket(given, &["COORDINATOOL_HA_SOCKET", "HALO_SOCKET"])
 }
 
-async fn run(options: Options) -> Outcome {
+async fn run(options: Options, script: CompletionScript) -> Outcome {
     let api = match options.remote.open(remote::HA_PORT) {
         Ok(remote) => remote.map_or_else(|| Api::new(&manager_socket(options.socket)), Api::remote),
         Err(error) => return Outcome::usage(&error),
@@ -137,7 +131,10 @@ async fn run(options: Options) -> Outcome {
         Command::Validate(options) => return validate::run_with(&api, &options).await,
         Command::Discover(options) => return fs::drafts::discover(&api, &options).await,
         Command::Import(options) => return import::run(&options),
-        Command::Completion { shell, halo } => return completion(shell, halo),
+        Command::Completion { shell, halo } => {
+            print(&script(shell, if halo { "halo" } else { "coordinatool-client" }));
+            return Outcome::Done;
+        }
         Command::Param(options) => return param::run(&api, options).await,
         Command::Ca(command) => return ca::run(&command),
         Command::Reload(options) => return confirmation::reload(&api, options).await,
@@ -196,12 +193,6 @@ async fn on_hosts(api: &Api, hosts: Hosts, verb: &str, parameter: Option<(&str, 
         Ok(names) => carry_out(api, &names.iter().map(order).collect::<Vec<_>>(), &hosts.acting).await,
         Err(error) => Outcome::usage(&error),
     }
-}
-
-/// Prints a script for a shell.
-fn completion(shell: clap_complete::Shell, halo: bool) -> Outcome {
-    print(&complete::script(shell, if halo { "halo" } else { "coordinatool-client" }));
-    Outcome::Done
 }
 
 /// Finds out whether a name is a group or a host.

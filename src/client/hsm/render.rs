@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+pub use crate::client::text::count;
 use crate::client::text::{Table, ago, moment, one_line, size, span};
 use crate::ops::{AtMdt, Attempt, Data, DeadLetter, Ended, Explanation, FileReport, History, Mover, Request};
 
@@ -16,11 +17,6 @@ pub fn errno(number: i32) -> String {
         0 => "ok".to_owned(),
         _ => nix::errno::Errno::from_raw(number).to_string(),
     }
-}
-
-/// A number of things: `1 request`, `2 requests`.
-pub fn count(number: u64, one: &str) -> String {
-    if number == 1 { format!("1 {one}") } else { format!("{number} {one}s") }
 }
 
 /// Data on one line, cut where it is long.

@@ -6,14 +6,10 @@ use std::path::{Path, PathBuf};
 use super::Stop;
 use super::options::Place;
 use crate::client::args::Options as ClientOptions;
+pub use crate::client::daemons::{DIRECTORY, PREFIX};
 use crate::client::daemons::{ENABLED, Only, list, only, sockets};
 use crate::client::settings::{Settings, Surroundings};
 use crate::lustre::mount::mounted_name;
-
-/// Where sockets are, unless told.
-pub const DIRECTORY: &str = "/run/coordinatool";
-/// What the names of these sockets begin with.
-pub const PREFIX: &str = "hsm-";
 
 /// The daemon's socket: as told, by the configuration, that of the file system in which `files` are, or the only one there
 /// is.

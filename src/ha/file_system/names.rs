@@ -1,5 +1,7 @@
 //! How Lustre spells file systems, targets and addresses, and how serials are spelt.
 
+pub use crate::wwid::plain_wwid;
+
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::Role;
@@ -41,21 +43,6 @@ pub fn parse_target(name: &str) -> Option<(Option<&str>, Role, u16)> {
     let is_index = digits.len() == 4 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
     let index = u16::from_str_radix(digits, 16).ok().filter(|index| is_index && *index <= MAX_INDEX)?;
     Some((system, role, index))
-}
-
-/// A world wide id as its hexadecimal digits, however it was written: by the kernel (`naa.600a…`, `eui.…`: `scsi_vpd_lun_id`,
-/// drivers/scsi/scsi_lib.c), by `scsi_id` and multipath (a 3 or 2 for its type in front), or by an array (`60:0A:…`).
-/// `None` for what is no such number.
-pub fn plain_wwid(text: &str) -> Option<String> {
-    let text = text.trim().to_ascii_lowercase();
-    let prefixes = ["naa.", "eui.", "wwn-0x", "0x"];
-    let digits = prefixes.iter().find_map(|prefix| text.strip_prefix(prefix)).unwrap_or(&text);
-    let digits = digits.replace([':', '-', ' '], "");
-    let digits = digits.strip_prefix(['2', '3']).filter(|_| digits.len() % 2 == 1).unwrap_or(&digits);
-    // Disks without an id have zeros.
-    let is_number =
-        digits.bytes().all(|byte| byte.is_ascii_hexdigit()) && digits.contains(|digit| digit != '0');
-    (is_number && [16, 24, 32].contains(&digits.len())).then(|| digits.to_owned())
 }
 
 /// A serial as agents tell it: a WWN is plain, also before the `-part1` of a partition.
@@ -116,27 +103,6 @@ mod tests {
             ("OSü", None),
         ] {
             assert_eq!(parse_target(name), expected, "{name}");
-        }
-    }
-
-    #[test]
-    fn a_wwid_is_the_same_however_it_is_written() {
-        let long = "600a098000f63a1b000012ab5e4f0c11";
-        for (text, plain) in [
-            ("naa.600a098000f63a1b000012ab5e4f0c11\n", Some(long)),
-            ("3600a098000f63a1b000012ab5e4f0c11", Some(long)),
-            ("60:0A:09:80:00:F6:3A:1B:00:00:12:AB:5E:4F:0C:11", Some(long)),
-            ("wwn-0x5000c500a1b2c3d4", Some("5000c500a1b2c3d4")),
-            ("0x5000C500A1B2C3D4", Some("5000c500a1b2c3d4")),
-            ("35000c500a1b2c3d4", Some("5000c500a1b2c3d4")),
-            ("naa.3000c500a1b2c3d4", Some("3000c500a1b2c3d4")),
-            ("eui.0025388b91b2c3d4", Some("0025388b91b2c3d4")),
-            ("eui.0000000000000000", None),
-            ("t10.ATA     QEMU HARDDISK", None),
-            ("5000c500a1b2c3", None),
-            ("", None),
-        ] {
-            assert_eq!(plain_wwid(text).as_deref(), plain, "{text}");
         }
     }
 

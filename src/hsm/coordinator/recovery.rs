@@ -7,12 +7,9 @@ use crate::hsm::action::{ActionItem, Kind};
 use crate::hsm::dispatch::At;
 use crate::hsm::effect::{Effects, StoreOp};
 use crate::hsm::event::Lock;
+pub use crate::hsm::store_op::SETTLING;
 use crate::hsm::table::{ASSIGNED, CLAIMED, Handle, LISTED, RECOVERED, STORED};
 use crate::hsm::timers::Timer;
-
-/// Name of the record that is in a store while what it held is suspect: a daemon that stops before movers could claim what
-/// they have leaves it, and the next one must not take that stop for a clean one.
-pub const SETTLING: &str = "settling";
 
 impl Coordinator {
     /// What a store held. Assigned requests belong to their mover, which has its full grace to come back; the others are

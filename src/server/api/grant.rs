@@ -3,9 +3,6 @@
 use axum::http::{HeaderMap, Method};
 
 use crate::config::Permission;
-#[cfg(feature = "daemon")]
-use crate::ha::config::Settings;
-use crate::server::security::{Access, Policy, Principal};
 use crate::tls::{Peer, Role};
 
 /// The header in which a page or a standby names the person for whom it acts.
@@ -24,32 +21,14 @@ pub(crate) struct Grant {
 }
 
 impl Grant {
-    /// At the HA manager. The error says why there is none.
-    #[cfg(feature = "daemon")]
-    pub(crate) fn of_manager(peer: &Peer, settings: &Settings) -> Result<Self, String> {
-        if let Some(name) = settings.barred.iter().find(|name| peer.names.contains(*name)) {
-            return Err(format!("{name} is barred"));
-        }
-        let permission = match peer.role {
-            Some(Role::Admin) => Permission::Administer,
-            // A standby passes on what its own administrator asks. It could command the agents itself.
-            Some(Role::Manager) if settings.etcd.is_some() => Permission::Administer,
-            Some(Role::ReadOnly) => Permission::Read,
-            Some(Role::Web) => settings.web,
-            _ => return Err(no_role(peer)),
-        };
-        Ok(Self { permission, subject: settings.cluster.clone() })
+    /// A grant at the API of `subject`, which is the name of the cluster or of the file system.
+    pub fn new(permission: Permission, subject: &str) -> Self {
+        Self { permission, subject: subject.to_owned() }
     }
 
-    /// At the HSM daemon, whose lines `role NAME ROLE` hold here as well. They never raise a page above its ceiling.
-    pub(crate) fn of_daemon(peer: &Peer, policy: &Policy, fsname: &str) -> Result<Self, String> {
-        let permission = match policy.access(&Principal::Certificate(Box::new(peer.clone())))? {
-            _ if peer.role == Some(Role::Web) => policy.web,
-            Access::Admin => Permission::Administer,
-            Access::ReadOnly => Permission::Read,
-            Access::Mover => return Err(no_role(peer)),
-        };
-        Ok(Self { permission, subject: fsname.to_owned() })
+    /// The highest permission that the certificate holder has.
+    pub fn permission(&self) -> Permission {
+        self.permission
     }
 
     /// Who makes this request, for the history. The error says why it is refused.
@@ -92,7 +71,8 @@ impl Grant {
     }
 }
 
-fn no_role(peer: &Peer) -> String {
+/// The reason for refusing a certificate that has no role for an API.
+pub fn no_role(peer: &Peer) -> String {
     format!("the certificate of {peer} has none of the roles admin, read_only and web")
 }
 
@@ -153,32 +133,11 @@ mod tests {
             (Administer, "/api/v1/ha/targets/fs-OST0001/retire", "anna", "fs", false),
         ] {
             let page = peer(Role::Web);
-            let grant = Grant::of_manager(&page, &Settings { web, ..Settings::default() }).unwrap();
+            let grant = Grant::new(web, "lustre");
             let headers = [(USER, user), (CONFIRM, typed)]
                 .map(|(name, value)| (name.parse().unwrap(), value.as_bytes().try_into().unwrap()));
             let admitted = grant.admit(&page, &Method::POST, path, &headers.into_iter().collect());
             assert_eq!(admitted.ok(), may.then(|| format!("{user} (through p)")), "{web} {path} {typed}");
-        }
-    }
-
-    #[test]
-    fn what_each_role_is_granted() {
-        for role in Role::ALL {
-            let wanted = match role {
-                Role::Admin => [Some(Administer); 2],
-                Role::ReadOnly | Role::Web => [Some(Read); 2],
-                Role::Server => [None, Some(Administer)],
-                Role::Agent | Role::Manager | Role::Mover => [None; 2],
-            };
-            let granted = |settings, policy| {
-                let both =
-                    [Grant::of_manager(&peer(role), &settings), Grant::of_daemon(&peer(role), &policy, "fs")];
-                both.map(|grant| Some(grant.ok()?.permission))
-            };
-            assert_eq!(granted(Settings::default(), Policy::default()), wanted, "{role}");
-            let settings = Settings { barred: vec!["p".into()], ..Settings::default() };
-            let policy = Policy { roles: [("p".into(), None)].into(), ..Policy::default() };
-            assert_eq!(granted(settings, policy), [None; 2], "{role}");
         }
     }
 }

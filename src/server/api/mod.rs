@@ -3,6 +3,8 @@
 //! GET reads, POST acts, every answer below `/api/v1` is in an `envelope`. The APIs reach the cores through handles; of the
 //! rest of the server only what starts a process names them.
 
+pub mod access;
+pub mod address;
 mod body;
 pub mod caller;
 mod document;

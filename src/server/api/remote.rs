@@ -2,24 +2,20 @@
 
 use std::io;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{ConnectInfo, Request, State};
 use axum::middleware::{self, Next};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use tokio::net::TcpListener;
-#[cfg(feature = "daemon")]
-use {super::envelope::Problem, crate::server::ha::handle::Manager, axum::response::IntoResponse};
 
 use super::caller::{Caller, refuse};
-
+use super::envelope::Problem;
 use super::grant::Grant;
 use super::serve::{ClientSlots, answer, bind_tcp};
 
 use crate::server::listener::RateLimitedLog;
-use crate::server::security::Credentials;
 use crate::tls::{Endpoint, Paths, Peer, Role, Trust};
 
 /// Time for a handshake.
@@ -27,15 +23,30 @@ const HANDSHAKE: Duration = Duration::from_secs(5);
 /// Between two connections: handshakes of strangers must leave the manager time for heartbeats.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Who says what a certificate is good for. Asked for each request, so that a reload holds for open connections too.
-#[derive(Debug, Clone)]
-pub(crate) enum Rules {
-    #[cfg(feature = "daemon")]
-    Manager(Manager),
-    /// Whoever has a certificate is told where the leader is, and nothing else.
-    Standby,
-    /// With the name of the file system.
-    Daemon(Credentials, Arc<str>),
+/// Decides what the holder of a certificate may do. It is called for each request, so that a reload also applies to open
+/// connections.
+pub trait Rules: Clone + Send + Sync + 'static {
+    /// The decision for one request of `peer`.
+    fn decide(&self, peer: &Peer) -> impl Future<Output = Decision> + Send;
+}
+
+/// What [`Rules`] decide about a certificate.
+#[derive(Debug)]
+pub enum Decision {
+    /// The request is checked against this grant.
+    Grant(Grant),
+    /// The request is refused with 403, for this reason.
+    Refuse(String),
+    /// The routes change nothing and reveal nothing, so any valid certificate may use them.
+    Public,
+    /// The rules cannot be read at the moment.
+    Unavailable(Problem),
+}
+
+impl From<Result<Grant, String>> for Decision {
+    fn from(grant: Result<Grant, String>) -> Self {
+        grant.map_or_else(Self::Refuse, Self::Grant)
+    }
 }
 
 /// A port, and the certificate that is shown there.
@@ -62,7 +73,7 @@ impl Listener {
     }
 
     /// Answers requests for as long as the process runs.
-    pub(crate) async fn serve(self, router: Router, rules: Rules) {
+    pub(crate) async fn serve<R: Rules>(self, router: Router, rules: R) {
         let socket = match TcpListener::from_std(self.socket) {
             Ok(socket) => socket,
             Err(error) => return tracing::error!("the API cannot be served over TLS: {error}"),
@@ -77,8 +88,11 @@ impl Listener {
                 let shaken = tokio::time::timeout(HANDSHAKE, endpoint.accept_any_role(stream)).await;
                 match shaken.unwrap_or_else(|late| Err(late.into())) {
                     Ok((stream, peer)) => {
-                        answer(stream, router.layer(middleware::from_fn_with_state((rules, peer), guard)))
-                            .await
+                        answer(
+                            stream,
+                            router.layer(middleware::from_fn_with_state((rules, peer), guard::<R>)),
+                        )
+                        .await
                     }
                     Err(error) => warnings.log(format_args!("the API refuses {from}: {error}")),
                 }
@@ -89,15 +103,16 @@ impl Listener {
     }
 }
 
-async fn guard(State((rules, peer)): State<(Rules, Peer)>, mut request: Request, next: Next) -> Response {
-    let grant = match rules {
-        Rules::Standby => return next.run(request).await,
-        Rules::Daemon(credentials, fsname) => Grant::of_daemon(&peer, &credentials.policy(), &fsname),
-        #[cfg(feature = "daemon")]
-        Rules::Manager(manager) => match manager.config().await {
-            Ok(config) => Grant::of_manager(&peer, &config.settings),
-            Err(stopping) => return Problem::from(stopping).into_response(),
-        },
+async fn guard<R: Rules>(
+    State((rules, peer)): State<(R, Peer)>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let grant = match rules.decide(&peer).await {
+        Decision::Grant(grant) => Ok(grant),
+        Decision::Refuse(why) => Err(why),
+        Decision::Public => return next.run(request).await,
+        Decision::Unavailable(problem) => return problem.into_response(),
     };
     match grant
         .and_then(|grant| grant.admit(&peer, request.method(), request.uri().path(), request.headers()))

@@ -65,23 +65,6 @@ pub(super) fn api_socket(value: &str) -> Result<local_socket::Place, String> {
     Ok(local_socket::Place::Path(PathBuf::from(value)))
 }
 
-/// `PORT` is that port of the loopback address; anybody else's must be told. `None` for `none`.
-pub(in crate::server) fn metrics_listen(value: &str) -> Result<Option<String>, String> {
-    let wrong = || format!("`{value}` is not `none`, PORT or ADDRESS:PORT ([ADDRESS]:PORT for IPv6)");
-    if value.eq_ignore_ascii_case("none") {
-        return Ok(None);
-    }
-    if let Ok(port) = value.parse::<u16>() {
-        return Ok(Some(format!("127.0.0.1:{port}")));
-    }
-    let (host, port) = value.rsplit_once(':').ok_or_else(wrong)?;
-    let bracketed = host.starts_with('[') && host.ends_with(']');
-    if host.is_empty() || port.parse::<u16>().is_err() || (host.contains(':') && !bracketed) {
-        return Err(wrong());
-    }
-    Ok(Some(value.to_owned()))
-}
-
 pub(super) fn store(value: &str) -> Result<StoreKind, String> {
     match value.to_ascii_lowercase().as_str() {
         "redis" => Ok(StoreKind::Redis),

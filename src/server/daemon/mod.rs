@@ -137,7 +137,7 @@ pub fn run(
 ) -> Result<(), DaemonError> {
     say(&loaded.notes);
     let settings = loaded.settings;
-    let files = listener::raise_file_limit();
+    let files = crate::system::file_limit::raise_file_limit();
     let mount = match &settings.lustre {
         Lustre::Mount(path) => match Mount::open(path, settings.fsname.as_deref()) {
             Ok(mount) => Some(mount),

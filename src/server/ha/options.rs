@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::{ArgAction, Args, Parser};
 
 use crate::server::config::values;
-pub use crate::server::ha_child::SOCKET;
+pub use crate::server::local_socket::HA_SOCKET as SOCKET;
 
 /// Where the configuration is, unless told.
 pub const CONFIG: &str = "/etc/coordinatool/ha.yaml";
@@ -79,7 +79,7 @@ pub struct HaOptions {
 }
 
 fn metrics_listen(value: &str) -> Result<String, String> {
-    values::metrics_listen(value)?.ok_or_else(|| "leave it out for none".to_owned())
+    crate::server::api::address::listen_address(value)?.ok_or_else(|| "leave it out for none".to_owned())
 }
 
 impl HaOptions {

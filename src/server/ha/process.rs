@@ -55,7 +55,7 @@ pub fn main(arguments: impl Iterator<Item = std::ffi::OsString>) -> ExitCode {
 /// # Errors
 /// When it cannot start.
 pub fn run(options: &HaOptions) -> Result<(), Failure> {
-    listener::raise_file_limit();
+    crate::system::file_limit::raise_file_limit();
     crate::system::keep_secrets();
     let process = Process {
         options,

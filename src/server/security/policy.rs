@@ -8,41 +8,8 @@ use crate::config::Permission;
 use crate::config::suggest::did_you_mean;
 use crate::hsm::effect::Reply;
 use crate::hsm::event::Message;
+pub use crate::server::api::access::Access;
 use crate::tls::{Peer, Role};
-
-/// What a peer may do. Each includes those before it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Access {
-    /// Look: `status`.
-    ReadOnly,
-    /// Be a mover: `ehlo` with an id, `recv`, `done`, `lease`.
-    Mover,
-    /// Everything.
-    Admin,
-}
-
-impl fmt::Display for Access {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::ReadOnly => "read_only",
-            Self::Mover => "mover",
-            Self::Admin => "admin",
-        })
-    }
-}
-
-impl FromStr for Access {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let all = [Self::ReadOnly, Self::Mover, Self::Admin];
-        let lower = text.to_ascii_lowercase().replace('-', "_");
-        all.into_iter().find(|access| access.to_string() == lower).ok_or_else(|| {
-            let hint = did_you_mean(&lower, ["read_only", "mover", "admin"]);
-            format!("`{text}` is not a role: read_only, mover or admin{hint}")
-        })
-    }
-}
 
 /// Who a peer has proven to be.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -93,7 +93,9 @@ impl SecuritySettings {
             "psk_admin_file" => path(value).map(|path| self.psk[1] = path),
             "psk_read_only_file" => path(value).map(|path| self.psk[2] = path),
             "plain_role" => value.parse().map(|access| self.policy.plain = access),
-            "api_listen" => values::metrics_listen(value).map(|address| self.api_listen = address),
+            "api_listen" => {
+                crate::server::api::address::listen_address(value).map(|address| self.api_listen = address)
+            }
             "web" => value.parse().map(|ceiling| self.policy.web = ceiling),
             "role" => self.role(value),
             "local_socket" => self.local_socket(value),

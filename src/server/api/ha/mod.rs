@@ -11,6 +11,7 @@ mod metrics;
 mod openapi;
 mod parameters;
 mod refusals;
+mod rules;
 mod standby;
 mod storage;
 
@@ -97,7 +98,7 @@ pub(crate) struct Sockets {
 impl Sockets {
     /// Starts the tasks that answer for the engine. `switch` is there if the configuration names etcd.
     pub(crate) fn serve_leader(self, context: Context, switch: Option<EtcdSwitch>) {
-        let rules = remote::Rules::Manager(context.manager.clone());
+        let rules = context.manager.clone();
         let all = router(context.clone());
         self.serve(
             all.clone().merge(etcd::router(switch)),
@@ -106,7 +107,7 @@ impl Sockets {
         );
     }
 
-    fn serve(self, local: Router, (remote, rules): (Router, remote::Rules), metrics: MethodRouter) {
+    fn serve(self, local: Router, (remote, rules): (Router, impl remote::Rules), metrics: MethodRouter) {
         spawn_local(serve::serve(self.local, with_whole_bodies(local), caller::Groups::default()));
         if let Some(listener) = self.remote {
             spawn_local(listener.serve(with_whole_bodies(remote), rules));

@@ -21,8 +21,7 @@ pub fn code(kind: DeniedKind) -> StatusCode {
     }
 }
 
-impl From<Denied> for Problem {
-    fn from(denied: Denied) -> Self {
-        Self::new(code(denied.kind), denied.message)
-    }
+/// The HTTP error for a command that the engine has denied.
+pub fn problem(denied: Denied) -> Problem {
+    Problem::new(code(denied.kind), denied.message)
 }

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use super::super::caller::Operator;
 use super::super::envelope::Problem;
 use super::super::{grant, remote};
+use super::rules::StandbyRules;
 use super::{Sockets, etcd, metrics};
 use crate::ha::election::Member;
 use crate::server::ha::handle::Leadership;
@@ -45,7 +46,7 @@ impl Sockets {
         let local =
             own.clone().fallback(forward).with_state(context.clone()).merge(etcd::router(Some(switch)));
         let remote = own.fallback(redirect).with_state(context);
-        self.serve(local, (remote, remote::Rules::Standby), get(metrics::of_standby));
+        self.serve(local, (remote, StandbyRules), get(metrics::of_standby));
     }
 }
 

@@ -12,6 +12,7 @@ mod orders;
 mod queries;
 mod reconcile;
 mod requests;
+mod rules;
 pub(super) mod sockets;
 mod status;
 

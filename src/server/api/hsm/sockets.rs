@@ -9,10 +9,11 @@ use std::sync::Arc;
 
 use tokio::net::UnixListener;
 
+use super::rules::DaemonRules;
 use crate::server::api::bind_tcp;
 use crate::server::api::caller::Groups;
 use crate::server::api::hsm;
-use crate::server::api::remote::{Listener, Rules};
+use crate::server::api::remote::Listener;
 use crate::server::handle::Loop;
 use crate::server::local_socket::{self, Place, group, usual_socket};
 use crate::server::reconcile::Intake;
@@ -126,7 +127,7 @@ impl Api {
         std::thread::Builder::new().name("api".to_owned()).spawn(move || {
             let local = tokio::task::LocalSet::new();
             if let Some((listener, credentials)) = remote {
-                let rules = Rules::Daemon(credentials, context.fsname.clone());
+                let rules = DaemonRules { credentials, fsname: context.fsname.clone() };
                 local.spawn_local(listener.serve(hsm::router(context.clone()), rules));
             }
             local.spawn_local(hsm::run(socket, metrics, groups, context));

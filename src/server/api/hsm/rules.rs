@@ -1,0 +1,55 @@
+//! What the holder of a certificate may do at the HSM daemon's API.
+
+use std::sync::Arc;
+
+use crate::config::Permission;
+use crate::server::api::access::Access;
+use crate::server::api::grant::{Grant, no_role};
+use crate::server::api::remote::{Decision, Rules};
+use crate::server::security::{Credentials, Policy, Principal};
+use crate::tls::{Peer, Role};
+
+/// The daemon's current policy, and the name of its file system.
+#[derive(Debug, Clone)]
+pub(super) struct DaemonRules {
+    pub credentials: Credentials,
+    pub fsname: Arc<str>,
+}
+
+impl Rules for DaemonRules {
+    async fn decide(&self, peer: &Peer) -> Decision {
+        grant(peer, &self.credentials.policy(), &self.fsname).into()
+    }
+}
+
+/// The lines `role NAME ROLE` apply here as well. They never raise the web UI above its configured permission.
+fn grant(peer: &Peer, policy: &Policy, fsname: &str) -> Result<Grant, String> {
+    let permission = match policy.access(&Principal::Certificate(Box::new(peer.clone())))? {
+        _ if peer.role == Some(Role::Web) => policy.web,
+        Access::Admin => Permission::Administer,
+        Access::ReadOnly => Permission::Read,
+        Access::Mover => return Err(no_role(peer)),
+    };
+    Ok(Grant::new(permission, fsname))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_role_has_its_permission_unless_it_is_barred() {
+        for role in Role::ALL {
+            let peer = Peer { names: ["p".to_owned()].into(), role: Some(role), ..Peer::default() };
+            let permission = |policy| grant(&peer, &policy, "fs").ok().map(|grant| grant.permission());
+            let expected = match role {
+                Role::Admin | Role::Server => Some(Permission::Administer),
+                Role::ReadOnly | Role::Web => Some(Permission::Read),
+                Role::Agent | Role::Manager | Role::Mover => None,
+            };
+            assert_eq!(permission(Policy::default()), expected, "{role}");
+            let barred = Policy { roles: [("p".into(), None)].into(), ..Policy::default() };
+            assert_eq!(permission(barred), None, "{role}");
+        }
+    }
+}

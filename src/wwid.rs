@@ -1,0 +1,42 @@
+//! World wide identifiers (WWIDs) of disks.
+
+/// A world wide id as its hexadecimal digits, however it was written: by the kernel (`naa.600a…`, `eui.…`: `scsi_vpd_lun_id`,
+/// drivers/scsi/scsi_lib.c), by `scsi_id` and multipath (a 3 or 2 for its type in front), or by an array (`60:0A:…`).
+/// `None` for what is no such number.
+pub fn plain_wwid(text: &str) -> Option<String> {
+    let text = text.trim().to_ascii_lowercase();
+    let prefixes = ["naa.", "eui.", "wwn-0x", "0x"];
+    let digits = prefixes.iter().find_map(|prefix| text.strip_prefix(prefix)).unwrap_or(&text);
+    let digits = digits.replace([':', '-', ' '], "");
+    let digits = digits.strip_prefix(['2', '3']).filter(|_| digits.len() % 2 == 1).unwrap_or(&digits);
+    // Disks without an id have zeros.
+    let is_number =
+        digits.bytes().all(|byte| byte.is_ascii_hexdigit()) && digits.contains(|digit| digit != '0');
+    (is_number && [16, 24, 32].contains(&digits.len())).then(|| digits.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wwid_is_the_same_however_it_is_written() {
+        let long = "600a098000f63a1b000012ab5e4f0c11";
+        for (text, plain) in [
+            ("naa.600a098000f63a1b000012ab5e4f0c11\n", Some(long)),
+            ("3600a098000f63a1b000012ab5e4f0c11", Some(long)),
+            ("60:0A:09:80:00:F6:3A:1B:00:00:12:AB:5E:4F:0C:11", Some(long)),
+            ("wwn-0x5000c500a1b2c3d4", Some("5000c500a1b2c3d4")),
+            ("0x5000C500A1B2C3D4", Some("5000c500a1b2c3d4")),
+            ("35000c500a1b2c3d4", Some("5000c500a1b2c3d4")),
+            ("naa.3000c500a1b2c3d4", Some("3000c500a1b2c3d4")),
+            ("eui.0025388b91b2c3d4", Some("0025388b91b2c3d4")),
+            ("eui.0000000000000000", None),
+            ("t10.ATA     QEMU HARDDISK", None),
+            ("5000c500a1b2c3", None),
+            ("", None),
+        ] {
+            assert_eq!(plain_wwid(text).as_deref(), plain, "{text}");
+        }
+    }
+}
