@@ -21,7 +21,6 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-
 use scale::Scale;
 
 #[derive(Debug, Parser)]

@@ -42,9 +42,8 @@ mod table;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use clap::Parser;
-
 use bench::Bench;
+use clap::Parser;
 
 #[derive(Debug, Parser)]
 #[command(about = "Measures the HSM coordinator")]

@@ -195,7 +195,7 @@ fn limits_come_from_the_environment_and_the_file() {
 
 #[test]
 fn version_and_help_need_no_server_and_no_configuration() {
-    let version = format!("Coordinatool client version {}\n", coordinatool::VERSION);
+    let version = format!("Coordinatool client version {}\n", coordinatool_base::VERSION);
     assert_eq!(run(1, &["-c", "/none", "-V"], b""), ok(version));
     let help = run(1, &["-c", "/none", "--help"], b"");
     assert_eq!((help.code, help.stderr.as_str()), (Some(0), ""));

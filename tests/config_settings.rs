@@ -7,13 +7,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use coordinatool::config::Verbosity;
-use coordinatool::hsm::config::{BatchConfig, HostChoice, HostMapping};
-use coordinatool::server::config::{
+use coordinatool_base::config::Verbosity;
+use coordinatool_hsm_core::config::{BatchConfig, HostChoice, HostMapping};
+use coordinatool_hsm_daemon::config::{
     Loaded, Lustre, Note, Redis, Settings, Sources, StoreKind, instance, load,
 };
-use coordinatool::server::options::{Command, parse};
-use coordinatool::server::reconcile;
+use coordinatool_hsm_daemon::options::{Command, parse};
+use coordinatool_hsm_daemon::reconcile;
 
 #[derive(Default)]
 struct Fake {

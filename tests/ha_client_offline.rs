@@ -376,7 +376,7 @@ fn the_commands_in_the_documents_exist() {
                 continue;
             }
             let called = std::iter::once("ha".to_owned()).chain(words.iter().cloned());
-            let parsed = <coordinatool::client::ha::options::Options as clap::Parser>::try_parse_from(called);
+            let parsed = <coordinatool_cli_ha::options::Options as clap::Parser>::try_parse_from(called);
             assert!(parsed.is_ok(), "{}: {words:?}: {}", file.display(), parsed.unwrap_err());
             checked += 1;
         }

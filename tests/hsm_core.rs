@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use coordinatool::hsm::config::HsmConfig;
-use coordinatool::hsm::event::{Ehlo, Message, Queue, Recv};
-use coordinatool::hsm::{Action, ActionItem, ConnId, Coordinator, Effect, Effects, Event, Mono, Now, Wall};
+use coordinatool_base::time::{Mono, Now, Wall};
+use coordinatool_hsm_core::config::HsmConfig;
+use coordinatool_hsm_core::{ConnId, Coordinator, Effect, Effects, Event};
+use coordinatool_hsm_protocol::action::{Action, ActionItem};
+use coordinatool_hsm_protocol::message::{Ehlo, Message, Queue, Recv};
 use lustreapi_sys::Fid;
 
 fn at(milliseconds: u64) -> Now {

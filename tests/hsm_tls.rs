@@ -3,9 +3,9 @@
 
 use std::path::{Path, PathBuf};
 
-use coordinatool::security::psk;
-use coordinatool::tls::authority::Request as CertificateRequest;
-use coordinatool::tls::{Authority, Role};
+use coordinatool_tls::mover::psk;
+use coordinatool_tls::pki::authority::Request as CertificateRequest;
+use coordinatool_tls::pki::{Authority, Role};
 use harness::{Daemon, FileSet, Gate, MoverSettings, Request, Settings, Testbed, copies};
 use serde_json::json;
 

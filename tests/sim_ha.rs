@@ -2,8 +2,8 @@
 //!
 //! `COORDINATOOL_SIM_SEEDS` runs more; `coordinatool-sim ha` and `jobs` are the same without the test around it.
 
-use coordinatool::sim::cli::{check_ha_seed, check_jobs_seed};
-use coordinatool::sim::ha::{Report, jobs};
+use coordinatool_sim::cli::{check_ha_seed, check_jobs_seed};
+use coordinatool_sim::ha::{Report, jobs};
 
 fn seeds(usual: u64) -> u64 {
     std::env::var("COORDINATOOL_SIM_SEEDS").ok().and_then(|n| n.parse().ok()).unwrap_or(usual)

@@ -2,8 +2,8 @@
 //!
 //! `COORDINATOOL_SIM_SEEDS` runs more; `coordinatool-sim hsm` is the same without the test around it.
 
-use coordinatool::sim::cli::check_seed;
-use coordinatool::sim::hsm::Report;
+use coordinatool_sim::cli::check_seed;
+use coordinatool_sim::hsm::Report;
 
 /// Seeds that found something in the simulator of their time. A change of the simulator may make other runs of them; the unit
 /// tests named here stay.

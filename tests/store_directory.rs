@@ -6,11 +6,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
-use coordinatool::hsm::effect::StoreOp;
-use coordinatool::hsm::{Action, ActionItem};
-use coordinatool::store::disk::DirSegments;
-use coordinatool::store::journal::{Journal, JournalOptions};
-use coordinatool::store::{EmbeddedStore, NoStore, Store, StoreError};
+use coordinatool_hsm_protocol::action::{Action, ActionItem};
+use coordinatool_hsm_protocol::store_op::StoreOp;
+use coordinatool_hsm_store::disk::DirSegments;
+use coordinatool_hsm_store::journal::{Journal, JournalOptions};
+use coordinatool_hsm_store::{EmbeddedStore, NoStore, Store, StoreError};
 use lustreapi_sys::Fid;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 

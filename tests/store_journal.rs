@@ -4,11 +4,11 @@
 
 use std::collections::BTreeMap;
 
-use coordinatool::hsm::effect::StoreOp;
-use coordinatool::hsm::{Action, ActionItem, RequestKey};
-use coordinatool::store::journal::{Journal, JournalOptions};
-use coordinatool::store::memory_disk::{Crash, MemoryDisk};
-use coordinatool::store::{Recovery, StoreError};
+use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
+use coordinatool_hsm_protocol::store_op::StoreOp;
+use coordinatool_hsm_store::journal::{Journal, JournalOptions};
+use coordinatool_hsm_store::memory_disk::{Crash, MemoryDisk};
+use coordinatool_hsm_store::{Recovery, StoreError};
 use lustreapi_sys::Fid;
 
 /// What is stored, in the order of admission.
@@ -499,12 +499,12 @@ fn what_something_newer_wrote_is_left_alone() {
     let mut disk = journal.into_disk();
     let id = *disk.sizes().keys().next().unwrap();
     // Only the version and what guards it differ.
-    let head = coordinatool::store::record::SegmentHead { id, nonce: 0 }.encode();
+    let head = coordinatool_hsm_store::record::SegmentHead { id, nonce: 0 }.encode();
     let mut newer = head[..40].to_vec();
     newer[8] = 2;
     let crc = crc32fast::hash(&newer[..36]).to_le_bytes();
     newer[36..].copy_from_slice(&crc);
-    use coordinatool::store::segments::Segments;
+    use coordinatool_hsm_store::segments::Segments;
     for start in [0, 512] {
         disk.write(id, start, &newer).unwrap();
     }

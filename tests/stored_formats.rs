@@ -7,10 +7,10 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use coordinatool::ha::state::log;
-use coordinatool::store::embedded::SEGMENT_BYTES;
-use coordinatool::store::redis::{Options, RedisStore, Server};
-use coordinatool::store::{EmbeddedStore, Store};
+use coordinatool_ha_model::state::log;
+use coordinatool_hsm_store::embedded::SEGMENT_BYTES;
+use coordinatool_hsm_store::redis::{Options, RedisStore, Server};
+use coordinatool_hsm_store::{EmbeddedStore, Store};
 use harness::{Redis, TestbedSettings, Value};
 
 fn sample(name: &str) -> PathBuf {
@@ -107,7 +107,7 @@ fn state_of_the_ha_manager() {
 #[test]
 fn state_that_managers_share() {
     let stored = fs::read(sample("ha-state-etcd")).unwrap();
-    let state = coordinatool::ha::election::restore(&stored, Default::default(), "mgmt1").unwrap();
+    let state = coordinatool_ha_core::election::restore(&stored, Default::default(), "mgmt1").unwrap();
     assert_eq!((state.epoch.0, state.lineage.highest(), &state.went_back), (2, 16, &None));
     assert_eq!((state.candidates.len(), state.joined.len()), (5, 3));
     assert!(state.configuration.as_ref().is_some_and(|text| text.contains("mkdir -p /run/policy")));

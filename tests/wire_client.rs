@@ -2,14 +2,15 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-use coordinatool::hsm::effect::{EhloReply, Reply, WorkList};
-use coordinatool::hsm::event::{Done, Ehlo, Features, Lock, Message, Recv};
-use coordinatool::hsm::{Action, ActionItem, RequestKey};
-use coordinatool::wire::client::{
+use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
+use coordinatool_hsm_protocol::message::{
+    Done, Ehlo, EhloReply, Features, Lock, Message, Recv, Reply, WorkList,
+};
+use coordinatool_hsm_protocol::wire::client::{
     LeaseReply, QueueWriter, write_done, write_ehlo, write_goes_on, write_lease, write_lock, write_recv,
     write_status, write_unheard,
 };
-use coordinatool::wire::{
+use coordinatool_hsm_protocol::wire::{
     Failure, ReplyError, ServerMessage, parse_message, parse_reply, write_reply, write_work,
 };
 use lustreapi_sys::Fid;

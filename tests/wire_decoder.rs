@@ -2,7 +2,8 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-use coordinatool::wire::{DecodeError, Decoder, Limits, decoder::Found};
+use coordinatool_hsm_protocol::wire::decoder::Found;
+use coordinatool_hsm_protocol::wire::{DecodeError, Decoder, Limits};
 use proptest::prelude::*;
 
 /// All objects of a stream pushed in pieces that end at `cuts`, and how it ended.

@@ -2,9 +2,8 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-use coordinatool::hsm::effect::{Reply, WorkList};
-use coordinatool::hsm::event::Message;
-use coordinatool::wire::{
+use coordinatool_hsm_protocol::message::{Message, Reply, WorkList};
+use coordinatool_hsm_protocol::wire::{
     Accept, Decoder, ItemStyle, Limits, ServerMessage, layout, parse_item, parse_message, parse_message_with,
     parse_reply, write_item, write_reply, write_work,
 };
@@ -34,7 +33,7 @@ fn text(bytes: Vec<u8>) -> String {
 /// Writes with our server what we understood of an answer.
 fn rewritten(answer: &str) -> Option<String> {
     let mut out = Vec::new();
-    let failed = |command, failure: &coordinatool::wire::Failure| {
+    let failed = |command, failure: &coordinatool_hsm_protocol::wire::Failure| {
         let error: &'static str = Box::leak(failure.error.clone().into_boxed_str());
         Reply::Error { command, status: failure.status as i32, error }
     };

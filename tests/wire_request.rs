@@ -2,9 +2,9 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-use coordinatool::hsm::Action;
-use coordinatool::hsm::event::{Done, Ehlo, Features, Lock, Message, Queue, Recv};
-use coordinatool::wire::{ItemError, RequestError, parse_message, parse_message_with};
+use coordinatool_hsm_protocol::action::Action;
+use coordinatool_hsm_protocol::message::{Done, Ehlo, Features, Lock, Message, Queue, Recv};
+use coordinatool_hsm_protocol::wire::{ItemError, RequestError, parse_message, parse_message_with};
 use lustreapi_sys::Fid;
 
 fn parse(json: &str) -> Message {
@@ -263,7 +263,11 @@ fn members_that_nobody_knows_travel_with_the_item() {
     let items = queue(&[json]).items.unwrap();
     assert_eq!(&*items[0].extra, r#""x":{"b":[1,2.50,"c , d"]},"yA\n":null"#);
     let mut out = Vec::new();
-    coordinatool::wire::write_item(&items[0], coordinatool::wire::ItemStyle::WIRE, &mut out);
+    coordinatool_hsm_protocol::wire::write_item(
+        &items[0],
+        coordinatool_hsm_protocol::wire::ItemStyle::WIRE,
+        &mut out,
+    );
     let text = String::from_utf8(out).unwrap();
     let tail = r#""hai_data": "tag=n0", "x": {"b": [1, 2.50, "c , d"]}, "yA\n": null, "timestamp": 7}"#;
     assert!(text.ends_with(tail), "{text}");
@@ -272,7 +276,7 @@ fn members_that_nobody_knows_travel_with_the_item() {
 /// C: "non-UTF-8 data: request dropped (ENOMEM)".
 #[test]
 fn data_of_any_bytes_travels_exactly_between_our_programs() {
-    use coordinatool::wire::{Accept, ItemStyle, parse_item, write_item};
+    use coordinatool_hsm_protocol::wire::{Accept, ItemStyle, parse_item, write_item};
     let mut item = queue(&[item(&[])]).items.unwrap().remove(0);
     let cases: [(&[u8], &str, &str); 3] = [
         (b"a\0b", "\"a\\u0000b\"", ""),

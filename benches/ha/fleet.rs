@@ -1,5 +1,5 @@
 //! A fleet of agents played by one thread of this process: each listens on a loopback port of its own and speaks the protocol
-//! of [`coordinatool::ha::protocol`], with TLS or without. Resources are entries in a table, so that all work that is measured
+//! of [`coordinatool_ha_model::protocol`], with TLS or without. Resources are entries in a table, so that all work that is measured
 //! is the manager's.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,13 +9,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use coordinatool::ha::ids::{AgentRun, BootId, Epoch, HostId, ManagerId, ManagerRun, ResourceId};
-use coordinatool::ha::ocf::Outcome;
-use coordinatool::ha::protocol::frame::{Decoder, encode};
-use coordinatool::ha::protocol::{
+use coordinatool_ha_model::ids::{AgentRun, BootId, Epoch, HostId, ManagerId, ManagerRun, ResourceId};
+use coordinatool_ha_model::ocf::Outcome;
+use coordinatool_ha_model::protocol::frame::{Decoder, encode};
+use coordinatool_ha_model::protocol::{
     Action, Finished, FromAgent, Hello, Isolation, ToAgent, Unfinished, VERSION, Welcome,
 };
-use coordinatool::tls::Endpoint;
+use coordinatool_tls::pki::Endpoint;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};

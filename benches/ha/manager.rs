@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use coordinatool::tls::authority::Request;
-use coordinatool::tls::{Authority, Endpoint, Paths, Role, Trust};
+use coordinatool_tls::pki::authority::Request;
+use coordinatool_tls::pki::{Authority, Endpoint, Paths, Role, Trust};
 use harness::{Process, TestDirectory, patience, poll};
 
 use crate::fleet::{Fleet, name};

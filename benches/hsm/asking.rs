@@ -7,7 +7,7 @@ use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use coordinatool::wire::client::write_status;
+use coordinatool_hsm_protocol::wire::client::write_status;
 use harness::known;
 
 use crate::bench::{Bench, rate};

@@ -49,8 +49,13 @@ impl Raw {
             items.push(item);
         }
         messages::recv(16, &mut request);
-        let list = coordinatool::hsm::effect::WorkList { archive_id: 1, flags: 0, items, binary_data: false };
-        coordinatool::wire::write_work(&list, messages::FSNAME, &mut answer);
+        let list = coordinatool_hsm_protocol::message::WorkList {
+            archive_id: 1,
+            flags: 0,
+            items,
+            binary_data: false,
+        };
+        coordinatool_hsm_protocol::wire::write_work(&list, messages::FSNAME, &mut answer);
         Self::start(directory, request.len(), answer.len())
     }
 

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Barrier, Mutex};
 use std::time::{Duration, Instant};
 
-use coordinatool::hsm::event::Ehlo;
-use coordinatool::wire::client::write_ehlo;
+use coordinatool_hsm_protocol::message::Ehlo;
+use coordinatool_hsm_protocol::wire::client::write_ehlo;
 use rustix::event::epoll;
 
 use crate::messages::{self, Answers, FSNAME, Reader};

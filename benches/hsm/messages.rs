@@ -2,9 +2,9 @@
 //!
 //! Requests are numbered from 0. Cookie and FID follow from the number, and all messages of a kind have the same length.
 
-use coordinatool::hsm::{Action, ActionItem};
-use coordinatool::wire::client::{QueueWriter, write_done, write_recv};
-use coordinatool::wire::{ItemStyle, write_item};
+use coordinatool_hsm_protocol::action::{Action, ActionItem};
+use coordinatool_hsm_protocol::wire::client::{QueueWriter, write_done, write_recv};
+use coordinatool_hsm_protocol::wire::{ItemStyle, write_item};
 use lustreapi_sys::Fid;
 use memchr::memmem::Finder;
 

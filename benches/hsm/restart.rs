@@ -4,12 +4,11 @@ use std::time::{Duration, Instant};
 
 use harness::{Peer, json, known};
 
-use crate::baselines;
 use crate::bench::{Bench, Cpu};
-use crate::load;
 use crate::messages::ten_bytes;
 use crate::server::Store;
 use crate::table::{Aim, Line};
+use crate::{baselines, load};
 
 /// Stores that outlive the daemon.
 pub fn measure(bench: &mut Bench) -> Result<(), String> {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use coordinatool::lustre::mount::Mount;
+use coordinatool_lustre::mount::Mount;
 use harness::ledger::Entry;
 use harness::{Ask, Lustre, Programs, TestDirectory, patience, poll};
 use lustreapi_sys::Fid;

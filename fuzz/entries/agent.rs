@@ -1,7 +1,7 @@
 //! What the kernel, `blkid` and storage plugins tell an agent.
 
-use coordinatool::agent::mounts::Mount;
-use coordinatool::agent::task::{plugin, signature};
+use coordinatool_ha_agent::mounts::Mount;
+use coordinatool_ha_agent::task::{plugin, signature};
 
 /// Each host of an MGS has a NID, whatever has a type is not blank, and no plan steers a terminal.
 pub fn answers(data: &[u8]) {

@@ -8,11 +8,14 @@ use std::sync::OnceLock;
 use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
-use coordinatool::hsm::{self, Action, ActionItem, Coordinator, Event, HsmConfig, LustreCall, RequestKey};
-use coordinatool::server::api::{Api, Parts, Place, Wanted};
-use coordinatool::server::reconcile::{Intake, Settings};
-use coordinatool::server::shell::{FileCalls, LustreCalls, Shell};
-use coordinatool::system::clock::Clock;
+use coordinatool_hsm_core::{Coordinator, Event, HsmConfig};
+use coordinatool_hsm_daemon::api::sockets::{Api, Parts, Wanted};
+use coordinatool_hsm_daemon::reconcile::{Intake, Settings};
+use coordinatool_hsm_daemon::shell::{FileCalls, LustreCalls, Shell};
+use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
+use coordinatool_hsm_protocol::lustre_call::LustreCall;
+use coordinatool_http::local_socket::Place;
+use coordinatool_system::clock::Clock;
 use lustreapi_sys::Fid;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::sync::watch;
@@ -33,9 +36,9 @@ impl LustreCalls for Nowhere {
 }
 
 impl FileCalls for Nowhere {
-    fn look_up(&self, _keys: Vec<RequestKey>, _wanted: hsm::Wanted) {}
+    fn look_up(&self, _keys: Vec<RequestKey>, _wanted: coordinatool_hsm_core::Wanted) {}
 
-    fn locate(&self, _sought: Vec<hsm::Sought>) {}
+    fn locate(&self, _sought: Vec<coordinatool_hsm_core::Sought>) {}
 }
 
 /// Serves until the process ends. Says where, once it does.

@@ -3,16 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coordinatool::hsm::config::{BatchConfig, HostChoice, HostMapping, Priorities};
-use coordinatool::hsm::effect::{Effect, Effects, StoreOp};
-use coordinatool::hsm::{
-    Action, AskId, ConnId, Coordinator, Event, FileState, HsmConfig, Located, Location, LustreAnswer,
-    LustreCall, Mono, Now, Order, RequestKey, Sought, Wall,
+use coordinatool_base::time::{Mono, Now, Wall};
+use coordinatool_hsm_core::config::{BatchConfig, HostChoice, HostMapping, Priorities};
+use coordinatool_hsm_core::effect::{Effect, Effects};
+use coordinatool_hsm_core::ops::Select;
+use coordinatool_hsm_core::{AskId, ConnId, Coordinator, Event, HsmConfig, Located, Location, Order, Sought};
+use coordinatool_hsm_protocol::action::{Action, RequestKey};
+use coordinatool_hsm_protocol::lustre_call::{FileState, LustreAnswer, LustreCall};
+use coordinatool_hsm_protocol::store_op::StoreOp;
+use coordinatool_hsm_protocol::wire::{
+    Accept, parse_item, parse_message, parse_reply, write_reply, write_work,
 };
-use coordinatool::lustre::active_requests::{Line, parse_line};
-use coordinatool::lustre::feed::Feed;
-use coordinatool::ops::Select;
-use coordinatool::wire::{Accept, parse_item, parse_message, parse_reply, write_reply, write_work};
+use coordinatool_lustre::active_requests::{Line, parse_line};
+use coordinatool_lustre::feed::Feed;
 
 /// Longest wait between two lines.
 const MOST_MS: u64 = 1_000_000;
@@ -197,7 +200,7 @@ impl World {
 
     /// The lines that begin with `M` are a listing of the MDTs.
     fn reconcile(&mut self, lines: &[&[u8]]) {
-        use coordinatool::hsm::reconcile::{Adopt, Listing, Reconcile};
+        use coordinatool_hsm_protocol::reconcile::{Adopt, Listing, Reconcile};
         let ask = self.ask();
         let listing = Listing { source: "f".into(), all_mdts: true, adopt: Adopt::All };
         let mut feed = Feed::new("testfs0");

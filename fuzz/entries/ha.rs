@@ -1,14 +1,14 @@
 //! What an administrator, or HALO, wrote.
 
-use coordinatool::client::ha::draft::{Draft, Host, render};
-use coordinatool::client::ha::import::{openmosix, translate_pacemaker};
-use coordinatool::ha::election::gateway;
 use std::path::Path;
 
-use coordinatool::ha::config::{check_host, check_mode, difference, halo_state, load};
-use coordinatool::ha::file_system::draft::append;
-use coordinatool::ha::ocf::environment;
-use coordinatool::ha::state::record::State;
+use coordinatool_cli_ha::draft::{Draft, Host, render};
+use coordinatool_cli_ha::import::{openmosix, translate_pacemaker};
+use coordinatool_ha_core::election::gateway;
+use coordinatool_ha_model::config::{check_host, check_mode, difference, halo_state, load};
+use coordinatool_ha_model::file_system::draft::append;
+use coordinatool_ha_model::ocf::environment;
+use coordinatool_ha_model::state::record::State;
 
 /// A configuration is refused with places that exist, or whatever it names is there and agents take it.
 pub fn config(data: &[u8]) {
@@ -66,7 +66,7 @@ pub fn halo(data: &[u8]) {
 
 /// What resource agents say of themselves: anybody may install one.
 pub fn metadata(data: &[u8]) {
-    use coordinatool::ha::ocf::metadata::Metadata;
+    use coordinatool_ha_model::ocf::metadata::Metadata;
     let text = String::from_utf8_lossy(data);
     if let Ok(metadata) = Metadata::parse(&text) {
         for action in ["start", "stop", "monitor"] {
@@ -79,8 +79,8 @@ pub fn metadata(data: &[u8]) {
 /// The journal of a manager: what is read is as good when it is cut behind the last good line. Lines that begin with `!` stand
 /// as they are, the others get their checksum.
 pub fn records(data: &[u8]) {
-    use coordinatool::ha::records::read;
-    use coordinatool::ha::state::log::recover;
+    use coordinatool_ha_model::records::read;
+    use coordinatool_ha_model::state::log::recover;
 
     let mut bytes = Vec::new();
     for text in data.split_inclusive(|byte| *byte == b'\n') {

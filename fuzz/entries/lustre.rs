@@ -1,11 +1,11 @@
 //! What the kernel hands over.
 
-use coordinatool::hsm::reconcile::Reconcile;
-use coordinatool::lustre::active_requests::Record;
-use coordinatool::lustre::feed::Feed;
-use coordinatool::lustre::guard::Claim;
-use coordinatool::lustre::listing::{Reader, Summary};
-use coordinatool::lustre::tunables::Tunables;
+use coordinatool_hsm_protocol::reconcile::Reconcile;
+use coordinatool_lustre::active_requests::Record;
+use coordinatool_lustre::feed::Feed;
+use coordinatool_lustre::guard::Claim;
+use coordinatool_lustre::listing::{Reader, Summary};
+use coordinatool_lustre::tunables::Tunables;
 use lustreapi_sys::hal::{ActionList, ItemLength, ListBuilder};
 use lustreapi_sys::kuc::{Frame, frame, next_frame};
 
@@ -35,7 +35,7 @@ pub fn action_list(data: &[u8]) {
 
 /// The requests of a list that is damaged anywhere are those before the damage; another file system's are taken all the same.
 pub fn list(data: &[u8]) {
-    let items = coordinatool::lustre::list::read(data, "testfs0");
+    let items = coordinatool_lustre::list::read(data, "testfs0");
     assert!(items.len() <= data.len() / 72);
     if let Ok(list) = ActionList::parse(data) {
         assert!(items.len() <= list.items.len());

@@ -1,9 +1,10 @@
 //! The movers' side: a server that says anything.
 
-use coordinatool::hsm::{Mono, RequestKey};
-use coordinatool::shim::event::{Effect, End, Event};
-use coordinatool::shim::{Shim, ShimConfig};
-use coordinatool::wire::{Decoder, Limits, parse_message};
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::action::RequestKey;
+use coordinatool_hsm_protocol::shim::event::{Effect, End, Event};
+use coordinatool_hsm_protocol::shim::{Shim, ShimConfig};
+use coordinatool_hsm_protocol::wire::{Decoder, Limits, parse_message};
 use lustreapi_sys::hal::ActionList;
 
 struct Mover {

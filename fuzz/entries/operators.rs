@@ -8,13 +8,14 @@ use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
-use coordinatool::client::connection::{Target, Way};
-use coordinatool::client::files::list::{self, Entry};
-use coordinatool::client::queue::{ITEMS, Queuer, Summary};
-use coordinatool::hsm::event::{Ehlo, Message};
-use coordinatool::ops::{Cookie, FidText, Select};
-use coordinatool::server::locator::lines;
-use coordinatool::wire::{Decoder, Limits, parse_message};
+use coordinatool_cli::connection::{Target, Way};
+use coordinatool_cli::files::list;
+use coordinatool_cli::files::list::Entry;
+use coordinatool_cli::queue::{ITEMS, Queuer, Summary};
+use coordinatool_hsm_core::ops::{Cookie, FidText, Select};
+use coordinatool_hsm_daemon::locator::lines;
+use coordinatool_hsm_protocol::message::{Ehlo, Message};
+use coordinatool_hsm_protocol::wire::{Decoder, Limits, parse_message};
 
 /// A locator's answer, as lines and as JSON: what is read is a place or a complaint.
 pub fn locator(data: &[u8]) {
@@ -72,8 +73,8 @@ pub fn selection(data: &[u8]) {
 
 /// What the API says, as the command line shows it: whatever ids and data others have chosen, a terminal gets text.
 pub fn words(data: &[u8]) {
-    use coordinatool::client::hsm::render;
-    use coordinatool::ops::{DeadLetter, FileReport, Mover, Request};
+    use coordinatool_cli::hsm::render;
+    use coordinatool_hsm_core::ops::{DeadLetter, FileReport, Mover, Request};
 
     const NOW: i64 = 1_800_000_000_000_000_000;
     // As wide as a terminal may be.

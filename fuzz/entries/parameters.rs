@@ -1,8 +1,8 @@
 //! Lustre's parameters.
 
-use coordinatool::ha::file_system::parameters::logs::{self, Logs};
-use coordinatool::ha::file_system::parameters::{Parameters, resolve};
-use coordinatool::ha::file_system::{clients, llog, nids};
+use coordinatool_ha_model::file_system::parameters::logs::Logs;
+use coordinatool_ha_model::file_system::parameters::{Parameters, logs, resolve};
+use coordinatool_ha_model::file_system::{clients, llog, nids};
 
 /// What an MGS and a server print, after a first line `NAME=VALUE` that somebody types. None of it becomes an option of `lctl`,
 /// or a path out of Lustre's folders.

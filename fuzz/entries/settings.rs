@@ -8,12 +8,12 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use coordinatool::client::args::Options as ClientOptions;
-use coordinatool::client::settings::{Settings, Surroundings};
-use coordinatool::security::psk::Psk;
-use coordinatool::server::config::{Note, Sources, load};
-use coordinatool::server::options::Options;
-use coordinatool::tls::{Identity, Paths, Peer, Trust};
+use coordinatool_cli::args::Options as ClientOptions;
+use coordinatool_cli::settings::{Settings, Surroundings};
+use coordinatool_hsm_daemon::config::{Note, Sources, load};
+use coordinatool_hsm_daemon::options::Options;
+use coordinatool_tls::mover::psk::Psk;
+use coordinatool_tls::pki::{Identity, Paths, Peer, Trust};
 
 struct OneFile<'a> {
     text: &'a [u8],

@@ -1,11 +1,13 @@
 //! What the embedded store finds on its disk.
 
-use coordinatool::hsm::effect::StoreOp;
-use coordinatool::store::journal::{Journal, JournalOptions};
-use coordinatool::store::memory_disk::{Crash, MemoryDisk};
-use coordinatool::store::record::{FIRST_FRAME, Kind, SegmentHead, decode, push_frame, push_payload, scan};
-use coordinatool::store::redis::resp::read_all;
-use coordinatool::store::segments::Segments;
+use coordinatool_hsm_protocol::store_op::StoreOp;
+use coordinatool_hsm_store::journal::{Journal, JournalOptions};
+use coordinatool_hsm_store::memory_disk::{Crash, MemoryDisk};
+use coordinatool_hsm_store::record::{
+    FIRST_FRAME, Kind, SegmentHead, decode, push_frame, push_payload, scan,
+};
+use coordinatool_hsm_store::redis::resp::read_all;
+use coordinatool_hsm_store::segments::Segments;
 
 /// The head of the segment that the examples were written for.
 pub const HEAD: SegmentHead = SegmentHead { id: 1, nonce: 7 };
@@ -53,15 +55,15 @@ pub fn segment(data: &[u8]) {
 /// Values as they may stand in redis, after their field and a newline: what is taken is written back so that it is read as the
 /// same, and where C would look only if C can read it.
 pub fn redis_value(data: &[u8]) {
-    use coordinatool::store::redis::values::{Place, item_text, place_of, read_item, read_mover};
+    use coordinatool_hsm_store::redis::values::{Place, item_text, place_of, read_item, read_mover};
 
     let cut = data.iter().position(|byte| *byte == b'\n').unwrap_or(data.len());
     let (field, text) = (&data[..cut], data.get(cut + 1..).unwrap_or_default());
     if let Ok(mover) = read_mover(text) {
         assert!(!mover.is_empty() && mover.len() <= 1024);
     }
-    if let Some((cookie, fid)) = coordinatool::store::redis::names::parse_field(field) {
-        assert_eq!(coordinatool::store::redis::names::field(cookie, fid).as_bytes(), field);
+    if let Some((cookie, fid)) = coordinatool_hsm_store::redis::names::parse_field(field) {
+        assert_eq!(coordinatool_hsm_store::redis::names::field(cookie, fid).as_bytes(), field);
     }
     for own in [false, true] {
         let Ok(item) = read_item(own, field, text) else { continue };
@@ -80,7 +82,7 @@ pub fn redis_value(data: &[u8]) {
 
 /// What an earlier run may have left beside redis: reading ends, and each operation is one that is written as the same.
 pub fn redis_spill(data: &[u8]) {
-    use coordinatool::store::redis::spill::SpillFile;
+    use coordinatool_hsm_store::redis::spill::SpillFile;
 
     let mut bytes = HEAD.encode();
     bytes.extend_from_slice(data);
@@ -99,8 +101,8 @@ pub fn redis_spill(data: &[u8]) {
 
 /// The stamp of a commit in redis, which whoever has access to it may have changed.
 pub fn redis_stamp(data: &[u8]) {
-    use coordinatool::store::redis::meta::Stamp;
-    use coordinatool::store::redis::names::check_namespace;
+    use coordinatool_hsm_store::redis::meta::Stamp;
+    use coordinatool_hsm_store::redis::names::check_namespace;
 
     let text = String::from_utf8_lossy(data);
     if let Some(stamp) = Stamp::parse(&text) {

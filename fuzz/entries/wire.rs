@@ -1,11 +1,10 @@
 //! The codec of the mover protocol.
 
-use coordinatool::hsm::effect::WorkList;
-use coordinatool::hsm::event::Message;
-use coordinatool::wire::client::{
+use coordinatool_hsm_protocol::message::{Message, WorkList};
+use coordinatool_hsm_protocol::wire::client::{
     QueueWriter, write_done, write_ehlo, write_lease, write_unheard, write_withheld,
 };
-use coordinatool::wire::{
+use coordinatool_hsm_protocol::wire::{
     Accept, Decoder, ItemStyle, Limits, ServerMessage, layout, parse_item, parse_message, parse_reply,
     write_item, write_work,
 };
@@ -53,7 +52,7 @@ pub fn decoder(data: &[u8]) {
 /// A message that is understood says the same when it is written again.
 pub fn message(data: &[u8]) {
     let mut bad = 0;
-    let parsed = coordinatool::wire::parse_message_with(data, |_, _, error| {
+    let parsed = coordinatool_hsm_protocol::wire::parse_message_with(data, |_, _, error| {
         assert!(!error.to_string().is_empty());
         bad += 1;
     });

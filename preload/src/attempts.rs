@@ -6,7 +6,7 @@
 use std::ptr;
 use std::sync::atomic::{AtomicPtr, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
-use coordinatool::hsm::RequestKey;
+use coordinatool_hsm_protocol::action::RequestKey;
 use lustreapi_sys::Fid;
 
 use crate::handle::Handle;

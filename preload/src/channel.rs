@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use coordinatool::security::{self, Session};
+use coordinatool_tls::mover;
+use coordinatool_tls::mover::Session;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 
@@ -47,7 +48,7 @@ impl Channel {
     /// For a connection that stands as far as TCP is concerned. In the clear the protocol can begin at once.
     pub fn new(secure: Option<Secure>) -> Result<Self, String> {
         let Some(Secure { config, name }) = secure else { return Ok(Self { tls: None, out: Vec::new() }) };
-        let session = Session::new(config, name).map_err(|error| security::explain(&error))?;
+        let session = Session::new(config, name).map_err(|error| mover::explain(&error))?;
         let mut channel = Self { tls: Some(Tls { session, pid: clock::pid() }), out: Vec::new() };
         channel.encrypted();
         Ok(channel)
@@ -76,7 +77,7 @@ impl Channel {
         let handshaking = tls.session.is_handshaking();
         came.failure = match tls.session.received(bytes, &mut came.plain) {
             Ok(()) => None,
-            Err(error) => Some(security::explain(&error)),
+            Err(error) => Some(mover::explain(&error)),
         };
         came.stands = handshaking && !tls.session.is_handshaking();
         self.encrypted();

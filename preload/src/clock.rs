@@ -1,6 +1,6 @@
 //! Time since boot, suspends included: a lease runs on while a machine sleeps.
 
-use coordinatool::hsm::Mono;
+use coordinatool_base::time::Mono;
 
 /// Now.
 pub fn now() -> Mono {

@@ -3,12 +3,12 @@
 use std::io;
 use std::time::Duration;
 
-use coordinatool::config::{
+use coordinatool_base::config::{
     CONF_ENV, DEFAULT_HOST, DEFAULT_PATH, DEFAULT_PORT, KEYS, LineKind, Owner, Problem, Verbosity, decode,
     keys, lines, parse_int, parse_limit, parse_port, parse_size, unknown_key,
 };
-use coordinatool::security::{Asking, ClientSettings, Credentials, server_name};
-use coordinatool::shim::{Level, ShimConfig};
+use coordinatool_hsm_protocol::shim::{Level, ShimConfig};
+use coordinatool_tls::mover::{Asking, ClientSettings, Credentials, server_name};
 use lustreapi_sys::hal::ItemLength;
 
 use crate::log;

@@ -92,8 +92,9 @@ impl Descriptor {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::os::fd::IntoRawFd as _;
+
+    use super::*;
 
     #[test]
     fn a_number_that_means_something_else_is_left_alone() {

@@ -3,10 +3,11 @@
 use std::io;
 use std::time::Duration;
 
-use coordinatool::config::DEFAULT_PATH;
-use coordinatool::hsm::{ActionItem, Mono, RequestKey};
-use coordinatool::security::{FileError, Keys, server_name};
-use coordinatool::shim::{Effect, End, Event, Level, Shim};
+use coordinatool_base::config::DEFAULT_PATH;
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
+use coordinatool_hsm_protocol::shim::{Effect, End, Event, Level, Shim};
+use coordinatool_tls::mover::{FileError, Keys, server_name};
 use lustreapi_sys::abi::{hsm_action_list, lu_fid};
 use lustreapi_sys::{Fid, abi, ioctl};
 

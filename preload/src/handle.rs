@@ -2,13 +2,12 @@
 
 use std::cell::UnsafeCell;
 use std::ffi::{CStr, CString, c_char, c_int};
-use std::io;
-use std::ptr;
 use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicUsize, Ordering};
 use std::time::Duration;
+use std::{io, ptr};
 
-use coordinatool::security::Keys;
-use coordinatool::shim::{Level, Shim};
+use coordinatool_hsm_protocol::shim::{Level, Shim};
+use coordinatool_tls::mover::Keys;
 use lustreapi_sys::abi::{LL_HSM_MAX_ARCHIVES_PER_AGENT, hsm_copytool_private};
 
 use crate::config::Config;

@@ -30,14 +30,13 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use coordinatool::hsm::RequestKey;
-use coordinatool::shim::Level;
-use lustreapi_sys::abi::{self, hsm_action_item, hsm_action_list, hsm_extent, hsm_progress, lu_fid};
-use lustreapi_sys::ioctl;
-
 use attempts::Attempt;
+use coordinatool_hsm_protocol::action::RequestKey;
+use coordinatool_hsm_protocol::shim::Level;
 use engine::Chore;
 use handle::Handle;
+use lustreapi_sys::abi::{self, hsm_action_item, hsm_action_list, hsm_extent, hsm_progress, lu_fid};
+use lustreapi_sys::ioctl;
 use real::{Ct, Hcp};
 use record::{Kind, Record};
 use restore_size::Shortfall;

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use coordinatool::config::Verbosity;
-use coordinatool::shim::Level;
+use coordinatool_base::config::Verbosity;
+use coordinatool_hsm_protocol::shim::Level;
 
 /// Lustre's number of the most verbose level that is shown.
 static SHOWN: AtomicU8 = AtomicU8::new(4);

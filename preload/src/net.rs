@@ -1,11 +1,10 @@
 //! Addresses and sockets that never block, but for name resolution.
 
 use std::ffi::CString;
-use std::fmt;
-use std::io;
-use std::ptr;
+use std::{fmt, io, ptr};
 
-use coordinatool::config::{self, host::listener};
+use coordinatool_base::config;
+use coordinatool_base::config::host::listener;
 
 /// A server as configured.
 #[derive(Debug, Clone, PartialEq, Eq)]

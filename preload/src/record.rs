@@ -1,6 +1,6 @@
 //! What threads and forked children tell the process that talks to the daemon, as records of fixed size in a pipe.
 
-use coordinatool::hsm::RequestKey;
+use coordinatool_hsm_protocol::action::RequestKey;
 use lustreapi_sys::Fid;
 
 /// Bytes of a record; no more than `PIPE_BUF`, so that each is written in one piece.

@@ -5,7 +5,8 @@ use std::io;
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicI32, AtomicU32, AtomicU64, Ordering, fence};
 
-use coordinatool::hsm::{Mono, RequestKey};
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::action::RequestKey;
 use lustreapi_sys::Fid;
 
 /// Places for requests that were refused, several times what a mover can hold. Memory is used only for those that were.

@@ -7,7 +7,7 @@ mod rig;
 #[path = "rig/tls.rs"]
 mod tls;
 
-use coordinatool::security::psk;
+use coordinatool_tls::mover::psk;
 use rig::{ARCHIVE, Puppet, Server, item};
 
 /// A key, and the variables of a copytool that uses it.

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
 
-use coordinatool::wire::decoder::{Decoder, Limits};
+use coordinatool_hsm_protocol::wire::decoder::{Decoder, Limits};
 use serde_json::{Value, json};
 
 /// What the server does with a message.

@@ -4,13 +4,13 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::SystemTime;
 
-use coordinatool::client::stream::Stream;
-use coordinatool::security::Credentials;
-use coordinatool::tls::Role;
-use coordinatool::tls::authority::Request;
+use coordinatool_cli::stream::Stream;
+use coordinatool_tls::mover::Credentials;
+use coordinatool_tls::pki::Role;
+use coordinatool_tls::pki::authority::Request;
+use harness::standalone::{Daemon, PATIENCE, item};
 
 use crate::site::{DAY, Peer, Site, foreign, status, tls_port, without_role};
-use harness::standalone::{Daemon, PATIENCE, item};
 
 const STATUS: &str = r#"{"command": "status"}"#;
 

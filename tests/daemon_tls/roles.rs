@@ -2,13 +2,13 @@
 
 use std::process::Command;
 
-use coordinatool::security::Credentials;
-use coordinatool::tls::Role;
+use coordinatool_tls::mover::Credentials;
+use coordinatool_tls::pki::Role;
+use harness::standalone::{EHLO, item};
 use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::site::{Peer, Site, status, tls_port, without_role};
-use harness::standalone::{EHLO, item};
 
 const STATUS: &str = r#"{"command": "status"}"#;
 const LOCK: &str = r#"{"command": "lock", "locked": 1}"#;
@@ -180,7 +180,7 @@ fn a_reload_takes_effect_on_those_who_are_in() {
     // The key is replaced, a certificate is barred, the plain port is limited.
     std::fs::remove_file(site.path("psk")).unwrap();
     let old = site.path("admin.psk");
-    coordinatool::security::psk::create(&site.path("psk")).unwrap();
+    coordinatool_tls::mover::psk::create(&site.path("psk")).unwrap();
     std::fs::write(daemon.dir().join("coordinatool.conf"), site.conf("role m0 none\nplain_role read_only\n"))
         .unwrap();
     daemon.signal(Signal::HUP);

@@ -6,14 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinatool::client::stream::{Stream, distrust};
-use coordinatool::security::{Credentials, psk, server_name};
-use coordinatool::tls::authority::Request;
-use coordinatool::tls::{Authority, Paths, Role};
-use coordinatool::wire::{Decoder, Limits};
-use serde_json::Value;
-
+use coordinatool_cli::stream::{Stream, distrust};
+use coordinatool_hsm_protocol::wire::{Decoder, Limits};
+use coordinatool_tls::mover::{Credentials, psk, server_name};
+use coordinatool_tls::pki::authority::Request;
+use coordinatool_tls::pki::{Authority, Paths, Role};
 use harness::standalone::{Daemon, PATIENCE, Setup};
+use serde_json::Value;
 
 pub const DAY: Duration = Duration::from_secs(86_400);
 

@@ -9,7 +9,6 @@ use std::process::{Command, Stdio};
 
 use clap::Parser;
 use clap::error::ErrorKind;
-use coordinatool::{client, server};
 
 use super::page::{Page, root};
 
@@ -55,18 +54,20 @@ fn parses(words: &[String]) -> Result<(), String> {
     }
     let second = words.get(1).map_or("", String::as_str);
     match (words[0].as_str(), second) {
-        ("halo", _) => by::<client::ha::halo::options::Options>(words),
-        ("coordinatool", "ha-manager") => by::<server::ha::options::Options>(&words[1..]),
-        ("coordinatool", _) => match server::options::parse(words) {
-            server::options::Command::Fail(error) => Err(error),
+        ("halo", _) => by::<coordinatool_cli_ha::halo::options::Options>(words),
+        ("coordinatool", "ha-manager") => by::<coordinatool_ha_manager::options::Options>(&words[1..]),
+        ("coordinatool", _) => match coordinatool_hsm_daemon::options::parse(words) {
+            coordinatool_hsm_daemon::options::Command::Fail(error) => Err(error),
             _ => Ok(()),
         },
-        (_, "ha") => by::<client::ha::options::Options>(&words[1..]),
-        (_, "ca" | "fs" | "param" | "site" | "storage") => by::<client::ha::options::Options>(words),
+        (_, "ha") => by::<coordinatool_cli_ha::options::Options>(&words[1..]),
+        (_, "ca" | "fs" | "param" | "site" | "storage") => by::<coordinatool_cli_ha::options::Options>(words),
         // Typed by the page that has it.
         (_, "psk") => Ok(()),
-        (_, word) if client::hsm::is_subcommand(word.as_ref()) => by::<client::hsm::options::Options>(words),
-        _ => client::args::parse(words[1..].iter().map(Into::into))
+        (_, word) if coordinatool_cli::hsm::is_subcommand(word.as_ref()) => {
+            by::<coordinatool_cli::hsm::options::Options>(words)
+        }
+        _ => coordinatool_cli::args::parse(words[1..].iter().map(Into::into))
             .map(|_| ())
             .map_err(|error| error.to_string()),
     }
@@ -153,7 +154,7 @@ fn commands_that_alerts_name_are_commands() {
         }
     }
     let mut files = vec![];
-    sources(&root().join("src/ha/engine"), &mut files);
+    sources(&root().join("crates/ha-core/src/engine"), &mut files);
     let mut commands = BTreeSet::new();
     for file in files {
         let text = fs::read_to_string(file).unwrap();
@@ -168,7 +169,7 @@ fn commands_that_alerts_name_are_commands() {
         }
     }
     // `client("movers")`, `client(&format!("release {mover}"))`
-    let alerts = fs::read_to_string(root().join("src/ops/alerts.rs")).unwrap();
+    let alerts = fs::read_to_string(root().join("crates/hsm-core/src/ops/alerts.rs")).unwrap();
     let words = alerts.split("client(").skip(1).filter_map(|rest| rest.split('"').nth(1));
     let own: Vec<String> = words.map(|words| format!("coordinatool-client {words}")).collect();
     assert!(commands.len() >= 5 && own.len() >= 5, "{commands:?} {own:?}");

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
-use coordinatool::ha::config::load;
+use coordinatool_ha_model::config::load;
 
 use super::page::root;
 

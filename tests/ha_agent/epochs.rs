@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use coordinatool::ha::ids::{Epoch, ManagerId};
-use coordinatool::ha::protocol::{Action, FromAgent, Refusal, Rejected, Seal, ToAgent};
+use coordinatool_ha_model::ids::{Epoch, ManagerId};
+use coordinatool_ha_model::protocol::{Action, FromAgent, Refusal, Rejected, Seal, ToAgent};
 
 use super::player::{Agent, DONE, Manager};
 

@@ -5,8 +5,8 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
-use coordinatool::ha::ocf::Outcome;
-use coordinatool::ha::protocol::{Action, FromAgent, Refusal, ToAgent};
+use coordinatool_ha_model::ocf::Outcome;
+use coordinatool_ha_model::protocol::{Action, FromAgent, Refusal, ToAgent};
 use harness::{patience, poll};
 
 use super::player::{Agent, DONE, id};

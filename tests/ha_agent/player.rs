@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use coordinatool::ha::ids::{AgentRun, BootId, Epoch, ManagerId, ManagerRun, OrderId, ResourceId};
-use coordinatool::ha::ocf::Outcome;
-use coordinatool::ha::protocol::frame::{self, Decoder};
-use coordinatool::ha::protocol::{
+use coordinatool_ha_model::ids::{AgentRun, BootId, Epoch, ManagerId, ManagerRun, OrderId, ResourceId};
+use coordinatool_ha_model::ocf::Outcome;
+use coordinatool_ha_model::protocol::frame::Decoder;
+use coordinatool_ha_model::protocol::{
     Action, Finished, FromAgent, Hello, Operation, Order, ResourceSpec, Seal, ToAgent, Unfinished, VERSION,
-    Welcome,
+    Welcome, frame,
 };
 use harness::{Process, Programs, TestDirectory, patience, poll};
 

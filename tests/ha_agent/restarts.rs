@@ -3,9 +3,9 @@
 use std::fs;
 use std::process::Command;
 
-use coordinatool::ha::ids::OrderId;
-use coordinatool::ha::ocf::Outcome;
-use coordinatool::ha::protocol::{Action, FromAgent};
+use coordinatool_ha_model::ids::OrderId;
+use coordinatool_ha_model::ocf::Outcome;
+use coordinatool_ha_model::protocol::{Action, FromAgent};
 use harness::{Programs, TestDirectory, patience, poll};
 
 use super::player::{Agent, DONE, Manager};

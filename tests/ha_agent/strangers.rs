@@ -5,9 +5,9 @@ use std::net::TcpStream;
 use std::process::Command;
 use std::time::Duration;
 
-use coordinatool::ha::protocol::Action;
-use coordinatool::tls::authority::Request;
-use coordinatool::tls::{Authority, Role};
+use coordinatool_ha_model::protocol::Action;
+use coordinatool_tls::pki::authority::Request;
+use coordinatool_tls::pki::{Authority, Role};
 use harness::{Programs, TestDirectory, patience, poll};
 
 use super::player::{Agent, DONE, host};

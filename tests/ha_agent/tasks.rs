@@ -5,12 +5,12 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use coordinatool::ha::file_system::device::{DeviceName, Survey};
-use coordinatool::ha::file_system::format::{Condition, Format};
-use coordinatool::ha::ids::OrderId;
-use coordinatool::ha::jobs::task::{Change, OfflineWork, Printed, Query, Secrets};
-use coordinatool::ha::ocf::Outcome;
-use coordinatool::ha::protocol::{Action, Finished, Operation};
+use coordinatool_ha_model::file_system::device::{DeviceName, Survey};
+use coordinatool_ha_model::file_system::format::{Condition, Format};
+use coordinatool_ha_model::ids::OrderId;
+use coordinatool_ha_model::jobs::task::{Change, OfflineWork, Printed, Query, Secrets};
+use coordinatool_ha_model::ocf::Outcome;
+use coordinatool_ha_model::protocol::{Action, Finished, Operation};
 use harness::{TestDirectory, patience, poll, write_program};
 use serde::de::DeserializeOwned;
 
@@ -278,7 +278,7 @@ fn a_raw_log_that_overflows_the_buffer_of_lctl_is_read_in_ranges() {
     ];
     server.write("lctl.does", &(replies.join("\n") + "\n"));
     let printed: Printed =
-        server.ask(Query::Lctl(coordinatool::ha::file_system::llog::print("params"))).unwrap();
+        server.ask(Query::Lctl(coordinatool_ha_model::file_system::llog::print("params"))).unwrap();
     assert_eq!((printed.code, printed.output.as_str()), (0, "- { index: 5, event: set_param }\n"));
     let ranges: Vec<_> =
         server.calls().iter().map(|call| call.split_once("--raw ").unwrap().1.to_owned()).collect();

@@ -4,11 +4,11 @@ use std::fs;
 use std::net::{TcpListener, UdpSocket};
 use std::process::Command;
 
-use coordinatool::ha::config::{FenceDevice, Parameter, Secret};
-use coordinatool::ha::fencing::{
+use coordinatool_ha_model::config::{FenceDevice, Parameter, Secret};
+use coordinatool_ha_model::fencing::{
     DeviceAction, DeviceAnswer, Goal, Metadata, Unfencing, Verdict, same_machine,
 };
-use coordinatool::system::fence_path::AgentPath;
+use coordinatool_system::fence_path::AgentPath;
 use harness::{Process, Programs, TestDirectory, patience, poll};
 
 use crate::support::*;

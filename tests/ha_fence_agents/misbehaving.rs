@@ -4,9 +4,9 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use coordinatool::ha::config::{FenceDevice, Parameter};
-use coordinatool::ha::fencing::{DeviceAction, DeviceAnswer, Goal, Verdict};
-use coordinatool::server::ha::fence_agent::call;
+use coordinatool_ha_manager::fence_agent::call;
+use coordinatool_ha_model::config::{FenceDevice, Parameter};
+use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, Goal, Verdict};
 use harness::{Process, Signal, TestDirectory, patience, poll};
 
 use crate::support::*;
@@ -140,7 +140,7 @@ fn a_call_that_is_dropped_is_killed() {
 fn a_call_does_not_outlive_a_killed_caller_for_long() {
     const HELPER: &str = "COORDINATOOL_TEST_FENCE_HELPER";
     if let Some(directory) = std::env::var_os(HELPER) {
-        let path = coordinatool::system::fence_path::AgentPath::new(&directory, "/bin".as_ref());
+        let path = coordinatool_system::fence_path::AgentPath::new(&directory, "/bin".as_ref());
         let hanging = FenceDevice { timeout: Duration::from_secs(1), ..device("fence_hang", &[]) };
         ask(&path, &hanging, DeviceAction::Off);
         return;

@@ -5,11 +5,12 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinatool::ha::config::{FenceDevice, FenceLevel, Parameter, Secret};
-use coordinatool::ha::fencing::{DeviceAction, DeviceAnswer, Goal, PowerChange, Step, Verdict};
-use coordinatool::server::ha::fence_agent::call;
-use coordinatool::system::fence_path::AgentPath;
-use coordinatool::time::Mono;
+use coordinatool_base::time::Mono;
+use coordinatool_ha_core::power_change::PowerChange;
+use coordinatool_ha_manager::fence_agent::call;
+use coordinatool_ha_model::config::{FenceDevice, FenceLevel, Parameter, Secret};
+use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, Goal, Step, Verdict};
+use coordinatool_system::fence_path::AgentPath;
 use harness::TestDirectory;
 
 /// A device whose calls may take as long as a test has patience.

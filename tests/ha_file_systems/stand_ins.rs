@@ -178,7 +178,7 @@ fn a_power_cut_leaves_what_was_written_so_far() {
 #[test]
 fn a_real_raw_log_is_reduced_to_the_records_that_lctl_prints() {
     let raw = include_str!("../data/lustre/llog_print.raw.txt");
-    let active = coordinatool::ha::file_system::llog::active_records(raw);
+    let active = coordinatool_ha_model::file_system::llog::active_records(raw);
     assert_eq!(active, include_str!("../data/lustre/llog_print.not-raw.txt"));
 }
 

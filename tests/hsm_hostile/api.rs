@@ -3,8 +3,9 @@
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 
-use crate::witness::{MIB, Witness, forget_peak, peak, resident};
 use harness::standalone::{Daemon, PATIENCE, Setup, item};
+
+use crate::witness::{MIB, Witness, forget_peak, peak, resident};
 
 /// What the API answers to these bytes, up to the end of the connection. Whoever has stopped sending has gone, as it sees it.
 fn raw(daemon: &Daemon, bytes: &[u8], stop: bool) -> Vec<u8> {

@@ -5,10 +5,10 @@ use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
+use harness::standalone::{Daemon, PATIENCE, Setup, client, item_of};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::witness::{MIB, Witness, forget_peak, peak, resident, ticks};
-use harness::standalone::{Daemon, PATIENCE, Setup, client, item_of};
 
 const CROWD: usize = 10_000;
 

@@ -3,9 +3,10 @@
 use std::io::Write;
 use std::time::Instant;
 
-use crate::witness::{MIB, STATUS, Witness, forget_peak, peak, resident};
 use harness::Peer;
 use harness::standalone::{Daemon, Setup, item};
+
+use crate::witness::{MIB, STATUS, Witness, forget_peak, peak, resident};
 
 /// A peer in the middle of a message, of which this much is there.
 fn midway(daemon: &Daemon, bytes: usize) -> Peer {

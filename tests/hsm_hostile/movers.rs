@@ -1,10 +1,10 @@
 //! Movers that take what is not theirs, or never stop.
 
+use harness::Peer;
+use harness::standalone::{Daemon, EHLO, Setup, item, item_of, oids};
 use serde_json::Value;
 
 use crate::witness::{MIB, Witness, forget_peak, peak, resident};
-use harness::Peer;
-use harness::standalone::{Daemon, EHLO, Setup, item, item_of, oids};
 
 fn done(cookie: u64, oid: u32) -> String {
     format!(

@@ -3,9 +3,10 @@
 use std::io::Write;
 use std::net::Shutdown;
 
-use crate::witness::{MIB, STATUS, attack};
 use harness::Peer;
 use harness::standalone::{Daemon, EHLO, Setup, item, item_of};
+
+use crate::witness::{MIB, STATUS, attack};
 
 const VERBOSE: &str = r#"{"command": "status", "verbose": 6}"#;
 

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use coordinatool::wire::{Decoder, Limits};
+use coordinatool_hsm_protocol::wire::{Decoder, Limits};
 use harness::{Client, Random, Value, json, patience, poll};
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HSMA_ARCHIVE, HSMA_REMOVE};

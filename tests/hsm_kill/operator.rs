@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use coordinatool::lustre::active_requests::{Line, parse_line};
-use coordinatool::wire::client::QueueWriter;
+use coordinatool_hsm_protocol::wire::client::QueueWriter;
+use coordinatool_lustre::active_requests::{Line, parse_line};
 use harness::{Client, Peer, Random, patience};
 
 use super::marks::Key;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coordinatool::hsm::HsmConfig;
-use coordinatool::hsm::config::{
+use coordinatool_hsm_core::HsmConfig;
+use coordinatool_hsm_core::config::{
     BatchConfig, HostChoice, HostMapping, HostRule, Locating, Priorities, ShareBy, TapeRules,
 };
 

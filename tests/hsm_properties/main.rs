@@ -6,7 +6,7 @@ mod configs;
 mod steps;
 mod world;
 
-use coordinatool::hsm::Event;
+use coordinatool_hsm_core::Event;
 use proptest::prelude::*;
 
 use self::configs::CONFIGS;

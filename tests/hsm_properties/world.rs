@@ -3,12 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coordinatool::hsm::effect::{Effect, Effects, Reply, StoreOp};
-use coordinatool::hsm::event::{Done, Ehlo, Features, Lock, Message, Queue, Recv};
-use coordinatool::hsm::{
-    Action, ActionItem, Attributes, ConnId, Coordinator, Event, FileState, Located, Location, LustreAnswer,
-    LustreCall, Mono, Now, RequestKey, StatusCursor, Wall,
+use coordinatool_base::time::{Mono, Now, Wall};
+use coordinatool_hsm_core::effect::{Effect, Effects};
+use coordinatool_hsm_core::{Attributes, ConnId, Coordinator, Event, Located, Location};
+use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
+use coordinatool_hsm_protocol::lustre_call::{FileState, LustreAnswer, LustreCall};
+use coordinatool_hsm_protocol::message::{
+    Done, Ehlo, Features, Lock, Message, Queue, Recv, Reply, StatusCursor,
 };
+use coordinatool_hsm_protocol::store_op::StoreOp;
 use lustreapi_sys::Fid;
 
 use super::configs::config;

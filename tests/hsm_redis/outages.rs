@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use coordinatool::store::redis::spill::SpillFile;
+use coordinatool_hsm_store::redis::spill::SpillFile;
 use harness::{Random, Redis, Settings, Signal, json, patience};
 
 use super::{c_reader, item, queue, serve_all, small_bed, start_alone};

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use coordinatool::hsm::effect::StoreOp;
-use coordinatool::hsm::{Action, ActionItem, RequestKey};
-use coordinatool::store::redis::values::{Place, item_text, place_of};
-use coordinatool::store::redis::{Options, RedisStore, Server};
-use coordinatool::store::{Snapshot, Store};
+use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
+use coordinatool_hsm_protocol::store_op::StoreOp;
+use coordinatool_hsm_store::redis::values::{Place, item_text, place_of};
+use coordinatool_hsm_store::redis::{Options, RedisStore, Server};
+use coordinatool_hsm_store::{Snapshot, Store};
 use harness::{Random, Redis, patience, poll};
 use lustreapi_sys::Fid;
 
@@ -242,7 +242,7 @@ impl<'bed> Run<'bed> {
         );
     }
 
-    fn done(&mut self, done: Result<usize, coordinatool::store::StoreError>) {
+    fn done(&mut self, done: Result<usize, coordinatool_hsm_store::StoreError>) {
         match done {
             Ok(done) => {
                 for _ in 0..done {

@@ -1,9 +1,7 @@
-//! What waits for which commit: nobody sees what a crash could take back.
+//! Holds effects back until their commit is durable, so that no peer sees a change that a crash could undo.
 //!
-//! There is no I/O and no clock here, so the daemons and the simulators run the same code. Which effect waits for what is
-//! said in [`hsm`] for the coordinator, and in [`crate::ha::engine::CommitGate`] for the HA manager.
-
-pub mod hsm;
+//! There is no I/O and no clock here, so the daemons and the simulators run the same code. `coordinatool_hsm_core::commit` and
+//! `coordinatool_ha_core::engine::CommitGate` decide which effect waits for which commit.
 
 use std::collections::VecDeque;
 
@@ -13,6 +11,21 @@ pub struct Gate<T> {
     last: u64,
     durable: u64,
     held: VecDeque<(u64, T)>,
+}
+
+/// An effect that does not always wait in the gate itself: it can wait in the outbox of one of the peers `P`.
+pub trait Route<P>: Sized {
+    /// What is returned if the effect's peer has disconnected.
+    type Undelivered;
+
+    /// Implements [`Gate::route`].
+    fn route(
+        self,
+        gate: &mut Gate<Self>,
+        commit: u64,
+        fsname: &str,
+        peers: &mut P,
+    ) -> Option<Self::Undelivered>;
 }
 
 impl<T> Default for Gate<T> {
@@ -51,6 +64,16 @@ impl<T> Gate<T> {
     /// Keeps something until `commit` is durable and all that was held before it is released.
     pub fn hold(&mut self, commit: u64, item: T) {
         self.held.push_back((commit, item));
+    }
+
+    /// Queues an effect until `commit` is durable. `commit` is 0 if the step that caused the effect stored nothing.
+    #[must_use = "the coordinator has to release the state of an undelivered effect"]
+    #[inline]
+    pub fn route<P>(&mut self, commit: u64, effect: T, fsname: &str, peers: &mut P) -> Option<T::Undelivered>
+    where
+        T: Route<P>,
+    {
+        effect.route(self, commit, fsname, peers)
     }
 
     /// How many things are held.

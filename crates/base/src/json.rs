@@ -49,7 +49,7 @@ pub fn push_int(out: &mut Vec<u8>, value: i64) {
 }
 
 /// Appends an array with the separators of the wire: `push` appends an element.
-pub(crate) fn push_array<T>(out: &mut Vec<u8>, elements: &[T], mut push: impl FnMut(&T, &mut Vec<u8>)) {
+pub fn push_array<T>(out: &mut Vec<u8>, elements: &[T], mut push: impl FnMut(&T, &mut Vec<u8>)) {
     out.push(b'[');
     for (i, element) in elements.iter().enumerate() {
         if i > 0 {

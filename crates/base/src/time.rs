@@ -41,7 +41,7 @@ impl Mono {
 }
 
 /// The earlier of two deadlines, each of which may be missing.
-pub(crate) fn earlier(one: Option<Mono>, other: Option<Mono>) -> Option<Mono> {
+pub fn earlier(one: Option<Mono>, other: Option<Mono>) -> Option<Mono> {
     match (one, other) {
         (Some(one), Some(other)) => Some(one.min(other)),
         _ => one.or(other),

@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use coordinatool_tls::pki::is_distrust;
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::{Body, Bytes, Frame, Incoming};
 use hyper::{Method, Request, Response, StatusCode, header};
@@ -16,9 +17,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 
-use crate::client::console::complain;
-use crate::client::remote::Remote;
-use crate::tls::is_distrust;
+use crate::console::complain;
+use crate::remote::Remote;
 
 /// No answer is longer: thousands of hosts with all that is known of them are a few MiB.
 const MAX_ANSWER: usize = 256 << 20;

@@ -7,12 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use coordinatool_tls::pki::{Identity, Paths};
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-
-use crate::tls::{Identity, Paths};
 
 /// The port of the HSM daemon's API, unless told.
 pub const HSM_PORT: u16 = 5125;

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use coordinatool_base::config::nodeset::NodeSet;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-pub use crate::client::table::Table;
-use crate::config::nodeset::NodeSet;
+pub use crate::table::Table;
 
 /// Reads `90`, `30s`, `1h30m`, `2d`: seconds without a unit.
 ///

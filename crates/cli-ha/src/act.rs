@@ -4,17 +4,18 @@ use std::collections::VecDeque;
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
+use coordinatool_cli_common::api::{Api, ApiError, segment};
+use coordinatool_cli_common::console::{complain, say};
+use coordinatool_cli_common::text::one_line;
+use coordinatool_ha_model::command::{Accepted, Progress};
+use coordinatool_ha_model::ids::CommandId;
+use coordinatool_ha_model::status::CommandStatus;
 use hyper::StatusCode;
 use serde_json::{Map, Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::api::{Api, ApiError, segment};
+use super::Outcome;
 use super::options::Acting;
-use super::text::one_line;
-use super::{Outcome, complain, say};
-use crate::ha::command::{Accepted, Progress};
-use crate::ha::ids::CommandId;
-use crate::ha::status::CommandStatus;
 
 /// How long the manager may take over a question for news. What changed between two questions is only seen with the answer
 /// to the next, so not too long.

@@ -5,13 +5,14 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand, ValueEnum};
+use coordinatool_cli_common::console::say;
+use coordinatool_cli_common::table::{Table, columns};
+use coordinatool_cli_common::text::{hosts, moment};
+use coordinatool_tls::pki::authority::Request;
+use coordinatool_tls::pki::{Authority, Identity, Paths, Role};
 use serde::Serialize;
 
-use super::text::{hosts, moment};
-use super::{Outcome, say};
-use crate::client::table::{Table, columns};
-use crate::tls::authority::Request;
-use crate::tls::{Authority, Identity, Paths, Role};
+use super::Outcome;
 
 /// Where agents, managers and the HSM daemon read their certificates by default.
 const TLS_DIRECTORY: &str = "/etc/coordinatool/tls";

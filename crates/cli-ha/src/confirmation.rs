@@ -2,14 +2,15 @@
 
 use std::io::{self, BufRead, IsTerminal, Write};
 
+use coordinatool_cli_common::api::{Api, ApiError};
+use coordinatool_cli_common::console::{complain, say};
+use coordinatool_cli_common::text::one_line;
+use coordinatool_ha_model::command::Accepted;
 use serde::Deserialize;
 
+use super::Outcome;
 use super::act::{Order, carry_out, is_misread, tell, try_out};
-use super::api::{Api, ApiError};
 use super::options::{Asking, EtcdCommand};
-use super::text::one_line;
-use super::{Outcome, complain, say};
-use crate::ha::command::Accepted;
 
 const WITHOUT: &str = "-y goes on without asking";
 

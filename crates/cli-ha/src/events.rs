@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
-use super::api::{Api, ApiError, segment};
+use coordinatool_cli_common::api::{Api, ApiError, segment};
+use coordinatool_cli_common::console::{complain, say};
+use coordinatool_cli_common::text::{moment, now, one_line};
+use coordinatool_ha_model::state::Event;
+use coordinatool_ha_model::status::{Failure, Status};
+
+use super::Outcome;
 use super::options::EventsOptions;
-use super::text::{moment, now, one_line};
-use super::{Outcome, complain, say};
-use crate::ha::state::Event;
-use crate::ha::status::{Failure, Status};
 
 /// How long to wait before a stream that broke is asked for again.
 const AGAIN: Duration = Duration::from_secs(1);

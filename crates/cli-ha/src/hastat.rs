@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use super::api::Api;
-use super::{Outcome, print};
-use crate::ha::ids::HostId;
-use crate::ha::status::{GroupStatus, Phase, SeenState, Status};
+use coordinatool_cli_common::api::Api;
+use coordinatool_cli_common::console::print;
+use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::status::{GroupStatus, Phase, SeenState, Status};
+
+use super::Outcome;
 
 pub(super) async fn run(api: &Api) -> Outcome {
     match api.get::<Status>("/api/v1/ha/status").await {

@@ -3,19 +3,19 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use coordinatool_cli_common::api::Api;
+use coordinatool_cli_common::console::{plain, print, say};
+use coordinatool_cli_common::table::{Table, columns};
+use coordinatool_cli_common::text::{moment, now, one_line, span};
+use coordinatool_ha_model::command::Progress;
+use coordinatool_ha_model::ids::CommandId;
+use coordinatool_ha_model::jobs::status::{JobsStatus, Step};
+use coordinatool_ha_model::ocf::Outcome as Ended;
 use serde::{Deserialize, Serialize};
 
+use super::Outcome;
 use super::act::{Order, carry_out_for};
-use super::api::Api;
 use super::options::Acting;
-use super::text::{moment, now, one_line, span};
-use super::{Outcome, print, say};
-use crate::client::console::plain;
-use crate::client::table::{Table, columns};
-use crate::ha::command::Progress;
-use crate::ha::ids::CommandId;
-use crate::ha::jobs::status::{JobsStatus, Step};
-use crate::ha::ocf::Outcome as Ended;
 
 /// `command`.
 #[derive(Debug, Args)]

@@ -2,6 +2,9 @@
 //!
 //! [`options`] (and [`halo`]) say what there is to ask for, [`api`] speaks with the manager, [`act`] hands commands in and waits for
 //! them ([`asking`] first where much is at stake), [`status`] and [`events`] show. [`ca`], [`validate`], [`discover`] and [`import`] need no manager.
+//!
+//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
+//! stable names.
 
 pub mod act;
 
@@ -23,26 +26,22 @@ pub mod storage;
 
 pub mod validate;
 
-pub use super::{api, text};
-#[doc(hidden)]
-pub use confirmation as asking;
-
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches};
+use coordinatool_cli_common::api::Api;
+use coordinatool_cli_common::console::{complain, print, run_async, usage};
+use coordinatool_cli_common::{remote, text};
+use coordinatool_ha_model::ids::CommandId;
 use serde_json::{Map, Value};
 
 use self::act::{Order, carry_out};
-use self::api::Api;
 use self::options::{Asking, Command, EventsCommand, Hosts, Options, SOCKET, Target};
-use crate::client::console::{PROGRAM, complain, print, run_async, say, usage};
-use crate::client::remote;
-use crate::ha::ids::CommandId;
 
 /// Subcommands that may be typed without `ha`: they are not about failover alone.
-pub(super) const WITHOUT_HA: [&str; 5] = ["ca", "fs", "param", "site", "storage"];
+pub const WITHOUT_HA: [&str; 5] = ["ca", "fs", "param", "site", "storage"];
 
 /// How the program ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -198,7 +197,7 @@ async fn on_hosts(api: &Api, hosts: Hosts, verb: &str, parameter: Option<(&str, 
 /// Finds out whether a name is a group or a host.
 async fn maintenance(api: &Api, object: Option<&str>) -> Result<Order, String> {
     let Some(name) = object else { return Ok(Order::at("maintenance", "cluster")) };
-    let status: crate::ha::status::Status =
+    let status: coordinatool_ha_model::status::Status =
         api.get("/api/v1/ha/status").await.map_err(|error| error.to_string())?;
     let is_group = status.groups.iter().any(|group| group.id.as_str() == name);
     let is_host = status.hosts.iter().any(|host| host.id.as_str() == name);

@@ -17,14 +17,14 @@ pub const COMMON: &str = "Common options";
 
 /// Show and steer the high availability of Lustre servers.
 #[derive(Debug, Parser)]
-#[command(name = "coordinatool-client ha", version = crate::VERSION, max_term_width = 110, disable_help_subcommand = true)]
+#[command(name = "coordinatool-client ha", version = coordinatool_base::VERSION, max_term_width = 110, disable_help_subcommand = true)]
 pub struct Options {
     /// The manager's socket [default: $COORDINATOOL_HA_SOCKET, $HALO_SOCKET, /run/coordinatool/ha.sock]
     #[arg(long, global = true, value_name = "PATH", help_heading = COMMON)]
     pub socket: Option<PathBuf>,
     /// Or on another host.
     #[command(flatten)]
-    pub remote: crate::client::remote::RemoteOptions,
+    pub remote: coordinatool_cli_common::remote::RemoteOptions,
     /// What to do.
     #[command(subcommand)]
     pub command: Command,
@@ -133,7 +133,7 @@ pub enum Command {
         /// A group or host [default: the cluster]
         object: Option<String>,
         /// For how long: 2h, 30m, 1h30m
-        #[arg(long = "for", value_name = "TIME", value_parser = super::text::duration, required_unless_present = "end")]
+        #[arg(long = "for", value_name = "TIME", value_parser = coordinatool_cli_common::text::duration, required_unless_present = "end")]
         time: Option<Duration>,
         /// End it
         #[arg(long, conflicts_with = "time")]
@@ -317,7 +317,7 @@ pub struct EventsOptions {
     #[arg(long, value_name = "OBJECT")]
     pub object: Option<String>,
     /// Only of the last 1h, 30m, 2d
-    #[arg(long, value_name = "TIME", value_parser = super::text::duration)]
+    #[arg(long, value_name = "TIME", value_parser = coordinatool_cli_common::text::duration)]
     pub since: Option<Duration>,
     /// At most so many, the newest
     #[arg(short = 'n', long, value_name = "N")]
@@ -356,7 +356,7 @@ mod tests {
     #[test]
     fn the_options_fit_together() {
         Options::command().debug_assert();
-        crate::client::ha::halo::options::Options::command().debug_assert();
+        crate::halo::options::Options::command().debug_assert();
     }
 
     /// Every command and option that is not hidden is in the manual page.
@@ -376,6 +376,6 @@ mod tests {
         let ours = include_str!("../../../docs/man/coordinatool-client-ha.1").replace("\\-", "-");
         check(&Options::command(), &ours);
         let halo = include_str!("../../../docs/man/halo.1").replace("\\-", "-") + &ours;
-        check(&crate::client::ha::halo::options::Options::command(), &halo);
+        check(&crate::halo::options::Options::command(), &halo);
     }
 }

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use super::options::StatusOptions;
-use super::text::{ago, fold, lasting, moment, one_line};
-use crate::client::table::{Table, folded};
-use crate::ha::command::Progress;
-use crate::ha::status::{
+use coordinatool_cli_common::table::{Table, folded};
+use coordinatool_cli_common::text::{ago, fold, lasting, moment, one_line};
+use coordinatool_ha_model::command::Progress;
+use coordinatool_ha_model::status::{
     CommandStatus, GroupStatus, HostState, HostStatus, Phase, ResourceStatus, SeenState, Severity, Status,
 };
+
+use super::options::StatusOptions;
 
 /// The whole text for a terminal of so many columns; `now` in nanoseconds since the epoch. With `abnormal`, nothing if all is well.
 pub fn render(status: &Status, now: i64, options: &StatusOptions, columns: usize) -> String {

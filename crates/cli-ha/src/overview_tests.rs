@@ -1,10 +1,11 @@
 use std::collections::BTreeMap;
 
+use coordinatool_ha_model::command::Progress;
+use coordinatool_ha_model::ids::{CommandId, Epoch};
+use coordinatool_ha_model::ocf::Recovery;
+use coordinatool_ha_model::status::{Alert, Failure, PowerStatus, Seen};
+
 use super::*;
-use crate::ha::command::Progress;
-use crate::ha::ids::{CommandId, Epoch};
-use crate::ha::ocf::Recovery;
-use crate::ha::status::{Alert, Failure, PowerStatus, Seen};
 
 const S: i64 = 1_000_000_000;
 const NOW: i64 = 1_000_000 * S;

@@ -3,11 +3,15 @@
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
-use super::api::Api;
+use coordinatool_cli_common::api::Api;
+use coordinatool_cli_common::console::print;
+use coordinatool_cli_common::table::{columns, screen};
+use coordinatool_cli_common::text;
+use coordinatool_ha_model::status::Status;
+
+use super::Outcome;
 use super::options::StatusOptions;
-use super::{Outcome, overview, print, text};
-use crate::client::table::{columns, screen};
-use crate::ha::status::Status;
+use crate::overview;
 
 /// How often a watched status is shown anew.
 const WATCH: Duration = Duration::from_secs(2);

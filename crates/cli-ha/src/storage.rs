@@ -3,13 +3,14 @@
 use std::path::Path;
 
 use clap::Args;
+use coordinatool_cli_common::api::Api;
+use coordinatool_system::files::read_whole;
 use serde_json::{Map, Value};
 
+use super::Outcome;
 use super::act::Order;
-use super::api::Api;
 use super::options::Asking;
-use super::{Outcome, confirmation};
-use crate::system::files::read_whole;
+use crate::confirmation;
 
 /// No secret is longer, in bytes.
 const MAX_SECRET: u64 = 16 << 10;

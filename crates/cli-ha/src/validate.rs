@@ -6,25 +6,28 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde_json::{Value, json};
-use tokio::process::Command;
-
-use super::api::Api;
-use super::options::ValidateOptions;
-use super::{Outcome, complain, manager_socket, print, say};
-use crate::client::hsm::render::count;
-use crate::client::table::{Table, columns};
-use crate::ha::config::{
+use coordinatool_cli_common::api::Api;
+use coordinatool_cli_common::console::{complain, print, say};
+use coordinatool_cli_common::table::{Table, columns};
+use coordinatool_cli_common::text::count;
+use coordinatool_ha_io::config_files;
+use coordinatool_ha_io::config_files::load;
+use coordinatool_ha_model::config::{
     Config, FenceLevel, Group, Host, HostFiles, Installed, Loaded, Problem, check_host, check_installed,
     check_mode, check_unique,
 };
-use crate::ha::file_system::service_nodes::ServiceNodes;
-use crate::ha::ids::HostId;
-use crate::ha::ocf::metadata::Metadata;
-use crate::system::fence_path::AgentPath;
-use crate::system::files::read_whole;
-use crate::system::ha_config::{self, load};
-use crate::system::program::{self, RunError};
+use coordinatool_ha_model::file_system::service_nodes::ServiceNodes;
+use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::ocf::metadata::Metadata;
+use coordinatool_system::fence_path::AgentPath;
+use coordinatool_system::files::read_whole;
+use coordinatool_system::program;
+use coordinatool_system::program::RunError;
+use serde_json::{Value, json};
+use tokio::process::Command;
+
+use super::options::ValidateOptions;
+use super::{Outcome, manager_socket};
 
 /// Larger files are not read.
 pub(super) const MAX_FILE: u64 = 64 << 20;
@@ -131,7 +134,7 @@ fn whole(path: PathBuf) -> PathBuf {
     let above =
         std::path::absolute(&path).ok().and_then(|path| Some(path.parent()?.with_file_name("ha.yaml")));
     let has_it = |config: &PathBuf| {
-        let own = path.file_stem().map(|name| ha_config::file_of(config, &name.to_string_lossy()));
+        let own = path.file_stem().map(|name| config_files::file_of(config, &name.to_string_lossy()));
         config.is_file() && path.is_file() && own == std::path::absolute(&path).ok()
     };
     above.filter(has_it).unwrap_or(path)
@@ -326,7 +329,7 @@ async fn here(loaded: &Loaded, ocf_root: &Path) -> Vec<Problem> {
     let mut problems = check_installed(loaded, &Here { ocf_root });
     let mut unique = BTreeMap::new();
     for kind in loaded.config.resources.values().map(|resource| &resource.spec.kind) {
-        if !unique.contains_key(kind) && kind != crate::ha::process::KIND {
+        if !unique.contains_key(kind) && kind != coordinatool_ha_model::process::KIND {
             let script = ocf_root.join("resource.d").join(kind);
             let mut command = program::command(&script);
             command.arg("meta-data").env("OCF_ROOT", ocf_root);
@@ -335,7 +338,7 @@ async fn here(loaded: &Loaded, ocf_root: &Path) -> Vec<Problem> {
         }
     }
     problems.extend(check_unique(loaded, &unique));
-    let name = crate::system::hostname();
+    let name = coordinatool_system::hostname();
     let short = name.split('.').next().unwrap_or(&name);
     let of_this = |host: &&HostId| {
         host.as_str() == name || host.as_str() == short || host.as_str().split('.').next() == Some(short)

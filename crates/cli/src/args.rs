@@ -5,9 +5,9 @@
 
 use std::ffi::OsString;
 
-use crate::config::keys::nearest_of;
-use crate::config::{parse_int, parse_port};
-use crate::hsm::event::Lock;
+use coordinatool_base::config::keys::nearest_of;
+use coordinatool_base::config::{parse_int, parse_port};
+use coordinatool_hsm_protocol::message::Lock;
 
 /// What the command line asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -274,7 +274,7 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command, UsageE
         (None, _) => Ok(Command::Run(options)),
         (Some(word), None) if word == "help" => Ok(Command::Help),
         (Some(word), Some(extra)) if word == "help" => Err(UsageError::ExtraArgument(extra)),
-        (Some(word), _) if crate::client::hsm::is_subcommand(word.as_ref()) => {
+        (Some(word), _) if crate::hsm::is_subcommand(word.as_ref()) => {
             Err(UsageError::SubcommandNotFirst(word))
         }
         (Some(word), _) => Err(UsageError::UnknownSubcommand(word)),

@@ -1,22 +1,21 @@
 //! The connection to a server: finding it, greeting it, messages in both directions.
 
-use std::fmt;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fmt, thread};
 
+use coordinatool_base::config::instead_of;
+use coordinatool_hsm_protocol::message::Ehlo;
+use coordinatool_hsm_protocol::wire::client::{ServerMessage, parse_reply, write_ehlo};
+use coordinatool_hsm_protocol::wire::decoder::{DecodeError, Decoder, Limits};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 
 use super::stream::{Stream, distrust};
-use crate::config::instead_of;
-use crate::hsm::event::Ehlo;
-use crate::wire::client::{ServerMessage, parse_reply, write_ehlo};
-use crate::wire::decoder::{DecodeError, Decoder, Limits};
 
 /// After the first failed attempt to reach a server; doubles with each.
 const FIRST_RETRY: Duration = Duration::from_millis(250);

@@ -7,7 +7,7 @@ use super::complete;
 
 /// The program `coordinatool-client ha`: arguments from `ha` on.
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
-    crate::client::ha::main(args, complete::script)
+    coordinatool_cli_ha::main(args, complete::script)
 }
 
 /// The program `halo`.
@@ -17,5 +17,5 @@ pub fn halo_main(args: impl Iterator<Item = OsString>) -> ExitCode {
     if args.peek().is_some_and(|word| word == complete::ASK) {
         return complete::answer(complete::halo(), args.skip(1));
     }
-    crate::client::ha::halo::main(name.into_iter().chain(args))
+    coordinatool_cli_ha::halo::main(name.into_iter().chain(args))
 }

@@ -2,17 +2,15 @@
 //!
 //! [`args`] and [`settings`] say what to do and with whom, [`connection`] speaks with the server, [`queue`] hands in
 //! requests, [`mover`] takes some; [`output`] keeps C's order of bytes.
+//!
+//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
+//! stable names.
 
-pub mod api;
 pub mod args;
 pub mod complete;
 pub mod connection;
-mod console;
-pub mod daemons;
 pub mod files;
-#[cfg(feature = "client")]
-pub mod ha;
-#[cfg(feature = "client")]
+#[cfg(feature = "ha")]
 pub mod ha_programs;
 pub mod help;
 pub mod hsm;
@@ -21,27 +19,25 @@ pub mod mover;
 pub mod output;
 pub mod psk;
 pub mod queue;
-pub mod remote;
 pub mod settings;
 pub mod stream;
-pub mod table;
-pub mod text;
 
 use std::ffi::OsString;
 use std::io::{self, BufReader, IsTerminal, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use coordinatool_base::config::Verbosity;
+use coordinatool_cli_common::console::complain;
+use coordinatool_hsm_protocol::message::{Ehlo, Features};
+use coordinatool_hsm_protocol::wire::client::{ServerMessage, parse_reply, write_lock, write_status};
+use coordinatool_tls::mover::{Asking, server_name};
+
 use self::args::{Command, Mode, Options};
 use self::connection::{Connection, ConnectionError, Target, Way};
-use self::console::complain;
 use self::output::Output;
 use self::queue::{QueueError, Queuer};
 use self::settings::{Settings, Surroundings};
-use crate::config::Verbosity;
-use crate::hsm::event::{Ehlo, Features};
-use crate::security::{Asking, server_name};
-use crate::wire::client::{ServerMessage, parse_reply, write_lock, write_status};
 
 /// The process's environment and files.
 struct System;
@@ -52,7 +48,7 @@ impl Surroundings for System {
     }
 
     fn file(&self, path: &str) -> io::Result<Vec<u8>> {
-        crate::system::files::read_whole(path.as_ref(), settings::MAX_FILE)
+        coordinatool_system::files::read_whole(path.as_ref(), settings::MAX_FILE)
     }
 }
 
@@ -63,19 +59,19 @@ pub fn program(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let mut args: Vec<OsString> = args.into_iter().collect();
     subcommand_first(args.get_mut(1..).unwrap_or_default());
 
-    #[cfg(feature = "client")]
+    #[cfg(feature = "ha")]
     if args.first().is_some_and(|name| std::path::Path::new(name).ends_with("halo")) {
         return ha_programs::halo_main(args.into_iter());
     }
     if args.get(1).is_some_and(|word| word == complete::ASK) {
         return complete::answer(complete::client(), args.into_iter().skip(2));
     }
-    #[cfg(feature = "client")]
+    #[cfg(feature = "ha")]
     if args.get(1).is_some_and(|word| word == "ha") {
         return ha_programs::main(args.into_iter().skip(1));
     }
-    #[cfg(feature = "client")]
-    if args.get(1).is_some_and(|word| crate::client::ha::WITHOUT_HA.iter().any(|own| word == own)) {
+    #[cfg(feature = "ha")]
+    if args.get(1).is_some_and(|word| coordinatool_cli_ha::WITHOUT_HA.iter().any(|own| word == own)) {
         return ha_programs::main(std::iter::once("ha".into()).chain(args.into_iter().skip(1)));
     }
     if args.get(1).is_some_and(|word| word == "psk") {
@@ -104,7 +100,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Ok(Command::Run(options)) => options,
         Ok(Command::Help) => return print(&help::text()),
         Ok(Command::Version) => {
-            return print(&format!("Coordinatool client version {}\n", crate::VERSION));
+            return print(&format!("Coordinatool client version {}\n", coordinatool_base::VERSION));
         }
         Err(error) => return fail(&format!("{error}\nTry `coordinatool-client --help`.")),
     };

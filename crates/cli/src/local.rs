@@ -9,10 +9,9 @@ use std::net::{IpAddr, UdpSocket};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
+use coordinatool_cli_common::daemons::{ENABLED, Only, only};
+use coordinatool_tls::mover::{PREFIX, SOCKETS};
 use dns_lookup::LookupErrorKind;
-
-use super::daemons::{ENABLED, Only, only};
-use crate::security::{PREFIX, SOCKETS};
 
 /// What is configured about it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -4,14 +4,14 @@
 
 use std::io::Write;
 
+use coordinatool_hsm_protocol::wire::client::{write_done, write_recv};
+use coordinatool_hsm_protocol::wire::layout;
+use lustreapi_sys::Fid;
 use serde_json::Value;
 
 use super::connection::{Connection, ConnectionError};
 use super::output::Output;
 use super::settings::Settings;
-use crate::wire::client::{write_done, write_recv};
-use crate::wire::layout;
-use lustreapi_sys::Fid;
 
 /// Why it stopped.
 #[derive(Debug, thiserror::Error)]

@@ -6,8 +6,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
-
-use crate::security::{FileError, Psk, psk};
+use coordinatool_tls::mover::{FileError, Psk, psk};
 
 #[derive(Debug, Parser)]
 #[command(
@@ -55,7 +54,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
             Err(_) => ExitCode::FAILURE,
         },
         Err(error) => {
-            super::complain(&error.to_string());
+            coordinatool_cli_common::console::complain(&error.to_string());
             ExitCode::FAILURE
         }
     }

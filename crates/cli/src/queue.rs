@@ -4,12 +4,13 @@ use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, BufRead, IsTerminal, Read, Write};
 use std::time::{Duration, Instant};
 
+use coordinatool_base::json::ObjectWriter;
+use coordinatool_hsm_protocol::action::{Action, ActionItem};
+use coordinatool_hsm_protocol::message::Ehlo;
+use coordinatool_hsm_protocol::wire::client::{Failure, QueueWriter, ServerMessage, parse_reply};
+use coordinatool_lustre::active_requests::{Data, Line, Lines, LogStatus, Record, State};
+
 use super::connection::{Connection, ConnectionError, Target};
-use crate::hsm::event::Ehlo;
-use crate::hsm::{Action, ActionItem};
-use crate::lustre::active_requests::{Data, Line, Lines, LogStatus, Record, State};
-use crate::wire::client::{Failure, QueueWriter, ServerMessage, parse_reply};
-use crate::wire::text::ObjectWriter;
 
 /// Requests in one message at most.
 pub const ITEMS: usize = 1000;

@@ -3,13 +3,14 @@
 use std::ffi::OsString;
 use std::io;
 
-use super::args::Options;
-use super::local::LocalSocket;
-use crate::config::{
+use coordinatool_base::config::{
     CONF_ENV, DEFAULT_HOST, DEFAULT_PATH, DEFAULT_PORT, KEYS, LineKind, Owner, Problem, Verbosity, decode,
     keys, lines, parse_limit, parse_port, parse_size, unknown_key,
 };
-use crate::security::ClientSettings;
+use coordinatool_tls::mover::ClientSettings;
+
+use super::args::Options;
+use super::local::LocalSocket;
 
 /// Bytes of a configuration file that are read at most.
 pub const MAX_FILE: u64 = 1 << 20;

@@ -119,5 +119,5 @@ impl Write for Stream {
 /// What is wrong with the other end, or with us in its eyes, if the error is about that.
 pub fn distrust(error: &io::Error) -> Option<String> {
     let inner = error.get_ref()?.downcast_ref::<rustls::Error>()?;
-    Some(crate::security::explain(inner))
+    Some(coordinatool_tls::mover::explain(inner))
 }

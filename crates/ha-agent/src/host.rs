@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::ha::ids::BootId;
-use crate::system::program;
+use coordinatool_ha_model::ids::BootId;
+use coordinatool_system::program;
 
 /// This boot of the kernel, which is in `/proc/sys/kernel/random/boot_id`.
 ///
@@ -70,6 +70,6 @@ mod tests {
     #[test]
     fn this_machine_has_a_boot() {
         assert_eq!(boot(Path::new("/proc/sys/kernel/random/boot_id")).unwrap().as_str().len(), 36);
-        assert!(!crate::system::hostname().is_empty());
+        assert!(!coordinatool_system::hostname().is_empty());
     }
 }

@@ -4,12 +4,14 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use coordinatool_ha_model::protocol::ResourceSpec;
+use coordinatool_ha_model::storage;
+use coordinatool_system::program;
+use coordinatool_system::program::RunError;
+
 use super::mounts::Mount;
 use super::root::Root;
 use super::runner::environment;
-use crate::ha::protocol::ResourceSpec;
-use crate::ha::storage;
-use crate::system::program::{self, RunError};
 
 /// Time for `zpool list`.
 const PATIENCE: Duration = Duration::from_secs(10);

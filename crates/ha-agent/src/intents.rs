@@ -6,13 +6,12 @@ use std::io;
 use std::path::Path;
 use std::sync::mpsc;
 
+use coordinatool_ha_core::agent::{Event, IntentRecord};
+use coordinatool_ha_model::ids::{BootId, OrderId};
+use coordinatool_ha_model::records;
+use coordinatool_system::files::{lock_directory, read_up_to};
+use coordinatool_system::records_file::RecordsFile;
 use tokio::sync::mpsc::UnboundedSender;
-
-use crate::ha::agent::{Event, IntentRecord};
-use crate::ha::ids::{BootId, OrderId};
-use crate::ha::records;
-use crate::system::files::{lock_directory, read_up_to};
-use crate::system::records_file::RecordsFile;
 
 /// A file of intents is written anew when it has grown beyond this, in bytes.
 const COMPACT: u64 = 1 << 20;
@@ -150,11 +149,12 @@ fn lines(records: &[IntentRecord]) -> io::Result<Vec<u8>> {
 mod tests {
     use std::fs;
 
+    use coordinatool_ha_core::agent::Intent;
+    use coordinatool_ha_model::ids::{Epoch, ManagerId, ManagerRun};
+    use coordinatool_ha_model::ocf::Outcome;
+    use coordinatool_ha_model::protocol::{Action, Operation, ResourceSpec};
+
     use super::*;
-    use crate::ha::agent::Intent;
-    use crate::ha::ids::{Epoch, ManagerId, ManagerRun};
-    use crate::ha::ocf::Outcome;
-    use crate::ha::protocol::{Action, Operation, ResourceSpec};
 
     fn order(number: u64) -> OrderId {
         OrderId { epoch: Epoch(1), run: ManagerRun(1), number }
@@ -218,7 +218,7 @@ mod tests {
     #[test]
     fn intents_of_earlier_versions_are_read() {
         let directory = tempfile::tempdir().unwrap();
-        let sample = include_bytes!("../../tests/data/formats/agent-intents");
+        let sample = include_bytes!("../../../tests/data/formats/agent-intents");
         fs::write(directory.path().join("intents"), sample).unwrap();
         let boot = "00004eea-0000-4000-8000-000000000000".into();
         let (_, live) = Intents::open(directory.path(), &boot).unwrap();

@@ -1,4 +1,4 @@
-//! The agent's shell: connections, processes, cgroups, files and the watchdog around [`crate::ha::agent`].
+//! The agent's shell: connections, processes, cgroups, files and the watchdog around [`coordinatool_ha_core::agent`].
 //!
 //! ```text
 //! listener ──messages──▶ shell ──▶ ha::agent::Agent
@@ -8,6 +8,9 @@
 //!                          │ └─Feed───▶ watchdog
 //!                          ◀── what they report
 //! ```
+//!
+//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
+//! stable names.
 
 mod exec_in;
 mod host;
@@ -33,17 +36,14 @@ use std::process::ExitCode;
 use std::rc::Rc;
 
 use clap::Parser;
-use tokio::sync::mpsc;
-
-use crate::ha::agent::{Agent, Identity};
-use crate::ha::ids::AgentRun;
-use crate::system::logging;
-use crate::system::service::{self, Failure};
-use crate::system::supervisor;
-use crate::tls::{Endpoint, Paths, Role, Trust};
-
+use coordinatool_ha_core::agent::{Agent, Identity};
+use coordinatool_ha_model::ids::AgentRun;
+use coordinatool_system::service::Failure;
+use coordinatool_system::{logging, service, supervisor};
+use coordinatool_tls::pki::{Endpoint, Paths, Role, Trust};
 use isolation::Isolation;
 use options::Options;
+use tokio::sync::mpsc;
 
 /// The program.
 pub fn main() -> ExitCode {
@@ -100,7 +100,8 @@ fn own_name(certificates: &Path, name: String) -> String {
 }
 
 fn run(options: &Options) -> Result<(), Failure> {
-    let host = options.host.clone().unwrap_or_else(|| own_name(&options.tls_dir, crate::system::hostname()));
+    let host =
+        options.host.clone().unwrap_or_else(|| own_name(&options.tls_dir, coordinatool_system::hostname()));
     let boot = host::boot(&options.boot_id)?;
     options::check(options)?;
     let addresses = options::addresses(options).map_err(for_now)?;
@@ -133,7 +134,7 @@ fn run(options: &Options) -> Result<(), Failure> {
     let identity = Identity {
         host: host.as_str().into(),
         boot,
-        run: AgentRun(crate::system::random().map_err(for_now)?),
+        run: AgentRun(coordinatool_system::random().map_err(for_now)?),
         program: env!("CARGO_PKG_VERSION").to_owned(),
         system_uuid: host::system_uuid(),
         isolation: isolation.kind(),
@@ -141,7 +142,7 @@ fn run(options: &Options) -> Result<(), Failure> {
             .as_ref()
             .map(|dog| u64::try_from(dog.timeout().as_millis()).unwrap_or(u64::MAX)),
     };
-    crate::system::stay_in_memory();
+    coordinatool_system::stay_in_memory();
     let absolute = |path| std::path::absolute(path).map_err(for_now);
     let runner = runner::Runner {
         ocf_root: options.ocf_root.clone(),
@@ -159,7 +160,7 @@ fn run(options: &Options) -> Result<(), Failure> {
         test_id: options.test_id.clone(),
     };
     let failed = |error: std::io::Error| for_now(format!("cannot start: {error}"));
-    let runtime = crate::system::runtime().map_err(failed)?;
+    let runtime = coordinatool_system::runtime().map_err(failed)?;
     let local = tokio::task::LocalSet::new();
     let agent = Agent::new(identity);
     runtime

@@ -7,16 +7,17 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_ha_core::agent::Event;
+use coordinatool_ha_io::framed;
+use coordinatool_ha_io::framed::Stream;
+use coordinatool_ha_model::ids::LinkId;
+use coordinatool_ha_model::protocol::ToAgent;
+use coordinatool_tls::pki::Endpoint;
 use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
 
 use super::shell::Input;
-use crate::ha::agent::Event;
-use crate::ha::ids::LinkId;
-use crate::ha::protocol::ToAgent;
-use crate::system::framed::{self, Stream};
-use crate::tls::Endpoint;
 
 /// Connections at the same time.
 const MAX_LINKS: usize = 16;

@@ -1,13 +1,12 @@
 //! Who an operation's own process is, for an agent that is started again while it runs: others of the operation may be left
 //! when it has ended, and that is something else.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use crate::ha::agent::IntentRecord;
-use crate::ha::ids::OrderId;
+use coordinatool_ha_core::agent::IntentRecord;
+use coordinatool_ha_model::ids::OrderId;
 
 /// A directory with a file for each operation that changes something.
 #[derive(Debug, Clone)]
@@ -123,8 +122,9 @@ fn state_and_start(stat: &str) -> Option<(&str, &str)> {
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_ha_model::ids::{Epoch, ManagerRun};
+
     use super::*;
-    use crate::ha::ids::{Epoch, ManagerRun};
 
     fn order(number: u64) -> OrderId {
         OrderId { epoch: Epoch(1), run: ManagerRun(1), number }

@@ -1,6 +1,6 @@
 //! Lines of `/proc/self/mountinfo` (proc(5)).
 
-use crate::ha::file_system::device::MountedTarget;
+use coordinatool_ha_model::file_system::device::MountedTarget;
 
 /// A mounted file system.
 #[derive(Debug, Clone, PartialEq, Eq)]

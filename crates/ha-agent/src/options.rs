@@ -11,7 +11,7 @@ use clap::{ArgAction, Parser};
     name = "coordinatool-agent",
     args_override_self = true,
     about = "Starts, stops and monitors resources of this server for coordinatool",
-    version = crate::VERSION
+    version = coordinatool_base::VERSION
 )]
 pub struct Options {
     /// Listen on the first address of this machine inside this network, for instance 192.168.1.0/24
@@ -33,7 +33,7 @@ pub struct Options {
     #[arg(long, value_name = "DIR", default_value = "/var/lib/coordinatool/agent")]
     pub state_dir: PathBuf,
     /// Directory of storage plugins
-    #[arg(long, value_name = "DIR", default_value = crate::system::plugin::FOLDER)]
+    #[arg(long, value_name = "DIR", default_value = coordinatool_system::plugin::FOLDER)]
     pub plugins: PathBuf,
     /// Directory of ca.crt, NAME.crt and NAME.key
     #[arg(long, value_name = "DIR", default_value = "/etc/coordinatool/tls")]

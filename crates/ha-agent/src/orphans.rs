@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coordinatool_ha_core::agent::Event;
+use coordinatool_ha_model::ids::OrderId;
+use coordinatool_ha_model::ocf::Outcome;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 
 use super::isolation::Isolation;
 use super::main_processes::MainProcesses;
-use crate::ha::agent::Event;
-use crate::ha::ids::OrderId;
-use crate::ha::ocf::Outcome;
 
 /// How often it is looked.
 const INTERVAL: Duration = Duration::from_millis(50);

@@ -9,25 +9,24 @@ use std::process::{ExitStatus, Stdio};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use coordinatool_ha_core::agent::Event;
+use coordinatool_ha_model::config::Resource;
+use coordinatool_ha_model::ids::{HostId, OrderId};
+use coordinatool_ha_model::ocf::{Outcome, environment as ocf};
+use coordinatool_ha_model::protocol::{Action, Operation, ResourceSpec};
+use coordinatool_ha_model::{jobs, process};
+use coordinatool_system::program::{Keep, Output};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
 
 use super::exec_in;
-use super::in_use;
 use super::isolation::Isolation;
 use super::main_processes::MainProcesses;
 use super::root::Root;
-use super::script::{self, Advice, Script};
-use super::task::{self, Answer, Places};
-use crate::ha::agent::Event;
-use crate::ha::config::Resource;
-use crate::ha::ids::{HostId, OrderId};
-use crate::ha::jobs;
-use crate::ha::ocf::{Outcome, environment as ocf};
-use crate::ha::process;
-use crate::ha::protocol::{Action, Operation, ResourceSpec};
-use crate::system::program::{Keep, Output};
+use super::script::{Advice, Script};
+use super::task::{Answer, Places};
+use crate::{in_use, script, task};
 
 /// Time to find out what is to be run, and how long it may take. What comes of it later is not run any more: whoever ordered
 /// it may have given it up.

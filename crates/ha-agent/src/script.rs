@@ -6,15 +6,16 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
+use coordinatool_ha_model::jobs::task;
+use coordinatool_ha_model::ocf::environment as ocf;
+use coordinatool_ha_model::ocf::metadata::{MAX_METADATA, Metadata};
+use coordinatool_ha_model::process;
+use coordinatool_ha_model::protocol::{Action, Operation, ResourceSpec};
+use coordinatool_system::program;
+use coordinatool_system::program::Keep;
 use tokio::sync::OnceCell;
 
 use super::runner::environment;
-use crate::ha::jobs::task;
-use crate::ha::ocf::environment as ocf;
-use crate::ha::ocf::metadata::{MAX_METADATA, Metadata};
-use crate::ha::process;
-use crate::ha::protocol::{Action, Operation, ResourceSpec};
-use crate::system::program::{self, Keep};
 
 /// Time for `meta-data` (what the agents themselves advise for it).
 const METADATA_TIME: Duration = Duration::from_secs(5);

@@ -1,21 +1,21 @@
-//! The loop around [`crate::ha::agent::Agent`]: events in, effects out, nothing that blocks.
+//! The loop around [`coordinatool_ha_core::agent::Agent`]: events in, effects out, nothing that blocks.
 
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_core::agent::{Agent, Effect, Effects, Event, IntentRecord};
+use coordinatool_ha_model::ids::{LinkId, OrderId};
+use coordinatool_ha_model::protocol::{FromAgent, frame};
+use coordinatool_system::clock::Clock;
+use coordinatool_system::logging::NOTICE;
 use tokio::sync::mpsc::{Receiver, UnboundedReceiver, UnboundedSender};
 use tokio::sync::{Notify, mpsc};
 
 use super::orphans::Wanted;
 use super::runner::Runner;
 use super::watchdog::Watchdog;
-use crate::ha::agent::{Agent, Effect, Effects, Event, IntentRecord};
-use crate::ha::ids::{LinkId, OrderId};
-use crate::ha::protocol::{FromAgent, frame};
-use crate::system::clock::Clock;
-use crate::system::logging::NOTICE;
-use crate::time::{Mono, Now};
 
 /// What happens to connections.
 #[derive(Debug)]

@@ -9,7 +9,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::time::{Mono, Now};
+use coordinatool_base::time::{Mono, Now};
 
 /// A hardware watchdog.
 #[derive(Debug)]
@@ -152,8 +152,9 @@ fn read(directory: &Path, what: &str) -> Result<String, String> {
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_base::time::Wall;
+
     use super::*;
-    use crate::time::Wall;
 
     fn at(seconds: u64) -> Now {
         Now { mono: Mono(seconds * 1_000_000_000), wall: Wall(0) }

@@ -3,8 +3,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::files::read_whole;
-use crate::ha::config::{self, File, Loaded, Problem};
+use coordinatool_ha_model::config;
+use coordinatool_ha_model::config::{File, Loaded, Problem};
+use coordinatool_system::files::read_whole;
 
 /// The most files that are read.
 const MAX_FILES: usize = 256;

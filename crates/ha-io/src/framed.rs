@@ -1,13 +1,12 @@
-//! Frames ([`crate::ha::protocol::frame`]) over a connection.
+//! Frames ([`coordinatool_ha_model::protocol::frame`]) over a connection.
 
 use std::io;
 use std::time::Duration;
 
+use coordinatool_ha_model::protocol::frame::Decoder;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
-
-use crate::ha::protocol::frame::Decoder;
 
 /// A connection, with TLS or without.
 pub trait Stream: AsyncRead + AsyncWrite + Unpin {}

@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use crate::time::Mono;
+use coordinatool_base::time::Mono;
 
 /// With fewer agents there is too little to gather.
 const MANY: usize = 100;

@@ -11,12 +11,11 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use crate::ha::config::FenceDevice;
-use crate::ha::fencing::{DeviceAction, DeviceAnswer, Metadata, Unfencing};
-use crate::ha::ids::HostId;
-use crate::system::fence_path::AgentPath;
-use crate::system::program::{Output, Run};
-
+use coordinatool_ha_model::config::FenceDevice;
+use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, Metadata, Unfencing};
+use coordinatool_ha_model::ids::HostId;
+use coordinatool_system::fence_path::AgentPath;
+use coordinatool_system::program::{Output, Run};
 use input::Values;
 use process::Program;
 

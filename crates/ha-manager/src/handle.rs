@@ -4,17 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use coordinatool_ha_core::election::Member;
+use coordinatool_ha_core::engine::Engine;
+use coordinatool_ha_model::command::{Accepted, Command, Denied, DeniedKind};
+use coordinatool_ha_model::config::Config;
+use coordinatool_ha_model::ids::{CommandId, HostId};
+use coordinatool_ha_model::jobs::task::Query;
+use coordinatool_ha_model::state::Event;
+use coordinatool_ha_model::status::{CommandStatus, Status};
 use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, oneshot, watch};
-
-use crate::ha::command::{Accepted, Command, Denied, DeniedKind};
-use crate::ha::config::Config;
-use crate::ha::election::Member;
-use crate::ha::engine::Engine;
-use crate::ha::ids::{CommandId, HostId};
-use crate::ha::jobs::task::Query;
-use crate::ha::state::Event;
-use crate::ha::status::{CommandStatus, Status};
 
 /// The manager does not answer any more: it is stopping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

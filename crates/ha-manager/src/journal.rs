@@ -7,11 +7,11 @@ use std::path::Path;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use crate::ha::election::etcd;
-use crate::ha::engine::LostState;
-use crate::ha::state::{Record, State, log};
-use crate::system::files::{lock_directory, read_up_to};
-use crate::system::records_file::RecordsFile;
+use coordinatool_ha_core::election::etcd;
+use coordinatool_ha_core::engine::LostState;
+use coordinatool_ha_model::state::{Record, State, log};
+use coordinatool_system::files::{lock_directory, read_up_to};
+use coordinatool_system::records_file::RecordsFile;
 
 /// The file is written anew when it has grown beyond this, in bytes, or to twice the size it had then.
 const COMPACT: u64 = 1 << 20;
@@ -177,8 +177,9 @@ fn keep_aside(path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_ha_model::ids::{Epoch, ManagerId};
+
     use super::*;
-    use crate::ha::ids::{Epoch, ManagerId};
 
     fn nothing() -> io::Result<Vec<Record>> {
         Ok(Vec::new())

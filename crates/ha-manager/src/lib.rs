@@ -1,4 +1,4 @@
-//! The HA role: a process of its own around [`crate::ha::engine`].
+//! The HA role: a process of its own around [`coordinatool_ha_core::engine`].
 //!
 //! ```text
 //! api ──asks──▶ shell ──▶ ha::engine::Engine ──records──▶ journal (a thread), or etcd
@@ -9,7 +9,11 @@
 //!
 //! api, notify ──ask──▶ handle::Manager
 //! ```
+//!
+//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
+//! stable names.
 
+pub mod api;
 mod batching;
 mod etcd;
 pub mod fence_agent;
@@ -25,5 +29,3 @@ pub mod process;
 pub mod reload;
 pub(crate) mod restart;
 mod shell;
-
-pub use super::ha_child as child;

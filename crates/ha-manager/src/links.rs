@@ -5,18 +5,19 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
+use coordinatool_ha_core::engine::{ConnectError, Event};
+use coordinatool_ha_io::framed;
+use coordinatool_ha_io::framed::Stream;
+use coordinatool_ha_model::ids::{HostId, LinkId};
+use coordinatool_ha_model::protocol::FromAgent;
+use coordinatool_tls::pki;
+use coordinatool_tls::pki::Endpoint;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::names;
-
-use crate::ha::engine::{ConnectError, Event};
-use crate::ha::ids::{HostId, LinkId};
-use crate::ha::protocol::FromAgent;
-use crate::system::framed::{self, Stream};
-use crate::tls::{self, Endpoint};
 
 /// Messages that wait for a slow agent, before its connection is closed.
 const MAX_WAITING: usize = 4096;
@@ -182,7 +183,7 @@ fn connect_error(error: &io::Error) -> ConnectError {
     use io::ErrorKind as Kind;
 
     let text = error.to_string();
-    if tls::is_distrust(error) {
+    if pki::is_distrust(error) {
         return ConnectError::Untrusted(text);
     }
     match error.kind() {

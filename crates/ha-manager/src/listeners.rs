@@ -5,18 +5,19 @@ use std::net::{SocketAddr, TcpListener};
 use std::os::unix::net::UnixListener;
 use std::path::Path;
 
+use coordinatool_ha_core::election::Member;
+use coordinatool_ha_model::ids::ManagerRun;
+use coordinatool_http::local_socket;
+use coordinatool_system::service::Failure;
+use coordinatool_tls::pki::Paths;
+
 use super::options::HaOptions;
-use crate::ha::election::Member;
-use crate::ha::ids::ManagerRun;
-use crate::server::{api, local_socket};
-use crate::system::service::Failure;
-use crate::tls::Paths;
 
 /// All that are bound.
 #[derive(Debug)]
 pub(super) struct Listeners {
     local: UnixListener,
-    remote: Option<api::remote::Listener>,
+    remote: Option<coordinatool_http::remote::Listener>,
     metrics: Option<TcpListener>,
 }
 
@@ -24,7 +25,8 @@ impl Listeners {
     /// Needs a runtime.
     pub fn bind(options: &HaOptions) -> Result<Self, Failure> {
         let metrics = |address| {
-            api::bind_tcp(address).map_err(|error| format!("{address}: {error} (--metrics-listen)"))
+            coordinatool_http::serve::bind_tcp(address)
+                .map_err(|error| format!("{address}: {error} (--metrics-listen)"))
         };
         Ok(Self {
             metrics: options.metrics_listen.as_deref().map(metrics).transpose()?,
@@ -34,20 +36,20 @@ impl Listeners {
     }
 
     /// The same sockets, for tasks that serve them.
-    pub fn sockets(&self) -> io::Result<api::Sockets> {
+    pub fn sockets(&self) -> io::Result<crate::api::Sockets> {
         let metrics =
             self.metrics.as_ref().map(|socket| tokio::net::TcpListener::from_std(socket.try_clone()?));
-        Ok(api::Sockets {
+        Ok(crate::api::Sockets {
             local: tokio::net::UnixListener::from_std(self.local.try_clone()?)?,
-            remote: self.remote.as_ref().map(api::remote::Listener::try_clone).transpose()?,
+            remote: self.remote.as_ref().map(coordinatool_http::remote::Listener::try_clone).transpose()?,
             metrics: metrics.transpose()?,
         })
     }
 
     /// How other managers find this one.
     pub fn member(&self, run: ManagerRun, options: &HaOptions) -> Member {
-        let host = options.advertise.clone().unwrap_or_else(crate::system::hostname);
-        let address = match self.remote.as_ref().and_then(api::remote::Listener::address) {
+        let host = options.advertise.clone().unwrap_or_else(coordinatool_system::hostname);
+        let address = match self.remote.as_ref().and_then(coordinatool_http::remote::Listener::address) {
             _ if options.insecure_loopback => {
                 std::path::absolute(&options.socket).ok().map(|path| path.display().to_string())
             }
@@ -78,8 +80,8 @@ fn local(socket: &Path) -> Result<UnixListener, Failure> {
 }
 
 /// The manager's own certificate is one for clients only.
-fn remote(address: &str, options: &HaOptions) -> Result<api::remote::Listener, String> {
-    api::remote::Listener::bind(address, Paths::in_directory(&options.tls_dir, "api")).map_err(|error| {
+fn remote(address: &str, options: &HaOptions) -> Result<coordinatool_http::remote::Listener, String> {
+    coordinatool_http::remote::Listener::bind(address, Paths::in_directory(&options.tls_dir, "api")).map_err(|error| {
         format!("--api-listen {address}: {error} (its certificate: `coordinatool-client ca issue api --role server --also HOST`)")
     })
 }

@@ -3,9 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::{ArgAction, Args, Parser};
-
-use crate::server::config::values;
-pub use crate::server::local_socket::HA_SOCKET as SOCKET;
+use coordinatool_http::local_socket::HA_SOCKET as SOCKET;
 
 /// Where the configuration is, unless told.
 pub const CONFIG: &str = "/etc/coordinatool/ha.yaml";
@@ -23,7 +21,7 @@ pub const HALO_STATE: &str = "/etc/halo/halo.state";
     name = "coordinatool ha-manager",
     args_override_self = true,
     about = "Keeps resources running on exactly one server each, through the agents on the servers",
-    version = crate::VERSION
+    version = coordinatool_base::VERSION
 )]
 pub struct Options {
     /// What is the same however the role is started.
@@ -79,7 +77,7 @@ pub struct HaOptions {
 }
 
 fn metrics_listen(value: &str) -> Result<String, String> {
-    crate::server::api::address::listen_address(value)?.ok_or_else(|| "leave it out for none".to_owned())
+    coordinatool_http::address::listen_address(value)?.ok_or_else(|| "leave it out for none".to_owned())
 }
 
 impl HaOptions {

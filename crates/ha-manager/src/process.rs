@@ -6,32 +6,33 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
+use coordinatool_ha_core::election;
+use coordinatool_ha_core::election::{LocalCopy, Standby};
+use coordinatool_ha_core::engine::{LostState, Start};
+use coordinatool_ha_model::command::Command;
+use coordinatool_ha_model::config;
+use coordinatool_ha_model::config::{Config, Etcd};
+use coordinatool_ha_model::ids::{ManagerId, ManagerRun};
+use coordinatool_ha_model::state::{Record, State};
+use coordinatool_system::clock::Clock;
+use coordinatool_system::fence_path::AgentPath;
+use coordinatool_system::logging::NOTICE;
+use coordinatool_system::service::Failure;
+use coordinatool_system::{service, supervisor};
+use coordinatool_tls::pki::{Endpoint, Paths, Role, Trust};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::LocalSet;
 
 use super::etcd::leader::EtcdStore;
-use super::etcd::{self, Client, CopyFile};
+use super::etcd::{Client, CopyFile};
 use super::handle::{Manager, Order};
 use super::journal::{Journal, Report};
 use super::listeners::Listeners;
 use super::options::{HaOptions, Options};
-use super::restart::{self, EtcdSwitch, Outline};
-use super::shell::{self, Store};
-use super::{batching, notify, reload};
-use crate::ha::command::Command;
-use crate::ha::config::{self, Config, Etcd};
-use crate::ha::election::{self, LocalCopy, Standby};
-use crate::ha::engine::{LostState, Start};
-use crate::ha::ids::{ManagerId, ManagerRun};
-use crate::ha::state::{Record, State};
-use crate::server::{api, listener};
-use crate::system::clock::Clock;
-use crate::system::fence_path::AgentPath;
-use crate::system::logging::NOTICE;
-pub use crate::system::service::{EXIT_USAGE, Failure};
-use crate::system::{service, supervisor};
-use crate::tls::{Endpoint, Paths, Role, Trust};
+use super::restart::{EtcdSwitch, Outline};
+use super::shell::Store;
+use crate::{batching, etcd, notify, reload, restart, shell};
 
 /// How long a manager that ends tries to tell etcd.
 const RESIGN: Duration = Duration::from_secs(2);
@@ -55,16 +56,17 @@ pub fn main(arguments: impl Iterator<Item = std::ffi::OsString>) -> ExitCode {
 /// # Errors
 /// When it cannot start.
 pub fn run(options: &HaOptions) -> Result<(), Failure> {
-    crate::system::file_limit::raise_file_limit();
-    crate::system::keep_secrets();
+    coordinatool_system::file_limit::raise_file_limit();
+    coordinatool_system::keep_secrets();
     let process = Process {
         options,
         file: options.config_file()?,
         switch: EtcdSwitch::new(&options.state_dir),
-        run: ManagerRun(crate::system::random().map_err(failed)?),
+        run: ManagerRun(coordinatool_system::random().map_err(failed)?),
         clock: Clock::new(),
     };
-    let runtime = crate::system::runtime_builder().on_thread_park(batching::pause).build().map_err(failed)?;
+    let runtime =
+        coordinatool_system::runtime_builder().on_thread_park(batching::pause).build().map_err(failed)?;
     runtime.spawn(keep_alive());
     let end = match Outline::inherited() {
         Some(outline) => runtime.block_on(process.with_etcd(outline)),
@@ -210,7 +212,7 @@ impl Process<'_> {
     }
 
     fn start(&self, config: Config, state: State, lost: LostState) -> Result<Start, Failure> {
-        let new_manager = ManagerId(crate::system::random().map_err(failed)?);
+        let new_manager = ManagerId(coordinatool_system::random().map_err(failed)?);
         Ok(Start { config, manage: self.options.manage_resources, state, lost, new_manager, run: self.run })
     }
 
@@ -222,7 +224,7 @@ impl Process<'_> {
         endpoint: Option<Endpoint>,
         listeners: &Listeners,
     ) -> Result<String, Failure> {
-        crate::system::stay_in_memory();
+        coordinatool_system::stay_in_memory();
         let switch = start.config.source.is_some().then(|| self.switch.clone());
         let detaches = switch.as_ref().is_some_and(EtcdSwitch::is_detached) && !start.state.detached;
         let (agents, clock) = (AgentPath::from_environment(), self.clock);
@@ -230,7 +232,7 @@ impl Process<'_> {
         listeners
             .sockets()
             .map_err(failed)?
-            .serve_leader(api::Context::new(manager.clone(), self.file.clone()), switch);
+            .serve_leader(crate::api::Context::new(manager.clone(), self.file.clone()), switch);
         tokio::task::spawn_local(notify::run(manager.clone()));
         let hangup = signal(SignalKind::hangup()).map_err(failed)?;
         tokio::task::spawn_local(reload_on_hangup(hangup, manager.clone(), self.file.clone()));

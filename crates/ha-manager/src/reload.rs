@@ -5,13 +5,14 @@ use std::io::{self, Read};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use coordinatool_ha_io::config_files;
+use coordinatool_ha_model::command::Command;
+use coordinatool_ha_model::config;
+use coordinatool_ha_model::config::Loaded;
+use coordinatool_ha_model::ids::CommandId;
 use serde::{Deserialize, Serialize};
 
 use super::handle::{Manager, Order};
-use crate::ha::command::Command;
-use crate::ha::config::{self, Loaded};
-use crate::ha::ids::CommandId;
-use crate::system::ha_config;
 
 /// Largest configuration that is read, in bytes.
 const MAX_CONFIG: u64 = 16 << 20;
@@ -44,7 +45,7 @@ pub fn load(file: &Path) -> Result<Loaded, Vec<String>> {
         Ok((text, mode))
     });
     let (text, mode) = read.map_err(|error| vec![format!("{shown}: {error}")])?;
-    let loaded = ha_config::load(&text, file);
+    let loaded = config_files::load(&text, file);
     let mut loaded =
         loaded.map_err(|problems| problems.iter().map(ToString::to_string).collect::<Vec<_>>())?;
     loaded.warnings.extend(config::check_mode(&loaded, mode));
@@ -81,7 +82,7 @@ pub async fn reload(
     let whose = old
         .settings
         .etcd
-        .map(|_| format!("this is {} of {}, which leads", file.display(), crate::system::hostname()));
+        .map(|_| format!("this is {} of {}, which leads", file.display(), coordinatool_system::hostname()));
     let warnings = loaded.warnings.iter().map(ToString::to_string).chain(whose).collect();
     Ok(Reloaded { difference, warnings, command: accepted.command, consequences: accepted.consequences })
 }

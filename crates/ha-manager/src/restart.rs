@@ -8,12 +8,11 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_ha_core::election::LocalCopy;
+use coordinatool_ha_model::config::Etcd;
+use coordinatool_system::logging;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
-
-use crate::ha::config::Etcd;
-use crate::ha::election::LocalCopy;
-use crate::system::logging;
 
 const VARIABLE: &str = "COORDINATOOL_HA_STANDBY";
 /// In the state directory while the manager goes on without etcd.

@@ -1,30 +1,32 @@
-//! The loop around [`crate::ha::engine::Engine`]: events in; records to the journal, and once they are durable, effects out.
+//! The loop around [`coordinatool_ha_core::engine::Engine`]: events in; records to the journal, and once they are durable, effects out.
 
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
-use std::sync::Arc;
-use std::sync::mpsc as threads;
+use std::sync::{Arc, mpsc as threads};
 
+use coordinatool_base::time::Mono;
+use coordinatool_ha_core::engine::{
+    CommitGate, ConnectError, Effect, Effects, Engine, Event, Released, Start,
+};
+use coordinatool_ha_model::command::{Accepted, Denied, DeniedKind, Request};
+use coordinatool_ha_model::fencing::DeviceAction;
+use coordinatool_ha_model::ids::{CallId, LinkId, ReplyToken};
+use coordinatool_ha_model::protocol::{ToAgent, frame};
+use coordinatool_ha_model::state;
+use coordinatool_ha_model::state::{Event as Happened, Record};
+use coordinatool_ha_model::status::{Alert, Severity, Status};
+use coordinatool_system::clock::Clock;
+use coordinatool_system::fence_path::AgentPath;
+use coordinatool_tls::pki::Endpoint;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
 
 use super::batching::Batching;
 use super::etcd::leader::EtcdStore;
-use super::fence_agent;
 use super::handle::{Ask, EventFilter, Manager, Order, Snapshot};
 use super::journal::{Job, Report};
 use super::links::{Call, Link};
-use crate::ha::command::{Accepted, Denied, DeniedKind, Request};
-use crate::ha::engine::{CommitGate, ConnectError, Effect, Effects, Engine, Event, Released, Start};
-use crate::ha::fencing::DeviceAction;
-use crate::ha::ids::{CallId, LinkId, ReplyToken};
-use crate::ha::protocol::{ToAgent, frame};
-use crate::ha::state::{self, Event as Happened, Record};
-use crate::ha::status::{Alert, Severity, Status};
-use crate::system::clock::Clock;
-use crate::system::fence_path::AgentPath;
-use crate::time::Mono;
-use crate::tls::Endpoint;
+use crate::fence_agent;
 
 /// How many fence devices are checked at the same time. Each is a process or more; what is needed now must not wait for them.
 const CHECKS_AT_ONCE: usize = 8;
@@ -418,7 +420,7 @@ fn log(event: &Happened) {
     let Happened { event, object, host, by, comment, .. } = event;
     let host = host.as_ref().map(tracing::field::display);
     let comment = comment.as_deref().unwrap_or_default();
-    tracing::info!(target: crate::system::logging::NOTICE, event, object, host, by, "{comment}");
+    tracing::info!(target: coordinatool_system::logging::NOTICE, event, object, host, by, "{comment}");
 }
 
 #[cfg(test)]

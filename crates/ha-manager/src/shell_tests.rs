@@ -1,14 +1,17 @@
 //! Tests of the manager's loop.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_ha_core::engine::LostState;
+use coordinatool_ha_model::config;
+use coordinatool_ha_model::config::FenceDevice;
+use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
+use coordinatool_ha_model::ids::{AgentRun, CallId, Epoch, ManagerId, ManagerRun, OrderId};
+use coordinatool_ha_model::protocol::{self, Action, ResourceSpec};
+use coordinatool_ha_model::state::State;
+
 use super::*;
-use crate::ha::config;
-use crate::ha::engine::LostState;
-use crate::ha::engine::commit_gate::tests::{call, order};
-use crate::ha::fencing::DeviceAnswer;
-use crate::ha::ids::{ManagerId, ManagerRun};
-use crate::ha::state::State;
 
 const CONFIG: &str = "\
 hosts:
@@ -18,6 +21,31 @@ resources:
 resource_groups:
 - {root: r, home_host: h}
 ";
+
+fn call(call: u64, timeout: u64) -> Effect {
+    let device = FenceDevice {
+        name: "none".to_owned(),
+        agent: "fence_none".to_owned(),
+        parameters: BTreeMap::new(),
+        timeout: Duration::from_secs(timeout),
+        delay: Duration::ZERO,
+        attempts: 1,
+    };
+    let (device, timeout) = (Arc::new(device), Duration::from_secs(timeout));
+    Effect::CallDevice { call: CallId(call), host: "h".into(), device, action: DeviceAction::Off, timeout }
+}
+
+fn order(link: u64) -> Effect {
+    let resource = ResourceSpec { id: "r".into(), kind: "a/b".into(), parameters: BTreeMap::new() };
+    let order = protocol::Order {
+        id: OrderId { epoch: Epoch(1), run: ManagerRun(1), number: 1 },
+        boot: "b".into(),
+        agent: AgentRun(1),
+        heartbeat: 1,
+        operation: protocol::Operation { resource, action: Action::Stop, timeout_ms: None },
+    };
+    Effect::Send { link: LinkId(link), message: ToAgent::Order(order) }
+}
 
 /// A shell whose disk never answers, and what it tells its engine.
 fn shell() -> (Shell, mpsc::Receiver<Event>) {

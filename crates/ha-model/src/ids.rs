@@ -65,7 +65,7 @@ name! {
 }
 name! {
     /// What a resource *is*, whatever it is called: its kind and the parameters that make it unique (see
-    /// [`crate::ha::config::Resource::identity`]). Two names with one identity are the same device.
+    /// [`crate::config::Resource::identity`]). Two names with one identity are the same device.
     Identity
 }
 name! {

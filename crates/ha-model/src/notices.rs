@@ -7,11 +7,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_base::time::{Mono, Now};
+
 use super::config::{Notify, Topic};
 use super::ids::{GroupId, HostId};
 use super::state::Event;
 use super::status::{Alert, Severity, Status};
-use crate::time::{Mono, Now};
 
 /// Troubles seldom come alone: so long the first one waits for others. One that is over by then is not told.
 const GATHER: Duration = Duration::from_secs(5);
@@ -204,11 +205,12 @@ impl Notices {
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_base::time::Wall;
+
     use super::*;
-    use crate::ha::config::NotifyWay;
-    use crate::ha::ids::Epoch;
-    use crate::ha::status::{GroupStatus, Phase};
-    use crate::time::Wall;
+    use crate::config::NotifyWay;
+    use crate::ids::Epoch;
+    use crate::status::{GroupStatus, Phase};
 
     fn receiver(per_hour: u32) -> Notices {
         let way = NotifyWay::Program { words: vec!["/bin/true".to_owned()] };

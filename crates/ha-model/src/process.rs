@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coordinatool_base::time::Mono;
 use serde::{Deserialize, Serialize};
 
 use super::ids::{GroupId, ResourceId};
 use super::protocol::ResourceSpec;
-use crate::time::Mono;
 
 /// The kind of these resources.
 pub const KIND: &str = "coordinatool/process";

@@ -1,11 +1,12 @@
 //! Where the coordinator's effects wait: those for a peer in its [`Outbox`], so that no peer waits for the commits of
 //! another; all others in the gate.
 
-use super::Gate;
-use crate::hsm::effect::Reply;
-use crate::hsm::{ConnId, Effect, StatusCursor};
-use crate::wire::outbox::Outbox;
-use crate::wire::{write_reply, write_work};
+use coordinatool_base::commit::{Gate, Route};
+use coordinatool_hsm_protocol::message::{Reply, StatusCursor};
+use coordinatool_hsm_protocol::wire::outbox::Outbox;
+use coordinatool_hsm_protocol::wire::{write_reply, write_work};
+
+use crate::{ConnId, Effect};
 
 /// The connections of a daemon.
 pub trait Peers {
@@ -16,22 +17,16 @@ pub trait Peers {
     fn probe(&mut self, conn: ConnId);
 }
 
-impl Gate<Effect> {
-    /// Puts an effect where it waits. `commit` is that of the step that it follows from, 0 if that stored nothing.
-    #[must_use = "a status for a peer that is gone has to be dropped at the coordinator"]
+impl<P: Peers> Route<P> for Effect {
+    type Undelivered = StatusCursor;
+
     #[inline]
-    pub fn route(
-        &mut self,
-        commit: u64,
-        effect: Effect,
-        fsname: &str,
-        peers: &mut impl Peers,
-    ) -> Option<StatusCursor> {
-        match effect {
+    fn route(self, gate: &mut Gate<Self>, commit: u64, fsname: &str, peers: &mut P) -> Option<StatusCursor> {
+        match self {
             // Also where nothing is to be stored: what a `queue` skips because another has just sent it must be durable
             // before it is acknowledged.
             Effect::Reply { conn, reply: reply @ Reply::Queue { .. } } => {
-                peers.post(conn, self.last, |outbox| outbox.push_queue(self.last, reply));
+                peers.post(conn, gate.last(), |outbox| outbox.push_queue(gate.last(), reply));
             }
             Effect::Reply { conn, reply } => {
                 peers.post(conn, commit, |outbox| outbox.push(commit, |out| write_reply(&reply, out)));
@@ -48,7 +43,7 @@ impl Gate<Effect> {
                 peers.post(conn, commit, |outbox| outbox.push_close(commit, reason));
             }
             Effect::Probe { conn } => peers.probe(conn),
-            other => self.hold(commit, other),
+            other => gate.hold(commit, other),
         }
         None
     }

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use coordinatool_base::time::Now;
+use coordinatool_hsm_protocol::message::Lock;
+
 use super::collections::Deadlines;
 use super::config::HsmConfig;
 use super::counters::Counters;
-use super::event::Lock;
 use super::table::Table;
 use super::timers::Timer;
-use crate::time::Now;
 
 /// Requests handled in one step of work that is cut into slices.
 pub(super) const SLICE: usize = 1024;

@@ -1,12 +1,13 @@
 //! What the coordinator wants done.
 
-use super::action::{ActionItem, RequestKey};
+use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
+use coordinatool_hsm_protocol::lustre_call::LustreCall;
+use coordinatool_hsm_protocol::message::{Reply, StatusCursor, WorkList};
+use coordinatool_hsm_protocol::store_op::StoreOp;
+
 use super::event::ConnId;
 use super::lookup::{Sought, Wanted};
-use super::lustre_call::LustreCall;
-pub use super::message::{EhloReply, Reply, StatusCursor, WorkList};
 use super::operator::{AskId, OperatorReply};
-pub use super::store_op::StoreOp;
 
 /// What one call of [`super::Coordinator::handle`] asks for.
 ///

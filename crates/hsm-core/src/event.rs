@@ -1,12 +1,13 @@
 //! What happens to the coordinator.
 
-use super::action::{ActionItem, RequestKey};
+use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
+use coordinatool_hsm_protocol::lustre_call::LustreAnswer;
+use coordinatool_hsm_protocol::message::Message;
+use coordinatool_hsm_protocol::reconcile::Reconcile;
+
 use super::config::HsmConfig;
 use super::lookup::{Attributes, Located};
-use super::lustre_call::LustreAnswer;
-pub use super::message::{Done, Ehlo, Features, Lock, Message, Queue, Recv};
 use super::operator::{AskId, Order};
-use super::reconcile::Reconcile;
 
 /// One TCP connection. The shell never uses a number twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

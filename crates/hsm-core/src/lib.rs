@@ -6,50 +6,43 @@
 //!
 //! Its parts stand on each other in one order, and each keeps its state to itself: `table`; `movers` and `mdt`; `dispatch`;
 //! `views`; `coordinator`. The files beside them are the words that all of them share. `docs/development.md` says more.
+//!
+//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
+//! stable names.
 
-pub mod action;
 pub mod bucket;
 mod collections;
+pub mod commit;
 pub mod config;
 mod context;
 mod coordinator;
 pub mod counters;
 mod dispatch;
 pub mod effect;
-mod errno;
 pub mod event;
 mod lookup;
-pub mod lustre_call;
 mod mdt;
-pub mod message;
 mod movers;
 pub mod operator;
+pub mod ops;
 mod outcome;
-pub mod reconcile;
 pub mod restore_ahead;
 mod selection;
-pub mod store_op;
 mod table;
 mod timers;
 pub mod views;
 
-pub use crate::time;
-pub(crate) use collections::index;
-pub use config::limits;
-pub use views::{feed, listing, mover_views, overview, reason};
-
-pub use action::{Action, ActionItem, RequestKey};
-pub use config::HsmConfig;
-pub use coordinator::{Coordinator, SETTLING};
+pub use config::{HsmConfig, limits};
+pub use coordinator::Coordinator;
 pub use counters::Counters;
 pub use dispatch::{NoEligibleMover, NoEligibleMover as Stranded};
-pub use effect::{Effect, Effects, StatusCursor};
+pub use effect::{Effect, Effects};
 pub use event::{ConnId, Event};
 pub use lookup::{Attributes, Located, Location, Sought, Wanted};
-pub use lustre_call::{FileState, LustreAnswer, LustreCall};
 pub use operator::{AskId, CancelReport, OperatorReply, Order};
-pub use time::{Mono, Now, Wall};
 pub use views::TopWalk;
+
+pub use crate::views::{feed, listing, mover_views, overview, reason};
 
 /// Released files whose copy is not in the archive.
 pub mod missing {

@@ -1,6 +1,6 @@
 //! What the shell finds out about requests: whose files they are, and where their data lies.
 
-use super::action::{Action, RequestKey};
+use coordinatool_hsm_protocol::action::{Action, RequestKey};
 
 /// What is known of a file.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -1,6 +1,7 @@
 //! What operators order, and what they are answered.
 
-use super::reconcile::Reconciled;
+use coordinatool_hsm_protocol::reconcile::Reconciled;
+
 use super::selection::{RequestView, Select};
 
 /// One order of an operator. The shell never uses a number twice.
@@ -11,7 +12,7 @@ pub struct AskId(pub u64);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Order {
     /// `lock`, as in the mover protocol.
-    Lock(super::event::Lock),
+    Lock(coordinatool_hsm_protocol::message::Lock),
     /// Cancel requests, those that wait at once and those that run through their movers. The answer is
     /// [`OperatorReply::Cancel`], once all requests that were there at the time of the order were looked at; until then
     /// [`super::Coordinator::orders`] shows how far it is.

@@ -1,6 +1,6 @@
 //! How requests end.
 
-use crate::time::Wall;
+use coordinatool_base::time::Wall;
 
 /// How a request ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::action::{Action, ActionItem};
 use lustreapi_sys::Fid;
 
-use super::action::{Action, ActionItem};
 use super::table::{hint_value, without_nuls};
-use crate::time::Mono;
 
 /// The data of a restore that nobody waits for yet.
 pub const HINT: &str = "ahead=1";

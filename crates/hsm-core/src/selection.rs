@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
+use coordinatool_base::time::Wall;
+use coordinatool_hsm_protocol::action::{Action, RequestKey};
 use lustreapi_sys::Fid;
-
-use super::action::{Action, RequestKey};
-use crate::time::Wall;
 
 /// Which requests an order or a question is about: everything that is given must fit. Nothing given fits everything.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -8,14 +8,15 @@ use std::io;
 use std::os::fd::AsFd;
 use std::time::Duration;
 
+use coordinatool_hsm_core::{Attributes, Wanted};
+use coordinatool_hsm_protocol::action::RequestKey;
+use coordinatool_lustre::link::CurrentMount;
+use coordinatool_lustre::mount::by_fid;
+use coordinatool_lustre::sys;
 use lustreapi_sys::Fid;
 use rustix::fs::AtFlags;
 
 use super::lookup_pool::{Oracle, Patience, Pool, Sizes};
-use crate::hsm::{Attributes, RequestKey, Wanted};
-use crate::lustre::link::CurrentMount;
-use crate::lustre::mount::by_fid;
-use crate::lustre::sys;
 
 const THREADS: usize = 4;
 /// Files that one thread takes at a time.

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::hsm::RequestKey;
-use crate::hsm::effect::StoreOp;
-use crate::store::{Store, key_of};
+use coordinatool_hsm_protocol::action::RequestKey;
+use coordinatool_hsm_protocol::store_op::StoreOp;
+use coordinatool_hsm_store::{Store, key_of};
 
 /// Operations that wait for room, in order.
 #[derive(Debug, Default)]

@@ -5,15 +5,16 @@ use std::fmt::Write as _;
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
-use crate::config::Problem;
-use crate::hsm::config::{HostChoice, HostMapping};
-use crate::security::FileError;
+use coordinatool_base::config::Problem;
+use coordinatool_hsm_core::config::{HostChoice, HostMapping};
+use coordinatool_http::local_socket;
+use coordinatool_tls::mover::FileError;
 
-use super::config::{self, Examined, Loaded, Lustre, Note, Redis, Settings, StoreKind};
-use super::host_checks::{self, Finding};
-use super::local_socket;
+use super::config::{Examined, Loaded, Lustre, Note, Redis, Settings, StoreKind};
+use super::host_checks::Finding;
 use super::options::Options;
 use super::security::Credentials;
+use crate::{config, host_checks};
 
 /// Checks everything, says all that is wrong at once, and ends with 1 if anything is.
 pub fn run(options: &Options) -> ExitCode {
@@ -186,12 +187,14 @@ fn span(time: Duration) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::ffi::OsString;
+    use std::path::Path;
+
+    use clap::Parser as _;
+
     use super::super::config::{Sources, load};
     use super::super::options::Options;
     use super::*;
-    use clap::Parser as _;
-    use std::ffi::OsString;
-    use std::path::Path;
 
     struct File(&'static str);
 

@@ -8,10 +8,11 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use coordinatool_hsm_protocol::store_op::StoreOp;
+use coordinatool_hsm_store::{Health, Snapshot, Store, StoreError};
+
 use super::backlog::Backlog;
 use super::job_queue::{self, Next, Reader, Writer};
-use crate::hsm::effect::StoreOp;
-use crate::store::{Health, Snapshot, Store, StoreError};
 
 /// How often a store without room is asked again.
 const RETRY: Duration = Duration::from_secs(1);

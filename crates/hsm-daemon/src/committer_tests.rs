@@ -4,12 +4,12 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::{Arc, mpsc};
 
+use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
+use coordinatool_hsm_store::samples::{assign, item, put, remove};
+use coordinatool_hsm_store::{Recovery, UnderWay};
 use parking_lot::Mutex;
 
 use super::*;
-use crate::hsm::{ActionItem, RequestKey};
-use crate::store::tests::{assign, item, put, remove};
-use crate::store::{Recovery, UnderWay};
 
 #[derive(Debug, Default)]
 struct Disk {

@@ -3,13 +3,15 @@
 use std::io;
 use std::sync::Arc;
 
+use coordinatool_hsm_core::{Event, Located, Sought, Wanted};
+use coordinatool_hsm_protocol::action::RequestKey;
+use coordinatool_lustre::link::CurrentMount;
+
 use super::attributes::Lookups;
 use super::locator::Locator;
 use super::locator::settings::LocatorSettings;
 use super::shell::FileCalls;
-use super::space;
-use crate::hsm::{Event, Located, RequestKey, Sought, Wanted};
-use crate::lustre::link::CurrentMount;
+use crate::space;
 
 type Tell = Arc<dyn Fn(Event) + Send + Sync>;
 

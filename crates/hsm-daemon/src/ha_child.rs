@@ -10,10 +10,8 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use coordinatool_system::service::EXIT_USAGE;
 use rustix::process::{Pid, Signal, kill_process};
-
-pub use crate::server::local_socket::HA_SOCKET as SOCKET;
-use crate::system::service::EXIT_USAGE;
 
 /// How often it is looked after.
 const LOOK: Duration = Duration::from_millis(100);

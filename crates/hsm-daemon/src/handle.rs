@@ -2,10 +2,11 @@
 
 use std::rc::Rc;
 
+use coordinatool_base::time::Now;
+use coordinatool_hsm_core::{Coordinator, OperatorReply, Order};
 use tokio::sync::{mpsc, oneshot};
 
 use super::shell::Shell;
-use crate::hsm::{Coordinator, Now, OperatorReply, Order};
 
 /// Pieces of work that may wait for the loop; whoever has more waits.
 const WAITING: usize = 64;

@@ -3,14 +3,14 @@
 
 use std::net::{SocketAddr, ToSocketAddrs, UdpSocket};
 
+use coordinatool_base::config::{THIS_HOST, instead_of};
+use coordinatool_http::local_socket;
+use coordinatool_tls::pki::{Endpoint, Role, Trust};
 use dns_lookup::{LookupError, LookupErrorKind};
 
 use super::config::{Redis, Settings, StoreKind};
-use super::local_socket;
 use super::restore_ahead::Grouping;
-use super::{listener, stores};
-use crate::config::{THIS_HOST, instead_of};
-use crate::tls::{Endpoint, Role, Trust};
+use crate::{listener, stores};
 
 /// Something that does not fit.
 #[derive(Debug, PartialEq, Eq)]

@@ -8,8 +8,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use coordinatool_system::rate_limited_log::RateLimitedLog;
+
 use super::connection::Connection;
-use super::listener::RateLimitedLog;
 
 /// Bytes that are read from one peer at a time.
 const READ: usize = 256 << 10;

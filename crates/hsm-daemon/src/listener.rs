@@ -7,24 +7,24 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
+use coordinatool_base::config;
+use coordinatool_hsm_core::ConnId;
+use coordinatool_system::rate_limited_log::RateLimitedLog;
 use dns_lookup::{AddrInfoHints, LookupError, LookupErrorKind, getaddrinfo};
 use socket2::{Domain, Socket, Type};
 use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio::sync::mpsc::Receiver;
 
 use super::config::Limits;
-use super::connection::{self, Address, Connection, PeerIdentity};
+use super::connection::{Address, Connection, PeerIdentity};
 use super::inputs::Inputs;
 use super::names::Names;
 use super::security::tls_listener::Arrival;
 use super::security::{Credentials, Principal};
 use super::shell::Shell;
 use super::transport::Transport;
-use crate::config;
-use crate::hsm::ConnId;
-pub use crate::system::file_limit::raise_file_limit;
-use crate::system::handover::Inherited;
-pub use crate::system::rate_limited_log::RateLimitedLog;
+use crate::connection;
+use crate::handover::Inherited;
 
 const BACKLOG: i32 = 1024;
 
@@ -284,7 +284,7 @@ impl Acceptor {
         let connection = Rc::new(Connection::new(id, transport, label.clone(), identity));
         self.shell.connected(Rc::clone(&connection), label);
         let Limits { message_bytes, depth, handshake, .. } = self.limits;
-        let wire = crate::wire::Limits { message_bytes, depth };
+        let wire = coordinatool_hsm_protocol::wire::Limits { message_bytes, depth };
         let shell = Rc::clone(&self.shell);
         let inputs = Rc::clone(&self.inputs);
         let task = connection::serve(shell, connection, address, self.names.clone(), wire, handshake, inputs);
@@ -292,6 +292,3 @@ impl Acceptor {
         Ok(())
     }
 }
-
-#[doc(hidden)]
-pub use self::{Acceptor as Hall, RateLimitedLog as Complaint};

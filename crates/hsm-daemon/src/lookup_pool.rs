@@ -8,11 +8,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use coordinatool_hsm_protocol::action::RequestKey;
 use lustreapi_sys::Fid;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::recent::Recent;
-use crate::hsm::RequestKey;
 
 /// One kind of questions, and who answers them.
 pub trait Oracle: Send + Sync + 'static {

@@ -150,7 +150,7 @@ where
 
 /// The line that `-V` prints, in the C server's words.
 pub fn version() -> String {
-    format!("Coordinatool version {}\n", crate::VERSION)
+    format!("Coordinatool version {}\n", coordinatool_base::VERSION)
 }
 
 /// Names of the long options, for documentation tests.
@@ -200,9 +200,7 @@ mod tests {
             matches!(parse(["c", "-V"]), Command::Print(text) if text.starts_with("Coordinatool version "))
         );
         let Command::Print(help) = parse(["c", "-h"]) else { panic!("no help") };
-        for role in
-            ["ha-manager", crate::server::locator::phobos::COMMAND, "--ha-config FILE", "--lustre none"]
-        {
+        for role in ["ha-manager", crate::locator::phobos::COMMAND, "--ha-config FILE", "--lustre none"] {
             assert!(
                 help.split("Options:").next().is_some_and(|usage| usage.contains(role)),
                 "{role}:\n{help}"

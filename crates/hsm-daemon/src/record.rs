@@ -1,4 +1,4 @@
-//! The record: each request that has ended, in files that rotate ([`crate::ops::record`]).
+//! The record: each request that has ended, in files that rotate ([`coordinatool_hsm_core::ops::record`]).
 //!
 //! The daemon's loop only appends to a list in memory; a thread of its own makes text of it and writes. A disk that is full or
 //! does not answer never holds up anything else: what finds no room is counted, and said in the log and in the record.
@@ -11,11 +11,10 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
 
+use coordinatool_base::time::Wall;
+use coordinatool_hsm_core::ops::{Ended, record};
+use coordinatool_hsm_core::views;
 use parking_lot::Mutex;
-
-use crate::hsm::time::Wall;
-use crate::hsm::views;
-use crate::ops::{Ended, record};
 
 /// Ends that may wait to be written: some seconds of a disk that does not answer while requests end as fast as they can.
 const MOST_WAITING: usize = 1 << 18;
@@ -274,10 +273,10 @@ impl Files {
 mod tests {
     use std::os::unix::fs::PermissionsExt;
 
+    use coordinatool_hsm_protocol::action::{Action, RequestKey};
     use lustreapi_sys::Fid;
 
     use super::*;
-    use crate::hsm::{Action, RequestKey};
 
     const SECOND: i64 = 1_000_000_000;
     const NOON: i64 = 1_797_940_800 * SECOND;

@@ -3,8 +3,8 @@
 use std::io;
 use std::time::Duration;
 
-use crate::lustre::link::CurrentMount;
-use crate::lustre::mount::Mount;
+use coordinatool_lustre::link::CurrentMount;
+use coordinatool_lustre::mount::Mount;
 
 const EVERY: Duration = Duration::from_secs(30);
 

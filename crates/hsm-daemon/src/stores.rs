@@ -5,11 +5,13 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::config::{self, Redis, RedisServer, Settings, StoreKind};
-use crate::hsm::Event;
-use crate::hsm::effect::StoreOp;
-use crate::store::redis::{self, RedisStore, Server};
-use crate::store::{EmbeddedStore, PART, Recovered, Store, StoreError};
+use coordinatool_hsm_core::Event;
+use coordinatool_hsm_protocol::store_op::StoreOp;
+use coordinatool_hsm_store::redis::{RedisStore, Server};
+use coordinatool_hsm_store::{EmbeddedStore, PART, Recovered, Store, StoreError, redis};
+
+use super::config::{Redis, RedisServer, Settings, StoreKind};
+use crate::config;
 
 /// Longest password, in bytes.
 const PASSWORD: u64 = 4096;
@@ -131,7 +133,7 @@ fn open_redis(
     let password = password_file.as_deref().map(read_password).transpose()?;
     let server = Server { host, port, user, password };
     let shown = server.to_string();
-    let run = crate::system::random().map_err(|source| StoreError::Io {
+    let run = coordinatool_system::random().map_err(|source| StoreError::Io {
         store: shown.clone(),
         context: "no random number".to_owned(),
         source,

@@ -147,17 +147,21 @@ impl ActionItem {
 /// The kinds of requests that movers run, the most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
-pub(crate) enum Kind {
+pub enum Kind {
+    /// Copies a file back from the archive. A reader is usually blocked on it.
     Restore,
+    /// Deletes the archived copy.
     Remove,
+    /// Copies a file to the archive.
     Archive,
 }
 
 /// All kinds, the most urgent first.
-pub(super) const KINDS: [Kind; 3] = [Kind::Restore, Kind::Remove, Kind::Archive];
+pub const KINDS: [Kind; 3] = [Kind::Restore, Kind::Remove, Kind::Archive];
 
 impl Kind {
-    pub(super) fn of(action: Action) -> Option<Self> {
+    /// `None` for a CANCEL, which movers do not run as a request.
+    pub fn of(action: Action) -> Option<Self> {
         match action {
             Action::Restore => Some(Self::Restore),
             Action::Remove => Some(Self::Remove),
@@ -166,7 +170,8 @@ impl Kind {
         }
     }
 
-    pub(super) fn action(self) -> Action {
+    /// The action of a request of this kind.
+    pub fn action(self) -> Action {
         match self {
             Self::Restore => Action::Restore,
             Self::Remove => Action::Remove,
@@ -174,13 +179,14 @@ impl Kind {
         }
     }
 
-    pub(super) fn at(self) -> usize {
+    /// The position in [`KINDS`], and in arrays that have one element for each kind.
+    pub fn at(self) -> usize {
         self as usize
     }
 }
 
 /// What failed: an action for a file in an archive.
-pub(super) type Target = (Fid, Kind, u32);
+pub type Target = (Fid, Kind, u32);
 
 #[cfg(test)]
 mod tests {

@@ -10,7 +10,7 @@ use hashbrown::HashTable;
 use lustreapi_sys::Fid;
 use rustc_hash::FxHasher;
 
-use crate::hsm::action::RequestKey;
+use crate::action::RequestKey;
 
 /// No handle.
 pub const NIL: u32 = u32::MAX;
@@ -29,7 +29,7 @@ pub(super) fn hash_of(value: impl Hash) -> u64 {
 
 /// What has a hash by which it lies beside what came before and after it: files and requests come in sequence and are looked
 /// for in sequence, and then most of the index that is needed is in the cache already.
-pub(crate) trait Near {
+pub trait Near {
     /// The hash.
     fn near(&self) -> u64;
 }
@@ -44,6 +44,13 @@ pub fn near(run: impl Hash, number: u8) -> u64 {
 impl Near for Fid {
     fn near(&self) -> u64 {
         near((self.seq, self.oid >> 4, self.ver), self.oid as u8)
+    }
+}
+
+/// A key that starts with a file is placed beside the other keys of that file.
+impl<A, B> Near for (Fid, A, B) {
+    fn near(&self) -> u64 {
+        self.0.near()
     }
 }
 
@@ -75,7 +82,7 @@ impl Slot {
 
 /// The index.
 #[derive(Debug)]
-pub(crate) struct Index {
+pub struct Index {
     shards: Vec<HashTable<Slot>>,
 }
 
@@ -86,7 +93,8 @@ impl Default for Index {
 }
 
 impl Index {
-    pub(crate) fn new() -> Self {
+    /// An empty index.
+    pub fn new() -> Self {
         Self { shards: vec![HashTable::new(); SHARDS] }
     }
 
@@ -95,7 +103,7 @@ impl Index {
     }
 
     /// The entry with this hash for which `same` holds.
-    pub(crate) fn find(&self, hash: u64, mut same: impl FnMut(u32) -> bool) -> Option<u32> {
+    pub fn find(&self, hash: u64, mut same: impl FnMut(u32) -> bool) -> Option<u32> {
         let wanted = Slot::new(NIL, hash);
         let found = self.shards[Self::shard(hash)]
             .find(wanted.place(), |slot| slot.hash == wanted.hash && same(slot.handle));
@@ -103,13 +111,13 @@ impl Index {
     }
 
     /// Adds an entry that is not there yet.
-    pub(crate) fn insert(&mut self, hash: u64, handle: u32) {
+    pub fn insert(&mut self, hash: u64, handle: u32) {
         let slot = Slot::new(handle, hash);
         self.shards[Self::shard(hash)].insert_unique(slot.place(), slot, Slot::place);
     }
 
     /// Removes an entry. Returns whether it was there.
-    pub(crate) fn remove(&mut self, hash: u64, handle: u32) -> bool {
+    pub fn remove(&mut self, hash: u64, handle: u32) -> bool {
         let slot = Slot::new(handle, hash);
         let found = self.shards[Self::shard(hash)].find_entry(slot.place(), |other| other.handle == handle);
         found.is_ok_and(|entry| {

@@ -1,6 +1,6 @@
 //! What the coordinator asks the MDTs of its own accord, and what they answer.
 //!
-//! Ends of requests are [`crate::hsm::Effect::EndAtLustre`]; these are questions and requests that may be asked again.
+//! Ends of requests are `coordinatool_hsm_core::Effect::EndAtLustre`; these are questions and requests that may be asked again.
 
 use lustreapi_sys::Fid;
 

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::action::ActionItem;
 
-/// A step of a reconciliation. [`crate::hsm::Effect::Operator`] follows the last one, and one that is refused.
+/// A step of a reconciliation. `coordinatool_hsm_core::Effect::Operator` follows the last one, and one that is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reconcile {
     /// A listing is about to be read. What is admitted later is not missed in it.

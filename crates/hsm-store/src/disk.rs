@@ -6,10 +6,10 @@ use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use coordinatool_system::files::{lock_directory, read_up_to, remove_if_there};
 use rustix::fs::FallocateFlags;
 
 use super::segments::{Segments, is_full};
-use crate::system::files::{lock_directory, read_up_to, remove_if_there};
 
 const PREFIX: &str = "journal-";
 const UNFINISHED: &str = "unfinished";

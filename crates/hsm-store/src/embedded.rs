@@ -1,11 +1,13 @@
 //! The embedded store: a [`Journal`] in a directory of its own. For one node; a site whose coordinator itself fails over
 //! uses redis.
 
+use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
+use coordinatool_hsm_protocol::store_op::StoreOp;
+
 use super::journal::{Journal, JournalOptions};
 use super::segments::Segments;
-use super::{Recovery, Store, StoreError, notes};
-use crate::hsm::effect::StoreOp;
-use crate::hsm::{ActionItem, RequestKey};
+use super::{Recovery, Store, StoreError};
+use crate::notes;
 
 /// Bytes of a segment: about 50,000 requests. At least three are kept: one in use and two empty ones.
 pub const SEGMENT_BYTES: u32 = 8 << 20;
@@ -35,7 +37,6 @@ impl<S: Segments> EmbeddedStore<S> {
     }
 }
 
-#[cfg(feature = "hsm-daemon")]
 impl EmbeddedStore<super::disk::DirSegments> {
     /// Whether there is a store in a directory.
     pub fn is_at(path: &std::path::Path) -> bool {

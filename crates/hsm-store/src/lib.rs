@@ -2,8 +2,10 @@
 //!
 //! The shell runs a [`Store`] on a thread of its own: it appends the operations of many calls of the coordinator, makes
 //! them durable with one [`Store::sync`], and only then lets their consequences be seen.
+//!
+//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
+//! stable names.
 
-#[cfg(feature = "hsm-daemon")]
 pub mod disk;
 pub mod embedded;
 pub mod journal;
@@ -11,20 +13,17 @@ pub mod memory_disk;
 pub mod none;
 pub mod notes;
 pub mod record;
-#[cfg(feature = "hsm-daemon")]
 pub mod redis;
+pub mod samples;
 pub mod segments;
-#[cfg(test)]
-pub(crate) mod tests;
 
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::hsm::effect::StoreOp;
-use crate::hsm::{ActionItem, RequestKey};
-
+use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
+use coordinatool_hsm_protocol::store_op::StoreOp;
 pub use embedded::EmbeddedStore;
 pub use none::NoStore;
 
@@ -193,7 +192,7 @@ impl StoreError {
 }
 
 /// What an operation is about.
-pub(crate) fn key_of(op: &StoreOp) -> RequestKey {
+pub fn key_of(op: &StoreOp) -> RequestKey {
     match op {
         StoreOp::Put(item) => item.key(),
         StoreOp::Assign { key, .. } | StoreOp::Unassign { key } | StoreOp::Remove { key } => *key,

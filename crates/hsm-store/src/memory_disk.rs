@@ -25,7 +25,7 @@ pub enum Crash {
 
 /// A file as reads see it, and as a crash would leave it. The HA simulator's files are of this kind too.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct File {
+pub struct File {
     /// What a read sees.
     pub current: Vec<u8>,
     /// What is certain.

@@ -1,8 +1,9 @@
 //! No persistence at all: `store none`.
 
+use coordinatool_hsm_protocol::action::ActionItem;
+use coordinatool_hsm_protocol::store_op::StoreOp;
+
 use super::{Recovery, Store, StoreError};
-use crate::hsm::ActionItem;
-use crate::hsm::effect::StoreOp;
 
 /// Forgets everything. What a crash loses is found again at the MDT, if at all.
 #[derive(Debug, Clone, Copy, Default)]

@@ -5,11 +5,10 @@
 
 use std::hash::Hasher;
 
+use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
+use coordinatool_hsm_protocol::store_op::StoreOp;
 use lustreapi_sys::Fid;
 use rustc_hash::FxHasher;
-
-use crate::hsm::effect::StoreOp;
-use crate::hsm::{Action, ActionItem, RequestKey};
 
 /// FID sequence that Lustre never gives out.
 const SEQUENCE: u64 = u64::MAX;

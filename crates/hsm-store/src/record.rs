@@ -4,11 +4,11 @@
 //! multiples of 8, then zeros. The checksums of a frame cover the segment's nonce and the frame's own place, so that neither
 //! what an earlier file left on the disk nor bytes that a user passed as `hai_data` can ever be taken for a frame.
 
+use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
+use coordinatool_hsm_protocol::store_op::StoreOp;
 use lustreapi_sys::Fid;
 
-use super::notes;
-use crate::hsm::effect::StoreOp;
-use crate::hsm::{Action, ActionItem, RequestKey};
+use crate::notes;
 
 /// Version of this layout.
 pub const VERSION: u32 = 1;

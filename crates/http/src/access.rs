@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::config::suggest::did_you_mean;
+use coordinatool_base::config::suggest::did_you_mean;
 
 /// What a peer may do. Each includes those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

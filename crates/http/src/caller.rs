@@ -11,8 +11,8 @@ use nix::unistd::{Gid, Uid};
 use tokio::net::UnixStream;
 
 use super::envelope::Problem;
-use crate::server::local_socket;
-use crate::server::security::Access;
+use crate::access::Access;
+use crate::local_socket;
 
 /// Time to find the name and the groups of a user, which may be asked of a server.
 const NAME: Duration = Duration::from_secs(1);
@@ -30,7 +30,7 @@ pub struct Groups {
 }
 
 /// What a handler that acts is given: its API's context, and who calls.
-pub(super) type Operator<C> = (axum::extract::State<C>, ConnectInfo<Caller>);
+pub type Operator<C> = (axum::extract::State<C>, ConnectInfo<Caller>);
 
 /// The user at the other end of a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]

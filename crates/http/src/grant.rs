@@ -1,12 +1,11 @@
 //! What the holder of a certificate may ask of an API. Pure: a request in, a name for the history or a refusal out.
 
 use axum::http::{HeaderMap, Method};
-
-use crate::config::Permission;
-use crate::tls::{Peer, Role};
+use coordinatool_base::config::Permission;
+use coordinatool_tls::pki::{Peer, Role};
 
 /// The header in which a page or a standby names the person for whom it acts.
-pub(super) const USER: &str = "Coordinatool-User";
+pub const USER: &str = "Coordinatool-User";
 /// The header with the name that this person has typed, to confirm what needs `administer`.
 const CONFIRM: &str = "Coordinatool-Confirm";
 /// The longest name of a person, in bytes.
@@ -14,7 +13,7 @@ const MAX_USER: usize = 128;
 
 /// What a certificate is good for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Grant {
+pub struct Grant {
     permission: Permission,
     /// What this API is of: the cluster, or the file system.
     subject: String,
@@ -93,8 +92,9 @@ fn needed(path: &[&str]) -> Permission {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use Permission::{Administer, Operate, Read};
+
+    use super::*;
 
     fn peer(role: Role) -> Peer {
         Peer { names: ["p".to_owned()].into(), role: Some(role), ..Peer::default() }

@@ -1,30 +1,22 @@
-//! The HTTP APIs of both roles ([`hsm`], `ha`), each on a unix socket for the local administrator, and over TLS (`remote`).
+//! The HTTP server that the HSM daemon and the HA manager share.
 //!
-//! GET reads, POST acts, every answer below `/api/v1` is in an `envelope`. The APIs reach the cores through handles; of the
-//! rest of the server only what starts a process names them.
+//! Each API listens on a unix socket for local administrators ([`serve`]) and optionally on a TLS port ([`remote`]). GET
+//! reads and POST acts. Every response below `/api/v1` is wrapped in an [`envelope`].
+//!
+//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
+//! stable names.
 
 pub mod access;
 pub mod address;
-mod body;
+pub mod body;
 pub mod caller;
-mod document;
-mod envelope;
-mod grant;
-#[cfg(feature = "daemon")]
-mod ha;
-pub mod hsm;
-mod prometheus;
-pub(crate) mod remote;
-mod revision;
-mod serve;
+pub mod document;
+pub mod envelope;
+pub mod grant;
+pub mod local_socket;
+pub mod prometheus;
+pub mod remote;
+pub mod revision;
+pub mod serve;
 mod stall;
-mod stream;
-
-#[cfg(feature = "daemon")]
-pub(crate) use self::ha::Sockets;
-#[cfg(feature = "daemon")]
-pub use self::ha::{Context, router, serve, serve_metrics};
-pub use self::hsm::sockets::{Api, Parts, Wanted};
-pub(crate) use self::serve::bind_tcp;
-pub use super::handle::{Loop, Stopping};
-pub use super::local_socket::{DIRECTORY, Place, usual_socket};
+pub mod stream;

@@ -94,7 +94,7 @@ pub fn usual_socket(fsname: &str) -> PathBuf {
 }
 
 /// The number of a group that `key` names.
-pub(super) fn group(key: &str, name: &str) -> io::Result<Gid> {
+pub fn group(key: &str, name: &str) -> io::Result<Gid> {
     let unknown = || io::Error::new(io::ErrorKind::NotFound, format!("{key}: there is no group {name:?}"));
     if let Ok(number) = name.parse() {
         return Ok(Gid::from_raw(number));
@@ -103,7 +103,7 @@ pub(super) fn group(key: &str, name: &str) -> io::Result<Gid> {
 }
 
 /// Name and groups of a user.
-pub(super) fn user(uid: Uid) -> Option<(String, Vec<Gid>)> {
+pub fn user(uid: Uid) -> Option<(String, Vec<Gid>)> {
     let user = User::from_uid(uid).ok().flatten()?;
     let name = std::ffi::CString::new(user.name.clone()).ok()?;
     Some((user.name, getgrouplist(&name, user.gid).unwrap_or_default()))

@@ -8,15 +8,14 @@ use axum::Router;
 use axum::extract::{ConnectInfo, Request, State};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
+use coordinatool_system::rate_limited_log::RateLimitedLog;
+use coordinatool_tls::pki::{Endpoint, Paths, Peer, Role, Trust};
 use tokio::net::TcpListener;
 
 use super::caller::{Caller, refuse};
 use super::envelope::Problem;
 use super::grant::Grant;
 use super::serve::{ClientSlots, answer, bind_tcp};
-
-use crate::server::listener::RateLimitedLog;
-use crate::tls::{Endpoint, Paths, Peer, Role, Trust};
 
 /// Time for a handshake.
 const HANDSHAKE: Duration = Duration::from_secs(5);
@@ -51,29 +50,31 @@ impl From<Result<Grant, String>> for Decision {
 
 /// A port, and the certificate that is shown there.
 #[derive(Debug)]
-pub(crate) struct Listener {
+pub struct Listener {
     socket: std::net::TcpListener,
     endpoint: Endpoint,
 }
 
 impl Listener {
     /// Reads the certificate, which must be a server's, and binds the address.
-    pub(crate) fn bind(address: &str, paths: Paths) -> io::Result<Self> {
+    pub fn bind(address: &str, paths: Paths) -> io::Result<Self> {
         let endpoint = Endpoint::open(Role::Server, paths, Trust::default()).map_err(io::Error::other)?;
         endpoint.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         Ok(Self { socket: bind_tcp(address)?, endpoint })
     }
 
-    pub(crate) fn try_clone(&self) -> io::Result<Self> {
+    /// A second handle to the same port.
+    pub fn try_clone(&self) -> io::Result<Self> {
         Ok(Self { socket: self.socket.try_clone()?, endpoint: self.endpoint.clone() })
     }
 
-    pub(crate) fn address(&self) -> Option<std::net::SocketAddr> {
+    /// The address that the port is bound to.
+    pub fn address(&self) -> Option<std::net::SocketAddr> {
         self.socket.local_addr().ok()
     }
 
     /// Answers requests for as long as the process runs.
-    pub(crate) async fn serve<R: Rules>(self, router: Router, rules: R) {
+    pub async fn serve<R: Rules>(self, router: Router, rules: R) {
         let socket = match TcpListener::from_std(self.socket) {
             Ok(socket) => socket,
             Err(error) => return tracing::error!("the API cannot be served over TLS: {error}"),

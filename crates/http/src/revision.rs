@@ -17,14 +17,16 @@ const MAX_WAIT: u64 = 60;
 
 /// A status with its number.
 #[derive(Serialize)]
-pub(super) struct Revised<T> {
+pub struct Revised<T> {
+    /// The status document.
     #[serde(flatten)]
     pub status: T,
+    /// Changes whenever the status changes.
     pub revision: u32,
 }
 
 /// The number of what is shown.
-pub(super) fn of(shown: &impl Serialize) -> u32 {
+pub fn of(shown: &impl Serialize) -> u32 {
     // A status has no maps with keys that are no text, which is all that could fail.
     crc32fast::hash(&serde_json::to_vec(shown).unwrap_or_default())
 }
@@ -40,7 +42,7 @@ pub struct Known {
 pub type Asked = Result<Query<Known>, QueryRejection>;
 
 /// The first status whose number is not the known one, or the last one when the time is over.
-pub(super) async fn next<T, Look>(asked: Asked, look: impl Fn() -> Look) -> Result<Revised<T>, Problem>
+pub async fn next<T, Look>(asked: Asked, look: impl Fn() -> Look) -> Result<Revised<T>, Problem>
 where
     Look: Future<Output = Result<Revised<T>, Problem>>,
 {

@@ -10,6 +10,7 @@ use axum::http::StatusCode;
 use axum::middleware::{self, Next};
 use axum::response::Response;
 use axum::{Extension, Router};
+use coordinatool_system::rate_limited_log::RateLimitedLog;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
@@ -20,7 +21,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::caller::{self, Caller, Groups};
 use super::envelope::{Problem, no_such_path};
 use super::stall::Stalling;
-use crate::server::listener::RateLimitedLog;
 
 /// Clients at once. Others wait until one of these is gone.
 const MAX_CLIENTS: usize = 256;

@@ -1,12 +1,11 @@
 //! The functions of liblustreapi that a copytool needs, and safe handles around them.
 
 use std::ffi::{CString, c_char, c_int};
-use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::{FromRawFd, OwnedFd};
 use std::path::Path;
-use std::ptr;
 use std::sync::atomic::{AtomicPtr, Ordering};
+use std::{io, ptr};
 
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{

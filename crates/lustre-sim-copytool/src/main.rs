@@ -13,11 +13,10 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use clap::Parser;
-use lustreapi_sys::hal::ActionList;
-use parking_lot::Mutex;
-
 use llapi::Copytool;
+use lustreapi_sys::hal::ActionList;
 use options::Options;
+use parking_lot::Mutex;
 use work::{Context, Item, log};
 
 fn main() -> ExitCode {

@@ -151,8 +151,9 @@ pub unsafe extern "C" fn llapi_chomp_string(text: *mut c_char) -> c_int {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::ffi::CString;
+
+    use super::*;
 
     #[test]
     fn sizes_are_read_with_their_units() {

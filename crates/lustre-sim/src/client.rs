@@ -6,8 +6,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use lustreapi_sys::Fid;
-use lustreapi_sys::ioctl as num;
+use lustreapi_sys::{Fid, ioctl as num};
 use serde_json::Value;
 
 use crate::control::{CallRecord, Command, Status, Until};

@@ -8,13 +8,13 @@
 
 mod mdt_world;
 
-use lustre_sim::mdt::{Action, Answer, Call, CopyEnd, Errno, Extent, FsConfig, Outcome};
-use lustre_sim::mdt::{lfs_hsm_action, lfs_hsm_state};
+use lustre_sim::mdt::{
+    Action, Answer, Call, CopyEnd, Cred, Errno, Extent, FsConfig, Outcome, Progress, lfs_hsm_action,
+    lfs_hsm_state,
+};
 use lustreapi_sys::Fid;
-use mdt_world::{CLIENT, Item, World};
-
-use lustre_sim::mdt::{Cred, Progress};
 use lustreapi_sys::abi::HP_FLAG_COMPLETED;
+use mdt_world::{CLIENT, Item, World};
 
 fn real(name: &str) -> String {
     let path = format!("{}/tests/data/real/{name}.txt", env!("CARGO_MANIFEST_DIR"));

@@ -8,9 +8,8 @@ use std::io::Read;
 use std::os::fd::{AsFd, OwnedFd};
 
 use lustre_sim::protocol;
-use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_RELEASED, HUA_ARCHIVE, HUA_RELEASE, HUA_REMOVE, HUA_RESTORE};
-use lustreapi_sys::ioctl as num;
+use lustreapi_sys::{Fid, ioctl as num};
 use server::Sim;
 
 /// The first cookie of the session is one more than this second.

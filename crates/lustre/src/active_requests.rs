@@ -10,10 +10,10 @@
 
 use std::fmt;
 
+use coordinatool_hsm_protocol::action::{Action, ActionItem};
 use lustreapi_sys::Fid;
 
 use super::lctl_prefix::{self, Headings};
-use crate::hsm::{Action, ActionItem};
 
 /// How many bytes of a request's data Lustre prints at most.
 pub const PRINTED_DATA: usize = 5;

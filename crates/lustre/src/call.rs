@@ -3,6 +3,8 @@
 use std::io;
 use std::os::fd::AsFd;
 
+use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
+use coordinatool_hsm_protocol::lustre_call::{FileState, LustreAnswer, LustreCall};
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{
     HP_FLAG_COMPLETED, HSM_FORCE_ACTION, HSM_GHOST_COPY, HUA_ARCHIVE, HUA_CANCEL, HUA_REMOVE, HUA_RESTORE,
@@ -13,7 +15,6 @@ use lustreapi_sys::request::UserRequest;
 use super::link::FromLustre;
 use super::mount::Mount;
 use super::sys;
-use crate::hsm::{Action, ActionItem, FileState, LustreAnswer, LustreCall, RequestKey};
 
 /// Flags that a user may give. `HSM_REQ_BLOCKING` is the kernel's own, for a reader that waits for just that restore.
 const USER_FLAGS: u64 = HSM_FORCE_ACTION | HSM_GHOST_COPY;

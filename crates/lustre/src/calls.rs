@@ -3,6 +3,8 @@
 use std::io;
 use std::sync::{Arc, Weak};
 
+use coordinatool_hsm_protocol::action::ActionItem;
+use coordinatool_hsm_protocol::lustre_call::{LustreAnswer, LustreCall};
 use parking_lot::Mutex;
 
 use super::call::Call;
@@ -11,7 +13,6 @@ use super::mdt_queue::Make;
 use super::mdt_router::{Find, Router};
 use super::mount::Mount;
 use super::sys;
-use crate::hsm::{ActionItem, LustreAnswer, LustreCall};
 
 /// Makes calls on the MDTs. Nothing here blocks.
 pub struct Calls {

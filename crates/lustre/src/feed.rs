@@ -1,8 +1,9 @@
 //! A listing of the MDTs' requests as steps of a reconciliation.
 
+use coordinatool_hsm_protocol::reconcile::{Listed, ListedStatus, Reconcile};
+
 use super::active_requests::{Data, LogStatus, Record, State};
 use super::listing::{Reader, Summary};
-use crate::hsm::reconcile::{Listed, ListedStatus, Reconcile};
 
 /// Records in one step: the loop has other things to do.
 const SLICE: usize = 256;

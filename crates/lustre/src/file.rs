@@ -147,8 +147,7 @@ pub fn under_way(path: &Path) -> Result<Option<u64>, LookError> {
 }
 
 /// Marks the archive copy of a file as outdated, as `lfs hsm_set --dirty` does. The file's owner and root may do this.
-#[cfg_attr(not(feature = "hsm-client"), allow(dead_code))]
-pub(crate) fn mark_dirty(path: &Path) -> io::Result<()> {
+pub fn mark_dirty(path: &Path) -> io::Result<()> {
     let file = open_for_ioctl(path, OFlags::empty())?;
     let mut change = hsm_state_set {
         hss_valid: HSS_SETMASK,

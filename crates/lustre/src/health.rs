@@ -6,7 +6,7 @@ use super::guard::Claim;
 
 /// Written by the threads that talk to Lustre and read by the API.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Health {
+pub struct Health {
     /// Set while the daemon is not registered with the MDTs.
     pub unregistered: Option<Unregistered>,
     /// When the latest successful registration began.
@@ -21,7 +21,8 @@ pub(crate) struct Health {
 
 /// A period without a registration.
 #[derive(Debug, Clone)]
-pub(crate) struct Unregistered {
+pub struct Unregistered {
+    /// When the registration was lost.
     pub since: Instant,
     /// The latest error. `None` while the first attempt is still waiting for an MDT.
     pub error: Option<String>,

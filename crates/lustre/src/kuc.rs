@@ -22,9 +22,10 @@ use std::time::{Duration, Instant};
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 
 use super::link::{CurrentMount, FromLustre, Tell};
-use super::mount::{self, Mount, MountError};
+use super::mount::{Mount, MountError};
 use super::pipe::{Got, Pipe};
 use super::registration_check::Watch;
+use crate::mount;
 
 /// Pauses between attempts to register.
 const FIRST_BACKOFF: Duration = Duration::from_millis(50);

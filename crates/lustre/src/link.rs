@@ -3,25 +3,26 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use coordinatool_hsm_protocol::action::RequestKey;
+use coordinatool_hsm_protocol::lustre_call::LustreAnswer;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::health::Health;
 use super::mount::Mount;
-use crate::hsm::{LustreAnswer, RequestKey};
 
 /// What threads that talk to Lustre tell the loop.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FromLustre {
     /// An action list, as bytes: [`super::list::read`] reads it.
     List(Vec<u8>),
-    /// A request was ended: the answer to [`crate::hsm::Effect::EndAtLustre`].
+    /// A request was ended: the answer to `coordinatool_hsm_core::Effect::EndAtLustre`.
     Ended {
         /// Which.
         key: RequestKey,
         /// 0 or a positive errno.
         errno: i32,
     },
-    /// The answer to [`crate::hsm::Effect::AskLustre`].
+    /// The answer to `coordinatool_hsm_core::Effect::AskLustre`.
     Answered(LustreAnswer),
     /// The registration has ended as it was told to, and everything that was in the pipe has been handed over.
     Stopped,
@@ -58,12 +59,12 @@ impl CurrentMount {
     }
 
     /// The state of the registration and of the guard. Do not hold it across a call to Lustre.
-    pub(crate) fn health(&self) -> MutexGuard<'_, Health> {
+    pub fn health(&self) -> MutexGuard<'_, Health> {
         self.0.health.lock()
     }
 
     /// Asks for the registration to be renewed soon, because an MDT may have dropped it.
-    pub(crate) fn doubt(&self) {
+    pub fn doubt(&self) {
         self.0.doubt.store(true, Ordering::Relaxed);
     }
 

@@ -1,8 +1,7 @@
 //! Action lists of the pipe as requests.
 
+use coordinatool_hsm_protocol::action::ActionItem;
 use lustreapi_sys::hal::{ActionList, HalError};
-
-use crate::hsm::ActionItem;
 
 /// The requests of a list. What cannot be read is logged and left out; everything else is kept.
 pub fn read(bytes: &[u8], fsname: &str) -> Vec<ActionItem> {

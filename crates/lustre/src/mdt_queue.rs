@@ -145,10 +145,11 @@ impl Shared {
 mod tests {
     use std::sync::mpsc;
 
+    use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
+    use coordinatool_hsm_protocol::lustre_call::LustreCall;
     use lustreapi_sys::Fid;
 
     use super::*;
-    use crate::hsm::{Action, ActionItem, LustreCall, RequestKey};
 
     fn key(cookie: u64) -> RequestKey {
         RequestKey { cookie, fid: Fid::new(0x2_0000_0401, cookie as u32, 0) }

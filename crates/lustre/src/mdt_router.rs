@@ -161,9 +161,11 @@ mod tests {
     use std::sync::mpsc::{Receiver, channel};
     use std::time::Duration;
 
+    use coordinatool_hsm_protocol::action::RequestKey;
+    use coordinatool_hsm_protocol::lustre_call::LustreCall;
+
     use super::*;
-    use crate::hsm::{LustreCall, RequestKey};
-    use crate::lustre::link::FromLustre;
+    use crate::link::FromLustre;
 
     fn state_of(seq: u64, cookie: u64) -> Call {
         Call::Ask(LustreCall::State { key: RequestKey { cookie, fid: Fid::new(seq, 1, 0) }, number: 0 })

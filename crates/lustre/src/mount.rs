@@ -4,6 +4,7 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
+use coordinatool_hsm_protocol::action::Action;
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HPS_WAITING, HUA_ARCHIVE, HUA_REMOVE, HUA_RESTORE};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, StatxFlags};
@@ -11,7 +12,6 @@ use rustix::io::Errno;
 use rustix::pipe::PipeFlags;
 
 use super::sys;
-use crate::hsm::Action;
 
 /// The pipe is made this large, so that the kernel blocks as late as possible.
 const PIPE_SIZE: usize = 1 << 20;
@@ -220,7 +220,6 @@ impl Mount {
 
     /// Whether other clients see the `flock` locks of this mount. That needs the mount option `flock`, which is the default
     /// from Lustre 2.13 on; `localflock` makes locks succeed without the MDT being told.
-    #[cfg(feature = "hsm-daemon")]
     pub(super) fn has_coherent_flock(&self) -> bool {
         // The embedded Lustre is a local directory, in which locks work.
         mounted(&self.path).is_none_or(|mount| mount.coherent_flock)
@@ -275,7 +274,6 @@ pub fn mounted_name(path: &Path) -> Option<String> {
 /// A Lustre client mount as `/proc/self/mountinfo` lists it.
 struct Mounted {
     fsname: String,
-    #[cfg_attr(not(feature = "hsm-daemon"), expect(dead_code))]
     coherent_flock: bool,
 }
 

@@ -67,15 +67,20 @@ pub fn fid_of(path: &Path) -> Result<Fid, PathError> {
 
 /// Why files cannot be opened by FID.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum ByFidError {
+pub enum ByFidError {
+    /// The host has no Lustre client mount.
     #[error("no Lustre file system is mounted on this host")]
     NotMounted,
+    /// The named file system is not among the mounts.
     #[error("the file system `{0}` is not mounted on this host")]
     UnknownName(String),
+    /// No file system was named, and several are mounted.
     #[error("several Lustre file systems are mounted ({}); select one with --fs NAME", .0.join(", "))]
     Ambiguous(Vec<String>),
+    /// The user lacks the capability that `.lustre/fid` requires.
     #[error("this user may not open files through {}; use paths, or run the command as root", .0.display())]
     Forbidden(PathBuf),
+    /// The mount has no `.lustre/fid`.
     #[error("{} is not available, as on a subdirectory mount; use paths", .0.display())]
     Unavailable(PathBuf),
 }
@@ -83,8 +88,7 @@ pub(crate) enum ByFidError {
 /// The `.lustre/fid` directory of the named file system, or of the only one that is mounted.
 ///
 /// The same FID usually exists in every file system, so the working directory does not decide between several.
-#[cfg_attr(not(feature = "hsm-client"), allow(dead_code))]
-pub(crate) fn by_fid_directory(fsname: Option<&str>) -> Result<PathBuf, ByFidError> {
+pub fn by_fid_directory(fsname: Option<&str>) -> Result<PathBuf, ByFidError> {
     let table = std::fs::read("/proc/self/mounts").unwrap_or_default();
     let mut mounts = client_mounts(&String::from_utf8_lossy(&table));
     // The embedded Lustre is not in the kernel's table.

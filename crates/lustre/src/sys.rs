@@ -5,9 +5,8 @@
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
-use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{self, hsm_copy, hsm_current_action, hsm_progress, hsm_user_state, lu_fid};
-use lustreapi_sys::ioctl;
+use lustreapi_sys::{Fid, ioctl};
 
 /// Longest name of a device, its NUL included (`MAX_OBD_NAME`).
 const MAX_OBD_NAME: usize = 128;
@@ -202,7 +201,7 @@ const _: () = assert!(size_of::<Fsxattr>() == 28);
 const FSGETXATTR: u64 = 0x801c_581f;
 
 /// The project of an open file.
-pub(crate) fn project_of(file: BorrowedFd<'_>) -> io::Result<u32> {
+pub fn project_of(file: BorrowedFd<'_>) -> io::Result<u32> {
     let mut attributes = Fsxattr::default();
     call(file, FSGETXATTR, std::ptr::from_mut(&mut attributes))?;
     Ok(attributes.project)

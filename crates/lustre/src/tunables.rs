@@ -4,10 +4,9 @@
 //! requests, as lines of `lctl get_param`.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::io;
 use std::path::Path;
 use std::time::Duration;
+use std::{fmt, io};
 
 use super::lctl_prefix::{Line, Parameter};
 
@@ -75,7 +74,7 @@ pub enum Remark {
 }
 
 /// How to turn an MDT's HSM coordinator on. Without `-P` the setting is lost when the MDT restarts.
-pub(crate) fn enable_advice(mdt: &str) -> String {
+pub fn enable_advice(mdt: &str) -> String {
     format!(
         "run `lctl set_param mdt.{mdt}.hsm_control=enabled` on its server, and \
          `lctl set_param -P mdt.{mdt}.hsm_control=enabled` on the MGS so that it survives a restart"

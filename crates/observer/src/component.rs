@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-pub use coordinatool::system::block::plain_wwid;
+pub use coordinatool_base::wwid::plain_wwid;
 use serde::{Deserialize, Serialize};
 use serde_json::{Number, Value};
 

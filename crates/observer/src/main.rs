@@ -5,10 +5,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
-use coordinatool::tls::{Endpoint, Paths, Role, Trust};
 use coordinatool_observer::options::{Command, Options};
 use coordinatool_observer::reader::{self, Readings};
 use coordinatool_observer::{plugins, server};
+use coordinatool_tls::pki::{Endpoint, Paths, Role, Trust};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};

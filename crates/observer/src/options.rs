@@ -12,7 +12,7 @@ use crate::sources::Source;
 #[command(
     name = "coordinatool-observer",
     about = "Tells what this Lustre server does and how it is: metrics for Prometheus, and JSON",
-    version = coordinatool::VERSION
+    version = coordinatool_base::VERSION
 )]
 pub struct Options {
     /// What to do instead of listening
@@ -28,7 +28,7 @@ pub struct Options {
     #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..), global = true)]
     pub deadline: u64,
     /// Directory of storage plugins
-    #[arg(long, value_name = "DIR", default_value = coordinatool::system::plugin::FOLDER, global = true)]
+    #[arg(long, value_name = "DIR", default_value = coordinatool_system::plugin::FOLDER, global = true)]
     pub plugins: PathBuf,
     /// Directory of the locks that keep a second process from reading what hangs
     #[arg(long, value_name = "DIR", global = true)]

@@ -11,7 +11,6 @@ use coordinatool_observer::sources::Source;
 use lustre_collector::{
     HostStats, LustreServiceStats, QuotaKind, Record, Stat, TargetStat, TargetStats, TargetVariant,
 };
-
 use printed::{parameters, path};
 
 /// Series without help and types, as `name{labels} value`.

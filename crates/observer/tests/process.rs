@@ -236,7 +236,7 @@ fn a_failing_source_is_a_metric_and_is_logged_once_without_colours() {
 
 #[test]
 fn the_unit_grants_the_capability_that_lnetctl_needs() {
-    let unit = include_str!("../../systemd/coordinatool-observer.service");
+    let unit = include_str!("../../../systemd/coordinatool-observer.service");
     let granted = unit.lines().find_map(|line| line.strip_prefix("CapabilityBoundingSet=")).unwrap();
     assert!(granted.split(' ').any(|capability| capability == "CAP_NET_ADMIN"), "{granted}");
 }
@@ -286,7 +286,7 @@ fn targets_of_lustre_2_12_are_read() {
 
 #[test]
 fn the_manual_has_all_options() {
-    let manual = fs::read_to_string("../docs/man/coordinatool-observer.8").unwrap().replace("\\-", "-");
+    let manual = fs::read_to_string("../../docs/man/coordinatool-observer.8").unwrap().replace("\\-", "-");
     let help = Command::new(env!("CARGO_BIN_EXE_coordinatool-observer")).arg("--help").output().unwrap();
     let help = String::from_utf8(help.stdout).unwrap();
     let words = help.split(|c: char| c != '-' && !c.is_ascii_alphanumeric());

@@ -150,7 +150,7 @@ fn a_pool_leads_through_its_aliases_to_an_enclosure() {
 fn the_plugin_of_the_manual_names_the_disks_that_linux_has() {
     let server = Server::new();
     server.becomes("well");
-    let page = include_str!("../../docs/storage.md");
+    let page = include_str!("../../../docs/storage.md");
     server.program("smart", page.split("```python\n").nth(1).unwrap().split("```").next().unwrap());
     // What smartctl 7.3 printed there, each line with its arguments; but one disk is ill.
     let printed = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/smartctl.jsonl");

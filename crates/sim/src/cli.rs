@@ -20,7 +20,7 @@ const ENOUGH_FOR_JOBS: u64 = 2000;
 
 /// Runs whole systems on virtual time, and judges them.
 #[derive(Debug, Parser)]
-#[command(name = "coordinatool-sim", version = crate::VERSION)]
+#[command(name = "coordinatool-sim", version = coordinatool_base::VERSION)]
 struct Args {
     #[command(subcommand)]
     what: What,

@@ -3,5 +3,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    coordinatool::sim::cli::main()
+    coordinatool_sim::cli::main()
 }

@@ -3,8 +3,6 @@
 use std::fs;
 use std::path::Path;
 
-pub use crate::wwid::plain_wwid;
-
 /// The kernel counts sizes in sectors of so many bytes, whatever the disk's are (`queue-sysfs`, `/sys/block/*/size`).
 pub const SECTOR: u64 = 512;
 

@@ -2,9 +2,8 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
+use coordinatool_base::time::{Mono, Now, Wall};
 use rustix::time::{ClockId, clock_gettime};
-
-use crate::time::{Mono, Now, Wall};
 
 /// Both clocks, the monotonic one counted from when this was made. It goes on while the machine is suspended, so that what
 /// was seen before is as old as it is.
@@ -25,7 +24,6 @@ impl Clock {
     }
 
     /// A clock that began so long ago, for tests.
-    #[cfg(test)]
     pub fn starting(ago: Duration) -> Self {
         Self { start: since_boot().saturating_sub(ago) }
     }
@@ -48,7 +46,7 @@ impl Clock {
     }
 
     /// Waits until `at`; for ever if that is [`Mono::MAX`].
-    pub(crate) async fn sleep_until(self, at: Mono) {
+    pub async fn sleep_until(self, at: Mono) {
         match self.instant(at).filter(|_| at != Mono::MAX) {
             Some(at) => tokio::time::sleep_until(at.into()).await,
             None => std::future::pending().await,

@@ -1,29 +1,19 @@
 //! What every daemon of ours needs of the machine: clocks, logs, files, the service manager, random numbers, memory that stays.
+//!
+//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
+//! stable names.
 
-#[cfg(feature = "agent")]
 pub mod block;
-#[cfg(any(feature = "hsm-daemon", feature = "agent"))]
 pub mod clock;
 pub mod fence_path;
 pub mod file_limit;
 pub mod files;
-#[cfg(any(feature = "daemon", feature = "agent"))]
-pub mod framed;
-#[cfg(feature = "ha")]
-pub mod ha_config;
-#[cfg(feature = "hsm-daemon")]
-pub mod handover;
-#[cfg(any(feature = "hsm-daemon", feature = "agent", feature = "client"))]
 pub mod logging;
-#[cfg(feature = "agent")]
 pub mod plugin;
 pub mod program;
 pub mod rate_limited_log;
-#[cfg(any(feature = "hsm-daemon", feature = "agent"))]
 pub mod records_file;
-#[cfg(any(feature = "hsm-daemon", feature = "agent"))]
-pub(crate) mod service;
-#[cfg(any(feature = "hsm-daemon", feature = "agent"))]
+pub mod service;
 pub mod supervisor;
 
 /// What `hostname` prints.
@@ -80,7 +70,7 @@ pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
 }
 
 /// What [`runtime`] builds from.
-pub(crate) fn runtime_builder() -> tokio::runtime::Builder {
+pub fn runtime_builder() -> tokio::runtime::Builder {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     builder.enable_all().max_blocking_threads(128).thread_stack_size(512 * 1024);
     builder

@@ -2,10 +2,11 @@
 
 use std::process::ExitCode;
 
+use coordinatool_base::config::Verbosity;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::logging::{self, Logging};
-use crate::config::Verbosity;
+use super::logging::Logging;
+use crate::logging;
 
 /// `EX_USAGE`: what the user has to change. The service manager does not try again.
 pub const EXIT_USAGE: u8 = 64;

@@ -10,8 +10,7 @@ pub fn ready(status: &str) {
 }
 
 /// Sets the line that `systemctl status` shows.
-#[cfg(feature = "hsm-daemon")]
-pub(crate) fn status(text: &str) {
+pub fn status(text: &str) {
     send(&[NotifyState::Status(text)]);
 }
 

@@ -47,9 +47,9 @@ impl Client {
     async fn of(page: &Page) -> Self {
         let mut roots = rustls::RootCertStore::empty();
         roots.add_parsable_certificates(
-            coordinatool::security::files::certificates(&page.state().join("tls/ca.crt")).unwrap(),
+            coordinatool_tls::mover::files::certificates(&page.state().join("tls/ca.crt")).unwrap(),
         );
-        let mut config = rustls::ClientConfig::builder_with_provider(coordinatool::security::provider())
+        let mut config = rustls::ClientConfig::builder_with_provider(coordinatool_tls::mover::provider())
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_root_certificates(roots)

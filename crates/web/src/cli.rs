@@ -13,7 +13,7 @@ use crate::service;
 
 /// Shows and steers the file systems, HSM and high availability of a Lustre site in a browser
 #[derive(Debug, Parser)]
-#[command(name = "coordinatool-web", version = coordinatool::VERSION)]
+#[command(name = "coordinatool-web", version = coordinatool_base::VERSION)]
 struct Options {
     #[command(subcommand)]
     command: Option<Command>,
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn the_manual_has_all_options_and_keys() {
-        let manual = include_str!("../../docs/man/coordinatool-web.8").replace("\\-", "-");
+        let manual = include_str!("../../../docs/man/coordinatool-web.8").replace("\\-", "-");
         let mut commands = vec![Options::command()];
         while let Some(command) = commands.pop() {
             for option in command.get_arguments().filter_map(|argument| argument.get_long()) {

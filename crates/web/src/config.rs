@@ -5,9 +5,10 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::{fmt, fs, io};
 
-use coordinatool::client::remote::{self, HA_PORT, HSM_PORT};
-use coordinatool::config::nodeset::NodeSet;
-use coordinatool::config::{LineKind, decode, lines, parse_switch};
+use coordinatool_base::config::nodeset::NodeSet;
+use coordinatool_base::config::{LineKind, decode, lines, parse_switch};
+use coordinatool_cli_common::remote;
+use coordinatool_cli_common::remote::{HA_PORT, HSM_PORT};
 
 use crate::auth::Role;
 use crate::files::at;

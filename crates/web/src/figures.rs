@@ -1,7 +1,8 @@
 //! The figures of which a history is kept.
 
-use crate::units::Unit::{self, Bytes, BytesPerSecond, Count, Microseconds, PerSecond, Seconds, Share};
 use Combine::{Max, Mean, Sum};
+
+use crate::units::Unit::{self, Bytes, BytesPerSecond, Count, Microseconds, PerSecond, Seconds, Share};
 
 /// What has figures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::Path;
 
-use coordinatool::config::decode;
+use coordinatool_base::config::decode;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

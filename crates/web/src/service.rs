@@ -23,7 +23,7 @@ pub fn run(config: &Config, directory: &Path) -> io::Result<()> {
         .without_time()
         .init();
     // Better started anew than showing, for ever, what a task that has died knew last.
-    coordinatool::system::logging::exit_on_panic();
+    coordinatool_system::logging::exit_on_panic();
     umask(Mode::RWXG | Mode::RWXO);
     // Each target has an open file.
     let files = getrlimit(Resource::Nofile);

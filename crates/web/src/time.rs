@@ -27,7 +27,7 @@ pub(crate) fn seconds(nanoseconds: i64) -> u64 {
 pub fn range(address: &Address, latest: u64) -> Range<u64> {
     let to = address.number("to").unwrap_or(latest).min(latest).max(366 * DAY);
     let span =
-        coordinatool::client::ha::text::duration(address.get("span")).map_or(HOUR, |span| span.as_secs());
+        coordinatool_cli_common::text::duration(address.get("span")).map_or(HOUR, |span| span.as_secs());
     let length = address.number("from").map_or(span, |from| to.saturating_sub(from));
     to - length.clamp(60, 366 * DAY)..to
 }
@@ -53,7 +53,7 @@ pub(crate) fn offset(at: u64) -> i64 {
 
 /// `3 min 20 s`
 pub(crate) fn span(seconds: u64) -> String {
-    coordinatool::client::ha::text::span(Duration::from_secs(seconds))
+    coordinatool_cli_common::text::span(Duration::from_secs(seconds))
 }
 
 #[cfg(test)]

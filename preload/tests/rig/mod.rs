@@ -9,7 +9,7 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::OnceLock;
 use std::sync::mpsc::{Receiver, channel};
 
-use coordinatool::wire::{Decoder, Limits};
+use coordinatool_hsm_protocol::wire::{Decoder, Limits};
 use harness::{patience, poll};
 use serde_json::{Value, json};
 

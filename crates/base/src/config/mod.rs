@@ -9,7 +9,7 @@ pub mod keys;
 pub mod nodeset;
 mod permission;
 pub mod reader;
-pub(crate) mod suggest;
+pub mod suggest;
 pub mod value;
 
 pub use host::{THIS_HOST, instead_of};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::disks::is_same_everywhere;
 use super::parse::{Found, LdevLine, Mount, is_mgs};
-pub use crate::client::ha::draft::{Group, Resource};
+pub use crate::draft::{Group, Resource};
 
 /// A target, from all that was seen of it.
 #[derive(Debug, Default)]

@@ -1,5 +1,5 @@
 use super::*;
-use crate::client::ha::discover::parse::{ldev_conf, output};
+use crate::discover::parse::{ldev_conf, output};
 
 fn found(host: &str, text: &str) -> (String, Found) {
     (host.to_owned(), output(&format!("{text}=====end\n")).unwrap())

@@ -10,12 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use coordinatool_cli_common::console::{complain, print};
+use coordinatool_cli_common::text::{hosts, one_line};
+use coordinatool_system::program;
+use coordinatool_system::program::{Keep, Run, RunError};
 use tokio::sync::Semaphore;
 
 use self::parse::Found;
-use super::text::{hosts, one_line};
-use super::{Outcome, complain, print};
-use crate::system::program::{self, Keep, Run, RunError};
+use super::Outcome;
 
 /// How many hosts are asked at a time.
 const AT_ONCE: usize = 16;

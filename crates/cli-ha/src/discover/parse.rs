@@ -244,7 +244,7 @@ pub fn ldev_conf(text: &str, file: &str) -> Ldev {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::ha::draft::{Draft, Host, render};
+    use crate::draft::{Draft, Host, render};
 
     #[test]
     fn mounted_targets_are_found() {
@@ -364,7 +364,7 @@ mod tests {
                 let draft = Draft { hosts: vec![Host::named("h")], groups: groups.clone(), ..Draft::default() };
                 let text = render(&draft);
                 if !groups.is_empty() {
-                    let loaded = crate::ha::config::load(&text, "f");
+                    let loaded = coordinatool_ha_model::config::load(&text, "f");
                     let problems = loaded.err().unwrap_or_default();
                     // Odd names may be refused, but it is YAML with our keys.
                     proptest::prop_assert!(problems.iter().all(|problem| problem.line > 0), "{problems:?}\n{text}");

@@ -1,6 +1,7 @@
 //! The configuration file that `discover` writes.
 
-use crate::client::ha::draft::{self, Draft, Group, Host};
+use crate::draft;
+use crate::draft::{Draft, Group, Host};
 
 /// The comment at the top of the file.
 const HEADING: &str =

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
+use coordinatool_ha_model::file_system::draft::scalar;
+
 use super::{Device, Draft, Group, Host, Process, ProcessGroup, Resource};
-use crate::ha::file_system::draft::scalar;
 
 /// A number, time or boolean that is ours, else a text.
 fn setting(text: &str) -> String {
@@ -185,7 +186,7 @@ pub fn render(draft: &Draft) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::ha::discover::{layout, parse};
+    use crate::discover::{layout, parse};
 
     #[test]
     fn texts_are_quoted_where_they_must_be() {
@@ -255,8 +256,8 @@ mod tests {
                 ..Group::default()
             }],
         });
-        let loaded =
-            crate::ha::config::load(&text, "F").unwrap_or_else(|problems| panic!("{problems:?}\n{text}"));
+        let loaded = coordinatool_ha_model::config::load(&text, "F")
+            .unwrap_or_else(|problems| panic!("{problems:?}\n{text}"));
         let config = loaded.config;
         let host = &config.hosts["h"];
         let sizes: Vec<usize> = host.fencing.iter().map(|level| level.devices.len()).collect();
@@ -270,12 +271,12 @@ mod tests {
         let text = "oss1 oss2 l-OST0000 zfs:a/o\nmds1 - MGS /dev/m\n1 - l-MDT0000 /dev/mapper/on\n";
         let (groups, _) = layout::groups(&[], &parse::ldev_conf(text, "F").lines, "/mnt");
         let text = render(&Draft { groups, ..Draft::default() });
-        let config = crate::ha::config::load(&text, "F").map(|loaded| loaded.config);
+        let config = coordinatool_ha_model::config::load(&text, "F").map(|loaded| loaded.config);
         let config = config.unwrap_or_else(|problems| panic!("{problems:?}\n{text}"));
         assert_eq!((config.hosts.len(), config.groups.len(), config.resources.len()), (4, 3, 4));
         // What is commented out for the reader to fill in is right as well.
         let filled = text.replace("    # fencing:", "    fencing:").replace("    #   ", "      ");
-        let config = crate::ha::config::load(&filled, "F").map(|loaded| loaded.config);
+        let config = coordinatool_ha_model::config::load(&filled, "F").map(|loaded| loaded.config);
         let config = config.unwrap_or_else(|problems| panic!("{problems:?}\n{filled}"));
         assert!(config.hosts.values().all(|host| host.fencing.len() == 1));
     }

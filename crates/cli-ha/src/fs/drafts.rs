@@ -4,20 +4,23 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use coordinatool_cli_common::api::{Api, ApiError, segment};
+use coordinatool_cli_common::console::{complain, print, say};
+use coordinatool_cli_common::text::{hosts, one_line};
+use coordinatool_ha_io::config_files;
+use coordinatool_ha_model::config;
+use coordinatool_ha_model::config::File;
+use coordinatool_ha_model::file_system::draft::{Draft, append};
+use coordinatool_ha_model::file_system::names::check_fsname;
+use coordinatool_ha_model::jobs::task::QUERY_TIME;
 use serde_json::json;
 
+use super::super::Outcome;
 use super::super::act::{Order, carry_out, is_misread};
-use super::super::api::{Api, ApiError, segment};
-use super::super::confirmation::{self, Difference};
-use super::super::discover::{self, DiscoverOptions};
+use super::super::confirmation::Difference;
+use super::super::discover::DiscoverOptions;
 use super::super::options::Asking;
-use super::super::text::{hosts, one_line};
-use super::super::{Outcome, complain, print, say, validate};
-use crate::ha::config::{self, File};
-use crate::ha::file_system::draft::{Draft, append};
-use crate::ha::file_system::names::check_fsname;
-use crate::ha::jobs::task::QUERY_TIME;
-use crate::system::ha_config;
+use crate::{confirmation, discover, validate};
 
 /// `ha discover`: that of `halo`, or through the manager.
 #[derive(Debug, Args)]
@@ -154,8 +157,8 @@ impl Planned {
             .ok_or_else(|| wrong("there is no configuration on this host; --config names it".to_owned()))?;
         let main =
             validate::content(&config).map_err(|error| wrong(format!("{}: {error}", config.display())))?;
-        let mut files = ha_config::further(&config).map_err(|problem| wrong(problem.to_string()))?;
-        let path = ha_config::file_of(&config, name);
+        let mut files = config_files::further(&config).map_err(|problem| wrong(problem.to_string()))?;
+        let path = config_files::file_of(&config, name);
         let shown = path.display().to_string();
         let old = files.iter().position(|file| file.name == shown).map(|at| files.remove(at));
         let text = match (old, draft.extends) {
@@ -195,6 +198,6 @@ impl Planned {
                 std::fs::hard_link(&temporary, &path)
             }
         });
-        written.and(crate::system::files::remove_if_there(&temporary))
+        written.and(coordinatool_system::files::remove_if_there(&temporary))
     }
 }

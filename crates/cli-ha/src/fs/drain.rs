@@ -4,19 +4,19 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use coordinatool_cli_common::api::Api;
+use coordinatool_cli_common::console::complain;
+use coordinatool_cli_common::daemons::{DIRECTORY, PREFIX, sockets};
+use coordinatool_cli_common::remote::{HSM_PORT, RemoteOptions};
+use coordinatool_cli_common::text::{duration, span};
+use coordinatool_ha_model::file_system::status::FileSystemStatus;
+use coordinatool_hsm_core::ops::{Lock, Status};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::client::daemons::sockets;
-use crate::client::ha::act::{self, Order, try_out, unless_interrupted};
-use crate::client::ha::api::Api;
-use crate::client::ha::options::Acting;
-use crate::client::ha::text::{duration, span};
-use crate::client::ha::{Outcome, complain};
-use crate::client::hsm::which_daemon::{DIRECTORY, PREFIX};
-use crate::client::remote::{HSM_PORT, RemoteOptions};
-use crate::ha::file_system::status::FileSystemStatus;
-use crate::ops::{Lock, Status};
+use crate::act::{Order, try_out, unless_interrupted};
+use crate::options::Acting;
+use crate::{Outcome, act};
 
 const HEADING: &str = "HSM";
 const NONE: &str = "no coordinator was found (--hsm-server names one on another host)";

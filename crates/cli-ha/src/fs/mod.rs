@@ -6,10 +6,10 @@ pub mod orders;
 mod show;
 
 use clap::Subcommand;
+use coordinatool_cli_common::api::Api;
 
 use self::drafts::ImportOptions;
 use super::Outcome;
-use super::api::Api;
 
 /// Commands of `fs`.
 #[derive(Debug, Subcommand)]

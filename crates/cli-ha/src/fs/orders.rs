@@ -4,15 +4,16 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use coordinatool_cli_common::api::{Api, segment};
+use coordinatool_cli_common::text::{hosts, one_line};
+use coordinatool_ha_model::file_system::parameters::status::ParametersStatus;
+use coordinatool_system::program;
+use coordinatool_system::program::{Keep, Output, Running};
 
 use super::drain::HsmOptions;
-use crate::client::ha::act::{Order, carry_out, try_out};
-use crate::client::ha::api::{Api, segment};
-use crate::client::ha::options::{Acting, Asking};
-use crate::client::ha::text::{hosts, one_line};
-use crate::client::ha::{Outcome, confirmation};
-use crate::ha::file_system::parameters::status::ParametersStatus;
-use crate::system::program::{self, Keep, Output, Running};
+use crate::act::{Order, carry_out, try_out};
+use crate::options::{Acting, Asking};
+use crate::{Outcome, confirmation};
 
 /// What changes a file system.
 #[derive(Debug, Subcommand)]

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use super::super::api::Api;
-use super::super::text::one_line;
-use super::super::{Outcome, complain, print, say};
-use crate::client::table::{Table, columns};
-use crate::ha::file_system::Role;
-use crate::ha::file_system::status::{FileSystemStatus, Listing, TargetState};
+use coordinatool_cli_common::api::Api;
+use coordinatool_cli_common::console::{complain, print, say};
+use coordinatool_cli_common::table::{Table, columns};
+use coordinatool_cli_common::text::one_line;
+use coordinatool_ha_model::file_system::Role;
+use coordinatool_ha_model::file_system::status::{FileSystemStatus, Listing, TargetState};
+
+use super::super::Outcome;
 
 /// Shows one file system, or all.
 pub(super) async fn run(api: &Api, name: Option<&str>, json: bool) -> Outcome {

@@ -8,12 +8,14 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::Parser;
+use coordinatool_cli_common::api::{Api, ApiError};
+use coordinatool_cli_common::console::{PROGRAM, complain, print, run_async, usage};
+use coordinatool_ha_model::command::Accepted;
 
 use self::options::{Command, EventsCommand, Group, Host, Options};
 use super::act::{End, Order, wait};
-use super::api::{Api, ApiError};
-use super::{Outcome, PROGRAM, complain, discover, print, run_async, socket, usage};
-use crate::ha::command::Accepted;
+use super::{Outcome, socket};
+use crate::discover;
 
 /// The program.
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {

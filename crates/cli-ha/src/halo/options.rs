@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
-use crate::client::ha::discover::DiscoverOptions;
-use crate::client::ha::options::{COMMON, PowerAction};
+use crate::discover::DiscoverOptions;
+use crate::options::{COMMON, PowerAction};
 
 /// HALO's command line, answered by coordinatool
 #[derive(Debug, Parser)]
-#[command(name = "halo", bin_name = "halo", version = crate::VERSION, max_term_width = 110)]
+#[command(name = "halo", bin_name = "halo", version = coordinatool_base::VERSION, max_term_width = 110)]
 pub struct Options {
     /// The configuration file (validate)
     #[arg(long, global = true, value_name = "FILE", help_heading = COMMON)]

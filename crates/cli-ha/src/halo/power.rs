@@ -4,16 +4,19 @@ use std::io::{BufRead, Read};
 use std::process::Stdio;
 use std::time::Duration;
 
+use coordinatool_cli_common::api::Api;
+use coordinatool_cli_common::console::say;
+use coordinatool_cli_common::text::{hosts, one_line};
+use coordinatool_ha_model::status::Status;
+use coordinatool_system::fence_path::AgentPath;
+use coordinatool_system::program;
+use coordinatool_system::program::{Keep, Run, RunError};
+
 use super::options::Power;
 use super::{fail, tell};
-use crate::client::api::Api;
-use crate::client::ha::act::{End, Order, nobody, wait};
-use crate::client::ha::options::PowerAction;
-use crate::client::ha::{Outcome, say};
-use crate::client::text::{hosts, one_line};
-use crate::ha::status::Status;
-use crate::system::fence_path::AgentPath;
-use crate::system::program::{self, Keep, Run, RunError};
+use crate::Outcome;
+use crate::act::{End, Order, nobody, wait};
+use crate::options::PowerAction;
 
 /// How long a fence agent may take.
 const PATIENCE: Duration = Duration::from_secs(120);

@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_cli_common::text::{fold, one_line};
 use serde::Deserialize;
-
-use crate::client::text::{fold, one_line};
 
 /// `GET /status`.
 #[derive(Debug, Deserialize)]

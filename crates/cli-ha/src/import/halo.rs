@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use coordinatool_ha_model::config;
+use coordinatool_ha_model::config::{Config, FenceDevice, Loaded, Parameter};
+
 use super::report::Report;
 use super::secrets::Secrets;
-use crate::client::ha::draft::{Device, Draft, Group, Host, Resource, render};
-use crate::ha::config::{self, Config, FenceDevice, Loaded, Parameter};
+use crate::draft::{Device, Draft, Group, Host, Resource, render};
 
 /// Copies the keys that HALO has, and reports any other setting of the file.
 pub(super) fn import(loaded: &Loaded, secrets: &mut Secrets, report: &mut Report) -> Draft {

@@ -1,9 +1,9 @@
 //! Imports `ldev.conf`.
 
 use super::report::Report;
-use crate::client::ha::discover::layout;
-use crate::client::ha::discover::parse::{self, LdevLine};
-use crate::client::ha::draft::{Draft, Group};
+use crate::discover::parse::LdevLine;
+use crate::discover::{layout, parse};
+use crate::draft::{Draft, Group};
 
 /// The fields up to the journal: `local foreign label device journal`.
 const KNOWN_FIELDS: usize = 5;

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::report::Report;
-use crate::client::ha::draft::{Cloned, Draft, Group, Host, Resource};
+use crate::draft::{Cloned, Draft, Group, Host, Resource};
 
 /// Device names that identify the same disk on every host.
 const GLOBAL_NAMES: [&str; 4] = ["/dev/disk/by-id/", "/dev/disk/by-uuid/", "UUID=", "PARTUUID="];

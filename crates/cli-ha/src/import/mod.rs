@@ -14,15 +14,17 @@ mod secrets;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use coordinatool_cli_common::console::{complain, print};
+use coordinatool_ha_model::config;
+use coordinatool_system::files::read_up_to;
 
 use self::merge::merge;
 use self::pacemaker::Format;
 use self::report::Report;
 use self::secrets::Secrets;
+use super::Outcome;
 use super::draft::{self, Draft};
-use super::{Outcome, complain, print, validate};
-use crate::ha::config;
-use crate::system::files::read_up_to;
+use crate::validate;
 
 /// `import`.
 #[derive(Debug, Args)]
@@ -43,7 +45,8 @@ pub struct ImportOptions {
 
 /// Reads the files and prints the configuration. Fails if it lacks a resource or a restriction of the files.
 pub fn run(options: &ImportOptions) -> Outcome {
-    let Ok(hosts) = super::text::hosts(&options.hosts).map_err(|error| complain(&error)) else {
+    let Ok(hosts) = coordinatool_cli_common::text::hosts(&options.hosts).map_err(|error| complain(&error))
+    else {
         return Outcome::Usage;
     };
     // The configuration needs absolute paths.
@@ -63,7 +66,7 @@ pub fn run(options: &ImportOptions) -> Outcome {
     let hosts = hosts.iter().map(|name| draft::Host::named(name)).collect();
     merge(&mut all, Draft { hosts, ..Draft::default() }, &mut report);
     if all.hosts.is_empty() && !all.processes.is_empty() {
-        all.hosts.push(draft::Host::named(&crate::system::hostname()));
+        all.hosts.push(draft::Host::named(&coordinatool_system::hostname()));
         report.warn(
             "a cltab names no hosts, so this one stands for them: add the others, or give --hosts".to_owned(),
         );

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_ha_model::process::Mode;
+
 use super::report::Report;
-use crate::client::ha::draft::{Draft, Process, ProcessGroup};
-use crate::ha::process::Mode;
+use crate::draft::{Draft, Process, ProcessGroup};
 
 /// The level of each group.
 pub type Levels = BTreeMap<String, String>;

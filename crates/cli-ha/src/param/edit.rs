@@ -2,10 +2,13 @@
 
 use std::io::{self, Write};
 
+use coordinatool_cli_common::console::complain;
+use coordinatool_cli_common::text::one_line;
+use coordinatool_ha_model::file_system::parameters::status::ParameterStatus;
 use rustix::termios::{OptionalActions, tcgetattr, tcsetattr};
 
-use super::{Outcome, complain, one_line, show};
-use crate::ha::file_system::parameters::status::ParameterStatus;
+use super::Outcome;
+use crate::param::show;
 
 /// The present number, changed by an amount with a sign.
 pub(super) fn moved(parameter: &ParameterStatus, sign: &str, amount: &str) -> Result<String, String> {

@@ -6,15 +6,16 @@ mod show;
 use std::io::{self, IsTerminal};
 
 use clap::{Args, Subcommand};
+use coordinatool_cli_common::api::{Api, segment};
+use coordinatool_cli_common::console::{complain, print, say};
+use coordinatool_cli_common::table::columns;
+use coordinatool_cli_common::text::one_line;
+use coordinatool_ha_model::file_system::parameters::status::{ParameterStatus, ParametersStatus};
+use coordinatool_ha_model::file_system::status::FileSystemStatus;
 
+use super::Outcome;
 use super::act::{Order, carry_out};
-use super::api::{Api, segment};
 use super::options::{Acting, COMMON};
-use super::text::one_line;
-use super::{Outcome, complain, print, say};
-use crate::client::table::columns;
-use crate::ha::file_system::parameters::status::{ParameterStatus, ParametersStatus};
-use crate::ha::file_system::status::FileSystemStatus;
 
 /// `param`.
 #[derive(Debug, Args)]

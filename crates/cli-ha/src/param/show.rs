@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::client::table::{Table, page};
-use crate::client::text::{fold, moment, one_line};
-use crate::ha::file_system::parameters::status::{
+use coordinatool_cli_common::table::{Table, page};
+use coordinatool_cli_common::text::{fold, moment, one_line};
+use coordinatool_ha_model::file_system::parameters::status::{
     Description, LiveValue, ParameterStatus, ParametersStatus, Side,
 };
 

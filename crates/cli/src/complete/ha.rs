@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::CommandFactory;
+use coordinatool_cli_common::api::Api;
+use coordinatool_cli_ha::{WITHOUT_HA, halo, manager_socket, options, validate};
+use coordinatool_ha_model::status::Status;
 
 use super::names::{Kind, soon};
 use super::words::Given;
-use crate::client::api::Api;
-use crate::client::ha::{WITHOUT_HA, halo, manager_socket, options, validate};
-use crate::ha::status::Status;
 
 /// `ha`, and once more those of its commands that may be typed without it.
 pub(super) fn subcommands() -> Vec<clap::Command> {

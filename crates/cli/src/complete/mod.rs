@@ -3,7 +3,7 @@
 //! So all shells know the same, an upgrade needs no new script, and names of movers, hosts and groups are those that there
 //! are. [`words`] finds out what can stand there, [`names`] asks for names, [`scripts`] are what shells read.
 
-#[cfg(feature = "client")]
+#[cfg(feature = "ha")]
 mod ha;
 pub mod names;
 pub mod scripts;
@@ -18,7 +18,6 @@ use clap_complete::Shell;
 
 pub use self::ha::halo;
 use self::words::Next;
-
 use super::hsm::options::Options as HsmOptions;
 
 /// The word by which scripts ask; what follows are the words until the cursor, the program's name left out.
@@ -71,7 +70,7 @@ pub fn script(shell: Shell, program: &str) -> String {
 }
 
 /// A build without high availability has nothing of it to complete.
-#[cfg(not(feature = "client"))]
+#[cfg(not(feature = "ha"))]
 mod ha {
     use std::collections::BTreeSet;
 

@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use coordinatool_cli_common::api::Api;
+use coordinatool_cli_common::daemons::sockets;
+use coordinatool_hsm_core::ops::Mover;
+
 use super::words::Given;
-use crate::client::api::Api;
-use crate::client::daemons::sockets;
-
-use crate::client::hsm::options::Place;
-use crate::client::hsm::which_daemon;
-
-use crate::ops::Mover;
+use crate::hsm::options::Place;
+use crate::hsm::which_daemon;
 
 /// Somebody waits at the keyboard.
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -52,7 +51,10 @@ impl Kind {
 pub fn names(kind: Kind, given: &Given) -> Vec<String> {
     let found = match kind {
         Kind::FileSystem => {
-            let found = sockets(Path::new(which_daemon::DIRECTORY), which_daemon::PREFIX);
+            let found = sockets(
+                Path::new(coordinatool_cli_common::daemons::DIRECTORY),
+                coordinatool_cli_common::daemons::PREFIX,
+            );
             return found.into_iter().map(|socket| socket.fsname).collect();
         }
         Kind::Mover => soon(movers(given)),

@@ -3,13 +3,13 @@
 use std::path::Path;
 use std::time::Duration;
 
+use coordinatool_cli_common::api::{Api, segment};
+use coordinatool_cli_common::text::one_line;
+use coordinatool_hsm_core::ops::{FidText, FileReport};
 use lustreapi_sys::Fid;
 
-use crate::client::api::{Api, segment};
-use crate::client::hsm::options::Place;
-use crate::client::hsm::{render, which_daemon};
-use crate::client::text::one_line;
-use crate::ops::{FidText, FileReport};
+use crate::hsm::options::Place;
+use crate::hsm::{render, which_daemon};
 
 /// It is asked for a word of explanation: nobody waits for that.
 const PATIENCE: Duration = Duration::from_secs(2);

@@ -14,25 +14,21 @@ mod request;
 mod select;
 mod wait;
 
-#[doc(hidden)]
-pub use operation as aim;
-
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use coordinatool_cli_common::console::{complain, print};
+use coordinatool_cli_common::text::{count, size, span};
+use coordinatool_lustre::file::{Mounts, most_files};
 use lustreapi_sys::Fid;
 use serde::Serialize;
 
 use self::operation::Aim;
 use self::options::{Files, Patience};
 use self::progress::Amount;
-use super::console::{complain, print};
 use super::hsm::options::{Command, Options, Place};
-use super::hsm::render::count;
 use super::hsm::{Outcome, Run, Stop, print_json};
-use super::text::{size, span};
-use crate::lustre::file::{Mounts, most_files};
 
 /// So many questions are under way at the same time: what takes time is the way to the servers.
 const AT_ONCE: usize = 8;

@@ -1,12 +1,12 @@
 //! What can be asked for files, and when it is so.
 
+use coordinatool_lustre::file::HsmFile;
 use lustreapi_sys::abi::{
     HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_LOST, HS_NOARCHIVE, HS_NORELEASE, HS_RELEASED, HUA_ARCHIVE,
     HUA_RELEASE, HUA_REMOVE, HUA_RESTORE,
 };
 
-use crate::client::hsm::render;
-use crate::lustre::file::HsmFile;
+use crate::hsm::render;
 
 /// What is wanted of files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]

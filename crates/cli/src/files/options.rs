@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use coordinatool_cli_common::text::duration;
 use lustreapi_sys::Fid;
 
 use super::operation::Aim;
-use crate::client::hsm::options::{MoverOptions, Plain};
-use crate::client::text::duration;
+use crate::hsm::options::{MoverOptions, Plain};
 
 /// What help calls the options by which files are chosen.
 const FILES: &str = "Which files";
@@ -112,7 +112,7 @@ impl ReleaseOptions {
         if mover.parse::<Fid>().is_ok() {
             return None;
         }
-        let is_file = || crate::lustre::file::look(Path::new(mover)).is_ok();
+        let is_file = || coordinatool_lustre::file::look(Path::new(mover)).is_ok();
         let is_mover = from_file.is_empty() && !recursive && !is_file();
         is_mover.then(|| MoverOptions { mover: mover.to_owned(), plain: self.plain })
     }

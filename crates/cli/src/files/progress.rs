@@ -3,10 +3,10 @@
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
+use coordinatool_cli_common::table::columns;
+use coordinatool_cli_common::text::{count, size, span};
+
 use super::operation::Aim;
-use crate::client::hsm::render::count;
-use crate::client::table::columns;
-use crate::client::text::{size, span};
 
 /// What is done of what was asked for.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -2,13 +2,13 @@
 
 use std::io;
 
+use coordinatool_lustre::file::{Mounts, mark_dirty, text};
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::EXTENT_EOF;
 use lustreapi_sys::request::UserRequest;
 
 use super::operation::Aim;
 use super::{Job, Pending, Report, at_once};
-use crate::lustre::file::{Mounts, mark_dirty, text};
 
 /// Why a file has no request.
 #[derive(Debug)]

@@ -4,17 +4,19 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
 
+use coordinatool_cli_common::console::complain;
+use coordinatool_lustre::file;
+use coordinatool_lustre::file::{HsmFile, LookError, Mounts};
+use coordinatool_lustre::path::by_fid_directory;
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
 
-use super::list::{self, Entry, Named};
+use super::list::{Entry, Named};
 use super::operation::Aim;
 use super::options::Files;
 use super::{Job, Pending, Report, at_once, shown};
-use crate::client::console::complain;
-use crate::client::hsm::Stop;
-use crate::lustre::file::{self, HsmFile, LookError, Mounts};
-use crate::lustre::path::by_fid_directory;
+use crate::files::list;
+use crate::hsm::Stop;
 
 /// Sorts files into those that need a request, those that do not, and those that cannot have one.
 struct Selection<'a> {

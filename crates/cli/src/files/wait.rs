@@ -5,13 +5,15 @@
 
 use std::time::{Duration, Instant};
 
+use coordinatool_lustre::file;
+use coordinatool_lustre::file::{HsmFile, LookError, Mounts};
 use lustreapi_sys::abi::HS_DIRTY;
 
 use super::operation::Aim;
 use super::options::Patience;
 use super::progress::{Amount, Progress};
-use super::{Job, Pending, Report, at_once, daemon};
-use crate::lustre::file::{self, HsmFile, LookError, Mounts};
+use super::{Job, Pending, Report, at_once};
+use crate::files::daemon;
 
 /// The shortest pause between two rounds.
 const SHORTEST: Duration = Duration::from_millis(250);

@@ -3,14 +3,16 @@
 use std::num::NonZeroU64;
 use std::time::Duration;
 
+use coordinatool_cli_common::api::{Api, ApiError};
+use coordinatool_cli_common::console::{complain, print};
+use coordinatool_cli_common::table::{columns, folded};
+use coordinatool_cli_common::text::{count, moment, one_line};
+use coordinatool_hsm_core::ops::{Event, EventKind, Select, Severity};
+
 use super::options::EventsOptions;
-use super::render::{count, errno};
+use super::render::errno;
 use super::selection::{file, query};
-use super::{Run, Stop, complain, print};
-use crate::client::api::{Api, ApiError};
-use crate::client::table::{columns, folded};
-use crate::client::text::{moment, one_line};
-use crate::ops::{Event, EventKind, Select, Severity};
+use super::{Run, Stop};
 
 /// What stands behind the time of an event is that far from the edge of a terminal.
 const INDENT: usize = 21;
@@ -103,8 +105,9 @@ pub async fn events(api: &Api, options: &EventsOptions) -> Run {
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_hsm_core::ops::Alert;
+
     use super::*;
-    use crate::ops::Alert;
 
     #[test]
     fn events_are_lines() {

@@ -3,15 +3,17 @@
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
+use coordinatool_cli_common::api::Api;
+use coordinatool_cli_common::console::print;
+use coordinatool_cli_common::table::{Table, columns, folded, screen};
+use coordinatool_cli_common::text::{one_line, span};
+use coordinatool_hsm_core::ops::{Counts, Load, Lock, OwnerLoad, Severity, Status, Top};
 use nix::unistd::{Gid, Group, Uid, User};
 use serde_json::Value;
 
 use super::options::{StatusOptions, TopOptions};
-use super::{Outcome, Run, Stop, print, print_json, render};
-use crate::client::api::Api;
-use crate::client::table::{Table, columns, folded, screen};
-use crate::client::text::{one_line, span};
-use crate::ops::{Counts, Load, Lock, OwnerLoad, Severity, Status, Top};
+use super::{Outcome, Run, Stop, print_json};
+use crate::hsm::render;
 
 /// How often a watched status is shown anew.
 const WATCH: Duration = Duration::from_secs(2);
@@ -189,15 +191,17 @@ fn table<'a>(
 
 /// Requests by MDT, action and state.
 fn mdts(top: &Top, columns: usize, out: &mut String) {
-    let states: Vec<String> = crate::ops::STATES.iter().map(|state| state.to_uppercase()).collect();
+    let states: Vec<String> =
+        coordinatool_hsm_core::ops::STATES.iter().map(|state| state.to_uppercase()).collect();
     let first = ["MDT", "ACTION", "STILL THERE"];
     let header: Vec<&str> = first.into_iter().chain(states.iter().map(String::as_str)).collect();
     let mut table = Table::new(&header);
     let some = |count: u64| if count > 0 { count.to_string() } else { String::new() };
     for load in &top.mdts {
         let mdt = load.mdt.map_or_else(|| "unknown".to_owned(), |mdt| format!("MDT{mdt:04x}"));
-        let states =
-            crate::ops::STATES.iter().map(|state| some(load.states.get(*state).copied().unwrap_or(0)));
+        let states = coordinatool_hsm_core::ops::STATES
+            .iter()
+            .map(|state| some(load.states.get(*state).copied().unwrap_or(0)));
         table.row([mdt, one_line(&load.action), some(load.at_mdt)].into_iter().chain(states).collect());
     }
     if !table.is_empty() {
@@ -270,8 +274,9 @@ fn loads(top: &Top, columns: usize) -> String {
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_hsm_core::ops::{Alert, ClassLoad, MdtLoad};
+
     use super::*;
-    use crate::ops::{Alert, ClassLoad, MdtLoad};
 
     #[test]
     fn alerts_come_first() {
@@ -296,8 +301,12 @@ mod tests {
 
     #[test]
     fn counters_are_shown_where_something_was_counted() {
-        let counters =
-            crate::ops::Counters { keepalives: 7, requested_again: 1, shares: 2, ..Default::default() };
+        let counters = coordinatool_hsm_core::ops::Counters {
+            keepalives: 7,
+            requested_again: 1,
+            shares: 2,
+            ..Default::default()
+        };
         let text = overview(&Status { counters, ..Status::default() }, usize::MAX);
         let counts: Vec<&str> =
             text.lines().filter(|line| line.starts_with("so far") || line.starts_with("now")).collect();

@@ -15,24 +15,17 @@ pub mod room;
 pub mod selection;
 pub mod which_daemon;
 
-#[doc(hidden)]
-pub use orders as act;
-
-#[doc(hidden)]
-pub use render as words;
-
-#[doc(hidden)]
-pub use which_daemon as place;
-
 use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches};
+use coordinatool_cli_common::api::{Api, ApiError};
+use coordinatool_cli_common::console::{complain, print, run_async, usage};
+use coordinatool_cli_common::remote;
 
 use self::options::{Command, Options};
-use super::api::{Api, ApiError};
-use super::console::{complain, print, run_async, usage};
-use super::{complete, files, remote};
+use super::complete;
+use crate::files;
 
 /// How a subcommand ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -134,7 +127,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     if let Command::Restore(restore) = &mut options.command
         && restore.data.is_empty()
     {
-        crate::hsm::restore_ahead::EXPLICIT_HINT.clone_into(&mut restore.data);
+        coordinatool_hsm_core::restore_ahead::EXPLICIT_HINT.clone_into(&mut restore.data);
     }
     if let Some(outcome) = files::run(&options) {
         return ended(outcome);
@@ -234,7 +227,7 @@ mod tests {
     /// Every subcommand and option is in the manual page.
     #[test]
     fn the_manual_is_complete() {
-        let manual = include_str!("../../../docs/man/coordinatool-client.1").replace("\\-", "-");
+        let manual = include_str!("../../../../docs/man/coordinatool-client.1").replace("\\-", "-");
         for one in Options::command().get_subcommands() {
             assert!(manual.contains(one.get_name()), "{}", one.get_name());
             for long in one.get_arguments().filter_map(|argument| argument.get_long()) {

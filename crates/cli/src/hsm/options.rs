@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 
 use super::record::moment;
-use crate::client::files::options::{ArchiveOptions, AskOptions, ReleaseOptions, WaitOptions};
+use crate::files::options::{ArchiveOptions, AskOptions, ReleaseOptions, WaitOptions};
 
 /// What help calls the options by which a daemon is chosen.
 const DAEMON: &str = "Which daemon";
@@ -18,14 +18,14 @@ const RECORD: &str = "From the daemon's record, which goes back for months";
 
 /// Show, explain and steer the requests of a coordinatool daemon.
 #[derive(Debug, Parser)]
-#[command(name = "coordinatool-client", version = crate::VERSION, max_term_width = 110, disable_help_subcommand = true)]
+#[command(name = "coordinatool-client", version = coordinatool_base::VERSION, max_term_width = 110, disable_help_subcommand = true)]
 pub struct Options {
     /// Where the daemon is.
     #[command(flatten)]
     pub place: Place,
     /// Or on another host.
     #[command(flatten)]
-    pub remote: crate::client::remote::RemoteOptions,
+    pub remote: coordinatool_cli_common::remote::RemoteOptions,
     /// What to do.
     #[command(subcommand)]
     pub command: Command,
@@ -210,7 +210,7 @@ pub struct RoomOptions {
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     pub most: u64,
     /// No more than are done in this time at the present pace: 30m, 2h
-    #[arg(long, value_name = "TIME", value_parser = crate::client::text::duration)]
+    #[arg(long, value_name = "TIME", value_parser = coordinatool_cli_common::text::duration)]
     pub within: Option<Duration>,
     /// How to show it.
     #[command(flatten)]
@@ -224,7 +224,7 @@ pub struct TopOptions {
     #[arg(long)]
     pub once: bool,
     /// How often, on a terminal: 2s, 1m
-    #[arg(short, long, value_name = "TIME", value_parser = crate::client::text::duration, default_value = "2s")]
+    #[arg(short, long, value_name = "TIME", value_parser = coordinatool_cli_common::text::duration, default_value = "2s")]
     pub interval: Duration,
     /// At most so many tags, and so many owners (users, groups, projects, jobs, as `fair_share` has it)
     #[arg(long, value_name = "N", default_value_t = 10)]
@@ -290,7 +290,7 @@ pub struct RequestsOptions {
     #[command(flatten)]
     pub which: Selection,
     /// Only in this state
-    #[arg(long, value_name = "STATE", value_parser = crate::ops::STATES)]
+    #[arg(long, value_name = "STATE", value_parser = coordinatool_hsm_core::ops::STATES)]
     pub state: Option<String>,
     /// At most so many
     #[arg(short = 'n', long, value_name = "N")]

@@ -3,18 +3,19 @@
 use std::io::{self, BufRead, IsTerminal};
 use std::time::Duration;
 
+use coordinatool_cli_common::api::{Api, ApiError, segment};
+use coordinatool_cli_common::console::{complain, print};
+use coordinatool_cli_common::table::columns;
+use coordinatool_cli_common::text::{count, now};
+use coordinatool_hsm_core::ops::{CancelReport, DeadLetter, Mover, Select};
 use serde_json::{Value, json};
 
 use super::options::{
     CancelOptions, LettersOptions, LimitOptions, MoverOptions, ResumeOptions, RetryOptions,
 };
-use super::render::{self, count};
 use super::selection::query;
-use super::{Outcome, Run, Stop, complain, print, print_json, read_answer};
-use crate::client::api::{Api, ApiError, segment};
-use crate::client::table::columns;
-use crate::client::text::now;
-use crate::ops::{CancelReport, DeadLetter, Mover, Select};
+use super::{Outcome, Run, Stop, print_json, read_answer};
+use crate::hsm::render;
 
 /// How long an order may take: millions of requests are gone through in slices.
 const LONG: Duration = Duration::from_secs(1800);

@@ -1,15 +1,17 @@
 //! `explain`, `history`, `requests`, `movers`, `dead-letters`.
 
+use coordinatool_cli_common::api::{Api, ApiError, segment};
+use coordinatool_cli_common::console::print;
+use coordinatool_cli_common::table::{columns, page};
+use coordinatool_cli_common::text::now;
+use coordinatool_hsm_core::ops::{DeadLetter, Ended, FileReport, Mover, Request, Status};
 use serde_json::Value;
 
 use super::options::{ExplainOptions, HistoryOptions, Plain, RequestsOptions};
 use super::record::USUAL;
 use super::selection::{file, query};
-use super::{Outcome, Run, Stop, print, print_json, render};
-use crate::client::api::{Api, ApiError, segment};
-use crate::client::table::{columns, page};
-use crate::client::text::now;
-use crate::ops::{DeadLetter, Ended, FileReport, Mover, Request, Status};
+use super::{Outcome, Run, Stop, print_json};
+use crate::hsm::render;
 
 /// Says that there is nothing, unless nobody reads it as a text.
 fn nothing(json: bool, text: &str) -> Outcome {
@@ -55,7 +57,7 @@ pub async fn history(api: &Api, options: &HistoryOptions) -> Run {
     add("mover", options.mover.clone());
     add("status", options.status.map(|status| status.to_string()));
     add("failed", options.failed.then(|| "true".to_owned()));
-    let path = format!("/api/v1/hsm/history{}", query(&crate::ops::Select::default(), &more));
+    let path = format!("/api/v1/hsm/history{}", query(&coordinatool_hsm_core::ops::Select::default(), &more));
     if options.plain.json {
         return list_as_json(api, &path).await;
     }

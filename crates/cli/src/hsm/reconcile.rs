@@ -4,17 +4,18 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+use coordinatool_cli_common::api::Api;
+use coordinatool_cli_common::console::print;
+use coordinatool_cli_common::text::{count, one_line};
+use coordinatool_hsm_core::ops::Select;
+use coordinatool_hsm_protocol::reconcile::Reconciled;
 use hyper::body::Bytes;
 use serde_json::Value;
 use tokio::sync::mpsc;
 
 use super::options::ReconcileOptions;
-use super::render::count;
 use super::selection::query;
-use super::{Outcome, Run, Stop, print, print_json, read_answer};
-use crate::client::api::Api;
-use crate::client::text::one_line;
-use crate::ops::{Reconciled, Select};
+use super::{Outcome, Run, Stop, print_json, read_answer};
 
 /// Bytes that are sent at a time.
 const PART: usize = 64 << 10;

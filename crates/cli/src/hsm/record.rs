@@ -1,4 +1,4 @@
-//! `history` of the record: what ended in months, read from the daemon's files ([`crate::ops::record`]).
+//! `history` of the record: what ended in months, read from the daemon's files ([`coordinatool_hsm_core::ops::record`]).
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -6,6 +6,11 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use coordinatool_cli_common::console::{complain, print};
+use coordinatool_cli_common::table::columns;
+use coordinatool_cli_common::text::{duration, now};
+use coordinatool_hsm_core::ops::record::{LOST, RecordFile, files};
+use coordinatool_hsm_core::ops::{Ended, FidText};
 use jiff::Timestamp;
 use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
@@ -13,11 +18,8 @@ use memchr::memmem::Finder;
 
 use super::options::{HistoryOptions, Place};
 use super::selection::{file, user};
-use super::{Outcome, Run, Stop, complain, print, render, which_daemon};
-use crate::client::table::columns;
-use crate::client::text::{duration, now};
-use crate::ops::record::{LOST, RecordFile, files};
-use crate::ops::{Ended, FidText};
+use super::{Outcome, Run, Stop};
+use crate::hsm::{render, which_daemon};
 
 /// Ended requests that are shown unless told.
 pub const USUAL: usize = 50;
@@ -233,9 +235,9 @@ fn show(found: &Found, directory: &Path, all: &[RecordFile], json: bool) {
         let last: Vec<Ended> = found.last.iter().rev().cloned().collect();
         print(&render::history(&last, columns()));
     }
-    let since = all
-        .first()
-        .map_or_else(String::new, |first| format!(", since {}", crate::client::text::moment(first.begun)));
+    let since = all.first().map_or_else(String::new, |first| {
+        format!(", since {}", coordinatool_cli_common::text::moment(first.begun))
+    });
     print(&format!("({} of {} recorded in {}{since})\n", found.last.len(), found.count, directory.display()));
 }
 

@@ -4,9 +4,10 @@
 
 use std::time::Duration;
 
-pub use crate::client::text::count;
-use crate::client::text::{Table, ago, moment, one_line, size, span};
-use crate::ops::{AtMdt, Attempt, Data, DeadLetter, Ended, Explanation, FileReport, History, Mover, Request};
+use coordinatool_cli_common::text::{Table, ago, count, moment, one_line, size, span};
+use coordinatool_hsm_core::ops::{
+    AtMdt, Attempt, Data, DeadLetter, Ended, Explanation, FileReport, History, Mover, Request,
+};
 
 /// Longest data in a table, in characters.
 const DATA: usize = 40;
@@ -343,8 +344,9 @@ pub fn letters(letters: &[DeadLetter], now: i64, columns: usize) -> String {
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_hsm_core::ops::{Position, Reason};
+
     use super::*;
-    use crate::ops::{Position, Reason};
 
     #[test]
     fn an_explanation_says_why_first() {

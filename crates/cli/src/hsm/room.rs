@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use coordinatool_cli_common::api::Api;
+use coordinatool_cli_common::console::{complain, print};
+use coordinatool_cli_common::text::{count, one_line, span};
+use coordinatool_hsm_core::ops::{Alert, Load, Mover, Severity, Status, Top};
 use serde::Serialize;
 
 use super::options::RoomOptions;
-use super::render::count;
-use super::{Outcome, Run, complain, print, print_json};
-use crate::client::api::Api;
-use crate::client::text::{one_line, span};
-use crate::ops::{Alert, Load, Mover, Severity, Status, Top};
+use super::{Outcome, Run, print_json};
 
 /// What an archive still takes.
 #[derive(Debug, PartialEq, Serialize)]
@@ -74,8 +74,9 @@ pub async fn room(api: &Api, options: &RoomOptions) -> Run {
     let top: Top = api.get("/api/v1/hsm/top?tags=0").await?;
     let status: Status = api.get("/api/v1/hsm/status").await?;
     let movers: Vec<Mover> = api.get("/api/v1/hsm/movers").await?;
-    let here =
-        |class: &&crate::ops::ClassLoad| class.action == "ARCHIVE" && class.archive_id == options.archive;
+    let here = |class: &&coordinatool_hsm_core::ops::ClassLoad| {
+        class.action == "ARCHIVE" && class.archive_id == options.archive
+    };
     let load = top.classes.iter().find(here).map(|class| class.load.clone()).unwrap_or_default();
     let room = Room::new(options, &load, &status.alerts, &movers);
     match options.plain.json {
@@ -92,7 +93,7 @@ pub async fn room(api: &Api, options: &RoomOptions) -> Run {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::hsm::options::Plain;
+    use crate::hsm::options::Plain;
 
     #[test]
     fn there_is_room_up_to_a_length_and_a_time() {

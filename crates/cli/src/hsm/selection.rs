@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
+use coordinatool_cli_common::api::segment;
+use coordinatool_hsm_core::ops::{FidText, Select};
+use coordinatool_lustre::path::fid_of;
+
 use super::Stop;
 use super::options::Selection;
-use crate::client::api::segment;
-use crate::lustre::path::fid_of;
-use crate::ops::{FidText, Select};
 
 /// The file that a word names: a FID, or a path in a mounted file system.
 ///

@@ -3,13 +3,13 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+use coordinatool_cli_common::daemons::{DIRECTORY, ENABLED, Only, PREFIX, list, only, sockets};
+use coordinatool_lustre::mount::mounted_name;
+
 use super::Stop;
 use super::options::Place;
-use crate::client::args::Options as ClientOptions;
-pub use crate::client::daemons::{DIRECTORY, PREFIX};
-use crate::client::daemons::{ENABLED, Only, list, only, sockets};
-use crate::client::settings::{Settings, Surroundings};
-use crate::lustre::mount::mounted_name;
+use crate::args::Options as ClientOptions;
+use crate::settings::{Settings, Surroundings};
 
 /// The daemon's socket: as told, by the configuration, that of the file system in which `files` are, or the only one there
 /// is.

@@ -5,13 +5,11 @@
 //! `unit_deserialize` in `src/core/unit.c`, `unit_create_cgroup` in `src/core/cgroup.c`, `cg_migrate_everywhere` and
 //! `cgroup_controller_table` in `src/basic/cgroup-util.c`).
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
+use coordinatool_ha_model::ids::OrderId;
 use rustix::process::{Pid, Signal, kill_process};
-
-use crate::ha::ids::OrderId;
 
 /// Deepest nesting of cgroups below an operation's that is looked at: agents may make some of their own.
 const DEPTH: usize = 16;

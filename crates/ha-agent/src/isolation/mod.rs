@@ -9,11 +9,12 @@ use std::ffi::OsString;
 use std::io;
 use std::path::Path;
 
+use coordinatool_ha_model::ids::OrderId;
+use coordinatool_ha_model::protocol;
+
 use self::scan::Scan;
 use self::strays::Strays;
 use super::main_processes::MainProcesses;
-use crate::ha::ids::OrderId;
-use crate::ha::protocol;
 
 /// The variable that names the order in the environment of its processes.
 pub const ORDER: &str = "COORDINATOOL_ORDER";

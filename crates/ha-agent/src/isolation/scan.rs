@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::fs;
 
+use coordinatool_ha_model::ids::OrderId;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 use super::{AGENT, ORDER};
-use crate::ha::ids::OrderId;
 
 /// Finds processes by their environment.
 #[derive(Debug, Clone)]

@@ -1,11 +1,13 @@
 //! Processes of a start, stop or job step that were moved out of its cgroup. The operation is not finished while one is alive.
 
+use coordinatool_ha_model::ids::OrderId;
 use nix::unistd::getsid;
 use rustix::process::Pid;
 
-use super::scan::{self, Scan};
-use crate::agent::main_processes::{self, MainProcess, MainProcesses};
-use crate::ha::ids::OrderId;
+use super::scan::Scan;
+use crate::isolation::scan;
+use crate::main_processes;
+use crate::main_processes::{MainProcess, MainProcesses};
 
 /// Finds such processes by the order in their environment.
 ///

@@ -1,4 +1,4 @@
-//! `coordinatool-agent process DIRECTORY ACTION`: the resource agent of [`crate::ha::process`], called as any other is.
+//! `coordinatool-agent process DIRECTORY ACTION`: the resource agent of [`coordinatool_ha_model::process`], called as any other is.
 //!
 //! DIRECTORY is of this boot. `NAME.started` is there from a start to the stop, and says what is wrong, if anything is.
 //! `NAME.pid` is locked by the [`supervisor`] of a process that runs in the background.
@@ -14,9 +14,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
-use crate::ha::ids::BootId;
-use crate::ha::process::{Check, Mode, Task, is_name};
-use crate::system::program::{self, Keep};
+use coordinatool_ha_model::ids::BootId;
+use coordinatool_ha_model::process::{Check, Mode, Task, is_name};
+use coordinatool_system::program;
+use coordinatool_system::program::Keep;
 
 /// The first argument.
 pub const ROLE: &str = "process";
@@ -130,7 +131,7 @@ impl Process<'_> {
     /// The reason of a failure is the last line that the command has written.
     fn test(&self, checks: &[Check], cleanup: &[String]) -> io::Result<(u8, String)> {
         fs::create_dir_all(&self.directory)?;
-        let runtime = crate::system::runtime()?;
+        let runtime = coordinatool_system::runtime()?;
         for Check { command, counts } in checks {
             if !counts {
                 self.command(command)?.status()?;

@@ -7,6 +7,9 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use coordinatool_ha_model::process::{GRACE, Mode, RespawnLimit};
+use coordinatool_system::clock::Clock;
+use coordinatool_system::service;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use rustix::process::{
@@ -14,9 +17,6 @@ use rustix::process::{
 };
 
 use super::{Process, ROLE};
-use crate::ha::process::{GRACE, Mode, RespawnLimit};
-use crate::system::clock::Clock;
-use crate::system::service;
 
 pub(super) const ACTION: &str = "supervise";
 /// How often it is looked whether processes have ended that got a signal.
@@ -57,7 +57,7 @@ pub(super) fn run(process: &Process<'_>, mode: Mode, line: &str) -> io::Result<(
     let mut held = File::create(process.file("pid"))?;
     flock(&held, FlockOperation::LockExclusive)?;
     write!(held, "{}", std::process::id())?;
-    crate::system::runtime()?.block_on(supervise(process, mode, line))
+    coordinatool_system::runtime()?.block_on(supervise(process, mode, line))
 }
 
 async fn supervise(process: &Process<'_>, mode: Mode, line: &str) -> io::Result<()> {

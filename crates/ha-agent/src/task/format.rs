@@ -1,12 +1,17 @@
-//! From a blank device to a registered target. What may be done is decided in [`crate::ha::file_system::format`].
+//! From a blank device to a registered target. What may be done is decided in [`coordinatool_ha_model::file_system::format`].
 
 use std::time::Duration;
 
+use coordinatool_ha_model::file_system::format;
+use coordinatool_ha_model::file_system::format::{
+    Condition, Content, Format, FormatIntent, INDEX_IN_USE, Stage,
+};
+
 use super::devices::Devices;
 use super::step::Step;
-use super::{Failure, Places, ask, format_intents, signature};
-use crate::agent::root::Root;
-use crate::ha::file_system::format::{self, Condition, Content, Format, FormatIntent, INDEX_IN_USE, Stage};
+use super::{Failure, Places, ask};
+use crate::root::Root;
+use crate::task::{format_intents, signature};
 
 /// What it takes to make a target.
 const PROGRAMS: [&str; 4] = ["blkid", "mkfs.lustre", "tunefs.lustre", "mount.lustre"];

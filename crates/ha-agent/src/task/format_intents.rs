@@ -5,12 +5,11 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use coordinatool_ha_model::file_system::format::FormatIntent;
+use coordinatool_ha_model::records;
+use coordinatool_system::files::read_whole;
+use coordinatool_system::records_file::RecordsFile;
 use serde::{Deserialize, Serialize};
-
-use crate::ha::file_system::format::FormatIntent;
-use crate::ha::records;
-use crate::system::files::read_whole;
-use crate::system::records_file::RecordsFile;
 
 const DIRECTORY: &str = "formats";
 const VERSION: u32 = 1;
@@ -63,15 +62,16 @@ pub(super) fn store(state: &Path, intent: FormatIntent) -> Result<(), String> {
 mod tests {
     use std::fs;
 
+    use coordinatool_ha_model::file_system::format::Stage;
+
     use super::*;
-    use crate::ha::file_system::format::Stage;
 
     #[test]
     fn intents_of_earlier_versions_are_read_and_damaged_ones_are_errors() {
         let state = tempfile::tempdir().unwrap();
         let (state, serial) = (state.path(), "5000c500a1b2c3d1");
         assert_eq!(load(state, serial), Ok(None));
-        let sample = include_bytes!("../../../tests/data/formats/agent-format-intent-1");
+        let sample = include_bytes!("../../../../tests/data/formats/agent-format-intent-1");
         let file = state.join("formats/45e8cd2ce9aec4493bb43f5d4e92f746");
         fs::create_dir(state.join("formats")).unwrap();
         fs::write(&file, sample).unwrap();

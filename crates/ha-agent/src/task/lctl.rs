@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use coordinatool_ha_model::file_system::llog;
+use coordinatool_ha_model::jobs::task::Printed;
+
 use super::step::Step;
 use super::{Failure, ask, ask_for_up_to};
-use crate::agent::root::Root;
-use crate::ha::file_system::llog;
-use crate::ha::jobs::task::Printed;
+use crate::root::Root;
 
 /// Its subcommands that change nothing (`cmdlist` in `lustre/utils/lctl.c`).
 const READING: [&str; 9] = [

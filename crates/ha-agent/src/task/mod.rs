@@ -1,4 +1,4 @@
-//! `coordinatool-agent task ROOT STATE PLUGINS ORDER ACTION`: the resource agent of [`crate::ha::jobs::task`].
+//! `coordinatool-agent task ROOT STATE PLUGINS ORDER ACTION`: the resource agent of [`coordinatool_ha_model::jobs::task`].
 //!
 //! It gets its parameters on standard input, since they may hold secrets, and answers a query on standard output.
 
@@ -22,6 +22,11 @@ use std::path::PathBuf;
 use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
+use coordinatool_ha_model::ids::OrderId;
+use coordinatool_ha_model::jobs::task::{Change, MAX_ANSWER, Printed, Query, SECRETS, TASK};
+use coordinatool_ha_model::protocol::{Action, Operation};
+use coordinatool_system::program;
+use coordinatool_system::program::Keep;
 use rustix::fs::{MemfdFlags, memfd_create};
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -30,10 +35,6 @@ use tokio::process::Command;
 pub(super) use self::offline::has_left_mounted;
 use self::step::Step;
 use super::root::Root;
-use crate::ha::ids::OrderId;
-use crate::ha::jobs::task::{Change, MAX_ANSWER, Printed, Query, SECRETS, TASK};
-use crate::ha::protocol::{Action, Operation};
-use crate::system::program::{self, Keep};
 
 /// The first argument.
 pub(super) const ROLE: &str = "task";
@@ -119,7 +120,7 @@ fn act(arguments: &[OsString]) -> Result<(), Failure> {
     let secrets = parameters.get(SECRETS).map_or(Ok(BTreeMap::new()), |text| serde_json::from_str(text));
     let secrets = secrets.map_err(|_| "its secrets are not names with texts".to_owned())?;
     let task = parameters.get(TASK).ok_or_else(wrong)?;
-    let runtime = crate::system::runtime().map_err(|error| error.to_string())?;
+    let runtime = coordinatool_system::runtime().map_err(|error| error.to_string())?;
     match action.to_str() {
         Some("query") => Ok(print(&runtime.block_on(answer(&places, parse(task)?))?)?),
         Some("change") => {

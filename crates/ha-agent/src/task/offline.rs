@@ -5,13 +5,14 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use coordinatool_ha_model::file_system::device::DeviceName;
+use coordinatool_ha_model::jobs::task::OfflineWork;
 use rustix::fs::{FlockOperation, flock};
 
 use super::devices::Devices;
 use super::step::Step;
-use super::{Failure, Places, format_intents, signature};
-use crate::ha::file_system::device::DeviceName;
-use crate::ha::jobs::task::OfflineWork;
+use super::{Failure, Places};
+use crate::task::{format_intents, signature};
 
 /// In the state directory: where steps mount.
 const MOUNTS: &str = "mounts";
@@ -64,7 +65,7 @@ async fn check(step: &Step<'_>, path: &str, repair: bool) -> Result<(), Failure>
 }
 
 /// Whether a step that is over has left something mounted there. Blocks.
-pub(in crate::agent) fn has_left_mounted(places: &Places, point: &str) -> bool {
+pub(crate) fn has_left_mounted(places: &Places, point: &str) -> bool {
     Path::new(point).starts_with(places.state.join(MOUNTS))
         && lock(places, FlockOperation::NonBlockingLockExclusive).is_ok()
 }

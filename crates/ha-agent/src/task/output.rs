@@ -5,8 +5,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use crate::ha::ids::OrderId;
-use crate::system::files::read_up_to;
+use coordinatool_ha_model::ids::OrderId;
+use coordinatool_system::files::read_up_to;
 
 const DIRECTORY: &str = "output";
 /// So many of the last bytes are told: as JSON they fit into an answer, whatever they are. A file holds up to twice as many.
@@ -88,9 +88,10 @@ pub(super) fn read(state: &Path, order: OrderId) -> Result<String, String> {
 mod tests {
     use std::time::{Duration, SystemTime};
 
+    use coordinatool_ha_model::ids::{Epoch, ManagerRun};
+    use coordinatool_ha_model::jobs::task::MAX_ANSWER;
+
     use super::*;
-    use crate::ha::ids::{Epoch, ManagerRun};
-    use crate::ha::jobs::task::MAX_ANSWER;
 
     fn order(number: u64) -> OrderId {
         OrderId { epoch: Epoch(1), run: ManagerRun(1), number }

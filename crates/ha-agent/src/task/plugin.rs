@@ -3,15 +3,16 @@
 use std::path::Path;
 use std::time::Duration;
 
+use coordinatool_ha_model::jobs::task::PluginAction;
+use coordinatool_system::plugin::{check_permissions, is_plugin, not_started};
+use coordinatool_system::program;
+use coordinatool_system::program::{Keep, RunError};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
 use super::Failure;
 use super::step::Step;
-use crate::ha::jobs::task::PluginAction;
-use crate::system::plugin::{check_permissions, is_plugin, not_started};
-use crate::system::program::{self, Keep, RunError};
 
 /// Time for a plan: less than a query has, so that the error says who did not answer.
 const PATIENCE: Duration = Duration::from_secs(25);
@@ -74,7 +75,7 @@ fn request(kind: &str, action: &PluginAction) -> Value {
     json!({
         "version": 1,
         "action": kind,
-        "host": crate::system::hostname(),
+        "host": coordinatool_system::hostname(),
         "change": action.action,
         "component": action.component,
         "arguments": action.arguments,

@@ -6,12 +6,12 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
+use coordinatool_ha_model::file_system::device::Signature;
+use coordinatool_system::block::text;
 use rustix::fs::{Advice, fadvise};
 
 use super::ask;
-use crate::agent::root::Root;
-use crate::ha::file_system::device::Signature;
-use crate::system::block::text;
+use crate::root::Root;
 
 /// Time for `blkid`.
 const PATIENCE: Duration = Duration::from_secs(10);

@@ -4,12 +4,13 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coordinatool_ha_model::ids::OrderId;
+use coordinatool_system::program;
+use coordinatool_system::program::{Keep, Output, RunError, Running, Sink};
 use tokio::process::Command;
 
 use super::output::OutputFile;
 use super::{Failure, Places, exit_code};
-use crate::ha::ids::OrderId;
-use crate::system::program::{self, Keep, Output, RunError, Running, Sink};
 
 /// Time for the rest of its output once a program has ended: what it has left behind may keep that open.
 const STRAGGLERS: Duration = Duration::from_secs(1);

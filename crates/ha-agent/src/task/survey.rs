@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_ha_model::file_system::device::{Device, Survey};
 use tokio::sync::Semaphore;
 
+use super::ask;
 use super::devices::Devices;
-use super::{ask, signature};
-use crate::agent::root::Root;
-use crate::ha::file_system::device::{Device, Survey};
+use crate::root::Root;
+use crate::task::signature;
 
 /// So many devices are read at once.
 const AT_ONCE: usize = 16;

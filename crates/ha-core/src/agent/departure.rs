@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::ids::LinkId;
+use coordinatool_ha_model::protocol::{FromAgent, SAYS_GOODBYE};
+
 use super::event::Effect;
 use super::machine::Agent;
-use crate::ha::ids::LinkId;
-use crate::ha::protocol::{FromAgent, SAYS_GOODBYE};
-use crate::time::{Mono, Now};
 
 /// How long it waits for a manager: a shutdown is not held up by one that is away.
 const ALONE: Duration = Duration::from_secs(5);

@@ -1,10 +1,9 @@
 //! What happens to an agent, and what it wants done.
 
+use coordinatool_ha_model::ids::{AgentRun, BootId, Epoch, HostId, LinkId, ManagerId, ManagerRun, OrderId};
+use coordinatool_ha_model::ocf::Outcome;
+use coordinatool_ha_model::protocol::{FromAgent, Isolation, Operation, ToAgent};
 use serde::{Deserialize, Serialize};
-
-use crate::ha::ids::{AgentRun, BootId, Epoch, HostId, LinkId, ManagerId, ManagerRun, OrderId};
-use crate::ha::ocf::Outcome;
-use crate::ha::protocol::{FromAgent, Isolation, Operation, ToAgent};
 
 /// What an agent knows of itself when it starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,15 +57,15 @@ pub enum Event {
         order: OrderId,
         /// How.
         outcome: Outcome,
-        /// See [`crate::ha::protocol::Finished::reason`].
+        /// See [`coordinatool_ha_model::protocol::Finished::reason`].
         reason: String,
         /// How long it took, in milliseconds.
         took_ms: u64,
         /// Whether other processes of it are left.
         left_behind: bool,
-        /// See [`crate::ha::protocol::Finished::advised_interval_ms`].
+        /// See [`coordinatool_ha_model::protocol::Finished::advised_interval_ms`].
         advised_interval_ms: Option<u64>,
-        /// See [`crate::ha::protocol::Finished::unique`].
+        /// See [`coordinatool_ha_model::protocol::Finished::unique`].
         unique: Vec<String>,
     },
     /// The last process of an operation is gone.
@@ -125,7 +124,7 @@ pub enum Effect {
         order: OrderId,
     },
     /// The hardware watchdog may be fed until then (monotonic): not fed any more, it resets the host.
-    FeedWatchdogUntil(crate::time::Mono),
+    FeedWatchdogUntil(coordinatool_base::time::Mono),
     /// Close the watchdog in an orderly way: no lease is wanted any more.
     ReleaseWatchdog,
     /// End: the machine goes down, and nobody needs this agent for that any more.
@@ -149,7 +148,7 @@ pub enum IntentRecord {
         run: ManagerRun,
         /// Of this cluster.
         cluster: String,
-        /// See [`crate::ha::protocol::ToAgent::SealWithBatch`].
+        /// See [`coordinatool_ha_model::protocol::ToAgent::SealWithBatch`].
         #[serde(default, skip_serializing_if = "Option::is_none")]
         batch: Option<u64>,
     },

@@ -2,13 +2,15 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::ids;
+use coordinatool_ha_model::ids::{Epoch, LinkId, ManagerId, ManagerRun, OrderId, ResourceId};
+use coordinatool_ha_model::protocol::ResourceSpec;
+
 use super::departure::Departure;
 use super::event::{Effect, Effects, Event, Identity, IntentRecord};
 use super::operations::Operation;
 use super::sessions::Session;
-use crate::ha::ids::{self, Epoch, LinkId, ManagerId, ManagerRun, OrderId, ResourceId};
-use crate::ha::protocol::ResourceSpec;
-use crate::time::{Mono, Now};
 
 /// Decides which orders are obeyed, and remembers what is unfinished.
 #[derive(Debug)]
@@ -26,7 +28,7 @@ pub struct Agent {
     /// The last start of everything that was started in this boot, or may have been, and was not stopped since.
     pub(super) unstopped: BTreeMap<ids::Identity, (OrderId, ResourceSpec)>,
     /// Results of starts and stops that no manager has confirmed to have. One for each resource at most.
-    pub(super) results: BTreeMap<ResourceId, crate::ha::protocol::Finished>,
+    pub(super) results: BTreeMap<ResourceId, coordinatool_ha_model::protocol::Finished>,
     /// What waits for the disk, in the order in which it was given to it.
     pub(super) storing: VecDeque<Storing>,
     pub(super) stored: u64,

@@ -2,15 +2,17 @@
 
 mod recovery;
 
+use coordinatool_base::time::Now;
+use coordinatool_ha_model::config::Resource;
+use coordinatool_ha_model::ids::{LinkId, OrderId, ResourceId};
+use coordinatool_ha_model::jobs::task;
+use coordinatool_ha_model::ocf::{Monitored, Outcome};
+use coordinatool_ha_model::process::owner;
+use coordinatool_ha_model::protocol;
+use coordinatool_ha_model::protocol::{Action, Finished, FromAgent, Order, Refusal, Unfinished};
+
 use super::event::{Effect, Intent, IntentRecord};
 use super::machine::{Agent, Storing};
-use crate::ha::config::Resource;
-use crate::ha::ids::{LinkId, OrderId, ResourceId};
-use crate::ha::jobs::task;
-use crate::ha::ocf::{Monitored, Outcome};
-use crate::ha::process::owner;
-use crate::ha::protocol::{self, Action, Finished, FromAgent, Order, Refusal, Unfinished};
-use crate::time::Now;
 
 /// Operations that may be under way at the same time.
 const MAX_OPERATIONS: usize = 256;

@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::ids::LinkId;
+use coordinatool_ha_model::protocol;
+use coordinatool_ha_model::protocol::{
+    Action, FromAgent, Hello, OLDEST_VERSION, RUNS_TASKS, Rejected, ToAgent, VERSION, Welcome,
+};
+
 use super::event::{Effect, IntentRecord};
 use super::machine::{Agent, Seal, Storing};
-use crate::ha::ids::LinkId;
-use crate::ha::protocol::{
-    self, Action, FromAgent, Hello, OLDEST_VERSION, RUNS_TASKS, Rejected, ToAgent, VERSION, Welcome,
-};
-use crate::time::{Mono, Now};
 
 /// A connection.
 #[derive(Debug, Default)]

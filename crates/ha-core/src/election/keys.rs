@@ -2,12 +2,12 @@
 
 use std::ops::Range;
 
+use coordinatool_ha_model::ids::{Epoch, ManagerRun};
+use coordinatool_ha_model::state::{Lineage, Position};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::etcd::{Answer, Condition};
-use crate::ha::ids::{Epoch, ManagerRun};
-use crate::ha::state::{Lineage, Position};
 
 pub(super) const REIGN: &str = "reign";
 pub(super) const HEAD: &str = "head";

@@ -4,16 +4,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use coordinatool_base::time::Mono;
+use coordinatool_ha_model::ids::LinkId;
+use coordinatool_ha_model::protocol::ToAgent;
+use coordinatool_ha_model::state::{Position, Record, State, log};
+use coordinatool_ha_model::status::ManagerStatus;
+
 use super::Output;
 use super::etcd::{Answer, Change, Condition, Error, Request, Transaction};
-use super::keys::{self, BASE, Base, HEAD, Head, LOG, MANAGERS, Member, REIGN};
+use super::keys::{BASE, Base, HEAD, Head, LOG, MANAGERS, Member, REIGN};
 use super::lease::Lease;
-use crate::ha::engine::{Effect, Released};
-use crate::ha::ids::LinkId;
-use crate::ha::protocol::ToAgent;
-use crate::ha::state::{Position, Record, State, log};
-use crate::ha::status::ManagerStatus;
-use crate::time::Mono;
+use crate::election::keys;
+use crate::engine::{Effect, Released};
 
 /// The most bytes of a batch, or of a part of a snapshot. etcd takes 1.5 MiB (`--max-request-bytes`).
 const VALUE: usize = 512 << 10;

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use coordinatool_base::time::Mono;
+use coordinatool_ha_model::ids::ManagerRun;
+
 use super::etcd::Request;
-use crate::ha::ids::ManagerRun;
-use crate::time::Mono;
 
 /// What a process that ends asks for, so that nobody waits for its lease.
 pub fn resign(run: ManagerRun) -> Request {

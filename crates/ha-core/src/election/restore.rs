@@ -1,7 +1,8 @@
 //! The state that a new leader begins with: etcd's, unless its own copy knows more.
 
+use coordinatool_ha_model::state::{Record, State, log};
+
 use super::LocalCopy;
-use crate::ha::state::{Record, State, log};
 
 /// Joins what etcd holds ([`super::Output::Elected`]) and the local copy of the manager on `host`.
 ///

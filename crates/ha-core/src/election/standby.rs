@@ -3,14 +3,15 @@
 
 use std::time::Duration;
 
+use coordinatool_base::time::Mono;
+use coordinatool_ha_model::ids::Epoch;
+use coordinatool_ha_model::state::{Lineage, Position, State};
+
 use super::etcd::{Answer, Change, Error, Request, Transaction};
-use super::keys::{self, BASE, Base, HEAD, Head, Member, REIGN, Reign};
+use super::keys::{BASE, Base, HEAD, Head, Member, REIGN, Reign};
 use super::lease::Lease;
 use super::{Leader, Output};
-use crate::ha::ids::Epoch;
-use crate::ha::state::Lineage;
-use crate::ha::state::{Position, State};
-use crate::time::Mono;
+use crate::election::keys;
 
 /// What a manager's own file holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]

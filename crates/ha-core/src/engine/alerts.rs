@@ -1,13 +1,14 @@
 //! What needs an operator: derived from what is, so an alert is there exactly as long as its cause.
 
+use coordinatool_base::time::Now;
+use coordinatool_ha_model::config::FenceAttempts;
+use coordinatool_ha_model::ids::{GroupId, HostId};
+use coordinatool_ha_model::protocol::Isolation;
+use coordinatool_ha_model::status::{Alert, HostState, Phase, Severity};
+
 use super::event::LostState;
 use super::hosts::MustFence;
 use super::machine::Engine;
-use crate::ha::config::FenceAttempts;
-use crate::ha::ids::{GroupId, HostId};
-use crate::ha::protocol::Isolation;
-use crate::ha::status::{Alert, HostState, Phase, Severity};
-use crate::time::Now;
 
 impl Engine {
     pub(super) fn alerts(&self, now: Now) -> Vec<Alert> {

@@ -3,15 +3,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use coordinatool_base::time::Now;
+use coordinatool_ha_model::config::Resource;
+use coordinatool_ha_model::ids::{HostId, Identity, ResourceId, StorageName};
+use coordinatool_ha_model::protocol::{Action, ResourceSpec};
+use coordinatool_ha_model::state::Record;
+use coordinatool_ha_model::state::record::CandidateHost;
+
 use super::hosts::HostEntry;
 use super::knowledge::{Known, Subject, SubjectId};
 use super::machine::Engine;
-use crate::ha::config::Resource;
-use crate::ha::ids::{HostId, Identity, ResourceId, StorageName};
-use crate::ha::protocol::{Action, ResourceSpec};
-use crate::ha::state::Record;
-use crate::ha::state::record::CandidateHost;
-use crate::time::Now;
 
 impl Engine {
     /// Brings hosts, subjects and candidates in line with the configuration and the state. What is known stays known.

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_ha_model::ids::{HostId, Identity};
+use coordinatool_ha_model::protocol::Action;
+use coordinatool_ha_model::state::Record;
+use coordinatool_ha_model::status::Phase;
+
 use super::hosts::Stage;
 use super::knowledge::SubjectId;
 use super::machine::Engine;
-use crate::ha::ids::{HostId, Identity};
-use crate::ha::protocol::Action;
-use crate::ha::state::Record;
-use crate::ha::status::Phase;
 
 impl Engine {
     /// Checks the engine's own invariants. A failure is a bug of the engine, never of what it is told.
@@ -121,7 +122,7 @@ impl Engine {
     /// # Panics
     ///
     /// When they differ.
-    pub fn check_records(&self, stored: &mut crate::ha::state::State, records: &[Record]) {
+    pub fn check_records(&self, stored: &mut coordinatool_ha_model::state::State, records: &[Record]) {
         records.iter().for_each(|record| stored.apply(record));
         assert_eq!(*stored, self.state, "the engine's state differs from its records");
     }

@@ -3,12 +3,13 @@
 
 use std::time::Duration;
 
+use coordinatool_base::time::{Now, Wall};
+use coordinatool_ha_model::config::FenceAttempts;
+use coordinatool_ha_model::ocf::Recovery;
+use coordinatool_ha_model::state::Record;
+
 use super::machine::Engine;
 use super::timers::Timer;
-use crate::ha::config::FenceAttempts;
-use crate::ha::ocf::Recovery;
-use crate::ha::state::Record;
-use crate::time::{Now, Wall};
 
 /// How often the time is recorded while something waits for it: a successor waits at most so much too long.
 const RECORDED_EVERY: Duration = Duration::from_secs(60);

@@ -2,14 +2,15 @@
 //!
 //! It is a preference only. What fails on all hosts alike, as a switch or the peer that is pinged, stops and moves nothing.
 
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::ids::{GroupId, HostId};
+use coordinatool_ha_model::status::Phase;
+
 use super::machine::Engine;
 use super::placement::Obstacle;
 use super::steps::Pass;
 use super::timers::Timer;
-use crate::ha::config::Group;
-use crate::ha::ids::{GroupId, HostId};
-use crate::ha::status::Phase;
-use crate::time::{Mono, Now};
 
 impl Engine {
     /// Whether a group is an instance of a clone.

@@ -1,10 +1,11 @@
 //! `apart_from` and `together_with`: both must hold for a start. What runs is moved for them, but never stopped.
 
+use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::ids::{GroupId, HostId};
+
 use super::knowledge::{Known, KnownState};
 use super::machine::Engine;
 use super::placement::Obstacle;
-use crate::ha::config::Group;
-use crate::ha::ids::{GroupId, HostId};
 
 impl Engine {
     fn location_of(&self, group: &GroupId) -> Option<HostId> {

@@ -3,12 +3,13 @@
 
 use std::time::Duration;
 
+use coordinatool_base::commit::Gate;
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::protocol::ToAgent;
+use coordinatool_ha_model::state::Record;
+use coordinatool_ha_model::status::{Alert, Severity};
+
 use super::event::{Effect, Effects, Event, LATE};
-use crate::commit::Gate;
-use crate::ha::protocol::ToAgent;
-use crate::ha::state::Record;
-use crate::ha::status::{Alert, Severity};
-use crate::time::{Mono, Now};
 
 /// Holds the engine's effects back while the journal is written.
 #[derive(Debug, Default)]
@@ -160,17 +161,19 @@ fn after(waited: Duration, mut effect: Effect) -> Released {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use std::collections::BTreeMap;
     use std::sync::Arc;
 
-    use super::*;
-    use crate::ha::config::FenceDevice;
-    use crate::ha::fencing::DeviceAction;
-    use crate::ha::ids::{CallId, Epoch, LinkId, ManagerRun, OrderId};
-    use crate::ha::protocol::{self, Action, ResourceSpec};
+    use coordinatool_ha_model::config::FenceDevice;
+    use coordinatool_ha_model::fencing::DeviceAction;
+    use coordinatool_ha_model::ids::{CallId, Epoch, LinkId, ManagerRun, OrderId};
+    use coordinatool_ha_model::protocol;
+    use coordinatool_ha_model::protocol::{Action, ResourceSpec};
 
-    pub(crate) fn call(call: u64, timeout: u64) -> Effect {
+    use super::*;
+
+    fn call(call: u64, timeout: u64) -> Effect {
         let device = FenceDevice {
             name: "none".to_owned(),
             agent: "fence_none".to_owned(),
@@ -189,12 +192,12 @@ pub(crate) mod tests {
         }
     }
 
-    pub(crate) fn order(link: u64) -> Effect {
+    fn order(link: u64) -> Effect {
         let resource = ResourceSpec { id: "r".into(), kind: "a/b".into(), parameters: BTreeMap::new() };
         let order = protocol::Order {
             id: OrderId { epoch: Epoch(1), run: ManagerRun(1), number: 1 },
             boot: "b".into(),
-            agent: crate::ha::ids::AgentRun(1),
+            agent: coordinatool_ha_model::ids::AgentRun(1),
             heartbeat: 1,
             operation: protocol::Operation { resource, action: Action::Stop, timeout_ms: None },
         };

@@ -2,12 +2,13 @@
 //!
 //! The preview applies the new configuration to a scratch engine, so it identifies resources by the same code as the reload.
 
+use coordinatool_base::time::Now;
+use coordinatool_ha_model::config::{Config, Group};
+use coordinatool_ha_model::ids::{HostId, ResourceId};
+use coordinatool_ha_model::state::State;
+
 use super::event::{LostState, Start};
 use super::machine::Engine;
-use crate::ha::config::{Config, Group};
-use crate::ha::ids::{HostId, ResourceId};
-use crate::ha::state::State;
-use crate::time::Now;
 
 impl Engine {
     pub(super) fn consequences_of_reload(&self, now: Now, new: &Config) -> Vec<String> {

@@ -3,14 +3,15 @@
 
 use std::time::Duration;
 
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::protocol::ToAgent;
+
 use super::event::Effect;
 use super::knowledge::{Known, SubjectId};
 use super::machine::Engine;
 use super::timers::Timer;
-use crate::ha::config::Group;
-use crate::ha::ids::HostId;
-use crate::ha::protocol::ToAgent;
-use crate::time::{Mono, Now};
 
 /// A server that is being shut down, and falls silent without a word, is not powered off before this time.
 const SHUTDOWN: Duration = Duration::from_secs(120);

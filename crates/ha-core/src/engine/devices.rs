@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, same_machine};
+use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::state::Record;
+
 use super::event::Effect;
 use super::machine::{Caller, Engine};
 use super::monitors::{next_in_cycle, spread};
 use super::timers::Timer;
-use crate::ha::fencing::{DeviceAction, DeviceAnswer, same_machine};
-use crate::ha::ids::HostId;
-use crate::ha::state::Record;
-use crate::time::{Mono, Now};
 
 /// Which device of a host: its level, and its number in that.
 type Place = (usize, usize);

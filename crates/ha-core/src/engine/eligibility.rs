@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::ids::{GroupId, HostId, OrderId};
+use coordinatool_ha_model::process::Task;
+use coordinatool_ha_model::protocol::{Action, Operation, Refusal};
+
 use super::machine::Engine;
 use super::timers::Timer;
-use crate::ha::config::Group;
-use crate::ha::ids::{GroupId, HostId, OrderId};
-use crate::ha::process::Task;
-use crate::ha::protocol::{Action, Operation, Refusal};
-use crate::time::{Mono, Now};
 
 /// How long a test that was passed is good for a start; without an interval, also when one that failed is repeated.
 const VALID: Duration = Duration::from_secs(60);

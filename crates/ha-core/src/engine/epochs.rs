@@ -1,11 +1,12 @@
 //! Who leads: epochs, seals that others gave, and takeovers.
 
+use coordinatool_base::time::Now;
+use coordinatool_ha_model::ids::{Epoch, HostId};
+use coordinatool_ha_model::protocol::{Rejected, VERSION, Welcome};
+use coordinatool_ha_model::state::Record;
+
 use super::event::LostState;
 use super::machine::Engine;
-use crate::ha::ids::{Epoch, HostId};
-use crate::ha::protocol::{Rejected, VERSION, Welcome};
-use crate::ha::state::Record;
-use crate::time::Now;
 
 impl Engine {
     /// The agent has seen a higher epoch than ours. Whether it may be sealed all the same, with a higher one still.

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::ha::command::{Accepted, Denied, Request};
-use crate::ha::config::{Config, FenceDevice};
-use crate::ha::fencing::{DeviceAction, DeviceAnswer};
-use crate::ha::ids::{CallId, HostId, LinkId, ManagerId, ManagerRun, ReplyToken};
-use crate::ha::jobs::task::Query;
-use crate::ha::protocol::{FromAgent, ToAgent};
-use crate::ha::state::{Record, State};
+use coordinatool_ha_model::command::{Accepted, Denied, Request};
+use coordinatool_ha_model::config::{Config, FenceDevice};
+use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
+use coordinatool_ha_model::ids::{CallId, HostId, LinkId, ManagerId, ManagerRun, ReplyToken};
+use coordinatool_ha_model::jobs::task::Query;
+use coordinatool_ha_model::protocol::{FromAgent, ToAgent};
+use coordinatool_ha_model::state::{Record, State};
 
 /// What a run of the manager starts with.
 #[derive(Debug, Clone)]

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_base::time::Now;
+use coordinatool_ha_model::ids::{GroupId, HostId};
+use coordinatool_ha_model::status::{Alert, Phase, Severity};
+
 use super::machine::Engine;
 use super::placement::Obstacle;
-use crate::ha::ids::{GroupId, HostId};
-use crate::ha::status::{Alert, Phase, Severity};
-use crate::time::Now;
 
 /// So many groups are named in one alert.
 const NAMED: usize = 8;

@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::ids::{HostId, ResourceId};
+use coordinatool_ha_model::ocf::{Outcome, Recovery};
+use coordinatool_ha_model::state::Record;
+use coordinatool_ha_model::status::Failure;
+
 use super::knowledge::SubjectId;
 use super::machine::Engine;
 use super::steps::Pass;
 use super::timers::Timer;
-use crate::ha::config::Group;
-use crate::ha::ids::{HostId, ResourceId};
-use crate::ha::ocf::{Outcome, Recovery};
-use crate::ha::state::Record;
-use crate::ha::status::Failure;
-use crate::time::{Mono, Now};
 
 impl Engine {
     /// A failure of a resource is noted.

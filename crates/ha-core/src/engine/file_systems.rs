@@ -1,10 +1,11 @@
 //! File systems as they are now.
 
+use coordinatool_ha_model::file_system::status::{FileSystemStatus, TargetState, TargetStatus};
+use coordinatool_ha_model::file_system::{FileSystem, Target};
+use coordinatool_ha_model::ids::{HostId, ResourceId};
+use coordinatool_ha_model::jobs::plan;
+
 use super::machine::Engine;
-use crate::ha::file_system::status::{FileSystemStatus, TargetState, TargetStatus};
-use crate::ha::file_system::{FileSystem, Target};
-use crate::ha::ids::{HostId, ResourceId};
-use crate::ha::jobs::plan;
 
 impl Engine {
     /// A file system, of the configuration in force or of one that was only read.

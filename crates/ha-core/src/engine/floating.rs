@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_base::time::Now;
+use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::ids::HostId;
+
 use super::knowledge::{Known, KnownState, SubjectId};
 use super::machine::Engine;
-use crate::ha::config::Group;
-use crate::ha::ids::HostId;
-use crate::time::Now;
 
 impl Engine {
     /// Its hosts, those with the fewest other groups first.

@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
+use coordinatool_base::time::Now;
+use coordinatool_ha_model::command::{Goal, Progress};
+use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::ids::{CommandId, GroupId, HostId, ResourceId};
+use coordinatool_ha_model::state::Record;
+use coordinatool_ha_model::state::record::GroupFlags;
+use coordinatool_ha_model::status::Phase;
+
 use super::fences::PowerKind;
 use super::machine::Engine;
 use super::timers::Timer;
-use crate::ha::command::{Goal, Progress};
-use crate::ha::config::Group;
-use crate::ha::ids::{CommandId, GroupId, HostId, ResourceId};
-use crate::ha::state::Record;
-use crate::ha::state::record::GroupFlags;
-use crate::ha::status::Phase;
-use crate::time::Now;
 
 impl Engine {
     /// Looks how far each command is.

@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
+use coordinatool_ha_model::status::Phase;
+use coordinatool_ha_model::storage;
+
 use super::knowledge::Known;
 use super::machine::Engine;
 use super::steps::Pass;
 use super::timers::Timer;
-use crate::ha::config::Group;
-use crate::ha::ids::{GroupId, HostId, ResourceId};
-use crate::ha::status::Phase;
-use crate::ha::storage;
-use crate::time::{Mono, Now};
 
 /// Where members of a group are for sure.
 #[derive(Debug, Clone, Copy)]

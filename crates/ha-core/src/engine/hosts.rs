@@ -3,15 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_base::time::{Mono, Now, Wall};
+use coordinatool_ha_model::config::Host;
+use coordinatool_ha_model::ids::{AgentRun, BootId, CommandId, HostId, LinkId};
+use coordinatool_ha_model::protocol::Isolation;
+use coordinatool_ha_model::status::HostState;
+
 use super::departures::Departure;
 use super::knowledge::SubjectId;
 use super::machine::Engine;
 use super::timers::Timer;
-use crate::ha::config::Host;
-use crate::ha::ids::{AgentRun, BootId, CommandId, HostId, LinkId};
-use crate::ha::protocol::Isolation;
-use crate::ha::status::HostState;
-use crate::time::{Mono, Now, Wall};
 
 /// How long a host that an earlier run of the manager knew may take to be reached by this one, before it counts as lost:
 /// both may have been started at the same time, and servers boot slowly.

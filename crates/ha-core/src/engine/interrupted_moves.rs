@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coordinatool_base::time::Now;
+use coordinatool_ha_model::ids::{GroupId, HostId};
+use coordinatool_ha_model::status::HostState;
+
 use super::machine::Engine;
-use crate::ha::ids::{GroupId, HostId};
-use crate::ha::status::HostState;
-use crate::time::Now;
 
 /// How long a manager that begins waits for a host that it has not seen.
 const NOT_SEEN: Duration = Duration::from_secs(60);

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::ha::ids::{HostId, Identity, OrderId, StorageName};
-use crate::ha::ocf::{Monitored, Recovery};
-use crate::ha::protocol::{Action, ResourceSpec};
-use crate::time::{Mono, Wall};
+use coordinatool_base::time::{Mono, Wall};
+use coordinatool_ha_model::ids::{HostId, Identity, OrderId, StorageName};
+use coordinatool_ha_model::ocf::{Monitored, Recovery};
+use coordinatool_ha_model::protocol::{Action, ResourceSpec};
 
 /// One definition of a resource. A resource whose parameters change is another subject; the old one is kept until it is
 /// proven stopped wherever it may be active.

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use coordinatool_base::time::Mono;
+use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::state::Record;
+use coordinatool_ha_model::state::record::Watchdog;
+
 use super::hosts::Stage;
 use super::machine::Engine;
-use crate::ha::ids::HostId;
-use crate::ha::state::Record;
-use crate::ha::state::record::Watchdog;
-use crate::time::Mono;
 
 impl Engine {
     /// How long an agent shall let its host live without an acknowledgement.

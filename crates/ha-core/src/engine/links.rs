@@ -2,15 +2,18 @@
 
 use std::time::Duration;
 
+use coordinatool_base::time::Now;
+use coordinatool_ha_model::ids::{HostId, LinkId};
+use coordinatool_ha_model::protocol::{
+    Action, FromAgent, Hello, Seal, ToAgent, Unfinished, VERSION, Welcome,
+};
+use coordinatool_ha_model::state::Record;
+
 use super::event::{ConnectError, Effect};
 use super::hosts::{AgentFacts, Stage};
 use super::machine::Engine;
 use super::monitors::spread;
 use super::timers::Timer;
-use crate::ha::ids::{HostId, LinkId};
-use crate::ha::protocol::{Action, FromAgent, Hello, Seal, ToAgent, Unfinished, VERSION, Welcome};
-use crate::ha::state::Record;
-use crate::time::Now;
 
 /// How long a connection may take to be made, at most.
 const CONNECT: Duration = Duration::from_secs(3);
@@ -213,7 +216,7 @@ impl Engine {
                     self.effect(Effect::Send { link, message: ToAgent::Acknowledge { number } });
                 }
                 let settled = self.hosts.get(&id).is_some_and(|host| {
-                    host.state == crate::ha::status::HostState::Connected
+                    host.state == coordinatool_ha_model::status::HostState::Connected
                         && self.timers.is_set(&Timer::Host(id.clone()))
                 });
                 if !settled {

@@ -2,6 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::command::Goal;
+use coordinatool_ha_model::config::Config;
+use coordinatool_ha_model::fencing::DeviceAnswer;
+use coordinatool_ha_model::ids::{
+    CallId, CommandId, Epoch, GroupId, HostId, Identity, LinkId, ManagerId, ManagerRun, OrderId, ResourceId,
+    StorageName,
+};
+use coordinatool_ha_model::state::{Event as HistoryEvent, Record, State};
 use rustc_hash::FxHashMap;
 
 use super::commands::Covered;
@@ -19,15 +28,6 @@ use super::queries::Asked;
 use super::service_nodes::ServiceNodesEntry;
 use super::succession::Succession;
 use super::timers::{Timer, Timers};
-use crate::ha::command::Goal;
-use crate::ha::config::Config;
-use crate::ha::fencing::DeviceAnswer;
-use crate::ha::ids::{
-    CallId, CommandId, Epoch, GroupId, HostId, Identity, LinkId, ManagerId, ManagerRun, OrderId, ResourceId,
-    StorageName,
-};
-use crate::ha::state::{Event as HistoryEvent, Record, State};
-use crate::time::{Mono, Now};
 
 /// Decides what is started, stopped, moved and fenced.
 #[derive(Debug)]

@@ -11,7 +11,7 @@ mod clock;
 mod clones;
 mod colocation;
 mod commands;
-pub(crate) mod commit_gate;
+pub mod commit_gate;
 mod consequences;
 mod departures;
 mod devices;

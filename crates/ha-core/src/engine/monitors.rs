@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
+use coordinatool_ha_model::protocol::{Action, Finished};
+use coordinatool_ha_model::status::Phase;
+
 use super::knowledge::{KnownState, SubjectId};
 use super::machine::Engine;
 use super::orders::Given;
 use super::timers::Timer;
-use crate::ha::ids::{GroupId, HostId, ResourceId};
-use crate::ha::protocol::{Action, Finished};
-use crate::ha::status::Phase;
-use crate::time::{Mono, Now};
 
 /// A managed resource that runs is looked for on its other hosts this many times less often.
 const ELSEWHERE: u32 = 6;

@@ -3,15 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::config::Resource;
+use coordinatool_ha_model::ids::{HostId, LinkId, OrderId};
+use coordinatool_ha_model::ocf::{Outcome, Recovery};
+use coordinatool_ha_model::protocol::{Action, Finished, Operation, Order, Refusal, ToAgent, Unfinished};
+
 use super::event::Effect;
 use super::knowledge::{Known, KnownState, RefusedStop, SubjectId};
 use super::machine::Engine;
 use super::timers::Timer;
-use crate::ha::config::Resource;
-use crate::ha::ids::{HostId, LinkId, OrderId};
-use crate::ha::ocf::{Outcome, Recovery};
-use crate::ha::protocol::{Action, Finished, Operation, Order, Refusal, ToAgent, Unfinished};
-use crate::time::{Mono, Now};
 
 /// How long an operation may take whose timeout only the meta-data on its host tell.
 const UNKNOWN_TIMEOUT: Duration = Duration::from_secs(600);

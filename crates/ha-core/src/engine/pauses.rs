@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
+use coordinatool_base::time::{Mono, Now};
+
 use super::machine::Engine;
-use crate::time::{Mono, Now};
 
 impl Engine {
     /// To be called before anything else is done with an event. Whether there was a pause.

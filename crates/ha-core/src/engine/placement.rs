@@ -2,11 +2,12 @@
 
 use std::fmt;
 
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
+use coordinatool_ha_model::status::HostState;
+
 use super::machine::Engine;
-use crate::ha::config::Group;
-use crate::ha::ids::{GroupId, HostId, ResourceId};
-use crate::ha::status::HostState;
-use crate::time::{Mono, Now};
 
 /// So many obstacles are told.
 pub(super) const NAMED: usize = 8;

@@ -4,12 +4,13 @@
 
 use std::time::Duration;
 
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::ids::ResourceId;
+use coordinatool_ha_model::status::Phase;
+
 use super::machine::Engine;
 use super::steps::Pass;
 use super::timers::Timer;
-use crate::ha::ids::ResourceId;
-use crate::ha::status::Phase;
-use crate::time::{Mono, Now};
 
 /// For so long after a predecessor went down others wait for it.
 const PATIENCE: Duration = Duration::from_secs(300);

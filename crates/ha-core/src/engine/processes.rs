@@ -1,12 +1,13 @@
 //! Processes that the configuration has no more, since their level, command or group has changed. Other resources go on
 //! running then; these are stopped, before anything else happens to their group.
 
+use coordinatool_base::time::Now;
+use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::process::group_of;
+use coordinatool_ha_model::protocol::Action;
+
 use super::knowledge::{KnownState, Subject, SubjectId};
 use super::machine::Engine;
-use crate::ha::ids::HostId;
-use crate::ha::process::group_of;
-use crate::ha::protocol::Action;
-use crate::time::Now;
 
 fn is_root(subject: &Subject) -> bool {
     group_of(&subject.spec) == Some(subject.spec.id.as_str())

@@ -4,13 +4,14 @@
 //! an off-proof. What is a candidate is kept by [`super::candidates`]; an order to start is given only by
 //! [`super::orders`], which asks here.
 
+use coordinatool_base::time::Mono;
+use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::storage;
+
 use super::hosts::HostEntry;
 use super::knowledge::{Known, Subject, SubjectId};
 use super::machine::Engine;
 use super::timers::Timer;
-use crate::ha::ids::HostId;
-use crate::ha::storage;
-use crate::time::Mono;
 
 /// What is missing for a start.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,15 +1,16 @@
 //! Questions to agents, which change nothing.
 
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::command::{Denied, DeniedKind};
+use coordinatool_ha_model::ids::{HostId, OrderId, ReplyToken};
+use coordinatool_ha_model::jobs::task::Query;
+use coordinatool_ha_model::ocf::Outcome;
+use coordinatool_ha_model::protocol::{Finished, Operation, RUNS_TASKS, Refusal};
+
 use super::event::Effect;
 use super::jobs::Topic;
 use super::machine::Engine;
 use super::service_nodes::Source;
-use crate::ha::command::{Denied, DeniedKind};
-use crate::ha::ids::{HostId, OrderId, ReplyToken};
-use crate::ha::jobs::task::Query;
-use crate::ha::ocf::Outcome;
-use crate::ha::protocol::{Finished, Operation, RUNS_TASKS, Refusal};
-use crate::time::{Mono, Now};
 
 /// A query without an answer.
 #[derive(Debug)]

@@ -1,11 +1,12 @@
 //! Another configuration takes effect.
 
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::config::{Config, FenceLevel};
+use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::protocol::Hello;
+
 use super::groups::GroupEntry;
 use super::machine::{Caller, Engine};
-use crate::ha::config::{Config, FenceLevel};
-use crate::ha::ids::HostId;
-use crate::ha::protocol::Hello;
-use crate::time::{Mono, Now};
 
 impl Engine {
     pub(super) fn reload(&mut self, now: Now, mut config: Config) {

@@ -7,12 +7,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_ha_model::config::Resource;
+use coordinatool_ha_model::ids::{HostId, StorageName};
+use coordinatool_ha_model::state::Record;
+use coordinatool_ha_model::state::record::StorageScopes;
+
 use super::knowledge::{Subject, SubjectId};
 use super::machine::Engine;
-use crate::ha::config::Resource;
-use crate::ha::ids::{HostId, StorageName};
-use crate::ha::state::Record;
-use crate::ha::state::record::StorageScopes;
 
 /// A definition that uses a storage name.
 struct User<'a> {

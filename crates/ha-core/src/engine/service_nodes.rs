@@ -1,4 +1,4 @@
-//! Keeps each target of a file system off hosts on which clients do not look for it ([`crate::ha::file_system::service_nodes`]).
+//! Keeps each target of a file system off hosts on which clients do not look for it ([`coordinatool_ha_model::file_system::service_nodes`]).
 //!
 //! The NIDs of targets are stored, because they are needed most when the MGS is down. The NIDs of hosts are read again by each run.
 
@@ -6,19 +6,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::file_system::device::Survey;
+use coordinatool_ha_model::file_system::service_nodes::ServiceNodes;
+use coordinatool_ha_model::file_system::{FileSystem, Role, llog};
+use coordinatool_ha_model::ids::{GroupId, HostId};
+use coordinatool_ha_model::jobs::task::{Change, OfflineWork, Printed, Query};
+use coordinatool_ha_model::state::Record;
+use coordinatool_ha_model::status::{Alert, Severity};
+
 use super::machine::Engine;
 use super::placement::{NAMED, Obstacle};
 use super::queries::Asker;
 use super::timers::Timer;
-use crate::ha::config::Group;
-use crate::ha::file_system::device::Survey;
-use crate::ha::file_system::service_nodes::ServiceNodes;
-use crate::ha::file_system::{FileSystem, Role, llog};
-use crate::ha::ids::{GroupId, HostId};
-use crate::ha::jobs::task::{Change, OfflineWork, Printed, Query};
-use crate::ha::state::Record;
-use crate::ha::status::{Alert, Severity};
-use crate::time::{Mono, Now};
 
 /// How often NIDs are read again. This notices changes that were made by hand; the start of a target triggers a reading at once.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
@@ -50,7 +51,7 @@ pub(super) struct ServiceNodesEntry {
 
 impl Engine {
     /// The NIDs of targets and hosts, as far as they were read.
-    pub(crate) fn service_nodes(&self) -> ServiceNodes {
+    pub fn service_nodes(&self) -> ServiceNodes {
         ServiceNodes {
             targets: self.state.service_nodes.clone(),
             hosts: self.service_nodes.host_nids.clone(),

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use super::knowledge::{Known, KnownState};
-use super::machine::Engine;
-use crate::ha::ids::{CommandId, HostId, ResourceId};
-use crate::ha::protocol::Action;
-use crate::ha::status::{
+use coordinatool_base::time::Now;
+use coordinatool_ha_model::ids::{CommandId, HostId, ResourceId};
+use coordinatool_ha_model::protocol::Action;
+use coordinatool_ha_model::status::{
     CommandStatus, GroupStatus, HostStatus, InitStatus, PowerStatus, ResourceStatus, Seen, SeenState, Status,
 };
-use crate::time::Now;
+
+use super::knowledge::{Known, KnownState};
+use super::machine::Engine;
 
 impl Engine {
     /// Everything as it is now.
@@ -112,7 +113,7 @@ impl Engine {
         ))
     }
 
-    fn group_status(&self, now: Now, group: &crate::ha::config::Group) -> GroupStatus {
+    fn group_status(&self, now: Now, group: &coordinatool_ha_model::config::Group) -> GroupStatus {
         let entry = self.groups.get(&group.id);
         let flags = self.state.groups.get(&group.id);
         let mut depths: BTreeMap<&ResourceId, usize> = BTreeMap::new();
@@ -148,7 +149,7 @@ impl Engine {
             id: group.id.clone(),
             init,
             managed: !flags.is_some_and(|flags| flags.unmanaged),
-            phase: entry.map_or(crate::ha::status::Phase::Unknown, |entry| entry.phase),
+            phase: entry.map_or(coordinatool_ha_model::status::Phase::Unknown, |entry| entry.phase),
             waits_for: entry.map(|entry| entry.waits_for.clone()).unwrap_or_default(),
             home: home.clone(),
             failover: group.hosts().filter(|host| *host != home).cloned().collect(),

@@ -3,15 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_base::time::Now;
+use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::ids::{HostId, ResourceId};
+use coordinatool_ha_model::protocol::Action;
+use coordinatool_ha_model::status::Phase;
+
 use super::knowledge::SubjectId;
 use super::machine::Engine;
 use super::proofs::Missing;
 use super::timers::Timer;
-use crate::ha::config::Group;
-use crate::ha::ids::{HostId, ResourceId};
-use crate::ha::protocol::Action;
-use crate::ha::status::Phase;
-use crate::time::Now;
 
 /// One look at a group.
 pub(super) struct Pass<'a> {

@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_base::time::Now;
+use coordinatool_ha_model::ids::{BootId, HostId, ManagerId};
+use coordinatool_ha_model::protocol::Welcome;
+use coordinatool_ha_model::state::{Position, Record};
+
 use super::event::LostState;
 use super::machine::Engine;
 use super::timers::Timer;
-use crate::ha::ids::{BootId, HostId, ManagerId};
-use crate::ha::protocol::Welcome;
-use crate::ha::state::{Position, Record};
-use crate::time::Now;
 
 /// The first time of a run.
 #[derive(Debug, Default)]

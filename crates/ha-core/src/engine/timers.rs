@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use coordinatool_base::time::Mono;
+use coordinatool_ha_model::ids::{GroupId, HostId};
 use rustc_hash::FxHashMap;
 
 use super::knowledge::SubjectId;
-use crate::ha::ids::{GroupId, HostId};
-use crate::time::Mono;
 
 /// A reason to wake up. Each has one deadline at most.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_ha_model::config::Resource;
+use coordinatool_ha_model::status::{Alert, Severity};
+
 use super::knowledge::{Subject, SubjectId};
 use super::machine::Engine;
-use crate::ha::config::Resource;
-use crate::ha::status::{Alert, Severity};
 
 impl Engine {
     /// The agent of a resource calls these parameters unique. Servers may have several versions of it: each of them counts.

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{DeviceAction, DeviceAnswer, Goal, Step, Verdict};
-use crate::ha::config::{FenceDevice, FenceLevel};
-use crate::time::Mono;
+use coordinatool_base::time::Mono;
+use coordinatool_ha_model::config::{FenceDevice, FenceLevel};
+use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, Goal, Step, Verdict};
 
 /// One attempt to reach a goal, over all levels. The caller carries out each step and comes back with the answer, one at a
 /// time.
@@ -478,3 +478,6 @@ fn words(answer: &DeviceAnswer) -> String {
         DeviceAnswer::Uuid(_) => "an answer to another question".to_owned(),
     }
 }
+
+#[cfg(test)]
+mod tests;

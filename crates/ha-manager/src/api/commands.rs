@@ -6,15 +6,16 @@ use axum::body::Bytes;
 use axum::extract::{ConnectInfo, Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::Response;
+use coordinatool_ha_model::command::{Command, PowerCommand, Progress};
+use coordinatool_ha_model::ids::CommandId;
+use coordinatool_http::envelope::{Problem, envelope, good, no_such_verb, written};
+use coordinatool_http::revision;
+use coordinatool_http::revision::Revised;
 use serde::{Deserialize, Serialize};
 
-use super::super::envelope::{Problem, envelope, good, no_such_verb, written};
-use super::super::revision::{self, Revised};
-use super::{Context, Operator};
-use crate::ha::command::{Command, PowerCommand, Progress};
-use crate::ha::ids::CommandId;
-use crate::server::ha::handle::Order;
-use crate::server::ha::reload;
+use super::{Context, Operator, refusals};
+use crate::handle::Order;
+use crate::reload;
 
 type Answer = Result<Response, Problem>;
 
@@ -56,7 +57,7 @@ impl Body {
     pub(super) fn parse(bytes: &Bytes) -> Result<Self, Problem> {
         let wrong =
             |error: String| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, format!("the body: {error}"));
-        let body: Self = super::super::body::parse(bytes)?;
+        let body: Self = coordinatool_http::body::parse(bytes)?;
         check_reason(body.reason.as_deref())?;
         if body.seconds.is_some_and(|seconds| seconds > MAX_MAINTENANCE) {
             return Err(wrong(format!("seconds: more than {MAX_MAINTENANCE}")));
@@ -94,7 +95,7 @@ pub(super) async fn order_with_notes(
     Notes { before, after }: Notes,
 ) -> Answer {
     let order = Order { command, by: caller.to_string(), reason, dry_run };
-    let mut accepted = context.manager.order(order).await??;
+    let mut accepted = context.manager.order(order).await?.map_err(refusals::problem)?;
     accepted.consequences = [before, accepted.consequences, after].concat();
     Ok(good(if dry_run { StatusCode::OK } else { StatusCode::ACCEPTED }, accepted))
 }

@@ -6,12 +6,12 @@ use axum::extract::{ConnectInfo, Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::post;
+use coordinatool_ha_model::command::Accepted;
+use coordinatool_http::caller::Operator;
+use coordinatool_http::envelope::{Problem, good, no_such_verb};
 
-use super::super::caller::Operator;
-use super::super::envelope::{Problem, good, no_such_verb};
 use super::commands::Body;
-use crate::ha::command::Accepted;
-use crate::server::ha::restart::EtcdSwitch;
+use crate::restart::EtcdSwitch;
 
 const DETACH: &[&str] = &[
     "this manager goes on alone with its copy of the state, and agents obey no other",

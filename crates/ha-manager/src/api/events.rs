@@ -3,12 +3,12 @@
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::Response;
+use coordinatool_ha_model::state::record::EVENTS;
+use coordinatool_http::envelope::{Problem, good};
 use serde::Deserialize;
 
-use super::super::envelope::{Problem, good};
 use super::Context;
-use crate::ha::state::record::EVENTS;
-use crate::server::ha::handle::EventFilter;
+use crate::handle::EventFilter;
 
 /// Which events are wanted.
 #[derive(Debug, Clone, Default, Deserialize)]

@@ -5,15 +5,15 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{ConnectInfo, Path, State};
 use axum::http::StatusCode;
+use coordinatool_ha_model::command::{Command, Progress};
+use coordinatool_ha_model::state::Event;
+use coordinatool_ha_model::status::{GroupStatus, HostState, ResourceStatus, SeenState, Status};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::refusals::code;
 use super::{Context, Operator};
-use crate::ha::command::{Command, Progress};
-use crate::ha::state::Event;
-use crate::ha::status::{GroupStatus, HostState, ResourceStatus, SeenState, Status};
-use crate::server::ha::handle::{EventFilter, Order};
+use crate::handle::{EventFilter, Order};
 
 /// HALO's texts.
 const NO_GROUP: &str = "Resource group not found.";

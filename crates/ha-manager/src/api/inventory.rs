@@ -3,28 +3,29 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use axum::extract::{Path, Query as Asked, State, rejection::QueryRejection};
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Path, Query as Asked, State};
 use axum::http::StatusCode;
 use axum::response::Response;
+use coordinatool_base::config::suggest::did_you_mean;
+use coordinatool_ha_core::engine::Engine;
+use coordinatool_ha_model::command::Denied;
+use coordinatool_ha_model::config::Config;
+use coordinatool_ha_model::file_system::device::{HostSurvey, Survey, Surveys};
+use coordinatool_ha_model::file_system::draft::Registered;
+use coordinatool_ha_model::file_system::names::check_fsname;
+use coordinatool_ha_model::file_system::site::Site;
+use coordinatool_ha_model::file_system::status::{FileSystemStatus, Listing, TargetState};
+use coordinatool_ha_model::file_system::{draft, llog, nids};
+use coordinatool_ha_model::ids::{CommandId, HostId};
+use coordinatool_ha_model::jobs::plan;
+use coordinatool_ha_model::jobs::task::{Printed, QUERY_TIME, Query};
+use coordinatool_http::envelope::{Problem, good};
 use serde::Deserialize;
 
-use super::super::envelope::{Problem, good};
 use super::Context;
-use crate::config::suggest::did_you_mean;
-use crate::ha::command::Denied;
-use crate::ha::config::Config;
-use crate::ha::engine::Engine;
-use crate::ha::file_system::device::{HostSurvey, Survey, Surveys};
-use crate::ha::file_system::draft::{self, Registered};
-use crate::ha::file_system::names::check_fsname;
-use crate::ha::file_system::site::Site;
-use crate::ha::file_system::status::{FileSystemStatus, Listing, TargetState};
-use crate::ha::file_system::{llog, nids};
-use crate::ha::ids::{CommandId, HostId};
-use crate::ha::jobs::plan;
-use crate::ha::jobs::task::{Printed, QUERY_TIME, Query};
-use crate::server::ha::handle::Manager;
-use crate::server::ha::reload;
+use crate::handle::Manager;
+use crate::reload;
 
 type Answer = Result<Response, Problem>;
 

@@ -4,21 +4,24 @@ use axum::body::Bytes;
 use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
+use coordinatool_ha_model::command::Command;
+use coordinatool_ha_model::config;
+use coordinatool_ha_model::config::Config;
+use coordinatool_ha_model::file_system::device::Survey;
+use coordinatool_ha_model::file_system::parameters::logs;
+use coordinatool_ha_model::file_system::parameters::logs::Version;
+use coordinatool_ha_model::file_system::{FileSystem, Role, Target, clients, format, migration, nids};
+use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::jobs::order::{JobOrder, Retirement};
+use coordinatool_ha_model::jobs::task::{Printed, Query};
+use coordinatool_http::envelope::{Problem, no_such_verb};
 use serde::Deserialize;
 
-use super::super::envelope::{Problem, no_such_verb};
+use super::Operator;
 use super::commands::{Notes, check_reason, order_with_notes};
-use super::{Operator, parameters};
-use crate::ha::command::Command;
-use crate::ha::config::{self, Config};
-use crate::ha::file_system::device::Survey;
-use crate::ha::file_system::parameters::logs::{self, Version};
-use crate::ha::file_system::{FileSystem, Role, Target, clients, format, migration, nids};
-use crate::ha::ids::HostId;
-use crate::ha::jobs::order::{JobOrder, Retirement};
-use crate::ha::jobs::task::{Printed, Query};
-use crate::server::ha::handle::Manager;
-use crate::server::ha::reload;
+use crate::api::parameters;
+use crate::handle::Manager;
+use crate::reload;
 
 type Answer = Result<Response, Problem>;
 
@@ -53,7 +56,7 @@ struct Given<'a> {
 impl<'a> Given<'a> {
     async fn new(operator: &'a Operator, bytes: &Bytes) -> Result<Self, Problem> {
         let manager = &operator.0.manager;
-        let body: Body = super::super::body::parse(bytes)?;
+        let body: Body = coordinatool_http::body::parse(bytes)?;
         check_reason(body.reason.as_deref())?;
         let config = (manager.config().await?, false);
         Ok(Self { operator, manager, body, config, notes: Notes::default() })
@@ -193,7 +196,7 @@ impl<'a> Given<'a> {
 
     /// The manager's own host stays on: nobody would tell how it has ended.
     fn spared_hosts(&self) -> Vec<HostId> {
-        let own = crate::system::hostname();
+        let own = coordinatool_system::hostname();
         let short = |name: &str| name.split('.').next().map(str::to_ascii_lowercase);
         let hosts = self.config.0.hosts.keys();
         let own =

@@ -4,16 +4,16 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
+use coordinatool_ha_model::command::Command;
+use coordinatool_ha_model::ids::CommandId;
+use coordinatool_ha_model::jobs::order::Steering;
+use coordinatool_ha_model::jobs::status::JobsStatus;
+use coordinatool_ha_model::jobs::task::Query;
+use coordinatool_http::envelope::{Problem, good, no_such_verb};
 use serde_json::json;
 
-use super::super::envelope::{Problem, good, no_such_verb};
 use super::commands::{Body, order};
-use super::{Context, Operator};
-use crate::ha::command::Command;
-use crate::ha::ids::CommandId;
-use crate::ha::jobs::order::Steering;
-use crate::ha::jobs::status::JobsStatus;
-use crate::ha::jobs::task::Query;
+use super::{Context, Operator, refusals};
 
 type Answer = Result<Response, Problem>;
 
@@ -35,7 +35,8 @@ pub async fn output(State(context): State<Context>, Path((id, number)): Path<(u6
     let step = jobs.into_iter().flat_map(|job| job.steps).find(|step| step.number == number);
     let step = step
         .ok_or_else(|| Problem::new(StatusCode::NOT_FOUND, format!("command {id} has no step {number}")))?;
-    let output: String = context.manager.query(&step.host, Query::Output(step.order)).await?;
+    let output: String =
+        context.manager.query(&step.host, Query::Output(step.order)).await.map_err(refusals::problem)?;
     Ok(good(StatusCode::OK, json!({ "output": output })))
 }
 

@@ -3,12 +3,12 @@
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
+use coordinatool_ha_model::status::{HostState, Phase, Severity, Status};
+use coordinatool_http::envelope::Problem;
+use coordinatool_http::prometheus::{Page, TYPE};
 
-use super::super::envelope::Problem;
-use super::super::prometheus::{Page, TYPE};
 use super::Context;
-use crate::ha::status::{HostState, Phase, Severity, Status};
-use crate::server::ha::handle::Snapshot;
+use crate::handle::Snapshot;
 
 /// `GET /metrics`
 pub async fn metrics(State(context): State<Context>) -> Result<Response, Problem> {
@@ -57,7 +57,7 @@ fn render(snapshot: &Snapshot) -> String {
 }
 
 fn hosts(page: &mut Page, status: &Status) {
-    type What = fn(&crate::ha::status::HostStatus) -> bool;
+    type What = fn(&coordinatool_ha_model::status::HostStatus) -> bool;
     let families: [(&'static str, &str, What); 3] = [
         ("lustre_ha_host_connected", "Whether the agent of a host is heard.", |host| {
             host.state == HostState::Connected

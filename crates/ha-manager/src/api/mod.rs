@@ -19,13 +19,13 @@ use std::path::PathBuf;
 
 use axum::Router;
 use axum::routing::{MethodRouter, get, patch, post};
+use coordinatool_http::serve::with_whole_bodies;
+use coordinatool_http::{caller, envelope, remote, serve, stream};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::task::spawn_local;
 
-use super::serve::{self, with_whole_bodies};
-use super::{caller, envelope, remote, stream};
-use crate::server::ha::handle::Manager;
-use crate::server::ha::restart::EtcdSwitch;
+use crate::handle::Manager;
+use crate::restart::EtcdSwitch;
 
 /// What every request may need.
 #[derive(Debug, Clone)]

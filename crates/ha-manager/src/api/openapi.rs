@@ -1,9 +1,8 @@
 //! The OpenAPI document of the HA role.
 
 use axum::Json;
+use coordinatool_http::document::{Members, Operation, act, document as build, read};
 use serde_json::Value;
-
-use super::super::document::{Members, Operation, act, document as build, read};
 
 /// What may be said with a command. All of it is optional.
 const COMMAND: Members = &[

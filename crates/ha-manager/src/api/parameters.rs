@@ -6,23 +6,24 @@ use axum::body::Bytes;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::Response;
+use coordinatool_base::config::suggest::did_you_mean;
+use coordinatool_ha_core::engine::Engine;
+use coordinatool_ha_model::command::{Command, Denied};
+use coordinatool_ha_model::file_system::parameters::logs::Logs;
+use coordinatool_ha_model::file_system::parameters::{Parameters, Plan, logs, resolve};
+use coordinatool_ha_model::file_system::status::TargetState;
+use coordinatool_ha_model::file_system::{Role, llog};
+use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::jobs::order::{JobOrder, ParameterChange};
+use coordinatool_ha_model::jobs::task;
+use coordinatool_ha_model::jobs::task::Printed;
+use coordinatool_http::body;
+use coordinatool_http::envelope::{Problem, good};
 use serde::Deserialize;
 
-use super::super::body;
-use super::super::envelope::{Problem, good};
 use super::commands::{Notes, check_reason, order_with_notes};
-use super::{Context, Operator};
-use crate::config::suggest::did_you_mean;
-use crate::ha::command::{Command, Denied};
-use crate::ha::engine::Engine;
-use crate::ha::file_system::parameters::logs::{self, Logs};
-use crate::ha::file_system::parameters::{Parameters, Plan, resolve};
-use crate::ha::file_system::status::TargetState;
-use crate::ha::file_system::{Role, llog};
-use crate::ha::ids::HostId;
-use crate::ha::jobs::order::{JobOrder, ParameterChange};
-use crate::ha::jobs::task::{self, Printed};
-use crate::server::ha::handle::Manager;
+use super::{Context, Operator, refusals};
+use crate::handle::Manager;
 
 /// So many logs are read at one time.
 const AT_ONCE: usize = 8;
@@ -77,8 +78,8 @@ pub async fn change(
     let name = site.resolve(&name)?;
     let (parameters, _) = site.read(manager, Some(&name)).await;
     let Plan { order, notes } = match value {
-        Some(value) => parameters.set(&name, &value, force, &site.neighbours)?,
-        None => parameters.unset(&name, &site.neighbours)?,
+        Some(value) => parameters.set(&name, &value, force, &site.neighbours).map_err(refusals::problem)?,
+        None => parameters.unset(&name, &site.neighbours).map_err(refusals::problem)?,
     };
     let command = Command::Jobs { order: Box::new(JobOrder::Parameter(order)), config: None };
     order_with_notes(&operator, command, reason, dry_run, Notes { after: notes, ..Notes::default() }).await

@@ -1,10 +1,10 @@
 //! What the manager refuses, as HTTP has it.
 
 use axum::http::StatusCode;
+use coordinatool_ha_model::command::{Denied, DeniedKind};
+use coordinatool_http::envelope::Problem;
 
-use super::super::envelope::Problem;
-use crate::ha::command::{Denied, DeniedKind};
-use crate::server::ha::handle::Stopping;
+use crate::handle::Stopping;
 
 impl From<Stopping> for Problem {
     fn from(stopping: Stopping) -> Self {

@@ -1,11 +1,12 @@
 //! What the holder of a certificate may do at the HA manager's API.
 
-use crate::config::Permission;
-use crate::ha::config::Settings;
-use crate::server::api::grant::{Grant, no_role};
-use crate::server::api::remote::{Decision, Rules};
-use crate::server::ha::handle::Manager;
-use crate::tls::{Peer, Role};
+use coordinatool_base::config::Permission;
+use coordinatool_ha_model::config::Settings;
+use coordinatool_http::grant::{Grant, no_role};
+use coordinatool_http::remote::{Decision, Rules};
+use coordinatool_tls::pki::{Peer, Role};
+
+use crate::handle::Manager;
 
 impl Rules for Manager {
     async fn decide(&self, peer: &Peer) -> Decision {

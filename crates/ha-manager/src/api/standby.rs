@@ -9,19 +9,21 @@ use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use coordinatool_ha_core::election::Member;
+use coordinatool_http::caller::Operator;
+use coordinatool_http::envelope::Problem;
+use coordinatool_http::grant;
+use coordinatool_tls::pki::{Endpoint, is_distrust};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::watch;
 
-use super::super::caller::Operator;
-use super::super::envelope::Problem;
-use super::super::{grant, remote};
+use super::Sockets;
 use super::rules::StandbyRules;
-use super::{Sockets, etcd, metrics};
-use crate::ha::election::Member;
-use crate::server::ha::handle::Leadership;
-use crate::server::ha::http_client::{self, Sender, with_cause};
-use crate::server::ha::restart::EtcdSwitch;
-use crate::tls::{Endpoint, is_distrust};
+use crate::api::{etcd, metrics};
+use crate::handle::Leadership;
+use crate::http_client;
+use crate::http_client::{Sender, with_cause};
+use crate::restart::EtcdSwitch;
 
 /// Time to connect to the leader.
 const CONNECT: std::time::Duration = std::time::Duration::from_secs(3);

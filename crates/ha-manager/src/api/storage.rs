@@ -6,18 +6,18 @@ use axum::body::Bytes;
 use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
+use coordinatool_ha_model::command::Command;
+use coordinatool_ha_model::config::Secret;
+use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::jobs::order::JobOrder;
+use coordinatool_ha_model::jobs::task::{PluginAction, Query, Secrets};
+use coordinatool_http::body;
+use coordinatool_http::envelope::Problem;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::super::body;
-use super::super::envelope::Problem;
-use super::Operator;
 use super::commands::{Notes, check_reason, order_with_notes};
-use crate::ha::command::Command;
-use crate::ha::config::Secret;
-use crate::ha::ids::HostId;
-use crate::ha::jobs::order::JobOrder;
-use crate::ha::jobs::task::{PluginAction, Query, Secrets};
+use super::{Operator, refusals};
 
 /// No body is longer, in bytes: it must fit into an order.
 const MAX_BODY: usize = 64 << 10;
@@ -70,7 +70,8 @@ fn secrets(given: Option<Value>) -> Result<Secrets, Problem> {
 pub async fn change(operator: Operator, Path(host): Path<HostId>, bytes: Bytes) -> Result<Response, Problem> {
     let Body { plugin, action, component, arguments, secrets: given, reason, dry_run } = Body::parse(&bytes)?;
     let (action, secrets) = (PluginAction { plugin, action, component, arguments }, secrets(given)?);
-    let plan = operator.0.manager.query(&host, Query::Plugin(action.clone())).await?;
+    let plan =
+        operator.0.manager.query(&host, Query::Plugin(action.clone())).await.map_err(refusals::problem)?;
     let command = Command::Jobs { order: Box::new(JobOrder::Plugin { host, action, secrets }), config: None };
     order_with_notes(&operator, command, reason, dry_run, Notes { after: plan, ..Notes::default() }).await
 }

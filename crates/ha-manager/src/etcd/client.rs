@@ -5,13 +5,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
+use coordinatool_ha_core::election::etcd::{Answer, Error, Request, patience};
+use coordinatool_ha_core::election::gateway;
+use coordinatool_ha_model::config::Etcd;
+use coordinatool_tls::pki::{Endpoint, Paths, Role, Trust};
 use hyper::http::request::Builder;
 
-use crate::ha::config::Etcd;
-use crate::ha::election::etcd::{Answer, Error, Request, patience};
-use crate::ha::election::gateway;
-use crate::server::ha::http_client::{self, Sender, with_cause};
-use crate::tls::{Endpoint, Paths, Role, Trust};
+use crate::http_client;
+use crate::http_client::{Sender, with_cause};
 
 /// No answer is longer, in bytes: the whole log is the longest.
 const MAX_ANSWER: usize = 16 << 20;

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_core::election::etcd::{Answer, Error, Request};
+use coordinatool_ha_core::election::{Leader, Output};
+use coordinatool_ha_core::engine::Effect;
+use coordinatool_ha_model::state::State;
+use coordinatool_ha_model::status::{Alert, Severity, Status};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::{Client, CopyFile};
-use crate::ha::election::etcd::{Answer, Error, Request};
-use crate::ha::election::{Leader, Output};
-use crate::ha::engine::Effect;
-use crate::ha::state::State;
-use crate::ha::status::{Alert, Severity, Status};
-use crate::server::ha::journal::Report;
-use crate::time::{Mono, Now};
+use crate::journal::Report;
 
 /// Done one after the other.
 enum Job {

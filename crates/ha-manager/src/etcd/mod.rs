@@ -1,4 +1,4 @@
-//! The shell around [`crate::ha::election`]: HTTP to etcd, and the local copy.
+//! The shell around [`coordinatool_ha_core::election`]: HTTP to etcd, and the local copy.
 
 mod client;
 pub(super) mod leader;
@@ -9,11 +9,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 pub(super) use client::Client;
+use coordinatool_ha_core::election::Output;
+use coordinatool_ha_model::state::State;
+use coordinatool_system::records_file::RecordsFile;
 
-use super::journal;
-use crate::ha::election::Output;
-use crate::ha::state::State;
-use crate::system::records_file::RecordsFile;
+use crate::journal;
 
 /// The file that a single manager would have, written with what etcd has stored.
 #[derive(Debug)]

@@ -2,13 +2,13 @@
 
 use std::io;
 
+use coordinatool_ha_core::election::{Output, Standby};
+use coordinatool_system::clock::Clock;
+use coordinatool_system::logging::NOTICE;
 use tokio::sync::watch;
 
 use super::{Client, CopyFile};
-use crate::ha::election::{Output, Standby};
-use crate::server::ha::handle::Leadership;
-use crate::system::clock::Clock;
-use crate::system::logging::NOTICE;
+use crate::handle::Leadership;
 
 /// Until this manager leads: then what etcd holds. Fails when the copy cannot be written.
 pub async fn wait(

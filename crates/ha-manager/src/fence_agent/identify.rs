@@ -4,11 +4,14 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use coordinatool_ha_model::config::FenceDevice;
+use coordinatool_ha_model::fencing::{DeviceAnswer, guid_of_ipmitool};
+use coordinatool_system::fence_path::AgentPath;
+
 use super::input::Values;
-use super::process::{self, Program};
-use super::{AgentPath, KEPT, failure};
-use crate::ha::config::FenceDevice;
-use crate::ha::fencing::{DeviceAnswer, guid_of_ipmitool};
+use super::process::Program;
+use super::{KEPT, failure};
+use crate::fence_agent::process;
 
 /// Fence agents that are `fence_ipmilan` under another name, and whether `lanplus` is their default (fence-agents 4.12).
 pub const IPMI: [(&str, bool); 7] = [

@@ -6,10 +6,9 @@ use std::io::Read;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
-use crate::ha::config::{FenceDevice, Parameter};
-use crate::ha::ids::HostId;
-
-use crate::system::program::Output;
+use coordinatool_ha_model::config::{FenceDevice, Parameter};
+use coordinatool_ha_model::ids::HostId;
+use coordinatool_system::program::Output;
 
 /// A secret may be this long.
 const LONGEST_SECRET: usize = 4096;
@@ -146,9 +145,10 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
     use std::time::Duration;
 
+    use coordinatool_ha_model::config::Secret;
+    use coordinatool_system::program::Keep;
+
     use super::*;
-    use crate::ha::config::Secret;
-    use crate::system::program::Keep;
 
     fn device(parameters: &[(&str, Parameter)]) -> FenceDevice {
         FenceDevice {

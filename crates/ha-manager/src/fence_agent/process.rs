@@ -5,10 +5,10 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use coordinatool_system::program;
+use coordinatool_system::program::{Keep, Output, Run, Running};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tokio::process::Command;
-
-use crate::system::program::{self, Keep, Output, Run, Running};
 
 /// In the environment of every program that is run here and of its children: finds those that left their process group.
 const CALL_VARIABLE: &str = "COORDINATOOL_FENCE_CALL";

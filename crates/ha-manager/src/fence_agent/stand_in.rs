@@ -14,12 +14,12 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, ExitCode};
 
+use coordinatool_ha_model::config::FenceDevice;
+use coordinatool_system::fence_path::AgentPath;
 use rustix::fs::{MemfdFlags, memfd_create};
 
-use super::AgentPath;
 use super::identify::IPMI;
 use super::input::Values;
-use crate::ha::config::FenceDevice;
 
 /// The real ipmitool.
 const IPMITOOL: &str = "COORDINATOOL_IPMITOOL";

@@ -9,14 +9,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_ha_model::config::{Notify, NotifyWay, Parameter};
+use coordinatool_ha_model::notices::{Message, Notices};
+use coordinatool_system::clock::Clock;
 use tokio::task::JoinHandle;
 
 use super::fence_agent::input::read_secret;
-use super::fence_agent::process::{self, Program};
+use super::fence_agent::process::Program;
 use super::handle::{EventFilter, Manager, Stopping};
-use crate::ha::config::{Notify, NotifyWay, Parameter};
-use crate::ha::notices::{Message, Notices};
-use crate::system::clock::Clock;
+use crate::fence_agent::process;
 
 /// The manager is asked no more often.
 const LOOK: Duration = Duration::from_secs(1);

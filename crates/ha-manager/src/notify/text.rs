@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use coordinatool_ha_model::config::Topic;
+use coordinatool_ha_model::notices::Message;
+use coordinatool_ha_model::status::{Alert, Severity};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
-
-use crate::ha::config::Topic;
-use crate::ha::notices::Message;
-use crate::ha::status::{Alert, Severity};
 
 fn word(severity: Severity) -> &'static str {
     match severity {
@@ -175,8 +174,9 @@ pub fn request(url: &str, authorization: Option<&str>, json: &str, patience: Dur
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_ha_model::notices::Happening;
+
     use super::*;
-    use crate::ha::notices::Happening;
 
     fn message(text: &str) -> Message {
         let alert = |object: &str| Alert {

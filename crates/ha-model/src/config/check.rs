@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::fencing;
 use super::model::{Config, FenceLevel, Resource};
-use super::on_server;
 use super::read::{At, Reader, show};
-use crate::ha::ids::{HostId, Identity, ResourceId, StorageName};
+use super::{fencing, on_server};
+use crate::ids::{HostId, Identity, ResourceId, StorageName};
 
 /// Where resources and hosts are written.
 pub(super) struct Places {

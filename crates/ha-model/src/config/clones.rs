@@ -10,9 +10,9 @@ use super::keys;
 use super::model::{Group, INSTANCE_HOST, Resource};
 use super::read::{At, Field, Reader};
 use super::resource::Raw;
-use super::rules;
 use super::yaml::Place;
-use crate::ha::ids::{GroupId, HostId, ResourceId};
+use crate::config::rules;
+use crate::ids::{GroupId, HostId, ResourceId};
 
 /// The most resources that all instances may have together.
 const MAX_INSTANCES: usize = 100_000;
@@ -105,7 +105,7 @@ fn instance(written: &Resource, host: &HostId) -> Resource {
 
 #[cfg(test)]
 mod tests {
-    use crate::ha::config::load;
+    use crate::config::load;
 
     const FILE: &str = "
 hosts: [{hostname: oss1}, {hostname: oss2}, {hostname: oss3}]

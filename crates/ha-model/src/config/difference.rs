@@ -10,7 +10,7 @@ use super::model::{
     Config, FenceAttempts, FenceDevice, FenceLevel, Group, Host, Parameter, Resource, Settings,
 };
 use super::read::show;
-use crate::ha::file_system::{FileSystem, Target};
+use crate::file_system::{FileSystem, Target};
 
 /// Lines like `+ host oss3` and `~ group pool1: failover_hosts oss2 -> oss2, oss3`. Of secrets only that they changed.
 /// Nothing: both mean the same.
@@ -280,7 +280,7 @@ fn file_system(old: &FileSystem, new: &FileSystem) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ha::config::load;
+    use crate::config::load;
 
     const OLD: &str = "\
 hosts:

@@ -114,7 +114,7 @@ fn json(node: &Node, ours: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ha::config::load;
+    use crate::config::load;
 
     #[test]
     fn members_are_read_as_etcd_writes_them() {

@@ -10,8 +10,9 @@ use super::order::{After, Order, order};
 use super::read::{At, Field, Names, Reader};
 use super::resource::{self, Raw};
 use super::yaml::Node;
-use super::{keys, processes, rules};
-use crate::ha::ids::{GroupId, HostId, ResourceId};
+use super::{keys, processes};
+use crate::config::rules;
+use crate::ids::{GroupId, HostId, ResourceId};
 
 pub(super) type Groups = BTreeMap<GroupId, Arc<Group>>;
 pub(super) type Resources = BTreeMap<ResourceId, Arc<Resource>>;

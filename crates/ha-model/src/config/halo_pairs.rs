@@ -122,7 +122,7 @@ fn entry(place: Place, name: &str, value: Value) -> Entry {
 
 #[cfg(test)]
 mod tests {
-    use crate::ha::config::load;
+    use crate::config::load;
 
     const OLD: &str = "\
 hosts:

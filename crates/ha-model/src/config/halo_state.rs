@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::ha::ids::{FenceId, GroupId, HostId};
-use crate::ha::state::record::{EVENTS, Event, GroupFlags, HostFlags, Record};
+use crate::ids::{FenceId, GroupId, HostId};
+use crate::state::record::{EVENTS, Event, GroupFlags, HostFlags, Record};
 
 /// What was found in a state file.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -235,7 +235,7 @@ fn days(year: i64, month: i64, day: i64) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ha::state::record::State;
+    use crate::state::record::State;
 
     const NOW: i64 = 1_800_000_000_000_000_000;
 

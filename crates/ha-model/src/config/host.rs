@@ -5,11 +5,10 @@ use std::net::Ipv6Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::fencing;
-use super::keys;
 use super::model::Host;
 use super::read::{At, Field, Reader};
-use crate::ha::ids::HostId;
+use super::{fencing, keys};
+use crate::ids::HostId;
 
 /// Where agents listen unless something else is said; HALO's.
 pub const DEFAULT_PORT: u16 = 8000;

@@ -8,7 +8,7 @@ use super::problem::Problem;
 use super::read::{At, Field, Reader};
 use super::yaml::{self, Node, Place};
 use super::{check, clones, etcd, groups, halo_pairs, host, keys, notify, resource, settings};
-use crate::ha::ids::{HostId, ResourceId};
+use crate::ids::{HostId, ResourceId};
 
 /// A configuration, and what there is to say about it.
 #[derive(Debug, Clone)]

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::ha::config::*;
+use crate::config::*;
 
 const HALO: &str = "\
 hosts:
@@ -451,11 +451,11 @@ fn a_hundred_thousand_deep_and_back() {
 
 #[test]
 fn the_sample_has_every_key_and_the_defaults_that_it_names() {
-    let text = include_str!("../../../conf/ha.yaml");
+    let text = include_str!("../../../../conf/ha.yaml");
     let Loaded { config, warnings, secrets, .. } = good(text);
     assert_eq!((warnings, secrets), (vec![], vec![]));
     for section in keys::SECTIONS {
-        let of_file_system = include_str!("../../../conf/ha.d/scratch.yaml.sample");
+        let of_file_system = include_str!("../../../../conf/ha.d/scratch.yaml.sample");
         let text = if section.path.starts_with("file_systems") { of_file_system } else { text };
         for (key, _) in section.keys {
             assert!(text.contains(&format!("{key}:")), "{key} of {} is not in its sample", section.path);

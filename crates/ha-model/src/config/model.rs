@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::Permission;
-use crate::ha::file_system::FileSystem;
-use crate::ha::ids::{GroupId, HostId, Identity, ResourceId};
-use crate::ha::process::Check;
-use crate::ha::protocol::ResourceSpec;
-use crate::ha::status::Severity;
-use crate::ha::storage;
+use coordinatool_base::config::Permission;
+
+use crate::file_system::FileSystem;
+use crate::ids::{GroupId, HostId, Identity, ResourceId};
+use crate::process::Check;
+use crate::protocol::ResourceSpec;
+use crate::status::Severity;
+use crate::storage;
 
 /// The parameter that makes a resource an instance of a clone, and names its host.
 pub(super) const INSTANCE_HOST: &str = "CRM_meta_clone_host";
@@ -216,7 +217,7 @@ pub struct Host {
 
 impl Host {
     /// `address:port` of its agent.
-    pub(crate) fn listens(&self) -> String {
+    pub fn listens(&self) -> String {
         let Self { address, port, .. } = self;
         if address.contains(':') { format!("[{address}]:{port}") } else { format!("{address}:{port}") }
     }
@@ -334,7 +335,7 @@ impl Resource {
     }
 
     /// Whether a resource belongs on one host, and only its agent's meta-data can tell which parameters name it.
-    pub(in crate::ha) fn is_unnamed(spec: &ResourceSpec) -> bool {
+    pub fn is_unnamed(spec: &ResourceSpec) -> bool {
         Self::naming(&spec.kind, &spec.parameters).is_empty()
             && !Self::is_instance(spec)
             && !storage::is_remote(spec)

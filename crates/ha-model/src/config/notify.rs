@@ -7,7 +7,7 @@ use super::keys;
 use super::model::{Notify, NotifyWay, Parameter, Topic};
 use super::read::{Field, Reader};
 use super::yaml::Node;
-use crate::ha::status::Severity;
+use crate::status::Severity;
 
 /// Program that takes mail, on every Unix.
 const SENDMAIL: &str = "/usr/sbin/sendmail";
@@ -143,13 +143,13 @@ fn about(reader: &mut Reader, field: &Field<'_>) -> Option<Vec<Topic>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ha::config::load;
+    use crate::config::load;
 
     fn loaded(notify: &str) -> Result<Vec<Arc<Notify>>, String> {
         let text =
             format!("hosts: [{{hostname: a}}]\nresources: []\nresource_groups: []\nnotify:\n{notify}\n");
         let problems =
-            |problems: Vec<crate::ha::config::Problem>| problems.iter().map(ToString::to_string).collect();
+            |problems: Vec<crate::config::Problem>| problems.iter().map(ToString::to_string).collect();
         load(&text, "f").map(|loaded| loaded.config.notify).map_err(problems)
     }
 

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::load::Loaded;
 use super::model::{Config, Parameter, Resource};
 use super::problem::Problem;
-use crate::ha::ids::{HostId, StorageName};
-use crate::ha::storage;
+use crate::ids::{HostId, StorageName};
+use crate::storage;
 
 /// What is installed on the machine that is asked. An error says what is wrong; what cannot be known here is fine.
 pub trait Installed {
@@ -72,7 +72,7 @@ pub fn check_installed(loaded: &Loaded, installed: &dyn Installed) -> Vec<Proble
     for (id, resource) in &loaded.config.resources {
         let kind = &resource.spec.kind;
         let line = loaded.place_of(id);
-        if kind != crate::ha::process::KIND {
+        if kind != crate::process::KIND {
             tell(line, kind, format!("resource {id}"), installed.resource_agent(kind));
         }
         // `lustre_is_mounted` in lustre/conf/resource/Lustre compares names as text.
@@ -258,7 +258,7 @@ pub(super) fn parameter<'a>(resource: &'a Resource, name: &str) -> Option<&'a st
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ha::config::load;
+    use crate::config::load;
 
     const CONFIG: &str = "\
 hosts: [{hostname: a, fencing: [{agent: fence_ipmilan, secrets: {password: /etc/bmc}}]}, {hostname: b}, {hostname: c}]

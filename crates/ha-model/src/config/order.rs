@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use super::read::{At, Reader};
 use super::resource::Raw;
-use crate::ha::file_system::Target;
-use crate::ha::ids::ResourceId;
-use crate::ha::protocol::ResourceSpec;
-use crate::ha::storage;
+use crate::file_system::Target;
+use crate::ids::ResourceId;
+use crate::protocol::ResourceSpec;
+use crate::storage;
 
 /// An entry of an `after`: where it is, and which resources it means.
 pub(super) struct After {
@@ -187,7 +187,7 @@ fn role_by(name: &str) -> Option<(String, Role)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ha::config::load;
+    use crate::config::load;
 
     #[test]
     fn roles_by_name() {

@@ -1,4 +1,4 @@
-//! Reading `processes` of a group. Those of its level become resources ([`crate::ha::process`]); another level is another
+//! Reading `processes` of a group. Those of its level become resources ([`crate::process`]); another level is another
 //! configuration.
 
 use std::collections::BTreeSet;
@@ -7,8 +7,8 @@ use std::time::Duration;
 use super::keys;
 use super::read::{At, Field, Reader};
 use super::resource::Raw;
-use crate::ha::ids::GroupId;
-use crate::ha::process::{Check, Mode, Task, is_name};
+use crate::ids::GroupId;
+use crate::process::{Check, Mode, Task, is_name};
 
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// The most bytes of all commands of a group: some of them share one parameter.

@@ -5,10 +5,11 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use coordinatool_base::config::suggest::nearest;
+
 use super::keys::Section;
 use super::problem::{Problem, shown};
 use super::yaml::{Fault, Node, Place};
-use crate::config::suggest::nearest;
 
 /// Looking for what was meant takes time, so it is not done for ever.
 const MAX_SUGGESTIONS: usize = 100;

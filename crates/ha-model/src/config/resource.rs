@@ -9,9 +9,9 @@ use super::order::Member;
 use super::problem::shown;
 use super::read::{At, Field, Names, Reader};
 use super::settings::monitor_failures;
-use crate::ha::ids::ResourceId;
-use crate::ha::ocf::environment::{MAX_PARAMETERS, is_file_name, is_parameter, is_value};
-use crate::ha::protocol::ResourceSpec;
+use crate::ids::ResourceId;
+use crate::ocf::environment::{MAX_PARAMETERS, is_file_name, is_parameter, is_value};
+use crate::protocol::ResourceSpec;
 
 /// Kinds whose parameters we know a required one of, which also is what the resource is.
 const REQUIRED: &[(&str, &[&str])] = &[
@@ -161,8 +161,9 @@ fn parameters(reader: &mut Reader, fields: &Field<'_>, kind: &str) -> BTreeMap<S
     }
     for name in required {
         if !given.contains_key(*name) {
-            let near =
-                given.iter().find(|(given, _)| crate::config::suggest::nearest(given, [*name]).is_some());
+            let near = given
+                .iter()
+                .find(|(given, _)| coordinatool_base::config::suggest::nearest(given, [*name]).is_some());
             let place = near.map_or(at.place, |(_, (near, _))| near.place);
             let hint = near.map(|(given, _)| format!("{} is there: did you mean {name}?", shown(given)));
             reader.warn(&at.told_at(place), format!("{kind} needs the parameter {name}"), hint);

@@ -4,16 +4,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_base::config::nodeset::NodeSet;
+
 use super::groups::{Groups, Resources};
 use super::host::Hosts;
 use super::model::{Group, Rules, Test};
 use super::processes::Processes;
 use super::read::{At, Field, Reader};
-use crate::config::nodeset::NodeSet;
-use crate::ha::ids::{GroupId, HostId};
-use crate::ha::process::Check;
-use crate::ha::protocol::ResourceSpec;
-use crate::ha::storage;
+use crate::ids::{GroupId, HostId};
+use crate::process::Check;
+use crate::protocol::ResourceSpec;
+use crate::storage;
 
 const MINUTE: Duration = Duration::from_secs(60);
 /// Kinds that have storage for themselves, whatever their parameters look like.
@@ -140,7 +141,7 @@ mod tests {
 resources: [{{name: ost, kind: lustre/Lustre}}]
 resource_groups: [{{name: web, hosts: any, processes: []}}, {{{group}}}]"
             );
-            let problems = crate::ha::config::load(&text, "f").unwrap_err();
+            let problems = crate::config::load(&text, "f").unwrap_err();
             assert!(
                 problems.iter().any(|problem| problem.to_string().contains(expected)),
                 "{group}: {problems:?}"

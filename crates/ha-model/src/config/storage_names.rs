@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::model::{Config, Resource};
-use crate::ha::ids::{HostId, StorageName};
-use crate::ha::protocol::ResourceSpec;
-use crate::ha::storage;
+use crate::ids::{HostId, StorageName};
+use crate::protocol::ResourceSpec;
+use crate::storage;
 
 /// Parameters that select a part of a `target` or `device` that is a plain word: one of the addresses on `device: eth0`
 /// (`heartbeat/Route`), or one of the paths to an iSCSI target (`heartbeat/iscsi`).
@@ -36,7 +36,7 @@ const MIN_WWID_DIGITS: usize = 17;
 
 impl StorageName {
     /// The storage that a resource uses exclusively, if its parameters name one.
-    pub(crate) fn of(spec: &ResourceSpec) -> Option<Self> {
+    pub fn of(spec: &ResourceSpec) -> Option<Self> {
         if Resource::is_instance(spec) || storage::is_remote(spec) || storage::is_used_jointly(&spec.kind) {
             return None;
         }
@@ -71,7 +71,7 @@ impl StorageName {
     }
 
     /// The name of a block device or dataset.
-    pub(crate) fn of_device(device: &str) -> Self {
+    pub fn of_device(device: &str) -> Self {
         format!("device {device}").into()
     }
 
@@ -92,7 +92,7 @@ impl StorageName {
 impl Resource {
     /// Whether two definitions with the same [`StorageName`] activate it in the same way. A lock or a health check of a device
     /// names the device too, but does not replace its mount.
-    pub(in crate::ha) fn is_same_use(one: &ResourceSpec, other: &ResourceSpec) -> bool {
+    pub fn is_same_use(one: &ResourceSpec, other: &ResourceSpec) -> bool {
         let mounts = |spec: &ResourceSpec| storage::mountpoint(spec).is_some();
         let imports = |spec: &ResourceSpec| {
             let kind = spec.kind.to_ascii_lowercase();
@@ -111,7 +111,7 @@ impl Resource {
 
 impl Config {
     /// The hosts on which a resource may run.
-    pub(crate) fn hosts_of<'a>(&'a self, resource: &Resource) -> impl Iterator<Item = &'a HostId> + use<'a> {
+    pub fn hosts_of<'a>(&'a self, resource: &Resource) -> impl Iterator<Item = &'a HostId> + use<'a> {
         self.groups.get(&resource.group).into_iter().flat_map(|group| group.hosts())
     }
 
@@ -121,7 +121,7 @@ impl Config {
     }
 
     /// Host-local names that stand for several devices: resources without a common host use them.
-    pub(crate) fn reused_storage_names(&self) -> BTreeSet<StorageName> {
+    pub fn reused_storage_names(&self) -> BTreeSet<StorageName> {
         let mut users: BTreeMap<StorageName, Vec<&Resource>> = BTreeMap::new();
         let mut reused = BTreeSet::new();
         for resource in self.resources.values() {

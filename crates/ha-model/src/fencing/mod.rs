@@ -2,15 +2,10 @@
 
 mod machine;
 mod metadata;
-mod power_change;
-#[cfg(test)]
-mod tests;
 
-use crate::time::Mono;
-
+use coordinatool_base::time::Mono;
 pub use machine::{guid_of_ipmitool, same_machine};
 pub use metadata::{KnownAction, KnownParameter, Metadata, Unfencing};
-pub use power_change::PowerChange;
 
 /// What a fence agent can be asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

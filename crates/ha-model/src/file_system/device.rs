@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ha::ids::HostId;
+use crate::ids::HostId;
 
 /// What all servers say.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

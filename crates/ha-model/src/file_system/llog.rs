@@ -112,8 +112,7 @@ pub fn active_records(raw: &str) -> String {
 }
 
 /// The index of the last record that was printed.
-#[cfg_attr(not(feature = "agent"), allow(dead_code))]
-pub(crate) fn last_index(text: &str) -> Option<u32> {
+pub fn last_index(text: &str) -> Option<u32> {
     text.lines().rev().find_map(|line| Record::read(line)?.field("index")?.parse().ok())
 }
 
@@ -165,7 +164,7 @@ mod tests {
 
     #[test]
     fn a_real_clients_log_names_its_targets() {
-        let log = include_str!("../../../tests/data/lustre/llog_print.client.txt");
+        let log = include_str!("../../../../tests/data/lustre/llog_print.client.txt");
         let expected = [
             "testfs0-MDT0000 192.168.77.1@tcp",
             "testfs0-MDT0001 192.168.77.1@tcp",
@@ -188,7 +187,7 @@ mod tests {
 
     #[test]
     fn a_real_log_of_parameters_is_read() {
-        let log = include_str!("../../../tests/data/lustre/llog_print.params.txt");
+        let log = include_str!("../../../../tests/data/lustre/llog_print.params.txt");
         let found: Vec<_> = assignments(log).map(|found| (found.name, found.value)).collect();
         assert_eq!((found.len(), found[1]), (5, ("mdt.*.hsm.max_requests", "1000")));
     }

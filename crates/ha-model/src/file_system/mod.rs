@@ -8,7 +8,7 @@ pub mod llog;
 pub mod names;
 pub mod nids;
 pub mod parameters;
-pub(crate) mod service_nodes;
+pub mod service_nodes;
 pub mod site;
 pub mod status;
 

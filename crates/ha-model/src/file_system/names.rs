@@ -1,8 +1,8 @@
 //! How Lustre spells file systems, targets and addresses, and how serials are spelt.
 
-pub use crate::wwid::plain_wwid;
-
 use std::net::{IpAddr, Ipv4Addr};
+
+use coordinatool_base::wwid::plain_wwid;
 
 use super::Role;
 

@@ -3,7 +3,7 @@
 use super::FileSystem;
 use super::names::is_same_nid;
 use super::site::Site;
-use crate::ha::ids::{CommandId, HostId};
+use crate::ids::{CommandId, HostId};
 
 /// Describes the Lustre mounts in the output of `lctl dl`, except the targets that have one of these labels.
 ///
@@ -26,21 +26,16 @@ pub fn other_mounts(device_list: &str, own_labels: &[&str]) -> Vec<String> {
 
 /// The configured NIDs of a file system are not, or may not be, the ones in effect.
 #[derive(Debug)]
-#[cfg_attr(not(feature = "daemon"), allow(dead_code))]
-pub(crate) struct Mismatch {
+pub struct Mismatch {
     /// The mount source that clients need now, if it is known.
     pub source: Option<String>,
+    /// The explanation for the operator.
     pub warning: String,
 }
 
 /// Compares the configured NIDs with the servers and the mounted targets. `unfinished` is an `fs nids` command that has not
 /// rewritten all targets: its configuration is in force from its beginning.
-#[cfg_attr(not(feature = "daemon"), allow(dead_code))]
-pub(crate) fn mismatch(
-    site: Site<'_>,
-    system: &FileSystem,
-    unfinished: Option<CommandId>,
-) -> Option<Mismatch> {
+pub fn mismatch(site: Site<'_>, system: &FileSystem, unfinished: Option<CommandId>) -> Option<Mismatch> {
     let name = &system.name;
     let configured_source = system.source()?;
     let configured = |host: &HostId| system.nids.get(host).map_or(&[][..], Vec::as_slice);

@@ -10,13 +10,13 @@ use serde::{Deserialize, Serialize};
 
 use super::names::is_same_nid;
 use super::{FileSystem, Target};
-use crate::ha::config::Config;
-use crate::ha::ids::HostId;
+use crate::config::Config;
+use crate::ids::HostId;
 
 /// The NIDs that the manager has read from the servers.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct ServiceNodes {
+pub struct ServiceNodes {
     /// The NIDs at which clients look for each target.
     pub targets: BTreeMap<String, Vec<String>>,
     /// The NIDs of each host on which LNet is running.
@@ -70,7 +70,7 @@ impl ServiceNodes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ha::config::{File, load_with};
+    use crate::config::{File, load_with};
 
     fn unreachable(main: &str, registered: &[&str], seen: &[(&str, &str)]) -> String {
         let main = format!(

@@ -7,9 +7,9 @@ use super::device::{HostSurvey, MountedTarget, Survey};
 use super::format::MGS;
 use super::names::{check_fsname, is_same_nid, parse_target, short_name};
 use super::status::{FileSystemStatus, TargetState, TargetStatus};
-use crate::ha::config::{Config, Resource};
-use crate::ha::ids::HostId;
-use crate::ha::storage;
+use crate::config::{Config, Resource};
+use crate::ids::HostId;
+use crate::storage;
 
 /// A configuration, and what its servers say.
 #[derive(Debug, Clone, Copy)]

@@ -1,10 +1,10 @@
 //! File systems as they are now, for people and programs.
 
+use coordinatool_base::config::suggest::did_you_mean;
 use serde::{Deserialize, Serialize};
 
 use super::Role;
-use crate::config::suggest::did_you_mean;
-use crate::ha::ids::{HostId, ResourceId};
+use crate::ids::{HostId, ResourceId};
 
 /// All file systems, and why that may not be all.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::order::Setting;
 use super::status::{Control, Step};
 use super::task::Change;
-use crate::ha::ids::{HostId, ResourceId};
+use crate::ids::{HostId, ResourceId};
 
 /// How many steps of a job are kept.
 pub const STEPS: usize = 20;

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::task::{PluginAction, Secrets};
-use crate::ha::ids::HostId;
+use crate::ids::HostId;
 
 /// What shall be.
 #[derive(Debug, Clone, PartialEq, Eq)]

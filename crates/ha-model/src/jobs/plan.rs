@@ -1,16 +1,17 @@
 //! Which jobs an order takes.
 
+use coordinatool_base::config::suggest::nearest;
+
 use super::job::{Fact, Job, JobGoal, Place};
 use super::order::{JobOrder, ParameterOrder, Retirement, Setting};
 use super::task::{Change, OfflineWork};
-use crate::config::suggest::nearest;
-use crate::ha::command::{Denied, DeniedKind};
-use crate::ha::config::{Config, Group};
-use crate::ha::file_system::device::DeviceName;
-use crate::ha::file_system::format::{self, Format};
-use crate::ha::file_system::{FileSystem, Role, Target};
-use crate::ha::ids::{CommandId, HostId};
-use crate::ha::state::State;
+use crate::command::{Denied, DeniedKind};
+use crate::config::{Config, Group};
+use crate::file_system::device::DeviceName;
+use crate::file_system::format::Format;
+use crate::file_system::{FileSystem, Role, Target, format};
+use crate::ids::{CommandId, HostId};
+use crate::state::State;
 
 /// Ranks of targets are below this.
 const RANKS: u32 = 4;
@@ -78,8 +79,7 @@ pub fn is_new(target: &Target, state: &State) -> bool {
 }
 
 /// The latest `fs nids` command of a file system, if it has not written the new NIDs to all targets and the MGS.
-#[cfg_attr(not(feature = "daemon"), allow(dead_code))]
-pub(crate) fn unfinished_nid_change(system: &str, state: &State) -> Option<CommandId> {
+pub fn unfinished_nid_change(system: &str, state: &State) -> Option<CommandId> {
     let what = Planned::new("fs_nids", system, Vec::new()).what;
     let (id, _) = state.commands.iter().rfind(|(_, command)| command.what == what)?;
     let rewrites = |job: &&Job| matches!(job.goal, JobGoal::Changed { change: Change::Offline { .. }, .. });

@@ -1,6 +1,6 @@
 use super::*;
-use crate::ha::config::load;
-use crate::ha::state::record::GroupFlags;
+use crate::config::load;
+use crate::state::record::GroupFlags;
 
 /// `home` has an MGT of its own, which `scratch` shares; `solo` has a combined one.
 const SITE: &str = "

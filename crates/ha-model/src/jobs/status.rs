@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ha::ids::{HostId, OrderId};
-use crate::ha::ocf::Outcome;
-use crate::ha::status::CommandStatus;
+use crate::ids::{HostId, OrderId};
+use crate::ocf::Outcome;
+use crate::status::CommandStatus;
 
 /// A command with its jobs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ha::config::Secret;
-use crate::ha::file_system::device::DeviceName;
-use crate::ha::file_system::format::Format;
-use crate::ha::ids::{OrderId, ResourceId};
-use crate::ha::protocol::{Action, Operation, ResourceSpec};
+use crate::config::Secret;
+use crate::file_system::device::DeviceName;
+use crate::file_system::format::Format;
+use crate::ids::{OrderId, ResourceId};
+use crate::protocol::{Action, Operation, ResourceSpec};
 
 /// The kind of these operations.
 pub const KIND: &str = "coordinatool/task";
@@ -26,12 +26,12 @@ pub const QUERY_TIME: Duration = Duration::from_secs(30);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Query {
-    /// Answered by a [`crate::ha::file_system::device::Survey`].
+    /// Answered by a [`crate::file_system::device::Survey`].
     Survey {
         /// Also read what is written on the devices. Without this no device is opened.
         signatures: bool,
     },
-    /// How far a new target is: a [`crate::ha::file_system::format::Condition`].
+    /// How far a new target is: a [`crate::file_system::format::Condition`].
     Examine(Format),
     /// Run `lctl` with these arguments, which only read: [`Printed`].
     Lctl(Vec<String>),

@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::ha::ids::HostId;
-use crate::ha::protocol::{Action, Operation, ResourceSpec};
+use crate::ids::HostId;
+use crate::protocol::{Action, Operation, ResourceSpec};
 
-pub(in crate::ha) const MAX_PARAMETERS: usize = 256;
+pub(crate) const MAX_PARAMETERS: usize = 256;
 const MAX_VALUE: usize = 64 * 1024;
 
 /// The word that a resource agent gets as its argument.
@@ -20,18 +20,18 @@ pub fn argument(action: Action) -> &'static str {
 }
 
 /// Whether this can be the provider or the type of a kind.
-pub(in crate::ha) fn is_file_name(part: &str) -> bool {
+pub(crate) fn is_file_name(part: &str) -> bool {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     !part.is_empty() && !part.starts_with('.') && part.bytes().all(fits)
 }
 
 /// Whether this can be a part of the name of a variable.
-pub(in crate::ha) fn is_parameter(name: &str) -> bool {
+pub(crate) fn is_parameter(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
 /// Whether this can be passed in a variable.
-pub(in crate::ha) fn is_value(value: &str) -> bool {
+pub(crate) fn is_value(value: &str) -> bool {
     value.len() <= MAX_VALUE && !value.contains('\0')
 }
 

@@ -53,7 +53,7 @@ pub enum Monitored {
 
 impl Outcome {
     /// In words, with what the resource agent said. One that was not run has said nothing of its own.
-    pub(crate) fn with_reason(&self, reason: &str) -> String {
+    pub fn with_reason(&self, reason: &str) -> String {
         if reason.is_empty() || matches!(self, Self::NotRun(_)) {
             self.to_string()
         } else {

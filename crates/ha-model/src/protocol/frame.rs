@@ -82,8 +82,8 @@ impl Decoder {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ha::ids::Epoch;
-    use crate::ha::protocol::{FromAgent, Seal, ToAgent};
+    use crate::ids::Epoch;
+    use crate::protocol::{FromAgent, Seal, ToAgent};
 
     #[test]
     fn a_batch_is_one_more_field_of_a_seal() {

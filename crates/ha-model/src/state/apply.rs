@@ -4,8 +4,8 @@ use super::record::{
     ATTEMPTS, COMMANDS, CandidateHost, CommandRecord, EVENTS, FAILURES, FenceAttempt, GroupFlags, HostFlags,
 };
 use super::{Record, State};
-use crate::ha::command::Progress;
-use crate::ha::ocf::Recovery;
+use crate::command::Progress;
+use crate::ocf::Recovery;
 
 impl State {
     /// Adds a record.

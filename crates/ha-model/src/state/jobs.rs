@@ -3,10 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::State;
-use crate::ha::ids::{CommandId, GroupId};
-use crate::ha::jobs::job::{Job, Jobs, STEPS};
-use crate::ha::jobs::order::ParameterChange;
-use crate::ha::jobs::status::{Control, Step};
+use crate::ids::{CommandId, GroupId};
+use crate::jobs::job::{Job, Jobs, STEPS};
+use crate::jobs::order::ParameterChange;
+use crate::jobs::status::{Control, Step};
 
 /// How many changes of one parameter are kept.
 pub const PARAMETER_CHANGES: usize = 20;

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ha::ids::ManagerRun;
+use crate::ids::ManagerRun;
 
 /// How many leaders are remembered.
 const KEPT: usize = 128;

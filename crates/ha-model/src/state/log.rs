@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 
 use super::{Record, State};
-use crate::ha::records;
+use crate::records;
 
 /// The format that is written.
 pub const FORMAT: u32 = 1;
@@ -94,18 +94,18 @@ pub fn recover(bytes: &[u8]) -> Result<Recovered, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ha::ids::{Epoch, ManagerId};
+    use crate::ids::{Epoch, ManagerId};
 
     fn changes() -> Vec<Record> {
         vec![
             Record::Reign { manager: ManagerId(7), epoch: Epoch(3) },
             Record::Command {
-                id: crate::ha::ids::CommandId(1),
+                id: crate::ids::CommandId(1),
                 what: "w".to_owned(),
                 by: "b".to_owned(),
                 reason: None,
                 at: 5,
-                progress: crate::ha::command::Progress::Done { result: "r".to_owned() },
+                progress: crate::command::Progress::Done { result: "r".to_owned() },
             },
             Record::HostSeen { host: "b".into() },
         ]

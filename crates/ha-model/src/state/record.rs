@@ -8,14 +8,14 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{JobRecord, Lineage, Position};
-use crate::ha::command::{Goal, Progress};
-use crate::ha::ids::{
+use crate::command::{Goal, Progress};
+use crate::ids::{
     BootId, CommandId, Epoch, FenceId, GroupId, HostId, Identity, ManagerId, ResourceId, StorageName,
 };
-use crate::ha::jobs::job::Jobs;
-use crate::ha::jobs::order::ParameterChange;
-use crate::ha::protocol::ResourceSpec;
-use crate::ha::status::Failure;
+use crate::jobs::job::Jobs;
+use crate::jobs::order::ParameterChange;
+use crate::protocol::ResourceSpec;
+use crate::status::Failure;
 
 /// How many events are kept.
 pub const EVENTS: usize = 10_000;
@@ -214,7 +214,7 @@ pub enum Record {
     },
     /// The configuration that a successor uses.
     Configuration {
-        /// See [`crate::ha::config::Config::source`].
+        /// See [`crate::config::Config::source`].
         text: Option<Arc<str>>,
     },
     /// What a successor waits for to end a command.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::time::Mono;
+use coordinatool_base::time::Mono;
 
 /// At most one deadline for each key. Keys that are due at the same time come in their own order.
 #[derive(Debug)]

@@ -2,14 +2,12 @@
 
 mod capped;
 mod deadlines;
-pub(crate) mod index;
 mod recent;
 mod slab;
 mod window;
 
 pub(super) use capped::capped;
 pub(super) use deadlines::Deadlines;
-pub(super) use index::{Index, NIL, Near, near};
 pub(super) use recent::Recent;
 pub(super) use slab::{Interned, SideTable, Slab};
 pub(super) use window::{PACE, Window};

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::index::{Index, Near};
+use coordinatool_hsm_protocol::index::{Index, Near};
 
 /// How many are remembered.
 pub const MOST: usize = 65_536;

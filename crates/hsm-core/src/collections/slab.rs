@@ -3,9 +3,8 @@
 use std::borrow::Borrow;
 use std::hash::Hash;
 
+use coordinatool_hsm_protocol::index::NIL;
 use rustc_hash::FxHashMap;
-
-use super::index::NIL;
 
 /// Entries by id. The id that was freed last is used again first; until then its entry can still be read.
 #[derive(Debug)]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::time::Mono;
+use coordinatool_base::time::Mono;
 
 const PARTS: usize = 10;
 

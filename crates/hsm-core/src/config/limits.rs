@@ -1,6 +1,6 @@
 //! Limits on what runs at the same time, by mover, hint and user.
 
-use crate::hsm::bucket::Rate;
+use crate::bucket::Rate;
 
 /// One limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

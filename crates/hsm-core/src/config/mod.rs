@@ -3,17 +3,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::hsm::action::Kind;
+use coordinatool_hsm_protocol::action::Kind;
 
 pub mod limits;
 mod priorities;
 mod tapes;
 
-pub use super::bucket::Rate;
 pub use limits::{Limit, Limits};
 pub(super) use priorities::{ALL_PRIORITIES, PRIORITIES};
 pub use priorities::{Priorities, Priority, Priority as Lane, ShareBy};
 pub use tapes::{HostRule, Locating, TapeRules};
+
+pub use super::bucket::Rate;
 
 /// Configuration of the coordinator's core, already checked.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::hsm::action::Kind;
+use coordinatool_hsm_protocol::action::Kind;
 
 /// How urgent a request is, the most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -1,13 +1,15 @@
 //! How requests come in: from Lustre, from `queue`, from a mover that still runs them.
 
+use coordinatool_hsm_protocol::action::{Action, ActionItem, Kind};
+use coordinatool_hsm_protocol::message::{Queue, Reply};
+
 use super::Coordinator;
-use crate::hsm::action::{Action, ActionItem, Kind};
-use crate::hsm::dispatch::At;
-use crate::hsm::effect::{Effects, Reply};
-use crate::hsm::event::{ConnId, Queue};
-use crate::hsm::table::{Handle, LISTED, RECOVERED, REDELIVERED, State};
-use crate::hsm::views::Line;
-use crate::hsm::views::feed::RequestChange;
+use crate::dispatch::At;
+use crate::effect::Effects;
+use crate::event::ConnId;
+use crate::table::{Handle, LISTED, RECOVERED, REDELIVERED, State};
+use crate::views::Line;
+use crate::views::feed::RequestChange;
 
 /// Whether the client that read a request from `active_requests` saw only the first bytes of its data.
 fn is_truncated(item: &ActionItem) -> bool {

@@ -1,12 +1,13 @@
 //! Cancels by operators: a walk over all requests, in slices.
 
+use coordinatool_hsm_protocol::action::{Action, ActionItem};
+
 use super::Coordinator;
-use crate::hsm::action::{Action, ActionItem};
-use crate::hsm::effect::{Effect, Effects};
-use crate::hsm::operator::{AskId, CancelReport, OperatorReply};
-use crate::hsm::selection::Select;
-use crate::hsm::table::{CANCELLING, Cursor, Handle, State};
-use crate::hsm::views::Line;
+use crate::effect::{Effect, Effects};
+use crate::operator::{AskId, CancelReport, OperatorReply};
+use crate::selection::Select;
+use crate::table::{CANCELLING, Cursor, Handle, State};
+use crate::views::Line;
 
 /// How many cancels may go on at the same time, and examples that one may show.
 const MOST_CANCELS: usize = 16;

@@ -3,13 +3,14 @@
 //! A cancel of a request that waits ends both at once. One of a running request goes to its mover, ahead of everything else;
 //! whatever the mover then says ends both, unless it says that it cannot cancel.
 
+use coordinatool_hsm_protocol::action::{Action, ActionItem};
+use coordinatool_hsm_protocol::errno::{EALREADY, ECANCELED};
+
 use super::Coordinator;
-use crate::hsm::action::{Action, ActionItem};
-use crate::hsm::effect::Effects;
-use crate::hsm::errno::{EALREADY, ECANCELED};
-use crate::hsm::outcome::Outcome;
-use crate::hsm::table::{CANCELLING, Handle, State};
-use crate::hsm::views::Line;
+use crate::effect::Effects;
+use crate::outcome::Outcome;
+use crate::table::{CANCELLING, Handle, State};
+use crate::views::Line;
 
 impl Coordinator {
     /// A cancel in a KUC list. Its cookie and FID are those of its victim.

@@ -1,16 +1,18 @@
 //! A restore or a remove whose copy one mover did not find goes to the other movers of the archive.
 
+use coordinatool_hsm_protocol::action::{Kind, Target};
+use coordinatool_hsm_protocol::errno::{ENOENT, NO_COPY};
+use coordinatool_hsm_protocol::message::{Done, Reply};
+
 use super::Coordinator;
-use crate::hsm::action::{Kind, Target};
-use crate::hsm::config::{HostRule, HsmConfig};
-use crate::hsm::effect::{Effects, Reply};
-use crate::hsm::errno::{ENOENT, NO_COPY};
-use crate::hsm::event::{ConnId, Done};
-use crate::hsm::mdt::LostRequest;
-use crate::hsm::movers::Movers;
-use crate::hsm::outcome::{Blame, Outcome, UntriedMover};
-use crate::hsm::table::{Handle, REDELIVERED};
-use crate::hsm::views::Line;
+use crate::config::{HostRule, HsmConfig};
+use crate::effect::Effects;
+use crate::event::ConnId;
+use crate::mdt::LostRequest;
+use crate::movers::Movers;
+use crate::outcome::{Blame, Outcome, UntriedMover};
+use crate::table::{Handle, REDELIVERED};
+use crate::views::Line;
 
 /// Returns the rule for whether another mover is left. `locator_host strict` forbids every mover but the located one.
 fn untried<'a>(

@@ -1,16 +1,17 @@
 //! Answers of the MDTs, and what is done about them.
 
+use coordinatool_hsm_protocol::errno::ECANCELED;
+use coordinatool_hsm_protocol::lustre_call::LustreAnswer;
+
 use super::Coordinator;
-use crate::hsm::context::SLICE;
-use crate::hsm::dispatch::At;
-use crate::hsm::effect::Effects;
-use crate::hsm::errno::ECANCELED;
-use crate::hsm::lustre_call::LustreAnswer;
-use crate::hsm::mdt::{AHEAD, Decision};
-use crate::hsm::outcome::Outcome;
-use crate::hsm::table::{Handle, RECOVERED, State};
-use crate::hsm::timers::Timer;
-use crate::hsm::views::Line;
+use crate::context::SLICE;
+use crate::dispatch::At;
+use crate::effect::Effects;
+use crate::mdt::{AHEAD, Decision};
+use crate::outcome::Outcome;
+use crate::table::{Handle, RECOVERED, State};
+use crate::timers::Timer;
+use crate::views::Line;
 
 impl Coordinator {
     /// Two may have the same question about one request at the same time: the check before dispatch hears an answer first.

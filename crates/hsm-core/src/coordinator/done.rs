@@ -1,14 +1,16 @@
 //! `done`: a mover has finished.
 
+use coordinatool_hsm_protocol::action::Kind;
+use coordinatool_hsm_protocol::errno::ENOSYS;
+use coordinatool_hsm_protocol::message::{Done, Reply};
+
 use super::Coordinator;
-use crate::hsm::action::Kind;
-use crate::hsm::effect::{Effects, Reply};
-use crate::hsm::errno::ENOSYS;
-use crate::hsm::event::{ConnId, Done};
-use crate::hsm::mdt::{AfterEnd, LostRequest};
-use crate::hsm::outcome::{Blame, Outcome};
-use crate::hsm::table::{Handle, REDELIVERED};
-use crate::hsm::views::Line;
+use crate::effect::Effects;
+use crate::event::ConnId;
+use crate::mdt::{AfterEnd, LostRequest};
+use crate::outcome::{Blame, Outcome};
+use crate::table::{Handle, REDELIVERED};
+use crate::views::Line;
 
 impl Coordinator {
     /// `unacknowledged`: the copytool succeeded, but the MDT did not take its end.

@@ -1,7 +1,7 @@
 //! Invariants, checked over everything: for tests and simulations.
 
 use super::Coordinator;
-use crate::hsm::table::State;
+use crate::table::State;
 
 impl Coordinator {
     /// Checks every invariant; looks at everything, so it is slow.

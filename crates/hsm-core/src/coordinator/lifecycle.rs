@@ -1,12 +1,14 @@
 //! Requests that start on a mover, stop, go back, and are forgotten.
 
+use coordinatool_hsm_protocol::store_op::StoreOp;
+
 use super::Coordinator;
-use crate::hsm::dispatch::{At, DueStep, Overdue};
-use crate::hsm::effect::{Effects, StoreOp};
-use crate::hsm::table::{Handle, LOST_AT_MDT, MOVED, Request, STORED, State};
-use crate::hsm::timers::Timer;
-use crate::hsm::views::Line;
-use crate::hsm::views::feed::RequestChange;
+use crate::dispatch::{At, DueStep, Overdue};
+use crate::effect::Effects;
+use crate::table::{Handle, LOST_AT_MDT, MOVED, Request, STORED, State};
+use crate::timers::Timer;
+use crate::views::Line;
+use crate::views::feed::RequestChange;
 
 impl Coordinator {
     /// A loose request starts on a mover.

@@ -20,21 +20,21 @@ mod startup;
 
 use std::collections::BTreeMap;
 
-use crate::hsm::config::HsmConfig;
-use crate::hsm::context::{Context, SLICE};
-use crate::hsm::dispatch::Dispatch;
-use crate::hsm::effect::{Effects, Reply};
-use crate::hsm::event::{ConnId, Event, Message};
-use crate::hsm::mdt::Mdt;
-use crate::hsm::movers::Movers;
-use crate::hsm::operator::AskId;
-use crate::hsm::timers::Timer;
-use crate::hsm::views::Views;
-use crate::time::{Mono, Now};
 use bulk_cancel::BulkCancel;
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_hsm_protocol::message::{Message, Reply};
 use startup::Reading;
 
-pub use recovery::SETTLING;
+use crate::config::HsmConfig;
+use crate::context::{Context, SLICE};
+use crate::dispatch::Dispatch;
+use crate::effect::Effects;
+use crate::event::{ConnId, Event};
+use crate::mdt::Mdt;
+use crate::movers::Movers;
+use crate::operator::AskId;
+use crate::timers::Timer;
+use crate::views::Views;
 
 /// Due timers handled in one call; the rest follows in the next.
 const TIMERS_PER_CALL: usize = 4096;

@@ -1,12 +1,13 @@
 //! Movers that may be given more, or less, from now on.
 
+use coordinatool_hsm_protocol::errno::ENOENT;
+
 use super::Coordinator;
-use crate::hsm::effect::Effects;
-use crate::hsm::errno::ENOENT;
-use crate::hsm::movers::{ArchiveHealth, MoverChange, PolicyDue};
-use crate::hsm::outcome::Blame;
-use crate::hsm::table::Handle;
-use crate::hsm::timers::Timer;
+use crate::effect::Effects;
+use crate::movers::{ArchiveHealth, MoverChange, PolicyDue};
+use crate::outcome::Blame;
+use crate::table::Handle;
+use crate::timers::Timer;
 
 impl Coordinator {
     pub(super) fn policy_changed(&mut self, name: &str, change: Option<MoverChange>) {

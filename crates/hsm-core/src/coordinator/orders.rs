@@ -1,10 +1,12 @@
 //! What operators order.
 
+use coordinatool_hsm_protocol::message::{Lock, Reply};
+
 use super::Coordinator;
-use crate::hsm::effect::{Effect, Effects, Reply};
-use crate::hsm::event::{ConnId, Lock};
-use crate::hsm::movers::MoverChange;
-use crate::hsm::operator::{AskId, OperatorReply, Order};
+use crate::effect::{Effect, Effects};
+use crate::event::ConnId;
+use crate::movers::MoverChange;
+use crate::operator::{AskId, OperatorReply, Order};
 
 /// Name of the record that is in a store while nothing is to be handed out.
 pub(super) const LOCKED: &str = "locked";

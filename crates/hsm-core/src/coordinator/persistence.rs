@@ -1,10 +1,12 @@
 //! What the store is told of requests, and what it should hold.
 
+use coordinatool_hsm_protocol::action::ActionItem;
+use coordinatool_hsm_protocol::index::NIL;
+use coordinatool_hsm_protocol::store_op::StoreOp;
+
 use super::Coordinator;
-use crate::hsm::action::ActionItem;
-use crate::hsm::collections::NIL;
-use crate::hsm::effect::{Effects, StoreOp};
-use crate::hsm::table::{ASSIGNED, Cursor, Handle, LISTED, STORED, State};
+use crate::effect::Effects;
+use crate::table::{ASSIGNED, Cursor, Handle, LISTED, STORED, State};
 
 /// The most entries looked at in one slice.
 const LOOK: usize = 8192;

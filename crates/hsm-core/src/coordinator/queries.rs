@@ -2,20 +2,21 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_base::time::Now;
+use coordinatool_hsm_protocol::action::Action;
+use coordinatool_hsm_protocol::message::StatusCursor;
+
 use super::Coordinator;
-use crate::hsm::action::Action;
-use crate::hsm::counters::Counters;
-use crate::hsm::dispatch::NoEligibleMover;
-use crate::hsm::effect::StatusCursor;
-use crate::hsm::mdt::{FailedRequest, MissingCopies};
-use crate::hsm::movers::{PausedArchive, RefusedMover};
-use crate::hsm::selection::Select;
-use crate::hsm::views::feed::Happening;
-use crate::hsm::views::listing::{BySequence, ListCursor, ListPart};
-use crate::hsm::views::mover_views::Flow;
-use crate::hsm::views::overview::Overview;
-use crate::hsm::views::{Ended, Explanation, Find, HistoryQuery, Inspector, TopWalk};
-use crate::time::Now;
+use crate::counters::Counters;
+use crate::dispatch::NoEligibleMover;
+use crate::mdt::{FailedRequest, MissingCopies};
+use crate::movers::{PausedArchive, RefusedMover};
+use crate::selection::Select;
+use crate::views::feed::Happening;
+use crate::views::listing::{BySequence, ListCursor, ListPart};
+use crate::views::mover_views::Flow;
+use crate::views::overview::Overview;
+use crate::views::{Ended, Explanation, Find, HistoryQuery, Inspector, TopWalk};
 
 impl Coordinator {
     /// Why these requests are where they are; empty when there are none. Costs the number of movers, not of requests.

@@ -1,12 +1,13 @@
 //! Requests that move to another class, wherever they wait.
 
+use coordinatool_hsm_protocol::action::RequestKey;
+
 use super::Coordinator;
-use crate::hsm::action::RequestKey;
-use crate::hsm::dispatch::{At, Rank};
-use crate::hsm::effect::{Effect, Effects};
-use crate::hsm::lookup::{Attributes, Located};
-use crate::hsm::table::{Handle, Request, State};
-use crate::hsm::views::Line;
+use crate::dispatch::{At, Rank};
+use crate::effect::{Effect, Effects};
+use crate::lookup::{Attributes, Located};
+use crate::table::{Handle, Request, State};
+use crate::views::Line;
 
 impl Coordinator {
     /// Moves a request into the class where it belongs with this rank.

@@ -1,15 +1,16 @@
 //! Requests of an earlier run.
 
+use coordinatool_hsm_protocol::action::{ActionItem, Kind};
+use coordinatool_hsm_protocol::message::Lock;
+use coordinatool_hsm_protocol::store_op::{SETTLING, StoreOp};
+
 use super::Coordinator;
 use super::orders::LOCKED;
 use super::persistence::take_from_list;
-use crate::hsm::action::{ActionItem, Kind};
-use crate::hsm::dispatch::At;
-use crate::hsm::effect::{Effects, StoreOp};
-use crate::hsm::event::Lock;
-pub use crate::hsm::store_op::SETTLING;
-use crate::hsm::table::{ASSIGNED, CLAIMED, Handle, LISTED, RECOVERED, STORED};
-use crate::hsm::timers::Timer;
+use crate::dispatch::At;
+use crate::effect::Effects;
+use crate::table::{ASSIGNED, CLAIMED, Handle, LISTED, RECOVERED, STORED};
+use crate::timers::Timer;
 
 impl Coordinator {
     /// What a store held. Assigned requests belong to their mover, which has its full grace to come back; the others are

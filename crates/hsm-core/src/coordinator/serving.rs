@@ -1,16 +1,17 @@
 //! Answers to movers that wait for work.
 
+use coordinatool_hsm_protocol::action::{ActionItem, KINDS};
+use coordinatool_hsm_protocol::message::{Lock, WorkList};
+
 use super::Coordinator;
-use crate::hsm::action::{ActionItem, KINDS};
-use crate::hsm::context::Context;
-use crate::hsm::dispatch::{Blocked, Draft};
-use crate::hsm::effect::{Effect, Effects, WorkList};
-use crate::hsm::event::Lock;
-use crate::hsm::mdt::Mdt;
-use crate::hsm::movers::Answer;
-use crate::hsm::table::{Handle, Request};
-use crate::hsm::views::Line;
-use crate::hsm::views::feed::RequestChange;
+use crate::context::Context;
+use crate::dispatch::{Blocked, Draft};
+use crate::effect::{Effect, Effects};
+use crate::mdt::Mdt;
+use crate::movers::Answer;
+use crate::table::{Handle, Request};
+use crate::views::Line;
+use crate::views::feed::RequestChange;
 
 /// What cannot be sent, and cannot be asked about now, stays in its queue.
 fn blocked(mdt: &Mdt) -> impl Blocked {

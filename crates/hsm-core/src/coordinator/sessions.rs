@@ -1,14 +1,15 @@
 //! Movers that come, claim what they still run, and go.
 
+use coordinatool_hsm_protocol::action::{Action, ActionItem, Kind, RequestKey};
+use coordinatool_hsm_protocol::index::NIL;
+
 use super::Coordinator;
-use crate::hsm::action::{Action, ActionItem, Kind, RequestKey};
-use crate::hsm::collections::NIL;
-use crate::hsm::context::SLICE;
-use crate::hsm::effect::Effects;
-use crate::hsm::event::ConnId;
-use crate::hsm::movers::{Hello, MoverChange, Retired};
-use crate::hsm::table::{CANCELLING, CLAIMED, Handle, LISTED, RECOVERED, Request, State};
-use crate::hsm::views::feed::RequestChange;
+use crate::context::SLICE;
+use crate::effect::Effects;
+use crate::event::ConnId;
+use crate::movers::{Hello, MoverChange, Retired};
+use crate::table::{CANCELLING, CLAIMED, Handle, LISTED, RECOVERED, Request, State};
+use crate::views::feed::RequestChange;
 
 impl Coordinator {
     pub(super) fn connected(&mut self, conn: ConnId, peer: String) {

@@ -5,9 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use coordinatool_hsm_protocol::message::{Ehlo, Message, Reply};
+
 use super::Coordinator;
-use crate::hsm::effect::{Effect, Effects, Reply};
-use crate::hsm::event::{ConnId, Ehlo, Event, Message};
+use crate::effect::{Effect, Effects};
+use crate::event::{ConnId, Event};
 
 /// What waits for the end of reading.
 #[derive(Debug, Default)]

@@ -5,19 +5,19 @@
 
 use std::collections::VecDeque;
 
+use coordinatool_hsm_protocol::action::RequestKey;
+use coordinatool_hsm_protocol::index::NIL;
 use rustc_hash::FxHashMap;
 
 use super::Dispatch;
 use super::fair_share::Owner;
 use super::priorities::Rank;
 use super::queues::ClassKey;
-use crate::hsm::action::RequestKey;
-use crate::hsm::collections::NIL;
-use crate::hsm::config::ShareBy;
-use crate::hsm::context::{Context, SLICE};
-use crate::hsm::lookup::{Attributes, Wanted};
-use crate::hsm::movers::Movers;
-use crate::hsm::table::{Handle, State};
+use crate::config::ShareBy;
+use crate::context::{Context, SLICE};
+use crate::lookup::{Attributes, Wanted};
+use crate::movers::Movers;
+use crate::table::{Handle, State};
 
 /// Lookups that the shell may have at a time.
 const MOST_ASKED: usize = 512;

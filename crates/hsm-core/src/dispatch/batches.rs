@@ -7,15 +7,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::action::Kind;
+use coordinatool_hsm_protocol::index::NIL;
+
 use super::Dispatch;
 use super::queues::{RunQueue, set_member};
-use crate::hsm::action::Kind;
-use crate::hsm::collections::NIL;
-use crate::hsm::context::Context;
-use crate::hsm::movers::Movers;
-use crate::hsm::table::Place;
-use crate::hsm::timers::Timer;
-use crate::time::Mono;
+use crate::context::Context;
+use crate::movers::Movers;
+use crate::table::Place;
+use crate::timers::Timer;
 
 /// How many tags or movers are passed over in one search.
 const PASSED_OVER: usize = 64;

@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_hsm_protocol::action::KINDS;
+use coordinatool_hsm_protocol::index::NIL;
+
 use super::Dispatch;
 use super::batches::Slot;
-use crate::hsm::action::KINDS;
-use crate::hsm::collections::NIL;
-use crate::hsm::context::Context;
-use crate::hsm::movers::{Mover, Movers};
-use crate::hsm::timers::Timer;
+use crate::context::Context;
+use crate::movers::{Mover, Movers};
+use crate::timers::Timer;
 
 /// What a mover has of batches and tapes.
 #[derive(Debug, Default)]

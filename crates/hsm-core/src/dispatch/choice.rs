@@ -1,15 +1,16 @@
 //! What goes next of all that a mover may take.
 
+use coordinatool_hsm_protocol::action::{KINDS, Kind};
+use coordinatool_hsm_protocol::index::NIL;
+
 use super::Dispatch;
 use super::priorities::Candidates;
 use super::queues::{ByPriority, ClassKey, PriorityQueue, RunQueue, RunQueues, SortKey};
 use super::tapes::TapeState;
-use crate::hsm::action::{KINDS, Kind};
-use crate::hsm::collections::NIL;
-use crate::hsm::config::{PRIORITIES, Priority};
-use crate::hsm::context::Context;
-use crate::hsm::movers::Movers;
-use crate::hsm::table::{Handle, Place};
+use crate::config::{PRIORITIES, Priority};
+use crate::context::Context;
+use crate::movers::Movers;
+use crate::table::{Handle, Place};
 
 /// How many classes are passed over in one search.
 const MOST_PASSED: usize = 64;

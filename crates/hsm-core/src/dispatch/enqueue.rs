@@ -1,13 +1,13 @@
 //! Requests that enter and leave their queues.
 
+use coordinatool_hsm_protocol::index::NIL;
 use lustreapi_sys::Fid;
 
 use super::Dispatch;
 use super::queues::set_member;
-use crate::hsm::collections::NIL;
-use crate::hsm::context::Context;
-use crate::hsm::movers::Movers;
-use crate::hsm::table::{Handle, Request, State};
+use crate::context::Context;
+use crate::movers::Movers;
+use crate::table::{Handle, Request, State};
 
 /// Where a request enters its queue.
 #[derive(Debug, Clone, Copy)]

@@ -7,14 +7,16 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use coordinatool_hsm_protocol::action::Kind;
+use coordinatool_hsm_protocol::index::NIL;
+
 use super::Dispatch;
 use super::queues::{ClassKey, Group, SortKey};
-use crate::hsm::action::Kind;
-use crate::hsm::collections::{Interned, NIL};
-use crate::hsm::config::{PRIORITIES, Priority, ShareBy};
-use crate::hsm::context::Context;
-use crate::hsm::lookup::Attributes;
-use crate::hsm::table::{Handle, hint_value, without_nuls};
+use crate::collections::Interned;
+use crate::config::{PRIORITIES, Priority, ShareBy};
+use crate::context::Context;
+use crate::lookup::Attributes;
+use crate::table::{Handle, hint_value, without_nuls};
 
 /// Who a share belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]

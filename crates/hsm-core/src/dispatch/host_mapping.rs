@@ -1,12 +1,13 @@
 //! Queues of hosts and of the sets of them that host mappings name, and where the data of a request sends it.
 
+use coordinatool_hsm_protocol::action::Kind;
+use coordinatool_hsm_protocol::index::NIL;
+
 use super::Dispatch;
 use super::queues::RunQueues;
-use crate::hsm::action::Kind;
-use crate::hsm::collections::NIL;
-use crate::hsm::context::Context;
-use crate::hsm::movers::Movers;
-use crate::hsm::table::{Mapped, Place, map_hosts};
+use crate::context::Context;
+use crate::movers::Movers;
+use crate::table::{Mapped, Place, map_hosts};
 
 /// What waits for one host.
 #[derive(Debug, Default)]

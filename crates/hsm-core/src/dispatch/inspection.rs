@@ -9,11 +9,11 @@ use super::fair_share::Owner;
 use super::host_mapping::{HostQueue, HostSet};
 use super::queues::{Class, ClassKey, RunQueue};
 use super::tapes::Tape;
-use crate::hsm::collections::{Interned, SideTable};
-use crate::hsm::context::Context;
-use crate::hsm::counters::Counters;
-use crate::hsm::movers::Movers;
-use crate::hsm::table::{Handle, Place};
+use crate::collections::{Interned, SideTable};
+use crate::context::Context;
+use crate::counters::Counters;
+use crate::movers::Movers;
+use crate::table::{Handle, Place};
 
 /// What is only shown of the queues, lent for reading.
 pub struct QueuesView<'a> {

@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_hsm_protocol::action::{KINDS, Kind};
+use coordinatool_hsm_protocol::index::NIL;
+
 use super::Dispatch;
 use super::queues::{ClassKey, RunQueue, RunQueues};
-use crate::hsm::action::{KINDS, Kind};
-use crate::hsm::collections::NIL;
-use crate::hsm::context::Context;
-use crate::hsm::movers::Movers;
-use crate::hsm::table::{Place, State};
+use crate::context::Context;
+use crate::movers::Movers;
+use crate::table::{Place, State};
 
 impl Dispatch {
     /// # Panics

@@ -7,16 +7,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use coordinatool_base::time::Mono;
+
 use super::enqueue::At;
 use super::{Dispatch, QueuesView};
-use crate::hsm::bucket::Bucket;
-use crate::hsm::collections::Deadlines;
-use crate::hsm::config::Limit;
-use crate::hsm::context::{Context, SLICE};
-use crate::hsm::movers::Movers;
-use crate::hsm::table::{Handle, State, hint_value, without_nuls};
-use crate::hsm::timers::Timer;
-use crate::time::Mono;
+use crate::bucket::Bucket;
+use crate::collections::Deadlines;
+use crate::config::Limit;
+use crate::context::{Context, SLICE};
+use crate::movers::Movers;
+use crate::table::{Handle, State, hint_value, without_nuls};
+use crate::timers::Timer;
 
 /// When there is room but those who were let in have not taken it, others are let in after this time.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);

@@ -4,21 +4,21 @@
 
 use std::collections::VecDeque;
 
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::action::RequestKey;
+use coordinatool_hsm_protocol::index::NIL;
 use rustc_hash::FxHashMap;
 
 use super::priorities::Rank;
 use super::queues::ClassKey;
 use super::tapes::PENDING;
 use super::{Dispatch, Overdue};
-use crate::hsm::action::RequestKey;
-use crate::hsm::collections::NIL;
-use crate::hsm::config::HostRule;
-use crate::hsm::context::{Context, SLICE};
-use crate::hsm::lookup::{Located, Location, Sought};
-use crate::hsm::movers::Movers;
-use crate::hsm::table::{Handle, Place, State};
-use crate::hsm::timers::Timer;
-use crate::time::Mono;
+use crate::config::HostRule;
+use crate::context::{Context, SLICE};
+use crate::lookup::{Located, Location, Sought};
+use crate::movers::Movers;
+use crate::table::{Handle, Place, State};
+use crate::timers::Timer;
 
 /// Requests with the locator at a time.
 const MOST_ASKED: usize = 1024;

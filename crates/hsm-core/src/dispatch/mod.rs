@@ -41,39 +41,39 @@ mod wakeups;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rustc_hash::FxHashMap;
-
-use crate::hsm::action::{ActionItem, Kind};
-use crate::hsm::collections::{Interned, NIL, SideTable};
-use crate::hsm::config::HsmConfig;
-use crate::hsm::context::Context;
-use crate::hsm::movers::Movers;
-use crate::hsm::table::{Cursor, Handle, Place};
-use crate::hsm::timers::Timer;
-use crate::time::Mono;
 use attributes::Lookups;
 use batches::Tag;
-use capacity::{AvailableMovers, Capacity};
-use fair_share::Shares;
-use host_mapping::{HostQueue, HostSet};
-use limits::Limited;
-use locations::Locations;
-use no_eligible_mover::{Scan, Unserved};
-use priorities::Deficits;
-use queues::{Class, RunQueues};
-use redirects::Redirect;
-use tapes::Tapes;
-
 pub(super) use batches::TagKey;
+use capacity::{AvailableMovers, Capacity};
 pub(super) use choice::Blocked;
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::action::{ActionItem, Kind};
+use coordinatool_hsm_protocol::index::NIL;
 pub(super) use enqueue::At;
 pub(super) use fair_share::Owner;
+use fair_share::Shares;
+use host_mapping::{HostQueue, HostSet};
 pub(super) use inspection::QueuesView;
+use limits::Limited;
+use locations::Locations;
 pub use no_eligible_mover::NoEligibleMover;
+use no_eligible_mover::{Scan, Unserved};
+use priorities::Deficits;
 pub(super) use priorities::Rank;
 pub(super) use queues::ClassKey;
+use queues::{Class, RunQueues};
+use redirects::Redirect;
+use rustc_hash::FxHashMap;
 pub(super) use schedule::Draft;
+use tapes::Tapes;
 pub(super) use tapes::{PENDING, TapeState};
+
+use crate::collections::{Interned, SideTable};
+use crate::config::HsmConfig;
+use crate::context::Context;
+use crate::movers::Movers;
+use crate::table::{Cursor, Handle, Place};
+use crate::timers::Timer;
 
 /// All queues, and what each mover has of them.
 #[derive(Debug, Default)]

@@ -7,14 +7,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::action::Action;
+
 use super::queues::ClassKey;
 use super::{Dispatch, Overdue, QueuesView};
-use crate::hsm::action::Action;
-use crate::hsm::context::Context;
-use crate::hsm::movers::Movers;
-use crate::hsm::table::{Handle, Place};
-use crate::hsm::timers::Timer;
-use crate::time::Mono;
+use crate::context::Context;
+use crate::movers::Movers;
+use crate::table::{Handle, Place};
+use crate::timers::Timer;
 
 /// How often classes are looked at.
 const EVERY: Duration = Duration::from_secs(30);

@@ -6,16 +6,16 @@
 
 use std::time::Duration;
 
+use coordinatool_hsm_protocol::action::Kind;
+use coordinatool_hsm_protocol::index::NIL;
 use lustreapi_sys::abi::HSM_REQ_BLOCKING;
 
 use super::Dispatch;
 use super::queues::ClassKey;
-use crate::hsm::action::Kind;
-use crate::hsm::collections::NIL;
-use crate::hsm::config::{ALL_PRIORITIES, PRIORITIES, Priority};
-use crate::hsm::context::Context;
-use crate::hsm::movers::Movers;
-use crate::hsm::table::{Handle, Place, find_tag, hint_value, without_nuls};
+use crate::config::{ALL_PRIORITIES, PRIORITIES, Priority};
+use crate::context::Context;
+use crate::movers::Movers;
+use crate::table::{Handle, Place, find_tag, hint_value, without_nuls};
 
 /// Where a request stands among others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,7 +81,7 @@ impl Dispatch {
         let many = priorities.bulk_restores > 0
             && share != NIL
             && self.shares.at(share).restores >= priorities.bulk_restores;
-        if hinted || many || is_hinted(bytes, crate::hsm::restore_ahead::HINT) {
+        if hinted || many || is_hinted(bytes, crate::restore_ahead::HINT) {
             Priority::Bulk
         } else {
             Priority::Restore
@@ -221,8 +221,9 @@ impl<P> Candidates<P> {
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_hsm_protocol::action::KINDS;
+
     use super::*;
-    use crate::hsm::action::KINDS;
 
     #[test]
     fn priorities_have_names_and_kinds() {

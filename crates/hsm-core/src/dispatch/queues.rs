@@ -6,11 +6,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_hsm_protocol::action::Kind;
+use coordinatool_hsm_protocol::index::NIL;
+
 use super::tapes::PENDING;
-use crate::hsm::action::Kind;
-use crate::hsm::collections::NIL;
-use crate::hsm::config::{PRIORITIES, Priority};
-use crate::hsm::table::{Handle, List, Place};
+use crate::config::{PRIORITIES, Priority};
+use crate::table::{Handle, List, Place};
 
 /// What the requests of a class have in common.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -2,9 +2,9 @@
 
 use super::Dispatch;
 use super::priorities::Rank;
-use crate::hsm::context::Context;
-use crate::hsm::movers::Movers;
-use crate::hsm::table::{Cursor, Handle, Request, State};
+use crate::context::Context;
+use crate::movers::Movers;
+use crate::table::{Cursor, Handle, Request, State};
 
 impl Dispatch {
     /// A loose request goes into the class where it belongs by the present configuration.

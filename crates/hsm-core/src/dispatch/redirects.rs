@@ -1,9 +1,9 @@
 //! Requests that are directed to one mover because others did not find their copy.
 
 use super::Dispatch;
-use crate::hsm::context::Context;
-use crate::hsm::movers::Movers;
-use crate::hsm::table::{Handle, Place};
+use crate::context::Context;
+use crate::movers::Movers;
+use crate::table::{Handle, Place};
 
 /// Where a request goes instead of its usual queue.
 #[derive(Debug)]

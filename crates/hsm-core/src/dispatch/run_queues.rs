@@ -1,12 +1,13 @@
 //! Classes of requests, and the run queues in which movers find them.
 
+use coordinatool_hsm_protocol::index::NIL;
+
 use super::Dispatch;
 use super::priorities::Rank;
 use super::queues::{Class, ClassKey, ListKey, RunQueue, SortKey, resort, set_member};
 use super::tapes::TapeState;
-use crate::hsm::collections::NIL;
-use crate::hsm::context::Context;
-use crate::hsm::table::List;
+use crate::context::Context;
+use crate::table::List;
 
 impl Dispatch {
     /// The class of a request with this (planned) data.

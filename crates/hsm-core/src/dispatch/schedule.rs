@@ -2,15 +2,16 @@
 //!
 //! What goes next of all that a mover may take is decided in [`super::choice`].
 
+use coordinatool_hsm_protocol::action::Kind;
+use coordinatool_hsm_protocol::index::NIL;
+
 use super::Dispatch;
 use super::choice::{Blocked, Pick, Source, SourceKind, tape_source};
 use super::tapes::TapeState;
-use crate::hsm::action::Kind;
-use crate::hsm::collections::NIL;
-use crate::hsm::config::PRIORITIES;
-use crate::hsm::context::Context;
-use crate::hsm::movers::{Movers, SMALLEST_BUFFER};
-use crate::hsm::table::Handle;
+use crate::config::PRIORITIES;
+use crate::context::Context;
+use crate::movers::{Movers, SMALLEST_BUFFER};
+use crate::table::Handle;
 
 /// The most items of one kind in one answer (C 0.4 looks at a hundred).
 const MOST_PER_KIND: u32 = 100;

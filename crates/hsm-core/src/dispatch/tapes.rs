@@ -5,15 +5,17 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::index::NIL;
+
 use super::Dispatch;
 use super::priorities::Rank;
 use super::queues::{ByPriority, ClassKey, ListKey};
-use crate::hsm::collections::{Interned, NIL};
-use crate::hsm::context::Context;
-use crate::hsm::movers::Movers;
-use crate::hsm::table::{Handle, Place};
-use crate::hsm::timers::Timer;
-use crate::time::Mono;
+use crate::collections::Interned;
+use crate::context::Context;
+use crate::movers::Movers;
+use crate::table::{Handle, Place};
+use crate::timers::Timer;
 
 /// The tape of requests of which nobody knows yet where they are.
 pub const PENDING: u32 = 0;

@@ -1,13 +1,14 @@
 //! Which mover is served next: first those whose own situation changed, then the least loaded of those who can take what is new.
 
+use coordinatool_hsm_protocol::index::NIL;
+use coordinatool_hsm_protocol::message::Lock;
+
 use super::Dispatch;
 use super::queues::ClassKey;
 use super::tapes::TapeState;
-use crate::hsm::collections::NIL;
-use crate::hsm::context::Context;
-use crate::hsm::event::Lock;
-use crate::hsm::movers::Movers;
-use crate::hsm::table::Place;
+use crate::context::Context;
+use crate::movers::Movers;
+use crate::table::Place;
 
 /// The class for which movers are being sought, and those that took nothing.
 pub struct Round {

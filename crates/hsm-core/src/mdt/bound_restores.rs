@@ -13,20 +13,20 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coordinatool_hsm_protocol::action::{Kind, RequestKey};
+use coordinatool_hsm_protocol::errno::{ENOENT, LATER};
+use coordinatool_hsm_protocol::lustre_call::LustreCall;
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::HSM_REQ_BLOCKING;
 
 use super::questions::Questions;
 use super::{Decision, Mdt};
-use crate::hsm::action::{Kind, RequestKey};
-use crate::hsm::collections::Deadlines;
-use crate::hsm::context::{Context, SLICE};
-use crate::hsm::effect::Effects;
-use crate::hsm::errno::{ENOENT, LATER};
-use crate::hsm::lustre_call::LustreCall;
-use crate::hsm::outcome::Outcome;
-use crate::hsm::table::{Handle, MOVED, State};
-use crate::hsm::timers::Timer;
+use crate::collections::Deadlines;
+use crate::context::{Context, SLICE};
+use crate::effect::Effects;
+use crate::outcome::Outcome;
+use crate::table::{Handle, MOVED, State};
+use crate::timers::Timer;
 
 /// With this a bound restore is ended: its mover did not come back in time.
 const ETIMEDOUT: i32 = 110;

@@ -8,21 +8,22 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::action::{Action, Kind};
+use coordinatool_hsm_protocol::errno::{EALREADY, ECANCELED};
+use coordinatool_hsm_protocol::index::NIL;
+use coordinatool_hsm_protocol::lustre_call::{FileState, LustreAnswer, LustreCall};
 use lustreapi_sys::Fid;
 
 use super::dispatch_rules::{CheckResult, Subject, Topics};
 use super::lost_requests::{LostRequest, Stage};
 use super::questions::Questions;
 use super::{Decision, Mdt};
-use crate::hsm::action::{Action, Kind};
-use crate::hsm::collections::{Deadlines, NIL, Recent};
-use crate::hsm::context::Context;
-use crate::hsm::effect::Effects;
-use crate::hsm::errno::{EALREADY, ECANCELED};
-use crate::hsm::lustre_call::{FileState, LustreAnswer, LustreCall};
-use crate::hsm::table::{ENDED_BEFORE, Handle, LISTED, RECOVERED, State, Table};
-use crate::hsm::timers::Timer;
-use crate::time::Mono;
+use crate::collections::{Deadlines, Recent};
+use crate::context::Context;
+use crate::effect::Effects;
+use crate::table::{ENDED_BEFORE, Handle, LISTED, RECOVERED, State, Table};
+use crate::timers::Timer;
 
 /// How long answers count, from when the questions were asked.
 pub(super) const FRESH: Duration = Duration::from_secs(10);

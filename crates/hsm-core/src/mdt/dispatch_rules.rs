@@ -5,11 +5,10 @@
 //! does not look at requests: mdt_coordinator.c, mdt_open.c), and a second ARCHIVE of a file that is archived already
 //! overwrites or doubles its copy in the back end, or fails and leaves a released file dirty, so that it cannot be restored.
 
+use coordinatool_hsm_protocol::action::Kind;
+use coordinatool_hsm_protocol::errno::{EALREADY, ECANCELED, ENOENT, ENOSYS};
+use coordinatool_hsm_protocol::lustre_call::FileState;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_LOST, HSM_FORCE_ACTION};
-
-use crate::hsm::action::Kind;
-use crate::hsm::errno::{EALREADY, ECANCELED, ENOENT, ENOSYS};
-use crate::hsm::lustre_call::FileState;
 
 /// With this a REMOVE of a released file is ended. The MDT takes it as any failure; ECANCELED would count as a success
 /// (Lustre `hsm_cdt_request_completed`).

@@ -4,14 +4,14 @@ use std::collections::VecDeque;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use coordinatool_base::time::{Mono, Now, Wall};
+use coordinatool_hsm_protocol::action::{Action, ActionItem, Kind, RequestKey, Target};
 use serde::{Deserialize, Serialize};
 
 use super::retries::MOST_ATTEMPTS;
-use crate::hsm::action::{Action, ActionItem, Kind, RequestKey, Target};
-use crate::hsm::outcome::Attempt;
-use crate::hsm::selection::Select;
-use crate::hsm::table::fits_data;
-use crate::time::{Mono, Now, Wall};
+use crate::outcome::Attempt;
+use crate::selection::Select;
+use crate::table::fits_data;
 
 /// Kind of the records in the store.
 pub(super) const RECORD: &str = "letter";

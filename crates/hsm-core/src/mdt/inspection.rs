@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
+use coordinatool_hsm_protocol::action::Action;
+
 use super::failed_request::Stage;
 use super::{FailedRequest, Mdt, MissingCopies};
-use crate::hsm::action::Action;
-use crate::hsm::context::Context;
-use crate::hsm::counters::Counters;
-use crate::hsm::outcome::Attempt;
-use crate::hsm::selection::Select;
-use crate::hsm::table::Handle;
+use crate::context::Context;
+use crate::counters::Counters;
+use crate::outcome::Attempt;
+use crate::selection::Select;
+use crate::table::Handle;
 
 /// Failed requests looked at in one step.
 const LOOK: usize = 512;

@@ -8,15 +8,16 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::action::RequestKey;
+use coordinatool_hsm_protocol::errno::{ECANCELED, ENOENT};
+use coordinatool_hsm_protocol::lustre_call::LustreCall;
+
 use super::{Decision, Mdt};
-use crate::hsm::action::RequestKey;
-use crate::hsm::context::Context;
-use crate::hsm::effect::Effects;
-use crate::hsm::errno::{ECANCELED, ENOENT};
-use crate::hsm::lustre_call::LustreCall;
-use crate::hsm::table::{Handle, State};
-use crate::hsm::timers::Timer;
-use crate::time::Mono;
+use crate::context::Context;
+use crate::effect::Effects;
+use crate::table::{Handle, State};
+use crate::timers::Timer;
 
 /// Entries of the slab looked at in one step.
 const LOOKED_AT: u32 = 2048;

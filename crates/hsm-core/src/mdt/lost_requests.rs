@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::action::Kind;
 use lustreapi_sys::Fid;
 
 use super::questions::Questions;
-use crate::hsm::action::Kind;
-use crate::hsm::collections::{Deadlines, Near, Recent, Window};
-use crate::hsm::table::Handle;
-use crate::time::Mono;
+use crate::collections::{Deadlines, Recent, Window};
+use crate::table::Handle;
 
 /// Requests that may be lost at a time; more of them stay where they are until the next keepalive.
 const MOST: usize = 16_384;
@@ -81,12 +81,6 @@ type Looked = (Fid, Kind, bool);
 /// What was looked into lately: the next such end is final, or a copytool that always says so would be asked for ever.
 #[derive(Debug, Default)]
 pub struct LookedInto(Recent<Looked, Mono>);
-
-impl Near for Looked {
-    fn near(&self) -> u64 {
-        self.0.near()
-    }
-}
 
 impl LookedInto {
     /// Whether this was looked into not long ago. If not, it is now.

@@ -7,17 +7,19 @@
 //! ENOENT can also mean that the file was deleted. A copy therefore counts as lost only if the file still exists and is released.
 //! That record is kept until the file is restored or an operator forgets it.
 
+use coordinatool_hsm_protocol::action::{Kind, RequestKey, Target};
+use coordinatool_hsm_protocol::errno::{ENOENT, NO_COPY};
+use coordinatool_hsm_protocol::lustre_call::LustreCall;
+
 use super::failed_request::{Failure, Stage};
-use super::lost_requests::{self, LostRequest};
+use super::lost_requests::LostRequest;
 use super::retries::Then;
 use super::{Decision, Mdt};
-use crate::hsm::action::{Kind, RequestKey, Target};
-use crate::hsm::context::Context;
-use crate::hsm::effect::Effects;
-use crate::hsm::errno::{ENOENT, NO_COPY};
-use crate::hsm::lustre_call::LustreCall;
-use crate::hsm::outcome::UntriedMover;
-use crate::hsm::table::Handle;
+use crate::context::Context;
+use crate::effect::Effects;
+use crate::mdt::lost_requests;
+use crate::outcome::UntriedMover;
+use crate::table::Handle;
 
 /// Files whose copies are missing.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

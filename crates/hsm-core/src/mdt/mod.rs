@@ -37,30 +37,30 @@ mod retries;
 mod unacknowledged_ends;
 mod undelivered;
 
-use crate::hsm::action::{ActionItem, Kind, RequestKey, Target};
-use crate::hsm::collections::Recent;
-use crate::hsm::context::Context;
-use crate::hsm::effect::Effects;
-use crate::hsm::lustre_call::LustreAnswer;
-use crate::hsm::outcome::Outcome;
-use crate::hsm::table::{ENDED_BEFORE, Handle, State};
-use crate::hsm::timers::Timer;
 use bound_restores::BoundRestores;
+use coordinatool_hsm_protocol::action::{ActionItem, Kind, RequestKey, Target};
+use coordinatool_hsm_protocol::lustre_call::LustreAnswer;
+pub(super) use dispatch_checks::AHEAD;
 use dispatch_checks::{Checks, LateArchives};
+pub use failed_request::FailedRequest;
+pub(super) use inspection::MdtView;
 use keepalive::KeepAlive;
+pub(super) use lost_requests::LostRequest;
 use lost_requests::LostRequests;
+pub use missing_copies::MissingCopies;
 use pending_ends::PendingEnds;
 use removed_copies::RemovedCopies;
 use restart_checks::RestartChecks;
 use retries::Failures;
+pub(super) use unacknowledged_ends::AfterEnd;
 use undelivered::Undelivered;
 
-pub(super) use dispatch_checks::AHEAD;
-pub use failed_request::FailedRequest;
-pub(super) use inspection::MdtView;
-pub(super) use lost_requests::LostRequest;
-pub use missing_copies::MissingCopies;
-pub(super) use unacknowledged_ends::AfterEnd;
+use crate::collections::Recent;
+use crate::context::Context;
+use crate::effect::Effects;
+use crate::outcome::Outcome;
+use crate::table::{ENDED_BEFORE, Handle, State};
+use crate::timers::Timer;
 
 /// What is known of the MDTs' side of requests.
 #[derive(Debug, Default)]

@@ -15,15 +15,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use coordinatool_hsm_protocol::action::{Action, ActionItem, Kind, RequestKey};
+use coordinatool_hsm_protocol::errno::{EALREADY, ECANCELED, ENOENT, ENOSYS, LATER};
+use coordinatool_hsm_protocol::store_op::StoreOp;
 use lustreapi_sys::Fid;
 
 use super::{Decision, Mdt};
-use crate::hsm::action::{Action, ActionItem, Kind, RequestKey};
-use crate::hsm::context::{Context, SLICE};
-use crate::hsm::effect::{Effect, Effects, StoreOp};
-use crate::hsm::errno::{EALREADY, ECANCELED, ENOENT, ENOSYS, LATER};
-use crate::hsm::table::Handle;
-use crate::hsm::timers::Timer;
+use crate::context::{Context, SLICE};
+use crate::effect::{Effect, Effects};
+use crate::table::Handle;
+use crate::timers::Timer;
 
 /// When an MDT that could not take an end is told again.
 const RETRY_AFTER: Duration = Duration::from_secs(5);

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::hsm::table::Table;
+use crate::table::Table;
 
 /// At most one open question for each key, with what the asker needs when the answer comes.
 #[derive(Debug)]

@@ -7,17 +7,18 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use coordinatool_hsm_protocol::action::{Action, ActionItem, Kind, RequestKey};
+use coordinatool_hsm_protocol::errno::{ECANCELED, ENOENT};
+use coordinatool_hsm_protocol::lustre_call::LustreCall;
+use coordinatool_hsm_protocol::reconcile::{Adopt, Listed, ListedStatus, Listing, Reconcile, Reconciled};
+
 use super::questions::Questions;
 use super::undelivered::Undelivered;
 use super::{Decision, Mdt};
-use crate::hsm::action::{Action, ActionItem, Kind, RequestKey};
-use crate::hsm::context::Context;
-use crate::hsm::effect::{Effect, Effects};
-use crate::hsm::errno::{ECANCELED, ENOENT};
-use crate::hsm::lustre_call::LustreCall;
-use crate::hsm::operator::{AskId, OperatorReply};
-use crate::hsm::reconcile::{Adopt, Listed, ListedStatus, Listing, Reconcile, Reconciled};
-use crate::hsm::table::{Cursor, Handle, State};
+use crate::context::Context;
+use crate::effect::{Effect, Effects};
+use crate::operator::{AskId, OperatorReply};
+use crate::table::{Cursor, Handle, State};
 
 /// Requests to be adopted or looked at that one listing may bring up; more of them are left to the next.
 const MOST_FOUND: usize = 100_000;

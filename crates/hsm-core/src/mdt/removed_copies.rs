@@ -12,16 +12,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use coordinatool_hsm_protocol::action::{Kind, RequestKey};
+use coordinatool_hsm_protocol::errno::{ENOENT, ENOSYS, LATER};
 use lustreapi_sys::Fid;
 
 use super::lost_requests::{LostRequest, Stage};
 use super::{Decision, Mdt};
-use crate::hsm::action::{Kind, RequestKey};
-use crate::hsm::context::Context;
-use crate::hsm::effect::Effects;
-use crate::hsm::errno::{ENOENT, ENOSYS, LATER};
-use crate::hsm::outcome::Outcome;
-use crate::hsm::table::Handle;
+use crate::context::Context;
+use crate::effect::Effects;
+use crate::outcome::Outcome;
+use crate::table::Handle;
 
 /// Files remembered; beyond that the oldest are forgotten. No more than what movers remove during the restart of an MDT.
 const MOST: usize = 65_536;

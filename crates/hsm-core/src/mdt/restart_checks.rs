@@ -7,9 +7,10 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_base::time::Mono;
+
 use super::dispatch_checks::FRESH;
-use crate::hsm::table::Request;
-use crate::time::Mono;
+use crate::table::Request;
 
 /// The number of FID sequences above which expired entries are dropped.
 const MAX_SEQUENCES: usize = 1024;

@@ -11,20 +11,20 @@
 
 use std::time::Duration;
 
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::action::{Action, Kind, RequestKey};
+use coordinatool_hsm_protocol::errno::{ENOENT, ENOSYS, LATER};
+use coordinatool_hsm_protocol::lustre_call::{FileState, LustreCall};
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_RELEASED};
 
 use super::lost_requests::{ASKED_ALIVE, LostRequest, Stage};
 use super::{Decision, Mdt};
-use crate::hsm::action::{Action, Kind, RequestKey};
-use crate::hsm::context::Context;
-use crate::hsm::effect::{Effect, Effects};
-use crate::hsm::errno::{ENOENT, ENOSYS, LATER};
-use crate::hsm::lustre_call::{FileState, LustreCall};
-use crate::hsm::outcome::Outcome;
-use crate::hsm::table::{ENDED_BEFORE, Handle, LISTED, LOST_AT_MDT, State};
-use crate::hsm::timers::Timer;
-use crate::time::Mono;
+use crate::context::Context;
+use crate::effect::{Effect, Effects};
+use crate::outcome::Outcome;
+use crate::table::{ENDED_BEFORE, Handle, LISTED, LOST_AT_MDT, State};
+use crate::timers::Timer;
 
 /// Questions about them that the MDTs have not answered yet.
 const MOST_ASKED: usize = 128;

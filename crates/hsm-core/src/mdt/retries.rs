@@ -7,20 +7,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use coordinatool_base::time::Wall;
+use coordinatool_hsm_protocol::action::{Kind, RequestKey, Target};
+use coordinatool_hsm_protocol::errno::{ECANCELED, ENOENT, LATER};
+use coordinatool_hsm_protocol::lustre_call::LustreCall;
+
 use super::Mdt;
 use super::failed_request::{Failure, Stage};
 use super::questions::Questions;
-use crate::hsm::action::{Kind, RequestKey, Target};
-use crate::hsm::collections::Deadlines;
-use crate::hsm::context::Context;
-use crate::hsm::effect::Effects;
-use crate::hsm::errno::{ECANCELED, ENOENT, LATER};
-use crate::hsm::lustre_call::LustreCall;
-use crate::hsm::outcome::Attempt;
-use crate::hsm::selection::Select;
-use crate::hsm::table::Handle;
-use crate::hsm::timers::Timer;
-use crate::time::Wall;
+use crate::collections::Deadlines;
+use crate::context::Context;
+use crate::effect::Effects;
+use crate::outcome::Attempt;
+use crate::selection::Select;
+use crate::table::Handle;
+use crate::timers::Timer;
 
 /// Attempts that are remembered for each.
 pub(super) const MOST_ATTEMPTS: usize = 8;

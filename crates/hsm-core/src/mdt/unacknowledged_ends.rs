@@ -1,15 +1,16 @@
 //! Ends of which the MDT may not have heard: it had restarted, or the mover was at the wrong one.
 
+use coordinatool_hsm_protocol::action::Kind;
+use coordinatool_hsm_protocol::errno::{ECANCELED, ENOENT};
+
 use super::lost_requests::{LostRequest, Stage};
 use super::missing_copies::is_restore_without_copy;
 use super::retries::Then;
 use super::{Decision, Mdt};
-use crate::hsm::action::Kind;
-use crate::hsm::context::Context;
-use crate::hsm::effect::Effects;
-use crate::hsm::errno::{ECANCELED, ENOENT};
-use crate::hsm::outcome::Blame;
-use crate::hsm::table::{
+use crate::context::Context;
+use crate::effect::Effects;
+use crate::outcome::Blame;
+use crate::table::{
     CLAIMED, ENDED_BEFORE, Handle, LOST_AT_MDT, RECOVERED, REDELIVERED, REJOINED, UNACKNOWLEDGED,
 };
 

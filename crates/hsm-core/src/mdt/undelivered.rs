@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::hsm::action::{Action, RequestKey};
+use coordinatool_hsm_protocol::action::{Action, RequestKey};
 
 /// The sequence of a FID, which determines its MDT, and an action.
 type Group = (u64, Action);

@@ -1,14 +1,15 @@
 //! Movers that are gone: how long their work stays theirs, and how it goes back to the queue.
 
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::index::NIL;
+
 use super::Movers;
 use super::sessions::Hello;
-use crate::hsm::collections::NIL;
-use crate::hsm::context::Context;
-use crate::hsm::effect::Effects;
-use crate::hsm::event::ConnId;
-use crate::hsm::table::Handle;
-use crate::hsm::timers::Timer;
-use crate::time::Mono;
+use crate::context::Context;
+use crate::effect::Effects;
+use crate::event::ConnId;
+use crate::table::Handle;
+use crate::timers::Timer;
 
 /// What comes next of movers that are gone, or came back without their requests.
 pub enum Retired {

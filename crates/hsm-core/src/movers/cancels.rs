@@ -2,10 +2,11 @@
 
 use std::collections::VecDeque;
 
+use coordinatool_hsm_protocol::action::ActionItem;
+
 use super::Movers;
-use crate::hsm::action::ActionItem;
-use crate::hsm::context::Context;
-use crate::hsm::table::{CANCELLING, Handle, ITEM_BYTES};
+use crate::context::Context;
+use crate::table::{CANCELLING, Handle, ITEM_BYTES};
 
 /// A cancel for a running request.
 #[derive(Debug)]

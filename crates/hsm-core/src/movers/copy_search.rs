@@ -1,12 +1,13 @@
 //! Which mover looks next for a copy that others did not find, and when a mover that misses copies is put into quarantine.
 
+use coordinatool_hsm_protocol::action::Target;
+use coordinatool_hsm_protocol::index::NIL;
+
 use super::Movers;
 use super::quarantine::Quarantine;
 use super::registry::MoverChange;
-use crate::hsm::action::Target;
-use crate::hsm::collections::NIL;
-use crate::hsm::context::Context;
-use crate::hsm::outcome::UntriedMover;
+use crate::context::Context;
+use crate::outcome::UntriedMover;
 
 /// How many copies a mover may miss in a row if `quarantine_errors` is not set. One miss can be a stale cache on its host.
 const DEFAULT_MAX_MISSES: u32 = 3;

@@ -1,8 +1,9 @@
 //! Names under which movers are, were or may be connected.
 
+use coordinatool_hsm_protocol::index::NIL;
+
 use super::Movers;
-use crate::hsm::collections::NIL;
-use crate::hsm::context::Context;
+use crate::context::Context;
 
 /// Names above which a locator can add none.
 const MOST_LOCATED: usize = 65_536;

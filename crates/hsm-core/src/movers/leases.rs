@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::action::Kind;
+use coordinatool_hsm_protocol::index::NIL;
+use coordinatool_hsm_protocol::message::Reply;
+
 use super::Movers;
-use crate::hsm::action::Kind;
-use crate::hsm::collections::NIL;
-use crate::hsm::context::Context;
-use crate::hsm::effect::{Effects, Reply};
-use crate::hsm::event::ConnId;
-use crate::hsm::table::Handle;
-use crate::time::Mono;
+use crate::context::Context;
+use crate::effect::Effects;
+use crate::event::ConnId;
+use crate::table::Handle;
 
 /// Added to a lease before its work is given to others.
 const LEASE_MARGIN: Duration = Duration::from_secs(1);

@@ -37,31 +37,32 @@ mod slow_start;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use rustc_hash::FxHashMap;
-
-use crate::hsm::action::Kind;
-use crate::hsm::collections::{Interned, NIL, PACE, Slab};
-use crate::hsm::context::Context;
-use crate::hsm::effect::Effects;
-use crate::hsm::event::{ConnId, Ehlo};
-use crate::hsm::table::{Handle, State};
-use crate::hsm::timers::Timer;
-use crate::time::Mono;
-use cancels::Cancel;
-use hosts::Host;
-use paused_archives::Pauses;
-use policy::Policies;
-use refused::Refused;
-
 pub(super) use absence::Retired;
+use cancels::Cancel;
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::action::Kind;
+use coordinatool_hsm_protocol::index::NIL;
+use coordinatool_hsm_protocol::message::Ehlo;
+use hosts::Host;
 pub(super) use paused_archives::ArchiveHealth;
 pub use paused_archives::PausedArchive;
+use paused_archives::Pauses;
+use policy::Policies;
 pub(super) use policy::Policy;
 pub(super) use quarantine::Quarantine;
+use refused::Refused;
 pub use refused::RefusedMover;
 pub(super) use registry::Mover;
 pub use registry::MoverChange;
+use rustc_hash::FxHashMap;
 pub(super) use sessions::{Answer, Hello, SMALLEST_BUFFER};
+
+use crate::collections::{Interned, PACE, Slab};
+use crate::context::Context;
+use crate::effect::Effects;
+use crate::event::ConnId;
+use crate::table::{Handle, State};
+use crate::timers::Timer;
 
 /// All peers and movers.
 #[derive(Debug, Default)]

@@ -12,19 +12,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use coordinatool_base::time::{Mono, Wall};
+use coordinatool_hsm_protocol::action::{Kind, Target};
+use coordinatool_hsm_protocol::errno::{EBUSY, ECANCELED, ENOENT, ENOSYS};
+use coordinatool_hsm_protocol::index::NIL;
 use serde::{Deserialize, Serialize};
 
 use super::registry::Mover;
 use super::{Movers, MoversView};
-use crate::hsm::action::{Kind, Target};
-use crate::hsm::collections::NIL;
-use crate::hsm::context::Context;
-use crate::hsm::effect::Effects;
-use crate::hsm::errno::{EBUSY, ECANCELED, ENOENT, ENOSYS};
-use crate::hsm::outcome::Blame;
-use crate::hsm::table::Handle;
-use crate::hsm::timers::Timer;
-use crate::time::{Mono, Wall};
+use crate::context::Context;
+use crate::effect::Effects;
+use crate::outcome::Blame;
+use crate::table::Handle;
+use crate::timers::Timer;
 
 /// EROFS, ENOSPC, EDQUOT: whatever the file is.
 const FULL: [i32; 3] = [30, 28, 122];

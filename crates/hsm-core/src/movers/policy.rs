@@ -7,6 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::action::{Kind, Target};
+use coordinatool_hsm_protocol::errno::ECANCELED;
+use coordinatool_hsm_protocol::index::NIL;
 use hashbrown::HashMap;
 use hashbrown::hash_map::EntryRef;
 use rustc_hash::FxBuildHasher;
@@ -14,14 +18,11 @@ use rustc_hash::FxBuildHasher;
 use super::copy_search::CopyMisses;
 use super::quarantine::Quarantine;
 use super::{Movers, PolicyDue};
-use crate::hsm::action::{Kind, Target};
-use crate::hsm::bucket::Bucket;
-use crate::hsm::collections::{Deadlines, NIL, Window, capped};
-use crate::hsm::context::Context;
-use crate::hsm::errno::ECANCELED;
-use crate::hsm::table::Handle;
-use crate::hsm::timers::Timer;
-use crate::time::Mono;
+use crate::bucket::Bucket;
+use crate::collections::{Deadlines, Window, capped};
+use crate::context::Context;
+use crate::table::Handle;
+use crate::timers::Timer;
 
 /// What is known of a mover by its name, also while it is away.
 #[derive(Debug, Default)]

@@ -4,12 +4,13 @@
 
 use std::time::Duration;
 
+use coordinatool_base::time::{Mono, Wall};
+use coordinatool_hsm_protocol::index::NIL;
+
 use super::quarantine::Quarantine;
 use super::{MoverChange, Movers};
-use crate::hsm::collections::NIL;
-use crate::hsm::context::Context;
-use crate::hsm::effect::Effects;
-use crate::time::{Mono, Wall};
+use crate::context::Context;
+use crate::effect::Effects;
 
 /// Kinds of records: `KIND/MOVER`.
 const DRAIN: &str = "drain";

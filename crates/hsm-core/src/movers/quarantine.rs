@@ -7,17 +7,18 @@
 
 use std::time::Duration;
 
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::action::Kind;
+use coordinatool_hsm_protocol::errno::{EBUSY, ECANCELED, ENOENT, ENOSYS, NO_COPY};
+use coordinatool_hsm_protocol::index::NIL;
+
 use super::Movers;
 use super::copy_search::CopyMisses;
 use super::policy::Policy;
 use super::registry::MoverChange;
-use crate::hsm::action::Kind;
-use crate::hsm::collections::NIL;
-use crate::hsm::context::Context;
-use crate::hsm::errno::{EBUSY, ECANCELED, ENOENT, ENOSYS, NO_COPY};
-use crate::hsm::outcome::Blame;
-use crate::hsm::table::Handle;
-use crate::time::Mono;
+use crate::context::Context;
+use crate::outcome::Blame;
+use crate::table::Handle;
 
 /// A quarantine becomes twice as long each time that the trial fails, up to so many times as long.
 const LONGEST: u32 = 16;

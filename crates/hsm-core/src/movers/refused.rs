@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_hsm_protocol::message::Ehlo;
+
 use super::{Movers, MoversView};
-use crate::hsm::context::Context;
-use crate::hsm::event::{ConnId, Ehlo};
-use crate::time::{Mono, Now};
+use crate::context::Context;
+use crate::event::ConnId;
 
 /// For how long one is told of after it was refused last: the library tries again sooner.
 const TOLD: Duration = Duration::from_secs(300);

@@ -3,14 +3,17 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use coordinatool_base::time::{Mono, Wall};
+use coordinatool_hsm_protocol::index::NIL;
+use coordinatool_hsm_protocol::message::{Features, Recv};
+
 use super::Movers;
 use super::slow_start::SlowStart;
-use crate::hsm::collections::{NIL, Window};
-use crate::hsm::context::Context;
-use crate::hsm::event::{ConnId, Features, Recv};
-use crate::hsm::table::{Handle, List};
-use crate::hsm::timers::Timer;
-use crate::time::{Mono, Wall};
+use crate::collections::Window;
+use crate::context::Context;
+use crate::event::ConnId;
+use crate::table::{Handle, List};
+use crate::timers::Timer;
 
 /// A peer, or a mover that is not connected.
 #[derive(Debug, Default)]

@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
+use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
+use coordinatool_hsm_protocol::index::NIL;
+use coordinatool_hsm_protocol::message::{Ehlo, EhloReply, Recv, Reply};
+
 use super::Movers;
-use crate::hsm::action::{ActionItem, RequestKey};
-use crate::hsm::collections::NIL;
-use crate::hsm::context::Context;
-use crate::hsm::effect::{Effect, Effects, EhloReply, Reply};
-use crate::hsm::event::{ConnId, Ehlo, Recv};
-use crate::hsm::table::{Handle, REJOINED, State};
-use crate::hsm::timers::Timer;
+use crate::context::Context;
+use crate::effect::{Effect, Effects};
+use crate::event::ConnId;
+use crate::table::{Handle, REJOINED, State};
+use crate::timers::Timer;
 
 /// How long a second connection with a live id waits for the first one to prove dead.
 const PROBE: Duration = Duration::from_secs(3);

@@ -6,11 +6,12 @@
 
 use std::time::Duration;
 
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::action::Kind;
+use coordinatool_hsm_protocol::index::NIL;
+
 use super::Movers;
-use crate::hsm::action::Kind;
-use crate::hsm::collections::NIL;
-use crate::hsm::context::Context;
-use crate::time::Mono;
+use crate::context::Context;
 
 /// How many ARCHIVEs a mover may run at first.
 const INITIAL_WINDOW: u32 = 16;

@@ -1,13 +1,13 @@
 //! What a person has to know first: what keeps requests from being served.
 
+use coordinatool_base::time::Wall;
 use serde::{Deserialize, Serialize};
 
 use super::flow::{ClassLoad, Mover, Stranded, Top};
 use super::status::{Lock, Store};
-use crate::hsm::Counters;
-use crate::hsm::paused::PausedArchive;
-use crate::hsm::reason::Reason;
-use crate::hsm::time::Wall;
+use crate::Counters;
+use crate::paused::PausedArchive;
+use crate::reason::Reason;
 
 /// How bad it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]

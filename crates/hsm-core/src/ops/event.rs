@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::alerts::Alert;
 use super::text::{Cookie, FidText};
-use crate::hsm::feed::{Happening, MoverChange, RequestChange, Subject};
+use crate::feed::{Happening, MoverChange, RequestChange, Subject};
 
 /// What an event is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]

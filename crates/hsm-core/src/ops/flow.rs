@@ -1,13 +1,13 @@
 //! Movers, what goes through, what failed.
 
+use coordinatool_base::time::Wall;
 use serde::{Deserialize, Serialize};
 
 use super::Counts;
 use super::request::{Attempt, Request};
 use super::text::{Cookie, Data, FidText};
-use crate::hsm::mover_views as core;
-use crate::hsm::operator::CancelReport as CoreReport;
-use crate::hsm::time::Wall;
+use crate::mover_views as core;
+use crate::operator::CancelReport as CoreReport;
 
 /// How often there was an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -31,8 +31,8 @@ pub struct ByteCount {
     pub bytes: u64,
 }
 
-impl From<&(crate::hsm::Action, u32, u64)> for ByteCount {
-    fn from(&(action, archive_id, bytes): &(crate::hsm::Action, u32, u64)) -> Self {
+impl From<&(coordinatool_hsm_protocol::action::Action, u32, u64)> for ByteCount {
+    fn from(&(action, archive_id, bytes): &(coordinatool_hsm_protocol::action::Action, u32, u64)) -> Self {
         Self { action: action.name().to_owned(), archive_id, bytes }
     }
 }
@@ -354,12 +354,15 @@ impl From<&core::OwnerLoad> for OwnerLoad {
 
 impl From<&core::Top> for Top {
     fn from(of: &core::Top) -> Self {
-        let class = |(action, archive_id, load): &(crate::hsm::Action, u32, core::Load)| ClassLoad {
-            action: action.name().to_owned(),
-            archive_id: *archive_id,
-            paused: None,
-            load: Load::from(load),
-        };
+        let class =
+            |(action, archive_id, load): &(coordinatool_hsm_protocol::action::Action, u32, core::Load)| {
+                ClassLoad {
+                    action: action.name().to_owned(),
+                    archive_id: *archive_id,
+                    paused: None,
+                    load: Load::from(load),
+                }
+            };
         let named = |name: String, load: &core::Load| NamedLoad { name, load: Load::from(load) };
         Self {
             classes: of.classes.iter().map(class).collect(),
@@ -376,7 +379,7 @@ impl From<&core::Top> for Top {
 impl Top {
     /// With what is known of archives to which movers cannot write.
     #[must_use]
-    pub fn with_paused(mut self, paused: &[crate::hsm::paused::PausedArchive]) -> Self {
+    pub fn with_paused(mut self, paused: &[crate::paused::PausedArchive]) -> Self {
         for class in self.classes.iter_mut().filter(|class| class.action == "ARCHIVE") {
             let of = paused.iter().find(|paused| paused.whole && paused.archive_id == class.archive_id);
             class.paused = of.map(|paused| paused.errno);
@@ -436,8 +439,8 @@ pub struct Stranded {
     pub lasted_ms: u64,
 }
 
-impl From<&crate::hsm::Stranded> for Stranded {
-    fn from(of: &crate::hsm::Stranded) -> Self {
+impl From<&crate::Stranded> for Stranded {
+    fn from(of: &crate::Stranded) -> Self {
         Self {
             action: of.action.name().to_owned(),
             archive_id: of.archive_id,
@@ -466,8 +469,8 @@ pub struct PausedArchive {
     pub whole: bool,
 }
 
-impl From<&crate::hsm::paused::PausedArchive> for PausedArchive {
-    fn from(of: &crate::hsm::paused::PausedArchive) -> Self {
+impl From<&crate::paused::PausedArchive> for PausedArchive {
+    fn from(of: &crate::paused::PausedArchive) -> Self {
         Self {
             archive_id: of.archive_id,
             errno: of.errno,

@@ -11,16 +11,15 @@ mod select;
 mod status;
 mod text;
 
-pub use crate::hsm::Counters;
-pub use crate::hsm::reconcile::Reconciled;
 pub use alerts::{Alert, Facts, Severity, alerts, store_alerts, unconfirmed_copies_alert};
 pub use event::{Event, Kind as EventKind};
 pub use flow::{
     ByteCount, CancelReport, ClassLoad, DeadLetter, ErrorCount, Load, MdtLoad, Mover, NamedLoad, OwnerLoad,
     PausedArchive, Stranded, TagLoad, Top,
 };
-pub(crate) use request::STATES;
-pub use request::{AtMdt, Attempt, Ended, Explanation, FileReport, Position, Reason, Request};
+pub use request::{AtMdt, Attempt, Ended, Explanation, FileReport, Position, Reason, Request, STATES};
 pub use select::{Select, action};
 pub use status::{Counts, History, Lock, Status, Store};
 pub use text::{Cookie, Data, FidText};
+
+pub use crate::Counters;

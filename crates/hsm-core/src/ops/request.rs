@@ -1,15 +1,15 @@
 //! Requests, why they wait, and how they ended.
 
+use coordinatool_base::time::Wall;
 use serde::{Deserialize, Serialize};
 
 use super::text::{Cookie, Data, FidText};
-use crate::hsm::reason::Reason as CoreReason;
-use crate::hsm::time::Wall;
-use crate::hsm::views;
-pub use crate::hsm::views::Position;
+use crate::reason::Reason as CoreReason;
+use crate::views;
+pub use crate::views::Position;
 
 /// The states of requests, in the order in which they are shown.
-pub(crate) const STATES: [&str; 9] =
+pub const STATES: [&str; 9] =
     ["queued", "oversized", "held", "limited", "asking", "doubtful", "bound", "settling", "running"];
 
 /// A request.

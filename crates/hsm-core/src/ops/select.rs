@@ -1,10 +1,10 @@
 //! Which requests are meant.
 
+use coordinatool_hsm_protocol::action::Action;
 use serde::{Deserialize, Serialize};
 
 use super::text::{Cookie, FidText};
-use crate::hsm::Action;
-use crate::hsm::views;
+use crate::views;
 
 /// The most files in one selection.
 const MOST_FIDS: usize = 1000;

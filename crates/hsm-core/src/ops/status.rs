@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::alerts::Alert;
 use super::flow::{CancelReport, Mover, PausedArchive, Stranded, Top};
-use crate::hsm::{self, Counters};
+use crate::Counters;
 
 /// A number for each kind of request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -44,17 +44,17 @@ pub enum Lock {
     Quit,
 }
 
-impl From<hsm::event::Lock> for Lock {
-    fn from(lock: hsm::event::Lock) -> Self {
+impl From<coordinatool_hsm_protocol::message::Lock> for Lock {
+    fn from(lock: coordinatool_hsm_protocol::message::Lock) -> Self {
         match lock {
-            hsm::event::Lock::Unlocked => Self::Unlocked,
-            hsm::event::Lock::Locked => Self::Locked,
-            hsm::event::Lock::LockedQuit => Self::Quit,
+            coordinatool_hsm_protocol::message::Lock::Unlocked => Self::Unlocked,
+            coordinatool_hsm_protocol::message::Lock::Locked => Self::Locked,
+            coordinatool_hsm_protocol::message::Lock::LockedQuit => Self::Quit,
         }
     }
 }
 
-impl From<Lock> for hsm::event::Lock {
+impl From<Lock> for coordinatool_hsm_protocol::message::Lock {
     fn from(lock: Lock) -> Self {
         match lock {
             Lock::Unlocked => Self::Unlocked,

@@ -6,11 +6,11 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_hsm_protocol::index::{Index, Near};
 use lustreapi_sys::Fid;
 
 use super::request::Handle;
 use super::slab::RequestSlab;
-use crate::hsm::collections::{Index, Near};
 
 /// The index.
 #[derive(Debug, Default)]
@@ -66,11 +66,11 @@ impl ByFile {
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_base::time::Mono;
+    use coordinatool_hsm_protocol::action::{Action, ActionItem, Kind};
+
     use super::*;
-    use crate::hsm::action::Kind;
-    use crate::hsm::table::Table;
-    use crate::hsm::time::Mono;
-    use crate::hsm::{Action, ActionItem};
+    use crate::table::Table;
 
     fn item(oid: u32, cookie: u64) -> ActionItem {
         let fid = Fid::new(0x2_0000_0401, oid, 0);

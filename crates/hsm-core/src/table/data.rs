@@ -1,11 +1,11 @@
 //! The data of requests, interned: what follows from it is worked out once for all requests that carry it.
 
+use coordinatool_hsm_protocol::index::{Index, NIL, near};
 use smallvec::SmallVec;
 
 use super::Table;
 use super::hints::without_nuls;
 use super::request::Handle;
-use crate::hsm::collections::{Index, NIL, near};
 
 /// Entries in one piece of memory.
 const CHUNK: usize = 4096;

@@ -2,12 +2,12 @@
 
 use std::ops::Bound;
 
+use coordinatool_hsm_protocol::action::Kind;
+use coordinatool_hsm_protocol::index::NIL;
 use lustreapi_sys::Fid;
 
 use super::Table;
 use super::request::{Handle, RELEASED, Request, State};
-use crate::hsm::action::Kind;
-use crate::hsm::collections::NIL;
 
 /// A request that waits for its file: (file, class, timestamp, request).
 pub type FileWait = (Fid, u32, i64, Handle);

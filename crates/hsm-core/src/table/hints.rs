@@ -1,6 +1,6 @@
 //! Hints in the data of a request: `tag=n0,grouping=7`.
 
-use crate::hsm::config::{HostChoice, HostMapping};
+use crate::config::{HostChoice, HostMapping};
 
 /// djb2, as C 0.4 computes it: signed characters, 64 bits.
 pub(super) fn djb2(bytes: &[u8]) -> u64 {

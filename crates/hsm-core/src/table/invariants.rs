@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_hsm_protocol::action::Kind;
+use coordinatool_hsm_protocol::index::NIL;
+
 use super::Table;
 use super::request::{CLAIMED, Handle, RELEASED, State};
 use super::slab::List;
-use crate::hsm::action::Kind;
-use crate::hsm::collections::NIL;
 
 impl Table {
     /// # Panics

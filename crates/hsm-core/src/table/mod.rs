@@ -26,26 +26,26 @@ mod walks;
 
 use std::collections::BTreeSet;
 
-use lustreapi_sys::Fid;
-use rustc_hash::FxHashMap;
-
-use crate::hsm::action::{ActionItem, Target};
-use crate::hsm::collections::{NIL, SideTable};
-use crate::hsm::counters::Counters;
 use by_file::ByFile;
+use coordinatool_hsm_protocol::action::{ActionItem, Target};
+use coordinatool_hsm_protocol::index::NIL;
 use data::DataTable;
-use request::{Few, Rare};
-use slab::RequestSlab;
-
 pub(super) use data::{NO_REPORT, Place};
 pub(super) use file_order::FileWait;
 pub(super) use hints::{Mapped, find_tag, fits_data, hint_value, map_hosts, report_name, without_nuls};
+use lustreapi_sys::Fid;
 pub(super) use request::{
     ASSIGNED, CANCELLING, CLAIMED, ENDED_BEFORE, Handle, LISTED, LOST_AT_MDT, MOVED, RECOVERED, REDELIVERED,
     REJOINED, REPORTED, Request, STORED, State, UNACKNOWLEDGED,
 };
+use request::{Few, Rare};
+use rustc_hash::FxHashMap;
 pub(super) use slab::List;
+use slab::RequestSlab;
 pub(super) use walks::{Bookmark, Cursor};
+
+use crate::collections::SideTable;
+use crate::counters::Counters;
 
 /// What a mover's buffer must hold for one item besides its data (C 0.4: `struct hsm_action_item` twice).
 pub const ITEM_BYTES: u64 = 144;

@@ -1,11 +1,11 @@
 //! One request: where it is, and what is remembered of it.
 
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::action::{ActionItem, Kind, RequestKey};
 use lustreapi_sys::Fid;
 use smallvec::SmallVec;
 
-use crate::hsm::action::{ActionItem, Kind, RequestKey};
-use crate::hsm::selection::RequestState;
-use crate::time::Mono;
+use crate::selection::RequestState;
 
 /// A request's place in the slab.
 pub type Handle = u32;

@@ -1,14 +1,14 @@
 //! Requests by their identities: added, found, started, stopped and removed.
 
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::action::{ActionItem, Kind, RequestKey};
+use coordinatool_hsm_protocol::index::NIL;
 use lustreapi_sys::Fid;
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 
 use super::Table;
 use super::request::{CLAIMED, Few, Handle, LOST_AT_MDT, RARE, REJOINED, Rare, Request, STORED, State};
-use crate::hsm::action::{ActionItem, Kind, RequestKey};
-use crate::hsm::collections::NIL;
-use crate::time::Mono;
 
 impl Table {
     pub fn at(&self, handle: Handle) -> &Request {
@@ -191,9 +191,10 @@ fn remove_from(running: &mut FxHashMap<Fid, Few>, fid: Fid, handle: Handle) {
 #[cfg(test)]
 mod tests {
 
+    use coordinatool_hsm_protocol::action::Action;
+
     use super::*;
-    use crate::hsm::action::Action;
-    use crate::hsm::table::slab::List;
+    use crate::table::slab::List;
 
     fn item(cookie: u64, oid: u32, dfid: u32) -> ActionItem {
         let fid = |oid| Fid::new(0x2_0000_0401, oid, 0);

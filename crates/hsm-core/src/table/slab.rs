@@ -1,11 +1,11 @@
 //! The memory of requests, and the lists that run through it.
 
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::action::Kind;
+use coordinatool_hsm_protocol::index::NIL;
 use lustreapi_sys::Fid;
 
 use super::request::{Handle, Request, State};
-use crate::hsm::action::Kind;
-use crate::hsm::collections::NIL;
-use crate::time::Mono;
 
 const CHUNK_BITS: u32 = 12;
 

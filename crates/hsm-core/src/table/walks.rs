@@ -1,9 +1,10 @@
 //! Walks over requests that go on in slices while requests come and go.
 
+use coordinatool_hsm_protocol::index::NIL;
+
 use super::Table;
 use super::request::{BOOKMARKED, Handle, State};
 use super::slab::List;
-use crate::hsm::collections::NIL;
 
 /// Where a walk over all requests stands. A request keeps its place from admission to its end, so a walk meets each at most
 /// once, and every one that is there all the time.

@@ -1,8 +1,8 @@
 //! Why requests wait.
 
 use super::*;
-use crate::hsm::views::RequestState;
-use crate::hsm::views::reason::Reason;
+use crate::views::RequestState;
+use crate::views::reason::Reason;
 
 /// The request of file 1 waits for this alone, and goes to the mover at connection 1 once that is removed.
 #[track_caller]

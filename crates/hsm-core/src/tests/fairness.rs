@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::hsm::config::{Priorities, ShareBy};
-use crate::hsm::{Attributes, Wanted};
+use crate::config::{Priorities, ShareBy};
+use crate::{Attributes, Wanted};
 
 fn by_hint(weights: &[(&str, u32)]) -> HsmConfig {
     let share_weights = weights.iter().map(|&(name, weight)| (name.to_owned(), weight)).collect();

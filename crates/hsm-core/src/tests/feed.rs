@@ -2,7 +2,7 @@
 
 use super::super::views::feed::{Happening, MoverChange, RequestChange, Subject};
 use super::*;
-use crate::hsm::config::QuarantineConfig;
+use crate::config::QuarantineConfig;
 
 /// What happened since, each in a few words.
 fn happened(s: &mut Session) -> Vec<String> {

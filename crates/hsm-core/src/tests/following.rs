@@ -7,8 +7,8 @@ use proptest::prelude::{Just, ProptestConfig, Strategy, prop};
 use proptest::{prop_assert, prop_oneof, proptest};
 
 use super::*;
-use crate::hsm::config::{Limit, Limits, QuarantineConfig, Rate};
-use crate::hsm::views::reason::Reason;
+use crate::config::{Limit, Limits, QuarantineConfig, Rate};
+use crate::views::reason::Reason;
 
 const MOVERS: usize = 4;
 

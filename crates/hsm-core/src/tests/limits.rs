@@ -1,7 +1,7 @@
 //! Limits of hints: what is at its limit waits, what is behind it does not.
 
 use super::*;
-use crate::hsm::config::{Limit, Limits, Rate};
+use crate::config::{Limit, Limits, Rate};
 
 fn hints(of: &[(&str, Option<&str>, Limit)]) -> HsmConfig {
     let hints = of.iter().map(|&(name, value, limit)| (name.into(), value.map(str::to_owned), limit));
@@ -56,7 +56,7 @@ fn values_have_limits_of_their_own() {
     let names: Vec<_> = [2, 7, 10, 11]
         .into_iter()
         .map(|oid| match &s.core.explain(&Find::File(fid(oid)))[0].reasons[0] {
-            crate::hsm::views::reason::Reason::Limit { name, running, .. } => (name.clone(), *running),
+            crate::views::reason::Reason::Limit { name, running, .. } => (name.clone(), *running),
             other => panic!("{other:?}"),
         })
         .collect();

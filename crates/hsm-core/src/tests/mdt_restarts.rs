@@ -1,7 +1,8 @@
 //! What the MDT has forgotten.
 
-use super::*;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_EXISTS, HS_RELEASED};
+
+use super::*;
 
 impl Session {
     /// The MDT does not know it, and there is something left to do.

@@ -38,20 +38,25 @@ mod unacknowledged_ends;
 
 use std::time::Duration;
 
+use coordinatool_base::time::{Mono, Now, Wall};
+use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
+use coordinatool_hsm_protocol::lustre_call::{FileState, LustreAnswer, LustreCall};
+use coordinatool_hsm_protocol::message::{
+    Done, Ehlo, EhloReply, Features, Lock, Message, Queue, Recv, Reply, StatusCursor, WorkList,
+};
+use coordinatool_hsm_protocol::store_op::StoreOp;
 use libc::{EACCES, EAGAIN, EALREADY, EBUSY, ECANCELED, EINVAL, EIO, ENOENT, ENOSPC, EPERM, ETIMEDOUT};
 use lustreapi_sys::Fid;
-
-use super::action::{Action, ActionItem, RequestKey};
-use super::config::{BatchConfig, HostChoice, HostMapping, HsmConfig};
-use super::effect::{Effect, Effects, EhloReply, Reply, StoreOp, WorkList};
-use super::event::{ConnId, Done, Ehlo, Event, Features, Lock, Message, Queue, Recv};
-use super::operator::{AskId, CancelReport, OperatorReply, Order};
-use super::time::{Mono, Now, Wall};
-use super::views::{Find, HistoryQuery, Outcome, Select};
-use super::{Coordinator, FileState, LustreAnswer, LustreCall, StatusCursor, TopWalk};
 use mdt::{
     asked, asking, calls, first_number, kept, looked, of_file, questions, requested, watched, with_lustre,
 };
+
+use super::config::{BatchConfig, HostChoice, HostMapping, HsmConfig};
+use super::effect::{Effect, Effects};
+use super::event::{ConnId, Event};
+use super::operator::{AskId, CancelReport, OperatorReply, Order};
+use super::views::{Find, HistoryQuery, Outcome, Select};
+use super::{Coordinator, TopWalk};
 
 pub(super) const SECOND: u64 = 1_000_000_000;
 

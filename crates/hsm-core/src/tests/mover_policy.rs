@@ -1,13 +1,13 @@
 //! Movers that are drained, in quarantine, or limited.
 
 use super::*;
-use crate::hsm::config::{Limit, Limits, QuarantineConfig, Rate};
+use crate::config::{Limit, Limits, QuarantineConfig, Rate};
 
 fn drain(s: &mut Session, mover: &str, on: bool) -> Vec<Effect> {
     s.obeys(Order::Drain { mover: mover.into(), on })
 }
 
-fn view(s: &Session, id: &str) -> crate::hsm::views::mover_views::MoverView {
+fn view(s: &Session, id: &str) -> crate::views::mover_views::MoverView {
     s.walk(0).0.movers.into_iter().find(|view| view.id == id).unwrap()
 }
 

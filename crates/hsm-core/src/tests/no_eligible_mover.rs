@@ -1,7 +1,7 @@
 //! Work that no mover can take.
 
 use super::*;
-use crate::hsm::Stranded;
+use crate::Stranded;
 
 /// What the tests have for a day.
 const DAY: u64 = 600;

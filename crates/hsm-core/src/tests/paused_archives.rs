@@ -1,7 +1,7 @@
 //! Archives to which movers cannot write.
 
 use super::*;
-use crate::hsm::paused::PausedArchive;
+use crate::paused::PausedArchive;
 
 const MINUTE: u64 = 60;
 /// One request of each kind.

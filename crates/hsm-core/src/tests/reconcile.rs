@@ -1,8 +1,9 @@
 //! Comparing with what the MDTs list.
 
-use super::*;
-use crate::hsm::reconcile::{Adopt, Listed, ListedStatus, Listing, Reconcile, Reconciled};
 use ListedStatus::{Cancelled, Cancelling, Ended, Started, Waiting};
+use coordinatool_hsm_protocol::reconcile::{Adopt, Listed, ListedStatus, Listing, Reconcile, Reconciled};
+
+use super::*;
 
 fn listed(item: ActionItem, status: ListedStatus) -> Listed {
     Listed { item, truncated: false, status, agent: Box::default() }

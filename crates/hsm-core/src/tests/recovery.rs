@@ -69,13 +69,13 @@ fn a_store_is_suspect_until_movers_could_claim() {
     for (settle, suspect, noted) in [(12, true, true), (12, false, false), (0, true, false)] {
         let mut s = Session::new(HsmConfig { settle: Duration::from_secs(settle), ..config() });
         s.recover(vec![(stored(1, "", 1), Some("m0")), (stored(2, "", 1), None)], suspect);
-        assert_eq!(notes(&s).contains_key(crate::hsm::SETTLING), noted);
+        assert_eq!(notes(&s).contains_key(coordinatool_hsm_protocol::store_op::SETTLING), noted);
         s.pass(11);
-        assert_eq!(notes(&s).contains_key(crate::hsm::SETTLING), noted);
+        assert_eq!(notes(&s).contains_key(coordinatool_hsm_protocol::store_op::SETTLING), noted);
         s.pass(2);
         assert_eq!(notes(&s).len(), 0);
     }
-    Session::with_records(config(), vec![(crate::hsm::SETTLING.into(), "1".into())]);
+    Session::with_records(config(), vec![(coordinatool_hsm_protocol::store_op::SETTLING.into(), "1".into())]);
 }
 
 /// A store that lost its last changes may name the mover before the one that has it: that one coming back without it says

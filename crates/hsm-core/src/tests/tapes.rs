@@ -1,8 +1,8 @@
 //! Tapes: who gets what, in which order, judged by what movers are given.
 
 use super::*;
-use crate::hsm::config::{HostRule, Locating, ShareBy, TapeRules};
-use crate::hsm::{Located, Location, Sought};
+use crate::config::{HostRule, Locating, ShareBy, TapeRules};
+use crate::{Located, Location, Sought};
 
 /// No waiting, one tape for each mover.
 fn rules() -> TapeRules {

@@ -1,16 +1,17 @@
 //! Why a request is where it is: asked of the same state and by the same rules by which work is handed out.
 
+use coordinatool_base::time::Wall;
+use coordinatool_hsm_protocol::action::Kind;
+use coordinatool_hsm_protocol::index::NIL;
+use coordinatool_hsm_protocol::message::Lock;
+
 use super::Inspector;
 use super::reason::Reason;
 use super::requests::{Explanation, Find, Position};
-use crate::hsm::action::Kind;
-use crate::hsm::collections::NIL;
-use crate::hsm::dispatch::{ClassKey, PENDING, TapeState};
-use crate::hsm::event::Lock;
-use crate::hsm::movers::Quarantine;
-use crate::hsm::table::{CANCELLING, Handle, Place, REDELIVERED, STORED, State};
-use crate::hsm::timers::Timer;
-use crate::time::Wall;
+use crate::dispatch::{ClassKey, PENDING, TapeState};
+use crate::movers::Quarantine;
+use crate::table::{CANCELLING, Handle, Place, REDELIVERED, STORED, State};
+use crate::timers::Timer;
 
 /// How many requests of a file, and movers or slots in a reason, are shown at most.
 const MOST: usize = 64;

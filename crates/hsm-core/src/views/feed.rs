@@ -4,17 +4,17 @@
 
 use std::sync::Arc;
 
+use coordinatool_base::time::Wall;
+use coordinatool_hsm_protocol::action::{Action, RequestKey};
+use coordinatool_hsm_protocol::index::NIL;
+
 use super::Views;
 use super::request_log::{log_admitted, log_sent};
-use crate::hsm::action::{Action, RequestKey};
-use crate::hsm::collections::NIL;
-use crate::hsm::context::Context;
-use crate::hsm::movers::Movers;
-use crate::hsm::outcome::Outcome;
-use crate::hsm::table::Handle;
-use crate::time::Wall;
-
-pub use crate::hsm::movers::MoverChange;
+use crate::context::Context;
+pub use crate::movers::MoverChange;
+use crate::movers::Movers;
+use crate::outcome::Outcome;
+use crate::table::Handle;
 
 /// What happened to a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,6 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_base::time::Wall;
+use coordinatool_hsm_protocol::action::{Action, Kind};
+use coordinatool_hsm_protocol::errno::ENOENT;
+use coordinatool_hsm_protocol::index::NIL;
 use smallvec::SmallVec;
 
 use super::feed::RequestChange;
@@ -11,16 +15,13 @@ use super::mover_views::Flow;
 use super::request_log::log_ended;
 use super::requests::{Ended, HistoryQuery};
 use super::{Inspector, Views};
-use crate::hsm::action::{Action, Kind};
-use crate::hsm::collections::{NIL, PACE, Window, capped};
-use crate::hsm::context::Context;
-use crate::hsm::dispatch::{Dispatch, Owner};
-use crate::hsm::errno::ENOENT;
-use crate::hsm::mdt::MdtView;
-use crate::hsm::movers::Movers;
-use crate::hsm::outcome::Outcome;
-use crate::hsm::table::Handle;
-use crate::time::Wall;
+use crate::collections::{PACE, Window, capped};
+use crate::context::Context;
+use crate::dispatch::{Dispatch, Owner};
+use crate::mdt::MdtView;
+use crate::movers::Movers;
+use crate::outcome::Outcome;
+use crate::table::Handle;
 
 /// How much of a request's data is remembered.
 const MOST_DATA: usize = 128;

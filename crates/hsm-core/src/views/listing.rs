@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_hsm_protocol::action::Action;
+
 use super::Inspector;
-use crate::hsm::action::Action;
-use crate::hsm::selection::{RequestState, RequestView, Select};
-use crate::hsm::table::Cursor;
+use crate::selection::{RequestState, RequestView, Select};
+use crate::table::Cursor;
 
 /// Where a walk over all requests stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -54,9 +55,10 @@ impl Inspector<'_> {
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_hsm_protocol::action::Action;
+
     use super::*;
-    use crate::hsm::action::Action;
-    use crate::hsm::tests::{Session, archive, config, fid, item};
+    use crate::tests::{Session, archive, config, fid, item};
 
     /// All parts of a walk, the first `change` times with something done in between.
     fn walk(session: &mut Session, select: &Select, mut between: impl FnMut(&mut Session)) -> Vec<u32> {
@@ -103,8 +105,13 @@ mod tests {
         session.mover(1, "m0");
         session.lustre((1..=9000).map(|oid| archive(oid, "")).collect());
         let elsewhere = lustreapi_sys::Fid::new(0x2_4000_0402, 1, 0);
-        session.lustre(vec![crate::hsm::ActionItem::new(Action::Restore, elsewhere, 7, 1)]);
-        let running = session.work(1, crate::hsm::tests::limits(3, 0, 0)).len() as u64;
+        session.lustre(vec![coordinatool_hsm_protocol::action::ActionItem::new(
+            Action::Restore,
+            elsewhere,
+            7,
+            1,
+        )]);
+        let running = session.work(1, crate::tests::limits(3, 0, 0)).len() as u64;
         let (mut counts, mut next) = (BySequence::new(), Some(ListCursor::default()));
         let mut parts = 0;
         while let Some(from) = next {

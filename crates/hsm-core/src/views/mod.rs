@@ -24,20 +24,20 @@ mod status;
 mod status_runs;
 pub(super) mod top;
 
-use crate::hsm::context::Context;
-use crate::hsm::dispatch::{Dispatch, QueuesView};
-use crate::hsm::mdt::MdtView;
-use crate::hsm::movers::{Movers, MoversView};
 use feed::Feed;
 use history::History;
+pub(super) use reporting::Line;
 use reporting::Reports;
+pub use requests::{Ended, Explanation, Find, HistoryQuery, Position};
 use status_runs::StatusRuns;
+pub use top::TopWalk;
 
 pub use super::outcome::{Attempt, Outcome};
 pub use super::selection::{RequestState, RequestView, Select};
-pub(super) use reporting::Line;
-pub use requests::{Ended, Explanation, Find, HistoryQuery, Position};
-pub use top::TopWalk;
+use crate::context::Context;
+use crate::dispatch::{Dispatch, QueuesView};
+use crate::mdt::MdtView;
+use crate::movers::{Movers, MoversView};
 
 /// What is remembered only to be shown.
 #[derive(Debug, Default)]

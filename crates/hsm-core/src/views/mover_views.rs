@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::hsm::action::Action;
-use crate::time::Wall;
+use coordinatool_base::time::Wall;
+use coordinatool_hsm_protocol::action::Action;
 
-pub use crate::hsm::mdt::{FailedRequest, FailedRequest as DeadLetter};
+pub use crate::mdt::{FailedRequest, FailedRequest as DeadLetter};
 
 /// A mover, connected or awaited.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -1,6 +1,6 @@
 //! The state as a whole, for status and metrics.
 
-use crate::hsm::event::Lock;
+use coordinatool_hsm_protocol::message::Lock;
 
 /// The state as a whole.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -3,9 +3,10 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::hsm::action::{Action, RequestKey};
-use crate::hsm::movers::PausedArchive;
-use crate::time::Wall;
+use coordinatool_base::time::Wall;
+use coordinatool_hsm_protocol::action::{Action, RequestKey};
+
+use crate::movers::PausedArchive;
 
 /// What keeps a request where it is.
 #[derive(Debug, Clone, PartialEq, Eq)]

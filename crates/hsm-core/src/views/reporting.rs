@@ -2,17 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use coordinatool_hsm_protocol::action::Kind;
+use coordinatool_hsm_protocol::index::NIL;
 use lustreapi_sys::Fid;
 
 use super::Views;
-use crate::hsm::action::Kind;
-use crate::hsm::collections::{Interned, NIL};
-use crate::hsm::context::Context;
-use crate::hsm::dispatch::Dispatch;
-use crate::hsm::effect::{Effect, Effects};
-use crate::hsm::movers::Movers;
-use crate::hsm::table::{Bookmark, Handle, NO_REPORT, Place, REPORTED, report_name};
-use crate::hsm::timers::Timer;
+use crate::collections::Interned;
+use crate::context::Context;
+use crate::dispatch::Dispatch;
+use crate::effect::{Effect, Effects};
+use crate::movers::Movers;
+use crate::table::{Bookmark, Handle, NO_REPORT, Place, REPORTED, report_name};
+use crate::timers::Timer;
 
 /// What has happened to a request.
 #[derive(Debug, Clone, Copy)]

@@ -2,9 +2,9 @@
 //! cookie; what users pass with their requests is theirs and is not there.
 
 use super::history::NextEnd;
-use crate::hsm::context::Context;
-use crate::hsm::movers::Movers;
-use crate::hsm::table::Handle;
+use crate::context::Context;
+use crate::movers::Movers;
+use crate::table::Handle;
 
 pub(super) fn log_admitted(cx: &Context, handle: Handle) {
     let request = cx.table.at(handle);

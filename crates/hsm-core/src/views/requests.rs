@@ -1,14 +1,14 @@
 //! What operators are shown: plain data, made on demand from the coordinator's state.
 
+use coordinatool_base::time::Wall;
+use coordinatool_hsm_protocol::action::{Action, RequestKey};
 use lustreapi_sys::Fid;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use super::reason::Reason;
-use crate::hsm::action::{Action, RequestKey};
-use crate::hsm::outcome::{Attempt, Outcome};
-use crate::hsm::selection::RequestView;
-use crate::time::Wall;
+use crate::outcome::{Attempt, Outcome};
+use crate::selection::RequestView;
 
 /// What an explanation is asked for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

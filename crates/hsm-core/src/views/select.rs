@@ -1,10 +1,11 @@
 //! Which requests an order is about.
 
+use coordinatool_base::time::Wall;
+use coordinatool_hsm_protocol::index::NIL;
+
 use super::Inspector;
-use crate::hsm::collections::NIL;
-use crate::hsm::selection::{RequestView, Select};
-use crate::hsm::table::{Handle, Place, State, fits_data};
-use crate::time::Wall;
+use crate::selection::{RequestView, Select};
+use crate::table::{Handle, Place, State, fits_data};
 
 impl Inspector<'_> {
     /// The mover that runs the request, or that alone may have it.

@@ -5,16 +5,16 @@
 
 use std::ops::Bound::{Excluded, Unbounded};
 
+use coordinatool_base::json::{ObjectWriter, push_string};
+use coordinatool_base::time::Now;
+use coordinatool_hsm_protocol::action::{KINDS, Kind};
+use coordinatool_hsm_protocol::index::NIL;
+use coordinatool_hsm_protocol::message::Lock;
 use lustreapi_sys::Fid;
 
 use super::Inspector;
 use super::status_runs::{StatusRun, Step};
-use crate::hsm::action::{KINDS, Kind};
-use crate::hsm::collections::NIL;
-use crate::hsm::event::Lock;
-use crate::hsm::table::{Handle, Place};
-use crate::json::{ObjectWriter, push_string};
-use crate::time::Now;
+use crate::table::{Handle, Place};
 
 /// The most requests looked at in one slice, shown or not.
 const LOOK: usize = 8192;

@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
+use coordinatool_hsm_protocol::action::Kind;
+use coordinatool_hsm_protocol::message::StatusCursor;
+
 use super::Views;
-use crate::hsm::action::Kind;
-use crate::hsm::context::Context;
-use crate::hsm::effect::{Effect, Effects, StatusCursor};
-use crate::hsm::event::ConnId;
-use crate::hsm::table::{Bookmark, FileWait, Handle, Place};
+use crate::context::Context;
+use crate::effect::{Effect, Effects};
+use crate::event::ConnId;
+use crate::table::{Bookmark, FileWait, Handle, Place};
 
 /// From this level on every request is shown (C 0.4: `LLAPI_MSG_DEBUG`).
 const EVERY_REQUEST: i64 = 6;

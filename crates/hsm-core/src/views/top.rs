@@ -5,15 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
+use coordinatool_base::time::Now;
+use coordinatool_hsm_protocol::action::Kind;
+use coordinatool_hsm_protocol::index::NIL;
+
 use super::Inspector;
 use super::mover_views::{Load, MoverView, OwnerLoad, TagLoad, Top};
-use crate::hsm::action::Kind;
-use crate::hsm::collections::{NIL, PACE, Window};
-use crate::hsm::dispatch::{Owner, TagKey};
-use crate::hsm::movers::{Policy, Quarantine};
-use crate::hsm::table::{Handle, Place};
-use crate::hsm::timers::Timer;
-use crate::time::Now;
+use crate::collections::{PACE, Window};
+use crate::dispatch::{Owner, TagKey};
+use crate::movers::{Policy, Quarantine};
+use crate::table::{Handle, Place};
+use crate::timers::Timer;
 
 /// Queues or batches looked at in one step.
 pub const LOOK: u32 = 4096;
@@ -41,7 +43,7 @@ enum Stage {
     Done,
 }
 
-/// A walk over queues, batches and movers, carried on by [`crate::hsm::Coordinator::top_step`]. What is found belongs to the moment
+/// A walk over queues, batches and movers, carried on by [`crate::Coordinator::top_step`]. What is found belongs to the moment
 /// of its step: a request that moves meanwhile may be seen twice or not at all.
 #[derive(Debug, Default)]
 pub struct TopWalk {

@@ -8,13 +8,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::extract::{Query, State};
+use coordinatool_hsm_core::ops::{Alert, Event, EventKind, FidText};
+use coordinatool_http::stream::{Follower, Followers};
 use serde::Deserialize;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
 
-use super::super::stream::{Follower, Followers};
-use super::{Answer, Context, invalid, status};
-use crate::ops::{Alert, Event, EventKind, FidText};
+use super::{Answer, Context, invalid};
+use crate::api::status;
 
 /// How often alerts are looked for while somebody follows.
 const LOOK: Duration = Duration::from_secs(1);
@@ -122,14 +123,14 @@ async fn tell(
     context: &Context,
     filter: &Filter,
     follower: &Follower,
-    mut happened: tokio::sync::broadcast::Receiver<crate::hsm::feed::Happening>,
+    mut happened: tokio::sync::broadcast::Receiver<coordinatool_hsm_core::feed::Happening>,
     mut alerts: watch::Receiver<(i64, Vec<Alert>)>,
 ) -> Option<()> {
     let tell = async |event: &Event| {
         let heard = !filter.wants(event) || follower.tell(event).await;
         heard.then_some(())
     };
-    let now = || crate::system::clock::Clock::new().now().wall.0;
+    let now = || coordinatool_system::clock::Clock::new().now().wall.0;
     let mut known = Known::default();
     // What others were shown may be old.
     if let Ok(status) = status::gather(context).await {

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use crate::lustre::health::Health;
-use crate::lustre::tunables::enable_advice;
-use crate::ops::{Alert, Severity};
+use coordinatool_hsm_core::ops::{Alert, Severity};
+use coordinatool_lustre::health::Health;
+use coordinatool_lustre::tunables::enable_advice;
 
 /// Renewing the registration normally takes milliseconds and is not worth an alert.
 const REGISTRATION_GRACE: Duration = Duration::from_secs(5);
@@ -51,9 +51,10 @@ pub(super) fn lustre_alerts(health: &Health, fsname: &str, now: Instant) -> Vec<
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_lustre::guard::Claim;
+    use coordinatool_lustre::health::Unregistered;
+
     use super::*;
-    use crate::lustre::guard::Claim;
-    use crate::lustre::health::Unregistered;
 
     #[test]
     fn alerts_follow_the_state_and_its_age() {

@@ -6,12 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use coordinatool_hsm_core::Coordinator;
+use coordinatool_hsm_core::listing::{BySequence, ListCursor};
+use coordinatool_hsm_core::ops::{MdtLoad, Top};
+use coordinatool_lustre::tunables::Remark;
+
 use super::Context;
-use crate::hsm::Coordinator;
-use crate::hsm::listing::{BySequence, ListCursor};
-use crate::lustre::tunables::Remark;
-use crate::ops::{MdtLoad, Top};
-use crate::server::handle::Stopping;
+use crate::handle::Stopping;
 
 /// How long Lustre may take to say where sequences are.
 const PATIENCE: Duration = Duration::from_secs(2);

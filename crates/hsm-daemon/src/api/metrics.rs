@@ -3,16 +3,17 @@
 use axum::extract::State;
 use axum::http::header;
 use axum::response::IntoResponse;
+use coordinatool_hsm_core::mover_views::{Flow, Histogram, MoverView, Top};
+use coordinatool_hsm_core::overview::Overview;
+use coordinatool_hsm_core::paused::PausedArchive;
+use coordinatool_hsm_core::{Counters, TopWalk};
+use coordinatool_hsm_protocol::action::Action;
+use coordinatool_hsm_protocol::message::Lock;
+use coordinatool_hsm_store::Health;
+use coordinatool_http::prometheus::{Page, TYPE};
 
 use super::{Answer, Context};
-use crate::hsm::event::Lock;
-use crate::hsm::mover_views::{Flow, Histogram, MoverView, Top};
-use crate::hsm::overview::Overview;
-use crate::hsm::paused::PausedArchive;
-use crate::hsm::{Action, Counters, TopWalk};
-use crate::server::api::prometheus::{Page, TYPE};
-use crate::server::shell::{Shell, StoreState};
-use crate::store::Health;
+use crate::shell::{Shell, StoreState};
 
 /// The most movers that are told one by one: ids come from peers.
 const MOST_MOVERS: usize = 10_000;

@@ -13,7 +13,7 @@ mod queries;
 mod reconcile;
 mod requests;
 mod rules;
-pub(super) mod sockets;
+pub mod sockets;
 mod status;
 
 use std::sync::Arc;
@@ -22,13 +22,13 @@ use axum::Router;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get, post};
+use coordinatool_hsm_core::{Coordinator, TopWalk};
+use coordinatool_http::caller::Groups;
+use coordinatool_http::envelope::Problem;
+use coordinatool_http::{envelope, serve};
 
-use super::caller::Groups;
-use super::envelope::{self, Problem};
-use super::serve;
-use crate::hsm::{Coordinator, TopWalk};
-use crate::server::handle::{Loop, Stopping};
-use crate::server::reconcile::Intake;
+use crate::handle::{Loop, Stopping};
+use crate::reconcile::Intake;
 
 /// What every request may need.
 #[derive(Debug, Clone)]
@@ -47,7 +47,7 @@ pub struct Context {
     pub follow: Arc<events::Follow>,
 }
 
-type Operator = super::caller::Operator<Context>;
+type Operator = coordinatool_http::caller::Operator<Context>;
 type Answer = Result<Response, Problem>;
 
 /// What was asked for cannot be.

@@ -1,9 +1,8 @@
 //! The OpenAPI document of the HSM role.
 
 use axum::Json;
+use coordinatool_http::document::{Operation, act, document as build, read};
 use serde_json::Value;
-
-use super::super::document::{Operation, act, document as build, read};
 
 const OPERATIONS: &[Operation] = &[
     read("/api/v1/hsm/status", "Everything at this moment, requests themselves left out", &[("revision", "integer"), ("wait", "integer")]),

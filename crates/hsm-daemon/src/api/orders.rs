@@ -3,14 +3,15 @@
 use axum::body::Bytes;
 use axum::extract::{ConnectInfo, Path};
 use axum::http::StatusCode;
+use coordinatool_base::time::Wall;
+use coordinatool_hsm_core::ops::{CancelReport, Lock, Select};
+use coordinatool_hsm_core::{OperatorReply, Order};
+use coordinatool_http::body;
+use coordinatool_http::envelope::{Problem, good, no_such_verb};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::super::body;
-use super::super::envelope::{Problem, good, no_such_verb};
 use super::{Answer, Operator, invalid};
-use crate::hsm::{OperatorReply, Order, Wall};
-use crate::ops::{CancelReport, Lock, Select};
 
 /// Requests that a cancel shows unless told.
 const USUAL_EXAMPLES: usize = 20;
@@ -65,7 +66,7 @@ pub async fn cancel(operator: Operator, bytes: Bytes) -> Answer {
 }
 
 /// What is meant; everything only where that was said, or nothing is done.
-fn selection(select: &Select, harmless: bool) -> Result<crate::hsm::views::Select, Problem> {
+fn selection(select: &Select, harmless: bool) -> Result<coordinatool_hsm_core::views::Select, Problem> {
     if select.all && !select.is_everything() {
         return Err(invalid("all: cannot be with anything that leaves something out"));
     }

@@ -4,15 +4,19 @@ use std::time::Duration;
 
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
+use coordinatool_base::time::Now;
+use coordinatool_hsm_core::Coordinator;
+use coordinatool_hsm_core::ops::{
+    AtMdt, Cookie, DeadLetter, Ended, Explanation, FidText, FileReport, Mover, Select, Top,
+};
+use coordinatool_hsm_core::views::{Find, HistoryQuery};
+use coordinatool_hsm_protocol::action::RequestKey;
+use coordinatool_http::envelope::good;
+use coordinatool_lustre::tunables::Remark;
 use lustreapi_sys::Fid;
 use serde::Deserialize;
 
-use super::super::envelope::good;
 use super::{Answer, Context, invalid};
-use crate::hsm::views::{Find, HistoryQuery};
-use crate::hsm::{Coordinator, Now, RequestKey};
-use crate::lustre::tunables::Remark;
-use crate::ops::{AtMdt, Cookie, DeadLetter, Ended, Explanation, FidText, FileReport, Mover, Select, Top};
 
 /// Ended requests that are shown unless more are asked for.
 const USUAL_HISTORY: usize = 100;

@@ -5,16 +5,19 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::extract::{ConnectInfo, Query, State};
 use axum::http::StatusCode;
+use coordinatool_base::time::Wall;
+use coordinatool_hsm_core::{Event, OperatorReply};
+use coordinatool_hsm_protocol::reconcile::{Listing, Reconcile};
+use coordinatool_http::caller::Caller;
+use coordinatool_http::envelope::Problem;
+use coordinatool_lustre::feed::Feed;
 use serde::Deserialize;
 use tokio_stream::StreamExt;
 
-use super::super::caller::Caller;
-use super::super::envelope::Problem;
-use super::{Answer, Context, invalid, orders};
-use crate::hsm::reconcile::{Listing, Reconcile};
-use crate::hsm::{Event, OperatorReply, Wall};
-use crate::server::handle::{Loop, Stopping};
-use crate::server::reconcile::{Feed, Intake, Whose};
+use super::{Answer, Context, invalid};
+use crate::api::orders;
+use crate::handle::{Loop, Stopping};
+use crate::reconcile::{Intake, Whose};
 
 /// How long nothing may come of a listing.
 const PATIENCE: Duration = Duration::from_secs(60);

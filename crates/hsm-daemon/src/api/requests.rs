@@ -7,14 +7,14 @@ use axum::body::{Body, Bytes};
 use axum::extract::{Query, State};
 use axum::http::header;
 use axum::response::IntoResponse;
+use coordinatool_hsm_core::listing::ListCursor;
+use coordinatool_hsm_core::ops::{Request, Select};
+use coordinatool_hsm_core::views;
 use serde::Deserialize;
 use tokio::sync::mpsc::{Sender, channel};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{Answer, Context, invalid};
-use crate::hsm::listing::ListCursor;
-use crate::hsm::views;
-use crate::ops::{Request, Select};
 
 /// Requests in one part.
 const PART: usize = 512;
@@ -57,8 +57,13 @@ impl Wanted {
 /// `GET /api/v1/hsm/requests?...`: in no order, each at most once, one a line within the envelope.
 pub async fn requests(State(context): State<Context>, Query(wanted): Query<Wanted>) -> Answer {
     let select = wanted.select().map_err(invalid)?;
-    if let Some(state) = wanted.state.as_deref().filter(|state| !crate::ops::STATES.contains(state)) {
-        return Err(invalid(format!("state: {state:?} is none of {}", crate::ops::STATES.join(", "))));
+    if let Some(state) =
+        wanted.state.as_deref().filter(|state| !coordinatool_hsm_core::ops::STATES.contains(state))
+    {
+        return Err(invalid(format!(
+            "state: {state:?} is none of {}",
+            coordinatool_hsm_core::ops::STATES.join(", ")
+        )));
     }
     let (send, receive) = channel(2);
     tokio::spawn(async move {

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::config::Permission;
-use crate::server::api::access::Access;
-use crate::server::api::grant::{Grant, no_role};
-use crate::server::api::remote::{Decision, Rules};
-use crate::server::security::{Credentials, Policy, Principal};
-use crate::tls::{Peer, Role};
+use coordinatool_base::config::Permission;
+use coordinatool_http::access::Access;
+use coordinatool_http::grant::{Grant, no_role};
+use coordinatool_http::remote::{Decision, Rules};
+use coordinatool_tls::pki::{Peer, Role};
+
+use crate::security::{Credentials, Policy, Principal};
 
 /// The daemon's current policy, and the name of its file system.
 #[derive(Debug, Clone)]

@@ -7,19 +7,20 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use coordinatool_http::caller::Groups;
+use coordinatool_http::local_socket;
+use coordinatool_http::local_socket::{Place, group, usual_socket};
+use coordinatool_http::remote::Listener;
+use coordinatool_http::serve::bind_tcp;
 use tokio::net::UnixListener;
 
 use super::rules::DaemonRules;
-use crate::server::api::bind_tcp;
-use crate::server::api::caller::Groups;
-use crate::server::api::hsm;
-use crate::server::api::remote::Listener;
-use crate::server::handle::Loop;
-use crate::server::local_socket::{self, Place, group, usual_socket};
-use crate::server::reconcile::Intake;
-use crate::server::security::Credentials;
-use crate::server::security::settings::SecuritySettings;
-use crate::server::shell::Shell;
+use crate::api;
+use crate::handle::Loop;
+use crate::reconcile::Intake;
+use crate::security::Credentials;
+use crate::security::settings::SecuritySettings;
+use crate::shell::Shell;
 
 /// The sockets, from before movers are listened to. The unix socket is removed at the end.
 #[derive(Debug)]
@@ -115,7 +116,7 @@ impl Api {
         if socket.is_none() && metrics.is_none() && remote.is_none() {
             return Ok(());
         }
-        let context = hsm::Context {
+        let context = api::Context {
             core: Loop::start(Rc::clone(shell)),
             intake: parts.intake,
             fsname: Arc::from(parts.fsname),
@@ -128,9 +129,9 @@ impl Api {
             let local = tokio::task::LocalSet::new();
             if let Some((listener, credentials)) = remote {
                 let rules = DaemonRules { credentials, fsname: context.fsname.clone() };
-                local.spawn_local(listener.serve(hsm::router(context.clone()), rules));
+                local.spawn_local(listener.serve(api::router(context.clone()), rules));
             }
-            local.spawn_local(hsm::run(socket, metrics, groups, context));
+            local.spawn_local(api::run(socket, metrics, groups, context));
             runtime.block_on(local);
         })?;
         if let Some(path) = &self.path {

@@ -2,22 +2,24 @@
 
 use axum::extract::State;
 use axum::http::StatusCode;
-use serde_json::Value;
-
-use super::super::envelope::good;
-use super::super::revision::{self, Revised};
-use super::lustre_alerts::lustre_alerts;
-use super::{Answer, Context, mdts};
-use crate::hsm::missing::MissingCopies;
-use crate::hsm::paused::PausedArchive as CorePaused;
-use crate::hsm::time::Wall;
-use crate::lustre::tunables::Remark;
-use crate::ops::{
+use coordinatool_base::time::Wall;
+use coordinatool_hsm_core::missing::MissingCopies;
+use coordinatool_hsm_core::ops::{
     CancelReport, Counts, Facts, History, Mover, PausedArchive, Severity, Status, Store, Stranded, Top,
     alerts, store_alerts, unconfirmed_copies_alert,
 };
-use crate::server::handle::Stopping;
-use crate::server::shell::Shell;
+use coordinatool_hsm_core::paused::PausedArchive as CorePaused;
+use coordinatool_http::envelope::good;
+use coordinatool_http::revision;
+use coordinatool_http::revision::Revised;
+use coordinatool_lustre::tunables::Remark;
+use serde_json::Value;
+
+use super::lustre_alerts::lustre_alerts;
+use super::{Answer, Context};
+use crate::api::mdts;
+use crate::handle::Stopping;
+use crate::shell::Shell;
 
 /// Batch tags in a status.
 const TAGS: usize = 20;

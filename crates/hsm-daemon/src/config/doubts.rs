@@ -120,8 +120,9 @@ fn octal(key: &str, words: &[&str]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_base::config::keys;
+
     use super::*;
-    use crate::config::keys;
 
     #[test]
     fn all_keys_named_here_exist() {

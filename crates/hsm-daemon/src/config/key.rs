@@ -3,13 +3,15 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use coordinatool_base::config::{parse_int, parse_port, parse_size, parse_switch};
+use coordinatool_hsm_store::redis;
+
 use super::values::{
     INT_MAX, absolute, adopt, api_socket, at_least, command, fsname, hint_prefix, host_mapping, hosts,
-    metrics_listen, seconds, store, text,
+    seconds, store, text,
 };
-use super::{Loader, Lustre, Note, Redis, movers, work_limits};
-use crate::config::{parse_int, parse_port, parse_size, parse_switch};
-use crate::store::redis;
+use super::{Loader, Lustre, Note, Redis};
+use crate::config::{movers, work_limits};
 
 /// `LONG_MAX / NS_IN_SEC`: the longest time in seconds that C takes.
 const MAX_SECONDS: u64 = i64::MAX as u64 / 1_000_000_000;
@@ -99,7 +101,7 @@ impl Loader {
             "api_socket" => settings.api = api_socket(value)?,
             "api_group" => settings.api_group = Some(text(value)?),
             "api_read_group" => settings.api_read_group = Some(text(value)?),
-            "metrics_listen" => settings.metrics_listen = crate::server::api::address::listen_address(value)?,
+            "metrics_listen" => settings.metrics_listen = coordinatool_http::address::listen_address(value)?,
             "lease_ms" => settings.hsm.lease = millis(100, INT_MAX)?,
             "ageing_remove_ms" => settings.hsm.ageing.remove = millis(0, MAX_SECONDS)?,
             "ageing_archive_ms" => settings.hsm.ageing.archive = millis(0, MAX_SECONDS)?,

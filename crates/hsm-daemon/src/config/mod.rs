@@ -2,10 +2,10 @@
 
 mod doubts;
 mod key;
-pub(in crate::server) mod movers;
+pub(crate) mod movers;
 mod scheduling;
 mod settings;
-pub(in crate::server) mod values;
+pub(crate) mod values;
 pub mod work_limits;
 
 use std::collections::BTreeMap;
@@ -14,15 +14,16 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use coordinatool_base::config;
+use coordinatool_base::config::{LineKind, Owner, Problem, keys};
+use coordinatool_hsm_core::config::BatchConfig;
+use coordinatool_system::files::read_up_to;
+
 use self::scheduling::Scheduling;
+pub use self::settings::{Limits, Lustre, Redis, RedisServer, Settings, StoreKind, instance};
 use super::locator::settings::LocatorKeys;
 use super::options::Options;
-use super::record;
-use crate::config::{self, LineKind, Owner, Problem, keys};
-use crate::hsm::config::BatchConfig;
-use crate::system::files::read_up_to;
-
-pub use self::settings::{Limits, Lustre, Redis, RedisServer, Settings, StoreKind, instance};
+use crate::record;
 
 /// Something to log once it is known how much is to be logged.
 #[derive(Debug, Clone, PartialEq, Eq)]

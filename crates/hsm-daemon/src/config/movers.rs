@@ -1,12 +1,12 @@
 //! Names of movers in a line: separated by blanks or commas, `mover[0-3,07-09]` for several.
 
-use crate::config::nodeset::NodeSet;
+use coordinatool_base::config::nodeset::NodeSet;
 
 /// The names, in their order.
 ///
 /// # Errors
 /// Says which word cannot be read.
-pub(in crate::server) fn names(text: &str) -> Result<Vec<String>, String> {
+pub(crate) fn names(text: &str) -> Result<Vec<String>, String> {
     let mut names = Vec::new();
     let mut inside = false;
     let separates = |c: char| {
@@ -28,7 +28,7 @@ pub(in crate::server) fn names(text: &str) -> Result<Vec<String>, String> {
 }
 
 /// What is more likely a slip than a part of a name.
-pub(in crate::server) fn doubt(name: &str) -> Option<String> {
+pub(crate) fn doubt(name: &str) -> Option<String> {
     let odd = name.find(['=', '"', '\'', ';', '<', '>', '(', ')', '#'])?;
     let sign = &name[odd..=odd];
     Some(format!("`{name}` is taken for a name, `{sign}` included"))

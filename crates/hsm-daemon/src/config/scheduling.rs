@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coordinatool_base::config::suggest::did_you_mean;
+use coordinatool_base::config::{parse_int, parse_switch};
+use coordinatool_hsm_core::HsmConfig;
+use coordinatool_hsm_core::config::{Priorities, Priority, ShareBy};
+
 use super::values::hint_prefix;
-use crate::config::suggest::did_you_mean;
-use crate::config::{parse_int, parse_switch};
-use crate::hsm::HsmConfig;
-use crate::hsm::config::{Priorities, Priority, ShareBy};
 
 /// The longest time in milliseconds that is taken: as long as C takes seconds.
 const MAX_MS: u64 = i64::MAX as u64 / 1_000_000_000;

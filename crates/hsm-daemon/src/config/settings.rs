@@ -3,12 +3,15 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::config::{self, Verbosity};
-use crate::hsm::HsmConfig;
-use crate::server::locator::settings::LocatorSettings;
-use crate::server::security::settings::SecuritySettings;
-use crate::server::{local_socket, reconcile, record, restore_ahead};
-use crate::store::redis;
+use coordinatool_base::config;
+use coordinatool_base::config::Verbosity;
+use coordinatool_hsm_core::HsmConfig;
+use coordinatool_hsm_store::redis;
+use coordinatool_http::local_socket;
+
+use crate::locator::settings::LocatorSettings;
+use crate::security::settings::SecuritySettings;
+use crate::{reconcile, record, restore_ahead};
 
 /// Everything the daemon needs to know to start.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -107,7 +110,7 @@ pub struct RedisServer {
 
 impl RedisServer {
     /// `host:port`, or the path of a socket.
-    pub(in crate::server) fn address(&self) -> String {
+    pub(crate) fn address(&self) -> String {
         if self.host.starts_with('/') { self.host.clone() } else { format!("{}:{}", self.host, self.port) }
     }
 }

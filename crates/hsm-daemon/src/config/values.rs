@@ -3,11 +3,14 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::{StoreKind, movers};
-use crate::config::parse_int;
-use crate::config::suggest::did_you_mean;
-use crate::hsm::config::{HostChoice, HostMapping};
-use crate::server::{local_socket, reconcile};
+use coordinatool_base::config::parse_int;
+use coordinatool_base::config::suggest::did_you_mean;
+use coordinatool_hsm_core::config::{HostChoice, HostMapping};
+use coordinatool_http::local_socket;
+
+use super::StoreKind;
+use crate::config::movers;
+use crate::reconcile;
 
 /// The largest `int` of C.
 pub(super) const INT_MAX: u64 = i32::MAX as u64;
@@ -22,7 +25,7 @@ pub(super) fn text(value: &str) -> Result<String, String> {
     if value.is_empty() { Err("must not be empty".to_owned()) } else { Ok(value.to_owned()) }
 }
 
-pub(in crate::server) fn absolute(value: &str) -> Result<PathBuf, String> {
+pub(crate) fn absolute(value: &str) -> Result<PathBuf, String> {
     if value.starts_with('/') { Ok(value.into()) } else { Err(format!("`{value}` is not an absolute path")) }
 }
 

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use super::movers;
-use crate::config::parse_int;
-use crate::hsm::config::{Limit, Limits, Rate};
+use coordinatool_base::config::parse_int;
+use coordinatool_hsm_core::config::{Limit, Limits, Rate};
+
+use crate::config::movers;
 
 /// Lines of each kind.
 const MOST: usize = 10_000;
@@ -12,7 +13,7 @@ const MOST: usize = 10_000;
 const SYNTAX: &str = "max=N, bytes=SIZE (with K, M, G or T) or rate=N/s (or N/min, N/h)";
 
 /// Bytes, with K, M, G or T (of 1024) behind the number.
-pub(in crate::server) fn bytes(text: &str) -> Result<u64, String> {
+pub(crate) fn bytes(text: &str) -> Result<u64, String> {
     let wrong = || format!("`{text}` is not a size: a number with or without K, M, G or T");
     let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
     let shift = match text[digits.len()..].to_ascii_uppercase().as_str() {

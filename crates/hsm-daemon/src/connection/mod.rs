@@ -8,14 +8,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_hsm_core::ConnId;
+use coordinatool_hsm_protocol::message::Message;
+use coordinatool_hsm_protocol::wire::outbox::{Next, Outbox};
+use coordinatool_http::access::Access;
 use tokio::sync::Notify;
 
 pub use self::task::serve;
-use super::outbox::{Next, Outbox};
-use super::security::{Access, Policy, Principal};
+use super::security::{Policy, Principal};
 use super::transport::Transport;
-use crate::hsm::ConnId;
-use crate::hsm::event::Message;
 
 /// A peer is not read while this much waits to be sent to it.
 const PAUSE_BYTES: usize = 256 << 10;
@@ -186,6 +187,3 @@ impl Connection {
 pub fn address(peer: SocketAddr) -> String {
     format!("{}:{}", peer.ip().to_canonical(), peer.port())
 }
-
-#[doc(hidden)]
-pub use self::PeerIdentity as Badge;

@@ -4,19 +4,18 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
+use coordinatool_hsm_core::Event;
+use coordinatool_hsm_protocol::message::{Message, Reply};
+use coordinatool_hsm_protocol::wire::decoder::{DecodeError, Found};
+use coordinatool_hsm_protocol::wire::outbox::Next;
+use coordinatool_hsm_protocol::wire::{Decoder, Limits, next_known, parse_message_with};
+use coordinatool_http::access::Access;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{Address, Connection, DEAD_AFTER, PeerIdentity};
-use crate::hsm::Event;
-use crate::hsm::effect::Reply;
-use crate::hsm::event::Message;
-use crate::server::inputs::{Holding, Inputs};
-use crate::server::names::Names;
-use crate::server::outbox::Next;
-use crate::server::security::Access;
-use crate::server::shell::{Said, Shell};
-use crate::wire::decoder::{DecodeError, Found};
-use crate::wire::{Decoder, Limits, next_known, parse_message_with};
+use crate::inputs::{Holding, Inputs};
+use crate::names::Names;
+use crate::shell::{Said, Shell};
 
 /// Messages of one peer that are handled before others have their turn.
 const TURN: usize = 64;

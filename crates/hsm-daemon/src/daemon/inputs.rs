@@ -2,15 +2,15 @@
 
 use std::rc::Rc;
 
+use coordinatool_hsm_core::Event;
+use coordinatool_lustre::link::FromLustre;
+use coordinatool_lustre::list;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::Instant;
 
-use crate::hsm::Event;
-use crate::lustre::link::FromLustre;
-use crate::lustre::list;
-use crate::server::committer;
-use crate::server::restore_ahead::RestoreAhead;
-use crate::server::shell::Shell;
+use crate::committer;
+use crate::restore_ahead::RestoreAhead;
+use crate::shell::Shell;
 
 /// Everything that happens on other threads.
 pub(super) enum Input {

@@ -5,18 +5,20 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_hsm_protocol::action::ActionItem;
+use coordinatool_hsm_protocol::lustre_call::LustreCall;
+use coordinatool_lustre::calls::Calls;
+use coordinatool_lustre::kuc::Copytool;
+use coordinatool_lustre::link::{CurrentMount, FromLustre, Tell};
+use coordinatool_lustre::mount;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::inputs::Input;
 use super::{Daemon, DaemonError};
-use crate::hsm::{ActionItem, LustreCall};
-use crate::lustre::calls::Calls;
-use crate::lustre::kuc::Copytool;
-use crate::lustre::link::{CurrentMount, FromLustre, Tell};
-use crate::lustre::mount;
-use crate::server::files::Files;
-use crate::server::shell::{LustreCalls, Shell};
-use crate::system::handover::{self, Registration};
+use crate::files::Files;
+use crate::handover;
+use crate::handover::Registration;
+use crate::shell::{LustreCalls, Shell};
 
 /// How long a process that ends waits for the MDTs.
 const LAST_WORDS: Duration = Duration::from_secs(2);

@@ -14,39 +14,40 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
+use coordinatool_base::time::Wall;
+use coordinatool_hsm_core::{Coordinator, HsmConfig};
+use coordinatool_lustre::guard::Claim;
+use coordinatool_lustre::mount::{Mount, MountError};
+use coordinatool_system::clock::Clock;
+use coordinatool_system::logging::{Logging, NOTICE};
+use coordinatool_system::supervisor;
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
-pub use self::lustre::end_registrations;
-
 use self::inputs::{feed, timers};
+pub use self::lustre::end_registrations;
 use self::recovery::{read_store, recover};
 use self::signals::Signals;
 use self::sole_daemon::SoleDaemon;
 use self::stop::stop;
-use super::api::{self, Api};
 use super::config::{Limits, Loaded, Lustre, Note, Settings};
 use super::ha_child::HaChild;
-use super::listener::{self, Acceptor};
+use super::listener::Acceptor;
 use super::names::Names;
 use super::options::Options;
-use super::reconcile::{self, Intake, periodic::Periodic};
+use super::reconcile::Intake;
+use super::reconcile::periodic::Periodic;
 use super::record::Record;
 use super::reporting::Reporting;
 use super::restore_ahead::RestoreAhead;
 use super::security::Credentials;
 use super::security::listeners::{ListenError, Listeners};
 use super::shell::Shell;
-use super::stores::{self, OpenError};
-use crate::hsm::time::Wall;
-use crate::hsm::{Coordinator, HsmConfig};
-use crate::lustre::guard::Claim;
-use crate::lustre::mount::{Mount, MountError};
-use crate::system::clock::Clock;
-use crate::system::handover::Inherited;
-use crate::system::logging::{Logging, NOTICE};
-use crate::system::supervisor;
+use super::stores::OpenError;
+use crate::api::sockets::Api;
+use crate::handover::Inherited;
+use crate::{reconcile, stores};
 
 /// Why the daemon cannot run.
 #[derive(Debug, thiserror::Error)]
@@ -137,7 +138,7 @@ pub fn run(
 ) -> Result<(), DaemonError> {
     say(&loaded.notes);
     let settings = loaded.settings;
-    let files = crate::system::file_limit::raise_file_limit();
+    let files = coordinatool_system::file_limit::raise_file_limit();
     let mount = match &settings.lustre {
         Lustre::Mount(path) => match Mount::open(path, settings.fsname.as_deref()) {
             Ok(mount) => Some(mount),
@@ -291,7 +292,7 @@ impl Daemon<'_> {
         tokio::task::spawn_local(periodic.run(self.settings.hsm.settle));
         let closed = tokio::task::spawn_local(feed(Rc::clone(&shell), self.fsname.clone(), ahead, received));
         let serving = self.serving(&addresses, &kind);
-        let parts = api::Parts { fsname: self.fsname.clone(), store: kind, intake };
+        let parts = crate::api::sockets::Parts { fsname: self.fsname.clone(), store: kind, intake };
         api.serve(&shell, parts).map_err(DaemonError::Api)?;
         tracing::info!(target: NOTICE, "{serving}");
         if let Some(rule) = plain_rule {
@@ -350,7 +351,7 @@ impl Daemon<'_> {
     }
 
     fn bind_api(&self) -> Result<Api, DaemonError> {
-        let wanted = api::Wanted {
+        let wanted = crate::api::sockets::Wanted {
             place: &self.settings.api,
             group: self.settings.api_group.as_deref(),
             read_group: self.settings.api_read_group.as_deref(),

@@ -3,16 +3,17 @@
 use std::io;
 use std::rc::Rc;
 
+use coordinatool_hsm_core::Event;
+use coordinatool_hsm_store::{Store, StoreError};
 use tokio::sync::mpsc::{Receiver, UnboundedSender, channel};
 
 use super::DaemonError;
 use super::inputs::Input;
 use super::signals::Signals;
-use crate::hsm::Event;
-use crate::server::committer::Committer;
-use crate::server::shell::Shell;
-use crate::server::stores::{self, OpenError, Opened};
-use crate::store::{Store, StoreError};
+use crate::committer::Committer;
+use crate::shell::Shell;
+use crate::stores;
+use crate::stores::{OpenError, Opened};
 
 /// Parts of what the store held that are read ahead of the coordinator.
 const RECOVERED_PARTS: usize = 16;

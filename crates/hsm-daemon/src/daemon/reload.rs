@@ -2,11 +2,13 @@
 
 use std::rc::Rc;
 
+use coordinatool_hsm_core::{Event, HsmConfig};
+use coordinatool_system::logging::NOTICE;
+
 use super::{Daemon, say};
-use crate::hsm::{Event, HsmConfig};
-use crate::server::config::{self, Lustre, Problems, Settings, System};
-use crate::server::shell::Shell;
-use crate::system::logging::NOTICE;
+use crate::config;
+use crate::config::{Lustre, Problems, Settings, System};
+use crate::shell::Shell;
 
 impl Daemon<'_> {
     /// Takes up what can be taken up while running, and says what cannot. A configuration with an error changes nothing.

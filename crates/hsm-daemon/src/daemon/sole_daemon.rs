@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
+use coordinatool_lustre::GUARD_DIRECTORY;
+use coordinatool_lustre::guard::{Claim, Guard, Verdict};
+use coordinatool_lustre::kuc::Copytool;
+use coordinatool_lustre::link::CurrentMount;
+use coordinatool_system::supervisor;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use super::DaemonError;
 use super::signals::Signals;
-use crate::lustre::GUARD_DIRECTORY;
-use crate::lustre::guard::{Claim, Guard, Verdict};
-use crate::lustre::kuc::Copytool;
-use crate::lustre::link::CurrentMount;
-use crate::system::supervisor;
 
 /// After this time without a verdict, the log explains the delay.
 const SLOW_VERDICT: Duration = Duration::from_secs(10);

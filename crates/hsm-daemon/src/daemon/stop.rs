@@ -3,13 +3,13 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use coordinatool_lustre::kuc::Copytool;
 use tokio::time::Instant;
 
 use super::DaemonError;
 use super::inputs::Closed;
-use crate::lustre::kuc::Copytool;
-use crate::server::shell::Shell;
-use crate::system::handover;
+use crate::handover;
+use crate::shell::Shell;
 
 /// How long a clean stop waits for the kernel's pipe to be emptied.
 const STOP_LUSTRE: Duration = Duration::from_secs(2);

@@ -4,10 +4,10 @@ use std::io;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use coordinatool_system::program;
+use coordinatool_system::program::{Keep, Output, Running};
 use tokio::process::Command;
 use tokio::time::{Instant, timeout_at};
-
-use crate::system::program::{self, Keep, Output, Running};
 
 /// The most that an answer may have.
 const MAX_ANSWER: usize = 4 << 20;
@@ -18,7 +18,7 @@ pub fn run(argv: &[String], input: String, timeout: Duration) -> io::Result<(Str
     let (program, arguments) = argv.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     let mut command = program::command(program);
     command.args(arguments).stderr(Stdio::inherit()).process_group(0);
-    let (text, status) = crate::system::runtime()?.block_on(ask(&mut command, &input, timeout))?;
+    let (text, status) = coordinatool_system::runtime()?.block_on(ask(&mut command, &input, timeout))?;
     if !status.is_some_and(|status| status.success()) {
         // What it found before it failed is as good as any.
         let status = status.map_or("killed".to_owned(), |status| status.to_string());

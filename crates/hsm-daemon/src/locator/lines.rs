@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
+use coordinatool_hsm_core::{Located, Location};
 use lustreapi_sys::Fid;
 use serde::{Deserialize, Serialize};
-
-use crate::hsm::{Located, Location};
 
 /// One request, as a locator sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

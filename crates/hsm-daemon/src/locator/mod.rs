@@ -13,14 +13,15 @@ pub mod settings;
 use std::io;
 use std::time::Duration;
 
+use coordinatool_hsm_core::{Located, Location, Sought};
+use coordinatool_hsm_protocol::action::RequestKey;
+use coordinatool_lustre::link::CurrentMount;
+use coordinatool_lustre::mount::by_fid;
 use lustreapi_sys::Fid;
 
 use self::lines::{Answers, Question};
 use self::settings::{LocatorSettings, Means};
 use super::lookup_pool::{Oracle, Patience, Pool, Sizes};
-use crate::hsm::{Located, Location, RequestKey, Sought};
-use crate::lustre::link::CurrentMount;
-use crate::lustre::mount::by_fid;
 
 /// Answers that are remembered.
 const REMEMBERED: usize = 100_000;

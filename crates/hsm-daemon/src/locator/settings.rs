@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::config::suggest::did_you_mean;
-use crate::config::{parse_int, parse_switch};
-use crate::hsm::HsmConfig;
-use crate::hsm::config::{HostRule, Locating};
+use coordinatool_base::config::suggest::did_you_mean;
+use coordinatool_base::config::{parse_int, parse_switch};
+use coordinatool_hsm_core::HsmConfig;
+use coordinatool_hsm_core::config::{HostRule, Locating};
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -44,7 +44,7 @@ pub struct LocatorSettings {
 
 /// What was said so far.
 #[derive(Debug, Default)]
-pub(in crate::server) struct LocatorKeys {
+pub(crate) struct LocatorKeys {
     means: Option<Means>,
     locating: Locating,
     host: Option<HostRule>,
@@ -60,7 +60,7 @@ pub(in crate::server) struct LocatorKeys {
 
 impl LocatorKeys {
     /// Takes a key; `None` for one that is not about this.
-    pub(in crate::server) fn set(&mut self, key: &'static str, value: &str) -> Option<Result<(), String>> {
+    pub(crate) fn set(&mut self, key: &'static str, value: &str) -> Option<Result<(), String>> {
         let count = |min, max| parse_int(value, min, max).map(|count| count as usize);
         let millis = |min| parse_int(value, min, DAY_MS).map(Duration::from_millis);
         let tapes = &mut self.locating.tapes;
@@ -88,7 +88,7 @@ impl LocatorKeys {
     }
 
     /// Puts everything together. Returns the locator, and what looks wrong.
-    pub(in crate::server) fn finish(self, hsm: &mut HsmConfig) -> (Option<LocatorSettings>, Vec<String>) {
+    pub(crate) fn finish(self, hsm: &mut HsmConfig) -> (Option<LocatorSettings>, Vec<String>) {
         let Some(means) = self.means else {
             let warning =
                 self.alone.map(|key| format!("{key} was set without locator, which it is for: ignored"));

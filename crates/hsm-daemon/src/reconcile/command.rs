@@ -4,7 +4,8 @@ use std::io;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use crate::system::program::{self, Keep, Output, RunError, Running, Sink};
+use coordinatool_system::program;
+use coordinatool_system::program::{Keep, Output, RunError, Running, Sink};
 
 /// Most bytes of output: ten million requests.
 const MOST_OUTPUT: u64 = 4 << 30;

@@ -11,17 +11,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use coordinatool_hsm_protocol::action::Action;
+use coordinatool_hsm_protocol::reconcile::{Adopt, Listing};
+use coordinatool_lustre::feed::Feed;
+use coordinatool_lustre::health::Health;
+use coordinatool_lustre::link::CurrentMount;
+use coordinatool_lustre::mount::Mount;
+use coordinatool_lustre::tunables::{Remark, Tunables};
 use lustreapi_sys::Fid;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-
-use crate::hsm::Action;
-use crate::hsm::reconcile::{Adopt, Listing};
-pub use crate::lustre::feed::Feed;
-use crate::lustre::health::Health;
-use crate::lustre::link::CurrentMount;
-use crate::lustre::mount::Mount;
-use crate::lustre::tunables::{Remark, Tunables};
 
 /// What lists the requests of the MDTs, and when.
 #[derive(Debug, Clone, PartialEq, Eq)]

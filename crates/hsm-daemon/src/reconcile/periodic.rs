@@ -3,12 +3,14 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::command::{self, CommandError};
+use coordinatool_hsm_core::{Event, OperatorReply};
+use coordinatool_hsm_protocol::reconcile::Reconcile;
+use coordinatool_lustre::tunables::Tunables;
+
+use super::command::CommandError;
 use super::{Intake, Settings};
-use crate::hsm::reconcile::Reconcile;
-use crate::hsm::{Event, OperatorReply};
-use crate::lustre::tunables::Tunables;
-use crate::server::shell::Shell;
+use crate::reconcile::command;
+use crate::shell::Shell;
 
 /// How often the settings of MDTs on this host are read.
 const LOOK_AT_SYSFS: Duration = Duration::from_secs(60);

@@ -1,4 +1,4 @@
-//! The shell of [`crate::hsm::restore_ahead`]: a thread of its own, since all that it does waits while an MDT is away.
+//! The shell of [`coordinatool_hsm_core::restore_ahead`]: a thread of its own, since all that it does waits while an MDT is away.
 
 mod hint_index;
 mod sets;
@@ -8,16 +8,16 @@ use std::io;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
+use coordinatool_hsm_core::restore_ahead::{HINT, Plan, archived_with, is_read};
+use coordinatool_hsm_protocol::action::ActionItem;
+use coordinatool_lustre::link::CurrentMount;
+use coordinatool_lustre::mount::Mount;
+use coordinatool_system::clock::Clock;
 use lustreapi_sys::Fid;
 
 use self::sets::Sets;
 pub use self::settings::{Grouping, Settings};
-use super::space;
-use crate::hsm::ActionItem;
-use crate::hsm::restore_ahead::{HINT, Plan, archived_with, is_read};
-use crate::lustre::link::CurrentMount;
-use crate::lustre::mount::Mount;
-use crate::system::clock::Clock;
+use crate::space;
 
 /// How often files are looked at and requested.
 const ROUND: Duration = Duration::from_secs(1);

@@ -3,13 +3,13 @@
 use std::io;
 use std::time::Duration;
 
+use coordinatool_hsm_core::restore_ahead::MAX_FILES;
+use coordinatool_lustre::mount::Mount;
 use lustreapi_sys::Fid;
 
 use super::hint_index::HintIndex;
 use super::settings::Grouping;
-use crate::hsm::restore_ahead::MAX_FILES;
-use crate::lustre::mount::Mount;
-use crate::server::locator::command;
+use crate::locator::command;
 
 /// How long a site's program may take.
 const TIMEOUT: Duration = Duration::from_secs(60);

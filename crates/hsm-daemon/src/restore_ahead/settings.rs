@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
-use crate::config::parse_int;
-use crate::hsm::restore_ahead::Pace;
-use crate::server::config::work_limits::bytes;
+use coordinatool_base::config::parse_int;
+use coordinatool_hsm_core::restore_ahead::Pace;
+
+use crate::config::work_limits::bytes;
 
 /// What makes files a set.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,7 +34,7 @@ pub struct Settings {
 
 impl Settings {
     /// Takes a key; `None` for one that is not about this.
-    pub(in crate::server) fn set(&mut self, key: &str, value: &str) -> Option<Result<(), String>> {
+    pub(crate) fn set(&mut self, key: &str, value: &str) -> Option<Result<(), String>> {
         let pace = &mut self.pace;
         Some(match key {
             "restore_ahead" => grouping(value).map(|grouping| self.grouping = grouping),

@@ -5,17 +5,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use coordinatool_http::access::Access;
+use coordinatool_tls::mover::files::Stamp;
+use coordinatool_tls::mover::handshake::OnlyThisKey;
+use coordinatool_tls::mover::{ALPN_CERTIFICATE, FileError, Psk, files};
+use coordinatool_tls::pki::peer::Facts;
+use coordinatool_tls::pki::{Identity, Paths, Peer, no_resumption};
 use parking_lot::{Mutex, MutexGuard};
 use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::server::AlwaysResolvesServerRawPublicKeys;
 
-use super::policy::{Access, Policy, Principal};
-use crate::security::files::{self, Stamp};
-use crate::security::handshake::OnlyThisKey;
-use crate::security::{ALPN_CERTIFICATE, FileError, Psk};
-use crate::tls::peer::Facts;
-use crate::tls::{Identity, Paths, Peer, no_resumption};
+use super::policy::{Policy, Principal};
 
 /// Which files there are.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -44,7 +45,7 @@ impl Loaded {
     fn read(sources: &Sources) -> Result<Self, FileError> {
         let certificate = match &sources.certificate {
             Some(paths) => Some(Identity::load(paths).map_err(|error| match error {
-                crate::tls::Error::File { path, what } => FileError { path, what },
+                coordinatool_tls::pki::Error::File { path, what } => FileError { path, what },
                 other => FileError::new(&paths.certificate, other),
             })?),
             None => None,
@@ -167,7 +168,7 @@ impl Credentials {
     /// Who has shaken hands: the client's certificate or raw key, and the ALPN name that was agreed on.
     pub fn principal(&self, alpn: Option<&[u8]>, shown: &CertificateDer<'_>) -> Result<Principal, String> {
         let key = alpn.and_then(|name| std::str::from_utf8(name).ok());
-        if let Some(id) = key.and_then(|name| name.strip_prefix(crate::security::ALPN_PSK)) {
+        if let Some(id) = key.and_then(|name| name.strip_prefix(coordinatool_tls::mover::ALPN_PSK)) {
             return Ok(Principal::Key { id: id.to_owned() });
         }
         Ok(Principal::Certificate(Box::new(Facts::of(shown)?.peer)))
@@ -188,7 +189,7 @@ impl State {
         let mut configs = BTreeMap::new();
         let paths = self.sources.certificate.as_ref();
         if let (Some(identity), Some(paths)) = (&self.loaded.certificate, paths) {
-            let failed = |error: crate::tls::Error| FileError::new(&paths.certificate, error);
+            let failed = |error: coordinatool_tls::pki::Error| FileError::new(&paths.certificate, error);
             let policy = Arc::clone(&self.policy);
             let known = move |peer: &Peer| policy.of_certificate(peer).map(drop);
             let config = identity.server_config_for(known).map_err(failed)?;
@@ -206,7 +207,7 @@ impl State {
 
 /// How to go on with a client that asked for this key.
 fn psk_config(psk: &Psk) -> Result<ServerConfig, rustls::Error> {
-    let provider = crate::security::provider();
+    let provider = coordinatool_tls::mover::provider();
     let verifier = OnlyThisKey::new(psk.client_public()?, Arc::clone(&provider));
     let config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])?

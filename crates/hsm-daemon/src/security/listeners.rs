@@ -5,18 +5,20 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
+use coordinatool_base::config;
+use coordinatool_http::access::Access;
+use coordinatool_http::local_socket;
+use coordinatool_tls::mover::FileError;
 use tokio::task::AbortHandle;
 
 use super::credentials::Credentials;
-use super::local::{self, Local};
-use super::policy::Access;
+use super::local::Local;
 use super::tls_listener::{MOST, TlsListener};
-use crate::config;
-use crate::security::FileError;
-use crate::server::config::Settings;
-use crate::server::listener::{self, Acceptor};
-use crate::server::local_socket;
-use crate::system::handover::Inherited;
+use crate::config::Settings;
+use crate::handover::Inherited;
+use crate::listener;
+use crate::listener::Acceptor;
+use crate::security::local;
 
 /// The options that say the same as `host` and `port`.
 const HOST_AND_PORT: &str = ", or give -H and -p";
@@ -224,6 +226,3 @@ impl Listeners {
         Ok(Open { tasks, _tls_listener: tls_listener, _local: local })
     }
 }
-
-#[doc(hidden)]
-pub use self::{ListenError as EntranceError, Listeners as Entrances};

@@ -1,18 +1,17 @@
 //! The socket for administrators of this host.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fs, io};
 
+use coordinatool_http::local_socket;
+use coordinatool_system::rate_limited_log::RateLimitedLog;
 use nix::unistd::{Gid, Group, Uid};
 use tokio::net::UnixListener;
 use tokio::net::unix::UCred;
 
 use super::settings::LocalSocket;
-use crate::server::listener::RateLimitedLog;
-use crate::server::local_socket;
 
 /// A listening socket in the file system. The name goes with it.
 #[derive(Debug)]

@@ -8,7 +8,4 @@ pub mod settings;
 pub mod tls_listener;
 
 pub use credentials::Credentials;
-pub use policy::{Access, Policy, Principal};
-
-#[doc(hidden)]
-pub use self::{listeners as entrances, tls_listener as door};
+pub use policy::{Policy, Principal};

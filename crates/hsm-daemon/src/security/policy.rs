@@ -2,14 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::str::FromStr;
 
-use crate::config::Permission;
-use crate::config::suggest::did_you_mean;
-use crate::hsm::effect::Reply;
-use crate::hsm::event::Message;
-pub use crate::server::api::access::Access;
-use crate::tls::{Peer, Role};
+use coordinatool_base::config::Permission;
+use coordinatool_hsm_protocol::message::{Message, Reply};
+use coordinatool_http::access::Access;
+use coordinatool_tls::pki::{Peer, Role};
 
 /// Who a peer has proven to be.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,7 +19,7 @@ pub enum Principal {
     Certificate(Box<Peer>),
     /// A holder of the pre-shared key with this id, whose file gives this access.
     Key {
-        /// [`crate::security::Psk::id`].
+        /// [`coordinatool_tls::mover::Psk::id`].
         id: String,
     },
 }
@@ -198,9 +195,10 @@ impl Refusal {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::hsm::event::{Done, Ehlo, Lock, Queue, Recv};
+    use coordinatool_hsm_protocol::message::{Done, Ehlo, Lock, Queue, Recv};
     use lustreapi_sys::Fid;
+
+    use super::*;
 
     fn peer(names: &[&str], role: Option<Role>) -> Principal {
         let names = names.iter().map(|name| (*name).to_owned()).collect();

@@ -2,12 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
+use coordinatool_base::config::{Problem, parse_port, parse_switch};
+use coordinatool_http::access::Access;
+use coordinatool_tls::mover::{DEFAULT_TLS_PORT, PREFIX, SOCKETS};
+use coordinatool_tls::pki::Paths;
+
 use super::credentials::Sources;
-use super::policy::{Access, Policy};
-use crate::config::{Problem, parse_port, parse_switch};
-use crate::security::{DEFAULT_TLS_PORT, PREFIX, SOCKETS};
-use crate::server::config::{movers, values};
-use crate::tls::Paths;
+use super::policy::Policy;
+use crate::config::{movers, values};
 
 /// Everything that is configured about security.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -94,7 +96,7 @@ impl SecuritySettings {
             "psk_read_only_file" => path(value).map(|path| self.psk[2] = path),
             "plain_role" => value.parse().map(|access| self.policy.plain = access),
             "api_listen" => {
-                crate::server::api::address::listen_address(value).map(|address| self.api_listen = address)
+                coordinatool_http::address::listen_address(value).map(|address| self.api_listen = address)
             }
             "web" => value.parse().map(|ceiling| self.policy.web = ceiling),
             "role" => self.role(value),

@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use coordinatool_system::rate_limited_log::RateLimitedLog;
 use rustls::server::Acceptor;
 use rustls::{CertificateError, ServerConnection};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -20,7 +21,7 @@ use tokio_rustls::LazyConfigAcceptor;
 
 use super::credentials::Credentials;
 use super::policy::Principal;
-use crate::server::listener::{RateLimitedLog, accept};
+use crate::listener::accept;
 
 /// Handshakes under way at most, or fewer where few files may be open. When there is another, the one that has lasted longest ends: those of honest peers last
 /// milliseconds.
@@ -245,17 +246,14 @@ fn asked<'a>(alpn: Option<impl Iterator<Item = &'a [u8]>>) -> String {
     let names = alpn.into_iter().flatten().take(4);
     let names: Vec<String> =
         names.map(|name| String::from_utf8_lossy(&name[..name.len().min(64)]).into()).collect();
-    let psk = names.iter().find_map(|name| name.strip_prefix(crate::security::ALPN_PSK));
+    let psk = names.iter().find_map(|name| name.strip_prefix(coordinatool_tls::mover::ALPN_PSK));
     match psk {
         Some(id) => format!("it holds the pre-shared key {id:?}, which is none of ours"),
         None if names.is_empty()
-            || names.iter().any(|name| name.as_bytes() == crate::security::ALPN_CERTIFICATE) =>
+            || names.iter().any(|name| name.as_bytes() == coordinatool_tls::mover::ALPN_CERTIFICATE) =>
         {
             "it comes with a certificate, and only pre-shared keys are configured".to_owned()
         }
         None => format!("it asks for {names:?}, which is not the mover protocol"),
     }
 }
-
-#[doc(hidden)]
-pub use self::TlsListener as Door;

@@ -1,10 +1,11 @@
 //! What the store's thread reports, and what waits until it does.
 
+use coordinatool_hsm_core::{Effect, Event};
+use coordinatool_hsm_store::{Health, Snapshot};
+
 use super::Shell;
 use super::routing::SENT_AT_ONCE;
-use crate::hsm::{Effect, Event};
-use crate::server::committer;
-use crate::store::{Health, Snapshot};
+use crate::committer;
 
 /// Operations that may wait for the store before peers are no longer read: what they would send next could only wait too.
 const MAX_UNSTORED: usize = 100_000;

@@ -13,26 +13,27 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
+use coordinatool_base::commit::Gate;
+use coordinatool_base::time::Now;
+use coordinatool_hsm_core::feed::Happening;
+use coordinatool_hsm_core::{
+    AskId, ConnId, Coordinator, Effect, Effects, Event, OperatorReply, Order, Sought, Wanted,
+};
+use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
+use coordinatool_hsm_protocol::lustre_call::LustreCall;
+use coordinatool_hsm_protocol::message::{Message, Reply, StatusCursor};
+use coordinatool_hsm_protocol::reconcile::{Listing, Reconcile};
+use coordinatool_hsm_protocol::wire::outbox::SLICE;
+use coordinatool_hsm_store::Health;
+use coordinatool_system::clock::Clock;
 use tokio::sync::{Notify, broadcast, oneshot};
 
 pub use self::commits::StoreState;
 use super::committer::Committer;
 use super::connection::Connection;
-use super::outbox::SLICE;
 use super::record::Record;
 use super::reporting::Reporting;
 use super::security::Policy;
-use crate::commit::Gate;
-use crate::hsm::effect::Reply;
-use crate::hsm::event::Message;
-use crate::hsm::feed::Happening;
-use crate::hsm::reconcile::{Listing, Reconcile};
-use crate::hsm::{
-    ActionItem, AskId, ConnId, Coordinator, Effect, Effects, Event, LustreCall, Now, OperatorReply, Order,
-    RequestKey, Sought, StatusCursor, Wanted,
-};
-use crate::store::Health;
-use crate::system::clock::Clock;
 
 /// What happened and is kept for followers that are slower than it happens.
 const HAPPENED: usize = 8192;

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use coordinatool_hsm_core::ConnId;
+use coordinatool_hsm_core::commit::Peers;
+use coordinatool_hsm_protocol::wire::outbox::Outbox;
+
 use super::Inner;
-use crate::commit::hsm::Peers;
-use crate::hsm::ConnId;
-use crate::server::connection::Connection;
-use crate::server::outbox::Outbox;
+use crate::connection::Connection;
 
 /// Peers that are sent their part within the step that it follows from; the tasks of the others do it, in turn.
 pub(super) const SENT_AT_ONCE: usize = 16;

@@ -3,17 +3,19 @@
 use std::io::Read;
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 
+use coordinatool_hsm_core::HsmConfig;
+use coordinatool_hsm_protocol::action::Action;
+use coordinatool_hsm_protocol::message::{Done, Ehlo, Queue, Recv};
+use coordinatool_hsm_protocol::wire::outbox::Next;
+use coordinatool_http::access::Access;
 use lustreapi_sys::Fid;
 
 use super::routing::SENT_AT_ONCE;
 use super::*;
-use crate::hsm::event::{Done, Ehlo, Queue, Recv};
-use crate::hsm::{Action, HsmConfig};
-use crate::server::committer;
-use crate::server::connection::PeerIdentity;
-use crate::server::outbox::Next;
-use crate::server::security::{Access, Principal};
-use crate::server::transport::Transport;
+use crate::committer;
+use crate::connection::PeerIdentity;
+use crate::security::Principal;
+use crate::transport::Transport;
 
 fn item() -> ActionItem {
     let fid = Fid::new(0x2_0000_0401, 1, 0);
@@ -41,7 +43,7 @@ fn shell_with(committer: Option<Committer>) -> Shell {
 
 /// What the store's thread reports does not reach the shell: nothing is durable until the test says so.
 fn silent_store() -> Committer {
-    Committer::start(Box::new(crate::store::NoStore), |_| {}).unwrap()
+    Committer::start(Box::new(coordinatool_hsm_store::NoStore), |_| {}).unwrap()
 }
 
 fn queue(shell: &Shell, conn: u64) {

@@ -2,7 +2,7 @@
 
 use lustreapi_sys::Fid;
 
-use crate::hsm::{ActionItem, RequestKey};
+use crate::action::{ActionItem, RequestKey};
 
 /// Something that happened outside.
 #[derive(Debug, Clone, PartialEq, Eq)]

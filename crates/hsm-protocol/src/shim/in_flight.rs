@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use coordinatool_base::time::Mono;
+
 use super::event::End;
-use crate::hsm::{ActionItem, Mono, RequestKey};
+use crate::action::{ActionItem, RequestKey};
 
 /// An action that the daemon handed out and that has not ended.
 #[derive(Debug)]

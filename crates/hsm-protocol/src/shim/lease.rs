@@ -3,8 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::hsm::Mono;
-use crate::time::earlier;
+use coordinatool_base::time::{Mono, earlier};
 
 /// The shortest pause between renewals, however short the lease: a server that grants a millisecond must not keep us busy.
 const MIN_PAUSE: Duration = Duration::from_millis(100);

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use coordinatool_base::time::Mono;
+
 use super::event::Effect;
-use crate::hsm::Mono;
 
 /// Pause after the first round of failures; each further round adds as much, up to [`MAX_PAUSE`].
 const PAUSE: Duration = Duration::from_secs(1);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
+use coordinatool_base::time::{Mono, earlier};
 use lustreapi_sys::hal::{Item, ListBuilder};
 
 use super::config::ShimConfig;
@@ -10,11 +11,10 @@ use super::event::{Effect, Event, Level};
 use super::in_flight::Flights;
 use super::lease::Lease;
 use super::link::{Link, State};
-use crate::hsm::event::{Ehlo, Features};
-use crate::hsm::{Action, ActionItem, Mono, RequestKey};
-use crate::time::earlier;
-use crate::wire::client::{self, Failure, ReceivedList, ServerMessage};
-use crate::wire::{Decoder, Limits};
+use crate::action::{Action, ActionItem, RequestKey};
+use crate::message::{Ehlo, Features};
+use crate::wire::client::{Failure, ReceivedList, ServerMessage};
+use crate::wire::{Decoder, Limits, client};
 
 /// One mover's side of the protocol.
 #[derive(Debug)]

@@ -1,17 +1,16 @@
 //! The side of movers and of `coordinatool-client`: writes requests with the members and the order of the C client, reads
 //! answers of both servers.
 
+use coordinatool_base::json::{ObjectWriter, push_array, push_int};
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::HAL_VERSION;
 use serde::de::MapAccess;
 
 use super::EXTENSION_VERSION;
 use super::item::{Accept, ItemError, ItemSeed, ItemStyle, next_fid, write_fid, write_item};
-use super::text::{ObjectWriter, push_array, push_int};
 use super::value::{Any, Each, Integer, Member, Number, Text, next, skip, whole};
-use crate::hsm::effect::EhloReply;
-use crate::hsm::event::{Ehlo, Features, Lock};
-use crate::hsm::{ActionItem, RequestKey};
+use crate::action::{ActionItem, RequestKey};
+use crate::message::{Ehlo, EhloReply, Features, Lock};
 
 /// Appends `ehlo`. Names and lists that are empty are left out, as are the extensions when no feature is set.
 pub fn write_ehlo(ehlo: &Ehlo, out: &mut Vec<u8>) {

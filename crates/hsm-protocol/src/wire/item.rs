@@ -5,14 +5,14 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use coordinatool_base::json::{ObjectWriter, push_int, push_string};
 use lustreapi_sys::Fid;
 use serde::de::{DeserializeSeed, Deserializer, MapAccess};
 use serde_json::value::RawValue;
 
 use super::layout;
-use super::text::{ObjectWriter, push_int, push_string};
 use super::value::{Any, Integer, Member, Number, Text, next, skip, whole};
-use crate::hsm::{Action, ActionItem};
+use crate::action::{Action, ActionItem};
 
 /// Which items a reader takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -11,7 +11,7 @@
 
 pub mod client;
 pub mod decoder;
-pub(crate) mod fast_path;
+pub mod fast_path;
 pub mod item;
 pub mod layout;
 pub mod outbox;
@@ -20,7 +20,6 @@ pub mod request;
 mod scan;
 mod value;
 
-pub use crate::json as text;
 pub use client::{Failure, ReceivedList, ReplyError, ServerMessage, parse_reply};
 pub use decoder::{DecodeError, Decoder, Limits};
 pub use item::{Accept, ItemError, ItemStyle, parse_item, write_item};

@@ -1,11 +1,11 @@
 //! What the daemon answers: the bytes of the C server, which leaves out zeros and empty strings in replies, never in items.
 
+use coordinatool_base::json::{ObjectWriter, push_array};
 use lustreapi_sys::abi::HAL_VERSION;
 
 use super::EXTENSION_VERSION;
 use super::item::{ItemStyle, write_fid, write_item};
-use super::text::{ObjectWriter, push_array};
-use crate::hsm::effect::{EhloReply, Reply, WorkList};
+use crate::message::{EhloReply, Reply, WorkList};
 
 /// Appends a reply. Nothing separates it from the next one.
 pub fn write_reply(reply: &Reply, out: &mut Vec<u8>) {

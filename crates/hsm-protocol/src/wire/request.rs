@@ -7,8 +7,8 @@ use super::decoder::Decoder;
 use super::fast_path;
 use super::item::{Accept, ItemError, ItemSeed, next_fid};
 use super::value::{Any, Each, Flag, Integer, Member, Number, Text, next, skip, whole};
-use crate::hsm::ActionItem;
-use crate::hsm::event::{Done, Ehlo, Features, Lock, Message, Queue, Recv};
+use crate::action::ActionItem;
+use crate::message::{Done, Ehlo, Features, Lock, Message, Queue, Recv};
 
 /// Bytes of an id or of a file system's name. C knows no limit; host names have at most 64 characters.
 pub(super) const NAME_BYTES: usize = 1024;

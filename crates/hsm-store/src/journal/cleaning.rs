@@ -5,9 +5,9 @@ use tracing::{error, warn};
 use super::free_space::SPARES;
 use super::index::Location;
 use super::{END_ROOM, Journal};
-use crate::store::StoreError;
-use crate::store::record::{self, FIRST_FRAME, FRAME_HEAD, FrameAt, Kind, frame_len};
-use crate::store::segments::Segments;
+use crate::record::{FIRST_FRAME, FRAME_HEAD, FrameAt, Kind, frame_len};
+use crate::segments::Segments;
+use crate::{StoreError, record};
 
 /// Bytes that one step of cleaning handles at least and at most.
 pub(super) const CLEAN_STEP: (usize, usize) = (64 << 10, 4 << 20);

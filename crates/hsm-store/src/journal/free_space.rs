@@ -6,9 +6,9 @@ use tracing::{info, warn};
 
 use super::cleaning::CLEAN_STEP;
 use super::{END_ROOM, Journal, Segment};
-use crate::store::StoreError;
-use crate::store::record::{FIRST_FRAME, Kind, SegmentHead};
-use crate::store::segments::Segments;
+use crate::StoreError;
+use crate::record::{FIRST_FRAME, Kind, SegmentHead};
+use crate::segments::Segments;
 
 /// Empty segments that are kept ready while new requests are taken.
 pub(super) const SPARES: usize = 2;

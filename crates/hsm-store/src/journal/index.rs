@@ -3,10 +3,9 @@
 //! What is known of a request lies in chunks, so that none of it is moved when there is more, and is found by a sharded hash
 //! index of numbers. Few requests are with a mover at a time, so assignments are beside that.
 
+use coordinatool_hsm_protocol::action::RequestKey;
+use coordinatool_hsm_protocol::index::{Index, Near};
 use rustc_hash::FxHashMap;
-
-use crate::hsm::RequestKey;
-use crate::hsm::index::{Index, Near};
 
 /// Where a frame is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -16,13 +16,15 @@ mod recovery;
 use std::collections::VecDeque;
 use std::io;
 
+use coordinatool_hsm_protocol::action::RequestKey;
+use coordinatool_hsm_protocol::store_op::StoreOp;
+
 use self::cleaning::Cleaner;
 use self::index::{Location, Requests};
-use super::record::{self, FIRST_FRAME, FRAME_HEAD, FrameAt, Kind, SegmentHead, frame_len};
+use super::record::{FIRST_FRAME, FRAME_HEAD, FrameAt, Kind, SegmentHead, frame_len};
 use super::segments::Segments;
 use super::{StoreError, key_of};
-use crate::hsm::RequestKey;
-use crate::hsm::effect::StoreOp;
+use crate::record;
 
 /// Room that each segment keeps for the frames that end it.
 const END_ROOM: usize = 4 * FRAME_HEAD;

@@ -1,15 +1,15 @@
 //! Reading a journal at start: each segment's frames in order, then the requests that have not ended.
 
+use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
+use coordinatool_hsm_protocol::store_op::StoreOp;
 use tracing::{error, info};
 
 use super::free_space::SPARES;
 use super::index::Location;
 use super::{Journal, Segment};
-use crate::hsm::effect::StoreOp;
-use crate::hsm::{ActionItem, RequestKey};
-use crate::store::record::{self, FIRST_FRAME, FRAME_HEAD, FrameAt, HeadFound, Kind, Record, SegmentHead};
-use crate::store::segments::Segments;
-use crate::store::{Recovery, StoreError};
+use crate::record::{FIRST_FRAME, FRAME_HEAD, FrameAt, HeadFound, Kind, Record, SegmentHead};
+use crate::segments::Segments;
+use crate::{Recovery, StoreError, record};
 
 /// Bytes read at once when requests are handed out at start.
 const WINDOW: usize = 256 << 10;

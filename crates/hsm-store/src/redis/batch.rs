@@ -2,14 +2,15 @@
 
 use std::collections::VecDeque;
 
+use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
+use coordinatool_hsm_protocol::store_op::StoreOp;
 use rustc_hash::{FxHashMap, FxHashSet};
 
 pub use super::commands::Batch;
 use super::commands::Name;
 use super::names::Hash as Table;
-use super::values::{self, Place};
-use crate::hsm::effect::StoreOp;
-use crate::hsm::{ActionItem, RequestKey};
+use super::values::Place;
+use crate::redis::values;
 
 /// Where requests are that are not in the usual place, and assignments of which C could not read the mover.
 ///
@@ -194,7 +195,7 @@ mod tests {
 
     use super::super::names::Names;
     use super::*;
-    use crate::store::tests::{assign, item, put, remove, unassign};
+    use crate::samples::{assign, item, put, remove, unassign};
 
     /// Without an archive id: C could not read it.
     fn put_odd(cookie: u64) -> StoreOp {

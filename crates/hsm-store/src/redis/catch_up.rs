@@ -6,6 +6,8 @@
 
 use std::time::{Duration, Instant};
 
+use coordinatool_hsm_protocol::store_op::StoreOp;
+
 use super::batch::Batch;
 use super::link::{Connecting, Server};
 use super::message::{Command, FromValue, Pipe, RedisError};
@@ -15,8 +17,7 @@ use super::replay::Plan;
 use super::spill::SpillFile;
 use super::store::RedisStore;
 use super::transaction::Transaction;
-use crate::hsm::effect::StoreOp;
-use crate::store::{Snapshot, StoreError};
+use crate::{Snapshot, StoreError};
 
 /// Time between attempts to connect.
 const RETRY: Duration = Duration::from_secs(1);

@@ -6,8 +6,9 @@
 use lustreapi_sys::Fid;
 use rustc_hash::FxHashSet;
 
-use super::names::{self, Hash};
+use super::names::Hash;
 use super::transaction::{push_head, push_word, push_word_with};
+use crate::redis::names;
 
 /// Fields in one command, so that none takes long.
 const FIELDS: usize = 512;

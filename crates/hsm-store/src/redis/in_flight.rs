@@ -5,13 +5,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use coordinatool_hsm_protocol::store_op::StoreOp;
+
 use super::link::{ANSWER, Answer, not_connected};
 use super::message::RedisError;
 use super::meta::{self, Stamp};
 use super::resp::too_late;
 use super::store::{Found, RedisStore};
-use crate::hsm::effect::StoreOp;
-use crate::store::{StoreError, UnderWay};
+use crate::{StoreError, UnderWay};
 
 /// Operations of one transaction: enough that what comes with each does not count, and few enough that whoever waits for
 /// them need not wait for many others.
@@ -218,8 +219,8 @@ mod tests {
     use super::super::resp::Reader;
     use super::super::store::Options;
     use super::*;
-    use crate::store::Store;
-    use crate::store::tests::put;
+    use crate::Store;
+    use crate::samples::put;
 
     /// What a played server does with a transaction.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use socket2::Socket;
 use super::message::{Command, FromValue, Pipe, RedisError, Value};
 use super::resp::Reader;
 use super::transaction::Transaction;
-use crate::store::StoreError;
+use crate::StoreError;
 
 /// How long a connection may take to be made.
 const CONNECT: Duration = Duration::from_secs(3);

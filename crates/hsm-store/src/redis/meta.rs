@@ -6,7 +6,7 @@ use std::fmt;
 use super::link::{Link, Server, if_allowed};
 use super::message::{Command, FromValue, Pipe, RedisError, Value};
 use super::names::{CANARY, Hash, Names};
-use crate::store::StoreError;
+use crate::StoreError;
 
 /// Version of our keys.
 const VERSION: u64 = 1;

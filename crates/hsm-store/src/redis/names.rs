@@ -4,9 +4,8 @@
 //! the cookie and the data FID of a request as field. Everything that C does not know is in keys that begin with
 //! `coordinatool_rs_`. Another namespace replaces the first word.
 
+use coordinatool_hsm_protocol::action::RequestKey;
 use lustreapi_sys::Fid;
-
-use crate::hsm::RequestKey;
 
 /// The namespace that C uses.
 pub const C_NAMESPACE: &str = "coordinatool";

@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
+use coordinatool_hsm_protocol::store_op::StoreOp;
+
 use super::replay::{Plan, Refused};
 use super::requests::Requests;
 use super::store::RedisStore;
-use crate::hsm::effect::StoreOp;
-use crate::hsm::{ActionItem, RequestKey};
-use crate::store::{Recovery, StoreError};
+use crate::{Recovery, StoreError};
 
 /// Requests, and who has them.
 #[derive(Debug, Default)]
@@ -89,7 +90,7 @@ impl RedisStore {
 mod tests {
 
     use super::*;
-    use crate::store::tests::{assign, item, put, remove, unassign};
+    use crate::samples::{assign, item, put, remove, unassign};
 
     #[test]
     fn changes_are_applied_to_what_is_known() {

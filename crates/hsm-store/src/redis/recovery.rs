@@ -2,6 +2,8 @@
 
 use std::collections::HashMap;
 
+use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
+use coordinatool_hsm_protocol::store_op::SETTLING;
 use socket2::Socket;
 
 use super::link::{not_connected, once_loaded, takes_nothing};
@@ -12,9 +14,9 @@ use super::replay::Earlier;
 use super::requests::Requests;
 use super::resp::Reader;
 use super::store::RedisStore;
-use super::values::{self, Place};
-use crate::hsm::{ActionItem, RequestKey, SETTLING};
-use crate::store::{Recovery, StoreError};
+use super::values::Place;
+use crate::redis::values;
+use crate::{Recovery, StoreError};
 
 /// Fields that are taken out of a hash at a time.
 const SCAN: usize = 2000;

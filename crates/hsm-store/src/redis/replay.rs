@@ -1,12 +1,13 @@
 //! What an earlier run could not give to redis any more, at the next start.
 
+use coordinatool_hsm_protocol::store_op::StoreOp;
+
 use super::link::takes_nothing;
 use super::message::RedisError;
 use super::meta::Meta;
 use super::spill::{SpillFile, SpillHead};
 use super::store::{BATCH_BYTES, RedisStore};
-use crate::hsm::effect::StoreOp;
-use crate::store::{Recovery, StoreError};
+use crate::{Recovery, StoreError};
 
 /// What became of an earlier run's changes.
 #[derive(Debug)]

@@ -1,6 +1,6 @@
 //! Requests as they are found, put in order on the way.
 
-use crate::hsm::ActionItem;
+use coordinatool_hsm_protocol::action::ActionItem;
 
 /// So many are put in order at a time, while redis looks for the next ones.
 const SORTED: usize = 1 << 16;
@@ -57,10 +57,10 @@ impl Requests {
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_hsm_protocol::action::Action;
     use lustreapi_sys::Fid;
 
     use super::*;
-    use crate::hsm::Action;
 
     #[test]
     fn requests_come_in_order_however_they_were_found() {

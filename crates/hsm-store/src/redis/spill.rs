@@ -1,6 +1,6 @@
 //! What redis could not take: changes in order, in files of the node's own disk, until redis has them.
 //!
-//! The files have the frames of [`crate::store::record`]. A file that begins a snapshot holds, between the changes, all
+//! The files have the frames of [`crate::record`]. A file that begins a snapshot holds, between the changes, all
 //! requests there are: once it is complete, the files before it are of no more use, and neither is what redis held.
 
 use std::collections::VecDeque;
@@ -8,11 +8,12 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use coordinatool_hsm_protocol::store_op::StoreOp;
+use coordinatool_system::records_file::RecordsFile;
+
 use super::meta::Stamp;
-use crate::hsm::effect::StoreOp;
-use crate::store::record::{self, FrameAt, HeadFound, Kind, SegmentHead};
-use crate::store::{disk, notes};
-use crate::system::records_file::RecordsFile;
+use crate::record::{FrameAt, HeadFound, Kind, SegmentHead};
+use crate::{disk, notes, record};
 
 const PREFIX: &str = "spill-";
 /// A file that has grown to this is followed by another one.
@@ -360,9 +361,10 @@ impl SpillFile {
 #[cfg(test)]
 mod tests {
 
+    use coordinatool_hsm_protocol::action::ActionItem;
+
     use super::*;
-    use crate::hsm::ActionItem;
-    use crate::store::tests::{assign, item, remove, unassign};
+    use crate::samples::{assign, item, remove, unassign};
 
     fn about() -> SpillHead {
         SpillHead {

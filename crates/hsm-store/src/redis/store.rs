@@ -5,6 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use coordinatool_hsm_protocol::action::ActionItem;
+use coordinatool_hsm_protocol::store_op::StoreOp;
+
 use super::batch::{Batch, Places};
 use super::catch_up::Behind;
 use super::durability::Durability;
@@ -15,9 +18,7 @@ use super::meta::{self, Stamp};
 use super::names::{Hash, Names};
 use super::spill::{Spill, SpillHead};
 use super::transaction::Transaction;
-use crate::hsm::ActionItem;
-use crate::hsm::effect::StoreOp;
-use crate::store::{Health, PART, Recovered, Recovery, Snapshot, Store, StoreError, UnderWay, record};
+use crate::{Health, PART, Recovered, Recovery, Snapshot, Store, StoreError, UnderWay, record};
 
 /// Bytes of one transaction; a single request may be longer.
 pub(super) const BATCH_BYTES: usize = 1 << 20;

@@ -1,8 +1,9 @@
 //! Commands as they are sent, between `MULTI` and `EXEC`: nothing is copied more often than it has to be.
 
+use coordinatool_base::json::push_int;
+
 use super::batch::Batch;
 use super::message::Pipe;
-use crate::wire::text::push_int;
 
 /// Bytes of memory that are kept for the next one.
 const KEPT: usize = 8 << 20;

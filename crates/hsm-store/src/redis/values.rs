@@ -1,10 +1,11 @@
 //! Values: requests as C keeps them, and which of them C can read.
 
+use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
+use coordinatool_hsm_protocol::wire::item::{Accept, ItemStyle, parse_item, write_item};
 use lustreapi_sys::Fid;
 
-use super::names::{self, Hash};
-use crate::hsm::{ActionItem, RequestKey};
-use crate::wire::item::{Accept, ItemStyle, parse_item, write_item};
+use super::names::Hash;
+use crate::redis::names;
 
 /// Where a request is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,7 +80,7 @@ pub fn mover_is_readable(mover: &str) -> bool {
 /// # Errors
 /// Says what is wrong with it.
 pub fn read_item(own: bool, field: &[u8], text: &[u8]) -> Result<ActionItem, String> {
-    let item = match crate::wire::fast_path::item::stored(text) {
+    let item = match coordinatool_hsm_protocol::wire::fast_path::item::stored(text) {
         Some(item) => item,
         None => match parse_item(text, Accept::Requests) {
             Ok(Ok(item)) => item,
@@ -110,8 +111,9 @@ pub fn read_mover(text: &[u8]) -> Result<&str, String> {
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_hsm_protocol::action::Action;
+
     use super::*;
-    use crate::hsm::Action;
 
     /// Written by C 0.4, from a real redis.
     const FIELD: &str = "000000006b00d66600000002000004020000000600000000";

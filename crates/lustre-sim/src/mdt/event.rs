@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use lustreapi_sys::Fid;
-use lustreapi_sys::abi;
+use lustreapi_sys::{Fid, abi};
 use serde::Serialize;
 
 use super::Errno;

@@ -5,9 +5,8 @@ mod param;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HP_FLAG_COMPLETED, HP_FLAG_RETRY, KUC_MSG_SHUTDOWN, KUC_TRANSPORT_GENERIC};
-use lustreapi_sys::kuc;
+use lustreapi_sys::{Fid, kuc};
 pub use param::matches as param_matches;
 
 use super::{

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use lustreapi_sys::Fid;
 
+use super::agent::Agents;
 use super::coordinator::Thread;
 use super::file::FidAllocator;
 use super::log::Log;
 use super::running::RunningSet;
 use super::{
     Agent, Answer, Call, CallId, CdtState, ClientId, Cred, Effect, Errno, Event, File, Ledger, MdtConfig,
-    Params, Record, Running, Time, agent::Agents,
+    Params, Record, Running, Time,
 };
 
 /// A call together with who made it.

@@ -5,12 +5,11 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{
     HPS_RUNNING, HPS_WAITING, HSS_ARCHIVE_ID, HSS_CLEARMASK, HSS_SETMASK, HUA_NONE, HUA_RELEASE, LK_FLG_STOP,
     hsm_user_import, lu_fid,
 };
-use lustreapi_sys::ioctl as num;
+use lustreapi_sys::{Fid, ioctl as num};
 
 use super::state::{Pending, Shared, errno};
 use super::tree;

@@ -1,6 +1,6 @@
 //! Commands of `lustre-sim`.
 
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::time::{Duration, Instant};
 
 use lustreapi_sys::Fid;
@@ -11,7 +11,6 @@ use super::state::{Shared, State};
 use super::tree::metadata_of;
 use crate::control::{ClientStatus, Command, MdtStatus, Status, Until};
 use crate::mdt::{Action, Answer, Call, ClientId, Errno, FsEvent, RecordStatus};
-use std::os::fd::AsFd;
 
 /// What a command answers: JSON, or an error and what was wrong.
 pub type Reply<T = Value> = Result<T, (Errno, String)>;

@@ -20,13 +20,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crate::control::Command;
-use crate::mdt::{Behaviour, FileSystem, FsConfig, FsEvent, Params};
-use crate::protocol;
 use clock::Clock;
 use mounts::Mount;
 use state::{Identity, Shared};
 use tree::Tree;
+
+use crate::control::Command;
+use crate::mdt::{Behaviour, FileSystem, FsConfig, FsEvent, Params};
+use crate::protocol;
 
 /// How often files and registrations are looked at, at least.
 const LOOK: Duration = Duration::from_millis(50);

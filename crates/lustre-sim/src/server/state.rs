@@ -13,9 +13,8 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::agent::{AgentPipe, Broadcast, Frame};
 use super::clock::Clock;
-use super::lease;
-use super::mounts;
 use super::tree::{Look, Tree, metadata_of};
+use super::{lease, mounts};
 use crate::control::{CallRecord, Faults};
 use crate::mdt::{
     Answer, Call, CallId, ClientId, Cred, DeliveryId, Effect, Errno, FileSystem, FsEvent, NewFile, Outcome,

@@ -211,7 +211,7 @@ fn census(text: &str) -> Vec<(Action, String, Data)> {
 fn what_a_real_lustre_printed_is_read_without_an_error() {
     macro_rules! real {
         ($name:literal) => {
-            (include_str!(concat!("../../../tests/data/lustre/", $name, ".txt")))
+            (include_str!(concat!("../../../../tests/data/lustre/", $name, ".txt")))
         };
     }
     let files = [

@@ -67,7 +67,7 @@ impl Claim {
     }
 
     /// The name of the daemon's host.
-    pub(crate) fn host(&self) -> &str {
+    pub fn host(&self) -> &str {
         &self.host
     }
 

@@ -8,9 +8,9 @@ use rustix::io::Errno;
 use rustix::process::Pid;
 
 use super::Claim;
-use crate::lustre::link::CurrentMount;
-use crate::lustre::mount::Mount;
-use crate::lustre::{GUARD_DIRECTORY, sys};
+use crate::link::CurrentMount;
+use crate::mount::Mount;
+use crate::{GUARD_DIRECTORY, sys};
 
 /// Lustre 2.15 and later place new directories on the MDTs in turn; this is more than the usual number of MDTs.
 const MAX_PLACEMENT_ATTEMPTS: usize = 64;

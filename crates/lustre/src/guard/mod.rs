@@ -34,7 +34,7 @@ const WITHDRAW_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What the guard reports to the daemon.
 #[derive(Debug)]
-pub(crate) enum Verdict {
+pub enum Verdict {
     /// This daemon may serve.
     Granted,
     /// Another daemon holds its lock but does not answer. Another verdict follows.
@@ -49,14 +49,14 @@ pub(crate) enum Verdict {
 
 /// Keeps this daemon's claim, on a thread of its own because every call can wait for an MDT. Dropping it withdraws the claim.
 #[derive(Debug)]
-pub(crate) struct Guard {
+pub struct Guard {
     stop: Sender<()>,
     /// Disconnects when the thread ends.
     ended: Receiver<()>,
 }
 
 impl Guard {
-    pub(crate) fn start(
+    pub fn start(
         mount: CurrentMount,
         archive_ids: &[u32],
         report: impl Fn(Verdict) + Send + 'static,
@@ -151,7 +151,7 @@ impl Keeper {
                         // The other daemon may be starting too, and waiting for this one. Stepping back for a random
                         // time lets one of the two go first.
                         self.claims.withdraw()?;
-                        if !self.sleep(Duration::from_millis(200 + crate::system::random()? % 800)) {
+                        if !self.sleep(Duration::from_millis(200 + coordinatool_system::random()? % 800)) {
                             return Ok(None);
                         }
                         self.claims.publish()?;

@@ -2,7 +2,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use super::*;
-use crate::lustre::mount::Mount;
+use crate::mount::Mount;
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// A daemon on another host whose mount has no coherent `flock`.

@@ -7,8 +7,9 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
-use coordinatool::system::plugin::{check_permissions, is_plugin, not_started};
-use coordinatool::system::program::{self, Keep, Output, Running};
+use coordinatool_system::plugin::{check_permissions, is_plugin, not_started};
+use coordinatool_system::program;
+use coordinatool_system::program::{Keep, Output, Running};
 use serde_json::json;
 
 use crate::metrics::Metrics;
@@ -55,7 +56,7 @@ pub async fn ask(path: &Path, deadline: Duration) -> Result<Reading, String> {
 
 async fn run(path: &Path, deadline: Duration) -> Result<Vec<u8>, String> {
     check_permissions(path)?;
-    let request = json!({"version": 1, "action": "list", "host": coordinatool::system::hostname()});
+    let request = json!({"version": 1, "action": "list", "host": coordinatool_system::hostname()});
     let request = format!("{request}\n");
     let mut command = program::command(path);
     command.process_group(0).env_remove("NOTIFY_SOCKET");

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use coordinatool_base::time::Mono;
+use coordinatool_ha_core::agent::{Agent, Effect, Event, Identity, IntentRecord};
+use coordinatool_ha_model::ids::{Epoch, LinkId, ManagerId, ManagerRun};
+use coordinatool_ha_model::protocol::{FromAgent, Isolation, ToAgent, frame};
+
 use super::clock::{MILLI, SECOND};
 use super::links::{AGENT, MANAGER};
 use super::machines::Kernel;
 use super::world::{HostTask, Task, World};
-use crate::ha::agent::{Agent, Effect, Event, Identity, IntentRecord};
-use crate::ha::ids::{Epoch, LinkId, ManagerId, ManagerRun};
-use crate::ha::protocol::frame;
-use crate::ha::protocol::{FromAgent, Isolation, ToAgent};
-use crate::time::Mono;
 
 /// What reaches an agent's process.
 #[derive(Debug, Clone)]

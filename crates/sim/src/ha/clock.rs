@@ -1,6 +1,6 @@
 //! Clocks of machines: they run at their own speed, and the wall clock is set now and then.
 
-use crate::time::{Mono, Now, Wall};
+use coordinatool_base::time::{Mono, Now, Wall};
 
 /// Nanoseconds of a second.
 pub const SECOND: u64 = 1_000_000_000;

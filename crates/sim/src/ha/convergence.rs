@@ -2,10 +2,11 @@
 
 use std::fmt::Write as _;
 
+use coordinatool_ha_model::ids::GroupId;
+use coordinatool_ha_model::status::Phase;
+
 use super::device_names::disk_of;
 use super::world::{Task, World};
-use crate::ha::ids::GroupId;
-use crate::ha::status::Phase;
 
 impl World {
     /// Whether everything has come to its end.
@@ -54,7 +55,11 @@ impl World {
         };
         let status = process.engine.status(manager.clock.now(self.now));
         if !manager.manage {
-            if status.hosts.iter().any(|host| host.state != crate::ha::status::HostState::Connected) {
+            if status
+                .hosts
+                .iter()
+                .any(|host| host.state != coordinatool_ha_model::status::HostState::Connected)
+            {
                 found.push("not all hosts are connected".to_owned());
             }
             return found;

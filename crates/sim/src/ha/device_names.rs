@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use coordinatool_ha_model::config::{Config, Group, Resource};
+use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::protocol::ResourceSpec;
+
 use super::scenario::host_id;
-use crate::ha::config::{Config, Group, Resource};
-use crate::ha::ids::HostId;
-use crate::ha::protocol::ResourceSpec;
-use crate::sim::rng::Rng;
+use crate::rng::Rng;
 
 /// A parameter that only the simulator reads: which half of the hosts, the even or the odd ones, is cabled to the disk.
 const SIDE: &str = "side";

@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
+use coordinatool_ha_core::engine::Event;
+use coordinatool_ha_model::command::Command;
+use coordinatool_ha_model::config::{FenceDevice, Parameter};
+use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
+use coordinatool_ha_model::ids::{CallId, HostId};
+
 use super::clock::{MILLI, SECOND};
 use super::machines::Kernel;
 use super::managers::ManagerInput;
 use super::world::{ManagerTask, Task, World};
-use crate::ha::command::Command;
-use crate::ha::config::{FenceDevice, Parameter};
-use crate::ha::engine::Event;
-use crate::ha::fencing::{DeviceAction, DeviceAnswer};
-use crate::ha::ids::{CallId, HostId};
 
 /// A switch of a host's power.
 #[derive(Debug, Clone)]

@@ -1,12 +1,13 @@
 //! Managers that share etcd: what surrounds a standby and a leader.
 
+use coordinatool_ha_core::election::etcd::{Answer, Error};
+use coordinatool_ha_core::election::{LocalCopy, Member, Output, Standby, resign, restore};
+use coordinatool_ha_core::engine::LostState;
+use coordinatool_ha_model::state::{State, log};
+
 use super::clock::SECOND;
+use super::journals::File;
 use super::world::{ManagerTask, Task, World};
-use crate::ha::election::etcd::{Answer, Error};
-use crate::ha::election::{LocalCopy, Member, Output, Standby, resign, restore};
-use crate::ha::engine::LostState;
-use crate::ha::state::{State, log};
-use crate::store::memory_disk::File;
 
 impl World {
     pub(super) fn stand_by(&mut self, number: usize, lease: std::time::Duration, copy: &State) {

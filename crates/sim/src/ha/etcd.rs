@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_ha_core::election::etcd::{
+    Answer, Change, Condition, Error, Request, Transaction, patience,
+};
+use coordinatool_ha_model::ids::ManagerRun;
+
 use super::clock::{MILLI, SECOND};
+use super::journals::File;
 use super::managers::{MANAGERS, ManagerInput};
 use super::world::{ManagerTask, Task, World};
-use crate::ha::election::etcd::{Answer, Change, Condition, Error, Request, Transaction, patience};
-use crate::ha::ids::ManagerRun;
-use crate::store::memory_disk::File;
 
 /// What a snapshot holds.
 #[derive(Debug, Clone, Default)]

@@ -1,14 +1,15 @@
 //! What goes wrong, and when.
 
+use coordinatool_ha_core::agent::Event;
+use coordinatool_ha_model::ids::{Epoch, ManagerId};
+use coordinatool_ha_model::state::{State, log};
+
 use super::clock::{MILLI, SECOND};
 use super::devices::{DeviceStep, MISBEHAVIOURS};
+use super::journals::File;
 use super::machines::{Cause, Kernel};
 use super::managers::{MANAGERS, Manager};
 use super::world::{HostTask, Task, World};
-use crate::ha::agent::Event;
-use crate::ha::ids::{Epoch, ManagerId};
-use crate::ha::state::{State, log};
-use crate::store::memory_disk::File;
 
 impl World {
     /// Something goes wrong.

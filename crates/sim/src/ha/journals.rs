@@ -1,13 +1,38 @@
 //! Files on the simulated disk that lines are appended to: what is not synced may be torn or gone after a crash.
 
+use std::ops::{Deref, DerefMut};
+
+use coordinatool_ha_model::records;
+use coordinatool_hsm_store::memory_disk;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::ha::records;
-use crate::sim::rng::Rng;
-use crate::store::memory_disk::File;
+use crate::rng::Rng;
+
+/// A file of HA records, one on each line.
+#[derive(Debug, Clone, Default)]
+pub struct File(memory_disk::File);
+
+impl Deref for File {
+    type Target = memory_disk::File;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl DerefMut for File {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.0
+    }
+}
 
 impl File {
+    /// A file with these bytes, all of them durable.
+    pub fn new(bytes: Vec<u8>) -> Self {
+        Self(memory_disk::File::new(bytes))
+    }
+
     /// Appends a record. It is certain only after a sync.
     pub fn append<T: Serialize>(&mut self, record: &T) {
         if let Ok(line) = records::line(record) {
@@ -22,7 +47,7 @@ impl File {
 
     /// Everything up to here is certain.
     pub fn synced(&mut self, length: usize) {
-        self.write_back(self.durable.len(), length);
+        self.0.write_back(self.0.durable.len(), length);
     }
 
     /// The writer died: of what was not synced, a part is there, and the last bytes of that may be wrong. True if anything
@@ -34,7 +59,7 @@ impl File {
         }
         let kept = rng.below(open as u64 + 1);
         self.synced(self.durable.len() + kept as usize);
-        self.current.clone_from(&self.durable);
+        self.0.current.clone_from(&self.0.durable);
         if kept > 0 && rng.one_in(4) {
             for at in self.length() - 1 - rng.below(kept.min(8)) as usize..self.length() {
                 // Never an end of line: that would be damage in the middle.
@@ -48,7 +73,7 @@ impl File {
     pub fn damage(&mut self, rng: &mut Rng) {
         if !self.current.is_empty() {
             self.synced(self.length());
-            self.flip(rng.below(self.length() as u64) as usize, 0x10);
+            self.0.flip(rng.below(self.0.current.len() as u64) as usize, 0x10);
         }
     }
 
@@ -58,7 +83,7 @@ impl File {
         if read.torn {
             self.current.truncate(usize::try_from(read.good).unwrap_or(0));
         }
-        self.durable.clone_from(&self.current);
+        self.0.durable.clone_from(&self.0.current);
         read
     }
 }

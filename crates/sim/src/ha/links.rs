@@ -3,15 +3,15 @@
 //! Bytes that are sent while a path does not work stay in the sender's socket and arrive when it works again, even if the
 //! sender is dead by then: an order may come out of a dead manager's socket.
 
+use coordinatool_ha_model::ids::LinkId;
+use coordinatool_ha_model::protocol::frame::Decoder;
 use serde::de::DeserializeOwned;
 
 use super::agents::AgentInput;
 use super::clock::{MILLI, SECOND};
 use super::managers::ManagerInput;
 use super::world::{Task, World};
-use crate::ha::ids::LinkId;
-use crate::ha::protocol::frame::Decoder;
-use crate::sim::network::{End, Piece};
+use crate::network::{End, Piece};
 
 /// Unacknowledged for so long, a connection breaks (TCP_USER_TIMEOUT and keepalive).
 const USER_TIMEOUT: u64 = 60 * SECOND;

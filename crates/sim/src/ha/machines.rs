@@ -2,15 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_ha_model::ids::{AgentRun, HostId, OrderId};
+
 use super::agents::AgentProcess;
 use super::clock::{Clock, MILLI, SECOND};
 use super::devices::Device;
+use super::journals::File;
 use super::links::AGENT;
 use super::scenario::{Scenario, host_id};
 use super::scripts::Cgroup;
 use super::world::{HostTask, Task, World};
-use crate::ha::ids::{AgentRun, HostId, OrderId};
-use crate::store::memory_disk::File;
 
 /// A device of the world, as it is: the `target` of a resource.
 pub(super) type Thing = String;

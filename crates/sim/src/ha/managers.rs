@@ -3,23 +3,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use coordinatool_base::time::Mono;
+use coordinatool_ha_core::election::{Leader, Standby, etcd};
+use coordinatool_ha_core::engine::{
+    CommitGate, ConnectError, Effect, Effects, Engine, Event, LostState, Released, Start,
+};
+use coordinatool_ha_model::command::{Denied, DeniedKind};
+use coordinatool_ha_model::config::Config;
+use coordinatool_ha_model::ids::{CallId, LinkId, ManagerId, ManagerRun};
+use coordinatool_ha_model::protocol::{FromAgent, ToAgent, frame};
+use coordinatool_ha_model::state::{State, log};
+
 use super::clock::{Clock, MILLI, SECOND};
 use super::devices::Call;
+use super::journals::File;
 use super::links::{AGENT, MANAGER};
 use super::scenario::{Scenario, number_of};
 use super::world::{ManagerTask, Task, World};
-use crate::ha::command::{Denied, DeniedKind};
-use crate::ha::config::Config;
-use crate::ha::election::{Leader, Standby, etcd};
-use crate::ha::engine::{
-    CommitGate, ConnectError, Effect, Effects, Engine, Event, LostState, Released, Start,
-};
-use crate::ha::ids::{CallId, LinkId, ManagerId, ManagerRun};
-use crate::ha::protocol::frame;
-use crate::ha::protocol::{FromAgent, ToAgent};
-use crate::ha::state::{State, log};
-use crate::store::memory_disk::File;
-use crate::time::Mono;
 
 /// The managers that there may be: the site's own and a rival, or all that share etcd.
 pub(super) const MANAGERS: usize = 3;

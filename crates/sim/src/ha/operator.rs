@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
+use coordinatool_ha_core::engine::Event;
+use coordinatool_ha_model::command::{Command, PowerCommand, Request};
+use coordinatool_ha_model::ids::{GroupId, HostId, ReplyToken};
+use coordinatool_ha_model::status::{HostState, Phase};
+
 use super::clock::SECOND;
 use super::device_names::disk_of;
 use super::devices::Behaviour;
 use super::machines::{Cause, Kernel};
 use super::managers::ManagerInput;
 use super::world::{HostTask, ManagerTask, Task, World};
-use crate::ha::command::{Command, PowerCommand, Request};
-use crate::ha::engine::Event;
-use crate::ha::ids::{GroupId, HostId, ReplyToken};
-use crate::ha::status::{HostState, Phase};
 
 impl World {
     /// An operator gives a command to a manager.

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use coordinatool_ha_model::command::Command;
+use coordinatool_ha_model::config::{Config, Group, Host, Resource};
+use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
+
 use super::device_names::{disk_of, is_cabled};
 use super::scenario::{host_id, in_order};
 use super::world::World;
-use crate::ha::command::Command;
-use crate::ha::config::{Config, Group, Host, Resource};
-use crate::ha::ids::{GroupId, HostId, ResourceId};
-use crate::sim::rng::Rng;
+use crate::rng::Rng;
 
 impl World {
     /// The configuration of the site's manager changes: in its file at once, in its process when it is told.

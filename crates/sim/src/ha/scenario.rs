@@ -4,14 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::clock::{MILLI, SECOND};
-use crate::ha::config::{
+use coordinatool_ha_model::config::{
     Config, Etcd, FailurePolicy, FenceAttempts, FenceDevice, FenceLevel, Group, Host, Parameter, Resource,
     Settings, Test,
 };
-use crate::ha::ids::{GroupId, HostId, ResourceId};
-use crate::ha::protocol::ResourceSpec;
-use crate::sim::rng::Rng;
+use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
+use coordinatool_ha_model::protocol::ResourceSpec;
+
+use super::clock::{MILLI, SECOND};
+use crate::rng::Rng;
 
 /// A whole run.
 #[derive(Debug, Clone)]

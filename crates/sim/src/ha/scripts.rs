@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
+use coordinatool_ha_core::agent::Event;
+use coordinatool_ha_model::ids::{OrderId, ResourceId};
+use coordinatool_ha_model::ocf::Outcome;
+use coordinatool_ha_model::protocol::{Action, Operation};
+
 use super::clock::MILLI;
 use super::device_names::disk_of;
 use super::jobs::Running;
 use super::machines::{Cause, Thing};
 use super::script_faults::Plan;
 use super::world::{HostTask, World};
-use crate::ha::agent::Event;
-use crate::ha::ids::{OrderId, ResourceId};
-use crate::ha::ocf::Outcome;
-use crate::ha::protocol::{Action, Operation};
 
 /// What the meta-data of every script advises.
 const ADVISED: Duration = Duration::from_secs(10);

@@ -2,6 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_ha_core::election::etcd::Request;
+use coordinatool_ha_model::config::Config;
+use coordinatool_ha_model::ids::{CallId, LinkId, ManagerRun, OrderId};
+
 use super::agents::AgentInput;
 use super::clock::SECOND;
 use super::devices::DeviceStep;
@@ -14,11 +18,8 @@ use super::managers::{MANAGERS, Manager, ManagerInput};
 use super::report::Report;
 use super::scenario::Scenario;
 use super::scripts::ScriptStep;
-use crate::ha::config::Config;
-use crate::ha::election::etcd::Request;
-use crate::ha::ids::{CallId, LinkId, ManagerRun, OrderId};
-use crate::sim::network::{End, Network};
-use crate::sim::rng::Rng;
+use crate::network::{End, Network};
+use crate::rng::Rng;
 
 /// How long after the last fault everything must be well again, in nanoseconds.
 const RECOVERY: u64 = 1800 * SECOND;

@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coordinatool_hsm_protocol::action::{Action, ActionItem};
 use libc::{EACCES, ENOSPC};
 
 use super::scenario::{SECOND, Scenario};
 use super::tasks::Task;
 use super::world::World;
-use crate::hsm::{Action, ActionItem};
-use crate::sim::rng::Rng;
+use crate::rng::Rng;
 
 /// What is wrong with the archives of a run.
 #[derive(Debug)]

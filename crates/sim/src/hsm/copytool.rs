@@ -1,5 +1,7 @@
 //! What movers do in the world: their connections, and copies step by step.
 
+use coordinatool_hsm_protocol::action::{Action, ActionItem};
+use coordinatool_hsm_protocol::shim::{Effect, End as EndOf, Event};
 use libc::{EBUSY, ECANCELED, EIO, ENOENT, ENOSYS};
 use lustre_sim::mdt::{self, Call, CopyEnd, CopyStart, Extent, NewFile, Progress};
 use lustreapi_sys::Fid;
@@ -11,9 +13,7 @@ use super::quirks::as_c;
 use super::scenario::OnCancel;
 use super::tasks::{Task, Then};
 use super::world::{Owner, World};
-use crate::hsm::{Action, ActionItem};
-use crate::shim::{Effect, End as EndOf, Event};
-use crate::sim::network::End;
+use crate::network::End;
 
 fn start_of(item: &ActionItem) -> CopyStart {
     let extent = Extent { offset: item.extent_offset, length: item.extent_length };

@@ -2,23 +2,23 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use coordinatool_base::commit::Gate;
+use coordinatool_base::time::Now;
+use coordinatool_hsm_core::commit::Peers;
+use coordinatool_hsm_core::{AskId, ConnId, Coordinator, Effect, Effects, Event, HsmConfig, Order};
+use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
+use coordinatool_hsm_protocol::message::Message;
+use coordinatool_hsm_protocol::reconcile::Reconcile;
+use coordinatool_hsm_protocol::store_op::StoreOp;
+use coordinatool_hsm_protocol::wire::decoder::{Decoder, Limits};
+use coordinatool_hsm_protocol::wire::outbox::{Next, Outbox};
+use coordinatool_hsm_protocol::wire::request::parse_message;
+use coordinatool_hsm_store::{Snapshot, Store};
 use lustreapi_sys::hal::ActionList;
 use lustreapi_sys::kuc::{self, Frame};
 
 use super::redis::{Backend, Redis};
-use crate::commit::Gate;
-use crate::commit::hsm::Peers;
-use crate::hsm::effect::StoreOp;
-use crate::hsm::event::Message;
-use crate::hsm::reconcile::Reconcile;
-use crate::hsm::{
-    Action, ActionItem, AskId, ConnId, Coordinator, Effect, Effects, Event, HsmConfig, Now, Order, RequestKey,
-};
-use crate::sim::network::LinkId;
-use crate::store::{Snapshot, Store};
-use crate::wire::decoder::{Decoder, Limits};
-use crate::wire::outbox::{Next, Outbox};
-use crate::wire::request::parse_message;
+use crate::network::LinkId;
 
 #[derive(Debug)]
 struct Conn {

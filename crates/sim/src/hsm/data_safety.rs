@@ -1,5 +1,7 @@
 //! The oracle for rules that save data: what may be given to movers, and what movers may do to the back end.
 
+use coordinatool_hsm_core::Counters;
+use coordinatool_hsm_protocol::action::{Action, ActionItem};
 use lustre_sim::mdt::{LedgerEntry, mdt_index_of};
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::HS_DIRTY;
@@ -7,7 +9,6 @@ use lustreapi_sys::abi::HS_DIRTY;
 use super::scenario::SECOND;
 use super::tasks::Then;
 use super::world::World;
-use crate::hsm::{Action, ActionItem, Counters};
 
 /// How old the daemon's knowledge of a file may be when it gives out a REMOVE, in nanoseconds: as documented.
 const FRESH: u64 = 10 * SECOND;

@@ -1,9 +1,10 @@
 //! The oracle for durability: what others have seen must survive a crash.
 
+use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
+
 use super::daemon::Daemon;
 use super::world::World;
-use crate::hsm::{Action, ActionItem, RequestKey};
-use crate::sim::network::LinkId;
+use crate::network::LinkId;
 
 impl World {
     /// An operator learns that requests were queued: those that were there when he queued them. What has ended since and was

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
+
 use super::mover::Attempt;
 use super::world::World;
-use crate::hsm::{ActionItem, RequestKey};
 
 /// What the running daemon's life began with.
 #[derive(Debug, Default)]

@@ -1,5 +1,6 @@
 //! What goes wrong, and when it stops.
 
+use coordinatool_hsm_protocol::message::Lock;
 use lustre_sim::mdt::FsEvent;
 
 use super::operator::ClientCommand;
@@ -7,7 +8,6 @@ use super::redis::Loss;
 use super::scenario::SECOND;
 use super::tasks::Task;
 use super::world::{Owner, World};
-use crate::hsm::event::Lock;
 
 impl World {
     /// Something goes wrong.
@@ -62,7 +62,7 @@ impl World {
         self.report.cut_busy += u64::from(self.movers.get(mover).is_some_and(|m| !m.attempts.is_empty()));
         // One side may not notice for a long time.
         let c = self.movers.get(mover).is_some_and(|m| m.plan.c);
-        let notice = |rng: &mut crate::sim::rng::Rng| {
+        let notice = |rng: &mut crate::rng::Rng| {
             if !c && rng.one_in(3) { rng.below(120 * SECOND) } else { rng.below(SECOND) }
         };
         let (peer, daemon) = (notice(&mut self.rng), notice(&mut self.rng));

@@ -81,7 +81,8 @@ impl World {
 
     /// Whether nobody could end a restore well any more, nor know why.
     fn is_bound_unknown(&self, entry: &LedgerEntry) -> bool {
-        self.bound_unknown.contains(&crate::hsm::RequestKey { cookie: entry.cookie, fid: entry.fid })
+        self.bound_unknown
+            .contains(&coordinatool_hsm_protocol::action::RequestKey { cookie: entry.cookie, fid: entry.fid })
     }
 
     /// Judges the run by the MDTs' ledger and by what is in the files.

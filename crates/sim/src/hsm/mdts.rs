@@ -1,5 +1,6 @@
 //! The file system in the world: client mounts, calls, and what its MDTs want done.
 
+use coordinatool_hsm_protocol::action::ActionItem;
 use lustre_sim::mdt::{self, Call, ClientId, FsEvent, Outcome};
 use lustreapi_sys::Fid;
 use lustreapi_sys::hal::ActionList;
@@ -8,7 +9,6 @@ use lustreapi_sys::kuc::{self, Frame};
 use super::scenario::SECOND;
 use super::tasks::{Task, Then};
 use super::world::{DAEMON, World};
-use crate::hsm::ActionItem;
 
 impl World {
     /// A new client mount.

@@ -2,6 +2,9 @@
 //!
 //! All of it has a random stream of its own.
 
+use coordinatool_hsm_core::config::HostRule;
+use coordinatool_hsm_protocol::action::{Action, ActionItem};
+use coordinatool_hsm_protocol::shim::{End, Event};
 use libc::{EBADMSG, ENOENT};
 use lustre_sim::mdt::{Call, mdt_index_of};
 use lustreapi_sys::Fid;
@@ -9,10 +12,7 @@ use lustreapi_sys::Fid;
 use super::scenario::SECOND;
 use super::tasks::Then;
 use super::world::World;
-use crate::hsm::config::HostRule;
-use crate::hsm::{Action, ActionItem};
-use crate::shim::{End, Event};
-use crate::sim::rng::Rng;
+use crate::rng::Rng;
 
 /// One mover whose view of the archive is wrong until the faults end.
 #[derive(Debug, Clone, Copy)]

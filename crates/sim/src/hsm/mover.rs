@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
+use coordinatool_hsm_protocol::shim::{Shim, ShimConfig};
 use lustre_sim::mdt::ClientId;
 use lustreapi_sys::Fid;
 
 use super::scenario::MoverPlan;
-use crate::hsm::{Action, ActionItem, Mono, RequestKey};
-use crate::shim::{Shim, ShimConfig};
-use crate::sim::network::LinkId;
+use crate::network::LinkId;
 
 /// One mover.
 pub struct Mover {

@@ -2,14 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_hsm_protocol::action::RequestKey;
+use coordinatool_hsm_protocol::message::Lock;
+use coordinatool_hsm_protocol::wire::client::{
+    QueueWriter, ServerMessage, parse_reply, write_lock, write_status,
+};
+use coordinatool_hsm_protocol::wire::decoder::{Decoder, Limits};
+use coordinatool_lustre::active_requests::{Line, State, parse_line};
+
 use super::tasks::Task;
 use super::world::{Owner, World};
-use crate::hsm::RequestKey;
-use crate::hsm::event::Lock;
-use crate::lustre::active_requests::{Line, State, parse_line};
-use crate::sim::network::{Arrival, End, LinkId};
-use crate::wire::client::{QueueWriter, ServerMessage, parse_reply, write_lock, write_status};
-use crate::wire::decoder::{Decoder, Limits};
+use crate::network::{Arrival, End, LinkId};
 
 /// What the operator does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,13 +4,15 @@
 
 use std::time::Duration;
 
+use coordinatool_hsm_core::config::{Limit, QuarantineConfig, Rate};
+use coordinatool_hsm_core::views::Select;
+use coordinatool_hsm_core::{OperatorReply, Order};
+use coordinatool_hsm_protocol::action::Action;
+
 use super::scenario::{SECOND, Scenario};
 use super::tasks::Task;
 use super::world::World;
-use crate::hsm::config::{Limit, QuarantineConfig, Rate};
-use crate::hsm::views::Select;
-use crate::hsm::{Action, OperatorReply, Order};
-use crate::sim::rng::Rng;
+use crate::rng::Rng;
 
 /// What is drawn for the operators of a run.
 #[derive(Debug, Clone, Default)]

@@ -4,6 +4,8 @@
 //! A new process of the same name may be there long before that, and claims nothing: the daemon then gives the work to
 //! others. What two do at the same time is not held against anybody; what comes of it is.
 
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::action::Action;
 use libc::EBUSY;
 use lustre_sim::mdt::{Call, ClientId, Extent, Progress};
 
@@ -11,8 +13,7 @@ use super::copytool::end_of;
 use super::mover::Attempt;
 use super::tasks::{Task, Then};
 use super::world::World;
-use crate::hsm::{Action, Mono};
-use crate::sim::rng::Rng;
+use crate::rng::Rng;
 
 /// A child whose parent is dead.
 #[derive(Debug)]
@@ -104,7 +105,12 @@ impl World {
     }
 
     /// The MDT has answered the end of a child without a parent.
-    pub(super) fn orphan_ended(&mut self, key: crate::hsm::RequestKey, failed: bool, errno: i32) {
+    pub(super) fn orphan_ended(
+        &mut self,
+        key: coordinatool_hsm_protocol::action::RequestKey,
+        failed: bool,
+        errno: i32,
+    ) {
         self.report.orphan_ends += u64::from(errno == 0);
         if failed || errno == EBUSY {
             self.given_up.insert(key);

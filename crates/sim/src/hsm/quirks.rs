@@ -2,6 +2,7 @@
 //!
 //! All of it has a random stream of its own.
 
+use coordinatool_hsm_protocol::action::{Action, RequestKey};
 use lustre_sim::mdt::{self, mdt_index_of};
 use lustreapi_sys::Fid;
 
@@ -9,9 +10,8 @@ use super::mover::Mover;
 use super::scenario::{SECOND, Scenario};
 use super::tasks::Task;
 use super::world::World;
-use crate::hsm::{Action, RequestKey};
-use crate::sim::network::LinkId;
-use crate::sim::rng::Rng;
+use crate::network::LinkId;
+use crate::rng::Rng;
 
 /// What the C version's library would have sent: it offers no lease, and cuts cookies in `done` to 32 bits, with their sign.
 pub(super) fn as_c(bytes: &[u8]) -> Vec<u8> {

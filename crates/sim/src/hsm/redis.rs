@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::hsm::effect::StoreOp;
-use crate::hsm::{ActionItem, RequestKey, SETTLING};
-use crate::store::memory_disk::MemoryDisk;
-use crate::store::{EmbeddedStore, Recovery, Snapshot, Store, StoreError};
+use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
+use coordinatool_hsm_protocol::store_op::{SETTLING, StoreOp};
+use coordinatool_hsm_store::memory_disk::MemoryDisk;
+use coordinatool_hsm_store::{EmbeddedStore, Recovery, Snapshot, Store, StoreError};
 
 /// What a server holds.
 #[derive(Debug, Clone, Default)]

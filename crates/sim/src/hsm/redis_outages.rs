@@ -4,12 +4,13 @@
 
 use std::time::Duration;
 
+use coordinatool_hsm_protocol::action::RequestKey;
+
 use super::redis::{Backend, Loss, Redis};
 use super::scenario::{SECOND, Scenario};
 use super::tasks::Task;
 use super::world::World;
-use crate::hsm::RequestKey;
-use crate::sim::rng::Rng;
+use crate::rng::Rng;
 
 /// Draws this part of a run.
 pub(super) fn draw(seed: u64, scenario: &mut Scenario) {

@@ -1,6 +1,6 @@
 //! What a run did: proof that the faults hit something.
 
-use crate::sim::report::report;
+use crate::report::report;
 
 report! {
     width 40;

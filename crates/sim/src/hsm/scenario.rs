@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use coordinatool_hsm_core::HsmConfig;
+use coordinatool_hsm_core::config::{BatchConfig, HostChoice, HostMapping};
+
 use super::orders::OrderPlan;
 use super::timeouts::WatchPlan;
-use crate::hsm::HsmConfig;
-use crate::hsm::config::{BatchConfig, HostChoice, HostMapping};
-use crate::sim::rng::Rng;
+use crate::rng::Rng;
 
 /// Nanoseconds of a second.
 pub const SECOND: u64 = 1_000_000_000;

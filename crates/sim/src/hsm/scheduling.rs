@@ -4,14 +4,15 @@
 
 use std::time::Duration;
 
+use coordinatool_hsm_core::config::{HostRule, Locating, Priorities, ShareBy, TapeRules};
+use coordinatool_hsm_core::{Attributes, Event, Located, Location, Sought, Wanted};
+use coordinatool_hsm_protocol::action::RequestKey;
 use lustreapi_sys::Fid;
 
 use super::scenario::{MILLI, SECOND, Scenario};
 use super::tasks::Task;
 use super::world::World;
-use crate::hsm::config::{HostRule, Locating, Priorities, ShareBy, TapeRules};
-use crate::hsm::{Attributes, Event, Located, Location, RequestKey, Sought, Wanted};
-use crate::sim::rng::Rng;
+use crate::rng::Rng;
 
 /// Draws this part of a run.
 pub(super) fn draw(seed: u64, scenario: &mut Scenario) {

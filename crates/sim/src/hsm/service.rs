@@ -1,5 +1,12 @@
 //! The daemon as a service in the world: it starts, registers, stops, crashes, and comes back.
 
+use coordinatool_base::time::Now;
+use coordinatool_hsm_core::{Effect, Event};
+use coordinatool_hsm_protocol::action::Action;
+use coordinatool_hsm_protocol::lustre_call::{FileState, LustreAnswer, LustreCall};
+use coordinatool_hsm_store::embedded::EmbeddedStore;
+use coordinatool_hsm_store::journal::JournalOptions;
+use coordinatool_hsm_store::memory_disk::Crash;
 use libc::{EALREADY, ECANCELED, ENOSYS};
 use lustre_sim::mdt::{self, Call};
 
@@ -9,11 +16,7 @@ use super::redis::{Backend, Redis};
 use super::scenario::SECOND;
 use super::tasks::{Task, Then};
 use super::world::{DAEMON, World};
-use crate::hsm::{Action, Effect, Event, FileState, LustreAnswer, LustreCall, Now};
-use crate::sim::network::{End, LinkId};
-use crate::store::embedded::EmbeddedStore;
-use crate::store::journal::JournalOptions;
-use crate::store::memory_disk::Crash;
+use crate::network::{End, LinkId};
 
 /// What the daemon asks, as the MDTs understand it.
 fn mdt_call(call: &LustreCall) -> Call {

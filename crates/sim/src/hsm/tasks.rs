@@ -1,5 +1,8 @@
 //! What is planned to happen, and who is told when it does.
 
+use coordinatool_hsm_core::Event;
+use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
+use coordinatool_hsm_protocol::lustre_call::LustreCall;
 use lustre_sim::mdt::{self, Call, CallId, ClientId, Cred, FsEvent};
 use lustreapi_sys::Fid;
 
@@ -8,8 +11,7 @@ use super::operator::ClientCommand;
 use super::redis::Loss;
 use super::scenario::SECOND;
 use super::world::World;
-use crate::hsm::{ActionItem, Event, LustreCall, RequestKey};
-use crate::sim::network::{Arrival, End, LinkId};
+use crate::network::{Arrival, End, LinkId};
 
 /// Something that is going to happen.
 #[derive(Debug)]
@@ -184,7 +186,7 @@ impl World {
             }
             Task::MoverStart { mover } => return self.start_mover(mover),
             Task::Resolved { mover, .. } => {
-                return self.shim(mover, crate::shim::Event::Resolved { servers: 1 });
+                return self.shim(mover, coordinatool_hsm_protocol::shim::Event::Resolved { servers: 1 });
             }
             Task::Connecting { mover, life, conn } => return self.connecting(mover, life, conn),
             Task::Step { mover, attempt, .. } => return self.step(mover, attempt),

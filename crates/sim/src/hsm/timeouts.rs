@@ -3,6 +3,11 @@
 //!
 //! All of it has a random stream of its own.
 
+use std::time::Duration;
+
+use coordinatool_hsm_protocol::action::RequestKey;
+use coordinatool_hsm_protocol::reconcile::{Adopt, Listing, Reconcile};
+use coordinatool_lustre::feed::Feed;
 use lustre_sim::mdt::{Action, Errno, LedgerEntry, RecordStatus};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
 
@@ -11,11 +16,7 @@ use super::operator::ClientCommand;
 use super::scenario::{SECOND, Scenario};
 use super::tasks::Task;
 use super::world::World;
-use crate::hsm::RequestKey;
-use crate::hsm::reconcile::{Adopt, Listing, Reconcile};
-use crate::lustre::feed::Feed;
-use crate::sim::rng::Rng;
-use std::time::Duration;
+use crate::rng::Rng;
 
 /// What is drawn for one run.
 #[derive(Debug, Clone, Default)]

@@ -3,13 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
+use coordinatool_base::time::{Mono, Now, Wall};
+use coordinatool_hsm_core::Event;
+use coordinatool_hsm_protocol::action::RequestKey;
+use coordinatool_hsm_store::memory_disk::MemoryDisk;
 use lustre_sim::mdt::{self, CallId, ClientId, FileSystem, FsConfig, FsEvent, Params, Time};
 use lustreapi_sys::Fid;
 
 use super::archives::Archives;
 use super::daemon::Daemon;
 use super::exclusive::Began;
-use super::missing_copies::{self, BadView};
+use super::missing_copies::BadView;
 use super::mover::Mover;
 use super::operator::Operator;
 use super::orphans::Orphan;
@@ -18,10 +22,9 @@ use super::report::Report;
 use super::scenario::{SECOND, Scenario};
 use super::tasks::{Task, Then};
 use super::users::UserFile;
-use crate::hsm::{Event, Mono, Now, RequestKey, Wall};
-use crate::sim::network::{Arrival, End, LinkId, Network};
-use crate::sim::rng::Rng;
-use crate::store::memory_disk::MemoryDisk;
+use crate::hsm::missing_copies;
+use crate::network::{Arrival, End, LinkId, Network};
+use crate::rng::Rng;
 
 /// Wall-clock second at which every run starts.
 const EPOCH: i64 = 1_795_216_572;
@@ -342,7 +345,7 @@ impl World {
         };
         if let Some(mover) = self.movers.iter().position(due) {
             self.note(format_args!("mover{mover}: timer"));
-            self.shim(mover, crate::shim::Event::Tick)?;
+            self.shim(mover, coordinatool_hsm_protocol::shim::Event::Tick)?;
             if due(&self.movers[mover]) {
                 return Err(format!("mover{mover}: the timer does not go away"));
             }
@@ -376,11 +379,17 @@ impl World {
                         self.trace_bytes(&bytes);
                         // What was under way when the daemon died is the dead one's, whenever it is read.
                         self.movers[mover].heard = boot;
-                        self.shim(mover, crate::shim::Event::Received { conn, bytes: &bytes })
+                        self.shim(
+                            mover,
+                            coordinatool_hsm_protocol::shim::Event::Received { conn, bytes: &bytes },
+                        )
                     }
                     Arrival::Broken => {
                         self.note(format_args!("mover{mover}: connection {conn} is gone"));
-                        self.shim(mover, crate::shim::Event::Disconnected { conn, reason: "reset" })
+                        self.shim(
+                            mover,
+                            coordinatool_hsm_protocol::shim::Event::Disconnected { conn, reason: "reset" },
+                        )
                     }
                 },
                 Some(Owner::Operator) => self.operator_arrival(link, arrival),

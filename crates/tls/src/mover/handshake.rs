@@ -35,7 +35,7 @@ macro_rules! no_tls12 {
         }
     };
 }
-#[cfg(feature = "tls-psk")]
+#[cfg(feature = "runtime")]
 pub(crate) use no_tls12;
 
 /// Believes servers that have a certificate of our authority, if `check` finds nothing against it. The check is told the
@@ -100,7 +100,7 @@ where
 
 /// Believes whoever holds the private half of one key, on either end. This is what a pre-shared key comes down to.
 #[derive(Debug)]
-pub(crate) struct OnlyThisKey {
+pub struct OnlyThisKey {
     public: SubjectPublicKeyInfoDer<'static>,
     provider: Arc<CryptoProvider>,
 }

@@ -2,7 +2,7 @@
 //! library carries them too.
 //!
 //! Both ends prove who they are, in one of two ways. With **certificates** each shows one that the other's authority signed
-//! ([`crate::tls`] makes them); what the daemon allows depends on the names and the role in it. With a **pre-shared key**
+//! ([`crate::pki`] makes them); what the daemon allows depends on the names and the role in it. With a **pre-shared key**
 //! ([`psk`]) both show that they hold the same key file. The client says in its hello which of the two it wants (the ALPN
 //! name), and with which key. TLS 1.3 only, no resumption, no early data: every connection proves everything anew.
 //!
@@ -12,7 +12,7 @@
 
 mod client;
 pub mod files;
-pub(crate) mod handshake;
+pub mod handshake;
 mod keys;
 pub mod psk;
 mod session;
@@ -22,12 +22,11 @@ mod tests;
 
 use std::sync::Arc;
 
-use rustls::crypto::CryptoProvider;
-
 pub use client::{Credentials, explain, server_name};
 pub use files::FileError;
 pub use keys::Keys;
 pub use psk::Psk;
+use rustls::crypto::CryptoProvider;
 pub use session::Session;
 pub use settings::{Asking, ClientSettings};
 

@@ -13,7 +13,7 @@ use rcgen::{
 };
 
 use super::{Error, Identity, Paths, Role};
-use crate::security::files;
+use crate::mover::files;
 
 /// Certificates begin this long before they are issued, for clocks that are behind.
 const SLOW_CLOCKS: Duration = Duration::from_secs(3600);

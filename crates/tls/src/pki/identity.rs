@@ -4,24 +4,25 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use rustls::RootCertStore;
+use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, ServerConfig, client::Resumption, server::NoServerSessionStorage};
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use super::peer::{Facts, Peer, Trust};
 use super::verify::SignedClients;
 use super::{Error, Paths};
-use crate::security::files::{certificates, read_key};
-use crate::security::handshake::{SignedServers, refused};
+use crate::mover::files::{certificates, read_key};
+use crate::mover::handshake::{SignedServers, refused};
 
 /// From when on the end of a certificate is warned about.
 const WARN: Duration = Duration::from_secs(30 * 86_400);
 
 /// Every connection proves everything anew.
-pub(crate) fn no_resumption(mut config: ServerConfig) -> ServerConfig {
+pub fn no_resumption(mut config: ServerConfig) -> ServerConfig {
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     config.max_early_data_size = 0;
@@ -49,7 +50,7 @@ impl Identity {
     /// Reads the files. Errors name the file. A certificate that has expired is read all the same, since it may be renewed
     /// while we run; [`Identity::warnings`] tells.
     pub fn load(paths: &Paths) -> Result<Self, Error> {
-        let provider = crate::security::provider();
+        let provider = crate::mover::provider();
         let authorities = certificates(&paths.authority)?;
         let chain = certificates(&paths.certificate)?;
         let key = read_key(&paths.key)?;

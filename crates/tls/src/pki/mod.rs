@@ -1,4 +1,4 @@
-//! Certificates, and TLS between managers and agents. TLS between movers and the daemon is in [`crate::security`]; its
+//! Certificates, and TLS between managers and agents. TLS between movers and the daemon is in [`crate::mover`]; its
 //! certificates are made here as well.
 //!
 //! Both sides show a certificate of the same authority, and what a certificate may be used for is written in it: a URI among
@@ -13,28 +13,26 @@
 //!  ca.key                     ca.crt                           ──connect─▶ manager's side
 //! ```
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "certificates")]
 pub mod authority;
 mod endpoint;
 mod identity;
-pub(crate) mod peer;
+pub mod peer;
 #[cfg(test)]
 mod tests;
 mod verify;
-#[cfg(feature = "tls")]
+#[cfg(feature = "certificates")]
 mod x509;
 
 use std::path::{Path, PathBuf};
 
-use crate::security::{FileError, SERVER_URI};
-
-#[cfg(feature = "tls")]
+#[cfg(feature = "certificates")]
 pub use authority::Authority;
 pub use endpoint::Endpoint;
-pub use identity::Identity;
-#[cfg(feature = "hsm-daemon")]
-pub(crate) use identity::no_resumption;
+pub use identity::{Identity, no_resumption};
 pub use peer::{Peer, Trust};
+
+use crate::mover::{FileError, SERVER_URI};
 
 /// What a certificate may be used for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -34,14 +34,16 @@ pub struct Trust {
 }
 
 /// What is read from a certificate.
-pub(crate) struct Facts {
+pub struct Facts {
+    /// The names and the role of its holder.
     pub peer: Peer,
+    /// When it expires.
     pub until: SystemTime,
     /// The day of `until`.
     pub until_text: String,
 }
 
-#[cfg(not(feature = "tls"))]
+#[cfg(not(feature = "certificates"))]
 impl Facts {
     pub fn of(_certificate: &[u8]) -> Result<Self, String> {
         Err("this is the demo's build, which reads no certificates: take that of `cargo build`".to_owned())

@@ -1,14 +1,13 @@
-use std::fs;
-use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
+use std::{fs, io};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::authority::Request;
 use super::*;
-use crate::security::OUR_URIS;
+use crate::mover::OUR_URIS;
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -126,7 +125,7 @@ fn nobody_gets_in_without_a_certificate() {
     for certificate in rustls::pki_types::pem::PemObject::pem_slice_iter(&authority) {
         roots.add(certificate.unwrap()).unwrap();
     }
-    let provider = crate::security::provider();
+    let provider = crate::mover::provider();
     for version in [&rustls::version::TLS13, &rustls::version::TLS12] {
         let config = rustls::ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[version])

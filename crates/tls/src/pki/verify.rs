@@ -10,7 +10,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
 
-use crate::security::handshake::no_tls12;
+use crate::mover::handshake::no_tls12;
 
 /// Lets clients in that have a certificate of our authority, if `check` finds nothing against it.
 pub(crate) struct SignedClients<C> {

@@ -8,9 +8,10 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 use super::peer::Facts;
 use super::{Peer, Role};
-use crate::security::OUR_URIS;
+use crate::mover::OUR_URIS;
 
 impl Facts {
+    /// Parses a certificate in DER.
     pub fn of(certificate: &[u8]) -> Result<Self, String> {
         let (_, parsed) = X509Certificate::from_der(certificate)
             .map_err(|error| format!("unreadable certificate: {error}"))?;

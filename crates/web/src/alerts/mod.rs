@@ -5,7 +5,7 @@ mod storage;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use coordinatool::ha::status::Severity;
+pub use coordinatool_ha_model::status::Severity;
 use serde::{Deserialize, Serialize};
 
 use crate::address::Address;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use coordinatool::ha::status::{Phase, Status};
+use coordinatool_ha_model::status::{Phase, Status};
 
 use super::Severity::{self, Critical, Warning};
 use super::{Alert, word};
@@ -278,7 +278,7 @@ fn of_daemon(at: &str, daemon: &Daemon, found: &mut Vec<Alert>) {
     }
     for told in daemon.status.iter().flat_map(|status| &status.alerts) {
         let severity =
-            if told.severity == coordinatool::ops::Severity::Critical { Critical } else { Warning };
+            if told.severity == coordinatool_hsm_core::ops::Severity::Critical { Critical } else { Warning };
         let alert = about.alert(severity, &format!("{} {}", told.kind, told.about), told.text.clone());
         found.push(Alert { command: told.command.clone(), ..alert.of([subject]) });
     }

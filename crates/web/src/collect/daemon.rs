@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinatool::ops::Status;
+use coordinatool_hsm_core::ops::Status;
 
 use super::{AGAIN, Connection, State, next_status};
 use crate::events::{Event, Part};

@@ -3,8 +3,8 @@
 use std::io;
 use std::time::Duration;
 
-use coordinatool::ha::state::Event;
-use coordinatool::ha::state::record::EVENTS;
+use coordinatool_ha_model::state::Event;
+use coordinatool_ha_model::state::record::EVENTS;
 
 use super::observer::Observers;
 use super::{AGAIN, Connection, next_status};

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 pub use connection::Connection;
 use connection::Security;
-use coordinatool::tls::{Endpoint, Paths, Role, Trust};
+use coordinatool_tls::pki::{Endpoint, Paths, Role, Trust};
 pub use questions::{Occasion, Question, Replies, Reply};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;

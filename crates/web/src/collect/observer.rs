@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinatool::tls::Endpoint;
+use coordinatool_tls::pki::Endpoint;
 
 use super::{Connection, Security, State};
 use crate::config::HostPort;

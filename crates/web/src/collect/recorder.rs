@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::io;
 use std::time::Duration;
 
-use coordinatool::tls::Endpoint;
+use coordinatool_tls::pki::Endpoint;
 
 use super::State;
 use crate::figures::Kind;

@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use coordinatool::security::files::{certificates, read_key};
-use coordinatool::tls::authority::Request;
-use coordinatool::tls::{self, Authority, Identity, Paths, Role};
+use coordinatool_tls::mover::files::{certificates, read_key};
+use coordinatool_tls::pki;
+use coordinatool_tls::pki::authority::Request;
+use coordinatool_tls::pki::{Authority, Identity, Paths, Role};
 use rustls::ServerConfig;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
@@ -41,7 +42,7 @@ impl Certificate {
         let chain = certificates(&certificate).map_err(io::Error::other)?;
         let secret = PrivateKeyDer::from_pem_slice(read_key(&key).map_err(io::Error::other)?.as_bytes())
             .map_err(at(&key))?;
-        let builder = ServerConfig::builder_with_provider(coordinatool::security::provider())
+        let builder = ServerConfig::builder_with_provider(coordinatool_tls::mover::provider())
             .with_safe_default_protocol_versions();
         let mut config = builder
             .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, secret))
@@ -55,7 +56,7 @@ pub fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().to_lowercase()
 }
 
-fn own(directory: &Path, address: IpAddr) -> Result<Paths, tls::Error> {
+fn own(directory: &Path, address: IpAddr) -> Result<Paths, pki::Error> {
     let mut request = Request::new("localhost", Role::Server);
     let name = host_name();
     request.other_names.extend(rustls::pki_types::DnsName::try_from(&*name).is_ok().then(|| name.clone()));

@@ -6,9 +6,9 @@
 use std::io;
 use std::sync::Arc;
 
-use coordinatool::ha::command::Progress;
-use coordinatool::ha::file_system::status::FileSystemStatus;
-use coordinatool::ops::{Lock, Status};
+use coordinatool_ha_model::command::Progress;
+use coordinatool_ha_model::file_system::status::FileSystemStatus;
+use coordinatool_hsm_core::ops::{Lock, Status};
 use serde_json::json;
 
 use super::App;

@@ -12,7 +12,8 @@ use serde_json::{Map, json};
 use super::guard::Call;
 use super::{Answer, Problem};
 use crate::alerts::word;
-use crate::pages::{self, layout::printable};
+use crate::pages::layout::printable;
+use crate::pages::{self};
 use crate::site::target::{State, Target};
 use crate::widget::Widget;
 

@@ -77,7 +77,7 @@ pub async fn listen(config: &Config, directory: &Path, app: App) -> io::Result<(
     } else {
         address.to_string()
     };
-    tracing::info!("coordinatool {} listening on https://{shown}/", coordinatool::VERSION);
+    tracing::info!("coordinatool {} listening on https://{shown}/", coordinatool_base::VERSION);
     tokio::spawn(serve_browsers(listener, tls, certificate, router));
     Ok(())
 }

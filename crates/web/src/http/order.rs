@@ -14,7 +14,8 @@ use crate::address::Address;
 use crate::auth::digest;
 use crate::events::{Event, Part};
 use crate::orders::Order;
-use crate::pages::{self, order::Preview, requests};
+use crate::pages::order::Preview;
+use crate::pages::{self, requests};
 use crate::time::now;
 
 const LOCK_STAYS: &str =

@@ -1,8 +1,8 @@
 //! What operators have had managers do, and the jobs and steps of one command.
 
-use coordinatool::ha::command::Progress;
-use coordinatool::ha::jobs::status::{Control, JobState, JobStatus, JobsStatus, Step};
-use coordinatool::ha::ocf::Outcome;
+use coordinatool_ha_model::command::Progress;
+use coordinatool_ha_model::jobs::status::{Control, JobState, JobStatus, JobsStatus, Step};
+use coordinatool_ha_model::ocf::Outcome;
 use maud::{Markup, html};
 use serde::Deserialize;
 

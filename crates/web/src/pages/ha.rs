@@ -1,7 +1,7 @@
 //! High availability: the clusters of our managers, and those of Pacemaker.
 
-use coordinatool::ha::ids::HostId;
-use coordinatool::ha::status::{GroupStatus, HostState, HostStatus, Phase, SeenState, Status};
+use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::status::{GroupStatus, HostState, HostStatus, Phase, SeenState, Status};
 use maud::{Markup, html};
 
 use super::parts::{badge, link, list, or_dash, out_of_date};

@@ -1,6 +1,6 @@
 //! Heat-maps: a slow OST is seen at once, and a click leads to its page.
 
-use coordinatool::ha::status::{GroupStatus, Phase, Status};
+use coordinatool_ha_model::status::{GroupStatus, Phase, Status};
 use maud::{Markup, html};
 
 use super::parts::choice;

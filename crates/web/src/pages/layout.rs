@@ -31,7 +31,7 @@ pub fn whole(view: &View<'_>, user: &User, page: &Page, revision: Option<u64>) -
         (shared(view, page, revision))
         footer {
             (post(user, &Address::new("/logout"), html! { (user.name) ", " (user.role) " " button { "Log out" } }))
-            p { "coordinatool " (coordinatool::VERSION) ". Times are in " (time::show(time::now(), "%Z")) "." }
+            p { "coordinatool " (coordinatool_base::VERSION) ". Times are in " (time::show(time::now(), "%Z")) "." }
         }
     };
     document(&page.title, body)

@@ -1,7 +1,7 @@
 //! Single HSM requests, which the daemon is asked for when somebody wants to see them.
 
-use coordinatool::client::hsm::render;
-use coordinatool::ops::{FileReport, Request};
+use coordinatool_cli::hsm::render;
+use coordinatool_hsm_core::ops::{FileReport, Request};
 use maud::html;
 
 use super::parts::or_dash;

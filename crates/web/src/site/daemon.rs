@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coordinatool::ops::{DeadLetter, Mover, Status};
+use coordinatool_hsm_core::ops::{DeadLetter, Mover, Status};
 
 use super::Contact;
 use crate::figures::Kind;

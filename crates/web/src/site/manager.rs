@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use coordinatool::ha::command::Progress;
-use coordinatool::ha::ids::HostId;
-use coordinatool::ha::state::Event;
-use coordinatool::ha::status::{GroupStatus, Phase, ResourceStatus, Status};
+use coordinatool_ha_model::command::Progress;
+use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::state::Event;
+use coordinatool_ha_model::status::{GroupStatus, Phase, ResourceStatus, Status};
 
 use super::Contact;
 use super::target::{Target, split_name};

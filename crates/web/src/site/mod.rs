@@ -14,8 +14,8 @@ pub(crate) mod volumes;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use coordinatool::ha::status::{GroupStatus, Status};
-use coordinatool::ops;
+use coordinatool_ha_model::status::{GroupStatus, Status};
+use coordinatool_hsm_core::ops;
 pub use server::Server;
 
 use self::daemon::Daemon;

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use coordinatool::ha::file_system::device::{Device, HostSurvey, Signature, Surveys};
-use coordinatool::ha::file_system::draft::why_not;
-use coordinatool::ha::file_system::status::FileSystemStatus;
-use coordinatool::ha::ids::HostId;
+use coordinatool_ha_model::file_system::device::{Device, HostSurvey, Signature, Surveys};
+use coordinatool_ha_model::file_system::draft::why_not;
+use coordinatool_ha_model::file_system::status::FileSystemStatus;
+use coordinatool_ha_model::ids::HostId;
 
 #[derive(Debug, Default)]
 pub struct Volume<'a> {

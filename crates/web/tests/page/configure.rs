@@ -3,8 +3,8 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use coordinatool::tls::authority::Request;
-use coordinatool::tls::{Authority, Role};
+use coordinatool_tls::pki::authority::Request;
+use coordinatool_tls::pki::{Authority, Role};
 use harness::ha::{Cluster, Disk, Shape};
 use harness::{Daemon, FSNAME, FileSet, Gate, MoverSettings, Settings, Testbed};
 

@@ -1,7 +1,7 @@
 //! Several managers of one cluster.
 
-use coordinatool::tls::authority::Request;
-use coordinatool::tls::{Authority, Role};
+use coordinatool_tls::pki::authority::Request;
+use coordinatool_tls::pki::{Authority, Role};
 use harness::ha::{Cluster, Etcd, Shape};
 
 use crate::support::page::Page;

@@ -43,7 +43,7 @@ fn a_crash_loses_nothing_and_a_target_that_went_meanwhile_is_missed() {
 #[test]
 fn a_state_directory_of_format_1_opens_whole() {
     let mut page = Page::new();
-    let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/data/formats/web-state-1.tar.gz");
+    let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/formats/web-state-1.tar.gz");
     assert!(Command::new("tar").args(["-xzof", sample, "-C"]).arg(page.state()).status().unwrap().success());
     // The times of the sample are past: they are read as they were then.
     const WRITTEN: u64 = 1_798_171_053;

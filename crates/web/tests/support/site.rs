@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
-use coordinatool::tls::Role;
-use coordinatool::tls::authority::{Authority, Request as Issue};
+use coordinatool_tls::pki::Role;
+use coordinatool_tls::pki::authority::{Authority, Request as Issue};
 use coordinatool_web::figures::Kind;
 use coordinatool_web::history::History;
 use coordinatool_web::time::now;

@@ -3,8 +3,8 @@
 use super::cluster::{Cluster, Container, Primitive};
 use super::rules::HealthCheck;
 use super::{operations, options, placement, values};
-use crate::client::ha::draft::Cloned;
-use crate::client::ha::import::report::Report;
+use crate::draft::Cloned;
+use crate::import::report::Report;
 
 /// Agents that publish the health of their node in a node attribute, with the default of their parameter `name`.
 const CHECK_AGENTS: [(&str, &str); 3] =

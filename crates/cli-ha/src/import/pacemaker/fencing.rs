@@ -4,13 +4,14 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_ha_model::config::is_secret;
+
 use super::cluster::{Cluster, Level, Node, Primitive, Target};
 use super::operations::duration;
 use super::values::format_duration;
-use crate::client::ha::draft::{Device, Host};
-use crate::client::ha::import::report::Report;
-use crate::client::ha::import::secrets::{Secrets, is_hidden};
-use crate::ha::config::is_secret;
+use crate::draft::{Device, Host};
+use crate::import::report::Report;
+use crate::import::secrets::{Secrets, is_hidden};
 
 /// Parameters that Pacemaker interprets itself and that are translated.
 const TRANSLATED: &[&str] = &[

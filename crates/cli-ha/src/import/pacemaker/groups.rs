@@ -10,8 +10,8 @@ use super::cluster::{Cluster, Primitive};
 use super::placement::{self, Candidate};
 use super::relations::Relations;
 use super::{operations, options, order, values};
-use crate::client::ha::draft::Group;
-use crate::client::ha::import::report::Report;
+use crate::draft::Group;
+use crate::import::report::Report;
 
 pub(super) fn translate<'a>(cluster: &'a Cluster, clones: &Clones<'a>, report: &mut Report) -> Vec<Group> {
     let relations = Relations::new(cluster, clones, report);

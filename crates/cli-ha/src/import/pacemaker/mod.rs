@@ -21,7 +21,7 @@ mod values;
 use self::element::Element;
 use super::report::Report;
 use super::secrets::Secrets;
-use crate::client::ha::draft::Draft;
+use crate::draft::Draft;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Format {

@@ -5,9 +5,9 @@ use std::time::Duration;
 use super::cluster::{Cluster, Operation, Pairs, Primitive};
 use super::options;
 use super::values::{self, INFINITY, format_duration};
-use crate::client::ha::draft::Resource;
-use crate::client::ha::import::report::Report;
-use crate::client::ha::import::secrets::is_hidden;
+use crate::draft::Resource;
+use crate::import::report::Report;
+use crate::import::secrets::is_hidden;
 
 /// The limits of `failures` in the HA configuration.
 const MAX_RETRIES: i64 = 1000;

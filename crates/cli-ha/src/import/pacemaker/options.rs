@@ -3,7 +3,7 @@
 
 use super::cluster::{Pairs, Primitive};
 use super::values::{self, boolean};
-use crate::client::ha::import::report::Report;
+use crate::import::report::Report;
 
 /// Properties that record Pacemaker's state, or tune its membership, quorum, logging and throttling. The manager needs no
 /// quorum of servers, and starts a resource only with proof that it runs nowhere else.

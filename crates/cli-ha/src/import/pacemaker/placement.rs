@@ -6,7 +6,7 @@ use super::cluster::{Cluster, Location, Primitive};
 use super::options;
 use super::rules::{Context, HealthCheck, Undecidable};
 use super::values::add_scores;
-use crate::client::ha::import::report::Report;
+use crate::import::report::Report;
 
 /// An allowed host.
 #[derive(Debug)]

@@ -7,7 +7,7 @@ use super::cluster::{Cluster, Colocation, Order, Primitive};
 use super::operations;
 use super::order::Graph;
 use super::values::INFINITY;
-use crate::client::ha::import::report::Report;
+use crate::import::report::Report;
 
 /// The relations between the resources that are not cloned. Each is identified by its index in `primitives`.
 pub(super) struct Relations<'a> {

@@ -1,6 +1,7 @@
+use coordinatool_ha_model::config::{Config, load};
+
 use super::*;
-use crate::client::ha::draft::render;
-use crate::ha::config::{Config, load};
+use crate::draft::render;
 
 /// One cluster in the output of `cibadmin -Q`, three versions of pcs, and crmsh.
 const SITE: [&str; 5] = [

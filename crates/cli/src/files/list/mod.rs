@@ -9,9 +9,10 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use coordinatool_lustre::GUARD_DIRECTORY;
+use coordinatool_system::files::read_up_to;
+
 pub use self::parse::{Entry, ListError, parse};
-use crate::lustre::GUARD_DIRECTORY;
-use crate::system::files::read_up_to;
 
 /// The longest list, in bytes: ten million paths of a hundred.
 const MAX_LIST: u64 = 1 << 30;

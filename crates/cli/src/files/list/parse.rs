@@ -5,13 +5,13 @@
 
 use std::path::{Path, PathBuf};
 
+use coordinatool_base::config::decode;
 use lustreapi_sys::Fid;
 
 use super::hints;
 use super::spelling::{as_fid, as_path, is_plain, lfs_path, trimmed, unquoted, without_windows_marks};
 use super::table::{Table, is_column_title, is_robinhood_remark, robinhood_path, starts_with_cell_error};
-use crate::client::files::at_once;
-use crate::config::decode;
+use crate::files::at_once;
 
 /// The first bytes of gzip, xz, zstd, zip (also xlsx and ods) and xls files.
 const BINARY_MAGICS: [&[u8]; 5] =

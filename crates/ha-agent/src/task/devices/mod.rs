@@ -8,10 +8,11 @@ use std::collections::HashMap;
 use std::fs;
 use std::path::Path;
 
-use crate::agent::mounts::{Mount, unescape};
-use crate::agent::root::Root;
-use crate::ha::file_system::device::{Device, DeviceName, MountedTarget};
-use crate::system::block::{SECTOR, entries, text};
+use coordinatool_ha_model::file_system::device::{Device, DeviceName, MountedTarget};
+use coordinatool_system::block::{SECTOR, entries, text};
+
+use crate::mounts::{Mount, unescape};
+use crate::root::Root;
 
 const BY_ID: &str = "/dev/disk/by-id";
 /// Links there that are made of a world wide id, and so are preferred.

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
-use crate::ha::file_system::names::{plain_serial, plain_wwid};
-use crate::system::block::{entries, text};
+use coordinatool_base::wwid::plain_wwid;
+use coordinatool_ha_model::file_system::names::plain_serial;
+use coordinatool_system::block::{entries, text};
 
 /// That of a device in `/sys/block`. `links`: its names in `/dev/disk/by-id`. A WWID is spelt as the observer does.
 pub(super) fn of(directory: &Path, links: &[String]) -> Option<String> {

@@ -3,14 +3,14 @@
 use super::*;
 
 impl Agent {
-    pub(in crate::ha::agent) fn recover(&mut self, records: Vec<IntentRecord>, alive: Vec<OrderId>) {
+    pub(in crate::agent) fn recover(&mut self, records: Vec<IntentRecord>, alive: Vec<OrderId>) {
         self.recovered = true;
         let mut intents: std::collections::BTreeMap<OrderId, Intent> = Default::default();
         let mut over: std::collections::BTreeMap<OrderId, Option<Outcome>> = Default::default();
         for record in records {
             match record {
                 IntentRecord::Sealed { epoch, manager, run, cluster, batch } => {
-                    let seal = crate::ha::agent::machine::Seal { epoch, manager, run, cluster, batch };
+                    let seal = crate::agent::machine::Seal { epoch, manager, run, cluster, batch };
                     // Of two that were stored with one epoch, the second was rejected.
                     if self.seal.as_ref().is_none_or(|present| present.epoch < seal.epoch) {
                         self.seal = Some(seal);

@@ -5,14 +5,15 @@ mod tasks;
 
 use std::time::Duration;
 
-use super::{Agent, Effect, Effects, Event, Identity, IntentRecord};
-use crate::ha::ids::{AgentRun, BootId, Epoch, LinkId, ManagerId, ManagerRun, OrderId};
-use crate::ha::ocf::Outcome;
-use crate::ha::protocol::{
+use coordinatool_base::time::{Mono, Now, Wall};
+use coordinatool_ha_model::ids::{AgentRun, BootId, Epoch, LinkId, ManagerId, ManagerRun, OrderId};
+use coordinatool_ha_model::ocf::Outcome;
+use coordinatool_ha_model::protocol::{
     Action, Finished, FromAgent, Hello, Isolation, Operation, Order, Refusal, Rejected, ResourceSpec, Seal,
     ToAgent, VERSION,
 };
-use crate::time::{Mono, Now, Wall};
+
+use super::{Agent, Effect, Effects, Event, Identity, IntentRecord};
 
 struct Play {
     agent: Agent,

@@ -1,8 +1,9 @@
 //! Queries and changes.
 
+use coordinatool_ha_model::config::Secret;
+use coordinatool_ha_model::jobs::task::{Change, Secrets};
+
 use super::*;
-use crate::ha::config::Secret;
-use crate::ha::jobs::task::{Change, Secrets};
 
 /// Orders a change with a secret, over link 1.
 fn change(play: &mut Play, number: u64) -> OrderId {

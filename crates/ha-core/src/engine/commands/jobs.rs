@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_ha_model::jobs::job::{JobGoal, Place};
+use coordinatool_ha_model::jobs::order::{JobOrder, Steering};
+use coordinatool_ha_model::jobs::plan;
+use coordinatool_ha_model::jobs::status::Control;
+use coordinatool_ha_model::jobs::task::{Change, OfflineWork};
+use coordinatool_ha_model::state::JobRecord;
+
 use super::*;
-use crate::ha::jobs::job::{JobGoal, Place};
-use crate::ha::jobs::order::{JobOrder, Steering};
-use crate::ha::jobs::plan;
-use crate::ha::jobs::status::Control;
-use crate::ha::jobs::task::{Change, OfflineWork};
-use crate::ha::state::JobRecord;
 
 impl Engine {
     pub(super) fn plan_jobs(

@@ -4,7 +4,7 @@ use super::*;
 
 /// What a maintenance covers.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::ha::engine) enum Covered {
+pub(in crate::engine) enum Covered {
     Cluster,
     Host(HostId),
     Group(GroupId),
@@ -112,7 +112,7 @@ impl Engine {
     }
 
     /// A maintenance is over by itself: what it covered is looked at anew.
-    pub(in crate::ha::engine) fn end_maintenance(&mut self, now: Now) {
+    pub(in crate::engine) fn end_maintenance(&mut self, now: Now) {
         let ended: Vec<Covered> = self
             .maintenance_ends
             .iter()
@@ -133,7 +133,7 @@ impl Engine {
 
     /// Sets the alarm for the next end. The wall clock is asked once, when a maintenance begins or the manager starts:
     /// whoever sets it later does not end one early.
-    pub(in crate::ha::engine) fn schedule_maintenance(&mut self, now: Now) {
+    pub(in crate::engine) fn schedule_maintenance(&mut self, now: Now) {
         let maintained = self.maintained();
         let mut ends = std::mem::take(&mut self.maintenance_ends);
         for (covered, until) in maintained {

@@ -9,22 +9,23 @@ mod resources;
 
 use std::time::Duration;
 
+use coordinatool_base::time::Now;
+use coordinatool_ha_model::command::{
+    Accepted, Command, Denied, DeniedKind, Goal, PowerCommand, Progress, Request,
+};
+use coordinatool_ha_model::config::{Config, Group};
+use coordinatool_ha_model::ids::{CommandId, FenceId, GroupId, HostId, ResourceId};
+use coordinatool_ha_model::jobs::job::Job;
+use coordinatool_ha_model::jobs::task::Secrets;
+use coordinatool_ha_model::state::Record;
+use coordinatool_ha_model::state::record::{GroupFlags, HostFlags};
+pub(super) use maintenance::Covered;
+
 use super::event::Effect;
 use super::fences::PowerKind;
-
 use super::hosts::OffProof;
 use super::machine::Engine;
 use super::timers::Timer;
-use crate::ha::command::{Accepted, Command, Denied, DeniedKind, Goal, PowerCommand, Progress, Request};
-use crate::ha::config::{Config, Group};
-use crate::ha::ids::{CommandId, FenceId, GroupId, HostId, ResourceId};
-use crate::ha::jobs::job::Job;
-use crate::ha::jobs::task::Secrets;
-use crate::ha::state::Record;
-use crate::ha::state::record::{GroupFlags, HostFlags};
-use crate::time::Now;
-
-pub(super) use maintenance::Covered;
 
 const OBSERVES: &str = "The specified command can only be used when running in managed mode.";
 
@@ -79,7 +80,7 @@ enum Then {
 }
 
 impl Engine {
-    pub(in crate::ha::engine) fn requested(&mut self, now: Now, request: Request) {
+    pub(in crate::engine) fn requested(&mut self, now: Now, request: Request) {
         let Request { token, command, by, reason, dry_run } = request;
         let answer = match self.plan(now, command) {
             Err(denied) => Err(denied),
@@ -226,7 +227,7 @@ impl Engine {
     }
 
     /// Groups that are on a host, by all that is known; not clones, which never leave it.
-    pub(in crate::ha::engine) fn groups_on(&self, host: &HostId) -> Vec<GroupId> {
+    pub(in crate::engine) fn groups_on(&self, host: &HostId) -> Vec<GroupId> {
         let here = |group: &Group| {
             group.members.iter().any(|member| {
                 self.known(member, host)

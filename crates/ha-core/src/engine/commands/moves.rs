@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use coordinatool_ha_model::status::Phase;
+
 use super::*;
-use crate::ha::status::Phase;
 
 impl Engine {
     pub(super) fn plan_deactivate(&self, now: Now, host: HostId, force: bool) -> Result<Plan, Denied> {
@@ -105,7 +106,7 @@ impl Engine {
         frozen.then(|| format!("{id} is frozen: {}", self.waits_of(id)))
     }
 
-    pub(in crate::ha::engine) fn is_stopped_by_operator(&self, group: &Group) -> bool {
+    pub(in crate::engine) fn is_stopped_by_operator(&self, group: &Group) -> bool {
         self.group_flags(&group.id).stopped || self.is_to_be_down(&group.root) || group.rules.is_stopped()
     }
 

@@ -1,7 +1,7 @@
 //! Commands about the power of hosts: fence, power, confirm-off.
 
 use super::*;
-use crate::ha::engine::fences::PowerRun;
+use crate::engine::fences::PowerRun;
 
 impl Engine {
     pub(super) fn plan_fence(&self, host: &HostId, force: bool) -> Result<Plan, Denied> {
@@ -53,7 +53,7 @@ impl Engine {
     }
 
     /// Whether `fence` works without force.
-    pub(in crate::ha::engine) fn would_fence(&self, host: &HostId) -> bool {
+    pub(in crate::engine) fn would_fence(&self, host: &HostId) -> bool {
         self.plan_fence(host, false).is_ok()
     }
 

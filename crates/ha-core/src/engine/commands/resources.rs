@@ -16,10 +16,7 @@ impl Engine {
         conflict(format!("Could not {verb} '{target}': {group} is not managed, or in maintenance."))
     }
 
-    pub(in crate::ha::engine) fn records_to_start(
-        &self,
-        resource: &ResourceId,
-    ) -> Result<Vec<Record>, Denied> {
+    pub(in crate::engine) fn records_to_start(&self, resource: &ResourceId) -> Result<Vec<Record>, Denied> {
         Ok(self.plan_start(resource.as_str())?.records)
     }
 
@@ -107,7 +104,7 @@ impl Engine {
                 } else if let Some(resource) = self.config.resources.get(name.as_str()) {
                     vec![resource.spec.id.clone()]
                 } else if self.config.hosts.contains_key(name.as_str()) {
-                    let here = |failures: &Vec<crate::ha::status::Failure>| {
+                    let here = |failures: &Vec<coordinatool_ha_model::status::Failure>| {
                         failures.iter().any(|failure| failure.host.as_str() == name)
                     };
                     self.state
@@ -139,7 +136,7 @@ impl Engine {
                 Some(entry) => {
                     entry.wanted_since = Some(now.mono);
                     for known in entry.on.values_mut().filter(|known| known.pending.is_none()) {
-                        known.state = crate::ha::engine::knowledge::KnownState::Unknown;
+                        known.state = crate::engine::knowledge::KnownState::Unknown;
                         known.since = now.wall;
                     }
                     entry.on.keys().cloned().collect()

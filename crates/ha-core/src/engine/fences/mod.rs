@@ -14,20 +14,22 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::ha::config::{FenceAttempts, FenceLevel, Group};
-use crate::ha::engine::event::Effect;
-use crate::ha::engine::hosts::{MustFence, OffProof, Silence};
-use crate::ha::engine::knowledge::SubjectId;
-use crate::ha::engine::machine::{Caller, Engine};
-use crate::ha::engine::timers::Timer;
-use crate::ha::fencing::{DeviceAction, DeviceAnswer, Goal, PowerChange, Step, Verdict};
-use crate::ha::ids::{CallId, CommandId, FenceId, GroupId, HostId};
-use crate::ha::state::Record;
-use crate::ha::status::HostState;
-use crate::time::{Mono, Now};
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::config::{FenceAttempts, FenceLevel, Group};
+use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, Goal, Step, Verdict};
+use coordinatool_ha_model::ids::{CallId, CommandId, FenceId, GroupId, HostId};
+use coordinatool_ha_model::state::Record;
+use coordinatool_ha_model::status::HostState;
 pub(super) use unfencing::Need;
 use unfencing::Unfencing;
 use verification::Verification;
+
+use crate::engine::event::Effect;
+use crate::engine::hosts::{MustFence, OffProof, Silence};
+use crate::engine::knowledge::SubjectId;
+use crate::engine::machine::{Caller, Engine};
+use crate::engine::timers::Timer;
+use crate::power_change::PowerChange;
 
 /// A failed automatic attempt is repeated after these pauses, then an operator is needed.
 const REPEAT: [Duration; 3] = [Duration::from_secs(5), Duration::from_secs(15), Duration::from_secs(45)];
@@ -36,8 +38,8 @@ const AT_ONCE: usize = 10;
 
 /// What is being done to a host's power.
 #[derive(Debug)]
-pub(in crate::ha::engine) struct PowerRun {
-    pub(in crate::ha::engine) kind: PowerKind,
+pub(in crate::engine) struct PowerRun {
+    pub(in crate::engine) kind: PowerKind,
     /// Which of all changes of this run of the manager.
     number: u64,
     course: Course,
@@ -49,7 +51,7 @@ pub(in crate::ha::engine) struct PowerRun {
     repeated: usize,
     /// Why the attempt before this one failed.
     failed: String,
-    pub(in crate::ha::engine) command: Option<CommandId>,
+    pub(in crate::engine) command: Option<CommandId>,
     why: String,
     verification: Verification,
 }
@@ -65,7 +67,7 @@ enum Course {
 
 /// Kinds of changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::ha::engine) enum PowerKind {
+pub(in crate::engine) enum PowerKind {
     /// Off, so that its groups may run elsewhere.
     Fence { automatic: bool },
     /// On again.
@@ -79,27 +81,27 @@ pub(in crate::ha::engine) enum PowerKind {
 }
 
 impl PowerRun {
-    pub(in crate::ha::engine) fn is_fence(&self) -> bool {
+    pub(in crate::engine) fn is_fence(&self) -> bool {
         matches!(self.kind, PowerKind::Fence { .. } | PowerKind::WaitOut)
     }
 
     /// A fencing by itself that failed, and waits for its next attempt.
-    pub(in crate::ha::engine) fn pauses(&self) -> bool {
+    pub(in crate::engine) fn pauses(&self) -> bool {
         self.kind == (PowerKind::Fence { automatic: true }) && self.pause_until.is_some()
     }
 
     /// Whether a host may come to life by it.
-    pub(in crate::ha::engine) fn lets_in(&self) -> bool {
+    pub(in crate::engine) fn lets_in(&self) -> bool {
         matches!(self.kind, PowerKind::On | PowerKind::Unfence)
     }
 
     /// The manager stood still until now.
-    pub(in crate::ha::engine) fn paused(&mut self, now: Mono) {
+    pub(in crate::engine) fn paused(&mut self, now: Mono) {
         self.verification.paused(now);
     }
 
     /// Its recorded intent, if it changes anything.
-    pub(in crate::ha::engine) fn intent(&self) -> Option<FenceId> {
+    pub(in crate::engine) fn intent(&self) -> Option<FenceId> {
         assert!(self.id.is_some() || matches!(self.kind, PowerKind::Look | PowerKind::WaitOut));
         self.id
     }
@@ -107,7 +109,7 @@ impl PowerRun {
 
 impl Engine {
     /// How a host is powered off: the levels of its configuration whose devices are all believed.
-    pub(in crate::ha::engine) fn levels(&self, host: &HostId) -> Vec<FenceLevel> {
+    pub(in crate::engine) fn levels(&self, host: &HostId) -> Vec<FenceLevel> {
         let Some(config) = self.hosts.get(host).and_then(|host| host.config.as_ref()) else {
             return Vec::new();
         };
@@ -119,7 +121,7 @@ impl Engine {
 
     /// Begins to change a host's power, after its intent is recorded. Only a look, or a pause between attempts, may
     /// be overtaken by that.
-    pub(in crate::ha::engine) fn begin_power(
+    pub(in crate::engine) fn begin_power(
         &mut self,
         now: Now,
         host: &HostId,
@@ -195,7 +197,7 @@ impl Engine {
     }
 
     /// A device has answered.
-    pub(in crate::ha::engine) fn power_answered(
+    pub(in crate::engine) fn power_answered(
         &mut self,
         now: Now,
         host: &HostId,
@@ -209,7 +211,7 @@ impl Engine {
     }
 
     /// Goes on with a change of power.
-    pub(in crate::ha::engine) fn drive_power(
+    pub(in crate::engine) fn drive_power(
         &mut self,
         now: Now,
         host: &HostId,
@@ -266,7 +268,7 @@ impl Engine {
         &mut self,
         now: Now,
         host: &HostId,
-        device: Arc<crate::ha::config::FenceDevice>,
+        device: Arc<coordinatool_ha_model::config::FenceDevice>,
         action: DeviceAction,
     ) {
         let Some(run) = self.power.get_mut(host) else { return };
@@ -286,7 +288,7 @@ impl Engine {
         self.effect(Effect::CallDevice { call, host: host.clone(), device, action, timeout });
     }
 
-    pub(in crate::ha::engine) fn new_call(&mut self, caller: Caller) -> CallId {
+    pub(in crate::engine) fn new_call(&mut self, caller: Caller) -> CallId {
         let call = CallId(self.next_call);
         self.next_call += 1;
         self.calls.insert(call, caller);
@@ -399,7 +401,7 @@ impl Engine {
     }
 
     /// Ends what this run does about the power of a host, which has come back, or is off by an operator's word.
-    pub(in crate::ha::engine) fn break_off_power(&mut self, now: Now, host: &HostId, why: &str) {
+    pub(in crate::engine) fn break_off_power(&mut self, now: Now, host: &HostId, why: &str) {
         // What a dead manager has called cannot be ended: it could still hit the host when that is on again.
         if self.power.get(host).is_some_and(|run| run.kind == PowerKind::WaitOut) {
             return;
@@ -424,13 +426,7 @@ impl Engine {
     }
 
     /// A connected host has something that cannot be stopped.
-    pub(in crate::ha::engine) fn must_fence(
-        &mut self,
-        now: Now,
-        host: &HostId,
-        subject: SubjectId,
-        why: &str,
-    ) {
+    pub(in crate::engine) fn must_fence(&mut self, now: Now, host: &HostId, subject: SubjectId, why: &str) {
         let Some(entry) = self.hosts.get_mut(host) else { return };
         if entry.must_fence.is_none() {
             entry.must_fence = Some(MustFence { subject, why: why.to_owned() });
@@ -440,7 +436,7 @@ impl Engine {
     }
 
     /// An operator wants it to be tried again.
-    pub(in crate::ha::engine) fn relieve_at_once(&mut self, now: Now, subject: SubjectId, host: &HostId) {
+    pub(in crate::engine) fn relieve_at_once(&mut self, now: Now, subject: SubjectId, host: &HostId) {
         let Some(entry) = self.hosts.get_mut(host) else { return };
         if let Some(cause) = entry.must_fence.take_if(|cause| cause.subject == subject) {
             let text = format!("not any more: {}", cause.why);
@@ -450,7 +446,7 @@ impl Engine {
     }
 
     /// What a host had to be fenced for is over: it was stopped after all, or its operation came to an end.
-    pub(in crate::ha::engine) fn relieve(&mut self, now: Now, subject: SubjectId, host: &HostId) {
+    pub(in crate::engine) fn relieve(&mut self, now: Now, subject: SubjectId, host: &HostId) {
         let known = self.subjects.get(&subject).and_then(|entry| entry.on.get(host));
         let over =
             known.is_none_or(|known| known.is_quiet() && !known.is_failed() && known.failed_stops == 0);
@@ -465,7 +461,7 @@ impl Engine {
     }
 
     /// A host has come back: a fencing by itself that failed is not repeated.
-    pub(in crate::ha::engine) fn spare(&mut self, now: Now, host: &HostId) {
+    pub(in crate::engine) fn spare(&mut self, now: Now, host: &HostId) {
         let pauses =
             |run: &PowerRun| run.kind == (PowerKind::Fence { automatic: true }) && run.pause_until.is_some();
         if self.is_back(host) && self.power.get(host).is_some_and(pauses) {
@@ -478,7 +474,7 @@ impl Engine {
     }
 
     /// The fence devices of a host are not believed any more, until an operator resets it.
-    pub(in crate::ha::engine) fn distrust(&mut self, now: Now, host: &HostId, why: String) {
+    pub(in crate::engine) fn distrust(&mut self, now: Now, host: &HostId, why: String) {
         let Some(entry) = self.hosts.get_mut(host) else { return };
         if entry.distrust.as_ref() == Some(&why) {
             return;

@@ -22,7 +22,7 @@ impl Engine {
         if entry.distrust.is_some() {
             return false;
         }
-        if entry.link.is_some_and(|(_, stage)| stage != crate::ha::engine::hosts::Stage::Dialling) {
+        if entry.link.is_some_and(|(_, stage)| stage != crate::engine::hosts::Stage::Dialling) {
             let silence = Silence {
                 told: now.mono,
                 tolerate_until: now.mono + heartbeat,
@@ -39,7 +39,7 @@ impl Engine {
     }
 
     /// A host that shall be off has fallen silent: for long enough, or its connection broke.
-    pub(in crate::ha::engine) fn believe_silence(&mut self, now: Now, host: &HostId, broken: bool) {
+    pub(in crate::engine) fn believe_silence(&mut self, now: Now, host: &HostId, broken: bool) {
         let Some(entry) = self.hosts.get_mut(host) else { return };
         let Some(silence) = entry.silence else { return };
         if !broken && now.mono < silence.until {
@@ -58,7 +58,7 @@ impl Engine {
     }
 
     /// A host that shall be off was heard all the same.
-    pub(in crate::ha::engine) fn silence_broken(&mut self, now: Now, host: &HostId) {
+    pub(in crate::engine) fn silence_broken(&mut self, now: Now, host: &HostId) {
         let Some(entry) = self.hosts.get_mut(host) else { return };
         let Some(silence) = entry.silence.take() else { return };
         let text = "a fence device said that it is off, and its agent was heard after that";
@@ -68,7 +68,7 @@ impl Engine {
         }
     }
 
-    pub(in crate::ha::engine) fn host_is_off(&mut self, now: Now, host: &HostId) {
+    pub(in crate::engine) fn host_is_off(&mut self, now: Now, host: &HostId) {
         if let Some(entry) = self.hosts.get_mut(host) {
             entry.must_fence = None;
             entry.lost_at.get_or_insert(now.mono);
@@ -87,7 +87,7 @@ impl Engine {
     }
 
     /// An off-proof is too old, or it is not known whether a host is off: its devices are asked.
-    pub(in crate::ha::engine) fn read_power(&mut self, now: Now, host: &HostId) {
+    pub(in crate::engine) fn read_power(&mut self, now: Now, host: &HostId) {
         let Some(entry) = self.hosts.get(host) else { return };
         if self.power.contains_key(host) {
             return;
@@ -107,7 +107,7 @@ impl Engine {
     }
 
     /// Its devices, or its own kernel, say that a host is on which counted as off.
-    pub(in crate::ha::engine) fn seen_on(&mut self, now: Now, host: &HostId, what: &str) {
+    pub(in crate::engine) fn seen_on(&mut self, now: Now, host: &HostId, what: &str) {
         let Some(entry) = self.hosts.get_mut(host) else { return };
         let Some(off) = &entry.off else { return };
         let text = format!("it counted as off ({}), {what}", off.how);
@@ -130,7 +130,7 @@ impl Engine {
     }
 
     /// What an operator answered for does not hold any more.
-    pub(in crate::ha::engine) fn heard_again(&mut self, host: &HostId) {
+    pub(in crate::engine) fn heard_again(&mut self, host: &HostId) {
         let confirmed = self
             .state
             .fences

@@ -1,17 +1,12 @@
 //! When a host may be fenced without an operator, and why not.
 
 use super::*;
-use crate::ha::engine::hosts::Stage;
-use crate::ha::engine::placement::{NAMED, Obstacle};
+use crate::engine::hosts::Stage;
+use crate::engine::placement::{NAMED, Obstacle};
 
 impl Engine {
     /// A group needs to know that a host is off. Fences it if that is allowed; says what is waited for.
-    pub(in crate::ha::engine) fn consider_fence(
-        &mut self,
-        now: Now,
-        id: &HostId,
-        group: &Arc<Group>,
-    ) -> String {
+    pub(in crate::engine) fn consider_fence(&mut self, now: Now, id: &HostId, group: &Arc<Group>) -> String {
         if let Some(until) = self.watchdog_fired(id)
             && self.hosts.get(id).is_some_and(|host| host.lost_at.is_some() && host.off.is_none())
         {
@@ -97,7 +92,7 @@ impl Engine {
     }
 
     /// The same for a job, which is looked at often enough.
-    pub(in crate::ha::engine) fn ask_whether_off(&mut self, now: Now, id: &HostId) {
+    pub(in crate::engine) fn ask_whether_off(&mut self, now: Now, id: &HostId) {
         if self.may_be_asked(now, id) {
             self.ask_power_if_due(now, id);
         }
@@ -227,7 +222,7 @@ impl Engine {
     }
 
     /// A group that was on a host and may not be touched.
-    pub(in crate::ha::engine) fn unmanaged_group_on(&self, host: &HostId) -> Option<&GroupId> {
+    pub(in crate::engine) fn unmanaged_group_on(&self, host: &HostId) -> Option<&GroupId> {
         let was_there = |id: &&GroupId| {
             self.config.groups.get(*id).is_some_and(|group| {
                 group
@@ -256,7 +251,7 @@ impl Engine {
     }
 
     /// How often a host was fenced automatically within this time.
-    pub(in crate::ha::engine) fn fencings_within(&self, now: Now, host: &HostId, window: Duration) -> usize {
+    pub(in crate::engine) fn fencings_within(&self, now: Now, host: &HostId, window: Duration) -> usize {
         let window = i64::try_from(window.as_nanos()).unwrap_or(i64::MAX);
         let automatic = self.state.fences.get(host).into_iter().flatten().filter(|attempt| attempt.automatic);
         automatic
@@ -265,7 +260,7 @@ impl Engine {
     }
 
     /// Why the last attempt to switch a host off came to nothing, if so.
-    pub(in crate::ha::engine) fn last_fencing_failed(&self, host: &HostId) -> Option<&str> {
+    pub(in crate::engine) fn last_fencing_failed(&self, host: &HostId) -> Option<&str> {
         let attempts = self.state.fences.get(host)?;
         let last =
             attempts.iter().rev().find(|attempt| attempt.action == "off" && attempt.result.is_some())?;
@@ -273,7 +268,7 @@ impl Engine {
     }
 
     /// HALO's "fenced" flag: it was fenced, by whomever, or that was tried, and was not reset since.
-    pub(in crate::ha::engine) fn is_fenced(&self, host: &HostId) -> bool {
+    pub(in crate::engine) fn is_fenced(&self, host: &HostId) -> bool {
         self.state.fences.get(host).is_some_and(|all| {
             all.iter().any(|attempt| {
                 attempt.action == "off" && (attempt.automatic || matches!(attempt.result, Some((true, _))))
@@ -282,7 +277,7 @@ impl Engine {
     }
 
     /// Whether so many hosts are gone that rather this manager is cut off.
-    pub(in crate::ha::engine) fn outside_blast_radius(&self, now: Now) -> Option<String> {
+    pub(in crate::engine) fn outside_blast_radius(&self, now: Now) -> Option<String> {
         let all: Vec<_> = self.hosts.values().filter(|host| host.config.is_some()).collect();
         // Watchdogs fire as well when it is this manager that is cut off.
         let seen_off = |off: &OffProof| off.how != OffProof::BY_WATCHDOG;

@@ -34,7 +34,7 @@ impl Engine {
             let last_on =
                 attempts.iter().rposition(|attempt| attempt.action == "on" && attempt.result.is_some());
             let since = attempts.get(last_on.map_or(0, |last| last + 1)..).unwrap_or_default();
-            let off = |attempt: &&crate::ha::state::record::FenceAttempt| attempt.action == "off";
+            let off = |attempt: &&coordinatool_ha_model::state::record::FenceAttempt| attempt.action == "off";
             let automatic = since.iter().filter(off).any(|attempt| attempt.automatic);
             let fenced = since.iter().rfind(off).is_some_and(|last| matches!(last.result, Some((true, _))));
             if automatic && fenced && self.hosts.contains_key(host) {
@@ -44,7 +44,7 @@ impl Engine {
     }
 
     /// Powers on, once, what was fenced without an operator and is not needed to be off any more.
-    pub(in crate::ha::engine) fn power_on_fenced(&mut self, now: Now) {
+    pub(in crate::engine) fn power_on_fenced(&mut self, now: Now) {
         if self.to_power_on.is_empty() || !self.acts() {
             return;
         }
@@ -73,7 +73,7 @@ impl Engine {
         }
     }
 
-    pub(in crate::ha::engine) fn in_maintenance(&self, host: &HostId) -> bool {
+    pub(in crate::engine) fn in_maintenance(&self, host: &HostId) -> bool {
         self.state.maintenance_until.is_some()
             || self.state.hosts.get(host).is_some_and(|flags| flags.maintenance_until.is_some())
     }
@@ -83,7 +83,7 @@ impl Engine {
         self.groups_of.get(host).into_iter().flatten().any(|id| {
             let Some(group) = self.config.groups.get(id) else { return false };
             let settled = self.groups.get(id).is_none_or(|entry| {
-                use crate::ha::status::Phase;
+                use coordinatool_ha_model::status::Phase;
                 matches!(entry.phase, Phase::Running | Phase::Partial | Phase::Failed | Phase::Frozen)
             });
             let stopped = self.is_stopped_by_operator(group);

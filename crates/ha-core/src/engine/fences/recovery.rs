@@ -5,7 +5,7 @@ use super::*;
 impl Engine {
     /// Attempts of an earlier run without a known end: they are waited out, then looked at. What an operator had confirmed
     /// holds on, and so does distrust.
-    pub(in crate::ha::engine) fn recover_intents(&mut self, now: Now) {
+    pub(in crate::engine) fn recover_intents(&mut self, now: Now) {
         let mut open: std::collections::BTreeMap<HostId, i64> = std::collections::BTreeMap::new();
         for (host, attempts) in &self.state.fences {
             for attempt in attempts {

@@ -1,16 +1,17 @@
 //! Unfencing: some fence agents must let a host in again that joins after a boot (`automatic` on their action `on`). Until
 //! then nothing is started there.
 
+use coordinatool_ha_model::config::FenceDevice;
+use coordinatool_ha_model::ids::BootId;
+
 use super::*;
-use crate::ha::config::FenceDevice;
-use crate::ha::ids::BootId;
 
 /// A failed unfencing is repeated after this time.
 const AGAIN: Duration = Duration::from_secs(30);
 
 /// Whether a fence agent has something to undo at a join. Its meta-data say that, so it is found out once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::ha::engine) enum Need {
+pub(in crate::engine) enum Need {
     /// It is being asked for the first time.
     Asking,
     Yes,
@@ -56,20 +57,20 @@ impl Engine {
     }
 
     /// The devices of a connected host are about to let it in; nothing may be started there before that.
-    pub(in crate::ha::engine) fn is_being_let_in(&self, host: &HostId) -> Option<String> {
+    pub(in crate::engine) fn is_being_let_in(&self, host: &HostId) -> Option<String> {
         let failed = self.hosts.get(host)?.unfencing_failed.is_some();
         (self.awaits_unfencing(host) && !failed)
             .then(|| format!("{host}: its fence devices have not let it in yet"))
     }
 
     /// The devices of a connected host have failed to let it in: why.
-    pub(in crate::ha::engine) fn is_not_let_in(&self, host: &HostId) -> Option<String> {
+    pub(in crate::engine) fn is_not_let_in(&self, host: &HostId) -> Option<String> {
         let (why, _) = self.hosts.get(host)?.unfencing_failed.as_ref()?;
         self.awaits_unfencing(host).then(|| format!("{host}: its fence devices do not let it in: {why}"))
     }
 
     /// A host has joined, or may be tried again: lets it in where that is needed.
-    pub(in crate::ha::engine) fn unfence_if_needed(&mut self, now: Now, host: &HostId) {
+    pub(in crate::engine) fn unfence_if_needed(&mut self, now: Now, host: &HostId) {
         if !self.acts() || self.power.contains_key(host) || !self.awaits_unfencing(host) {
             return;
         }
@@ -155,7 +156,7 @@ impl Engine {
     }
 
     /// Hosts that waited for this one, or for this manager to act, go on.
-    pub(in crate::ha::engine) fn unfence_all(&mut self, now: Now) {
+    pub(in crate::engine) fn unfence_all(&mut self, now: Now) {
         let hosts: Vec<HostId> =
             self.hosts.iter().filter(|(_, entry)| entry.is_up()).map(|(id, _)| id.clone()).collect();
         for host in hosts {

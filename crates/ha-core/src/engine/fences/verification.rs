@@ -67,7 +67,7 @@ impl Engine {
     }
 
     /// A host was heard: it was not hit by what is done to others.
-    pub(in crate::ha::engine) fn heard_after_fencing(&mut self, now: Now, heard: &HostId) {
+    pub(in crate::engine) fn heard_after_fencing(&mut self, now: Now, heard: &HostId) {
         let tolerance = self.config.settings.heartbeat_interval / 4;
         let mut complete = Vec::new();
         for (host, run) in &mut self.power {

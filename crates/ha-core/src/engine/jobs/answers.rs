@@ -4,18 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::file_system::device::Survey;
+use coordinatool_ha_model::file_system::format::{Condition, Format};
+use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::jobs::task::{Printed, Query};
+
 use super::Halt;
-use crate::ha::engine::machine::Engine;
-use crate::ha::engine::queries::Asker;
-use crate::ha::file_system::device::Survey;
-use crate::ha::file_system::format::{Condition, Format};
-use crate::ha::ids::HostId;
-use crate::ha::jobs::task::{Printed, Query};
-use crate::time::{Mono, Now};
+use crate::engine::machine::Engine;
+use crate::engine::queries::Asker;
 
 /// What a host is asked about.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::ha::engine) enum Topic {
+pub(in crate::engine) enum Topic {
     Survey,
     /// The device with this serial.
     Device(String),
@@ -145,7 +146,7 @@ impl Engine {
     }
 
     /// A query of jobs has ended.
-    pub(in crate::ha::engine) fn jobs_answered(
+    pub(in crate::engine) fn jobs_answered(
         &mut self,
         now: Now,
         host: &HostId,

@@ -2,21 +2,22 @@
 
 use std::time::Duration;
 
+use coordinatool_ha_model::file_system::Target;
+use coordinatool_ha_model::file_system::names::is_same_nid;
+use coordinatool_ha_model::file_system::parameters::was_removed_already;
+use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
+use coordinatool_ha_model::jobs::job::{JobGoal, Place};
+use coordinatool_ha_model::jobs::task::Change;
+use coordinatool_ha_model::ocf::Outcome;
+use coordinatool_ha_model::state::record::GroupFlags;
+use coordinatool_ha_model::state::{JobRecord, Record};
+use coordinatool_ha_model::status::Phase;
+
 use super::answers::Fresh;
 use super::{Halt, Look};
-use crate::ha::engine::fences::PowerKind;
-use crate::ha::engine::knowledge::Known;
-use crate::ha::engine::machine::Engine;
-use crate::ha::file_system::Target;
-use crate::ha::file_system::names::is_same_nid;
-use crate::ha::file_system::parameters::was_removed_already;
-use crate::ha::ids::{GroupId, HostId, ResourceId};
-use crate::ha::jobs::job::{JobGoal, Place};
-use crate::ha::jobs::task::Change;
-use crate::ha::ocf::Outcome;
-use crate::ha::state::record::GroupFlags;
-use crate::ha::state::{JobRecord, Record};
-use crate::ha::status::Phase;
+use crate::engine::fences::PowerKind;
+use crate::engine::knowledge::Known;
+use crate::engine::machine::Engine;
 
 /// So long a server may take before it tells its agent that it goes down.
 const POWER_OFF_TIME: Duration = Duration::from_secs(300);

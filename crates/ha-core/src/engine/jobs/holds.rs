@@ -3,17 +3,18 @@
 
 use std::collections::BTreeSet;
 
-use crate::ha::engine::knowledge::Subject;
-use crate::ha::engine::machine::Engine;
-use crate::ha::engine::timers::Timer;
-use crate::ha::file_system::Target;
-use crate::ha::ids::{GroupId, HostId};
-use crate::ha::jobs::{plan, task};
-use crate::ha::state::JobRecord;
-use crate::time::Now;
+use coordinatool_base::time::Now;
+use coordinatool_ha_model::file_system::Target;
+use coordinatool_ha_model::ids::{GroupId, HostId};
+use coordinatool_ha_model::jobs::{plan, task};
+use coordinatool_ha_model::state::JobRecord;
+
+use crate::engine::knowledge::Subject;
+use crate::engine::machine::Engine;
+use crate::engine::timers::Timer;
 
 impl Engine {
-    pub(in crate::ha::engine) fn is_held(&self, group: &GroupId) -> bool {
+    pub(in crate::engine) fn is_held(&self, group: &GroupId) -> bool {
         self.jobs.held.contains(group)
     }
 
@@ -27,7 +28,7 @@ impl Engine {
     }
 
     /// Brings what is known of targets in line with the configuration.
-    pub(in crate::ha::engine) fn take_file_systems(&mut self, now: Now) {
+    pub(in crate::engine) fn take_file_systems(&mut self, now: Now) {
         let names: BTreeSet<&String> = self.targets().map(|target| &target.name).collect();
         let stored = self.state.in_service.keys().chain(&self.state.retired);
         for target in stored.filter(|name| !names.contains(name)).cloned().collect::<BTreeSet<_>>() {
@@ -57,7 +58,7 @@ impl Engine {
     }
 
     /// Whether a change to the device of a resource is unfinished on a host. The host then stays a candidate of the resource.
-    pub(in crate::ha::engine) fn is_being_changed(&self, subject: &Subject, host: &HostId) -> bool {
+    pub(in crate::engine) fn is_being_changed(&self, subject: &Subject, host: &HostId) -> bool {
         let mut changes = self.jobs.unfinished.values();
         subject.storage.is_some()
             && changes.any(|change| change.host == *host && change.storage == subject.storage)

@@ -14,18 +14,19 @@ mod steps;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::command::Progress;
+use coordinatool_ha_model::ids::{CommandId, GroupId, HostId, OrderId, ResourceId, StorageName};
+use coordinatool_ha_model::jobs::job::{Fact, Job, JobGoal};
+use coordinatool_ha_model::jobs::order::ParameterChange;
+use coordinatool_ha_model::jobs::status::{Control, StepEnd};
+use coordinatool_ha_model::jobs::task::Secrets;
+use coordinatool_ha_model::state::{JobRecord, Record};
+
 use self::answers::Answers;
 pub(super) use self::answers::Topic;
 use super::machine::Engine;
 use super::timers::Timer;
-use crate::ha::command::Progress;
-use crate::ha::ids::{CommandId, GroupId, HostId, OrderId, ResourceId, StorageName};
-use crate::ha::jobs::job::{Fact, Job, JobGoal};
-use crate::ha::jobs::order::ParameterChange;
-use crate::ha::jobs::status::{Control, StepEnd};
-use crate::ha::jobs::task::Secrets;
-use crate::ha::state::{JobRecord, Record};
-use crate::time::{Mono, Now};
 
 /// Jobs are looked at so long after something has happened to them, once for all that happens meanwhile; and as much
 /// later for each hundred of them, lest a large command keep the manager from its hosts.

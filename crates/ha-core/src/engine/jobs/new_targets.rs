@@ -6,19 +6,20 @@
 
 use std::time::Duration;
 
+use coordinatool_ha_model::file_system::format::{Condition, Format};
+use coordinatool_ha_model::file_system::names::is_same_nid;
+use coordinatool_ha_model::file_system::{FileSystem, Role, Target, llog};
+use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::jobs::plan;
+use coordinatool_ha_model::jobs::task::Change;
+use coordinatool_ha_model::ocf::Outcome;
+use coordinatool_ha_model::protocol::Action;
+use coordinatool_ha_model::state::JobRecord;
+use coordinatool_ha_model::status::{HostState, Phase};
+
 use super::answers::Fresh;
 use super::{Halt, Look};
-use crate::ha::engine::machine::Engine;
-use crate::ha::file_system::format::{Condition, Format};
-use crate::ha::file_system::names::is_same_nid;
-use crate::ha::file_system::{FileSystem, Role, Target, llog};
-use crate::ha::ids::HostId;
-use crate::ha::jobs::plan;
-use crate::ha::jobs::task::Change;
-use crate::ha::ocf::Outcome;
-use crate::ha::protocol::Action;
-use crate::ha::state::JobRecord;
-use crate::ha::status::{HostState, Phase};
+use crate::engine::machine::Engine;
 
 /// A step may be killed, and a first mount may fail because the MGS fails over at that moment: the job fails with so many.
 const TRIES: usize = 3;

@@ -5,14 +5,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::ids::{HostId, ResourceId};
+use coordinatool_ha_model::protocol::Action;
+
 use super::answers::Fresh;
 use super::{Halt, Look};
-use crate::ha::engine::knowledge::Subject;
-use crate::ha::engine::machine::Engine;
-use crate::ha::engine::proofs::Missing;
-use crate::ha::ids::{HostId, ResourceId};
-use crate::ha::protocol::Action;
-use crate::time::{Mono, Now};
+use crate::engine::knowledge::Subject;
+use crate::engine::machine::Engine;
+use crate::engine::proofs::Missing;
 
 /// Hosts that are connected are asked again after this time which devices they see.
 const SURVEY_AGE: Duration = Duration::from_secs(60);

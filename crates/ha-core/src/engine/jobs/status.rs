@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_ha_model::command::Progress;
+use coordinatool_ha_model::ids::CommandId;
+use coordinatool_ha_model::jobs::job::Job;
+use coordinatool_ha_model::jobs::plan;
+use coordinatool_ha_model::jobs::status::{Control, JobState, JobStatus, JobsStatus};
+use coordinatool_ha_model::status::{Alert, Severity};
+
 use super::present_stage;
-use crate::ha::command::Progress;
-use crate::ha::engine::machine::Engine;
-use crate::ha::ids::CommandId;
-use crate::ha::jobs::job::Job;
-use crate::ha::jobs::plan;
-use crate::ha::jobs::status::{Control, JobState, JobStatus, JobsStatus};
-use crate::ha::status::{Alert, Severity};
+use crate::engine::machine::Engine;
 
 impl Engine {
     /// A command with its jobs and their steps, as long as it is remembered.
@@ -67,7 +68,7 @@ impl Engine {
     }
 
     /// Targets that nothing keeps running, and that no command is about to make.
-    pub(in crate::ha::engine) fn new_target_alerts(&self) -> Vec<Alert> {
+    pub(in crate::engine) fn new_target_alerts(&self) -> Vec<Alert> {
         let at_work: BTreeMap<_, _> = self.objects_at_work().collect();
         let mut alerts = Vec::new();
         for system in self.config.file_systems.values() {

@@ -1,17 +1,19 @@
 //! Steps: the orders of jobs, and what comes of them.
 
+use coordinatool_base::time::Now;
+use coordinatool_ha_model::command::Progress;
+use coordinatool_ha_model::ids::{CommandId, HostId, LinkId, OrderId, StorageName};
+use coordinatool_ha_model::jobs::job::Job;
+use coordinatool_ha_model::jobs::status::{Step, StepEnd};
+use coordinatool_ha_model::jobs::task;
+use coordinatool_ha_model::jobs::task::{Change, Secrets};
+use coordinatool_ha_model::ocf::Outcome;
+use coordinatool_ha_model::protocol::{Finished, Refusal, ToAgent, Unfinished};
+use coordinatool_ha_model::state::JobRecord;
+
 use super::{Halt, Look, UnfinishedChange};
-use crate::ha::command::Progress;
-use crate::ha::engine::event::Effect;
-use crate::ha::engine::machine::Engine;
-use crate::ha::ids::{CommandId, HostId, LinkId, OrderId, StorageName};
-use crate::ha::jobs::job::Job;
-use crate::ha::jobs::status::{Step, StepEnd};
-use crate::ha::jobs::task::{self, Change, Secrets};
-use crate::ha::ocf::Outcome;
-use crate::ha::protocol::{Finished, Refusal, ToAgent, Unfinished};
-use crate::ha::state::JobRecord;
-use crate::time::Now;
+use crate::engine::event::Effect;
+use crate::engine::machine::Engine;
 
 /// So many steps run on one host at a time: it has targets to serve as well.
 const AT_ONCE: usize = 8;
@@ -74,13 +76,7 @@ impl Engine {
     }
 
     /// An agent reports the end of a change.
-    pub(in crate::ha::engine) fn step_finished(
-        &mut self,
-        now: Now,
-        host: &HostId,
-        link: LinkId,
-        end: Finished,
-    ) {
+    pub(in crate::engine) fn step_finished(&mut self, now: Now, host: &HostId, link: LinkId, end: Finished) {
         self.end_step(now, end.order, end.outcome, end.reason);
         self.effect(Effect::Send { link, message: ToAgent::Forget { orders: vec![end.order] } });
         if end.unfinished {
@@ -93,14 +89,14 @@ impl Engine {
     }
 
     /// No process of an operation is left.
-    pub(in crate::ha::engine) fn step_emptied(&mut self, now: Now, order: OrderId) {
+    pub(in crate::engine) fn step_emptied(&mut self, now: Now, order: OrderId) {
         if self.jobs.unfinished.remove(&order).is_some() {
             self.hold_groups(now);
         }
         self.touch_jobs(now);
     }
 
-    pub(in crate::ha::engine) fn step_refused(&mut self, now: Now, order: OrderId, why: &Refusal) {
+    pub(in crate::engine) fn step_refused(&mut self, now: Now, order: OrderId, why: &Refusal) {
         if !self.jobs.unfinished.contains_key(&order) {
             return;
         }
@@ -114,7 +110,7 @@ impl Engine {
     }
 
     /// An agent that is sealed tells of a change that is not over.
-    pub(in crate::ha::engine) fn note_unfinished_step(&mut self, now: Now, host: &HostId, left: &Unfinished) {
+    pub(in crate::engine) fn note_unfinished_step(&mut self, now: Now, host: &HostId, left: &Unfinished) {
         let change =
             left.resource.parameters.get(task::TASK).and_then(|text| serde_json::from_str(text).ok());
         let storage = change.as_ref().and_then(storage_of);
@@ -124,7 +120,7 @@ impl Engine {
     }
 
     /// What goes on on a host is not known any more. Until it is sealed again or off, it lacks a proof for everything.
-    pub(in crate::ha::engine) fn forget_steps_on(&mut self, now: Now, host: &HostId) {
+    pub(in crate::engine) fn forget_steps_on(&mut self, now: Now, host: &HostId) {
         self.jobs.answers.outdate(host);
         let before = self.jobs.unfinished.len();
         self.jobs.unfinished.retain(|_, change| change.host != *host);

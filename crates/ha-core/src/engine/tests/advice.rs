@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use coordinatool_ha_model::command::{Command, PowerCommand};
+use coordinatool_ha_model::fencing::DeviceAnswer;
+use coordinatool_ha_model::status::Severity;
+
 use super::play::{Play, pair};
-use crate::ha::command::{Command, PowerCommand};
-use crate::ha::fencing::DeviceAnswer;
-use crate::ha::status::Severity;
 
 /// A command as it is typed, if it is one for the manager.
 fn typed(text: &str) -> Option<Command> {

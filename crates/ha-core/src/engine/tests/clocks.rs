@@ -1,7 +1,9 @@
 //! A successor whose wall clock is another, and clocks that are set.
 
+use coordinatool_ha_model::fencing::DeviceAction;
+
 use super::*;
-use crate::ha::fencing::{DeviceAction, PowerChange};
+use crate::power_change::PowerChange;
 
 /// How long after a restart something takes, which must be the same whatever the clock says.
 fn takes(begin: fn(&mut Play), is_over: fn(&Play) -> bool) -> Duration {

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use coordinatool_ha_model::command::{Command, Progress};
+use coordinatool_ha_model::config::load;
+use coordinatool_ha_model::protocol::FromAgent;
+use coordinatool_ha_model::status::Phase;
+
 use super::play::Play;
-use crate::ha::command::{Command, Progress};
-use crate::ha::config::load;
-use crate::ha::protocol::FromAgent;
-use crate::ha::status::Phase;
 
 const FILE: &str = "
 hosts:

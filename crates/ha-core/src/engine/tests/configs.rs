@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::ha::config::{Config, FenceDevice, FenceLevel, Group, Host, Resource};
-use crate::ha::ids::{GroupId, HostId, ResourceId};
+use coordinatool_ha_model::config::{Config, FenceDevice, FenceLevel, Group, Host, Resource};
+use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
 
 /// Two hosts h0 and h1, and a group of a pool and a target for each: pool0 + ost0 at home on h0, pool1 + ost1 on h1.
 pub(super) fn pair() -> Config {
@@ -47,7 +47,7 @@ pub(super) fn add_group(config: &mut Config, number: usize, home: &str, failover
     for (id, parent, children) in
         [(&root, None, vec![child.clone()]), (&child, Some(root.clone()), Vec::new())]
     {
-        let spec = crate::ha::protocol::ResourceSpec {
+        let spec = coordinatool_ha_model::protocol::ResourceSpec {
             id: id.clone(),
             kind: "test/Service".to_owned(),
             parameters: BTreeMap::from([("name".to_owned(), id.to_string())]),
@@ -104,5 +104,5 @@ pub(super) fn with_processes(hosts: usize, groups: &[&str]) -> Config {
     let groups: Vec<String> = groups.iter().map(|keys| format!("{{{keys}}}")).collect();
     let text =
         format!("hosts: [{}]\nresources: []\nresource_groups: [{}]", hosts.join(","), groups.join(","));
-    crate::ha::config::load(&text, "test").unwrap().config
+    coordinatool_ha_model::config::load(&text, "test").unwrap().config
 }

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_ha_model::command::Command;
+use coordinatool_ha_model::config::{FenceDevice, FenceLevel, Host};
+use coordinatool_ha_model::fencing::DeviceAnswer;
+
 use super::play::{Play, pair};
-use crate::ha::command::Command;
-use crate::ha::config::{FenceDevice, FenceLevel, Host};
-use crate::ha::fencing::DeviceAnswer;
 
 #[test]
 fn what_an_old_device_says_proves_nothing_of_the_new_one() {

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use coordinatool_ha_model::command::Command;
+use coordinatool_ha_model::config::{Config, FailurePolicy, Resource};
+use coordinatool_ha_model::status::{HostState, Phase};
+
 use super::play::{Play, pair};
-use crate::ha::command::Command;
-use crate::ha::config::{Config, FailurePolicy, Resource};
-use crate::ha::engine::LostState;
-use crate::ha::status::{HostState, Phase};
+use crate::engine::LostState;
 
 fn with_policy(failures: FailurePolicy) -> Config {
     let mut config = pair();
@@ -424,7 +425,7 @@ resources:
 - {name: slow, kind: test/D}
 resource_groups: [{root: pool, home_host: h0}]
 ";
-    let mut play = Play::new(crate::ha::config::load(file, "f").unwrap().config);
+    let mut play = Play::new(coordinatool_ha_model::config::load(file, "f").unwrap().config);
     play.until("it runs", |play| play.is_on("pool", "h0"));
     play.log.clear();
     play.host("h0").hung.insert(("stop", "slow".into()));

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use coordinatool_ha_model::command::{Command, PowerCommand};
+use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
+use coordinatool_ha_model::protocol::Action;
+use coordinatool_ha_model::status::{HostState, Phase};
+
 use super::play::{Play, pair};
-use crate::ha::command::{Command, PowerCommand};
-use crate::ha::engine::LostState;
-use crate::ha::fencing::{DeviceAction, DeviceAnswer};
-use crate::ha::protocol::Action;
-use crate::ha::status::{HostState, Phase};
+use crate::engine::LostState;
 
 fn offs(play: &Play) -> usize {
     play.calls.iter().filter(|call| call.starts_with("off")).count()

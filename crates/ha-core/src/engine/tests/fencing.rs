@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use coordinatool_ha_model::command::{Command, PowerCommand, Progress};
+use coordinatool_ha_model::config::{Config, FenceAttempts};
+use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
+use coordinatool_ha_model::status::{HostState, Phase};
+
 use super::configs::four;
 use super::play::{Play, pair};
-use crate::ha::command::{Command, PowerCommand, Progress};
-use crate::ha::config::{Config, FenceAttempts};
-use crate::ha::engine::LostState;
-use crate::ha::fencing::{DeviceAction, DeviceAnswer};
-use crate::ha::status::{HostState, Phase};
+use crate::engine::LostState;
 
 fn count(play: &Play, call: &str) -> usize {
     play.calls.iter().filter(|made| *made == call).count()
@@ -131,7 +132,7 @@ fn an_operator_need_not_wait_for_the_next_attempt() {
     assert!(play.ask(Command::Fence { host: "h1".into(), force: false }).is_err(), "it was tried once");
     play.ask(Command::Fence { host: "h1".into(), force: true }).unwrap();
     play.runs_on("h0", "h0");
-    let open = |attempt: &crate::ha::state::record::FenceAttempt| attempt.result.is_none();
+    let open = |attempt: &coordinatool_ha_model::state::record::FenceAttempt| attempt.result.is_none();
     assert!(!play.engine.state().fences["h1"].iter().any(open));
 }
 

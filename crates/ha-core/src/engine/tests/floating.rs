@@ -1,8 +1,9 @@
 //! `hosts: any`, `apart_from`, `together_with`, `test`, and `leave`.
 
+use coordinatool_ha_model::config::Config;
+
 use super::configs::with_processes;
 use super::*;
-use crate::ha::config::Config;
 
 /// Groups a, b, ... that may run on any host, with these further keys.
 fn config(hosts: usize, keys: &[&str]) -> Config {
@@ -98,7 +99,10 @@ fn a_host_that_leaves_stops_also_what_has_nowhere_to_go() {
     assert_eq!(places(&mut play), "h0 h1 h0");
     play.ask(Command::Leave { host: "h0".into() }).unwrap();
     assert_eq!(places(&mut play), "- h1 h1");
-    assert!(matches!(play.status().commands[0].progress, crate::ha::command::Progress::Done { .. }));
+    assert!(matches!(
+        play.status().commands[0].progress,
+        coordinatool_ha_model::command::Progress::Done { .. }
+    ));
     play.ask(Command::Activate { host: "h0".into() }).unwrap();
     assert_eq!(places(&mut play), "h0 h1 h1");
 }

@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
+use coordinatool_ha_model::command::Command;
+use coordinatool_ha_model::config::Resource;
+use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
+use coordinatool_ha_model::ids::{Epoch, ManagerId, ManagerRun};
+use coordinatool_ha_model::ocf::Outcome;
+use coordinatool_ha_model::protocol::{Action, Finished, FromAgent};
+use coordinatool_ha_model::state::State;
+use coordinatool_ha_model::status::{HostState, Phase};
+
 use super::play::{Play, finished, pair};
-use crate::ha::command::Command;
-use crate::ha::config::Resource;
-use crate::ha::engine::LostState;
-use crate::ha::fencing::{DeviceAction, DeviceAnswer};
-use crate::ha::ids::{Epoch, ManagerId, ManagerRun};
-use crate::ha::ocf::Outcome;
-use crate::ha::protocol::{Action, Finished, FromAgent};
-use crate::ha::state::State;
-use crate::ha::status::{HostState, Phase};
+use crate::engine::LostState;
 
 fn starts(play: &Play, of: &str) -> Vec<String> {
     play.log.iter().filter(|line| line.starts_with(&format!("start {of} "))).cloned().collect()

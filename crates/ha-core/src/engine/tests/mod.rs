@@ -24,11 +24,11 @@ mod unfencing;
 
 use std::time::Duration;
 
+use coordinatool_ha_model::command::{Command, DeniedKind};
+use coordinatool_ha_model::status::{HostState, Phase};
 use play::{Play, pair};
 
-use crate::ha::command::{Command, DeniedKind};
-use crate::ha::engine::LostState;
-use crate::ha::status::{HostState, Phase};
+use crate::engine::LostState;
 
 #[test]
 fn groups_start_at_home_parents_first() {

@@ -1,10 +1,11 @@
 //! The 111 decisions of OpenMosix::HA's own code (`tests/data/openmosix-vectors.txt`). The engine is brought to where the node
 //! h0 stood, and given the level of `hactl`; what it then has h0 do is compared with what the original told its init.
 
+use coordinatool_ha_model::config::Config;
+use coordinatool_ha_model::protocol::Action;
+
 use super::configs::with_processes;
 use super::*;
-use crate::ha::config::Config;
-use crate::ha::protocol::Action;
 
 const TEST: &str = "g (test)";
 
@@ -80,7 +81,7 @@ fn decide(hactl: &str, local: &str, remote: bool) -> (Vec<String>, bool) {
 
 #[test]
 fn decisions_are_those_of_the_original() {
-    let vectors = include_str!("../../../../tests/data/openmosix-vectors.txt");
+    let vectors = include_str!("../../../../../tests/data/openmosix-vectors.txt");
     let (mut same, mut conflicts, mut wrong) = (0, 0, Vec::new());
     for line in vectors.lines().filter(|line| line.starts_with("hactl=")) {
         let field = |name| line.split_whitespace().find_map(|word| word.strip_prefix(name)).unwrap();

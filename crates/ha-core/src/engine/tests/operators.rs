@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use coordinatool_ha_model::command::{Command, DeniedKind, Progress};
+use coordinatool_ha_model::status::Phase;
+
 use super::play::{Play, add_group, add_host, pair};
-use crate::ha::command::{Command, DeniedKind, Progress};
-use crate::ha::engine::LostState;
-use crate::ha::status::Phase;
+use crate::engine::LostState;
 
 fn stop(target: &str) -> Command {
     Command::Stop { target: target.to_owned() }

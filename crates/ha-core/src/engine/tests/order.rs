@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_ha_model::config::Config;
+use coordinatool_ha_model::status::Phase;
+
 use super::play::{Play, pair};
-use crate::ha::config::Config;
-use crate::ha::status::Phase;
 
 /// The second group is started after the first one's target.
 fn ordered() -> Config {

@@ -3,17 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use coordinatool_base::time::{Mono, Now, Wall};
+use coordinatool_ha_model::command::{Accepted, Command, Denied, Request};
+use coordinatool_ha_model::config::Config;
+use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
+use coordinatool_ha_model::ids::{CallId, HostId, LinkId, ManagerId, ManagerRun, ReplyToken, ResourceId};
+use coordinatool_ha_model::protocol::{Action, FromAgent};
+use coordinatool_ha_model::state::State;
+use coordinatool_ha_model::status::{GroupStatus, HostStatus, Phase, Status};
+
 pub(super) use super::configs::{add_group, add_host, pair};
 pub(super) use super::played::{Played, finished};
-use crate::ha::command::{Accepted, Command, Denied, Request};
-use crate::ha::config::Config;
-use crate::ha::engine::{ConnectError, Effect, Effects, Engine, Event, LostState, Start};
-use crate::ha::fencing::{DeviceAction, DeviceAnswer};
-use crate::ha::ids::{CallId, HostId, LinkId, ManagerId, ManagerRun, ReplyToken, ResourceId};
-use crate::ha::protocol::{Action, FromAgent};
-use crate::ha::state::State;
-use crate::ha::status::{GroupStatus, HostStatus, Phase, Status};
-use crate::time::{Mono, Now, Wall};
+use crate::engine::{ConnectError, Effect, Effects, Engine, Event, LostState, Start};
 
 /// A cluster around an engine.
 #[derive(Debug)]

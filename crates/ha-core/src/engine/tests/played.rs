@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::ha::ids::{AgentRun, Epoch, HostId, LinkId, ManagerId, ManagerRun, OrderId, ResourceId};
-use crate::ha::ocf::Outcome;
-use crate::ha::protocol::{
+use coordinatool_ha_model::ids::{
+    AgentRun, Epoch, HostId, LinkId, ManagerId, ManagerRun, OrderId, ResourceId,
+};
+use coordinatool_ha_model::ocf::Outcome;
+use coordinatool_ha_model::protocol::{
     Action, Finished, FromAgent, Isolation, Order, Refusal, Rejected, ToAgent, Unfinished, Welcome,
 };
 

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use coordinatool_ha_model::command::Command;
+use coordinatool_ha_model::config::Config;
+use coordinatool_ha_model::status::{HostState, Phase, SeenState};
+
 use super::configs::four;
 use super::play::{Play, add_group, add_host, pair};
-use crate::ha::command::Command;
-use crate::ha::config::Config;
-use crate::ha::status::{HostState, Phase, SeenState};
 
 fn all_run(play: &Play) -> bool {
     (0..4).all(|number| play.is_on(&format!("pool{number}"), &format!("h{number}")))
@@ -184,7 +185,10 @@ fn an_unmanaged_group_protects_its_host_from_fencing() {
 fn a_host_without_a_device_needs_an_operator() {
     let mut config = pair();
     let h1 = config.hosts["h1"].clone();
-    config.hosts.insert("h1".into(), crate::ha::config::Host { fencing: Vec::new(), ..(*h1).clone() }.into());
+    config.hosts.insert(
+        "h1".into(),
+        coordinatool_ha_model::config::Host { fencing: Vec::new(), ..(*h1).clone() }.into(),
+    );
     let mut play = Play::at_home(config);
     play.crash("h1");
     play.run(Duration::from_secs(120));
@@ -192,7 +196,7 @@ fn a_host_without_a_device_needs_an_operator() {
     play.ask(Command::ConfirmOff { host: "h1".into() }).unwrap();
     play.runs_on("h0", "h0");
     // What was confirmed holds over a restart, and ends when it is heard.
-    play.restart(play.engine.state().clone(), crate::ha::engine::LostState::No);
+    play.restart(play.engine.state().clone(), crate::engine::LostState::No);
     play.runs_on("h0", "h0");
     play.boot("h1");
     play.until("h1 is back", |play| play.host_status("h1").state == HostState::Connected);
@@ -204,7 +208,8 @@ fn a_watchdog_is_believed_after_its_time() {
     let mut config = pair();
     let h1 = config.hosts["h1"].clone();
     let lease = Some(Duration::from_secs(10));
-    let host = crate::ha::config::Host { fencing: Vec::new(), self_protection: lease, ..(*h1).clone() };
+    let host =
+        coordinatool_ha_model::config::Host { fencing: Vec::new(), self_protection: lease, ..(*h1).clone() };
     config.hosts.insert("h1".into(), host.into());
     for watchdog_ms in [None, Some(15_000)] {
         let mut play = Play::at_home(config.clone());
@@ -227,7 +232,11 @@ fn a_lease_that_the_agent_was_never_told_of_proves_nothing() {
     let with = |lease| {
         let mut config = pair();
         let h1 = config.hosts["h1"].clone();
-        let host = crate::ha::config::Host { fencing: Vec::new(), self_protection: lease, ..(*h1).clone() };
+        let host = coordinatool_ha_model::config::Host {
+            fencing: Vec::new(),
+            self_protection: lease,
+            ..(*h1).clone()
+        };
         config.hosts.insert("h1".into(), host.into());
         config
     };

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use coordinatool_ha_model::command::{Command, Progress};
+use coordinatool_ha_model::config::{Config, Group, Resource};
+use coordinatool_ha_model::status::Phase;
+
 use super::play::{Play, add_group, add_host, pair};
-use crate::ha::command::{Command, Progress};
-use crate::ha::config::{Config, Group, Resource};
-use crate::ha::engine::LostState;
-use crate::ha::status::Phase;
+use crate::engine::LostState;
 
 fn reload(play: &mut Play, config: Config) {
     play.ask(Command::Reload { config: Box::new(config) }).unwrap();
@@ -77,7 +78,7 @@ fn what_an_earlier_version_stored_is_known_by_its_device() {
     let config = with_dataset(pair(), "ost1", "/a");
     let mut state = Play::new(config.clone()).engine.state().clone();
     let identity = config.resources["ost1"].identity.clone();
-    let old = crate::ha::ids::Identity::from("llnl/lustre dataset=tank/ost1 mountpoint=/a");
+    let old = coordinatool_ha_model::ids::Identity::from("llnl/lustre dataset=tank/ost1 mountpoint=/a");
     let hosts = state.candidates.remove(&identity).unwrap();
     state.candidates.insert(old.clone(), hosts.clone());
     let play = Play::with(config, true, state, LostState::No);
@@ -175,7 +176,7 @@ fn a_removed_host_that_is_silent_needs_a_confirmation() {
     let waits = play.group("pool1").waits_for.join("; ");
     assert!(waits.contains("confirm-off h1"), "{waits}");
     // It cannot be forgotten by a restart either.
-    play.restart(play.engine.state().clone(), crate::ha::engine::LostState::No);
+    play.restart(play.engine.state().clone(), crate::engine::LostState::No);
     play.run(Duration::from_secs(60));
     assert_eq!(play.log.len(), 4);
     play.ask(Command::ConfirmOff { host: "h1".into() }).unwrap();

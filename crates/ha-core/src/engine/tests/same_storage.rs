@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use coordinatool_ha_model::command::Command;
+use coordinatool_ha_model::config::{Config, load};
+
 use super::play::Play;
-use crate::ha::command::Command;
-use crate::ha::config::{Config, load};
-use crate::ha::engine::LostState;
+use crate::engine::LostState;
 
 const TANK: &str = "kind: heartbeat/ZFS, parameters: {pool: tank}";
 const MINUTE: Duration = Duration::from_secs(60);
@@ -158,7 +159,7 @@ fn the_preview_announces_a_freeze() {
     let preview = reload(&mut play, &[("c", TANK, "h4 h5")]);
     assert_eq!(preview, "c will be frozen: its resources are active on more than one host (h0, h2)");
     play.run(MINUTE);
-    assert_eq!(play.group("c").phase, crate::ha::status::Phase::Frozen);
+    assert_eq!(play.group("c").phase, coordinatool_ha_model::status::Phase::Frozen);
     assert!(play.log.is_empty(), "{:?}", play.log);
 }
 

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use coordinatool_ha_model::command::Command;
+use coordinatool_ha_model::protocol::FromAgent;
+use coordinatool_ha_model::status::{HostState, Phase};
+
 use super::play::{Play, pair};
-use crate::ha::command::Command;
-use crate::ha::protocol::FromAgent;
-use crate::ha::status::{HostState, Phase};
 
 /// Types `reboot` on a host: its agent ends when it may, then the kernel.
 fn shut_down(play: &mut Play, host: &str) {

@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
+use coordinatool_ha_model::command::Command;
+use coordinatool_ha_model::config::{Config, File, load_with};
+use coordinatool_ha_model::file_system::device::DeviceName;
+use coordinatool_ha_model::ids::{Epoch, ManagerRun, OrderId};
+use coordinatool_ha_model::jobs::task::{Change, OfflineWork, Secrets};
+use coordinatool_ha_model::protocol::{Action, Unfinished};
+use coordinatool_ha_model::state::State;
+use coordinatool_ha_model::status::Severity;
+
 use super::play::Play;
-use crate::ha::command::Command;
-use crate::ha::config::{Config, File, load_with};
-use crate::ha::engine::LostState;
-use crate::ha::file_system::device::DeviceName;
-use crate::ha::ids::{Epoch, ManagerRun, OrderId};
-use crate::ha::jobs::task::{Change, OfflineWork, Secrets};
-use crate::ha::protocol::{Action, Unfinished};
-use crate::ha::state::State;
-use crate::ha::status::Severity;
+use crate::engine::LostState;
 
 const MDT: &str = "fs-MDT0000";
 const MINUTE: Duration = Duration::from_secs(60);

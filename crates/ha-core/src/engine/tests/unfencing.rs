@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_ha_model::command::Command;
+use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
+use coordinatool_ha_model::status::HostState;
+
 use super::play::{Play, pair};
-use crate::ha::command::Command;
-use crate::ha::engine::LostState;
-use crate::ha::fencing::{DeviceAction, DeviceAnswer};
-use crate::ha::status::HostState;
+use crate::engine::LostState;
 
 fn unfences(play: &Play, host: &str) -> usize {
     play.calls.iter().filter(|call| **call == format!("unfence {host}")).count()

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_ha_model::config::{FenceDevice, FenceLevel};
+
 use super::*;
-use crate::ha::config::{FenceDevice, FenceLevel};
 
 const SECOND: Duration = Duration::from_secs(1);
 

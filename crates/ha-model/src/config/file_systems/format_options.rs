@@ -18,7 +18,7 @@ const WITH_VALUE: [&str; 9] = [
     "--param",
     "--stripe-count-hint",
 ];
-/// What [`crate::ha::file_system::format::Format`] says, and what would undo that.
+/// What [`crate::file_system::format::Format`] says, and what would undo that.
 const OURS: [&str; 11] = [
     "--failnode",
     "--failover",

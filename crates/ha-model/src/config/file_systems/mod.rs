@@ -17,9 +17,9 @@ use super::read::{At, Field, Reader};
 use super::resource::Raw;
 use super::yaml::Node;
 use super::{Config, keys};
-use crate::ha::file_system::names::{canonical_nid, check_fsname, is_nid};
-use crate::ha::file_system::{FileSystem, Role, Target};
-use crate::ha::ids::{HostId, ResourceId};
+use crate::file_system::names::{canonical_nid, check_fsname, is_nid};
+use crate::file_system::{FileSystem, Role, Target};
+use crate::ids::{HostId, ResourceId};
 
 /// A file system as it is written.
 struct RawSystem {

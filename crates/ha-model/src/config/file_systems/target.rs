@@ -8,11 +8,11 @@ use super::super::read::{At, Field, Reader};
 use super::super::resource::{self, Raw};
 use super::super::{Config, keys};
 use super::{format_options, mount_options};
-use crate::ha::file_system::names::{parse_target, plain_serial, short_name};
-use crate::ha::file_system::{Role, Target};
-use crate::ha::ids::HostId;
-use crate::ha::protocol::ResourceSpec;
-use crate::ha::storage;
+use crate::file_system::names::{parse_target, plain_serial, short_name};
+use crate::file_system::{Role, Target};
+use crate::ids::HostId;
+use crate::protocol::ResourceSpec;
+use crate::storage;
 
 /// Keys that say what the resource and the group of a target are.
 const DERIVING: [&str; 8] =

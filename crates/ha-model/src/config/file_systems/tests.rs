@@ -1,4 +1,4 @@
-use crate::ha::config::{Config, File, Loaded, Problem, difference, load, load_with};
+use crate::config::{Config, File, Loaded, Problem, difference, load, load_with};
 
 const MAIN: &str = "\
 hosts: [{hostname: a, self_protection: 60}, {hostname: b, self_protection: 60}, {hostname: x-c}, {hostname: d}]
@@ -257,7 +257,7 @@ fn a_successor_needs_no_files() {
 fn servers_may_be_empty_and_the_sample_fits_them() {
     let hosts = "hosts: [{hostname: mds1}, {hostname: mds2}]";
     assert!(load(hosts, "f").unwrap().warnings[0].message.contains("no groups"));
-    let text = include_str!("../../../../conf/ha.d/scratch.yaml.sample").to_owned();
+    let text = include_str!("../../../../../conf/ha.d/scratch.yaml.sample").to_owned();
     let loaded = load_with(hosts, "f", &[File { name: "scratch.yaml".to_owned(), text }]).unwrap();
     assert_eq!(loaded.config.groups.len(), 3);
 }

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::ha::file_system::device::{Device, Signature};
-use crate::ha::file_system::site::Site;
-use crate::ha::ids::HostId;
-use crate::ha::storage;
+use crate::file_system::device::{Device, Signature};
+use crate::file_system::site::Site;
+use crate::ids::HostId;
+use crate::storage;
 
 /// `ldiskfs_make_lustre` in `lustre/utils/libmount_utils_ldiskfs.c` refuses less. In bytes.
 const SMALLEST: u64 = 32_384 << 10;

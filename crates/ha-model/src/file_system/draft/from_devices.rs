@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::free::{self, Free};
 use super::text::Text;
 use super::{Draft, Registered};
-use crate::ha::file_system::names::{MAX_INDEX, parse_target, short_name};
-use crate::ha::file_system::site::Site;
-use crate::ha::file_system::{FileSystem, Role};
-use crate::ha::ids::HostId;
+use crate::file_system::names::{MAX_INDEX, parse_target, short_name};
+use crate::file_system::site::Site;
+use crate::file_system::{FileSystem, Role};
+use crate::ids::HostId;
 
 /// Drafts targets on the `wanted` hosts, or on all if there are none. The surveys must have signatures.
 ///

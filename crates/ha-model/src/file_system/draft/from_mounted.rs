@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::text::Text;
 use super::{Draft, Registered};
-use crate::ha::file_system::Role;
-use crate::ha::file_system::names::short_name;
-use crate::ha::file_system::service_nodes::ServiceNodes;
-use crate::ha::file_system::site::{Mount, Site};
-use crate::ha::ids::HostId;
+use crate::file_system::Role;
+use crate::file_system::names::short_name;
+use crate::file_system::service_nodes::ServiceNodes;
+use crate::file_system::site::{Mount, Site};
+use crate::ids::HostId;
 
 /// Drafts a file system that the configuration does not have.
 ///

@@ -10,12 +10,11 @@ mod text;
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
-
 pub use append::append;
 pub use free::why_not;
 pub use from_devices::from_devices;
 pub use from_mounted::from_mounted;
+use serde::{Deserialize, Serialize};
 pub use text::scalar;
 
 /// What [`super::llog::targets`] makes of a file system's client log.

@@ -1,8 +1,8 @@
 use super::*;
-use crate::ha::config::{Config, File, load_with};
-use crate::ha::file_system::device::{Device, HostSurvey, MountedTarget, Signature, Survey};
-use crate::ha::file_system::site::Site;
-use crate::ha::ids::HostId;
+use crate::config::{Config, File, load_with};
+use crate::file_system::device::{Device, HostSurvey, MountedTarget, Signature, Survey};
+use crate::file_system::site::Site;
+use crate::ids::HostId;
 
 const MAIN: &str = "\
 hosts: [{hostname: a}, {hostname: b}, {hostname: c}]

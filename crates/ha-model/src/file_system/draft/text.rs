@@ -1,6 +1,6 @@
 //! A draft as YAML.
 
-use crate::ha::ids::HostId;
+use crate::ids::HostId;
 
 /// A text as YAML: plain where that cannot be misread, else with quotes.
 pub fn scalar(text: &str) -> String {

@@ -1,6 +1,8 @@
 //! The parameters that people use. Ranges are those of Lustre 2.17, read in the function `NAME_store` of the file that is named above
 //! each group, below `lustre/`. Where a comment names no other place, defaults are set beside it or where the device is set up.
 
+use Unset::{Alike, Fixed, Varies};
+
 use super::conf_param;
 use super::name::{overlap, widen};
 use super::status::Description;
@@ -9,7 +11,6 @@ use super::value::Kind::{
     self, Bytes, Even, HsmControl, Ids, Mebibytes, Number, Pages, Percent, Quota, Switch, Text, ZeroOr,
 };
 use super::value::LONGEST;
-use Unset::{Alike, Fixed, Varies};
 
 /// What a parameter is while nobody sets it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use super::logs::{Logged, Logs};
 use super::status::{LiveValue, Method, Permanent, Side};
 use super::value::{self, Kind};
-use super::{Parameters, catalog, conf_param, holding, name};
-use crate::ha::command::{Denied, DeniedKind};
-use crate::ha::file_system::llog;
-use crate::ha::ids::HostId;
-use crate::ha::jobs::order::{ParameterOrder, Setting};
+use super::{Parameters, catalog, conf_param, holding};
+use crate::command::{Denied, DeniedKind};
+use crate::file_system::llog;
+use crate::file_system::parameters::name;
+use crate::ids::HostId;
+use crate::jobs::order::{ParameterOrder, Setting};
 
 /// What is to be done.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use super::catalog::{self, Entry, Unset};
 use super::logs::Logs;
 use super::status::{Difference, DifferenceKind, LiveValue, ParameterStatus, ParametersStatus, Permanent};
-use super::{Parameters, holding, name};
-use crate::ha::jobs::order::ParameterChange;
+use super::{Parameters, holding};
+use crate::file_system::parameters::name;
+use crate::jobs::order::ParameterChange;
 
 impl Parameters {
     /// All that is known of these parameters.

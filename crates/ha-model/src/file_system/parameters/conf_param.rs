@@ -2,7 +2,7 @@
 //! (`mgs_write_log_param` in `lustre/mgs/mgs_llog.c`).
 
 use super::name::{covers, overlap, partial_name, widen};
-use crate::ha::file_system::llog::Assignment;
+use crate::file_system::llog::Assignment;
 
 /// What `sys.` takes besides `jobid_var` (`mgs_write_log_sys`).
 const SYS_NUMBERS: [&str; 7] =

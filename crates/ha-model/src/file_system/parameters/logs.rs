@@ -1,8 +1,9 @@
 //! What the logs of an MGS have set for one file system.
 
+use super::conf_param;
 use super::status::{Method, Permanent};
-use super::{conf_param, name};
-use crate::ha::file_system::llog;
+use crate::file_system::llog;
+use crate::file_system::parameters::name;
 
 /// A version of Lustre: major and minor.
 pub type Version = (u32, u32);

@@ -22,8 +22,8 @@ pub use name::resolve;
 use self::catalog::CATALOG;
 use self::logs::Logs;
 use self::status::{LiveValue, Permanent};
-use crate::ha::ids::HostId;
-use crate::ha::jobs::order::ParameterChange;
+use crate::ids::HostId;
+use crate::jobs::order::ParameterChange;
 
 /// What is known of the parameters of one file system.
 #[derive(Debug, Clone)]
@@ -70,8 +70,7 @@ impl Parameters {
 
     /// Marks servers as standbys. A standby keeps node-wide values such as `at_max` from the time when it ran a target. It
     /// reads the logs only at its next mount, so it need not have the values that are set.
-    #[cfg_attr(not(feature = "daemon"), allow(dead_code))]
-    pub(crate) fn set_standbys(&mut self, hosts: BTreeSet<HostId>) {
+    pub fn set_standbys(&mut self, hosts: BTreeSet<HostId>) {
         self.standbys = hosts;
     }
 

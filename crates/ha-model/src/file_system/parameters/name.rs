@@ -1,11 +1,11 @@
 //! Names of parameters. They are paths with dots for slashes, `osc.scratch-OST0003-osc-ffff8881205a3800.max_dirty_mb`, and each
 //! part may be a pattern of `glob(3)` (`jt_clean_path` in `lustre/utils/lustre_param.c`). Braces are not understood here.
 
+use coordinatool_base::config::suggest::did_you_mean;
 use glob::Pattern;
 
 use super::catalog::CATALOG;
 use super::conf_param::{self, SQUASH};
-use crate::config::suggest::did_you_mean;
 
 /// The longest name, in bytes. The MGS finds a setting again by a marker that holds no more (`cm_comment` of `struct cfg_marker`).
 const LONGEST: usize = 63;

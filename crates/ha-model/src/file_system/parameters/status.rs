@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::ha::file_system::llog::Method;
-use crate::ha::ids::HostId;
-use crate::ha::jobs::order::ParameterChange;
+pub use crate::file_system::llog::Method;
+use crate::ids::HostId;
+use crate::jobs::order::ParameterChange;
 
 /// The answer to `GET file-systems/{name}/parameters`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

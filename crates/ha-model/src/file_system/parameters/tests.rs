@@ -2,9 +2,9 @@
 
 use super::status::DifferenceKind;
 use super::*;
-use crate::ha::jobs::order::Setting;
+use crate::jobs::order::Setting;
 
-const REAL_PARAMS: &str = include_str!("../../../../tests/data/lustre/llog_print.params.txt");
+const REAL_PARAMS: &str = include_str!("../../../../../tests/data/lustre/llog_print.params.txt");
 const LISTED: &str = "config_log: fs-OST0001\nconfig_log: fs-MDT0000\nconfig_log: fs-client\nconfig_log: fs2-client\nconfig_log: fs-sptlrpc\n";
 
 /// A file system `fs`, from lines such as `P name=value`, `LOG DEVICE name=value` (of `conf_param`), `on HOST name=value`,

@@ -8,13 +8,13 @@ mod work;
 
 use std::time::Duration;
 
+use coordinatool_base::time::Mono;
 use lustreapi_sys::Fid;
 use lustreapi_sys::hal::{ActionList, ItemLength};
 
 use super::{Effect, End, Event, Shim, ShimConfig};
-use crate::hsm::effect::{EhloReply, Reply, WorkList};
-use crate::hsm::event::{Done, Ehlo, Message};
-use crate::hsm::{Action, ActionItem, Mono, RequestKey};
+use crate::action::{Action, ActionItem, RequestKey};
+use crate::message::{Done, Ehlo, EhloReply, Message, Reply, WorkList};
 use crate::wire::{Decoder, Limits, parse_message, write_reply, write_work};
 
 const SECOND: u64 = 1_000_000_000;

@@ -3,7 +3,7 @@
 use lustreapi_sys::Fid;
 
 use super::text::Text;
-use crate::hsm::{Action, ActionItem};
+use crate::action::{Action, ActionItem};
 use crate::wire::item::label;
 
 pub(super) fn fid<const SPACED: bool>(text: &mut Text<'_>) -> Option<Fid> {
@@ -43,8 +43,7 @@ pub(super) fn members<const SPACED: bool>(text: &mut Text<'_>) -> Option<ActionI
 }
 
 /// Reads a request that is written as usual in redis.
-#[cfg(any(feature = "hsm-daemon", test))]
-pub(crate) fn stored(all: &[u8]) -> Option<ActionItem> {
+pub fn stored(all: &[u8]) -> Option<ActionItem> {
     let mut text = Text::new(all);
     let mut item = members::<false>(&mut text)?;
     // The other reader takes what no clock shows for none.

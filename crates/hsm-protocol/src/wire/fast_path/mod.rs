@@ -1,12 +1,12 @@
 //! The messages that come over and over, exactly as the C library and our programs write them. Whatever differs by a byte is
 //! left to the reader of all JSON.
 
-pub(crate) mod item;
+pub mod item;
 mod queue;
 mod text;
 
 use self::text::Text;
-use crate::hsm::event::{Done, Message, Recv};
+use crate::message::{Done, Message, Recv};
 
 /// Reads a `done`, a `recv` or a `queue`, if it is written as usual.
 pub(super) fn message(object: &[u8]) -> Option<Message> {

@@ -3,8 +3,8 @@
 
 use super::item;
 use super::text::Text;
-use crate::hsm::ActionItem;
-use crate::hsm::event::{Message, Queue};
+use crate::action::ActionItem;
+use crate::message::{Message, Queue};
 use crate::wire::request::NAME_BYTES;
 
 /// No item is shorter.
@@ -61,7 +61,7 @@ mod tests {
 
     use super::super::tests::TRICKY;
     use super::*;
-    use crate::hsm::Action;
+    use crate::action::Action;
     use crate::wire::client::QueueWriter;
     use crate::wire::request::parse_any;
 

@@ -5,7 +5,7 @@ mod block;
 use std::fs;
 use std::path::Path;
 
-use coordinatool::system::block::{SECTOR, entries, text};
+use coordinatool_system::block::{SECTOR, entries, text};
 use serde::Serialize;
 use serde_json::{Value, json};
 

@@ -1,17 +1,18 @@
 //! Faults that are aimed at the windows of tasks, and what they hit.
 
+use coordinatool_ha_model::file_system::format::{Format, FormatIntent, Stage};
+use coordinatool_ha_model::ids::OrderId;
+use coordinatool_ha_model::jobs::order::{JobOrder, Steering};
+
 use super::story::{NEIGHBOUR, Obstacle, STRANGER};
 use super::tasks::Window;
-use crate::ha::file_system::format::{Format, FormatIntent, Stage};
-use crate::ha::ids::OrderId;
-use crate::ha::jobs::order::{JobOrder, Steering};
-use crate::sim::ha::clock::SECOND;
-use crate::sim::ha::devices::DeviceStep;
-use crate::sim::ha::world::{Task, World};
+use crate::ha::clock::SECOND;
+use crate::ha::devices::DeviceStep;
+use crate::ha::world::{Task, World};
 
 /// What is done to a host while a task is in a window there.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::sim::ha) enum Blow {
+pub(in crate::ha) enum Blow {
     Crash,
     PowerCut,
     Agent,
@@ -61,7 +62,7 @@ impl World {
     }
 
     /// How much longer a start takes: one of a target that is to be checked may outlast the order for that.
-    pub(in crate::sim::ha) fn delay_of_start(&mut self) -> u64 {
+    pub(in crate::ha) fn delay_of_start(&mut self) -> u64 {
         let is_checked = self.errand().is_some_and(|errand| matches!(errand.order, JobOrder::Check { .. }));
         if is_checked && self.meddles(2) { 6 * SECOND } else { 0 }
     }
@@ -126,7 +127,7 @@ impl World {
         if matches!(blow, Blow::Crash | Blow::PowerCut) { time } else { self.jobs.rng.below(3 * SECOND) }
     }
 
-    pub(in crate::sim::ha) fn strike(&mut self, host: usize, blow: Blow) {
+    pub(in crate::ha) fn strike(&mut self, host: usize, blow: Blow) {
         if self.calm {
             return;
         }
@@ -201,22 +202,22 @@ impl World {
     }
 
     /// A host goes down.
-    pub(in crate::sim::ha) fn disks_lose_host(&mut self, host: usize) {
+    pub(in crate::ha) fn disks_lose_host(&mut self, host: usize) {
         self.windows(Some(host)).into_iter().for_each(|window| self.jobs.report.hosts_down[window] += 1);
         for disk in &mut self.jobs.disks {
             disk.held_by.take_if(|holder| *holder == host);
         }
     }
 
-    pub(in crate::sim::ha) fn count_agent_death(&mut self, host: usize) {
+    pub(in crate::ha) fn count_agent_death(&mut self, host: usize) {
         self.windows(Some(host)).into_iter().for_each(|window| self.jobs.report.agents_killed[window] += 1);
     }
 
-    pub(in crate::sim::ha) fn count_manager_death(&mut self) {
+    pub(in crate::ha) fn count_manager_death(&mut self) {
         self.windows(None).into_iter().for_each(|window| self.jobs.report.managers_killed[window] += 1);
     }
 
-    pub(in crate::sim::ha) fn count_kill(&mut self, host: usize, order: OrderId) {
+    pub(in crate::ha) fn count_kill(&mut self, host: usize, order: OrderId) {
         if let Some((_, window)) = self.task(host, order).and_then(|task| task.at) {
             self.jobs.report.tasks_killed[window as usize] += 1;
         }

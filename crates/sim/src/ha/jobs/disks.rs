@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
+use coordinatool_ha_model::file_system::device::{Device, MountedTarget, Signature, Survey};
+use coordinatool_ha_model::file_system::format::{Content, INDEX_IN_USE, MGS};
+use coordinatool_ha_model::jobs::task::Printed;
+
 use super::story::{NEIGHBOUR, SYSTEM};
-use crate::ha::file_system::device::{Device, MountedTarget, Signature, Survey};
-use crate::ha::file_system::format::{Content, INDEX_IN_USE, MGS};
-use crate::ha::jobs::task::Printed;
-use crate::sim::ha::machines::Thing;
-use crate::sim::ha::world::World;
+use crate::ha::machines::Thing;
+use crate::ha::world::World;
 
 /// The exit codes of `mount.lustre` are errors' numbers.
 const ENOENT: i32 = 2;
@@ -56,7 +57,7 @@ impl Disk {
 
 impl World {
     /// The disk behind a path.
-    pub(in crate::sim::ha) fn disk_at(&self, path: &str) -> Option<usize> {
+    pub(in crate::ha) fn disk_at(&self, path: &str) -> Option<usize> {
         self.jobs.disks.iter().position(|disk| disk.paths.iter().any(|own| own == path))
     }
 
@@ -158,7 +159,7 @@ impl World {
     }
 
     /// A resource agent mounts something. Whether that works.
-    pub(in crate::sim::ha) fn can_mount(&mut self, host: usize, path: &str) -> bool {
+    pub(in crate::ha) fn can_mount(&mut self, host: usize, path: &str) -> bool {
         let Some(disk) = self.disk_at(path) else { return true };
         if self.hosts[host].active.contains_key(path) {
             return true;

@@ -1,16 +1,17 @@
 //! Runs in which one thing goes wrong while an OST is added, and nothing else. Their judge needs no excuse for other faults, so
 //! it can demand that the manager has noticed.
 
+use coordinatool_ha_model::command::Command;
+use coordinatool_ha_model::file_system::format::{Format, FormatIntent, Stage};
+use coordinatool_ha_model::file_system::{FileSystem, Target};
+use coordinatool_ha_model::jobs::order::{JobOrder, Steering};
+use coordinatool_ha_model::jobs::status::{Control, JobState, JobStatus};
+
 use super::aim::Blow;
 use super::story::{SYSTEM, configuration};
 use super::tasks::Window;
-use crate::ha::command::Command;
-use crate::ha::file_system::format::{Format, FormatIntent, Stage};
-use crate::ha::file_system::{FileSystem, Target};
-use crate::ha::jobs::order::{JobOrder, Steering};
-use crate::ha::jobs::status::{Control, JobState, JobStatus};
-use crate::sim::ha::clock::SECOND;
-use crate::sim::ha::world::{Task, World};
+use crate::ha::clock::SECOND;
+use crate::ha::world::{Task, World};
 
 /// The path of a disk that is in no draft at first, and its serial.
 pub(super) const SPARE: (&str, &str) = ("/dev/spare", "spare");

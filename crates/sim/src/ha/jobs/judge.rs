@@ -2,17 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_ha_core::engine::Effect;
+use coordinatool_ha_model::command::{Command, Progress};
+use coordinatool_ha_model::file_system::Role;
+use coordinatool_ha_model::file_system::format::label;
+use coordinatool_ha_model::ids::{CommandId, LinkId, ReplyToken};
+use coordinatool_ha_model::jobs::order::{JobOrder, Steering};
+use coordinatool_ha_model::jobs::status::JobState;
+use coordinatool_ha_model::jobs::task::{Change, operation_on};
+use coordinatool_ha_model::protocol::{Action, Operation, ToAgent};
+
 use super::tasks::Window;
-use crate::ha::command::{Command, Progress};
-use crate::ha::engine::Effect;
-use crate::ha::file_system::Role;
-use crate::ha::file_system::format::label;
-use crate::ha::ids::{CommandId, LinkId, ReplyToken};
-use crate::ha::jobs::order::{JobOrder, Steering};
-use crate::ha::jobs::status::JobState;
-use crate::ha::jobs::task::{Change, operation_on};
-use crate::ha::protocol::{Action, Operation, ToAgent};
-use crate::sim::ha::world::World;
+use crate::ha::world::World;
 
 /// What the judge knows beside the disks.
 #[derive(Debug, Default)]
@@ -77,7 +78,7 @@ impl World {
     }
 
     /// An agent runs a start.
-    pub(in crate::sim::ha) fn judge_mount(&mut self, host: usize, path: &str) {
+    pub(in crate::ha) fn judge_mount(&mut self, host: usize, path: &str) {
         let Some(disk) = self.disk_at(path) else { return };
         if !self.jobs.disks[disk].is_made || self.jobs.disks[disk].paths[0] != path {
             self.fail(format!("h{host} starts {path}, which is not in service"));
@@ -125,12 +126,12 @@ impl World {
     }
 
     /// Whether a fencing could be for the sake of any target.
-    pub(in crate::sim::ha) fn is_anything_in_service(&self) -> bool {
+    pub(in crate::ha) fn is_anything_in_service(&self) -> bool {
         !self.jobs.are_simulated() || self.jobs.disks.iter().any(|disk| disk.is_made)
     }
 
     /// An agent reads a message. One of version 2 says so, since it speaks the lower of both versions.
-    pub(in crate::sim::ha) fn as_agent_reads(&mut self, host: usize, mut message: ToAgent) -> ToAgent {
+    pub(in crate::ha) fn as_agent_reads(&mut self, host: usize, mut message: ToAgent) -> ToAgent {
         if self.jobs.story.old_agent == Some(host) {
             match &mut message {
                 ToAgent::Hello(hello) => hello.version = 2,
@@ -147,7 +148,7 @@ impl World {
     }
 
     /// An engine is about to be given a command.
-    pub(in crate::sim::ha) fn judge_order(&mut self, token: ReplyToken, command: &Command, dry_run: bool) {
+    pub(in crate::ha) fn judge_order(&mut self, token: ReplyToken, command: &Command, dry_run: bool) {
         match command {
             _ if dry_run => {}
             Command::Steer { command, steering } => {
@@ -168,7 +169,7 @@ impl World {
     }
 
     /// An operator is told that a command was paused, resumed, cancelled or is tried again.
-    pub(in crate::sim::ha) fn judge_steering(
+    pub(in crate::ha) fn judge_steering(
         &mut self,
         manager: usize,
         token: ReplyToken,
@@ -188,7 +189,7 @@ impl World {
     }
 
     /// An engine has decided these. It is asked only which command an order belongs to.
-    pub(in crate::sim::ha) fn judge_steps(&mut self, manager: usize, effects: &[Effect]) {
+    pub(in crate::ha) fn judge_steps(&mut self, manager: usize, effects: &[Effect]) {
         for effect in effects {
             let Effect::Send { message: ToAgent::Order(order), link } = effect else { continue };
             if order.operation.action == Action::Change {
@@ -256,7 +257,7 @@ impl World {
     }
 
     /// Why a client could not mount the file system, now or after a failover. That its targets run is judged like all groups.
-    pub(in crate::sim::ha) fn what_clients_miss(&self) -> Vec<String> {
+    pub(in crate::ha) fn what_clients_miss(&self) -> Vec<String> {
         let targets = self.jobs.story.last.iter().flat_map(|system| &system.targets);
         let missing = targets.filter_map(|target| {
             let disk = &self.jobs.disks[self.disk_at(&target.device)?];

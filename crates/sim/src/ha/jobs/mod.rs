@@ -15,13 +15,13 @@ mod tasks;
 use std::collections::BTreeMap;
 
 pub(super) use aim::Blow;
+use coordinatool_ha_model::file_system::format::FormatIntent;
 pub use report::Report;
 pub(super) use tasks::Running;
 
 use super::clock::SECOND;
 use super::world::{Task, World};
-use crate::ha::file_system::format::FormatIntent;
-use crate::sim::rng::Rng;
+use crate::rng::Rng;
 
 /// The part of the world that jobs are about. It is empty where only high availability is simulated.
 #[derive(Debug)]

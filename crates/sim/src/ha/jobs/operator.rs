@@ -1,21 +1,22 @@
 //! The operator who gives jobs: orders one errand after the other, meddles, and tries again until all is done.
 
+use coordinatool_ha_core::engine::Engine;
+use coordinatool_ha_model::command::{Command, Progress};
+use coordinatool_ha_model::config::Config;
+use coordinatool_ha_model::file_system::FileSystem;
+use coordinatool_ha_model::file_system::format::{MGS, Stage};
+use coordinatool_ha_model::file_system::status::TargetState;
+use coordinatool_ha_model::jobs::order::{JobOrder, Steering};
+use coordinatool_ha_model::jobs::status::{Control, JobState, JobsStatus};
+
 use super::aim::Blow;
 use super::disks::Disk;
 use super::story::{Errand, SYSTEM, configuration};
-use crate::ha::command::{Command, Progress};
-use crate::ha::config::Config;
-use crate::ha::engine::Engine;
-use crate::ha::file_system::FileSystem;
-use crate::ha::file_system::format::{MGS, Stage};
-use crate::ha::file_system::status::TargetState;
-use crate::ha::jobs::order::{JobOrder, Steering};
-use crate::ha::jobs::status::{Control, JobState, JobsStatus};
-use crate::sim::ha::clock::{MILLI, SECOND};
-use crate::sim::ha::machines::{Cause, Thing};
-use crate::sim::ha::scenario::host_id;
-use crate::sim::ha::scripts::ScriptStep;
-use crate::sim::ha::world::{HostTask, Task, World};
+use crate::ha::clock::{MILLI, SECOND};
+use crate::ha::machines::{Cause, Thing};
+use crate::ha::scenario::host_id;
+use crate::ha::scripts::ScriptStep;
+use crate::ha::world::{HostTask, Task, World};
 
 /// The reason given with orders that an alert has asked for.
 const ALERT: &str = "alert";
@@ -74,7 +75,7 @@ impl World {
     }
 
     /// Whether targets are meant to be stopped now.
-    pub(in crate::sim::ha) fn keeps_targets_stopped(&self) -> bool {
+    pub(in crate::ha) fn keeps_targets_stopped(&self) -> bool {
         let stops = |order: &_| {
             matches!(
                 order,
@@ -90,7 +91,7 @@ impl World {
     }
 
     /// Whether a job has a reason to stop something: an errand, or a first mount whose end nobody has seen.
-    pub(in crate::sim::ha) fn may_be_unmounted(&self, path: &str) -> bool {
+    pub(in crate::ha) fn may_be_unmounted(&self, path: &str) -> bool {
         let mut intents = self.jobs.intents.values().filter(|intent| intent.format.device.path == path);
         intents.any(|intent| intent.stage == Stage::Mounting)
             || self
@@ -110,7 +111,7 @@ impl World {
     }
 
     /// The operator looks how far things are, and does the next.
-    pub(in crate::sim::ha) fn run_errands(&mut self) {
+    pub(in crate::ha) fn run_errands(&mut self) {
         let next = self.jobs.rng.between(500, 3000) * MILLI;
         self.after(next, Task::Errand);
         self.walk_the_machine_room();

@@ -1,6 +1,6 @@
 //! What a run did: proof that the faults hit every window.
 
-use crate::sim::report::report;
+use crate::report::report;
 
 /// The names of the rows of a fault, in the order of [`super::tasks::Window`].
 macro_rules! windows {

@@ -1,16 +1,17 @@
 //! Servers that power themselves off, and what must be true when a file system or the site was stopped or started.
 
-use crate::ha::agent::Event;
-use crate::ha::command::Command;
-use crate::ha::jobs::order::JobOrder;
-use crate::ha::jobs::status::{JobState, JobStatus};
-use crate::sim::ha::clock::SECOND;
-use crate::sim::ha::devices::DeviceStep;
-use crate::sim::ha::world::{Task, World};
+use coordinatool_ha_core::agent::Event;
+use coordinatool_ha_model::command::Command;
+use coordinatool_ha_model::jobs::order::JobOrder;
+use coordinatool_ha_model::jobs::status::{JobState, JobStatus};
+
+use crate::ha::clock::SECOND;
+use crate::ha::devices::DeviceStep;
+use crate::ha::world::{Task, World};
 
 impl World {
     /// Whether a shutdown of the site waits for nothing but hosts to be off.
-    pub(in crate::sim::ha) fn keeps_hosts_off(&self) -> bool {
+    pub(in crate::ha) fn keeps_hosts_off(&self) -> bool {
         let is_host = |object: &str| self.hosts.iter().any(|host| host.id.as_str() == object);
         let is_left = |job: &JobStatus| !is_host(&job.object) && job.state != JobState::Done;
         self.errand().is_some_and(|errand| matches!(errand.order, JobOrder::ShutDownSite { .. }))

@@ -3,16 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_ha_model::config::{Config, Etcd, Group};
+use coordinatool_ha_model::file_system::format::label;
+use coordinatool_ha_model::file_system::{FileSystem, Role, Target};
+use coordinatool_ha_model::ids::GroupId;
+use coordinatool_ha_model::jobs::order::JobOrder;
+
 use super::disks::Disk;
 use super::incidents::{Incident, SPARE};
-use crate::ha::config::{Config, Etcd, Group};
-use crate::ha::file_system::format::label;
-use crate::ha::file_system::{FileSystem, Role, Target};
-use crate::ha::ids::GroupId;
-use crate::ha::jobs::order::JobOrder;
-use crate::sim::ha::clock::{MILLI, SECOND};
-use crate::sim::ha::scenario::{Faults, Scenario, Wiring, add_host, host_id, resource, settings};
-use crate::sim::rng::Rng;
+use crate::ha::clock::{MILLI, SECOND};
+use crate::ha::scenario::{Faults, Scenario, Wiring, add_host, host_id, resource, settings};
+use crate::rng::Rng;
 
 /// The name of the file system.
 pub(super) const SYSTEM: &str = "fs";

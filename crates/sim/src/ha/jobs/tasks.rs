@@ -1,18 +1,18 @@
 //! The tasks of agents as processes: what they do to a disk, and in which order. They may die between any two things.
 
+use coordinatool_ha_model::file_system::device::DeviceName;
+use coordinatool_ha_model::file_system::format::{Condition, Format, FormatIntent, Stage, examine};
+use coordinatool_ha_model::ids::OrderId;
+use coordinatool_ha_model::jobs::order::Steering;
+use coordinatool_ha_model::jobs::task::{Change, OfflineWork, Query, TASK};
+use coordinatool_ha_model::protocol::{Action, Operation};
 use serde::Serialize;
 
 use super::disks::{EADDRINUSE, EIO};
-use crate::ha::file_system::device::DeviceName;
-use crate::ha::file_system::format::{Condition, Format, FormatIntent, Stage, examine};
-use crate::ha::ids::OrderId;
-use crate::ha::jobs::order::Steering;
-use crate::ha::jobs::task::{Change, OfflineWork, Query, TASK};
-use crate::ha::protocol::{Action, Operation};
-use crate::sim::ha::clock::MILLI;
-use crate::sim::ha::machines::Cause;
-use crate::sim::ha::scripts::ScriptStep;
-use crate::sim::ha::world::{HostTask, World};
+use crate::ha::clock::MILLI;
+use crate::ha::machines::Cause;
+use crate::ha::scripts::ScriptStep;
+use crate::ha::world::{HostTask, World};
 
 /// Where a change is: what it has done last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub(super) enum Window {
 
 /// A task whose process is there.
 #[derive(Debug, Clone)]
-pub(in crate::sim::ha) struct Running {
+pub(in crate::ha) struct Running {
     work: Work,
     /// The disk that it writes to, and how far it is. `None`: it has not begun to.
     pub(super) at: Option<(usize, Window)>,
@@ -64,7 +64,7 @@ enum Next {
 }
 
 impl Running {
-    pub(in crate::sim::ha) fn of(operation: &Operation) -> Option<Self> {
+    pub(in crate::ha) fn of(operation: &Operation) -> Option<Self> {
         let text = operation.resource.parameters.get(TASK)?;
         let work = match operation.action {
             Action::Query => Work::Query(serde_json::from_str(text).ok()?),
@@ -98,12 +98,12 @@ impl World {
     }
 
     /// How long a task takes for one thing.
-    pub(in crate::sim::ha) fn task_time(&mut self) -> u64 {
+    pub(in crate::ha) fn task_time(&mut self) -> u64 {
         self.jobs.rng.between(10, 200) * MILLI
     }
 
     /// A task does the next thing.
-    pub(in crate::sim::ha) fn task_step(&mut self, host: usize, order: OrderId) {
+    pub(in crate::ha) fn task_step(&mut self, host: usize, order: OrderId) {
         let Some(task) = self.task(host, order).cloned() else { return };
         let next = match (&task.work, task.at) {
             (Work::Exit(code, text), _) => return self.end_task(host, order, *code, text.clone()),
@@ -134,7 +134,7 @@ impl World {
     }
 
     /// The kernel lets go of a task that was killed meanwhile.
-    pub(in crate::sim::ha) fn finish_system_call(&mut self, host: usize, order: OrderId) {
+    pub(in crate::ha) fn finish_system_call(&mut self, host: usize, order: OrderId) {
         if let Some(Running { work: Work::Change(Change::FirstMount(format)), at, .. }) =
             self.task(host, order)
             && let Some((disk, Window::Registered)) = *at

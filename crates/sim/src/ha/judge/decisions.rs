@@ -1,9 +1,10 @@
 //! What operators were told is decided stays in force.
 
+use coordinatool_ha_model::command::{Accepted, Command, Denied};
+use coordinatool_ha_model::ids::{GroupId, ReplyToken};
+
 use super::Decisions;
-use crate::ha::command::{Accepted, Command, Denied};
-use crate::ha::ids::{GroupId, ReplyToken};
-use crate::sim::ha::world::World;
+use crate::ha::world::World;
 
 impl World {
     pub(super) fn decisions_in_force(&self, manager: usize) -> Decisions {

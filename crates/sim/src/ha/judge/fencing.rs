@@ -1,13 +1,14 @@
 //! Nobody is fenced without a reason, a durable intent and a limit, and no device that lies is believed.
 
+use coordinatool_ha_model::config::FenceAttempts;
+use coordinatool_ha_model::fencing::DeviceAction;
+use coordinatool_ha_model::ids::{FenceId, HostId};
+use coordinatool_ha_model::state::Record;
+
 use super::{Attempt, Intent};
-use crate::ha::config::FenceAttempts;
-use crate::ha::fencing::DeviceAction;
-use crate::ha::ids::{FenceId, HostId};
-use crate::ha::state::Record;
-use crate::sim::ha::clock::SECOND;
-use crate::sim::ha::machines::Kernel;
-use crate::sim::ha::world::World;
+use crate::ha::clock::SECOND;
+use crate::ha::machines::Kernel;
+use crate::ha::world::World;
 
 impl World {
     pub fn number_of(&self, host: &HostId) -> usize {

@@ -2,20 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_ha_core::election::etcd::{Change, Request};
+use coordinatool_ha_core::engine::{Effect, Event};
+use coordinatool_ha_model::command::{Command, Request as Asked};
+use coordinatool_ha_model::ids::{HostId, ManagerRun};
+use coordinatool_ha_model::protocol::FromAgent;
+use coordinatool_ha_model::state::{Position, Record, State, log};
 use serde::Deserialize;
 
-use crate::ha::command::{Command, Request as Asked};
-use crate::ha::election::etcd::{Change, Request};
-use crate::ha::engine::{Effect, Event};
-use crate::ha::ids::{HostId, ManagerRun};
-use crate::ha::protocol::FromAgent;
-use crate::ha::state::{Position, Record, State, log};
-use crate::sim::ha::clock::SECOND;
-use crate::sim::ha::world::World;
+use crate::ha::clock::SECOND;
+use crate::ha::world::World;
 
 /// What has happened in etcd.
 #[derive(Debug, Default)]
-pub(in crate::sim::ha) struct EtcdFacts {
+pub(in crate::ha) struct EtcdFacts {
     /// When etcd last told each process that it leads, and last renewed its lease.
     confirmed: BTreeMap<ManagerRun, u64>,
     renewed: BTreeMap<ManagerRun, u64>,

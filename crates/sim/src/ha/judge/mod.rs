@@ -7,20 +7,21 @@ mod leaders;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use coordinatool_base::time::Mono;
+use coordinatool_ha_core::engine::{Effect, LostState};
+use coordinatool_ha_model::command::Command;
+use coordinatool_ha_model::config::Config;
+use coordinatool_ha_model::ids::{
+    CallId, CommandId, Epoch, FenceId, GroupId, HostId, LinkId, ManagerId, ManagerRun, OrderId, ReplyToken,
+};
+use coordinatool_ha_model::protocol::{Action, FromAgent, Hello, Operation, ToAgent};
+
 use super::clock::{MILLI, SECOND};
 use super::machines::{Cause, Thing};
 use super::scenario::Scenario;
 use super::scripts::Cgroup;
 use super::world::World;
-use crate::ha::command::Command;
-use crate::ha::config::Config;
-use crate::ha::engine::{Effect, LostState};
-use crate::ha::ids::{
-    CallId, CommandId, Epoch, FenceId, GroupId, HostId, LinkId, ManagerId, ManagerRun, OrderId, ReplyToken,
-};
-use crate::ha::protocol::{Action, FromAgent, Hello, Operation, ToAgent};
-use crate::sim::ha::device_names::disk_of;
-use crate::time::Mono;
+use crate::ha::device_names::disk_of;
 
 /// What the judge knows.
 #[derive(Debug)]
@@ -165,7 +166,8 @@ impl Judge {
     /// Things and what they depend on, of another configuration.
     pub(super) fn learn(&mut self, config: &Config) {
         let thing = |id| -> Option<Thing> {
-            let resource: &std::sync::Arc<crate::ha::config::Resource> = config.resources.get(id)?;
+            let resource: &std::sync::Arc<coordinatool_ha_model::config::Resource> =
+                config.resources.get(id)?;
             disk_of(&resource.spec)
         };
         for (id, resource) in &config.resources {

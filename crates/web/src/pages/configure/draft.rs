@@ -1,6 +1,6 @@
 //! What would be written to `ha.d`. A person puts it there: the page writes no file of a manager.
 
-use coordinatool::ha::file_system::draft::Draft;
+use coordinatool_ha_model::file_system::draft::Draft;
 use maud::html;
 
 use super::{as_of, tabbed};

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use coordinatool::ha::file_system::status::{FileSystemStatus, Listing, TargetState, TargetStatus};
-use coordinatool::ha::file_system::{Role, migration};
-use coordinatool::ha::ids::HostId;
+use coordinatool_ha_model::file_system::status::{FileSystemStatus, Listing, TargetState, TargetStatus};
+use coordinatool_ha_model::file_system::{Role, migration};
+use coordinatool_ha_model::ids::HostId;
 use maud::{Markup, html};
 
 use super::{Cluster, draft, gaps, tabbed};

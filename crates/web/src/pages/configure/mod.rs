@@ -6,7 +6,7 @@ pub mod parameters;
 pub mod servers;
 pub mod volumes;
 
-use coordinatool::ha::status::Status;
+use coordinatool_ha_model::status::Status;
 use maud::{Markup, html};
 
 use super::parts::{badge, choice, out_of_date, unanswered};

@@ -1,6 +1,8 @@
 //! The parameters of a file system: what its MGS holds, what its servers have, and where these differ.
 
-use coordinatool::ha::file_system::parameters::status::{Method, ParameterStatus, ParametersStatus, Side};
+use coordinatool_ha_model::file_system::parameters::status::{
+    Method, ParameterStatus, ParametersStatus, Side,
+};
 use maud::{Markup, html};
 
 use super::file_systems::link_to;

@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 
-use coordinatool::ha::file_system::device::Surveys;
-use coordinatool::ha::file_system::status::Listing;
-use coordinatool::ha::status::HostState;
+use coordinatool_ha_model::file_system::device::Surveys;
+use coordinatool_ha_model::file_system::status::Listing;
+use coordinatool_ha_model::status::HostState;
 use maud::html;
 
 use super::{as_of, tabbed};

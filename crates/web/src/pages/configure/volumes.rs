@@ -1,8 +1,8 @@
 //! The block devices of the servers, and which of them are free.
 
-use coordinatool::ha::file_system::device::Surveys;
-use coordinatool::ha::file_system::draft::why_not;
-use coordinatool::ha::file_system::status::Listing;
+use coordinatool_ha_model::file_system::device::Surveys;
+use coordinatool_ha_model::file_system::draft::why_not;
+use coordinatool_ha_model::file_system::status::Listing;
 use maud::{Markup, html};
 
 use super::{Cluster, as_of, draft, gaps, tabbed};

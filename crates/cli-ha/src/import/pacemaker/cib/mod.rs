@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use super::cluster::{Cluster, Level, Node, Pairs, Target};
 use super::element::Element;
 use super::{options, values};
-use crate::client::ha::import::report::Report;
+use crate::import::report::Report;
 
 /// This property set has priority over all others, regardless of scores.
 const BOOTSTRAP_OPTIONS: &str = "cib-bootstrap-options";

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::super::element::Element;
 use super::{Sections, Word, crm_constraints, nvpair, words};
-use crate::client::ha::import::report::Report;
+use crate::import::report::Report;
 
 /// Keywords that start a clause of a node or resource, with the element that the clause becomes.
 const CLAUSES: [(&str, &str); 8] = [

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::super::element::Element;
 use super::pcs_lines::{Line, Token, Unparsed, tree};
 use super::{Sections, nvpair, pcs_constraints};
-use crate::client::ha::import::report::Report;
+use crate::import::report::Report;
 
 /// Lines that stand for an empty section.
 const PLACEHOLDERS: [&str; 3] = ["No alerts defined", "No defaults set", "No tags defined"];

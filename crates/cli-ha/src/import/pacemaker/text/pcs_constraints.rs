@@ -3,7 +3,7 @@
 use super::super::element::Element;
 use super::pcs_lines::{Line, Token, Unparsed};
 use super::{expression, resource_ref};
-use crate::client::ha::import::report::Report;
+use crate::import::report::Report;
 
 /// Parses one entry below a heading such as `Location Constraints`.
 pub(super) fn parse(heading: &str, line: &Line, report: &mut Report) -> Result<Vec<Element>, Unparsed> {

@@ -1,0 +1,13 @@
+//! Types and text formats that all of coordinatool's programs share. Pure: no I/O, clocks or threads.
+//!
+//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
+//! stable names.
+
+pub mod commit;
+pub mod config;
+pub mod json;
+pub mod time;
+pub mod wwid;
+
+/// The version and, if the build knew it, the commit: `0.1.0 (1234567890ab)`. Machine-readable output has the version alone.
+pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), env!("COORDINATOOL_COMMIT_SHOWN"));

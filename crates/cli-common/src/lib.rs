@@ -1,0 +1,11 @@
+//! Terminal output and API access that the HSM and HA command lines share.
+//!
+//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
+//! stable names.
+
+pub mod api;
+pub mod console;
+pub mod daemons;
+pub mod remote;
+pub mod table;
+pub mod text;

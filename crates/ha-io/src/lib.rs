@@ -1,0 +1,7 @@
+//! I/O that the HA manager, the agent and the command line share: configuration files and framed connections.
+//!
+//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
+//! stable names.
+
+pub mod config_files;
+pub mod framed;

@@ -1,0 +1,17 @@
+//! The types that the HSM daemon, its store, the movers and the command line exchange. Pure: no I/O, clocks or threads.
+//!
+//! [`action`] is an HSM request, [`message`] and [`wire`] are the mover protocol, and [`shim`] is the mover's side of that
+//! protocol as a state machine.
+//!
+//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
+//! stable names.
+
+pub mod action;
+pub mod errno;
+pub mod index;
+pub mod lustre_call;
+pub mod message;
+pub mod reconcile;
+pub mod shim;
+pub mod store_op;
+pub mod wire;
