@@ -1,0 +1,219 @@
+//! Times and names for people.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use coordinatool_base::config::nodeset::NodeSet;
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+
+pub use crate::table::Table;
+
+/// Reads `90`, `30s`, `1h30m`, `2d`: seconds without a unit.
+///
+/// # Errors
+/// Says what is wrong with it.
+pub fn duration(text: &str) -> Result<Duration, String> {
+    let wrong = || format!("{text:?} is not a time; write it like 90s, 30m, 1h30m or 2d");
+    let mut seconds: u64 = 0;
+    let mut rest = text.trim();
+    if rest.is_empty() {
+        return Err(wrong());
+    }
+    while !rest.is_empty() {
+        let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
+        let (number, behind) = rest.split_at(digits);
+        let number: u64 = number.parse().map_err(|_| wrong())?;
+        let letters = behind.bytes().take_while(u8::is_ascii_alphabetic).count();
+        let (unit, behind) = behind.split_at(letters);
+        let factor = match unit {
+            "" if digits == text.trim().len() => 1,
+            "s" => 1,
+            "m" | "min" => 60,
+            "h" => 3600,
+            "d" => 86_400,
+            _ => return Err(wrong()),
+        };
+        seconds = number.checked_mul(factor).and_then(|part| seconds.checked_add(part)).ok_or_else(wrong)?;
+        rest = behind.trim_start();
+    }
+    Ok(Duration::from_secs(seconds))
+}
+
+/// All hosts of some nodesets (`oss1`, `oss[1-4]`), each once, in the order in which they were given.
+///
+/// # Errors
+/// Says which one cannot be read, in HALO's words.
+pub fn hosts(sets: &[String]) -> Result<Vec<String>, String> {
+    let mut hosts: Vec<String> = Vec::new();
+    let mut known = BTreeSet::new();
+    let wrong = |text: &str, why: &str| format!("nodeset syntax error: unable to parse '{text}': {why}");
+    for text in sets {
+        let set: NodeSet = text.parse().map_err(|why: String| wrong(text, &why))?;
+        if set.is_empty() {
+            return Err(wrong(text, "it names no host"));
+        }
+        for host in set.names() {
+            if known.insert(host.clone()) {
+                hosts.push(host);
+            }
+        }
+    }
+    Ok(hosts)
+}
+
+/// Names folded into a nodeset. Names that no nodeset can hold are listed as they are.
+pub fn fold(names: &[&str]) -> String {
+    let is_one = |name: &&str| name.parse::<NodeSet>().is_ok_and(|set| set.len() == 1);
+    let joined = names.join(",");
+    match joined.parse::<NodeSet>() {
+        Ok(set) if names.iter().all(is_one) => set.to_string(),
+        _ => joined,
+    }
+}
+
+/// A moment in local time, to the second. Nanoseconds since the epoch.
+pub fn moment(wall: i64) -> String {
+    match Timestamp::from_nanosecond(wall.into()) {
+        Ok(at) => at.to_zoned_datetime(TimeZone::system()).strftime("%Y-%m-%d %H:%M:%S").to_string(),
+        Err(_) => wall.to_string(),
+    }
+}
+
+/// How long something is ago, or takes, in one or two units.
+pub fn span(time: Duration) -> String {
+    let seconds = time.as_secs();
+    let two = |big: u64, unit: &str, small: u64, small_unit: &str| match small {
+        0 => format!("{big} {unit}"),
+        _ => format!("{big} {unit} {small} {small_unit}"),
+    };
+    match seconds {
+        0..60 => format!("{seconds} s"),
+        60..3600 => two(seconds / 60, "min", seconds % 60, "s"),
+        3600..86_400 => two(seconds / 3600, "h", seconds % 3600 / 60, "min"),
+        _ => two(seconds / 86_400, "d", seconds % 86_400 / 3600, "h"),
+    }
+}
+
+/// ` for 3 min`, or nothing where it is not known since when (0).
+pub fn lasting(now: i64, since: i64) -> String {
+    if since <= 0 { String::new() } else { format!(" for {}", ago(now, since)) }
+}
+
+/// How long `wall` is ago; what is not over counts as now.
+pub fn ago(now: i64, wall: i64) -> String {
+    span(Duration::from_nanos(now.saturating_sub(wall).max(0).unsigned_abs()))
+}
+
+/// The wall clock, in nanoseconds since the epoch.
+pub fn now() -> i64 {
+    i64::try_from(Timestamp::now().as_nanosecond()).unwrap_or(i64::MAX)
+}
+
+/// A number of bytes, as `ls -h` has it.
+pub fn size(bytes: u64) -> String {
+    let mut value = bytes as f64;
+    let mut units = ["B", "KiB", "MiB", "GiB", "TiB"].into_iter();
+    let mut unit = units.next().unwrap_or_default();
+    for next in units.chain(["PiB"]) {
+        if value < 1024.0 {
+            break;
+        }
+        (value, unit) = (value / 1024.0, next);
+    }
+    if unit == "B" || value >= 10.0 { format!("{value:.0} {unit}") } else { format!("{value:.1} {unit}") }
+}
+
+/// A text of an agent on one line, without anything that a terminal obeys.
+pub fn one_line(text: &str) -> String {
+    let parts: Vec<&str> = text.lines().map(str::trim).filter(|part| !part.is_empty()).collect();
+    parts.join("; ").replace(char::is_control, " ")
+}
+
+/// A number of things: `1 request`, `2 requests`.
+pub fn count(number: u64, one: &str) -> String {
+    if number == 1 { format!("1 {one}") } else { format!("{number} {one}s") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_read() {
+        for (text, seconds) in [
+            ("90", 90),
+            ("30s", 30),
+            ("5m", 300),
+            ("5min", 300),
+            ("1h30m", 5400),
+            ("1h 30m", 5400),
+            ("2d", 172_800),
+            ("0", 0),
+        ] {
+            assert_eq!(duration(text), Ok(Duration::from_secs(seconds)), "{text}");
+        }
+        for text in ["", "h", "1y", "-1s", "1.5h", "5 5", "1h30", "18446744073709551615d"] {
+            assert!(duration(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn sizes_are_short() {
+        let cases =
+            [(0, "0 B"), (1023, "1023 B"), (1536, "1.5 KiB"), (20 << 30, "20 GiB"), (u64::MAX, "16384 PiB")];
+        for (bytes, want) in cases {
+            assert_eq!(size(bytes), want);
+        }
+    }
+
+    #[test]
+    fn nodesets_are_unfolded_and_folded() {
+        let sets = |texts: &[&str]| hosts(&texts.iter().map(ToString::to_string).collect::<Vec<_>>());
+        assert_eq!(sets(&["oss[1-3]"]).unwrap(), ["oss1", "oss2", "oss3"]);
+        assert_eq!(sets(&["oss2", "oss[1-2]", "mds1"]).unwrap(), ["oss2", "oss1", "mds1"]);
+        for wrong in ["oss[1-", "oss]1", "oss[a-b]", "oss[1-3", "", "oss[1-999999999]"] {
+            let error = sets(&[wrong]).unwrap_err();
+            assert!(error.starts_with("nodeset syntax error: "), "{wrong}: {error}");
+        }
+        assert_eq!(fold(&["h0", "h1", "mds"]), "h[0-1],mds");
+        assert_eq!(fold(&["[::1]", "h1"]), "[::1],h1");
+        assert_eq!(fold(&[]), "");
+    }
+
+    #[test]
+    fn spans_have_two_units() {
+        for (seconds, text) in [
+            (0, "0 s"),
+            (59, "59 s"),
+            (60, "1 min"),
+            (61, "1 min 1 s"),
+            (3600, "1 h"),
+            (5400, "1 h 30 min"),
+            (90_000, "1 d 1 h"),
+        ] {
+            assert_eq!(span(Duration::from_secs(seconds)), text);
+        }
+    }
+
+    #[test]
+    fn texts_cannot_steer_the_terminal() {
+        assert_eq!(one_line("a\n\n  b\x1b[2J\r\nc\td\n"), "a; b [2J; c d");
+    }
+
+    proptest::proptest! {
+        #![proptest_config(proptest::prelude::ProptestConfig::with_cases(3000))]
+
+        /// Whatever is typed is read or refused, and what is read can be folded again.
+        #[test]
+        fn no_text_breaks_the_readers(text in "[a-c0-9\\[\\],/!^&@*{}: -]{0,16}", any in ".{0,40}") {
+            for text in [text, any] {
+                let _ = duration(&text);
+                if let Ok(names) = hosts(std::slice::from_ref(&text)) {
+                    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+                    let _ = fold(&names);
+                }
+            }
+        }
+    }
+}

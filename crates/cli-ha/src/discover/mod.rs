@@ -1,0 +1,136 @@
+//! `discover`: looks at servers over ssh and writes a configuration for what they run.
+
+mod disks;
+pub mod layout;
+pub mod parse;
+pub mod yaml;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::Args;
+use coordinatool_cli_common::console::{complain, print};
+use coordinatool_cli_common::text::{hosts, one_line};
+use coordinatool_system::program;
+use coordinatool_system::program::{Keep, Run, RunError};
+use tokio::sync::Semaphore;
+
+use self::parse::Found;
+use super::Outcome;
+
+/// How many hosts are asked at a time.
+const AT_ONCE: usize = 16;
+/// No answer is longer.
+const MAX_ANSWER: usize = 16 << 20;
+
+/// `discover`.
+#[derive(Debug, Args)]
+pub struct DiscoverOptions {
+    /// Hosts: oss1, oss[1-4]
+    #[arg(value_name = "HOST", required_unless_present = "ldev")]
+    pub hosts: Vec<String>,
+    /// Also use this ldev.conf, for targets, homes and partners
+    #[arg(long, value_name = "FILE")]
+    pub ldev: Option<PathBuf>,
+    /// Where targets are mounted whose mount point cannot be seen
+    #[arg(long, value_name = "DIR", default_value = "/mnt/lustre/local")]
+    pub mountpoints: String,
+    /// What is run to reach a host; options, the host and `sh -s` are appended
+    #[arg(long, value_name = "COMMAND", default_value = "ssh")]
+    pub ssh_command: String,
+    /// How many seconds one host may take
+    #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = clap::value_parser!(u64).range(1..=3600))]
+    pub timeout: u64,
+}
+
+/// Asks the hosts and prints the configuration. Fails if a host cannot be asked, or a target may be missing, but prints what is
+/// known.
+pub async fn run(options: &DiscoverOptions, verbose: bool) -> Outcome {
+    let names = match hosts(&options.hosts) {
+        Ok(names) => names,
+        Err(error) => return Outcome::usage(&error),
+    };
+    if let Some(name) = names.iter().find(|name| name.starts_with('-')) {
+        return Outcome::usage(&format!("{name:?} is not the name of a host"));
+    }
+    let mut outcome = Outcome::Done;
+    let mut lines = Vec::new();
+    if let Some(file) = &options.ldev {
+        let shown = file.display().to_string();
+        match std::fs::read_to_string(file) {
+            Ok(text) => {
+                let ldev = parse::ldev_conf(&text, &shown);
+                lines = ldev.lines;
+                ldev.warnings.iter().for_each(|warning| complain(warning));
+                if ldev.incomplete {
+                    outcome = Outcome::Failed;
+                }
+            }
+            Err(error) => return Outcome::failed(format!("{shown}: {error}")),
+        }
+    }
+    let slots = Arc::new(Semaphore::new(AT_ONCE));
+    let tasks: Vec<_> = names
+        .iter()
+        .map(|host| {
+            let (slots, host, ssh) = (slots.clone(), host.clone(), options.ssh_command.clone());
+            let patience = Duration::from_secs(options.timeout);
+            tokio::spawn(async move {
+                let _slot = slots.acquire().await;
+                ask(&ssh, &host, patience).await
+            })
+        })
+        .collect();
+    let mut found: Vec<(String, Found)> = Vec::new();
+    for (host, task) in names.iter().zip(tasks) {
+        match task.await.unwrap_or_else(|error| Err(error.to_string())) {
+            Ok(seen) => {
+                if verbose {
+                    complain(&format!(
+                        "{host}: {} mounted targets, {} pools",
+                        seen.mounts.len(),
+                        seen.pools.len()
+                    ));
+                }
+                if seen.incomplete {
+                    outcome = Outcome::Failed;
+                }
+                found.push((host.clone(), seen));
+            }
+            Err(error) => outcome = Outcome::failed(format!("{host}: {error}")),
+        }
+    }
+    let (groups, warnings) = layout::groups(&found, &lines, options.mountpoints.trim_end_matches('/'));
+    for warning in warnings {
+        complain(&warning);
+    }
+    if groups.is_empty() {
+        complain("no Lustre target was found");
+    }
+    let hosts: Vec<String> = found.into_iter().map(|(host, _)| host).collect();
+    print(&yaml::render(&hosts, &groups));
+    outcome
+}
+
+/// Runs the script on one host.
+async fn ask(ssh: &str, host: &str, limit: Duration) -> Result<Found, String> {
+    let mut words = ssh.split_whitespace();
+    let program = words.next().unwrap_or("ssh");
+    let mut command = program::command(program);
+    command.args(words);
+    command.args(["-o", "BatchMode=yes", "-o", "ConnectTimeout=15", host, "sh", "-s"]);
+    let run = program::run(&mut command, parse::SCRIPT.as_bytes(), Keep::All(MAX_ANSWER), limit).await;
+    let Run { status, output, errors } = run.map_err(|error| match error {
+        RunError::Start(error) => format!("cannot run {program}: {error}"),
+        RunError::Read(error) => error.to_string(),
+        RunError::Timeout => format!("no answer within {} s", limit.as_secs()),
+        RunError::TooMuch(most) => format!("it says more than {most} bytes"),
+    })?;
+    let said = one_line(&errors.text());
+    let said = if said.is_empty() { said } else { format!(": {said}") };
+    if !status.success() {
+        return Err(format!("{program} failed ({status}){said}"));
+    }
+    parse::output(&output.text()).map_err(|error| format!("{error}{said}"))
+}

@@ -1,0 +1,167 @@
+//! `halo power`: through the manager, or with `-f` a fence agent that is run here.
+
+use std::io::{BufRead, Read};
+use std::process::Stdio;
+use std::time::Duration;
+
+use coordinatool_cli_common::api::Api;
+use coordinatool_cli_common::console::say;
+use coordinatool_cli_common::text::{hosts, one_line};
+use coordinatool_ha_model::status::Status;
+use coordinatool_system::fence_path::AgentPath;
+use coordinatool_system::program;
+use coordinatool_system::program::{Keep, Run, RunError};
+
+use super::options::Power;
+use super::{fail, tell};
+use crate::Outcome;
+use crate::act::{End, Order, nobody, wait};
+use crate::options::PowerAction;
+
+/// How long a fence agent may take.
+const PATIENCE: Duration = Duration::from_secs(120);
+/// What a fence agent says after this many bytes is not read.
+const MAX_OUTPUT: usize = 64 << 10;
+/// No password is longer.
+const MAX_PASSWORD: u64 = 4096;
+
+pub(super) async fn run(api: &Api, power: &Power) -> Outcome {
+    let mut names = match hosts(&power.hosts) {
+        Ok(names) => names,
+        Err(error) => return Outcome::usage(&error),
+    };
+    if names.is_empty() {
+        if power.action != PowerAction::Status || power.fence_agent.is_some() {
+            return fail(&format!("Must specify host names to perform action \"{}\".", power.action.word()));
+        }
+        match api.get::<Status>("/api/v1/ha/status").await {
+            Ok(status) => names = status.hosts.iter().map(|host| host.id.to_string()).collect(),
+            Err(error) => return Outcome::failed(error),
+        }
+    }
+    let agent = match power.fence_agent.as_ref().map(|name| Agent::new(name, power)).transpose() {
+        Ok(agent) => agent,
+        Err(error) => return Outcome::usage(&error),
+    };
+    let mut outcome = Outcome::Done;
+    for name in &names {
+        let result = match &agent {
+            Some(agent) => agent.call(name, power.action).await,
+            None => ask(api, name, power.action).await,
+        };
+        match (power.action, result) {
+            (_, Err(Ended::NoManager(error))) => {
+                return Outcome::failed(format!("{error}; -f runs a fence agent without a manager"));
+            }
+            (PowerAction::Status, Ok(on)) => say(&format!("{name} is {}", if on { "on" } else { "off" })),
+            (_, Ok(_)) => tell(&format!("{name} Fence: Success")),
+            (PowerAction::Status, Err(Ended::Badly(error))) => {
+                outcome = fail(&format!("Could not determine power status for {name}, {error}"));
+            }
+            (_, Err(Ended::Badly(error))) => {
+                outcome = fail(&format!("{name} Fence result: Failure: {error}"));
+            }
+        }
+    }
+    outcome
+}
+
+enum Ended {
+    NoManager(String),
+    Badly(String),
+}
+
+fn badly(error: impl ToString) -> Ended {
+    Ended::Badly(error.to_string())
+}
+
+/// Has the manager do it. Returns whether the host is on.
+async fn ask(api: &Api, host: &str, action: PowerAction) -> Result<bool, Ended> {
+    let accepted = Order::host(host, "power").with("action", action.word()).post(api).await;
+    let accepted = accepted
+        .map_err(|error| if nobody(&error) { Ended::NoManager(error.to_string()) } else { badly(error) })?;
+    if let Some(id) = accepted.command
+        && let End::Failed(reason) = wait(api, id, |_| {}).await.map_err(badly)?
+    {
+        return Err(badly(reason));
+    }
+    match action {
+        PowerAction::On => Ok(true),
+        PowerAction::Off => Ok(false),
+        PowerAction::Status => {
+            let status: Status = api.get("/api/v1/ha/status").await.map_err(badly)?;
+            let known = status.hosts.into_iter().find(|known| known.id.as_str() == host);
+            match known.and_then(|known| known.power) {
+                Some(power) if power.said == "on" => Ok(true),
+                Some(power) if power.said == "off" => Ok(false),
+                Some(power) => Err(badly(one_line(&power.said))),
+                None => Err(badly("its fence devices said nothing")),
+            }
+        }
+    }
+}
+
+/// The password that was given, or with `-` the first line of standard input: what is on the command line can be seen.
+fn secret(given: &str) -> Result<String, String> {
+    if given != "-" {
+        return Ok(given.to_owned());
+    }
+    let mut line = String::new();
+    let read = std::io::stdin().lock().take(MAX_PASSWORD).read_line(&mut line);
+    read.map_err(|error| format!("cannot read the password from standard input: {error}"))?;
+    match line.trim_end_matches(['\r', '\n']) {
+        "" => Err("there is no password on standard input".to_owned()),
+        password => Ok(password.to_owned()),
+    }
+}
+
+/// A fence agent as HALO calls it.
+struct Agent {
+    program: String,
+    login: Option<(String, String)>,
+}
+
+impl Agent {
+    fn new(name: &str, power: &Power) -> Result<Self, String> {
+        match (name, &power.username, &power.password) {
+            ("powerman", _, _) => Ok(Self { program: "fence_powerman".to_owned(), login: None }),
+            ("redfish", Some(name), Some(password)) => {
+                let login = Some((name.clone(), secret(password)?));
+                Ok(Self { program: "fence_redfish".to_owned(), login })
+            }
+            ("redfish", _, _) => Err("-f redfish needs -l NAME and -p PASSWORD".to_owned()),
+            (other, _, _) => Err(format!("unsupported fence agent {other}; there are: powerman, redfish")),
+        }
+    }
+
+    /// The lines for its standard input (HALO a0fa0b9, fence-agents API).
+    fn input(&self, host: &str, action: PowerAction) -> String {
+        let action = action.word();
+        match &self.login {
+            None => format!("ipaddr=localhost\naction={action}\nplug={host}\n"),
+            Some((name, password)) => format!(
+                "ipaddr={host}\naction={action}\nusername={name}\npassword={password}\nssl-insecure=true\n"
+            ),
+        }
+    }
+
+    /// Runs it. Returns whether the host is on: `status` ends with 0 if it is, and with 2 if it is off.
+    async fn call(&self, host: &str, action: PowerAction) -> Result<bool, Ended> {
+        let program = AgentPath::from_environment().find(&self.program).map_err(badly)?;
+        let (mut command, input) = (program::command(program), self.input(host, action));
+        command.stdout(Stdio::null());
+        let run = program::run(&mut command, input.as_bytes(), Keep::First(MAX_OUTPUT), PATIENCE).await;
+        let Run { status, errors, .. } = run.map_err(|error| match error {
+            RunError::Start(error) => badly(format!("cannot run {}: {error}", self.program)),
+            RunError::Timeout => {
+                badly(format!("{} did not end within {} s", self.program, PATIENCE.as_secs()))
+            }
+            error => badly(error),
+        })?;
+        match (action, status.code()) {
+            (PowerAction::Status | PowerAction::On, Some(0)) => Ok(true),
+            (PowerAction::Status, Some(2)) | (PowerAction::Off, Some(0)) => Ok(false),
+            _ => Err(badly(format!("{status}: {}", one_line(&errors.text())))),
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! Translates clones, and recognizes those that are health checks.
+
+use super::cluster::{Cluster, Container, Primitive};
+use super::rules::HealthCheck;
+use super::{operations, options, placement, values};
+use crate::draft::Cloned;
+use crate::import::report::Report;
+
+/// Agents that publish the health of their node in a node attribute, with the default of their parameter `name`.
+const CHECK_AGENTS: [(&str, &str); 3] =
+    [("healthLNET", "pingd"), ("healthLUSTRE", "lustred"), ("ping", "pingd")];
+
+/// The clones of the result.
+#[derive(Default)]
+pub(super) struct Clones<'a> {
+    pub imported: Vec<ImportedClone<'a>>,
+    pub checks: Vec<HealthCheck>,
+}
+
+pub(super) struct ImportedClone<'a> {
+    members: Vec<&'a Primitive>,
+    /// The name of the clone in the result, which is that of its first resource.
+    pub name: &'a str,
+    pub draft: Cloned,
+}
+
+impl<'a> Clones<'a> {
+    /// Finds a clone by its id, or by the id of anything inside it.
+    pub fn find(&self, id: &str) -> Option<&ImportedClone<'a>> {
+        self.imported
+            .iter()
+            .find(|clone| clone.members.iter().any(|member| member.ids().any(|own| own == id)))
+    }
+}
+
+impl ImportedClone<'_> {
+    pub fn is_health_check(&self) -> bool {
+        self.members.iter().all(|member| default_attribute(member).is_some())
+    }
+}
+
+fn default_attribute(primitive: &Primitive) -> Option<&'static str> {
+    CHECK_AGENTS.iter().find(|(kind, _)| *kind == primitive.kind).map(|(_, attribute)| *attribute)
+}
+
+/// Returns the reason why a clone has no counterpart, with the fix.
+fn obstacle(clone: &Container, members: &[&Primitive], host_count: usize) -> Option<&'static str> {
+    // Pacemaker 3 makes a clone globally unique if it has several instances on a node.
+    let has_several = clone.meta.get("clone-node-max").is_some_and(|count| count != "1");
+    let is_unique = options::differs(&clone.meta, "globally-unique", false)
+        || (has_several && !clone.meta.contains_key("globally-unique"));
+    let has_none = clone.meta.get("clone-node-max").is_some_and(|count| count == "0");
+    let covers_hosts = |limit: &String| {
+        values::score(limit)
+            .is_some_and(|limit| usize::try_from(limit).is_ok_and(|limit| limit >= host_count))
+    };
+    if is_unique || options::differs(&clone.meta, "promotable", false) {
+        Some("promotable and globally unique clones are not supported; leave it under Pacemaker")
+    } else if has_none || !clone.meta.get("clone-max").is_none_or(covers_hosts) {
+        Some(
+            "it has fewer instances than hosts; add it to `clones` by hand, with the hosts that should run it",
+        )
+    } else if host_count == 0 {
+        Some("its location constraints allow no host; add it to `clones` by hand if it should run")
+    } else {
+        members.iter().find_map(|member| operations::obstacle(member))
+    }
+}
+
+pub(super) fn translate<'a>(cluster: &'a Cluster, report: &mut Report) -> Clones<'a> {
+    let mut clones = Clones::default();
+    for clone in &cluster.clones {
+        let members: Vec<&Primitive> =
+            cluster.primitives.iter().filter(|primitive| primitive.ancestors.contains(&clone.id)).collect();
+        let Some(root) = members.first().copied() else { continue };
+        let candidates = placement::candidates(cluster, &[], &members, report);
+        if let Some(obstacle) = obstacle(clone, &members, candidates.len()) {
+            report.error(format!("clone {}: {obstacle}", clone.id));
+            continue;
+        }
+        let hosts: Vec<String> = candidates.iter().map(|candidate| candidate.host.to_owned()).collect();
+        let mut resources = Vec::new();
+        for (index, member) in members.iter().enumerate() {
+            options::check_state(member, &root.id, report);
+            let mut resource = operations::resource(cluster, member, 1, report);
+            resource.dependents.extend(members.get(index + 1).map(|next| next.id.clone()));
+            if let Some(default) = default_attribute(member) {
+                // A check fails for as long as the network is down, and must recover with it.
+                resource.failures.retain(|(key, _)| *key != "threshold");
+                let multiplier = member.parameters.get("multiplier").and_then(|text| text.parse().ok());
+                clones.checks.push(HealthCheck {
+                    clone: root.id.clone(),
+                    attribute: member.parameters.get("name").map_or(default, String::as_str).to_owned(),
+                    minimum: multiplier.unwrap_or(1),
+                    hosts: hosts.clone(),
+                });
+            }
+            resources.push(resource);
+        }
+        clones.imported.push(ImportedClone { members, name: &root.id, draft: Cloned { hosts, resources } });
+    }
+    clones
+}

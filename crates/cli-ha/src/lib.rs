@@ -1,0 +1,210 @@
+//! `coordinatool-client ha`, and `halo` with HALO's own syntax and output.
+//!
+//! [`options`] (and [`halo`]) say what there is to ask for, [`api`] speaks with the manager, [`act`] hands commands in and waits for
+//! them ([`asking`] first where much is at stake), [`status`] and [`events`] show. [`ca`], [`validate`], [`discover`] and [`import`] need no manager.
+//!
+//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
+//! stable names.
+
+pub mod act;
+
+pub mod ca;
+pub mod confirmation;
+pub mod discover;
+pub mod draft;
+pub mod events;
+pub mod fs;
+pub mod halo;
+mod hastat;
+pub mod import;
+pub mod jobs;
+pub mod options;
+pub mod overview;
+pub mod param;
+pub mod status;
+pub mod storage;
+
+pub mod validate;
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{CommandFactory, FromArgMatches};
+use coordinatool_cli_common::api::Api;
+use coordinatool_cli_common::console::{complain, print, run_async, usage};
+use coordinatool_cli_common::{remote, text};
+use coordinatool_ha_model::ids::CommandId;
+use serde_json::{Map, Value};
+
+use self::act::{Order, carry_out};
+use self::options::{Asking, Command, EventsCommand, Hosts, Options, SOCKET, Target};
+
+/// Subcommands that may be typed without `ha`: they are not about failover alone.
+pub const WITHOUT_HA: [&str; 5] = ["ca", "fs", "param", "site", "storage"];
+
+/// How the program ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    /// All is well: 0.
+    Done,
+    /// It failed, was refused, or there is no manager: 1. What is wrong was said.
+    Failed,
+    /// It was called wrongly: 2.
+    Usage,
+    /// The configuration is wrong: 64, as HALO has it.
+    BadConfiguration,
+    /// Ctrl-C: 130.
+    Interrupted,
+}
+
+impl Outcome {
+    /// Says what is wrong with the command line.
+    fn usage(error: &str) -> Self {
+        complain(error);
+        Outcome::Usage
+    }
+
+    /// Says why it failed.
+    fn failed(error: impl ToString) -> Self {
+        complain(&error.to_string());
+        Outcome::Failed
+    }
+}
+
+impl From<Outcome> for ExitCode {
+    fn from(outcome: Outcome) -> ExitCode {
+        ExitCode::from(match outcome {
+            Outcome::Done => 0,
+            Outcome::Failed => 1,
+            Outcome::Usage => 2,
+            Outcome::BadConfiguration => 64,
+            Outcome::Interrupted => 130,
+        })
+    }
+}
+
+/// Returns a shell's completion script for the named program. The caller provides it, because the script also covers the
+/// HSM commands.
+pub type CompletionScript = fn(clap_complete::Shell, &str) -> String;
+
+/// The program `coordinatool-client ha`: arguments from `ha` on.
+pub fn main(args: impl Iterator<Item = OsString>, script: CompletionScript) -> ExitCode {
+    let mut command = Options::command().bin_name("coordinatool-client ha");
+    let parsed = command.try_get_matches_from_mut(args);
+    let options = match parsed.and_then(|matches| Options::from_arg_matches(&matches)) {
+        Ok(options) => options,
+        Err(error) => return usage(&error),
+    };
+    run_async(run(options, script))
+}
+
+/// Where the manager listens.
+fn socket(given: Option<PathBuf>, variables: &[&str]) -> PathBuf {
+    let from = |name: &&str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    given.or_else(|| variables.iter().find_map(from)).unwrap_or_else(|| PathBuf::from(SOCKET))
+}
+
+/// Where the manager listens: as told, else as the environment says, else where it does by default.
+pub fn manager_socket(given: Option<PathBuf>) -> PathBuf {
+    socket(given, &["COORDINATOOL_HA_SOCKET", "HALO_SOCKET"])
+}
+
+async fn run(options: Options, script: CompletionScript) -> Outcome {
+    let api = match options.remote.open(remote::HA_PORT) {
+        Ok(remote) => remote.map_or_else(|| Api::new(&manager_socket(options.socket)), Api::remote),
+        Err(error) => return Outcome::usage(&error),
+    };
+    let (orders, acting) = match options.command {
+        Command::Status(options) => return status::run(&api, &options).await,
+        Command::Hastat => return hastat::run(&api).await,
+        Command::Events(options) => match options.clear {
+            Some(EventsCommand::Clear(acting)) => (vec![Order::at("clear_events", "events")], acting),
+            None => return events::run(&api, &options).await,
+        },
+        Command::History { object, json } => return events::history(&api, &object, json).await,
+        Command::Wait { number, json } => return act::wait_for(&api, CommandId(number), json).await,
+        Command::Command(options) => return jobs::run(&api, options).await,
+        Command::Fs(command) => return fs::run(&api, command).await,
+        Command::Site(order) => return fs::orders::site(&api, order).await,
+        Command::Validate(options) => return validate::run_with(&api, &options).await,
+        Command::Discover(options) => return fs::drafts::discover(&api, &options).await,
+        Command::Import(options) => return import::run(&options),
+        Command::Completion { shell, halo } => {
+            print(&script(shell, if halo { "halo" } else { "coordinatool-client" }));
+            return Outcome::Done;
+        }
+        Command::Param(options) => return param::run(&api, options).await,
+        Command::Ca(command) => return ca::run(&command),
+        Command::Reload(options) => return confirmation::reload(&api, options).await,
+        Command::Takeover(options) => return confirmation::takeover(&api, options).await,
+        Command::Storage(options) => return storage::run(&api, options).await,
+        Command::Etcd(command) => return confirmation::etcd(&api, command).await,
+        Command::ConfirmOff { host, yes_it_is_off, acting } => {
+            return confirmation::confirm_off(&api, &host, Asking { acting, yes: yes_it_is_off }).await;
+        }
+        Command::Activate(hosts) => return on_hosts(&api, hosts, "activate", None).await,
+        Command::Leave(hosts) => return on_hosts(&api, hosts, "leave", None).await,
+        Command::Reset(hosts) => return on_hosts(&api, hosts, "reset", None).await,
+        Command::Deactivate { hosts, force } => {
+            return on_hosts(&api, hosts, "deactivate", Some(("force", force.into()))).await;
+        }
+        Command::Fence { hosts, force } => {
+            return on_hosts(&api, hosts, "fence", Some(("force", force.into()))).await;
+        }
+        Command::Power { action, hosts } => {
+            return on_hosts(&api, hosts, "power", Some(("action", action.word().into()))).await;
+        }
+        Command::Manage(options) => (on_groups(&options.groups, "manage"), options.acting),
+        Command::Unmanage(options) => (on_groups(&options.groups, "unmanage"), options.acting),
+        Command::Failback { onto, acting } => (vec![Order::host(&onto, "failback")], acting),
+        Command::Move { group, to, acting } => {
+            (vec![Order::group(&group, "move").with_some("to", to)], acting)
+        }
+        Command::Start(Target { target, acting }) => {
+            (vec![Order::at("start", &target).with("target", target)], acting)
+        }
+        Command::Stop(Target { target, acting }) => {
+            (vec![Order::at("stop", &target).with("target", target)], acting)
+        }
+        Command::Clear(what) => {
+            (vec![Order::at("clear", "all").with_some("target", what.target)], what.acting)
+        }
+        Command::Maintenance { object, time, end: _, acting } => {
+            match maintenance(&api, object.as_deref()).await {
+                Ok(order) => (vec![order.with("seconds", time.unwrap_or_default().as_secs())], acting),
+                Err(error) => return Outcome::failed(error),
+            }
+        }
+    };
+    carry_out(&api, &orders, &acting).await
+}
+
+fn on_groups(groups: &[String], verb: &str) -> Vec<Order> {
+    groups.iter().map(|group| Order::group(group, verb)).collect()
+}
+
+/// Has the same done to each of some hosts, with this parameter.
+async fn on_hosts(api: &Api, hosts: Hosts, verb: &str, parameter: Option<(&str, Value)>) -> Outcome {
+    let body: Map<_, _> = parameter.map(|(key, value)| (key.to_owned(), value)).into_iter().collect();
+    let order = |name: &String| Order { body: body.clone(), ..Order::host(name, verb) };
+    match text::hosts(&hosts.hosts) {
+        Ok(names) => carry_out(api, &names.iter().map(order).collect::<Vec<_>>(), &hosts.acting).await,
+        Err(error) => Outcome::usage(&error),
+    }
+}
+
+/// Finds out whether a name is a group or a host.
+async fn maintenance(api: &Api, object: Option<&str>) -> Result<Order, String> {
+    let Some(name) = object else { return Ok(Order::at("maintenance", "cluster")) };
+    let status: coordinatool_ha_model::status::Status =
+        api.get("/api/v1/ha/status").await.map_err(|error| error.to_string())?;
+    let is_group = status.groups.iter().any(|group| group.id.as_str() == name);
+    let is_host = status.hosts.iter().any(|host| host.id.as_str() == name);
+    match (is_group, is_host) {
+        (true, false) => Ok(Order::group(name, "maintenance")),
+        (false, true) => Ok(Order::host(name, "maintenance")),
+        (true, true) => Err(format!("'{name}' is a group and a host")),
+        (false, false) => Err(format!("'{name}' is neither a group nor a host")),
+    }
+}

@@ -1,0 +1,376 @@
+//! `validate`: all that is wrong with a configuration file, or a summary of it.
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinatool_cli_common::api::Api;
+use coordinatool_cli_common::console::{complain, print, say};
+use coordinatool_cli_common::table::{Table, columns};
+use coordinatool_cli_common::text::count;
+use coordinatool_ha_io::config_files;
+use coordinatool_ha_io::config_files::load;
+use coordinatool_ha_model::config::{
+    Config, FenceLevel, Group, Host, HostFiles, Installed, Loaded, Problem, check_host, check_installed,
+    check_mode, check_unique,
+};
+use coordinatool_ha_model::file_system::service_nodes::ServiceNodes;
+use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::ocf::metadata::Metadata;
+use coordinatool_system::fence_path::AgentPath;
+use coordinatool_system::files::read_whole;
+use coordinatool_system::program;
+use coordinatool_system::program::RunError;
+use serde_json::{Value, json};
+use tokio::process::Command;
+
+use super::options::ValidateOptions;
+use super::{Outcome, manager_socket};
+
+/// Larger files are not read.
+pub(super) const MAX_FILE: u64 = 64 << 20;
+/// How long a command of the system may take.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// How long the manager may take to return the service nodes. `validate` must also work while no manager runs.
+const MANAGER_TIMEOUT: Duration = Duration::from_secs(3);
+/// Where a configuration is looked for.
+const FILES: [&str; 2] = ["/etc/coordinatool/ha.yaml", "/etc/halo/halo.conf"];
+
+/// What was found out about a file.
+#[derive(Debug, Default)]
+struct Report {
+    loaded: Option<Loaded>,
+    warnings: Vec<Problem>,
+    problems: Vec<Problem>,
+    /// What is wrong on this host, if that was looked at.
+    here: Option<Vec<Problem>>,
+}
+
+/// Checks what the options say.
+pub async fn run(options: &ValidateOptions) -> Outcome {
+    run_with(&Api::new(&manager_socket(None)), options).await
+}
+
+/// As [`run`], with the manager that is queried for service nodes.
+pub(super) async fn run_with(api: &Api, options: &ValidateOptions) -> Outcome {
+    let Some(path) = options.file.clone().or_else(usual_file) else {
+        let text = format!("there is no configuration: neither {} nor {}", FILES[0], FILES[1]);
+        if options.json {
+            let report = Report { problems: vec![Problem::of_file("", text)], ..Report::default() };
+            say(&report.json(Path::new("")).to_string());
+        } else {
+            complain(&text);
+        }
+        return Outcome::BadConfiguration;
+    };
+    let path = whole(path);
+    let mut report = check(&path);
+    let service_nodes = match &report.loaded {
+        Some(loaded) => check_service_nodes(api, loaded).await,
+        None => Some(Vec::new()),
+    };
+    report.warnings.extend(service_nodes.iter().flatten().cloned());
+    if !options.json {
+        report.print(&path);
+        if service_nodes.is_none() {
+            say(
+                "\nthe hosts of targets were not compared with their service nodes: that needs a running manager",
+            );
+        }
+    }
+    if let Some(loaded) = report.loaded.as_ref().filter(|_| options.host_checks) {
+        let problems = here(loaded, &options.ocf_root).await;
+        if !options.json {
+            for problem in &problems {
+                complain(&problem.to_string());
+            }
+            if problems.is_empty() {
+                say("nothing is missing on this host, and nothing starts by itself what is managed");
+            }
+        }
+        report.here = Some(problems);
+    }
+    if options.json {
+        say(&format!("{:#}", report.json(&path)));
+    }
+    match (&report.loaded, &report.here) {
+        (None, _) => Outcome::BadConfiguration,
+        (Some(_), Some(problems)) if !problems.is_empty() => Outcome::Failed,
+        _ => Outcome::Done,
+    }
+}
+
+/// Warnings about hosts on which clients do not look for a target. `None` if the manager does not answer.
+async fn check_service_nodes(api: &Api, loaded: &Loaded) -> Option<Vec<Problem>> {
+    let config = &loaded.config;
+    if config.file_systems.is_empty() || !config.settings.check_service_nodes {
+        return Some(Vec::new());
+    }
+    let answer = tokio::time::timeout(MANAGER_TIMEOUT, api.get::<ServiceNodes>("/api/v1/ha/service-nodes"));
+    let nodes = answer.await.ok()?.ok()?;
+    let mut warnings = Vec::new();
+    for (name, system) in &config.file_systems {
+        for target in &system.targets {
+            let (file, line) = loaded.place_of(&target.resource);
+            for host in nodes.unreachable_hosts(config, system, target) {
+                let message = format!(
+                    "{host} is not a service node of {}: clients do not look for the target there",
+                    target.name
+                );
+                let hint = format!(
+                    "remove {host} from its hosts, or register the NIDs with `coordinatool-client fs nids {name}`"
+                );
+                warnings.push(Problem { line, ..Problem::of_file(file, message).hint(hint) });
+            }
+        }
+    }
+    Some(warnings)
+}
+
+/// A file of `ha.d` means nothing by itself: the configuration that it belongs to.
+fn whole(path: PathBuf) -> PathBuf {
+    let above =
+        std::path::absolute(&path).ok().and_then(|path| Some(path.parent()?.with_file_name("ha.yaml")));
+    let has_it = |config: &PathBuf| {
+        let own = path.file_stem().map(|name| config_files::file_of(config, &name.to_string_lossy()));
+        config.is_file() && path.is_file() && own == std::path::absolute(&path).ok()
+    };
+    above.filter(has_it).unwrap_or(path)
+}
+
+/// The file that is used where none is named.
+pub(super) fn usual_file() -> Option<PathBuf> {
+    let told = std::env::var_os("HALO_CONFIG").filter(|path| !path.is_empty()).map(PathBuf::from);
+    told.or_else(|| FILES.iter().map(PathBuf::from).find(|path| path.exists()))
+}
+
+/// What that file says, if it can be used.
+pub fn usual() -> Option<Config> {
+    let path = usual_file()?;
+    let text = String::from_utf8(content(&path).ok()?).ok()?;
+    load(&text, &path).ok().map(|loaded| loaded.config)
+}
+
+/// Checks a file, and says all there is to say about it.
+pub fn file(path: &Path) -> Outcome {
+    let report = check(path);
+    report.print(path);
+    if report.loaded.is_some() { Outcome::Done } else { Outcome::BadConfiguration }
+}
+
+fn check(path: &Path) -> Report {
+    let name = path.display().to_string();
+    let text = content(path).and_then(|bytes| {
+        String::from_utf8(bytes)
+            .map_err(|error| format!("not UTF-8 at byte {}", error.utf8_error().valid_up_to()))
+    });
+    let loaded =
+        text.map_err(|error| vec![Problem::of_file(&name, error)]).and_then(|text| load(&text, path));
+    match loaded {
+        Ok(loaded) => {
+            let mode = std::fs::metadata(path).map(|data| data.permissions().mode()).unwrap_or(0);
+            let mut warnings = loaded.warnings.clone();
+            warnings.extend(check_mode(&loaded, mode));
+            Report { loaded: Some(loaded), warnings, ..Report::default() }
+        }
+        Err(problems) => Report { problems, ..Report::default() },
+    }
+}
+
+impl Report {
+    fn print(&self, path: &Path) {
+        for warning in &self.warnings {
+            complain(&format!("warning: {warning}"));
+        }
+        for problem in &self.problems {
+            complain(&problem.to_string());
+        }
+        match &self.loaded {
+            Some(loaded) => print(&summary(&loaded.config)),
+            None => {
+                complain(&format!("{}: {}", path.display(), count(self.problems.len() as u64, "problem")))
+            }
+        }
+    }
+
+    /// For programs; the manual page says what is in it.
+    fn json(&self, path: &Path) -> Value {
+        let problem = |problem: &Problem| {
+            json!({
+                "file": problem.file,
+                "line": (problem.line > 0).then_some(problem.line),
+                "column": problem.column,
+                "key": problem.key,
+                "message": problem.message,
+                "hint": problem.hint,
+            })
+        };
+        let all = |problems: &[Problem]| problems.iter().map(problem).collect::<Vec<_>>();
+        let config = self.loaded.as_ref().map(|loaded| &loaded.config);
+        json!({
+            "file": path,
+            "valid": self.loaded.is_some(),
+            "problems": all(&self.problems),
+            "warnings": all(&self.warnings),
+            "host_problems": self.here.as_deref().map(all),
+            "cluster": config.map(|config| config.settings.cluster.as_str()),
+            "hosts": config.map(hosts),
+            "groups": config.map(groups),
+        })
+    }
+}
+
+fn devices(level: &FenceLevel) -> Vec<&str> {
+    level.devices.iter().map(|device| device.name.as_str()).collect()
+}
+
+/// Hosts in the order of the file, with their agents and the devices of each level of fencing.
+fn hosts(config: &Config) -> Vec<Value> {
+    let mut hosts: Vec<_> = config.hosts.values().collect();
+    hosts.sort_by_key(|host| host.position);
+    let one = |host: &Arc<Host>| {
+        let fencing: Vec<_> = host.fencing.iter().map(devices).collect();
+        json!({"host": host.id.as_str(), "address": host.address, "port": host.port, "fencing": fencing})
+    };
+    hosts.into_iter().map(one).collect()
+}
+
+/// Groups in the order of the file, with their hosts and resources.
+fn groups(config: &Config) -> Vec<Value> {
+    let mut groups: Vec<_> = config.groups.values().collect();
+    groups.sort_by_key(|group| group.position);
+    let one = |group: &Arc<Group>| json!({"group": group.id, "home": group.home, "failover": group.failover, "resources": group.members});
+    groups.into_iter().map(one).collect()
+}
+
+/// A file of a size that can be read.
+pub(super) fn content(path: &Path) -> Result<Vec<u8>, String> {
+    read_whole(path, MAX_FILE).map_err(|error| error.to_string())
+}
+
+/// Hosts with their fence devices, groups with their hosts.
+fn summary(config: &Config) -> String {
+    let mut out = format!(
+        "cluster {}: {}, {}, {}\n\n",
+        config.settings.cluster,
+        count(config.hosts.len() as u64, "host"),
+        count(config.groups.len() as u64, "group"),
+        count(config.resources.len() as u64, "resource")
+    );
+    let mut hosts: Vec<_> = config.hosts.values().collect();
+    hosts.sort_by_key(|host| host.position);
+    let mut table = Table::new(&["HOST", "AGENT", "FENCING"]);
+    for host in hosts {
+        let levels: Vec<String> = host.fencing.iter().map(|level| devices(level).join(" + ")).collect();
+        let fencing = if levels.is_empty() { "none".to_owned() } else { levels.join(", else ") };
+
+        table.row(vec![host.id.to_string(), host.listens(), fencing]);
+    }
+    table.print(columns(), &mut out);
+    let mut groups: Vec<_> = config.groups.values().collect();
+    groups.sort_by_key(|group| group.position);
+    let mut table = Table::new(&["GROUP", "HOME", "FAILOVER", "RESOURCES"]);
+    for group in groups {
+        let (home, failover) = if group.rules.floats {
+            ("-".to_owned(), format!("any of {} hosts", group.hosts().count()))
+        } else {
+            (group.home.to_string(), group.failover.join(" "))
+        };
+        table.row(vec![group.id.to_string(), home, failover, group.members.join(" ")]);
+    }
+    out.push('\n');
+    table.print(columns(), &mut out);
+    out
+}
+
+/// What is installed here.
+struct Here<'a> {
+    ocf_root: &'a Path,
+}
+
+fn executable(path: &Path) -> Result<(), String> {
+    match std::fs::metadata(path) {
+        Ok(data) if data.is_file() && data.permissions().mode() & 0o111 != 0 => Ok(()),
+        Ok(_) => Err(format!("{} cannot be executed", path.display())),
+        Err(error) => Err(format!("{}: {error}", path.display())),
+    }
+}
+
+impl Installed for Here<'_> {
+    fn resource_agent(&self, kind: &str) -> Result<(), String> {
+        executable(&self.ocf_root.join("resource.d").join(kind))
+    }
+
+    fn fence_agent(&self, name: &str) -> Result<(), String> {
+        AgentPath::from_environment().find(name).map(drop)
+    }
+
+    fn mounted_as(&self, device: &str) -> Option<String> {
+        let node = std::fs::canonicalize(device).ok()?;
+        let name = node.file_name()?.to_str().filter(|name| name.starts_with("dm-"))?;
+        let name = std::fs::read_to_string(format!("/sys/class/block/{name}/dm/name")).ok()?;
+        Some(format!("/dev/mapper/{}", name.trim()))
+    }
+
+    fn secret(&self, path: &str) -> Result<(), String> {
+        let data = std::fs::metadata(path).map_err(|error| error.to_string())?;
+        let mode = data.permissions().mode();
+        if mode & 0o077 != 0 {
+            return Err(format!("others may read it (mode {:04o}); chmod 600 {path}", mode & 0o7777));
+        }
+        Ok(())
+    }
+}
+
+/// Looks at this host.
+async fn here(loaded: &Loaded, ocf_root: &Path) -> Vec<Problem> {
+    let mut problems = check_installed(loaded, &Here { ocf_root });
+    let mut unique = BTreeMap::new();
+    for kind in loaded.config.resources.values().map(|resource| &resource.spec.kind) {
+        if !unique.contains_key(kind) && kind != coordinatool_ha_model::process::KIND {
+            let script = ocf_root.join("resource.d").join(kind);
+            let mut command = program::command(&script);
+            command.arg("meta-data").env("OCF_ROOT", ocf_root);
+            let metadata = Metadata::parse(&output(kind, &mut command).await);
+            unique.insert(kind.clone(), metadata.map(|data| data.unique().to_vec()).unwrap_or_default());
+        }
+    }
+    problems.extend(check_unique(loaded, &unique));
+    let name = coordinatool_system::hostname();
+    let short = name.split('.').next().unwrap_or(&name);
+    let of_this = |host: &&HostId| {
+        host.as_str() == name || host.as_str() == short || host.as_str().split('.').next() == Some(short)
+    };
+    let Some(host) = loaded.config.hosts.keys().find(of_this) else {
+        complain(&format!(
+            "{name} is no host of this configuration: what it mounts by itself was not checked"
+        ));
+        return problems;
+    };
+    let text = |path| std::fs::read_to_string(path).unwrap_or_default();
+    let mut zpool = program::command("zpool");
+    let files = HostFiles {
+        fstab: &text("/etc/fstab"),
+        zpool_cache: &content(Path::new("/etc/zfs/zpool.cache")).unwrap_or_default(),
+        zfs_import_scan: is_enabled("zfs-import-scan.service").await,
+        ldev: &if is_enabled("lustre.service").await { text("/etc/ldev.conf") } else { String::new() },
+        multihost: &output("zpool", zpool.args(["get", "-H", "-o", "name,value", "multihost"])).await,
+    };
+    problems.extend(check_host(&loaded.config, host, &files));
+    problems
+}
+
+async fn is_enabled(unit: &str) -> bool {
+    output("systemctl", program::command("systemctl").args(["is-enabled", unit])).await.trim() == "enabled"
+}
+
+/// What a command prints; nothing if it cannot be run, or takes too long.
+async fn output(name: &str, command: &mut Command) -> String {
+    let output = program::output(command, PATIENCE).await;
+    if let Err(RunError::Timeout) = output {
+        complain(&format!("warning: {name} did not answer within {} s", PATIENCE.as_secs()));
+    }
+    output.unwrap_or_default()
+}

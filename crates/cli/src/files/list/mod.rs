@@ -1,0 +1,113 @@
+//! File lists, and the files below a directory.
+
+mod hints;
+mod parse;
+mod spelling;
+mod table;
+
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use coordinatool_lustre::GUARD_DIRECTORY;
+use coordinatool_system::files::read_up_to;
+
+pub use self::parse::{Entry, ListError, parse};
+
+/// The longest list, in bytes: ten million paths of a hundred.
+const MAX_LIST: u64 = 1 << 30;
+
+/// A file that is meant.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Named {
+    /// As it was given.
+    pub path: PathBuf,
+    /// By a list or a directory, not by name: what is there beside files is left out.
+    pub listed: bool,
+}
+
+/// Reads the paths of a list; `-` is standard input.
+///
+/// # Errors
+/// If the list cannot be read, or has a line that is not a path.
+pub fn read(path: &Path, null: bool) -> Result<Vec<Named>, String> {
+    let named = |entry| match entry {
+        Entry::Path(path) => Some(Ok(Named { path, listed: true })),
+        Entry::Comment => None,
+        Entry::Fid(fid) => Some(Err(format!("{}: {fid} is a FID, not a path", path.display()))),
+        Entry::Refused { line, cause, .. } => Some(Err(format!("{}:{line}: {cause}", path.display()))),
+    };
+    entries(path, null)?.into_iter().filter_map(named).collect()
+}
+
+/// Reads a list; `-` is standard input.
+pub(super) fn entries(path: &Path, null: bool) -> Result<Vec<Entry>, String> {
+    let content = match path.as_os_str() == "-" {
+        true => read_up_to(io::stdin(), MAX_LIST + 1),
+        false => File::open(path).and_then(|file| read_up_to(file, MAX_LIST + 1)),
+    };
+    let content = content.map_err(|error| format!("cannot read the list {}: {error}", path.display()))?;
+    if content.len() as u64 > MAX_LIST {
+        return Err(format!("the list {} is longer than 1 GiB: hand it in in parts", path.display()));
+    }
+    parse(&content, null, &may_exist)
+        .map_err(|error| format!("cannot read the list {}: {error}", path.display()))
+}
+
+/// False only if it is certain that nothing has this name. After any other error the name must not be replaced by a similar one.
+pub(super) fn may_exist(path: &Path) -> bool {
+    use io::ErrorKind::{InvalidFilename, NotADirectory, NotFound};
+    !path
+        .symlink_metadata()
+        .is_err_and(|error| matches!(error.kind(), NotFound | NotADirectory | InvalidFilename))
+}
+
+/// All files below a directory. What cannot be read is told to `failed`.
+pub fn below(directory: &Path, failed: &mut dyn FnMut(PathBuf, io::Error)) -> Vec<Named> {
+    let mut found = Vec::new();
+    let mut left = vec![directory.to_owned()];
+    while let Some(directory) = left.pop() {
+        let entries = match std::fs::read_dir(&directory) {
+            Ok(entries) => entries,
+            Err(error) => {
+                failed(directory, error);
+                continue;
+            }
+        };
+        for entry in entries {
+            match entry.and_then(|entry| Ok((entry.path(), entry.file_type()?))) {
+                // The daemon's claim files are not user data.
+                Ok((path, _)) if path.ends_with(GUARD_DIRECTORY) => {}
+                Ok((path, kind)) if kind.is_dir() => left.push(path),
+                Ok((path, kind)) if kind.is_file() => found.push(Named { path, listed: true }),
+                // Links lead out of the tree or to what is in it.
+                Ok(_) => {}
+                Err(error) => failed(directory.clone(), error),
+            }
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn directories_are_gone_through() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(dir.path().join("a/b")).unwrap();
+        std::fs::create_dir(dir.path().join(GUARD_DIRECTORY)).unwrap();
+        for name in ["a/b/one", "two", ".coordinatool/claim"] {
+            std::fs::write(dir.path().join(name), "").unwrap();
+        }
+        std::os::unix::fs::symlink("..", dir.path().join("a/up")).unwrap();
+        let mut failed = Vec::new();
+        let mut found = below(dir.path(), &mut |path, _| failed.push(path));
+        found.sort_by(|one, other| one.path.cmp(&other.path));
+        let found: Vec<PathBuf> = found.into_iter().map(|file| file.path).collect();
+        assert_eq!(found, [dir.path().join("a/b/one"), dir.path().join("two")]);
+        below(&dir.path().join("none"), &mut |path, _| failed.push(path));
+        assert_eq!(failed, [dir.path().join("none")]);
+    }
+}

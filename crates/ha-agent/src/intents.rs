@@ -1,0 +1,231 @@
+//! The file of intents: a thread appends and syncs, so that a hung disk stops neither heartbeats nor results.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::path::Path;
+use std::sync::mpsc;
+
+use coordinatool_ha_core::agent::{Event, IntentRecord};
+use coordinatool_ha_model::ids::{BootId, OrderId};
+use coordinatool_ha_model::records;
+use coordinatool_system::files::{lock_directory, read_up_to};
+use coordinatool_system::records_file::RecordsFile;
+use tokio::sync::mpsc::UnboundedSender;
+
+/// A file of intents is written anew when it has grown beyond this, in bytes.
+const COMPACT: u64 = 1 << 20;
+/// Larger files are not ours.
+const MAX_FILE: u64 = 1 << 28;
+
+/// The file, and the lock on its directory.
+#[derive(Debug)]
+pub struct Intents {
+    file: RecordsFile,
+    boot: BootId,
+    /// What counts, for the next time that it is written anew.
+    live: Vec<IntentRecord>,
+    compact_at: u64,
+    _lock: File,
+}
+
+impl Intents {
+    /// Opens the file in a directory, which is made if it is not there, and returns what counts of it.
+    ///
+    /// # Errors
+    /// When another agent uses the directory, or a file cannot be read or written.
+    pub fn open(directory: &Path, boot: &BootId) -> io::Result<(Self, Vec<IntentRecord>)> {
+        let at = |path: &Path, error: io::Error| {
+            io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+        };
+        let lock = lock_directory(directory, |_| "another agent uses this directory".to_owned())
+            .map_err(|error| at(directory, error))?;
+        let path = directory.join("intents");
+        let bytes = match File::open(&path).and_then(|file| read_up_to(file, MAX_FILE)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            bytes => bytes.map_err(|error| at(&path, error))?,
+        };
+        let read = records::read::<IntentRecord>(&bytes);
+        for place in &read.damaged {
+            tracing::error!("{}: {place}: what it held is lost", path.display());
+        }
+        let live = compact(read.records, boot);
+        let file = lines(&live).and_then(|bytes| RecordsFile::create(&path, &bytes));
+        let file = file.map_err(|error| at(&path, error))?;
+        let compact_at = COMPACT.max(2 * file.length());
+        let intents = Self { file, boot: boot.clone(), live: live.clone(), compact_at, _lock: lock };
+        Ok((intents, live))
+    }
+
+    /// Appends and syncs. After an error the file is as it was before.
+    fn append(&mut self, batch: &[IntentRecord]) -> io::Result<()> {
+        self.file.append(&lines(batch)?)?;
+        self.live.extend_from_slice(batch);
+        if self.file.length() > self.compact_at {
+            self.live = compact(std::mem::take(&mut self.live), &self.boot);
+            if let Err(error) = lines(&self.live).and_then(|bytes| self.file.replace(&bytes)) {
+                tracing::warn!("{} is not written anew: {error}", self.file.path().display());
+            }
+            self.compact_at = COMPACT.max(2 * self.file.length());
+        }
+        Ok(())
+    }
+
+    /// Starts the thread that writes. Records are stored one by one, in order.
+    ///
+    /// # Errors
+    /// When there can be no thread.
+    pub fn start(mut self, inputs: UnboundedSender<Event>) -> io::Result<mpsc::Sender<IntentRecord>> {
+        let (sender, receiver) = mpsc::channel::<IntentRecord>();
+        std::thread::Builder::new().name("intents".to_owned()).spawn(move || {
+            let (mut count, path) = (0, self.file.path().to_owned());
+            let mut report = |more: usize, result: io::Result<()>| {
+                count += more as u64;
+                let error = result.err().map(|error| format!("{}: {error}", path.display()));
+                error.iter().for_each(|error| {
+                    tracing::error!("an intent cannot be stored, so nothing is done: {error}")
+                });
+                let _ = inputs.send(Event::Stored { count, error });
+            };
+            while let Ok(first) = receiver.recv() {
+                let batch: Vec<IntentRecord> =
+                    std::iter::once(first).chain(receiver.try_iter().take(255)).collect();
+                match self.append(&batch) {
+                    // Only the last of a report can have failed: find out which can be stored.
+                    Err(why) if batch.len() > 1 => {
+                        tracing::debug!("one by one: {why}");
+                        batch.chunks(1).for_each(|one| report(1, self.append(one)));
+                    }
+                    result => report(batch.len(), result),
+                }
+            }
+        })?;
+        Ok(sender)
+    }
+}
+
+/// What still counts: the last seal, and operations of this boot that nobody has told to forget.
+fn compact(all: Vec<IntentRecord>, boot: &BootId) -> Vec<IntentRecord> {
+    let mut seal: Option<IntentRecord> = None;
+    let mut operations: BTreeMap<OrderId, Vec<IntentRecord>> = BTreeMap::new();
+    let mut order_of_orders = Vec::new();
+    for record in all {
+        match &record {
+            IntentRecord::Sealed { epoch, .. } => {
+                let higher = |present: &IntentRecord| matches!(present, IntentRecord::Sealed { epoch: present, .. } if present >= epoch);
+                if !seal.as_ref().is_some_and(higher) {
+                    seal = Some(record);
+                }
+            }
+            IntentRecord::Intent(intent) => {
+                if intent.boot == *boot {
+                    order_of_orders.push(intent.order);
+                    operations.insert(intent.order, vec![record]);
+                }
+            }
+            IntentRecord::Over { order, .. } => {
+                if let Some(records) = operations.get_mut(order) {
+                    records.push(record);
+                }
+            }
+            IntentRecord::Forgotten { order } => {
+                operations.remove(order);
+            }
+        }
+    }
+    let operations = order_of_orders.iter().filter_map(|order| operations.remove(order)).flatten();
+    seal.into_iter().chain(operations).collect::<Vec<_>>()
+}
+
+fn lines(records: &[IntentRecord]) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    for record in records {
+        bytes.extend(records::line(record)?);
+    }
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use coordinatool_ha_core::agent::Intent;
+    use coordinatool_ha_model::ids::{Epoch, ManagerId, ManagerRun};
+    use coordinatool_ha_model::ocf::Outcome;
+    use coordinatool_ha_model::protocol::{Action, Operation, ResourceSpec};
+
+    use super::*;
+
+    fn order(number: u64) -> OrderId {
+        OrderId { epoch: Epoch(1), run: ManagerRun(1), number }
+    }
+
+    fn intent(number: u64, boot: &str) -> IntentRecord {
+        let resource = ResourceSpec { id: "r".into(), kind: "a/b".into(), parameters: Default::default() };
+        let operation = Operation { resource, action: Action::Start, timeout_ms: None };
+        IntentRecord::Intent(Intent { order: order(number), boot: boot.into(), operation })
+    }
+
+    fn seal(epoch: u64) -> IntentRecord {
+        let (epoch, manager, run) = (Epoch(epoch), ManagerId(1), ManagerRun(1));
+        IntentRecord::Sealed { epoch, manager, run, cluster: "c".into(), batch: None }
+    }
+
+    #[test]
+    fn what_counts_is_kept() {
+        let over = |number| IntentRecord::Over { order: order(number), outcome: Some(Outcome::Exited(0)) };
+        let forgotten = |number| IntentRecord::Forgotten { order: order(number) };
+        let all = vec![
+            seal(3),
+            intent(1, "old"),
+            intent(2, "now"),
+            over(2),
+            intent(3, "now"),
+            over(3),
+            seal(4),
+            seal(2),
+            forgotten(3),
+            intent(4, "now"),
+            over(1),
+        ];
+        assert_eq!(compact(all, &"now".into()), [seal(4), intent(2, "now"), over(2), intent(4, "now")]);
+    }
+
+    #[test]
+    fn intents_survive_and_the_directory_has_one_user() {
+        let directory = tempfile::tempdir().unwrap();
+        let boot = "now".into();
+        let (mut intents, live) = Intents::open(directory.path(), &boot).unwrap();
+        assert!(live.is_empty());
+        intents.append(&[seal(1), intent(1, "now")]).unwrap();
+        let other = Intents::open(directory.path(), &boot).unwrap_err().to_string();
+        assert!(other.contains("another agent"), "{other}");
+        drop(intents);
+        let path = directory.path().join("intents");
+        let mut bytes = fs::read(&path).unwrap();
+        bytes.extend(b"torn");
+        fs::write(&path, bytes).unwrap();
+        let (mut intents, live) = Intents::open(directory.path(), &boot).unwrap();
+        assert_eq!(live, [seal(1), intent(1, "now")]);
+        intents.compact_at = 1;
+        intents.append(&[IntentRecord::Forgotten { order: order(1) }]).unwrap();
+        intents.append(&[intent(2, "now")]).unwrap();
+        drop(intents);
+        assert_eq!(Intents::open(directory.path(), &boot).unwrap().1, [seal(1), intent(2, "now")]);
+    }
+
+    /// A start that is over, and a stop that hung when the agent was killed.
+    #[test]
+    fn intents_of_earlier_versions_are_read() {
+        let directory = tempfile::tempdir().unwrap();
+        let sample = include_bytes!("../../../tests/data/formats/agent-intents");
+        fs::write(directory.path().join("intents"), sample).unwrap();
+        let boot = "00004eea-0000-4000-8000-000000000000".into();
+        let (_, live) = Intents::open(directory.path(), &boot).unwrap();
+        let [IntentRecord::Sealed { epoch, cluster, .. }, IntentRecord::Intent(stop)] = &live[..] else {
+            panic!("{live:?}")
+        };
+        assert_eq!((epoch.0, cluster.as_str(), &stop.boot), (1, "lustre", &boot));
+        assert_eq!((stop.order.number, stop.operation.resource.id.as_str()), (102, "g1"));
+    }
+}

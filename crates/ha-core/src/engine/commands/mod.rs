@@ -1,0 +1,348 @@
+//! What operators ask: checked, recorded, and then followed by [`super::goals`].
+
+mod clones;
+mod jobs;
+mod maintenance;
+mod moves;
+mod power;
+mod resources;
+
+use std::time::Duration;
+
+use coordinatool_base::time::Now;
+use coordinatool_ha_model::command::{
+    Accepted, Command, Denied, DeniedKind, Goal, PowerCommand, Progress, Request,
+};
+use coordinatool_ha_model::config::{Config, Group};
+use coordinatool_ha_model::ids::{CommandId, FenceId, GroupId, HostId, ResourceId};
+use coordinatool_ha_model::jobs::job::Job;
+use coordinatool_ha_model::jobs::task::Secrets;
+use coordinatool_ha_model::state::Record;
+use coordinatool_ha_model::state::record::{GroupFlags, HostFlags};
+pub(super) use maintenance::Covered;
+
+use super::event::Effect;
+use super::fences::PowerKind;
+use super::hosts::OffProof;
+use super::machine::Engine;
+use super::timers::Timer;
+
+const OBSERVES: &str = "The specified command can only be used when running in managed mode.";
+
+fn conflict<T>(message: impl Into<String>) -> Result<T, Denied> {
+    Err(Denied { kind: DeniedKind::Conflict, message: message.into() })
+}
+
+fn not_found<T>(message: impl Into<String>) -> Result<T, Denied> {
+    Err(Denied { kind: DeniedKind::NotFound, message: message.into() })
+}
+
+/// A command that was checked: what it changes at once, and what it then waits for.
+struct Plan {
+    /// One word for the history.
+    event: &'static str,
+    object: String,
+    /// In words, for the list of commands.
+    what: String,
+    consequences: Vec<String>,
+    records: Vec<Record>,
+    then: Then,
+    goal: Goal,
+}
+
+impl Plan {
+    /// Does nothing, and is done at once.
+    fn new(event: &'static str, object: impl std::fmt::Display) -> Self {
+        Self {
+            event,
+            object: object.to_string(),
+            what: format!("{event} {object}"),
+            consequences: Vec::new(),
+            records: Vec::new(),
+            then: Then::Nothing,
+            goal: Goal::Instant,
+        }
+    }
+}
+
+/// What else happens at once.
+enum Then {
+    Nothing,
+    LookAnew(Vec<GroupId>),
+    Power(HostId, PowerKind),
+    ConfirmOff(HostId),
+    ClearFailures(Vec<ResourceId>),
+    ClearHost(HostId),
+    Takeover,
+    Reload(Box<Config>),
+    Jobs { jobs: Vec<Job>, secrets: Secrets, config: Option<Box<Config>> },
+    Retry(CommandId),
+}
+
+impl Engine {
+    pub(in crate::engine) fn requested(&mut self, now: Now, request: Request) {
+        let Request { token, command, by, reason, dry_run } = request;
+        let answer = match self.plan(now, command) {
+            Err(denied) => Err(denied),
+            Ok(plan) if dry_run => Ok(Accepted { command: None, consequences: plan.consequences }),
+            Ok(plan) => {
+                let consequences = plan.consequences.clone();
+                let command = self.carry_out(now, plan, by, reason);
+                Ok(Accepted { command: Some(command), consequences })
+            }
+        };
+        self.effect(Effect::Reply { token, answer });
+    }
+
+    fn carry_out(&mut self, now: Now, plan: Plan, by: String, reason: Option<String>) -> CommandId {
+        let id = CommandId(self.state.last_command.0 + 1);
+        self.note_by(now, plan.event, &plan.object, None, &by, reason.clone());
+        for record in plan.records {
+            self.record(record);
+        }
+        self.record(Record::Command {
+            id,
+            what: plan.what,
+            by: by.clone(),
+            reason: reason.clone(),
+            at: now.wall.0,
+            progress: Progress::Running { doing: "begins".to_owned() },
+        });
+        if self.uses_etcd() && !matches!(plan.goal, Goal::Instant | Goal::Power(_)) {
+            self.record(Record::Goal { id, goal: plan.goal.clone() });
+        }
+        self.goals.insert(id, plan.goal);
+        match plan.then {
+            Then::Nothing => {}
+            Then::LookAnew(groups) => groups.iter().for_each(|group| self.look_anew(now, group)),
+            Then::Power(host, kind) => {
+                let why = reason.unwrap_or_else(|| "asked for".to_owned());
+                self.begin_power(now, &host, kind, &by, &why, Some(id));
+            }
+            Then::ConfirmOff(host) => self.confirm_off(now, &host, &by),
+            Then::ClearFailures(resources) => {
+                for resource in &resources {
+                    self.clear_failures(now, resource);
+                }
+            }
+            Then::ClearHost(host) => {
+                if let Some(host) = self.hosts.get_mut(&host) {
+                    host.distrust = None;
+                    host.must_fence = None;
+                    host.unfencing_failed = None;
+                }
+            }
+            Then::Takeover => {
+                self.superseded = None;
+                self.timers
+                    .set(super::timers::Timer::Takeover, now.mono + 2 * self.config.settings.detection_time);
+                let hosts: Vec<HostId> = self.hosts.keys().cloned().collect();
+                self.takeover = hosts.iter().cloned().collect();
+                for host in hosts {
+                    if !self.hosts.get(&host).is_some_and(|host| host.is_up()) {
+                        self.lose_link(now, &host, "takeover");
+                        self.schedule_dial(now, &host, true);
+                    } else {
+                        self.takeover.remove(&host);
+                    }
+                }
+                self.unfence_all(now);
+            }
+            Then::Reload(config) => self.reload(now, *config),
+            Then::Jobs { jobs, secrets, config } => {
+                if let Some(config) = config {
+                    self.reload(now, *config);
+                }
+                self.begin_jobs(now, id, jobs, secrets);
+            }
+            Then::Retry(command) => self.open_jobs(now, command, None),
+        }
+        self.touch_jobs(now);
+        self.touch_all();
+        self.schedule_maintenance(now);
+        id
+    }
+
+    fn group(&self, id: &GroupId) -> Result<&Group, Denied> {
+        match self.config.groups.get(id) {
+            Some(group) => Ok(group),
+            None => {
+                let child = self.config.resources.get(id.as_str()).map(|resource| &resource.group);
+                not_found(match child {
+                    Some(group) => {
+                        format!("'{id}' belongs to the resource group '{group}'. Specify root resource ID.")
+                    }
+                    None => "Resource group not found.".to_owned(),
+                })
+            }
+        }
+    }
+
+    fn host(&self, id: &HostId) -> Result<(), Denied> {
+        if self.config.hosts.contains_key(id) { Ok(()) } else { not_found(format!("Host '{id}' not found.")) }
+    }
+
+    fn acting(&self) -> Result<(), Denied> {
+        if let Some(epoch) = self.superseded {
+            return conflict(format!(
+                "Another manager has taken over (epoch {epoch}); this one only observes."
+            ));
+        }
+        if self.state.went_back.is_some() {
+            return conflict(
+                "etcd went back: look at the status, then confirm with `coordinatool-client ha takeover`.",
+            );
+        }
+        if self.manage { Ok(()) } else { conflict(OBSERVES) }
+    }
+
+    fn group_flags(&self, group: &GroupId) -> GroupFlags {
+        self.state.groups.get(group).cloned().unwrap_or_default()
+    }
+
+    fn host_flags(&self, host: &HostId) -> HostFlags {
+        self.state.hosts.get(host).cloned().unwrap_or_default()
+    }
+
+    fn located(&self, group: &Group) -> String {
+        self.location(group).map_or_else(|| "nowhere".to_owned(), |host| host.to_string())
+    }
+
+    /// The other hosts of the groups that a host has a part in.
+    fn partners(&self, host: &HostId) -> Vec<HostId> {
+        let mut partners: Vec<HostId> = self
+            .config
+            .groups
+            .values()
+            .filter(|group| group.hosts().any(|other| other == host))
+            .flat_map(|group| group.hosts().filter(|other| *other != host).cloned())
+            .collect();
+        partners.sort();
+        partners.dedup();
+        partners
+    }
+
+    fn is_active(&self, host: &HostId) -> bool {
+        !self.state.hosts.get(host).is_some_and(|flags| flags.deactivated)
+    }
+
+    /// Groups that are on a host, by all that is known; not clones, which never leave it.
+    pub(in crate::engine) fn groups_on(&self, host: &HostId) -> Vec<GroupId> {
+        let here = |group: &Group| {
+            group.members.iter().any(|member| {
+                self.known(member, host)
+                    .is_some_and(|known| known.is_here() || known.is_failed() || known.last_active)
+            })
+        };
+        let groups = self.config.groups.values().filter(|group| group.clone_of.is_none());
+        groups.filter(|group| here(group)).map(|group| group.id.clone()).collect()
+    }
+
+    fn plan(&self, now: Now, command: Command) -> Result<Plan, Denied> {
+        if let Some(plan) = self.plan_for_clone(now, &command) {
+            return plan;
+        }
+        match command {
+            Command::Manage { group } => {
+                self.acting()?;
+                self.group(&group)?;
+                let flags = GroupFlags { unmanaged: false, ..self.group_flags(&group) };
+                Ok(Plan {
+                    consequences: vec![format!(
+                        "look for {group} on all its hosts, then keep it running where it is, or at home"
+                    )],
+                    records: vec![Record::GroupFlags { group: group.clone(), flags }],
+                    then: Then::LookAnew(vec![group.clone()]),
+                    ..Plan::new("manage", group)
+                })
+            }
+            Command::Unmanage { group } => {
+                self.acting()?;
+                self.group(&group)?;
+                let flags = GroupFlags { unmanaged: true, ..self.group_flags(&group) };
+                Ok(Plan {
+                    consequences: vec![format!(
+                        "{group} is only looked at; its host is not fenced automatically"
+                    )],
+                    records: vec![Record::GroupFlags { group: group.clone(), flags }],
+                    ..Plan::new("unmanage", group)
+                })
+            }
+            Command::Activate { host } => {
+                self.acting()?;
+                self.host(&host)?;
+                let flags = HostFlags { deactivated: false, left: false, ..self.host_flags(&host) };
+                Ok(Plan {
+                    consequences: vec![format!("{host} may run groups again; none is moved for that")],
+                    records: vec![Record::HostFlags { host: host.clone(), flags }],
+                    ..Plan::new("activate", host)
+                })
+            }
+            Command::Deactivate { host, force } => self.plan_deactivate(now, host, force),
+            Command::Leave { host } => self.plan_leave(now, host),
+            Command::Failback { host } => self.plan_failback(now, host),
+            Command::Move { group, to } => self.plan_move(now, &group, to),
+            Command::Start { target } => {
+                self.check_no_new_addresses(&target).and_then(|()| self.plan_start(&target))
+            }
+            Command::Stop { target } => self.plan_stop(&target),
+            Command::Clear { target } => self.plan_clear(target),
+            Command::Maintenance { target, time } => self.plan_maintenance(now, target, time),
+            Command::Fence { host, force } => self.plan_fence(&host, force),
+            Command::Reset { host } => {
+                self.acting()?;
+                self.host(&host)?;
+                let distrusted = self
+                    .hosts
+                    .get(&host)
+                    .is_some_and(|host| host.distrust.is_some() || host.must_fence.is_some());
+                let distrusted = distrusted || self.state.distrusted_devices.contains_key(&host);
+                if !self.is_fenced(&host) && !self.state.fences.contains_key(&host) && !distrusted {
+                    return conflict(format!("Could not reset '{host}': Host has not been fenced."));
+                }
+                Ok(Plan {
+                    consequences: vec![format!("{host} may be fenced automatically again")],
+                    records: vec![Record::Reset { host: host.clone() }],
+                    then: Then::ClearHost(host.clone()),
+                    ..Plan::new("reset", host)
+                })
+            }
+            Command::Power { host, action } => self.plan_power(&host, action),
+            Command::ConfirmOff { host } => self.plan_confirm_off(host),
+            Command::Takeover => Ok(Plan {
+                what: "take over".to_owned(),
+                consequences: vec![
+                    "every agent obeys this manager from now on, and no other".to_owned(),
+                    "targets are looked for on their configured hosts: none may be active elsewhere"
+                        .to_owned(),
+                ],
+                records: self.state.went_back.iter().map(|_| Record::Resumed).collect(),
+                then: Then::Takeover,
+                ..Plan::new("takeover", "cluster")
+            }),
+            Command::Reload { config }
+                if self.uses_etcd()
+                    && (config.source.is_none()
+                        || config.settings.cluster != self.config.settings.cluster) =>
+            {
+                conflict(
+                    "A reload neither renames a cluster in etcd nor takes it out of there: that takes a restart.",
+                )
+            }
+            Command::Reload { config } => Ok(Plan {
+                what: "reload the configuration".to_owned(),
+                consequences: self.consequences_of_reload(now, &config),
+                then: Then::Reload(config),
+                ..Plan::new("reload", "cluster")
+            }),
+            Command::Jobs { order, config } => self.plan_jobs(now, *order, config),
+            Command::Steer { command, steering } => self.plan_steering(command, steering),
+            Command::ClearEvents => Ok(Plan {
+                what: "clear the events".to_owned(),
+                consequences: vec!["events up to now are not shown any more".to_owned()],
+                records: vec![Record::EventsCleared { at: now.wall.0 }],
+                ..Plan::new("clear", "events")
+            }),
+        }
+    }
+}

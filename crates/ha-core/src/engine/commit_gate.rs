@@ -1,0 +1,228 @@
+//! Between the engine and the world: effects wait until all records before them are durable. When the disk was too slow,
+//! nobody is fenced and no order is given on what was known that long ago, and operators are refused until it answers.
+
+use std::time::Duration;
+
+use coordinatool_base::commit::Gate;
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::protocol::ToAgent;
+use coordinatool_ha_model::state::Record;
+use coordinatool_ha_model::status::{Alert, Severity};
+
+use super::event::{Effect, Effects, Event, LATE};
+
+/// Holds the engine's effects back while the journal is written.
+#[derive(Debug, Default)]
+pub struct CommitGate {
+    /// The effects of each step, and when they were decided.
+    gate: Gate<(Mono, Vec<Effect>)>,
+    /// The last commit with a record that seals depend on, and what makes or ends connections after it.
+    before_seals: u64,
+    connections: Vec<Effect>,
+    /// Since when the disk has owed an answer.
+    asked: Option<Now>,
+    /// Why nothing can be stored, and since when.
+    failing: Option<(String, i64)>,
+}
+
+/// What becomes of an effect that has waited.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Released {
+    /// It is carried out.
+    InTime(Effect),
+    /// It is not; the engine is given the event. For [`Event::Disconnected`] the link is closed first, and if it is gone
+    /// already, the engine is told nothing.
+    TooLate(Effect, Event),
+}
+
+impl CommitGate {
+    /// The number of a commit whose records go to the journal now.
+    pub fn begin(&mut self, now: Now) -> u64 {
+        self.asked.get_or_insert(now);
+        self.gate.begin()
+    }
+
+    /// Begins the commit of a step, if it needs one. With etcd a change of a host does even without records: to store them
+    /// confirms that this manager still leads.
+    pub fn begin_step(&mut self, now: Now, step: &Effects, with_etcd: bool) -> Option<u64> {
+        let confirms = with_etcd && step.effects.iter().any(Effect::changes_a_host);
+        let commit = (confirms || !step.records.is_empty()).then(|| self.begin(now))?;
+        let precedes_seals = |record: &_| {
+            matches!(
+                record,
+                Record::Reign { .. } | Record::WentBack { .. } | Record::Watchdog { armed: None, .. }
+            )
+        };
+        if step.records.iter().any(precedes_seals) {
+            self.before_seals = commit;
+        }
+        Some(commit)
+    }
+
+    /// Whether no agent can be dialled or sealed for now. The engine gets no [`Event::Tick`] then, and takes that time for a pause,
+    /// in which nobody's silence counts.
+    pub fn holds_connections(&self) -> bool {
+        self.gate.durable() < self.before_seals
+    }
+
+    /// Takes the effects of a step, after its commit was begun. Returns those that need not wait.
+    pub fn submit(&mut self, now: Now, effects: Vec<Effect>) -> Vec<Effect> {
+        if self.gate.all_stored() {
+            return effects;
+        }
+        // With a slow disk, agents must not believe that they are cut off, nor the engine that hosts or operations hang.
+        let (mut at_once, mut later) = (Vec::new(), Vec::new());
+        for effect in effects {
+            let connects = match &effect {
+                Effect::Send { message: ToAgent::Seal(seal), .. } => !seal.takeover,
+                Effect::Connect { .. }
+                | Effect::Close { .. }
+                | Effect::Send { message: ToAgent::Hello(_), .. } => true,
+                _ => false,
+            };
+            let overtakes = match &effect {
+                Effect::Send { message: ToAgent::Acknowledge { .. }, .. } => true,
+                Effect::Send { message: ToAgent::Order(_), .. } => !effect.changes_a_host(),
+                _ => false,
+            };
+            if connects && self.holds_connections() {
+                self.connections.push(effect);
+            } else if connects || overtakes {
+                at_once.push(effect);
+            } else {
+                later.push(effect);
+            }
+        }
+        if !later.is_empty() {
+            self.gate.hold(self.gate.last(), (now.mono, later));
+        }
+        at_once
+    }
+
+    /// All commits up to this one are durable.
+    pub fn stored(&mut self, now: Now, upto: u64) {
+        if self.failing.take().is_some() {
+            tracing::warn!("the state can be stored again");
+        }
+        self.gate.stored(upto);
+        self.asked = self.unstored().map(|_| now);
+    }
+
+    /// The effects of the next step that waits no more.
+    pub fn release(&mut self, now: Now) -> Option<Vec<Released>> {
+        if !self.holds_connections() && !self.connections.is_empty() {
+            return Some(self.connections.drain(..).map(Released::InTime).collect());
+        }
+        let (decided, effects) = self.gate.release(|_| true)?;
+        Some(effects.into_iter().map(|effect| after(now.mono.since(decided), effect)).collect())
+    }
+
+    /// The journal cannot be written, and goes on trying.
+    pub fn failed(&mut self, now: Now, why: String) {
+        if self.failing.is_none() {
+            tracing::error!("the state cannot be stored, so nothing is done until it can: {why}");
+            self.failing = Some((why, now.wall.0));
+        }
+    }
+
+    /// The last commit, unless it is durable.
+    pub fn unstored(&self) -> Option<u64> {
+        (!self.gate.all_stored()).then(|| self.gate.last())
+    }
+
+    /// How many steps wait.
+    pub fn held(&self) -> usize {
+        self.gate.held() + self.connections.len()
+    }
+
+    /// There while the disk fails or hangs. Commands of operators are refused with its text.
+    pub fn alert(&self, now: Now) -> Option<Alert> {
+        let hangs = || {
+            let asked = self.asked?;
+            let waited = now.mono.since(asked.mono);
+            let why = || format!("the disk has not answered for {} s", waited.as_secs());
+            (waited > LATE).then(|| (why(), asked.wall.0))
+        };
+        let (why, since) = self.failing.clone().or_else(hangs)?;
+        let text = format!("the state cannot be stored, so nothing is done: {why}");
+        Some(Alert { severity: Severity::Critical, object: "cluster".to_owned(), text, command: None, since })
+    }
+}
+
+fn after(waited: Duration, mut effect: Effect) -> Released {
+    if let Some(instead) = effect.too_late(waited) {
+        return Released::TooLate(effect, instead);
+    }
+    if let Effect::CallDevice { timeout, .. } = &mut effect {
+        // What is recorded says until when it may go on.
+        *timeout = timeout.saturating_sub(waited);
+    }
+    Released::InTime(effect)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::sync::Arc;
+
+    use coordinatool_ha_model::config::FenceDevice;
+    use coordinatool_ha_model::fencing::DeviceAction;
+    use coordinatool_ha_model::ids::{CallId, Epoch, LinkId, ManagerRun, OrderId};
+    use coordinatool_ha_model::protocol;
+    use coordinatool_ha_model::protocol::{Action, ResourceSpec};
+
+    use super::*;
+
+    fn call(call: u64, timeout: u64) -> Effect {
+        let device = FenceDevice {
+            name: "none".to_owned(),
+            agent: "fence_none".to_owned(),
+            parameters: BTreeMap::new(),
+            timeout: Duration::from_secs(timeout),
+            delay: Duration::ZERO,
+            attempts: 1,
+        };
+        let (device, timeout) = (Arc::new(device), Duration::from_secs(timeout));
+        Effect::CallDevice {
+            call: CallId(call),
+            host: "h".into(),
+            device,
+            action: DeviceAction::Off,
+            timeout,
+        }
+    }
+
+    fn order(link: u64) -> Effect {
+        let resource = ResourceSpec { id: "r".into(), kind: "a/b".into(), parameters: BTreeMap::new() };
+        let order = protocol::Order {
+            id: OrderId { epoch: Epoch(1), run: ManagerRun(1), number: 1 },
+            boot: "b".into(),
+            agent: coordinatool_ha_model::ids::AgentRun(1),
+            heartbeat: 1,
+            operation: protocol::Operation { resource, action: Action::Stop, timeout_ms: None },
+        };
+        Effect::Send { link: LinkId(link), message: ToAgent::Order(order) }
+    }
+
+    #[test]
+    fn after_a_slow_disk_nobody_is_fenced_and_nothing_is_ordered() {
+        let at = |second: u64| Now { mono: Mono(second * 1_000_000_000), wall: Default::default() };
+        let beat = || Effect::Send { link: LinkId(1), message: ToAgent::Acknowledge { number: 1 } };
+        let mut gate = CommitGate::default();
+        let commit = gate.begin(at(0));
+        assert_eq!(gate.submit(at(0), vec![call(1, 60), order(1), beat()]), [beat()]);
+        assert_eq!(gate.submit(at(1), vec![call(2, 60), order(2), call(3, 8)]), []);
+        assert_eq!((gate.release(at(5)), gate.alert(at(5))), (None, None));
+        assert!(gate.alert(at(6)).is_some());
+        gate.stored(at(6), commit);
+        assert_eq!(gate.alert(at(6)), None);
+        let late = gate.release(at(6)).unwrap();
+        assert!(matches!(late[..], [Released::TooLate(..), Released::TooLate(..)]), "{late:?}");
+        let next = gate.release(at(6)).unwrap();
+        assert!(
+            matches!(next[0], Released::InTime(Effect::CallDevice { timeout, .. }) if timeout.as_secs() == 55)
+        );
+        assert_eq!(next[1], Released::InTime(order(2)));
+        assert!(matches!(next[2], Released::TooLate(..)), "more than half of its time is over");
+    }
+}

@@ -1,0 +1,62 @@
+//! File systems as they are now.
+
+use coordinatool_ha_model::file_system::status::{FileSystemStatus, TargetState, TargetStatus};
+use coordinatool_ha_model::file_system::{FileSystem, Target};
+use coordinatool_ha_model::ids::{HostId, ResourceId};
+use coordinatool_ha_model::jobs::plan;
+
+use super::machine::Engine;
+
+impl Engine {
+    /// A file system, of the configuration in force or of one that was only read.
+    pub fn file_system_status(&self, system: &FileSystem) -> FileSystemStatus {
+        FileSystemStatus {
+            name: system.name.clone(),
+            configured: self.config.file_systems.contains_key(&system.name),
+            found: false,
+            source: system.source(),
+            mgs: Some(system.mgs.name.clone()),
+            targets: system.targets.iter().map(|target| self.target_status(system, target)).collect(),
+        }
+    }
+
+    /// Where a target is mounted.
+    pub fn target_location(&self, target: &Target) -> Option<&HostId> {
+        self.resource_location(&target.resource)
+    }
+
+    pub(super) fn resource_location(&self, resource: &ResourceId) -> Option<&HostId> {
+        let (_, subject) = self.subject_of(resource)?;
+        subject.on.iter().find(|(_, known)| known.is_running() && !known.is_changing()).map(|(host, _)| host)
+    }
+
+    fn target_status(&self, system: &FileSystem, target: &Target) -> TargetStatus {
+        let location = self.target_location(target).cloned();
+        let mut changes = self.state.parameters.get(&system.name).into_iter().flatten();
+        let limit = changes.rfind(|change| change.setting.name == plan::create_limit(target));
+        let is_stopped = self.subject_of(&target.resource).is_some_and(|(_, subject)| {
+            subject.on.iter().all(|(host, known)| self.is_down(host, known) || known.left_stopped)
+        });
+        let state = match location {
+            _ if plan::is_new(target, &self.state) => TargetState::New,
+            _ if self.state.retired.contains(&target.name) => TargetState::Retired,
+            Some(_) if limit.is_some_and(|change| change.setting.value.as_deref() == Some("0")) => {
+                TargetState::Retiring
+            }
+            Some(_) => TargetState::Running,
+            None if is_stopped => TargetState::Stopped,
+            None => TargetState::Unknown,
+        };
+        TargetStatus {
+            name: target.name.clone(),
+            role: target.role,
+            state,
+            location,
+            hosts: target.hosts.clone(),
+            resource: Some(target.resource.clone()),
+            device: target.device.clone(),
+            serial: target.serial.clone(),
+            mountpoint: target.mountpoint.clone(),
+        }
+    }
+}

@@ -1,0 +1,233 @@
+//! A new target, from a blank device into service: what its home says of the device decides the next step.
+//!
+//! ```text
+//!   blank, unused ── format ──▶ formatted ── first mount ──▶ registered ──▶ in service
+//! ```
+
+use std::time::Duration;
+
+use coordinatool_ha_model::file_system::format::{Condition, Format};
+use coordinatool_ha_model::file_system::names::is_same_nid;
+use coordinatool_ha_model::file_system::{FileSystem, Role, Target, llog};
+use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::jobs::plan;
+use coordinatool_ha_model::jobs::task::Change;
+use coordinatool_ha_model::ocf::Outcome;
+use coordinatool_ha_model::protocol::Action;
+use coordinatool_ha_model::state::JobRecord;
+use coordinatool_ha_model::status::{HostState, Phase};
+
+use super::answers::Fresh;
+use super::{Halt, Look};
+use crate::engine::machine::Engine;
+
+/// A step may be killed, and a first mount may fail because the MGS fails over at that moment: the job fails with so many.
+const TRIES: usize = 3;
+/// How old what the MGS has said of its indexes may be.
+const INDEX_AGE: Duration = Duration::from_secs(30);
+
+impl Engine {
+    pub(super) fn put_into_service(&mut self, look: &Look, system: &str) -> Result<(), Halt> {
+        let gone = || Halt::Fails(format!("{} is not in the configuration any more", look.object));
+        let system = self.config.file_systems.get(system).cloned().ok_or_else(gone)?;
+        let target = system.targets.iter().find(|target| target.name == look.object).ok_or_else(gone)?;
+        let (Some(format), Some(home), true) =
+            (Format::of(&system, target), target.hosts.first(), plan::is_new(target, &self.state))
+        else {
+            return self.await_running(&target.resource);
+        };
+        let serial = format.device.serial.clone();
+        self.await_device(look, &serial)?;
+        self.check_has_no_other_device(target)?;
+        let condition = self.condition(look.now, home, &format, look.since)?;
+        if target.is_mgs && !matches!(condition, Condition::Refused(_) | Condition::Registered) {
+            self.check_is_first(&system, target)?;
+        }
+        let change = match condition {
+            Condition::Refused(why) => return Err(Halt::Fails(format!("{home}: {why}"))),
+            Condition::Registered => {
+                self.note(look.now, "in_service", &target.name, Some(home), None);
+                self.record_job(JobRecord::InService { target: target.name.clone(), serial });
+                self.hold_groups(look.now);
+                self.touch_jobs(look.now);
+                return Err(Halt::Waits("it is in service".to_owned()));
+            }
+            condition @ (Condition::Blank | Condition::Unused) => {
+                give_up_after(look, 1)?;
+                if condition == Condition::Blank {
+                    self.check_partners(look, target, &format)?;
+                    // Better to know before, where that can be known.
+                    self.check_index(look, &system, target, false)?;
+                }
+                Change::Format(format)
+            }
+            Condition::Formatted { tried } => {
+                give_up_after(look, TRIES)?;
+                if tried {
+                    self.unmount(look, target, home)?;
+                }
+                self.check_is_shared(look, target, &format)?;
+                self.await_predecessors(&system, target)?;
+                self.await_failovers(look, &system)?;
+                self.check_index(look, &system, target, tried)?;
+                Change::FirstMount(format)
+            }
+        };
+        self.may_host(&target.resource, home)?;
+        self.prove_unused(look, &target.resource, &serial, home)?;
+        self.order_step(look, home, &change)
+    }
+
+    /// Waits until what a first mount has left mounted is stopped.
+    fn unmount(&mut self, look: &Look, target: &Target, home: &HostId) -> Result<(), Halt> {
+        let mounted =
+            self.subject_of(&target.resource).filter(|_| self.target_location(target) == Some(home));
+        let Some((subject, _)) = mounted else { return Ok(()) };
+        look.may_act()?;
+        self.may_host(&target.resource, home)?;
+        self.order(look.now, subject, home, Action::Stop);
+        Err(Halt::Waits("its first mount was interrupted: it is unmounted, and mounted again".to_owned()))
+    }
+
+    /// Where a target runs that is in service.
+    fn serves(&self, target: &Target) -> Option<HostId> {
+        self.target_location(target).filter(|_| !plan::is_new(target, &self.state)).cloned()
+    }
+
+    /// The other hosts of a target must find a device under its path that they would format as well.
+    fn check_partners(&mut self, look: &Look, target: &Target, format: &Format) -> Result<(), Halt> {
+        for host in self.connected_partners(target) {
+            if let Condition::Refused(why) = self.condition(look.now, host, format, look.since)? {
+                return Err(Halt::Fails(format!("{host}: {why}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// They must see its format, too: the local disks of cloned virtual machines have one serial.
+    fn check_is_shared(&mut self, look: &Look, target: &Target, format: &Format) -> Result<(), Halt> {
+        for host in self.connected_partners(target) {
+            if self.condition(look.now, host, format, look.since)? == Condition::Blank {
+                return Err(Halt::Fails(format!(
+                    "{} is still blank on {host}: it is another disk with the same serial, or is read through a cache",
+                    target.device
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    fn connected_partners<'a>(&self, target: &'a Target) -> Vec<&'a HostId> {
+        let is_up = |host: &&HostId| self.hosts.get(*host).is_some_and(|host| host.is_up());
+        target.hosts.iter().skip(1).filter(is_up).collect()
+    }
+
+    /// No disk takes the place of one that serves. The MGS would not notice that of one that has had this index before.
+    fn check_has_no_other_device(&self, target: &Target) -> Result<(), Halt> {
+        self.state.in_service.get(&target.name).map_or(Ok(()), |serial| {
+            Err(Halt::Fails(format!("it is in service on the device {serial}: put that back into its file")))
+        })
+    }
+
+    /// An empty MGS knows nothing of targets that are there already, and an empty MDT0000 nothing of their objects.
+    fn check_is_first(&self, system: &FileSystem, mgs: &Target) -> Result<(), Halt> {
+        match system.targets.iter().find(|other| !plan::is_new(other, &self.state)) {
+            Some(Target { name, .. }) => Err(Halt::Fails(format!(
+                "{name} may have registered with another MGS; if it is new, add it when {} is in service",
+                mgs.name
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// A target registers with the MGS, and MDT0000 does so first: a registration of it that is repeated erases the logs of its
+    /// file system (`mgs_target_reg` in `lustre/mgs/mgs_handler.c`).
+    fn await_predecessors(&self, system: &FileSystem, target: &Target) -> Result<(), Halt> {
+        let first = system.targets.iter().filter(|other| other.role == Role::Mdt && other.index == 0);
+        let mut before = first.chain([&system.mgs]).filter(|other| other.rank() < target.rank());
+        let Some(awaited) = before.rfind(|other| self.serves(other).is_none()) else { return Ok(()) };
+        let name = &awaited.name;
+        if plan::is_new(awaited, &self.state) && !self.objects_at_work().any(|(object, _)| object == name) {
+            return Err(Halt::Fails(format!("it is formatted, but {name} is not in service")));
+        }
+        Err(Halt::Waits(format!("it is formatted, and is mounted when {name} runs")))
+    }
+
+    /// Targets in service go first. The MGS registers a new one only when each node has given up its lock on the configuration
+    /// (`mgs_revoke_lock` in `lustre/mgs/mgs_handler.c`), and waits minutes for a dead one. A server starts one target at a time
+    /// (`server_start_lock` in `lustre/target/tgt_mount.c`), so a failover would wait as long.
+    fn await_failovers(&mut self, look: &Look, system: &FileSystem) -> Result<(), Halt> {
+        if let Some(known) = self.jobs.open.get(&look.command).and_then(|open| open.failovers.clone()) {
+            return known;
+        }
+        let sharing = self.config.file_systems.values().filter(|other| other.mgs.name == system.mgs.name);
+        let awaited = sharing.flat_map(|other| &other.targets).find(|target| self.is_on_its_way(target));
+        let found = awaited.map_or(Ok(()), |target| {
+            Err(Halt::Waits(format!("it is formatted, and is mounted when {} runs again", target.name)))
+        });
+        if let Some(open) = self.jobs.open.get_mut(&look.command) {
+            open.failovers = Some(found.clone());
+        }
+        found
+    }
+
+    /// Whether a target is meant to run, and does not, or on a host that has fallen silent.
+    fn is_on_its_way(&self, target: &Target) -> bool {
+        let resource = self.config.resources.get(&target.resource);
+        let Some(group) = resource.and_then(|resource| self.config.groups.get(&resource.group)) else {
+            return false;
+        };
+        let host = self.target_location(target).and_then(|host| self.hosts.get(host));
+        let phase = self.groups.get(&group.id).map(|entry| entry.phase);
+        host.is_none_or(|host| host.state != HostState::Connected)
+            && self.is_managed(&group.id)
+            && !self.is_stopped_by_operator(group)
+            && !self.is_to_be_down(&target.resource)
+            && !matches!(phase, Some(Phase::Failed | Phase::Frozen))
+    }
+
+    /// The MGS must not know the index, unless from a first mount of this very target. After that one, the agent would force it.
+    fn check_index(
+        &mut self,
+        look: &Look,
+        system: &FileSystem,
+        target: &Target,
+        tried: bool,
+    ) -> Result<(), Halt> {
+        let Some(mgs) = self.serves(&system.mgs).filter(|_| !target.is_mgs) else { return Ok(()) };
+        let fresh = Fresh { since: look.since, age: INDEX_AGE };
+        let logs = self.lctl(look.now, &mgs, llog::list(), fresh)?;
+        if !logs.output.split_whitespace().any(|log| log == target.name) {
+            return Ok(());
+        }
+        if tried {
+            let log = format!("{}-client", system.name);
+            let log = self.lctl(look.now, &mgs, llog::print(&log), fresh)?;
+            let own: Vec<&String> =
+                target.hosts.iter().filter_map(|host| system.nids.get(host)).flatten().collect();
+            let known = llog::targets(&log.output).remove(&target.name).unwrap_or_default();
+            if known.iter().all(|nid| own.iter().any(|own| is_same_nid(own, nid))) {
+                return Ok(());
+            }
+        }
+        Err(Halt::Fails(format!("the MGS knows {} already: choose another index", target.name)))
+    }
+}
+
+/// Fails once so many steps have, the last among them. One whose end was lost has not failed: its device tells.
+fn give_up_after(look: &Look, failures: usize) -> Result<(), Halt> {
+    let has_failed = |outcome: &Outcome| !outcome.succeeded() && *outcome != Outcome::Lost;
+    let failed = look.ends.iter().filter(|end| has_failed(&end.outcome)).count();
+    match look.ends.last() {
+        Some(last)
+            if has_failed(&last.outcome) && failed >= if last.was_killed() { TRIES } else { failures } =>
+        {
+            Err(Halt::Fails(last.to_string()))
+        }
+        // Its device does not show what it says that it has done.
+        Some(_) if look.ends.iter().rev().take_while(|end| end.outcome.succeeded()).count() > 2 => {
+            Err(Halt::Fails("its steps succeed, but change nothing".to_owned()))
+        }
+        _ => Ok(()),
+    }
+}

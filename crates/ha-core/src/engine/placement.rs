@@ -1,0 +1,259 @@
+//! Which host a group goes to.
+
+use std::fmt;
+
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
+use coordinatool_ha_model::status::HostState;
+
+use super::machine::Engine;
+
+/// So many obstacles are told.
+pub(super) const NAMED: usize = 8;
+
+/// Why a group cannot be started on a host.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Obstacle {
+    Deactivated(HostId),
+    Maintenance(HostId),
+    /// It could be switched on.
+    Off(HostId, String),
+    /// A member failed there.
+    Failed {
+        member: ResourceId,
+        why: &'static str,
+        host: HostId,
+    },
+    /// It is over in a moment, as when its fence devices are about to let it in.
+    Passing(String),
+    /// What has an alert of its own, or needs no command.
+    Other(String),
+}
+
+impl Obstacle {
+    /// The command that takes it away.
+    pub(super) fn command(&self) -> Option<String> {
+        let command = match self {
+            Self::Deactivated(host) => format!("activate {host}"),
+            Self::Maintenance(host) => format!("maintenance {host} --end"),
+            Self::Off(host, _) => format!("power on {host}"),
+            Self::Failed { member, .. } => format!("clear {member}"),
+            Self::Passing(_) | Self::Other(_) => return None,
+        };
+        Some(format!("coordinatool-client ha {command}"))
+    }
+}
+
+fn in_words(obstacles: &[Obstacle]) -> Vec<String> {
+    obstacles
+        .iter()
+        .map(ToString::to_string)
+        .chain((obstacles.len() >= NAMED).then(|| "and so on".to_owned()))
+        .collect()
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Deactivated(host) => write!(f, "{host} is deactivated"),
+            Self::Maintenance(host) => write!(f, "{host} is in maintenance"),
+            Self::Failed { member, why, host } => write!(f, "{member} {why} on {host}"),
+            Self::Off(_, text) | Self::Passing(text) | Self::Other(text) => f.write_str(text),
+        }
+    }
+}
+
+impl Engine {
+    /// Whether a group may be acted upon. Unmanaged beats everything; maintenance is unmanaged for a time.
+    pub(super) fn is_managed(&self, group: &GroupId) -> bool {
+        let flags = self.state.groups.get(group);
+        if flags.is_some_and(|flags| flags.unmanaged || flags.maintenance_until.is_some()) {
+            return false;
+        }
+        if self.state.maintenance_until.is_some() || self.is_held(group) {
+            return false;
+        }
+        let Some(group) = self.config.groups.get(group) else { return false };
+        // Mostly none is, and then it does not matter where the group is, which is costly to find out.
+        if self.state.hosts.values().all(|flags| flags.maintenance_until.is_none()) {
+            return true;
+        }
+        let in_maintenance =
+            |host: &HostId| self.state.hosts.get(host).is_some_and(|flags| flags.maintenance_until.is_some());
+        !self.whereabouts(group).keys().any(in_maintenance)
+    }
+
+    /// Whether a group can be started on a host where nothing of it failed too often, or why not.
+    pub(super) fn can_run_on(&self, now: Now, group: &Group, id: &HostId) -> Result<(), Obstacle> {
+        self.can_take(group, id)?;
+        for member in group.members.iter().filter(|member| self.is_wanted(now, group, member)) {
+            if let Some(why) = self.is_exhausted(now, member, id) {
+                return Err(Obstacle::Failed { member: member.clone(), why, host: id.clone() });
+            }
+        }
+        self.unhealthy(now, group, id).map_or(Ok(()), Err)
+    }
+
+    /// Whether a group can be started on a host, whatever failed there. Clones run on deactivated hosts as well.
+    pub(super) fn can_take(&self, group: &Group, id: &HostId) -> Result<(), Obstacle> {
+        self.is_no_service_node(group, id).map_or_else(|| self.is_available(group, id), Err)
+    }
+
+    /// As [`Self::can_take`], whether or not clients would find the group's targets on the host.
+    pub(super) fn is_available(&self, group: &Group, id: &HostId) -> Result<(), Obstacle> {
+        let Some(host) = self.hosts.get(id) else { return Err(Obstacle::Other(format!("{id} is unknown"))) };
+        let flags = self.state.hosts.get(id);
+        if flags.is_some_and(|flags| flags.deactivated && (group.clone_of.is_none() || flags.left)) {
+            return Err(Obstacle::Deactivated(id.clone()));
+        }
+        if flags.is_some_and(|flags| flags.maintenance_until.is_some()) {
+            return Err(Obstacle::Maintenance(id.clone()));
+        }
+        if host.departure.is_some() {
+            return Err(Obstacle::Other(format!("{id} was shut down")));
+        }
+        if let Some(why) = &host.must_fence {
+            return Err(Obstacle::Other(format!("{id} must be fenced ({})", why.why)));
+        }
+        if !host.is_up() || host.state != HostState::Connected {
+            let text = format!("{id} is not connected ({})", host.detail);
+            let off = host.state == HostState::Off && host.can_be_fenced();
+            return Err(if off { Obstacle::Off(id.clone(), text) } else { Obstacle::Other(text) });
+        }
+        if let Some(why) = self.is_being_let_in(id) {
+            return Err(Obstacle::Passing(why));
+        }
+        if let Some(why) = self.is_not_let_in(id).or_else(|| self.fails_test(group, id)) {
+            return Err(Obstacle::Other(why));
+        }
+        self.fits_beside_others(group, id)
+    }
+
+    fn fails_test(&self, group: &Group, host: &HostId) -> Option<String> {
+        self.eligibility
+            .failure(&group.id, host)
+            .filter(|_| group.rules.test.is_some())
+            .map(|why| format!("its test fails on {host} ({why})"))
+    }
+
+    /// Whether an operator wants nothing at all to run on a host.
+    pub(super) fn is_told_to_leave(&self, host: &HostId) -> bool {
+        self.state.hosts.get(host).is_some_and(|flags| flags.left)
+    }
+
+    /// Whether a member is to run at all: what an operator stopped, or what runs nowhere, does not decide where the rest goes.
+    fn is_wanted(&self, now: Now, group: &Group, member: &ResourceId) -> bool {
+        let hopeless = || self.is_given_up(now, member) || self.has_failed_everywhere(now, group, member);
+        !self.is_to_be_down(member) && (*member == group.root || !hopeless())
+    }
+
+    /// Where an operator wants a group, if it may still run there.
+    fn wanted_on(&self, group: &Group) -> Option<&HostId> {
+        let wanted = self.state.groups.get(&group.id)?.wanted_on.as_ref()?;
+        group.hosts().any(|host| host == wanted).then_some(wanted)
+    }
+
+    /// Hosts of a group in the order in which they are tried.
+    fn preferred<'a>(&'a self, group: &'a Group) -> impl Iterator<Item = &'a HostId> {
+        let entry = self.groups.get(&group.id);
+        let planned = entry.and_then(|entry| entry.planned.as_ref()).filter(|_| group.rules.floats);
+        let before = entry.and_then(|entry| entry.place.as_ref()).into_iter().chain(planned);
+        let before = before.filter(|place| group.hosts().any(|host| host == *place));
+        let all = std::iter::once_with(|| {
+            if group.rules.floats { self.by_load(group) } else { group.hosts().collect() }
+        });
+        self.wanted_on(group).into_iter().chain(before).chain(all.flatten())
+    }
+
+    /// The best host for a group on which nothing of it failed too often, or why none will do.
+    pub(super) fn choose(
+        &self,
+        now: Now,
+        group: &Group,
+        not: Option<&HostId>,
+    ) -> Result<HostId, Vec<String>> {
+        self.best_host(now, group, not).map_err(|obstacles| in_words(&obstacles))
+    }
+
+    fn best_host(&self, now: Now, group: &Group, not: Option<&HostId>) -> Result<HostId, Vec<Obstacle>> {
+        let mut obstacles = Vec::new();
+        for host in self.preferred(group).filter(|host| Some(*host) != not) {
+            match self.can_run_on(now, group, host) {
+                Ok(()) => return Ok(host.clone()),
+                // A moment later it can, and a group should not go elsewhere for that.
+                Err(soon @ Obstacle::Passing(_)) => return Err(vec![soon]),
+                Err(obstacle) if obstacles.len() >= NAMED || obstacles.contains(&obstacle) => {}
+                Err(obstacle) => obstacles.push(obstacle),
+            }
+        }
+        Err(obstacles)
+    }
+
+    /// The best host for a group that runs nowhere: one where it failed is the last resort, and better than none.
+    pub(super) fn choose_any(&self, now: Now, group: &Group) -> Result<HostId, Vec<String>> {
+        self.best_host(now, group, None).or_else(|obstacles| {
+            let failures = |host: &&HostId| -> usize {
+                group.members.iter().map(|member| self.failures_on(now, member, host)).sum()
+            };
+            let soon = matches!(*obstacles, [Obstacle::Passing(_)]);
+            let left = self.preferred(group).filter(|host| !soon && self.can_take(group, host).is_ok());
+            left.min_by_key(failures).cloned().ok_or_else(|| in_words(&obstacles))
+        })
+    }
+
+    /// When a group with `auto_failback` may return to its home, if that stays well.
+    pub(super) fn returns_at(&self, group: &Group) -> Option<Mono> {
+        let since = self.healthy_since(group, &group.home)?;
+        Some(since + self.config.settings.failback_after)
+    }
+
+    /// Whether a group shall leave the host it is on: where to, or why it must but cannot.
+    pub(super) fn wants_to_leave(
+        &self,
+        now: Now,
+        group: &Group,
+        location: &HostId,
+    ) -> Option<Result<HostId, String>> {
+        if group.clone_of.is_some() {
+            return None;
+        }
+        let wanted = self.wanted_on(group);
+        if let Some(wanted) = wanted.filter(|wanted| *wanted != location) {
+            return match self.can_run_on(now, group, wanted) {
+                Ok(()) => Some(Ok(wanted.clone())),
+                Err(why) => Some(Err(format!("cannot move: {why}"))),
+            };
+        }
+        let deactivated = self.state.hosts.get(location).is_some_and(|flags| flags.deactivated);
+        let exhausted = group
+            .members
+            .iter()
+            // What runs well is not moved for what was.
+            .filter(|member| !self.known(member, location).is_some_and(|known| known.is_running()))
+            .filter(|member| self.is_wanted(now, group, member))
+            .find_map(|member| self.is_exhausted(now, member, location).map(|why| (member, why)));
+        let stranger = !group.hosts().any(|host| host == location);
+        let why = if deactivated {
+            format!("{location} is deactivated")
+        } else if let Some((member, why)) = exhausted {
+            format!("{member} {why} on {location}")
+        } else if stranger {
+            format!("{location} is not one of its hosts any more")
+        } else if let Some(why) = self.fails_test(group, location).or_else(|| self.misplaced(group, location))
+        {
+            why
+        } else if let Some(healthier) = self.healthier_host(now, group, location) {
+            return Some(Ok(healthier));
+        } else {
+            let home = group.auto_failback && group.home != *location && wanted.is_none();
+            let well = self.returns_at(group).is_some_and(|at| now.mono >= at);
+            return (home && well && self.can_run_on(now, group, &group.home).is_ok())
+                .then(|| Ok(group.home.clone()));
+        };
+        Some(
+            self.choose(now, group, Some(location))
+                .map_err(|reasons| format!("{why}, but {}", reasons.join(", "))),
+        )
+    }
+}

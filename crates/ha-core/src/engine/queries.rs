@@ -1,0 +1,102 @@
+//! Questions to agents, which change nothing.
+
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::command::{Denied, DeniedKind};
+use coordinatool_ha_model::ids::{HostId, OrderId, ReplyToken};
+use coordinatool_ha_model::jobs::task::Query;
+use coordinatool_ha_model::ocf::Outcome;
+use coordinatool_ha_model::protocol::{Finished, Operation, RUNS_TASKS, Refusal};
+
+use super::event::Effect;
+use super::jobs::Topic;
+use super::machine::Engine;
+use super::service_nodes::Source;
+
+/// A query without an answer.
+#[derive(Debug)]
+pub(super) struct Asked {
+    host: HostId,
+    asker: Asker,
+}
+
+/// Who waits for an answer.
+#[derive(Debug)]
+pub(super) enum Asker {
+    Operator(ReplyToken),
+    /// What they have asked, and when.
+    Jobs(Topic, Mono),
+    ServiceNodes(Source),
+}
+
+impl Engine {
+    /// Why a host cannot be given a task now.
+    pub(super) fn takes_no_tasks(&self, id: &HostId) -> Option<String> {
+        let Some(host) = self.hosts.get(id) else { return Some(format!("there is no host {id}")) };
+        match host.agent.as_ref().filter(|_| host.is_up()) {
+            None => Some(format!("{id} is not connected ({})", host.detail)),
+            Some(agent) if agent.version < RUNS_TASKS => {
+                Some(format!("the agent of {id} is too old for this: upgrade and restart it"))
+            }
+            Some(_) => None,
+        }
+    }
+
+    pub(super) fn pass_on(&mut self, token: ReplyToken, host: &HostId, query: &Query) {
+        if let Some(message) = self.takes_no_tasks(host) {
+            let kind =
+                if self.hosts.contains_key(host) { DeniedKind::Conflict } else { DeniedKind::NotFound };
+            return self.effect(Effect::Answer { token, answer: Err(Denied { kind, message }) });
+        }
+        let name = format!("query {}-{}", self.state.epoch, self.next_order);
+        self.ask(host, query.operation(name.into()), Asker::Operator(token));
+    }
+
+    pub(super) fn ask(&mut self, host: &HostId, query: Operation, asker: Asker) {
+        if let Some(order) = self.send_order(host, query) {
+            self.queries.insert(order, Asked { host: host.clone(), asker });
+        }
+    }
+
+    pub(super) fn query_answered(&mut self, now: Now, finished: Finished) {
+        let Finished { order, outcome, reason, .. } = finished;
+        let answer = if outcome.succeeded() { Ok(reason) } else { Err(why(&outcome, reason)) };
+        self.end_query(now, order, answer);
+    }
+
+    pub(super) fn query_refused(&mut self, now: Now, order: OrderId, why: &Refusal) {
+        self.end_query(now, order, Err(format!("its agent refuses: {why:?}")));
+    }
+
+    pub(super) fn give_up_queries(&mut self, host: &HostId) {
+        let lost = self.queries.iter().filter(|(_, asked)| asked.host == *host);
+        for order in lost.map(|(order, _)| *order).collect::<Vec<_>>() {
+            if let Some(Asked { asker: Asker::Operator(token), .. }) = self.queries.remove(&order) {
+                self.pass_back(token, Err(format!("{host}: the connection was lost")));
+            }
+        }
+    }
+
+    fn end_query(&mut self, now: Now, order: OrderId, answer: Result<String, String>) {
+        let Some(Asked { host, asker }) = self.queries.remove(&order) else { return };
+        let answer = answer.map_err(|why| format!("{host}: {why}"));
+        match asker {
+            Asker::Operator(token) => self.pass_back(token, answer),
+            Asker::Jobs(topic, asked) => self.jobs_answered(now, &host, (topic, asked), answer),
+            Asker::ServiceNodes(source) => self.service_nodes_answered(now, source, answer),
+        }
+    }
+
+    fn pass_back(&mut self, token: ReplyToken, answer: Result<String, String>) {
+        let answer = answer.map_err(|message| Denied { kind: DeniedKind::Conflict, message });
+        self.effect(Effect::Answer { token, answer });
+    }
+}
+
+/// The exit code of a query says nothing.
+fn why(outcome: &Outcome, reason: String) -> String {
+    if matches!(outcome, Outcome::Exited(_)) && !reason.is_empty() {
+        reason
+    } else {
+        outcome.with_reason(&reason)
+    }
+}

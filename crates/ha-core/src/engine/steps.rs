@@ -1,0 +1,448 @@
+//! The next orders for a group: stop what must go, start what is missing, and gather the proofs for that.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinatool_base::time::Now;
+use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::ids::{HostId, ResourceId};
+use coordinatool_ha_model::protocol::Action;
+use coordinatool_ha_model::status::Phase;
+
+use super::knowledge::SubjectId;
+use super::machine::Engine;
+use super::proofs::Missing;
+use super::timers::Timer;
+
+/// One look at a group.
+pub(super) struct Pass<'a> {
+    pub now: Now,
+    pub group: &'a Arc<Group>,
+    /// What it waits for, in words.
+    pub waits: &'a mut Vec<String>,
+}
+
+/// How far the proofs for a start are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Proofs {
+    Complete,
+    Missing,
+    /// It may be active where it must not be.
+    InDoubt,
+}
+
+/// What takes longer than this is told to who looks at the status.
+const WORTH_TELLING: Duration = Duration::from_secs(10);
+
+impl Engine {
+    /// The group is on one host: keep it complete there, or take it off.
+    pub(super) fn steps_at(&mut self, pass: &mut Pass<'_>, location: &HostId) -> Phase {
+        let Pass { now, group, .. } = *pass;
+        self.plan_on(&group.id, Some(location));
+        self.float_to(now, group, Some(location));
+        if let Some(old) = self.retired_of(group.id.as_str(), location) {
+            pass.waits.push(format!("{} is stopped first", old.spec.id));
+            return Phase::Stopping;
+        }
+        if group.rules.is_stopped() || self.state.groups.get(&group.id).is_some_and(|flags| flags.stopped) {
+            self.forget_place(&group.id);
+            return self.stop_all(pass, location);
+        }
+        let goes_down = self.hosts.get(location).is_some_and(|host| host.departure.is_some());
+        if goes_down || self.is_told_to_leave(location) {
+            pass.waits.push(format!(
+                "{location} {}",
+                if goes_down { "is being shut down" } else { "leaves the cluster" }
+            ));
+            if self.stops_last(group) {
+                return Phase::Stopping;
+            }
+            return self.stop_all(pass, location);
+        }
+        if let Some(at) = self.returns_at(group).filter(|_| group.auto_failback && group.home != *location) {
+            self.timers.by(Timer::Group(group.id.clone()), at.max(now.mono + WORTH_TELLING));
+        }
+        self.watch_health(now, group, location);
+        let is_on_its_way = self.groups.get(&group.id).is_some_and(|entry| entry.phase == Phase::Stopping);
+        match self.wants_to_leave(now, group, location) {
+            Some(Ok(destination)) if !is_on_its_way && !self.passes_test(now, group, &destination) => {}
+            Some(Ok(destination)) => {
+                self.forget_place(&group.id);
+                pass.waits.push(format!("moves to {destination}"));
+                return self.stop_all(pass, location);
+            }
+            Some(Err(why)) => pass.waits.push(why),
+            None => {}
+        }
+        self.bring_up(pass, location)
+    }
+
+    /// Starts what is missing where the group is: parents first, siblings at once.
+    fn bring_up(&mut self, pass: &mut Pass<'_>, host: &HostId) -> Phase {
+        let Pass { now, group, .. } = *pass;
+        let (mut complete, mut failed, mut held, mut doubt) = (true, false, false, false);
+        for member in &group.members {
+            let Some((_, entry)) = self.subject_of(member) else { continue };
+            let Some(known) = entry.on.get(host) else { continue };
+            let (running, broken) = (known.is_running(), entry.is_broken_on(host));
+            if known.is_changing() {
+                complete = false;
+                if self.has_failed_everywhere(now, group, member) {
+                    failed = true;
+                    self.pauses(pass, member, host);
+                }
+                continue;
+            }
+            if self.is_to_be_down(member) {
+                held = true;
+                if !self.children_are_down(member, host) || !self.stop_one(pass, member, host) {
+                    complete = false;
+                }
+                continue;
+            }
+            if running {
+                continue;
+            }
+            complete = false;
+            if let Some(until) = self.given_up_until(now, member) {
+                failed = true;
+                self.timers.by(Timer::Group(group.id.clone()), until);
+                if broken {
+                    self.recover(pass, member, host);
+                }
+                pass.waits.push(format!(
+                    "{member} failed too often and stays stopped: after mending it, coordinatool-client ha clear {member}"
+                ));
+                continue;
+            }
+            failed |= self.has_failed_everywhere(now, group, member);
+            if self.pauses(pass, member, host) {
+                continue;
+            }
+            if broken {
+                self.recover(pass, member, host);
+                continue;
+            }
+            let parent = self.config.resources.get(member).and_then(|resource| resource.parent.clone());
+            let ready = self.ancestors_run(member, host);
+            let coming = parent.as_ref().is_some_and(|parent| {
+                self.known(parent, host)
+                    .is_some_and(|known| matches!(known.pending, Some((_, Action::Start))))
+            });
+            if ready && !self.awaits_predecessor(pass, member) {
+                doubt |= self.start(pass, member, host) == Proofs::InDoubt;
+            } else if coming {
+                // What is seen meanwhile need not be looked for later.
+                self.gather_proofs(&mut Pass { now, group, waits: &mut Vec::new() }, member, host);
+            }
+        }
+        if doubt {
+            return Phase::Frozen;
+        }
+        match (complete, failed) {
+            (true, _) if held => Phase::Partial,
+            (true, _) => Phase::Running,
+            (false, true) => Phase::Failed,
+            (false, false) => Phase::Starting,
+        }
+    }
+
+    /// Whether all that a resource depends on runs. Its parent alone may be about to be stopped for a failure further up.
+    fn ancestors_run(&self, member: &ResourceId, host: &HostId) -> bool {
+        let parent = |of: &&ResourceId| self.config.resources.get(*of)?.parent.as_ref();
+        std::iter::successors(parent(&member), parent).all(|above| {
+            self.known(above, host).is_some_and(|known| known.is_running() && !known.is_changing())
+        })
+    }
+
+    /// An active resource reports an error: it is stopped, after what depends on it, and started again.
+    fn recover(&mut self, pass: &mut Pass<'_>, member: &ResourceId, host: &HostId) {
+        let children: Vec<ResourceId> =
+            self.config.resources.get(member).map(|resource| resource.children.clone()).unwrap_or_default();
+        let mut down = true;
+        for child in children {
+            down &= self.stop_tree(pass, &child, host);
+        }
+        if down {
+            self.stop_one(pass, member, host);
+        }
+    }
+
+    /// Stops everything on a host, children first. What is proven stopped stays so; then the group is nowhere.
+    fn stop_all(&mut self, pass: &mut Pass<'_>, host: &HostId) -> Phase {
+        let Pass { group, .. } = *pass;
+        let root = group.root.clone();
+        self.stop_tree(pass, &root, host);
+        Phase::Stopping
+    }
+
+    /// Stops a resource and what depends on it. True when all of it is stopped.
+    fn stop_tree(&mut self, pass: &mut Pass<'_>, member: &ResourceId, host: &HostId) -> bool {
+        // Without recursion: a tree may be as deep as the configuration allows.
+        let mut order = vec![member.clone()];
+        let mut next = 0;
+        while let Some(resource) = order.get(next).and_then(|name| self.config.resources.get(name)) {
+            order.extend(resource.children.iter().cloned());
+            next += 1;
+        }
+        let mut down = true;
+        for member in order.iter().rev() {
+            if self.children_are_down(member, host) {
+                down &= self.stop_one(pass, member, host);
+            } else {
+                down = false;
+            }
+        }
+        down
+    }
+
+    /// Stops one resource. True when it is proven stopped.
+    fn stop_one(&mut self, pass: &mut Pass<'_>, member: &ResourceId, host: &HostId) -> bool {
+        let Some((current, _)) = self.subject_of(member) else { return true };
+        // What runs may have been started by an older definition: one after the other.
+        let mut all: Vec<SubjectId> = self
+            .same_resource(current)
+            .filter(|(id, other)| other.on.contains_key(host) && (**id == current || !other.current))
+            .map(|(id, _)| *id)
+            .collect();
+        all.sort_by_key(|id| *id != current);
+        all.into_iter().all(|subject| self.stop_definition(pass, member, subject, host))
+    }
+
+    /// Stops a resource as it is, or was, defined. True when it is proven stopped.
+    fn stop_definition(
+        &mut self,
+        pass: &mut Pass<'_>,
+        member: &ResourceId,
+        subject: SubjectId,
+        host: &HostId,
+    ) -> bool {
+        let Pass { now, group, .. } = *pass;
+        let Some(known) = self.subjects.get(&subject).and_then(|entry| entry.on.get(host)) else {
+            return true;
+        };
+        if !known.is_quiet() {
+            self.watch_unfinished(pass, subject, host);
+            return false;
+        }
+        if known.is_stopped() {
+            return true;
+        }
+        if matches!(known.state, super::knowledge::KnownState::Unknown) {
+            self.look(now, subject, host);
+            return false;
+        }
+        // While a machine goes down, its service manager may be unmounting the same.
+        let leaves = self.hosts.get(host).is_some_and(|host| host.departure.is_some());
+        if known.failed_stops >= if leaves { 20 } else { 2 } {
+            self.fence_for(pass, subject, host, &format!("{member} could not be stopped"));
+            return false;
+        }
+        if let Some(refused) = known.stop_refused.clone() {
+            let limit = self.config.settings.unfinished_limit;
+            pass.waits.push(format!("the agent of {host} does not stop {member}: {}", refused.why));
+            // What runs well goes on; what does not must end somehow.
+            if known.is_failed() && now.mono >= refused.since + limit {
+                self.fence_for(pass, subject, host, &format!("{member} could not be stopped"));
+                return false;
+            }
+            if now.mono < refused.again {
+                self.timers.by(Timer::Group(group.id.clone()), refused.again);
+                return false;
+            }
+        }
+        self.order(now, subject, host, Action::Stop);
+        false
+    }
+
+    pub(super) fn children_are_down(&self, member: &ResourceId, host: &HostId) -> bool {
+        self.config.resources.get(member).is_none_or(|resource| {
+            let children = resource.children.iter().filter_map(|child| self.subject_of(child));
+            children
+                .flat_map(|(child, _)| {
+                    self.same_resource(child).filter(move |(id, other)| **id == child || !other.current)
+                })
+                .filter_map(|(_, definition)| definition.on.get(host))
+                .all(|known| known.is_stopped() && known.is_quiet())
+        })
+    }
+
+    /// The operator wants it stopped, or something that it depends on.
+    pub(super) fn is_to_be_down(&self, member: &ResourceId) -> bool {
+        let mut at = Some(member.clone());
+        while let Some(name) = at {
+            if self.state.stopped.contains(&name) {
+                return true;
+            }
+            at = self.config.resources.get(&name).and_then(|resource| resource.parent.clone());
+        }
+        false
+    }
+
+    /// The group runs nowhere for all that is known: choose a host, look everywhere, start.
+    pub(super) fn steps_from_nowhere(&mut self, pass: &mut Pass<'_>) -> Phase {
+        let Pass { now, group, .. } = *pass;
+        let destination = self.destination(pass);
+        self.plan_on(&group.id, destination.as_ref().ok());
+        self.float_to(now, group, destination.as_ref().ok());
+        destination.map_or_else(|phase| phase, |host| self.start_at(pass, &host))
+    }
+
+    /// Where a group is to be started, or else its phase.
+    fn destination(&mut self, pass: &mut Pass<'_>) -> Result<HostId, Phase> {
+        let Pass { now, group, .. } = *pass;
+        if self.is_stopped_by_operator(group) || self.is_too_early_to_float(group) {
+            return Err(self.phase_of_unmanaged(group, None));
+        }
+        if let Some(until) = self.given_up_until(now, &group.root) {
+            self.timers.by(Timer::Group(group.id.clone()), until);
+            let root = &group.root;
+            pass.waits.push(format!(
+                "{root} failed too often and stays stopped: after mending it, coordinatool-client ha clear {root}"
+            ));
+            return Err(Phase::Failed);
+        }
+        if let Some(phase) = self.phase_without_host(group) {
+            return Err(phase);
+        }
+        if self.awaits_return(now, group, pass.waits) {
+            return Err(Phase::Planned);
+        }
+        match self.choose_any(now, group) {
+            Ok(destination) => Ok(destination),
+            Err(reasons)
+                if group.hosts().any(|host| reasons.first() == self.is_being_let_in(host).as_ref()) =>
+            {
+                pass.waits.extend(reasons);
+                let unknown = self.phase_of_unmanaged(group, None);
+                Err(if unknown == Phase::Unknown { Phase::Unknown } else { Phase::Planned })
+            }
+            Err(reasons) => {
+                let mut obstacles = group.hosts().filter_map(|host| self.can_run_on(now, group, host).err());
+                let command = obstacles.find_map(|obstacle| obstacle.command());
+                let command = command.map_or_else(String::new, |command| format!("; {command}"));
+                pass.waits.push(format!("no host can run it: {}{command}", reasons.join(", ")));
+                // Looking is never wrong: it may turn out to run somewhere.
+                Err(self.phase_of_unmanaged(group, None))
+            }
+        }
+    }
+
+    fn start_at(&mut self, pass: &mut Pass<'_>, destination: &HostId) -> Phase {
+        let Pass { now, group, .. } = *pass;
+        // Every resource is looked for on every candidate before anything is started.
+        let mut proofs = Proofs::Complete;
+        for member in &group.members {
+            proofs = proofs.max(self.gather_proofs(pass, member, destination));
+        }
+        if proofs == Proofs::InDoubt {
+            return Phase::Frozen;
+        }
+        if proofs != Proofs::Complete {
+            let unknown = self.phase_of_unmanaged(group, None);
+            return if unknown == Phase::Unknown { Phase::Unknown } else { Phase::Planned };
+        }
+        let root = group.root.clone();
+        let failed = self.has_failed_everywhere(now, group, &root);
+        if self.pauses(pass, &root, destination) {
+            return if failed { Phase::Failed } else { Phase::Planned };
+        }
+        if self.awaits_predecessor(pass, &root) || self.awaits_clone(pass, destination) {
+            return Phase::Planned;
+        }
+        // Only now: the levels `plan` and `stop` of a test must not meet the group running elsewhere.
+        if !self.passes_test(now, group, destination) {
+            return Phase::Planned;
+        }
+        match self.start(pass, &root, destination) {
+            Proofs::InDoubt => Phase::Frozen,
+            _ if failed => Phase::Failed,
+            _ => Phase::Starting,
+        }
+    }
+
+    fn start(&mut self, pass: &mut Pass<'_>, member: &ResourceId, host: &HostId) -> Proofs {
+        let Pass { now, group, .. } = *pass;
+        let proofs = self.gather_proofs(pass, member, host);
+        let shared = self.is_shared(group);
+        if proofs == Proofs::Complete
+            && let Some((subject, _)) = self.subject_of(member)
+        {
+            if let Some(entry) = self.groups.get_mut(&group.id).filter(|_| shared) {
+                entry.place = Some(host.clone());
+            }
+            if self.order(now, subject, host, Action::Start) && group.rules.floats {
+                self.drop_other_candidates(subject, host);
+            }
+        }
+        proofs
+    }
+
+    /// Sees to every proof that a start still needs.
+    fn gather_proofs(&mut self, pass: &mut Pass<'_>, member: &ResourceId, target: &HostId) -> Proofs {
+        let Pass { now, group, .. } = *pass;
+        let Some((subject, _)) = self.subject_of(member) else { return Proofs::Missing };
+        if let Some(entry) = self.subjects.get_mut(&subject) {
+            entry.wanted_since.get_or_insert(now.mono);
+        }
+        let missing = self.missing_for_start(subject, target, now.mono);
+        let looks = missing.iter().any(|missing| matches!(missing, Missing::Probe(..) | Missing::Busy(..)));
+        let mut proofs = if missing.is_empty() { Proofs::Complete } else { Proofs::Missing };
+        for missing in &missing {
+            match missing {
+                Missing::Probe(host, subject) => self.look(now, *subject, host),
+                Missing::PowerStatus(host) => self.read_power(now, host),
+                Missing::Seal(host) => {
+                    pass.waits.push(format!("{host} has not told since the takeover what it runs"))
+                }
+                Missing::Host(host) => pass.waits.push(self.consider_fence(now, host, group)),
+                Missing::Busy(host, subject) => self.watch_unfinished(pass, *subject, host),
+                // Harmless where it is stopped, and needed where it is not. It may have been moved by hand.
+                Missing::Stop(_) if looks => {}
+                Missing::Stop(host) => {
+                    self.stop_tree(pass, member, host);
+                }
+                Missing::Active(host, subject) => {
+                    let Some(entry) = self.subjects.get(subject) else { continue };
+                    let Some(known) = entry.on.get(host) else { continue };
+                    let (name, comment) = (&entry.spec.id, known.comment.as_deref().unwrap_or(""));
+                    proofs = Proofs::InDoubt;
+                    pass.waits.push(if known.is_running() {
+                        format!("{name} is active on {host}")
+                    } else {
+                        format!("{name} may be active on {host}, its agent reports: {comment}")
+                    });
+                }
+            }
+        }
+        proofs
+    }
+
+    /// Only fencing its host can end what a resource does there.
+    fn fence_for(&mut self, pass: &mut Pass<'_>, subject: SubjectId, host: &HostId, why: &str) {
+        self.must_fence(pass.now, host, subject, why);
+        pass.waits.push(self.consider_fence(pass.now, host, pass.group));
+    }
+
+    /// Something is under way: it is waited for, but not for ever.
+    fn watch_unfinished(&mut self, pass: &mut Pass<'_>, subject: SubjectId, host: &HostId) {
+        let Pass { now, group, .. } = *pass;
+        let Some(entry) = self.subjects.get(&subject) else { return };
+        let Some(known) = entry.on.get(host) else { return };
+        let name = entry.spec.id.clone();
+        let Some(until) = known.unfinished.values().min().copied() else {
+            // An order without a result: the next look of its monitor notices when that takes too long.
+            let given = known.pending.and_then(|(order, _)| self.orders.get(&order));
+            if given.is_some_and(|given| now.mono.since(given.at) >= WORTH_TELLING) {
+                pass.waits.push(format!("an operation on {name} goes on on {host}"));
+            }
+            return;
+        };
+        if now.mono >= until {
+            self.fence_for(pass, subject, host, &format!("an operation on {name} does not end"));
+        } else {
+            pass.waits.push(format!("an operation on {name} is unfinished on {host}"));
+            self.timers.by(Timer::Group(group.id.clone()), until);
+        }
+    }
+}

@@ -1,0 +1,268 @@
+//! Orders to file systems, targets and the site. What an operator should know first is asked of the servers here.
+
+use axum::body::Bytes;
+use axum::extract::Path;
+use axum::http::StatusCode;
+use axum::response::Response;
+use coordinatool_ha_model::command::Command;
+use coordinatool_ha_model::config;
+use coordinatool_ha_model::config::Config;
+use coordinatool_ha_model::file_system::device::Survey;
+use coordinatool_ha_model::file_system::parameters::logs;
+use coordinatool_ha_model::file_system::parameters::logs::Version;
+use coordinatool_ha_model::file_system::{FileSystem, Role, Target, clients, format, migration, nids};
+use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::jobs::order::{JobOrder, Retirement};
+use coordinatool_ha_model::jobs::task::{Printed, Query};
+use coordinatool_http::envelope::{Problem, no_such_verb};
+use serde::Deserialize;
+
+use super::Operator;
+use super::commands::{Notes, check_reason, order_with_notes};
+use crate::api::parameters;
+use crate::handle::Manager;
+use crate::reload;
+
+type Answer = Result<Response, Problem>;
+
+/// So many clients are named.
+const NAMED: usize = 50;
+/// The first version with `lctl del_ost`: `lustre/utils/lctl.c` of 2.15 has none, whatever lctl-del_ost(8) says.
+const DEL_OST: Version = (2, 16);
+
+/// What may be said with an order. All of it is optional.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Body {
+    reason: Option<String>,
+    dry_run: bool,
+    force: bool,
+    writeconf: bool,
+    remove: bool,
+    repair: bool,
+    except: Vec<HostId>,
+}
+
+/// An order on its way to the engine.
+struct Given<'a> {
+    operator: &'a Operator,
+    manager: &'a Manager,
+    body: Body,
+    /// The configuration that it rests on, and whether that is not in force yet.
+    config: (Config, bool),
+    notes: Notes,
+}
+
+impl<'a> Given<'a> {
+    async fn new(operator: &'a Operator, bytes: &Bytes) -> Result<Self, Problem> {
+        let manager = &operator.0.manager;
+        let body: Body = coordinatool_http::body::parse(bytes)?;
+        check_reason(body.reason.as_deref())?;
+        let config = (manager.config().await?, false);
+        Ok(Self { operator, manager, body, config, notes: Notes::default() })
+    }
+
+    /// Reads the files again.
+    async fn reload(&mut self) -> Result<(), Problem> {
+        let loaded = reload::read(&self.operator.0.config_file).await;
+        let loaded = loaded.map_err(|errors| Problem { code: StatusCode::UNPROCESSABLE_ENTITY, errors })?;
+        if loaded.config != self.config.0 {
+            let difference = config::difference(&self.config.0, &loaded.config);
+            self.notes.before.extend(difference.into_iter().map(|line| format!("configuration: {line}")));
+            self.notes.before.extend(loaded.warnings.iter().map(|warning| format!("warning: {warning}")));
+            self.config = (loaded.config, true);
+        }
+        Ok(())
+    }
+
+    /// What `lctl get_param` prints where a target runs. `None`: it does not.
+    async fn get_param(&self, target: &Target, arguments: &[&str]) -> Option<Result<String, String>> {
+        let host = self.location(target).await?;
+        let arguments = ["get_param"].iter().chain(arguments).map(ToString::to_string).collect();
+        Some(parameters::values(&host, self.manager.query(&host, Query::Lctl(arguments)).await))
+    }
+
+    async fn location(&self, target: &Target) -> Option<HostId> {
+        let target = target.clone();
+        self.manager.read(move |engine| engine.target_location(&target).cloned()).await.ok()?
+    }
+
+    /// Names the clients of file systems that are about to be stopped, and refuses for their sake unless forced.
+    async fn mind_clients(&mut self, name: Option<&str>) -> Result<(), Problem> {
+        let mut told = Vec::new();
+        for system in
+            self.config.0.file_systems.values().filter(|system| name.is_none_or(|name| name == system.name))
+        {
+            told.extend(self.clients(system).await);
+        }
+        if !told.is_empty() && !self.body.force {
+            told.push("Unmount them first. With --force they wait until the file system is back.".to_owned());
+            return Err(Problem { code: StatusCode::CONFLICT, errors: told });
+        }
+        self.notes.before.append(&mut told);
+        Ok(())
+    }
+
+    /// Every client is connected to MDT0000.
+    async fn clients(&self, system: &FileSystem) -> Option<String> {
+        let (name, mdt) =
+            (&system.name, system.targets.iter().find(|mdt| mdt.role == Role::Mdt && mdt.index == 0)?);
+        let printed = match self.get_param(mdt, &[&format!("mdt.{}.exports.*.uuid", mdt.name)]).await? {
+            Ok(printed) => printed,
+            Err(why) => return Some(format!("the clients of {name} cannot be listed: {why}")),
+        };
+        let mut nids = clients::nids(&printed);
+        let count = nids.len();
+        if count > NAMED {
+            nids.splice(NAMED.., ["..."]);
+        }
+        let hosts = if count == 1 { "1 client".to_owned() } else { format!("{count} clients") };
+        (count > 0).then(|| format!("{name} is mounted by {hosts}: {}", nids.join(", ")))
+    }
+
+    /// Refuses `fs nids` before anything is stopped if `lctl replace_nids` would fail. That step runs on the first host of the
+    /// MGS that is available, so other mounts on its remaining hosts are only a warning.
+    async fn check_mgs_is_alone(&mut self, name: &str) -> Result<(), Problem> {
+        let Some(system) = self.config.0.file_systems.get(name).cloned() else { return Ok(()) };
+        let mgs_host = self.location(&system.mgs).await;
+        let query = Query::Lctl(vec!["dl".to_owned()]);
+        let answers = self.manager.query_all::<Printed>(system.mgs.hosts.clone(), &query).await;
+        let answered = answers.into_iter().filter_map(|(host, answer)| Some((host, answer.ok()?)));
+        for (position, (host, devices)) in answered.enumerate() {
+            // Every separate MGT has the same label.
+            let own = system
+                .targets
+                .iter()
+                .filter(|target| target.role != Role::Mgt || mgs_host.as_ref() == Some(&host));
+            let others = nids::other_mounts(&devices.output, &own.map(format::label).collect::<Vec<_>>());
+            if others.is_empty() {
+                continue;
+            }
+            let problem = format!(
+                "lctl replace_nids fails on {host} while it has other Lustre mounts: {}",
+                others.join(", ")
+            );
+            if position == 0 {
+                let fix = "Move or unmount them first, or use --writeconf.".to_owned();
+                return Err(Problem { code: StatusCode::CONFLICT, errors: vec![problem, fix] });
+            }
+            self.notes.before.push(format!("warning: {problem}"));
+        }
+        Ok(())
+    }
+
+    /// How far an OST is retired; says what is left on it.
+    async fn retirement(&mut self, name: &str) -> Retirement {
+        let mut systems = self.config.0.file_systems.values().cloned();
+        let found = systems
+            .find_map(|system| Some((system.targets.iter().find(|ost| ost.name == name)?.clone(), system)));
+        let Some((ost, system)) = found else { return Retirement::NoNewObjects };
+        self.notes.after.extend(self.usage(&ost).await);
+        if !self.body.remove {
+            let (line, old) = migration(name);
+            self.notes.after.extend([
+                format!("on a client, this moves its files: {line}"),
+                format!("before Lustre 2.17, end that line with: {old}"),
+                format!("then: coordinatool-client fs retire-ost {name} --remove --mount MOUNT"),
+            ]);
+            return Retirement::NoNewObjects;
+        }
+        let survey = match self.location(&system.mgs).await {
+            Some(host) => self.manager.query::<Survey>(&host, Query::Survey { signatures: false }).await.ok(),
+            None => None,
+        };
+        let version = survey.and_then(|survey| logs::version(&survey.version?));
+        if version.is_none() {
+            self.notes.after.push(format!(
+                "warning: the MGS does not tell its version of Lustre, so it keeps {name} in its logs; repeat this when it answers"
+            ));
+        }
+        if version >= Some(DEL_OST) { Retirement::Delete } else { Retirement::Deactivate }
+    }
+
+    async fn usage(&self, ost: &Target) -> Option<String> {
+        let names = ["kbytestotal", "kbytesfree", "filestotal", "filesfree"]
+            .map(|name| format!("osd-*.{}.{name}", ost.name));
+        let arguments: Vec<&str> = ["-n"].into_iter().chain(names.iter().map(String::as_str)).collect();
+        let printed = self.get_param(ost, &arguments).await?.ok()?;
+        let numbers: Vec<u64> = printed.split_whitespace().map_while(|word| word.parse().ok()).collect();
+        let [total, free, objects, unused] = numbers[..] else { return None };
+        let (mebibytes, objects) = (total.saturating_sub(free) >> 10, objects.saturating_sub(unused));
+        Some(format!(
+            "{} holds {mebibytes} MiB in {objects} objects, its own and those made in advance among them",
+            ost.name
+        ))
+    }
+
+    /// The manager's own host stays on: nobody would tell how it has ended.
+    fn spared_hosts(&self) -> Vec<HostId> {
+        let own = coordinatool_system::hostname();
+        let short = |name: &str| name.split('.').next().map(str::to_ascii_lowercase);
+        let hosts = self.config.0.hosts.keys();
+        let own =
+            hosts.filter(|host| short(host.as_str()) == short(&own) && !self.body.except.contains(host));
+        self.body.except.iter().chain(own).cloned().collect()
+    }
+
+    async fn give(self, order: JobOrder) -> Answer {
+        let (config, is_new) = self.config;
+        let command = Command::Jobs { order: Box::new(order), config: is_new.then(|| Box::new(config)) };
+        order_with_notes(self.operator, command, self.body.reason, self.body.dry_run, self.notes).await
+    }
+}
+
+/// `POST /api/v1/ha/file-systems/{name}/{verb}`
+pub async fn file_system(
+    operator: Operator,
+    Path((name, verb)): Path<(String, String)>,
+    bytes: Bytes,
+) -> Answer {
+    let mut given = Given::new(&operator, &bytes).await?;
+    let order = match verb.as_str() {
+        "create" => JobOrder::Create(name.clone()),
+        "extend" => JobOrder::Extend(name.clone()),
+        "start" => JobOrder::Start(name.clone()),
+        "stop" => JobOrder::Stop(name.clone()),
+        "nids" => JobOrder::Nids { file_system: name.clone(), writeconf: given.body.writeconf },
+        other => return Err(no_such_verb(other, "create, extend, start, stop, nids")),
+    };
+    if matches!(order, JobOrder::Create(_) | JobOrder::Extend(_) | JobOrder::Nids { .. }) {
+        given.reload().await?;
+    }
+    if matches!(order, JobOrder::Stop(_) | JobOrder::Nids { .. }) {
+        given.mind_clients(Some(&name)).await?;
+    }
+    if matches!(order, JobOrder::Nids { writeconf: false, .. }) {
+        given.check_mgs_is_alone(&name).await?;
+    }
+    given.give(order).await
+}
+
+/// `POST /api/v1/ha/targets/{name}/{verb}`
+pub async fn target(
+    operator: Operator,
+    Path((target, verb)): Path<(String, String)>,
+    bytes: Bytes,
+) -> Answer {
+    let mut given = Given::new(&operator, &bytes).await?;
+    let order = match verb.as_str() {
+        "retire" => JobOrder::Retire { how: given.retirement(&target).await, target },
+        "check" => JobOrder::Check { target, repair: given.body.repair },
+        other => return Err(no_such_verb(other, "retire, check")),
+    };
+    given.give(order).await
+}
+
+/// `POST /api/v1/ha/site/{verb}`
+pub async fn site(operator: Operator, Path(verb): Path<String>, bytes: Bytes) -> Answer {
+    let mut given = Given::new(&operator, &bytes).await?;
+    let order = match verb.as_str() {
+        "shutdown" => {
+            given.mind_clients(None).await?;
+            JobOrder::ShutDownSite { except: given.spared_hosts() }
+        }
+        "start" => JobOrder::StartSite { except: given.body.except.clone() },
+        other => return Err(no_such_verb(other, "shutdown, start")),
+    };
+    given.give(order).await
+}

@@ -1,0 +1,124 @@
+//! The HTTP API of the HA role. Ours is below `/api/v1`; HALO's own paths are answered as HALO answers them (`halo`).
+
+mod commands;
+mod etcd;
+mod events;
+mod halo;
+mod inventory;
+mod job_orders;
+mod jobs;
+mod metrics;
+mod openapi;
+mod parameters;
+mod refusals;
+mod rules;
+mod standby;
+mod storage;
+
+use std::path::PathBuf;
+
+use axum::Router;
+use axum::routing::{MethodRouter, get, patch, post};
+use coordinatool_http::serve::with_whole_bodies;
+use coordinatool_http::{caller, envelope, remote, serve, stream};
+use tokio::net::{TcpListener, UnixListener};
+use tokio::task::spawn_local;
+
+use crate::handle::Manager;
+use crate::restart::EtcdSwitch;
+
+/// What every request may need.
+#[derive(Debug, Clone)]
+pub struct Context {
+    /// The way to the manager.
+    pub manager: Manager,
+    /// Which file `reload` reads.
+    pub config_file: PathBuf,
+    followers: stream::Followers,
+}
+
+impl Context {
+    /// For the clients of this manager.
+    pub fn new(manager: Manager, config_file: PathBuf) -> Self {
+        Self { manager, config_file, followers: stream::Followers::default() }
+    }
+}
+
+type Operator = caller::Operator<Context>;
+
+/// All paths.
+pub fn router(context: Context) -> Router {
+    let ours = Router::new()
+        .route("/ha/status", get(commands::status))
+        .route("/ha/events", get(events::list))
+        .route("/ha/events/stream", get(events::stream))
+        .route("/ha/commands/{id}", get(commands::command))
+        .route("/ha/commands/{id}/jobs", get(jobs::list))
+        .route("/ha/commands/{id}/steps/{number}/output", get(jobs::output))
+        .route("/ha/commands/{id}/{verb}", post(jobs::steer))
+        .route("/ha/file-systems/{name}/{verb}", post(job_orders::file_system))
+        .route("/ha/targets/{name}/{verb}", post(job_orders::target))
+        .route("/ha/site/{verb}", post(job_orders::site))
+        .route("/ha/devices", get(inventory::devices))
+        .route("/ha/service-nodes", get(inventory::service_nodes))
+        .route("/ha/file-systems", get(inventory::list))
+        .route("/ha/file-systems/{name}", get(inventory::one))
+        .route("/ha/file-systems/{name}/draft", get(inventory::draft))
+        .route("/ha/file-systems/{name}/parameters", get(parameters::list).post(parameters::change))
+        .route("/ha/groups/{id}/{verb}", post(commands::group))
+        .route("/ha/hosts/{id}/storage", post(storage::change))
+        .route("/ha/hosts/{id}/{verb}", post(commands::host))
+        .route("/ha/{verb}", post(commands::cluster))
+        .route("/openapi.json", get(openapi::document));
+    Router::new()
+        .nest("/api/v1", ours)
+        .route("/status", get(halo::status))
+        .route("/resources/{root}", patch(halo::resource))
+        .route("/hosts/{id}", post(halo::host))
+        .route("/clear_events", post(halo::clear_events))
+        .route("/metrics", get(metrics::metrics))
+        .fallback(envelope::no_such_path)
+        .with_state(context)
+}
+
+/// Answers requests for as long as the manager runs.
+pub async fn serve(socket: UnixListener, context: Context) {
+    // Its socket is its owner's alone.
+    serve::serve(socket, with_whole_bodies(router(context)), caller::Groups::default()).await;
+}
+
+/// Where a manager answers.
+pub(crate) struct Sockets {
+    pub local: UnixListener,
+    /// Over TLS, as far as each caller's certificate allows.
+    pub remote: Option<remote::Listener>,
+    pub metrics: Option<TcpListener>,
+}
+
+impl Sockets {
+    /// Starts the tasks that answer for the engine. `switch` is there if the configuration names etcd.
+    pub(crate) fn serve_leader(self, context: Context, switch: Option<EtcdSwitch>) {
+        let rules = context.manager.clone();
+        let all = router(context.clone());
+        self.serve(
+            all.clone().merge(etcd::router(switch)),
+            (all, rules),
+            get(metrics::metrics).with_state(context),
+        );
+    }
+
+    fn serve(self, local: Router, (remote, rules): (Router, impl remote::Rules), metrics: MethodRouter) {
+        spawn_local(serve::serve(self.local, with_whole_bodies(local), caller::Groups::default()));
+        if let Some(listener) = self.remote {
+            spawn_local(listener.serve(with_whole_bodies(remote), rules));
+        }
+        if let Some(socket) = self.metrics {
+            spawn_local(serve::metrics(socket, metrics));
+        }
+    }
+}
+
+/// Answers over TCP, where there is nothing but metrics, and nobody is asked who he is.
+pub async fn serve_metrics(socket: TcpListener, context: Context) {
+    serve::metrics(socket, get(metrics::metrics).with_state(context)).await;
+}

@@ -1,0 +1,313 @@
+//! The process of the HA role, from start to stop. Neither touches what runs on the servers.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Parser;
+use coordinatool_ha_core::election;
+use coordinatool_ha_core::election::{LocalCopy, Standby};
+use coordinatool_ha_core::engine::{LostState, Start};
+use coordinatool_ha_model::command::Command;
+use coordinatool_ha_model::config;
+use coordinatool_ha_model::config::{Config, Etcd};
+use coordinatool_ha_model::ids::{ManagerId, ManagerRun};
+use coordinatool_ha_model::state::{Record, State};
+use coordinatool_system::clock::Clock;
+use coordinatool_system::fence_path::AgentPath;
+use coordinatool_system::logging::NOTICE;
+use coordinatool_system::service::Failure;
+use coordinatool_system::{service, supervisor};
+use coordinatool_tls::pki::{Endpoint, Paths, Role, Trust};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::{mpsc, watch};
+use tokio::task::LocalSet;
+
+use super::etcd::leader::EtcdStore;
+use super::etcd::{Client, CopyFile};
+use super::handle::{Manager, Order};
+use super::journal::{Journal, Report};
+use super::listeners::Listeners;
+use super::options::{HaOptions, Options};
+use super::restart::{EtcdSwitch, Outline};
+use super::shell::Store;
+use crate::{batching, etcd, notify, reload, restart, shell};
+
+/// How long a manager that ends tries to tell etcd.
+const RESIGN: Duration = Duration::from_secs(2);
+
+fn failed(error: io::Error) -> Failure {
+    Failure::System(format!("cannot start: {error}"))
+}
+
+/// `coordinatool ha-manager ...`, the program's name first.
+pub fn main(arguments: impl Iterator<Item = std::ffi::OsString>) -> ExitCode {
+    service::main(
+        "coordinatool",
+        Options::try_parse_from(arguments),
+        |options| options.verbose,
+        |options| run(&options.ha),
+    )
+}
+
+/// Runs until it is told to stop.
+///
+/// # Errors
+/// When it cannot start.
+pub fn run(options: &HaOptions) -> Result<(), Failure> {
+    coordinatool_system::file_limit::raise_file_limit();
+    coordinatool_system::keep_secrets();
+    let process = Process {
+        options,
+        file: options.config_file()?,
+        switch: EtcdSwitch::new(&options.state_dir),
+        run: ManagerRun(coordinatool_system::random().map_err(failed)?),
+        clock: Clock::new(),
+    };
+    let runtime =
+        coordinatool_system::runtime_builder().on_thread_park(batching::pause).build().map_err(failed)?;
+    runtime.spawn(keep_alive());
+    let end = match Outline::inherited() {
+        Some(outline) => runtime.block_on(process.with_etcd(outline)),
+        None => runtime.block_on(process.begin()),
+    };
+    runtime.shutdown_background();
+    match end? {
+        End::Signal(signal) => tracing::info!("got {signal}, exiting; what runs goes on"),
+        End::Restart(outline) => return Err(failed(restart::execute(outline.as_ref()))),
+    }
+    supervisor::stopping();
+    let _ = std::fs::remove_file(&options.socket);
+    Ok(())
+}
+
+/// One run of a manager.
+struct Process<'a> {
+    options: &'a HaOptions,
+    file: PathBuf,
+    switch: EtcdSwitch,
+    run: ManagerRun,
+    clock: Clock,
+}
+
+/// How a run ends.
+enum End {
+    Signal(&'static str),
+    Restart(Option<Outline>),
+}
+
+impl Process<'_> {
+    /// Reads configuration and state, and leads by the file unless etcd is to be used.
+    async fn begin(&self) -> Result<End, Failure> {
+        let Self { options, .. } = self;
+        let config = self.load()?;
+        let endpoint = endpoint(options)?;
+        let opened = Journal::open(&options.state_dir, || import(&options.statefile));
+        // A disk that is full or a manager that is about to end: the next time it may be better.
+        let (journal, state, lost) = opened.map_err(|error| Failure::System(error.to_string()))?;
+        if let LostState::Damaged(what) = &lost {
+            tracing::error!("the state was damaged ({what}): agents are asked for the highest epoch");
+        }
+        let config = match config.settings.etcd {
+            None => config,
+            Some(_) if self.switch.is_detached() => self.in_force(&state, None)?,
+            Some(etcd) => {
+                let outline = Outline { cluster: config.settings.cluster, etcd, copy: LocalCopy::of(&state) };
+                return Ok(End::Restart(Some(outline)));
+            }
+        };
+        let listeners = Listeners::bind(options)?;
+        self.until_stopped(async {
+            let (reported, reports) = mpsc::unbounded_channel();
+            let journal = journal.start(move |report| drop(reported.send(report))).map_err(failed)?;
+            let start = self.start(config, state, lost)?;
+            Err(Failure::System(
+                self.lead(start, (Store::File(journal), reports), endpoint, &listeners).await?,
+            ))
+        })
+        .await
+    }
+
+    /// Stands by, then leads for as long as etcd says so.
+    async fn with_etcd(&self, Outline { cluster, etcd, copy }: Outline) -> Result<End, Failure> {
+        let mut client = Client::new(&cluster, &etcd)?;
+        let mut file = CopyFile::open(&self.options.state_dir).map_err(failed)?;
+        let (endpoint, listeners) = (endpoint(self.options)?, Listeners::bind(self.options)?);
+        let me = listeners.member(self.run, self.options);
+        let mut standby = Standby::new(me.clone(), etcd.lease, copy);
+        let lease = etcd.lease;
+        let end = self
+            .until_stopped(async {
+                let (seen, leadership) = watch::channel(Default::default());
+                let stored = LocalSet::new()
+                    .run_until(async {
+                        listeners.sockets()?.serve_standby(leadership, endpoint.clone(), self.switch.clone());
+                        tokio::task::spawn_local(ignore_hangup(signal(SignalKind::hangup())?));
+                        supervisor::ready("standing by");
+                        etcd::standby::wait(&mut standby, self.clock, &mut client, &mut file, seen).await
+                    })
+                    .await
+                    .map_err(failed)?;
+                let state = election::restore(&stored, file.read().map_err(failed)?, &me.host);
+                let state = state.map_err(|why| format!("the state in etcd cannot be used: {why}"))?;
+                drop(stored);
+                let (reported, reports) = mpsc::unbounded_channel();
+                let store = EtcdStore::start(
+                    standby.into_leader(&state),
+                    client.another(),
+                    file,
+                    etcd.lease * 4,
+                    reported,
+                );
+                let start = self.start(self.in_force(&state, Some(etcd))?, state, LostState::No)?;
+                let why =
+                    self.lead(start, (Store::Etcd(Box::new(store)), reports), endpoint, &listeners).await?;
+                tracing::warn!("this manager leads no more, and begins anew: {why}");
+                Ok(End::Restart(None))
+            })
+            .await;
+        let _ = tokio::time::timeout(RESIGN, client.another().resign(&election::resign(self.run))).await;
+        if !matches!(end, Ok(End::Restart(_))) {
+            return end;
+        }
+        // Others have the first turn.
+        self.until_stopped(async {
+            tokio::time::sleep((lease / 4).min(RESIGN)).await;
+            end
+        })
+        .await
+    }
+
+    /// All tasks of `work` have ended when this has, and with them all calls of fence agents.
+    async fn until_stopped(&self, work: impl Future<Output = Result<End, Failure>>) -> Result<End, Failure> {
+        let (stop, tasks) = (service::stop().map_err(failed)?, LocalSet::new());
+        tokio::select! {
+            end = tasks.run_until(work) => end,
+            signal = stop => Ok(End::Signal(signal)),
+            () = self.switch.switched() => Ok(End::Restart(None)),
+        }
+    }
+
+    fn load(&self) -> Result<Config, Failure> {
+        let loaded = reload::load(&self.file).map_err(Failure::User)?;
+        loaded.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        Ok(loaded.config)
+    }
+
+    /// The configuration that is stored with the state; the file's only while there is none.
+    fn in_force(&self, state: &State, etcd: Option<Etcd>) -> Result<Config, Failure> {
+        let mut config = match &state.configuration {
+            Some(text) => {
+                tracing::info!(target: NOTICE, "the stored configuration holds; `reload` reads {}", self.file.display());
+                let loaded = config::load(text, "the stored configuration");
+                loaded
+                    .map_err(|problems| Failure::User(problems.iter().map(ToString::to_string).collect()))?
+                    .config
+            }
+            None => self.load()?,
+        };
+        config.settings.etcd = etcd;
+        Ok(config)
+    }
+
+    fn start(&self, config: Config, state: State, lost: LostState) -> Result<Start, Failure> {
+        let new_manager = ManagerId(coordinatool_system::random().map_err(failed)?);
+        Ok(Start { config, manage: self.options.manage_resources, state, lost, new_manager, run: self.run })
+    }
+
+    /// Runs the engine and its API; returns why that cannot go on.
+    async fn lead(
+        &self,
+        start: Start,
+        (store, reports): (Store, mpsc::UnboundedReceiver<Report>),
+        endpoint: Option<Endpoint>,
+        listeners: &Listeners,
+    ) -> Result<String, Failure> {
+        coordinatool_system::stay_in_memory();
+        let switch = start.config.source.is_some().then(|| self.switch.clone());
+        let detaches = switch.as_ref().is_some_and(EtcdSwitch::is_detached) && !start.state.detached;
+        let (agents, clock) = (AgentPath::from_environment(), self.clock);
+        let (run, manager) = shell::start(shell::Parts { start, endpoint, agents, store, clock, reports });
+        listeners
+            .sockets()
+            .map_err(failed)?
+            .serve_leader(crate::api::Context::new(manager.clone(), self.file.clone()), switch);
+        tokio::task::spawn_local(notify::run(manager.clone()));
+        let hangup = signal(SignalKind::hangup()).map_err(failed)?;
+        tokio::task::spawn_local(reload_on_hangup(hangup, manager.clone(), self.file.clone()));
+        if detaches {
+            let order = Order {
+                command: Command::Takeover,
+                by: "etcd detach".to_owned(),
+                reason: None,
+                dry_run: false,
+            };
+            tokio::task::spawn_local(async move { manager.order(order).await });
+        }
+        tracing::info!(target: NOTICE, "the API is at {}", self.options.socket.display());
+        supervisor::ready("serving");
+        Ok(run.await)
+    }
+}
+
+fn endpoint(options: &HaOptions) -> Result<Option<Endpoint>, String> {
+    if options.insecure_loopback {
+        return Ok(None);
+    }
+    let paths = Paths::in_directory(&options.tls_dir, &options.tls_name);
+    let trust = Trust { server_name: options.server_name.clone(), ..Trust::default() };
+    let endpoint = Endpoint::open(Role::Manager, paths, trust).map_err(|error| {
+        format!(
+            "{error} (`coordinatool-client ha ca init` and `ca issue {} --role manager` make certificates; --tls-dir \
+             DIR says where they are)",
+            options.tls_name
+        )
+    })?;
+    endpoint.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
+    Ok(Some(endpoint))
+}
+
+/// What HALO knew, at the first start only. A host that was taken out of use there must not be used because nobody could
+/// read that.
+fn import(file: &Path) -> io::Result<Vec<Record>> {
+    let bytes = match std::fs::read(file) {
+        Ok(bytes) => bytes,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        Err(error) => {
+            return Err(io::Error::new(error.kind(), format!("{}: {error} (--statefile)", file.display())));
+        }
+    };
+    let imported = config::halo_state::import(&bytes, Clock::new().now().wall.0);
+    imported.warnings.iter().for_each(|warning| tracing::warn!("{}: {warning}", file.display()));
+    tracing::warn!("{}: {} records imported", file.display(), imported.records.len());
+    Ok(imported.records)
+}
+
+async fn reload_on_hangup(mut hangup: Signal, manager: Manager, file: PathBuf) {
+    while hangup.recv().await.is_some() {
+        match reload::reload(&manager, &file, "SIGHUP".to_owned(), None, false).await {
+            Ok(answer) => answer.difference.iter().for_each(|line| tracing::info!(target: NOTICE, "{line}")),
+            Err(problems) => {
+                problems.iter().for_each(|problem| tracing::error!("{problem}"));
+                tracing::error!("the configuration was not loaded again: the old one stays");
+            }
+        }
+    }
+}
+
+async fn ignore_hangup(mut hangup: Signal) {
+    while hangup.recv().await.is_some() {
+        tracing::warn!(
+            "a standby reads no configuration: `coordinatool-client ha reload` has the leader read its own"
+        );
+    }
+}
+
+async fn keep_alive() {
+    let Some(interval) = supervisor::watchdog_interval() else { return };
+    loop {
+        supervisor::alive();
+        tokio::time::sleep(interval).await;
+    }
+}

@@ -1,0 +1,428 @@
+//! The loop around [`coordinatool_ha_core::engine::Engine`]: events in; records to the journal, and once they are durable, effects out.
+
+use std::collections::{BTreeMap, HashMap};
+use std::rc::Rc;
+use std::sync::{Arc, mpsc as threads};
+
+use coordinatool_base::time::Mono;
+use coordinatool_ha_core::engine::{
+    CommitGate, ConnectError, Effect, Effects, Engine, Event, Released, Start,
+};
+use coordinatool_ha_model::command::{Accepted, Denied, DeniedKind, Request};
+use coordinatool_ha_model::fencing::DeviceAction;
+use coordinatool_ha_model::ids::{CallId, LinkId, ReplyToken};
+use coordinatool_ha_model::protocol::{ToAgent, frame};
+use coordinatool_ha_model::state;
+use coordinatool_ha_model::state::{Event as Happened, Record};
+use coordinatool_ha_model::status::{Alert, Severity, Status};
+use coordinatool_system::clock::Clock;
+use coordinatool_system::fence_path::AgentPath;
+use coordinatool_tls::pki::Endpoint;
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::task::AbortHandle;
+
+use super::batching::Batching;
+use super::etcd::leader::EtcdStore;
+use super::handle::{Ask, EventFilter, Manager, Order, Snapshot};
+use super::journal::{Job, Report};
+use super::links::{Call, Link};
+use crate::fence_agent;
+
+/// How many fence devices are checked at the same time. Each is a process or more; what is needed now must not wait for them.
+const CHECKS_AT_ONCE: usize = 8;
+/// Questions that wait. They are answered together, so that many who ask cost little more than one.
+const ASKS: usize = 256;
+/// Longest reason that is kept, in letters.
+const WORDS: usize = 1000;
+/// Decisions that may wait for the disk. With more it is better to begin anew, with nothing but what is on the disk.
+const MOST_WAITING: usize = 200_000;
+
+/// Carries out what the engine says.
+pub struct Shell {
+    engine: Engine,
+    clock: Clock,
+    links: HashMap<LinkId, Link>,
+    endpoint: Option<Endpoint>,
+    agents: Rc<AgentPath>,
+    /// Turns of calls that only check whether a device works: at a start, every device is checked.
+    checks: Rc<Semaphore>,
+    /// Fence agents that are running. Aborting a task kills all its processes.
+    calls: BTreeMap<CallId, AbortHandle>,
+    events: mpsc::Sender<Event>,
+    store: Store,
+    gate: CommitGate,
+    batching: Batching,
+    replies: BTreeMap<ReplyToken, oneshot::Sender<Result<Accepted, Denied>>>,
+    answers: BTreeMap<ReplyToken, oneshot::Sender<Result<String, Denied>>>,
+    last_token: u64,
+    /// Events that were recorded since this began.
+    recorded: u64,
+    /// The same by kind.
+    happened: BTreeMap<String, u64>,
+    changes: watch::Sender<u64>,
+}
+
+/// Where records become durable.
+pub enum Store {
+    File(threads::Sender<Job>),
+    Etcd(Box<EtcdStore>),
+}
+
+/// What a shell needs.
+pub struct Parts {
+    /// What the engine starts with.
+    pub start: Start,
+    /// How agents are called; without it, in plain text over loopback only.
+    pub endpoint: Option<Endpoint>,
+    /// Where fence agents are.
+    pub agents: AgentPath,
+    /// Makes records durable.
+    pub store: Store,
+    /// The clock, also of the lease in etcd.
+    pub clock: Clock,
+    /// What the journal says.
+    pub reports: mpsc::UnboundedReceiver<Report>,
+}
+
+/// Starts the engine and returns the loop, which ends with the reason why it cannot go on, and the way to it.
+pub fn start(parts: Parts) -> (impl Future<Output = String>, Manager) {
+    let (events, received) = mpsc::channel(1024);
+    let (asks, asked) = mpsc::channel(ASKS);
+    let (mut shell, effects, reports) = Shell::new(parts, events);
+    let changed = shell.changes.subscribe();
+    let run = async move {
+        shell.hand_out(effects);
+        shell.run(received, asked, reports).await
+    };
+    (run, Manager::new(asks, changed))
+}
+
+impl Shell {
+    fn new(parts: Parts, events: mpsc::Sender<Event>) -> (Self, Effects, mpsc::UnboundedReceiver<Report>) {
+        let clock = parts.clock;
+        let mut effects = Effects::default();
+        let engine = Engine::new(clock.now(), parts.start, &mut effects);
+        let shell = Self {
+            engine,
+            clock,
+            links: HashMap::new(),
+            endpoint: parts.endpoint,
+            agents: Rc::new(parts.agents),
+            checks: Rc::new(Semaphore::new(CHECKS_AT_ONCE)),
+            calls: BTreeMap::new(),
+            events,
+            store: parts.store,
+            gate: CommitGate::default(),
+            batching: Batching::default(),
+            replies: BTreeMap::new(),
+            answers: BTreeMap::new(),
+            last_token: 0,
+            recorded: 0,
+            happened: BTreeMap::new(),
+            changes: watch::channel(0).0,
+        };
+        (shell, effects, parts.reports)
+    }
+
+    async fn run(
+        &mut self,
+        mut events: mpsc::Receiver<Event>,
+        mut asks: mpsc::Receiver<Ask>,
+        mut reports: mpsc::UnboundedReceiver<Report>,
+    ) -> String {
+        let mut asked = Vec::new();
+        loop {
+            let tick = if self.gate.holds_connections() { Mono::MAX } else { self.engine.next_deadline() };
+            let wake = match &mut self.store {
+                Store::Etcd(etcd) => tick.min(etcd.drive(self.clock.now().mono, self.engine.state())),
+                Store::File(_) => tick,
+            };
+            if self.gate.held() > MOST_WAITING {
+                return "the state could not be stored for too long".to_owned();
+            }
+            tokio::select! {
+                biased;
+                Some(report) = reports.recv() => {
+                    if let Some(why) = self.reported(report) {
+                        return why;
+                    }
+                }
+                // What agents say comes before what time says: their messages may be older.
+                Some(event) = events.recv() => self.handle(event),
+                () = self.clock.sleep_until(wake) => {
+                    if wake == tick {
+                        self.handle(Event::Tick);
+                    }
+                }
+                1.. = asks.recv_many(&mut asked, ASKS) => self.answer_all(&mut asked),
+            }
+        }
+    }
+
+    fn handle(&mut self, event: Event) {
+        if let Event::Disconnected { link, .. } | Event::ConnectFailed { link, .. } = &event {
+            self.links.remove(link);
+            if let Store::Etcd(etcd) = &mut self.store {
+                etcd.leader.disconnected(*link);
+            }
+        }
+        if let Event::Fenced { call, .. } = &event {
+            self.calls.remove(call);
+        }
+        let mut effects = Effects::default();
+        self.engine.handle(self.clock.now(), event, &mut effects);
+        self.hand_out(effects);
+    }
+
+    fn hand_out(&mut self, effects: Effects) {
+        let now = self.clock.now();
+        let commit = self.gate.begin_step(now, &effects, matches!(self.store, Store::Etcd(_)));
+        let Effects { records, effects } = effects;
+        for record in &records {
+            if let Record::Event(event) = record {
+                self.recorded += 1;
+                *self.happened.entry(event.event.clone()).or_default() += 1;
+                log(event);
+            }
+        }
+        self.batching.stepped(now.mono, self.links.len(), self.engine.config().settings.heartbeat_interval);
+        if let Some(commit) = commit {
+            self.batching.interrupt(now.mono);
+            match &mut self.store {
+                // The thread only ends with the process.
+                Store::File(journal) => drop(journal.send(Job::Append(commit, records))),
+                Store::Etcd(etcd) => etcd.leader.append(commit, &records),
+            }
+            self.changes.send_modify(|count| *count += 1);
+        }
+        for effect in self.gate.submit(now, effects) {
+            self.release(Released::InTime(effect));
+        }
+    }
+
+    /// Returns why this manager must end, if it must.
+    fn reported(&mut self, report: Report) -> Option<String> {
+        let now = self.clock.now();
+        match (report, &mut self.store) {
+            (Report::Durable(commit), _) => self.gate.stored(now, commit),
+            (Report::Failing(why), _) => self.gate.failed(now, why),
+            (Report::Deposed(why), _) => return Some(why),
+            (Report::Answered(Ok(_)), Store::Etcd(etcd))
+                if etcd.leader.has_standby() && self.engine.is_cut_off(now) =>
+            {
+                return Some("it reaches no host".to_owned());
+            }
+            (Report::Answered(answer), Store::Etcd(etcd)) => {
+                etcd.answered(now.mono, answer).into_iter().for_each(|effect| self.carry_out(effect))
+            }
+            (Report::Warnings(warnings), Store::Etcd(etcd)) => etcd.warned(now, warnings),
+            (Report::Long, Store::File(journal)) => {
+                if let Ok(whole) = state::log::file(self.engine.state()) {
+                    let _ = journal.send(Job::Compact(whole));
+                }
+            }
+            (Report::Answered(_) | Report::Warnings(_) | Report::Long, _) => {}
+        }
+        while let Some(step) = self.gate.release(self.clock.now()) {
+            step.into_iter().for_each(|released| self.release(released));
+        }
+        None
+    }
+
+    fn release(&mut self, released: Released) {
+        let released = match (released, &mut self.store) {
+            (Released::InTime(effect), Store::Etcd(etcd)) => etcd.leader.admit(self.clock.now().mono, effect),
+            (released, _) => Some(released),
+        };
+        match released {
+            Some(Released::InTime(effect)) => self.carry_out(effect),
+            Some(Released::TooLate(effect, instead)) => self.leave_undone(&effect, instead),
+            None => {}
+        }
+    }
+
+    fn leave_undone(&mut self, effect: &Effect, instead: Event) {
+        let undone = match effect {
+            Effect::CallDevice { host, device, .. } => format!("{} is not called for {host}", device.name),
+            _ => "an order is not given".to_owned(),
+        };
+        tracing::warn!("{undone}: the state was stored too late");
+        if let Event::Disconnected { link, .. } = &instead
+            && self.links.remove(link).is_none()
+        {
+            return;
+        }
+        self.later(instead);
+    }
+
+    fn carry_out(&mut self, effect: Effect) {
+        match effect {
+            Effect::Connect { link, host, address, port, timeout } => {
+                let call = Call { link, host, address, port, timeout };
+                self.links.insert(link, Link::open(call, self.endpoint.clone(), self.events.clone()));
+            }
+            Effect::Send { link, message } => self.send(link, &message),
+            Effect::Close { link } => {
+                self.links.remove(&link);
+            }
+            Effect::CallDevice { call, host, device, action, timeout } => {
+                let (agents, events) = (Rc::clone(&self.agents), self.events.clone());
+                let checks = matches!(action, DeviceAction::Monitor | DeviceAction::Identify);
+                let latest = match &self.store {
+                    Store::Etcd(etcd) => self.clock.instant(etcd.leader.leads_until()),
+                    Store::File(_) => None,
+                };
+                let turns = checks.then(|| Rc::clone(&self.checks));
+                let task = tokio::task::spawn_local(async move {
+                    let _turn = match &turns {
+                        Some(turns) => turns.acquire().await.ok(),
+                        None => None,
+                    };
+                    let answer =
+                        fence_agent::call_before(latest, &agents, &device, &host, action, timeout).await;
+                    let _ = events.send(Event::Fenced { call, answer }).await;
+                });
+                self.calls.insert(call, task.abort_handle());
+            }
+            Effect::CancelCall { call } => {
+                if let Some(task) = self.calls.remove(&call) {
+                    task.abort();
+                }
+            }
+            Effect::Reply { token, answer } => {
+                if let Some(reply) = self.replies.remove(&token) {
+                    // Whoever asked may have gone: what was decided stays.
+                    let _ = reply.send(answer);
+                }
+            }
+            Effect::Answer { token, answer } => drop(self.answers.remove(&token).map(|to| to.send(answer))),
+        }
+    }
+
+    fn send(&mut self, link: LinkId, message: &ToAgent) {
+        let Some(connection) = self.links.get(&link) else { return };
+        let sent = match frame::encode(message) {
+            Ok(frame) => connection.send(frame),
+            Err(error) => {
+                tracing::error!("a message cannot be sent: {error}");
+                false
+            }
+        };
+        if !sent {
+            self.links.remove(&link);
+            self.later(Event::Disconnected { link, error: ConnectError::TimedOut });
+        }
+    }
+
+    /// Tells the engine when it has done what it does.
+    fn later(&self, event: Event) {
+        let events = self.events.clone();
+        tokio::task::spawn_local(async move {
+            let _ = events.send(event).await;
+        });
+    }
+
+    fn answer_all(&mut self, asked: &mut Vec<Ask>) {
+        // What they all see, until something is done.
+        let mut now: Option<Arc<Snapshot>> = None;
+        for ask in asked.drain(..) {
+            if matches!(ask, Ask::Do(..)) {
+                now = None;
+            }
+            self.answer(ask, &mut now);
+        }
+        self.batching.interrupt(self.clock.now().mono);
+    }
+
+    fn answer(&mut self, ask: Ask, now: &mut Option<Arc<Snapshot>>) {
+        let make = || Arc::new(Snapshot::new(self.status(), self.happened.clone()));
+        let mut snapshot = || Arc::clone(now.get_or_insert_with(make));
+        match ask {
+            Ask::Status(reply) => {
+                let _ = reply.send(snapshot());
+            }
+            Ask::Events(filter, reply) => {
+                let _ = reply.send((self.select(&filter), self.recorded));
+            }
+            Ask::Read(read) => read(&self.engine),
+            Ask::Query(host, query, reply) => {
+                self.last_token += 1;
+                let token = ReplyToken(self.last_token);
+                self.answers.insert(token, reply);
+                self.handle(Event::Query { token, host, query });
+            }
+            Ask::Do(Order { command, by, reason, dry_run }, reply) => {
+                if let Some(Alert { text: message, .. }) = self.gate.alert(self.clock.now()) {
+                    let _ = reply.send(Err(Denied { kind: DeniedKind::Conflict, message }));
+                    return;
+                }
+                self.last_token += 1;
+                let token = ReplyToken(self.last_token);
+                self.replies.insert(token, reply);
+                let reason = reason.as_deref().map(one_line);
+                self.handle(Event::Request(Request { token, command, by, reason, dry_run }));
+            }
+        }
+    }
+
+    fn status(&self) -> Status {
+        let mut status = self.engine.status(self.clock.now());
+        let mut stalled = self.gate.alert(self.clock.now());
+        if let Store::Etcd(etcd) = &self.store {
+            etcd.add_to(&mut status);
+            stalled = stalled.map(|alert| Alert {
+                command: Some("coordinatool-client ha etcd detach".to_owned()),
+                ..alert
+            });
+        }
+        status.alerts.splice(..0, stalled);
+        for warning in self.endpoint.iter().flat_map(Endpoint::warnings) {
+            status.alerts.push(Alert {
+                severity: Severity::Warning,
+                object: "cluster".to_owned(),
+                text: format!("certificate: {warning}"),
+                command: None,
+                since: self.clock.now().wall.0,
+            });
+        }
+        status
+    }
+
+    fn select(&self, filter: &EventFilter) -> Vec<Happened> {
+        let state = self.engine.state();
+        let since = match (filter.since, filter.after) {
+            (Some(since), _) => since,
+            (None, Some(_)) => i64::MIN,
+            (None, None) => state.events_cleared,
+        };
+        let new = filter.after.map_or(usize::MAX, |after| {
+            usize::try_from(self.recorded.saturating_sub(after)).unwrap_or(usize::MAX)
+        });
+        let wanted = |event: &&Happened| {
+            let about = |object: &String| {
+                event.object == *object || event.host.as_ref().is_some_and(|host| host.as_str() == object)
+            };
+            event.at > since && filter.object.as_ref().is_none_or(about)
+        };
+        let mut found: Vec<Happened> =
+            state.events.iter().rev().take(new).filter(wanted).take(filter.limit).cloned().collect();
+        found.reverse();
+        found
+    }
+}
+
+/// What somebody wrote, to be kept and shown: without what would break lines or change terminals, and not too long.
+fn one_line(text: &str) -> String {
+    text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).take(WORDS).collect()
+}
+
+fn log(event: &Happened) {
+    let Happened { event, object, host, by, comment, .. } = event;
+    let host = host.as_ref().map(tracing::field::display);
+    let comment = comment.as_deref().unwrap_or_default();
+    tracing::info!(target: coordinatool_system::logging::NOTICE, event, object, host, by, "{comment}");
+}
+
+#[cfg(test)]
+#[path = "shell_tests.rs"]
+mod tests;

@@ -1,0 +1,417 @@
+//! Reading `resource_groups`, and making trees of the resources.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::clones::{self, RawClone};
+use super::host::Hosts;
+use super::model::{Group, Resource, Rules};
+use super::order::{After, Order, order};
+use super::read::{At, Field, Names, Reader};
+use super::resource::{self, Raw};
+use super::yaml::Node;
+use super::{keys, processes};
+use crate::config::rules;
+use crate::ids::{GroupId, HostId, ResourceId};
+
+pub(super) type Groups = BTreeMap<GroupId, Arc<Group>>;
+pub(super) type Resources = BTreeMap<ResourceId, Arc<Resource>>;
+
+/// Which resource each one depends on, and which depend on it.
+struct Forest {
+    parent: Vec<Option<usize>>,
+    children: Vec<Vec<usize>>,
+}
+
+/// Which group or clone each tree of resources belongs to.
+struct Owners<'a> {
+    raw: &'a [Raw],
+    index: &'a BTreeMap<ResourceId, usize>,
+    forest: &'a Forest,
+    owner: Vec<Option<GroupId>>,
+    /// Where each of them is written.
+    places: BTreeMap<GroupId, At>,
+}
+
+impl Owners<'_> {
+    /// Takes a resource and all below it, the root first, or tells why that cannot be.
+    fn claim(&mut self, reader: &mut Reader, name: &ResourceId, at: &At) -> Option<Vec<usize>> {
+        let Some(root) = self.index.get(name).copied() else {
+            let known = self.index.keys().map(ResourceId::as_str);
+            reader.unknown(at, format!("there is no resource {name}"), name.as_str(), known);
+            return None;
+        };
+        let id = GroupId::from(name.as_str());
+        if let Some(first) = self.places.get(&id) {
+            let message =
+                format!("resource {id} is the root of the group in {} already", reader.line(first, at));
+            return reader.refuse(at, message, None);
+        }
+        self.places.insert(id.clone(), at.clone());
+        if let Some(parent) = self.forest.parent[root] {
+            let (parent, line) = (&self.raw[parent].spec.id, reader.line(&self.raw[parent].at, at));
+            let message = format!("resource {id} cannot be a root: it is a dependent of {parent} in {line}");
+            let hint = format!("a group takes a resource with its dependents: make {parent} the root");
+            return reader.refuse(at, message, Some(&hint));
+        }
+        let members = self.forest.below(root);
+        for member in &members {
+            self.owner[*member] = Some(id.clone());
+        }
+        Some(members)
+    }
+
+    fn names(&self, members: &[usize]) -> Vec<ResourceId> {
+        members.iter().map(|member| self.raw[*member].spec.id.clone()).collect()
+    }
+
+    /// Each clone with its members.
+    fn claim_clones(
+        &mut self,
+        reader: &mut Reader,
+        clones: Vec<RawClone>,
+    ) -> Vec<(RawClone, Vec<ResourceId>)> {
+        let mut claimed = Vec::new();
+        for clone in clones {
+            let Some(members) = self.claim(reader, &clone.root, &clone.at) else { continue };
+            members.iter().for_each(|member| clones::check_member(reader, &clone, &self.raw[*member]));
+            claimed.push((clone, self.names(&members)));
+        }
+        let cloned: BTreeSet<&ResourceId> = claimed.iter().flat_map(|(_, members)| members).collect();
+        for (at, name) in self.raw.iter().flat_map(|resource| &resource.after) {
+            if cloned.contains(&ResourceId::from(name.as_str())) {
+                let hint = "a group waits for a clone that it `prefers`".to_owned();
+                reader.error_with_hint(at, format!("{name} is of a clone"), hint);
+            }
+        }
+        claimed
+    }
+}
+
+/// Reads the groups, and adds those that are `derived` from targets, and the instances of clones.
+pub(super) fn read(
+    reader: &mut Reader,
+    field: &Field<'_>,
+    derived: Vec<RawGroup>,
+    clones: Vec<RawClone>,
+    hosts: &Hosts,
+    mut raw: Vec<Raw>,
+    index: &mut BTreeMap<ResourceId, usize>,
+) -> (Groups, Resources) {
+    let items = reader.list(field).unwrap_or_default();
+    let mut places: Vec<At> = items.iter().map(|item| item.at.clone()).collect();
+    let mut written = Vec::new();
+    for (position, item) in items.into_iter().enumerate() {
+        let Some((group, processes)) = group(reader, item, hosts) else { continue };
+        processes.into_iter().for_each(|process| resource::add(reader, &mut raw, index, process));
+        written.push((position, group));
+    }
+    for group in derived {
+        places.push(group.at.clone());
+        written.push((places.len() - 1, group));
+    }
+    let index = &*index;
+    let forest = forest(reader, &raw, index);
+    let mut groups = Groups::new();
+    let mut owners =
+        Owners { raw: &raw, index, forest: &forest, owner: vec![None; raw.len()], places: BTreeMap::new() };
+    let mut after = raw.iter().map(|resource| after(reader, resource, index)).collect::<Vec<_>>();
+    let mut groups_after: Vec<(usize, Names)> = Vec::new();
+
+    if places.is_empty() && clones.is_empty() {
+        reader.warn(&field.at, "there are no groups, so nothing is looked after", None);
+    }
+    for (position, group) in written {
+        let Some(members) = owners.claim(reader, &group.root, &group.at) else {
+            continue;
+        };
+        groups_after.push((members[0], group.after));
+        let prefers = preferred(reader, group.prefers, &clones);
+        let Some(home) = group.home else { continue };
+        let group = Group {
+            id: group.root.as_str().into(),
+            root: group.root,
+            members: owners.names(&members),
+            home,
+            failover: group.failover,
+            auto_failback: group.auto_failback,
+            clone_of: None,
+            prefers,
+            rules: group.rules,
+            position,
+        };
+        groups.insert(group.id.clone(), Arc::new(group));
+    }
+    let clones = owners.claim_clones(reader, clones);
+    let owner = owners.owner;
+    unused(reader, &raw, &forest, &owner);
+    for (root, names) in groups_after {
+        for (number, (at, name)) in names.into_iter().enumerate() {
+            let at = at.item(number);
+            match index.get(name.as_str()).filter(|_| groups.contains_key(name.as_str())) {
+                Some(other) => after[root].push(After { at, resources: forest.below(*other) }),
+                None => {
+                    let known = groups.keys().map(GroupId::as_str);
+                    reader.unknown(&at, format!("there is no group {name:?}"), &name, known);
+                }
+            }
+        }
+    }
+    let order = order(reader, &raw, &forest.parent, after);
+    let mut resources = resources(raw, &forest, owner, order);
+    rules::resolve(reader, &mut groups, &resources, &places);
+    clones::instantiate(reader, &clones, &mut groups, &mut resources);
+    (groups, resources)
+}
+
+/// Whether there are groups, and all have `processes`.
+pub(super) fn are_processes(node: &Node) -> bool {
+    node.items()
+        .is_some_and(|all| !all.is_empty() && all.iter().all(|group| group.get("processes").is_some()))
+}
+
+/// The clones that `prefers` names.
+fn preferred(reader: &mut Reader, names: Names, clones: &[RawClone]) -> Vec<GroupId> {
+    let known = || clones.iter().map(|clone| clone.root.as_str());
+    for (at, name) in names.iter().filter(|(_, name)| known().all(|clone| clone != name)) {
+        reader.unknown(at, format!("there is no clone {name:?}"), name, known());
+    }
+    names.into_iter().map(|(_, name)| name.into()).collect()
+}
+
+/// A group as it is written.
+pub(super) struct RawGroup {
+    /// Of its root.
+    at: At,
+    root: ResourceId,
+    home: Option<HostId>,
+    failover: Vec<HostId>,
+    auto_failback: bool,
+    after: Names,
+    prefers: Names,
+    rules: Rules,
+}
+
+impl RawGroup {
+    /// One that has nothing but its hosts, home first.
+    pub fn plain(at: At, root: ResourceId, hosts: Vec<HostId>, auto_failback: bool) -> Self {
+        let mut hosts = hosts.into_iter();
+        let (home, failover) = (hosts.next(), hosts.collect());
+        let (after, prefers, rules) = Default::default();
+        Self { at, root, home, failover, auto_failback, after, prefers, rules }
+    }
+
+    /// Sets the clones that the group prefers.
+    pub fn preferring(self, prefers: Names) -> Self {
+        Self { prefers, ..self }
+    }
+}
+
+/// The number of the resource that is named here.
+fn find(reader: &mut Reader, index: &BTreeMap<ResourceId, usize>, at: &At, name: &str) -> Option<usize> {
+    let found = index.get(name).copied();
+    if found.is_none() {
+        reader.unknown(
+            at,
+            format!("there is no resource {name:?}"),
+            name,
+            index.keys().map(ResourceId::as_str),
+        );
+    }
+    found
+}
+
+/// What `after` of a resource means.
+fn after(reader: &mut Reader, resource: &Raw, index: &BTreeMap<ResourceId, usize>) -> Vec<After> {
+    let one = |(number, (at, name)): (usize, &(At, String))| {
+        let at = at.item(number);
+        Some(After { resources: vec![find(reader, index, &at, name)?], at })
+    };
+    resource.after.iter().enumerate().filter_map(one).collect()
+}
+
+/// With the resources that its processes are.
+fn group(reader: &mut Reader, item: Field<'_>, hosts: &Hosts) -> Option<(RawGroup, Vec<Raw>)> {
+    let fields = reader.fields(item, &keys::GROUP)?;
+    let has = |key| fields.has(key);
+    for (one, other) in [
+        ("processes", "root"),
+        ("root", "name"),
+        ("root", "level"),
+        ("hosts", "home_host"),
+        ("hosts", "failover_hosts"),
+        ("hosts", "auto_failback"),
+    ] {
+        if has(one) && has(other) {
+            reader.error(&fields.at.key(other), format!("a group with `{one}` has no such key"));
+        }
+    }
+    let processes = if has("processes") { processes::read(reader, &fields)? } else { Default::default() };
+    let root = reader.name(&fields.get(if has("processes") { "name" } else { "root" }));
+    let mut any = rules::hosts(reader, &fields, hosts);
+    let mut home = any.pop_first();
+    if !has("hosts") {
+        let field = fields.get("home_host");
+        home = reader.name(&field).and_then(|name| hosts.resolve(reader, &field.at, name));
+    } else if home.is_none() {
+        reader.error(&fields.at.key("hosts"), "it has no host to run on");
+    }
+    let mut failover: Vec<HostId> = any.into_iter().collect();
+    let mut listed = BTreeSet::new();
+    for item in reader.list(&fields.get("failover_hosts")).unwrap_or_default() {
+        let Some(id) = reader.text(&item).and_then(|name| hosts.resolve(reader, &item.at, name)) else {
+            continue;
+        };
+        if home.as_ref() == Some(&id) {
+            reader.error(&item.at, format!("{id} is the home host, it cannot fail over to itself"));
+        } else if !listed.insert(id.clone()) {
+            reader.error(&item.at, format!("{id} is in this list already"));
+        } else {
+            failover.push(id);
+        }
+    }
+    let auto_failback = reader.boolean(&fields.get("auto_failback")).unwrap_or(false);
+    let group = RawGroup {
+        at: fields.get("root").at,
+        root: root?.into(),
+        home,
+        failover,
+        auto_failback,
+        after: reader.names(&fields.get("after")),
+        prefers: reader.names(&fields.get("prefers")),
+        rules: rules::read(reader, &fields, &processes),
+    };
+    Some((group, processes.resources))
+}
+
+/// Finds who depends on whom. Of a resource that is claimed twice the first claim counts, and what would close a circle
+/// does not.
+fn forest(reader: &mut Reader, raw: &[Raw], index: &BTreeMap<ResourceId, usize>) -> Forest {
+    let mut forest = Forest { parent: vec![None; raw.len()], children: vec![Vec::new(); raw.len()] };
+    for (number, resource) in raw.iter().enumerate() {
+        for (position, (at, name)) in resource.dependents.iter().enumerate() {
+            let at = at.item(position);
+            let Some(child) = find(reader, index, &at, name) else { continue };
+            if child == number {
+                reader.error(&at, format!("{name} depends on itself"));
+                continue;
+            }
+            match forest.parent[child] {
+                Some(parent) if parent == number => {
+                    reader.error(&at, format!("{name} is in this list already"));
+                }
+                Some(parent) => {
+                    let parent = &raw[parent];
+                    let message = format!(
+                        "{name} is shared: it is a dependent of {} in line {} already",
+                        parent.spec.id, parent.at.place.line
+                    );
+                    let hint = "a resource belongs to one tree, and to one group".to_owned();
+                    reader.error_with_hint(&at, message, hint);
+                }
+                None => {
+                    forest.parent[child] = Some(number);
+                    forest.children[number].push(child);
+                }
+            }
+        }
+    }
+    break_circles(reader, raw, &mut forest);
+    forest
+}
+
+/// Tells of each circle once, and cuts it at its first resource.
+fn break_circles(reader: &mut Reader, raw: &[Raw], forest: &mut Forest) {
+    // Which walk has been at a resource; every one is left by its only parent, so that a walk is a line.
+    let mut walked: Vec<Option<usize>> = vec![None; raw.len()];
+    for start in 0..raw.len() {
+        let mut at = start;
+        let closes = loop {
+            match walked[at] {
+                Some(walk) if walk == start => break Some(at),
+                Some(_) => break None,
+                None => walked[at] = Some(start),
+            }
+            match forest.parent[at] {
+                Some(parent) => at = parent,
+                None => break None,
+            }
+        };
+        let Some(closes) = closes else { continue };
+        let mut circle = vec![closes];
+        let mut at = closes;
+        while let Some(parent) = forest.parent[at].filter(|parent| *parent != closes) {
+            circle.push(parent);
+            at = parent;
+        }
+        let first = circle.iter().copied().min().unwrap_or(closes);
+        const SHOWN: usize = 8;
+        let mut names: Vec<&str> = circle.iter().take(SHOWN).map(|at| raw[*at].spec.id.as_str()).collect();
+        if circle.len() > SHOWN {
+            names.push("...");
+        }
+        names.push(raw[closes].spec.id.as_str());
+        let message = format!("these depend on each other in a circle: {}", names.join(" after "));
+        reader.error(&raw[first].at.key("dependents"), message);
+        if let Some(parent) = forest.parent[first].take() {
+            forest.children[parent].retain(|child| *child != first);
+        }
+    }
+}
+
+impl Forest {
+    /// A resource and all below it: each parent before its children, children in the order of the file.
+    fn below(&self, root: usize) -> Vec<usize> {
+        let mut all = Vec::new();
+        let mut open = vec![root];
+        while let Some(next) = open.pop() {
+            all.push(next);
+            open.extend(self.children[next].iter().rev());
+        }
+        all
+    }
+}
+
+fn unused(reader: &mut Reader, raw: &[Raw], forest: &Forest, owner: &[Option<GroupId>]) {
+    for (number, resource) in raw.iter().enumerate() {
+        if owner[number].is_none() && forest.parent[number].is_none() {
+            let message = match forest.below(number).len() {
+                1 => format!("resource {} is in no group, so nothing is done with it", resource.spec.id),
+                all => format!(
+                    "resource {} with {} below it is in no group, so nothing is done with them",
+                    resource.spec.id,
+                    all - 1
+                ),
+            };
+            reader.warn(&resource.at, message, None);
+        }
+    }
+}
+
+fn resources(raw: Vec<Raw>, forest: &Forest, owner: Vec<Option<GroupId>>, order: Order) -> Resources {
+    let names: Vec<ResourceId> = raw.iter().map(|raw| raw.spec.id.clone()).collect();
+    let mut resources = Resources::new();
+    let order = order.after.into_iter().zip(order.targets);
+    for (number, ((raw, owner), (after, targets_before))) in raw.into_iter().zip(owner).zip(order).enumerate()
+    {
+        let Some(group) = owner else { continue };
+        let resource = Resource {
+            identity: Resource::identify(&raw.spec),
+            spec: raw.spec,
+            group,
+            parent: forest.parent[number].map(|parent| names[parent].clone()),
+            children: forest.children[number].iter().map(|child| names[*child].clone()).collect(),
+            after,
+            targets_before,
+            start_timeout: raw.start_timeout,
+            stop_timeout: raw.stop_timeout,
+            monitor_timeout: raw.monitor_timeout,
+            monitor_interval: raw.monitor_interval,
+            monitor_depth: raw.monitor_depth,
+            monitor_failures: raw.monitor_failures,
+            failures: raw.failures,
+        };
+        resources.insert(resource.spec.id.clone(), Arc::new(resource));
+    }
+    resources
+}

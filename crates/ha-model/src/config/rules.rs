@@ -1,0 +1,151 @@
+//! Reading what decides where a group runs: `hosts`, `apart_from`, `together_with`, `test`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinatool_base::config::nodeset::NodeSet;
+
+use super::groups::{Groups, Resources};
+use super::host::Hosts;
+use super::model::{Group, Rules, Test};
+use super::processes::Processes;
+use super::read::{At, Field, Reader};
+use crate::ids::{GroupId, HostId};
+use crate::process::Check;
+use crate::protocol::ResourceSpec;
+use crate::storage;
+
+const MINUTE: Duration = Duration::from_secs(60);
+/// Kinds that have storage for themselves, whatever their parameters look like.
+const EXCLUSIVE: [&str; 3] = ["lustre/Lustre", "heartbeat/LVM-activate", "heartbeat/Raid1"];
+
+/// Whether it uses storage that no two hosts may use.
+pub(super) fn has_device(spec: &ResourceSpec) -> bool {
+    let names_one = storage::device(spec).or_else(|| storage::pool(spec)).is_some();
+    (names_one && !storage::is_remote(spec)) || EXCLUSIVE.contains(&spec.kind.as_str())
+}
+
+/// The key `hosts`.
+pub(super) fn hosts(reader: &mut Reader, fields: &Field<'_>, all: &Hosts) -> BTreeSet<HostId> {
+    let mut hosts = BTreeSet::new();
+    for (at, set) in reader.one_or_more(&fields.get("hosts")) {
+        if set == "any" && !all.all.contains_key("any") {
+            return all.all.keys().cloned().collect();
+        }
+        let found = set.parse::<NodeSet>().map_err(|error| error.to_string()).and_then(|set| {
+            set.names().try_for_each(|name| all.find(&name).map(|host| hosts.extend(host.cloned())))
+        });
+        if let Err(message) = found {
+            reader.unknown(&at, message, &set, all.names().chain(["any"]));
+        }
+    }
+    hosts
+}
+
+pub(super) fn read(reader: &mut Reader, fields: &Field<'_>, processes: &Processes) -> Rules {
+    let own = reader
+        .one_or_more(&fields.get("test"))
+        .into_iter()
+        .map(|(_, command)| Check { command, counts: true });
+    let checks: Vec<Check> = processes.checks.iter().cloned().chain(own).collect();
+    let interval = reader.duration(&fields.get("test_interval"), Duration::ZERO).unwrap_or(MINUTE);
+    let timeout = reader.duration(&fields.get("test_timeout"), Duration::from_millis(10)).unwrap_or(MINUTE);
+    let test = Test { checks, cleanup: processes.stop.clone(), interval, timeout };
+    let mut together = reader.one_or_more(&fields.get("together_with")).into_iter();
+    let together_with = together.next().map(|(_, name)| name.into());
+    if let Some((at, _)) = together.next() {
+        reader.error(&at, "a group follows one other group");
+    }
+    let apart = reader.one_or_more(&fields.get("apart_from"));
+    Rules {
+        floats: fields.has("hosts"),
+        apart_from: apart.into_iter().map(|(_, name)| name.into()).collect(),
+        together_with,
+        test: Some(test).filter(|test| !test.checks.is_empty()),
+        level: processes.level.clone(),
+    }
+}
+
+/// Has `apart_from` hold both ways, and refuses what cannot be. `places` has the place of each position.
+pub(super) fn resolve(reader: &mut Reader, groups: &mut Groups, resources: &Resources, places: &[At]) {
+    for group in groups.clone().values() {
+        let at = &places[group.position];
+        let Rules { floats, apart_from, together_with, .. } = &group.rules;
+        for other in apart_from.iter().chain(together_with) {
+            if *other == group.id || !groups.contains_key(other) {
+                let known = groups.keys().filter(|id| **id != group.id).map(GroupId::as_str);
+                reader.unknown(at, format!("there is no other group {other:?}"), other.as_str(), known);
+            }
+        }
+        for other in apart_from {
+            groups.get_mut(other).map(|other| Arc::make_mut(other).rules.apart_from.insert(group.id.clone()));
+        }
+        if let Some(why) =
+            together_with.as_ref().and_then(|other| cannot_follow(group, groups.get(other)?, groups))
+        {
+            reader.error(&at.key("together_with"), why);
+        }
+        let mut members = group.members.iter().filter_map(|member| resources.get(member));
+        if let Some(member) = members.find(|member| *floats && has_device(&member.spec)) {
+            let message = format!(
+                "{} has a device, and must be looked for on every host that reaches it",
+                member.spec.id
+            );
+            reader.error_with_hint(
+                &at.key("hosts"),
+                message,
+                "write home_host and failover_hosts".to_owned(),
+            );
+        }
+    }
+}
+
+fn cannot_follow(group: &Group, leader: &Group, groups: &Groups) -> Option<String> {
+    let id = &leader.id;
+    if let Some(first) = &leader.rules.together_with {
+        return Some(format!("{id} follows {first} itself: name one that follows none"));
+    }
+    let is_there = |other: &GroupId| {
+        other == id || groups.get(other).is_some_and(|other| other.rules.together_with.as_ref() == Some(id))
+    };
+    if group.rules.apart_from.iter().any(is_there) || leader.rules.apart_from.contains(&group.id) {
+        return Some("apart_from says the opposite".to_owned());
+    }
+    let own: BTreeSet<&HostId> = group.hosts().collect();
+    leader
+        .hosts()
+        .find(|host| !own.contains(host))
+        .map(|host| format!("{id} may run on {host}, and {} may not", group.id))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn what_cannot_work_is_refused() {
+        for (group, expected) in [
+            ("root: ost, hosts: any", "ost has a device"),
+            ("name: g, hosts: any, home_host: a, processes: []", "a group with `hosts` has no such key"),
+            ("name: g, hosts: [], processes: []", "no host to run on"),
+            ("name: g, hosts: any, apart_from: wob, processes: []", "did you mean web?"),
+            ("name: g, hosts: a, together_with: web, processes: []", "web may run on b, and g may not"),
+            ("name: g, hosts: any, together_with: web, apart_from: web, processes: []", "the opposite"),
+            ("name: g, hosts: any, level: test, processes: []", "no group stays in the level test"),
+            ("name: g, hosts: any, processes: [{name: ../p, command: x}]", "letters, digits"),
+            ("name: g, hosts: any, processes: [{name: ost, command: x}]", "ost is there already"),
+            ("name: g, hosts: any, processes: [{name: p, levels: stop, command: x}]", "nothing respawns"),
+            ("name: g, hosts: any, processes: [{name: p}]", "a line for sh is needed"),
+        ] {
+            let text = format!(
+                "hosts: [{{hostname: a}}, {{hostname: b}}]
+resources: [{{name: ost, kind: lustre/Lustre}}]
+resource_groups: [{{name: web, hosts: any, processes: []}}, {{{group}}}]"
+            );
+            let problems = crate::config::load(&text, "f").unwrap_err();
+            assert!(
+                problems.iter().any(|problem| problem.to_string().contains(expected)),
+                "{group}: {problems:?}"
+            );
+        }
+    }
+}

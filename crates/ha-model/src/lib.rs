@@ -1,0 +1,20 @@
+//! The data model of high availability: configuration, the agent protocol, persistent state, jobs and status.
+//! Pure: no I/O, clocks, threads or randomness. The state machines that use it are in `coordinatool-ha-core`.
+//!
+//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
+//! stable names.
+
+pub mod command;
+pub mod config;
+pub mod fencing;
+pub mod file_system;
+pub mod ids;
+pub mod jobs;
+pub mod notices;
+pub mod ocf;
+pub mod process;
+pub mod protocol;
+pub mod records;
+pub mod state;
+pub mod status;
+pub mod storage;

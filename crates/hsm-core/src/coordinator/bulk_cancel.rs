@@ -1,0 +1,163 @@
+//! Cancels by operators: a walk over all requests, in slices.
+
+use coordinatool_hsm_protocol::action::{Action, ActionItem};
+
+use super::Coordinator;
+use crate::effect::{Effect, Effects};
+use crate::operator::{AskId, CancelReport, OperatorReply};
+use crate::selection::Select;
+use crate::table::{CANCELLING, Cursor, Handle, State};
+use crate::views::Line;
+
+/// How many cancels may go on at the same time, and examples that one may show.
+const MOST_CANCELS: usize = 16;
+const MOST_EXAMPLES: usize = 1000;
+
+/// Requests looked at count for that many of a slice's steps that change something.
+const LOOKS: usize = 8;
+
+/// A cancel that goes on.
+#[derive(Debug)]
+pub(super) struct BulkCancel {
+    select: Select,
+    examples: usize,
+    /// What came later is not meant.
+    up_to: i64,
+    at: Cursor,
+    report: CancelReport,
+}
+
+impl Coordinator {
+    /// Begins a cancel. The answer follows, at once or later.
+    pub(super) fn start_bulk_cancel(
+        &mut self,
+        ask: AskId,
+        select: Select,
+        preview: bool,
+        examples: usize,
+        effects: &mut Effects,
+    ) -> Option<OperatorReply> {
+        if let Some(problem) = select.problem() {
+            return Some(OperatorReply::Refused(problem.to_owned()));
+        }
+        if select.user.is_some() && !self.cx.config.knows_users() {
+            return Some(OperatorReply::Refused(
+                "whose files requests are about is not known here".to_owned(),
+            ));
+        }
+        if self.bulk_cancels.len() >= MOST_CANCELS {
+            let text = format!("{MOST_CANCELS} cancels are going on already: wait for one to end");
+            return Some(OperatorReply::Refused(text));
+        }
+        let mut cancel = BulkCancel {
+            examples: examples.min(MOST_EXAMPLES),
+            up_to: self.cx.last_timestamp(),
+            at: Cursor::default(),
+            report: CancelReport { preview, ..CancelReport::default() },
+            select,
+        };
+        if cancel.select.fids.is_empty() {
+            self.bulk_cancels.insert(ask, cancel);
+            self.cx.slice_later();
+            return None;
+        }
+        // Files are found without a walk.
+        let mut fids = cancel.select.fids.clone();
+        fids.sort_unstable();
+        fids.dedup();
+        for fid in fids {
+            for handle in self.cx.table.of_file(fid, usize::MAX) {
+                self.cancel_if_selected(handle, &mut cancel, effects);
+            }
+        }
+        cancel.report.progress = 1000;
+        Some(OperatorReply::Cancel(cancel.report))
+    }
+
+    /// Goes on with the cancels of operators.
+    pub(super) fn bulk_cancel_slice(&mut self, left: &mut usize, effects: &mut Effects) {
+        while *left > 0 {
+            let Some((ask, mut cancel)) = self.bulk_cancels.pop_first() else {
+                return;
+            };
+            let mut looks = *left * LOOKS;
+            while let Some(handle) = cancel.at.next(&self.cx.table, &mut looks) {
+                self.cancel_if_selected(handle, &mut cancel, effects);
+            }
+            *left = looks / LOOKS;
+            if cancel.at.rest(&self.cx.table).is_some() {
+                cancel.report.progress =
+                    (u64::from(cancel.at.0) * 1000 / u64::from(self.cx.table.capacity())) as u32;
+                self.bulk_cancels.insert(ask, cancel);
+                continue;
+            }
+            cancel.report.progress = 1000;
+            let report = &cancel.report;
+            tracing::info!(
+                selected = report.selected,
+                waiting = report.waiting,
+                running = report.running,
+                preview = report.preview,
+                "an operator's cancel is through"
+            );
+            effects.visible.push(Effect::Operator { ask, reply: OperatorReply::Cancel(cancel.report) });
+        }
+    }
+
+    fn cancel_if_selected(&mut self, handle: Handle, cancel: &mut BulkCancel, effects: &mut Effects) {
+        let request = self.cx.table.at(handle);
+        if request.timestamp > cancel.up_to || !self.inspect().selected(handle, &cancel.select) {
+            return;
+        }
+        let running = request.state == State::Running;
+        let report = &mut cancel.report;
+        report.selected += 1;
+        if report.examples.len() < cancel.examples {
+            report.examples.push(self.inspect().request_view(handle));
+        }
+        if running {
+            report.running += 1;
+            report.cancelling += u64::from(self.cx.table.at(handle).has(CANCELLING));
+        } else {
+            report.waiting += 1;
+        }
+        if report.preview {
+            return;
+        }
+        if running {
+            self.cancel_running(handle);
+        } else {
+            self.cancel_waiting(handle, effects);
+        }
+    }
+
+    /// An operator cancels what a mover runs: nobody else gets it, and the mover is told.
+    fn cancel_running(&mut self, handle: Handle) {
+        if self.cx.table.at(handle).has(CANCELLING) {
+            return;
+        }
+        let item = ActionItem {
+            action: Action::Cancel,
+            data: Box::default(),
+            extra: Box::default(),
+            ..self.cx.table.item(handle, true)
+        };
+        let owner = self.cx.table.at(handle).owner;
+        tracing::info!(key = %item.key(), mover = %self.movers.at(owner).id, "an operator's cancel goes to the mover");
+        self.movers.cancel(&mut self.cx, handle, item, true);
+        self.dispatch.wake_mover(owner);
+    }
+
+    /// An operator cancels what waits: the MDT is told at once.
+    fn cancel_waiting(&mut self, handle: Handle, effects: &mut Effects) {
+        let item = self.cx.table.item(handle, true);
+        tracing::info!(key = %item.key(), "an operator cancelled it while it waited");
+        self.report(handle, Line::Cancel, effects);
+        self.end_waiting(handle, item, true, effects);
+    }
+
+    /// Cancels that are going on, and how far they are.
+    pub fn orders(&self) -> Vec<(AskId, CancelReport)> {
+        self.bulk_cancels.iter().map(|(&ask, cancel)| (ask, cancel.report.clone())).collect()
+    }
+}

@@ -1,0 +1,102 @@
+//! What operators order.
+
+use coordinatool_hsm_protocol::message::{Lock, Reply};
+
+use super::Coordinator;
+use crate::effect::{Effect, Effects};
+use crate::event::ConnId;
+use crate::movers::MoverChange;
+use crate::operator::{AskId, OperatorReply, Order};
+
+/// Name of the record that is in a store while nothing is to be handed out.
+pub(super) const LOCKED: &str = "locked";
+
+impl Coordinator {
+    pub(super) fn operator(&mut self, ask: AskId, who: &str, order: Order, effects: &mut Effects) {
+        tracing::info!(who, ?order, "order of an operator");
+        if let Some(reply) = self.obey(ask, order, effects).transpose() {
+            effects
+                .visible
+                .push(Effect::Operator { ask, reply: reply.unwrap_or_else(OperatorReply::Refused) });
+        }
+    }
+
+    /// Returns the answer unless it follows later, or why the order is refused.
+    fn obey(
+        &mut self,
+        ask: AskId,
+        order: Order,
+        effects: &mut Effects,
+    ) -> Result<Option<OperatorReply>, String> {
+        let mut reply = OperatorReply::Done;
+        match order {
+            Order::Lock(lock) => self.set_lock_to(lock, effects),
+            Order::Cancel { select, preview, examples } => {
+                return Ok(self.start_bulk_cancel(ask, select, preview, examples, effects));
+            }
+            Order::Retry { select } | Order::Forget { select } if select.running.is_some() => {
+                return Err("failed requests neither wait nor run".to_owned());
+            }
+            Order::Retry { select } | Order::Forget { select } if select.user.is_some() => {
+                return Err("users of failed requests are not kept".to_owned());
+            }
+            Order::Retry { select } => {
+                reply = OperatorReply::Letters(self.mdt.retry_failed(&mut self.cx, &select, effects))
+            }
+            Order::Forget { select } => {
+                reply = OperatorReply::Letters(self.mdt.forget_failed(&mut self.cx, &select, effects))
+            }
+            Order::Drain { mover, on } => self.order_mover(&mover, MoverChange::Drained(on), effects)?,
+            Order::Limit { mover, most } => self.order_mover(&mover, MoverChange::Limited(most), effects)?,
+            Order::Release { mover } => self.order_mover(&mover, MoverChange::Released, effects)?,
+            Order::Resume { archive_id } => {
+                let movers = self.movers.resume(&mut self.cx, archive_id)?;
+                self.dispatch.capacities_changed(&mut self.cx, &mut self.movers, movers);
+                self.mdt.archive_resumed(&mut self.cx, archive_id, effects);
+            }
+        }
+        Ok(Some(reply))
+    }
+
+    fn order_mover(&mut self, name: &str, change: MoverChange, effects: &mut Effects) -> Result<(), String> {
+        if self.movers.order(&self.cx, name, change, effects)? {
+            self.policy_changed(name, Some(change));
+            if let MoverChange::Drained(_) = change {
+                self.review_quarantines();
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn set_lock(&mut self, conn: ConnId, lock: Option<Lock>, effects: &mut Effects) {
+        let Some(lock) = lock else {
+            effects.refuse(conn, "lock", -22, "invalid locked value");
+            return;
+        };
+        effects.reply(conn, Reply::Lock);
+        self.set_lock_to(lock, effects);
+    }
+
+    /// A lock lasts until somebody ends it, whatever happens to the daemon; one that ends the daemon has then done its work.
+    fn set_lock_to(&mut self, lock: Lock, effects: &mut Effects) {
+        let (was, is) = (self.cx.lock == Lock::Locked, lock == Lock::Locked);
+        if was != is {
+            effects.record(LOCKED.to_owned(), is.then(|| "1".to_owned()));
+        }
+        self.cx.lock = lock;
+        if lock != Lock::LockedQuit {
+            self.terminated = false;
+        }
+        if lock == Lock::Unlocked {
+            self.dispatch.wake_everyone(&self.movers);
+        }
+    }
+
+    /// After `lock` 2: stops as soon as nothing runs.
+    pub(super) fn quit_if_idle(&mut self, effects: &mut Effects) {
+        if self.cx.lock == Lock::LockedQuit && !self.terminated && self.cx.counts.running == [0; 3] {
+            self.terminated = true;
+            effects.visible.push(Effect::Terminate);
+        }
+    }
+}

@@ -1,0 +1,416 @@
+//! Batching: archives with the same data (a tag) go to one slot of one mover, so that they end up together, and other
+//! tags keep out of that slot.
+//!
+//! A tag takes a slot when its first request comes, from the mover with the fewest slots in use. It keeps the slot until it
+//! has had no work for the idle time, or, when another tag wants it, until the maximal time is over. Tags without a
+//! slot wait in order. The empty tag is no reason to keep requests together: it may hold a slot for each request.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::action::Kind;
+use coordinatool_hsm_protocol::index::NIL;
+
+use super::Dispatch;
+use super::queues::{RunQueue, set_member};
+use crate::context::Context;
+use crate::movers::Movers;
+use crate::table::Place;
+use crate::timers::Timer;
+
+/// How many tags or movers are passed over in one search.
+const PASSED_OVER: usize = 64;
+
+/// What makes requests one batch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+pub struct TagKey {
+    /// Interned data as movers see it, without NULs at the end.
+    pub label: u32,
+    pub archive_id: u32,
+    pub place: Place,
+}
+
+/// A batch.
+#[derive(Debug, Default)]
+pub struct Tag {
+    pub key: TagKey,
+    /// What is queued.
+    pub run_queue: RunQueue,
+    /// Its classes with requests.
+    pub classes: BTreeSet<u32>,
+    /// Classes that refer to it.
+    pub refs: u32,
+    pub queued: u64,
+    pub running: u64,
+    /// Its slots: mover and number.
+    pub slots: BTreeMap<u32, u32>,
+    /// Since when it waits for a slot (sequence number).
+    pub waiting: Option<u64>,
+    /// When its slots last changed (sequence number).
+    pub moved: u64,
+    /// Whether it may hold several slots.
+    pub spread: bool,
+}
+
+impl Tag {
+    /// As many of its slots as are looked at in one go: mover and number.
+    fn first_slots(&self) -> Vec<(u32, usize)> {
+        self.slots.iter().take(PASSED_OVER).map(|(&mover, &slot)| (mover, slot as usize)).collect()
+    }
+
+    /// Whether it has work for another slot.
+    pub(super) fn wants_slot(&self) -> bool {
+        let slots = self.slots.len() as u64;
+        if self.spread { self.queued > slots } else { self.queued > 0 && slots == 0 }
+    }
+}
+
+/// A place for one tag on a mover.
+#[derive(Debug, Clone, Copy)]
+pub struct Slot {
+    /// Its tag, `NIL` for none.
+    pub tag: u32,
+    /// The tag had no work for too long: it is still shown, but any other may take the slot.
+    pub lapsed: bool,
+    pub idle_at: Mono,
+    pub max_at: Option<Mono>,
+}
+
+impl Slot {
+    pub(super) const FREE: Slot = Slot { tag: NIL, lapsed: false, idle_at: Mono(0), max_at: None };
+
+    pub(super) fn is_free(&self) -> bool {
+        self.tag == NIL || self.lapsed
+    }
+}
+
+impl Dispatch {
+    /// Slots of a new mover.
+    pub(super) fn new_slots(&self, cx: &Context) -> Vec<Slot> {
+        vec![Slot::FREE; cx.config.batching().map_or(0, |batch| batch.slots as usize)]
+    }
+
+    /// The tag of a request, `NIL` for one that is not batched.
+    pub(super) fn tag_for(
+        &mut self,
+        cx: &mut Context,
+        kind: Kind,
+        archive_id: u32,
+        place: Place,
+        data: u32,
+    ) -> u32 {
+        if kind != Kind::Archive || cx.config.batching().is_none() {
+            return NIL;
+        }
+        let label = cx.table.label(data);
+        let key = TagKey { label, archive_id, place };
+        if let Some(tag) = self.tags.find(&key) {
+            return tag;
+        }
+        cx.table.hold_data(label);
+        self.tags.insert(key, Tag { key, spread: cx.table.data(label).bytes.is_empty(), ..Tag::default() })
+    }
+
+    pub(super) fn forget_tag_if_unused(&mut self, cx: &mut Context, tag: u32) {
+        let entry = self.tags.at(tag);
+        if entry.refs > 0 || !entry.slots.is_empty() || !self.tags.in_use(tag) {
+            return;
+        }
+        let key = entry.key;
+        assert!(
+            entry.waiting.is_none() && entry.queued == 0 && entry.running == 0,
+            "an unused tag has no work"
+        );
+        self.tags.remove(&key);
+        cx.table.release_data(key.label);
+    }
+
+    /// A request enters (`1`) or leaves (`-1`) the tag's queue.
+    pub(super) fn count_in_tag(&mut self, cx: &mut Context, movers: &mut Movers, tag: u32, change: i64) {
+        let entry = self.tags.at_mut(tag);
+        entry.queued = entry.queued.wrapping_add_signed(change);
+        if change > 0 {
+            // There is work for the tag: its slots begin a new idle time.
+            for (mover, slot) in entry.first_slots() {
+                self.refresh_slot(cx, movers, mover, slot);
+            }
+            self.place_tag(cx, movers, tag);
+            return;
+        }
+        let idle = entry.queued == 0 && entry.running == 0;
+        self.update_waiting(cx, tag);
+        if idle {
+            self.review_tag(cx, movers, tag);
+        }
+    }
+
+    /// There is work for the tag in this slot.
+    pub(super) fn refresh_slot(&mut self, cx: &mut Context, movers: &mut Movers, mover: u32, slot: usize) {
+        let Some(batch) = cx.config.batching() else {
+            return;
+        };
+        let now = cx.now.mono;
+        let Some(entry) = self.capacities.at_mut(mover).slots.get_mut(slot) else {
+            return;
+        };
+        entry.idle_at = now + batch.idle;
+        if entry.lapsed {
+            entry.lapsed = false;
+            entry.max_at = batch.max.map(|max| now + max);
+            self.arm_slot(cx, mover, slot);
+            self.refresh_mover(cx, movers, mover);
+        }
+    }
+
+    fn arm_slot(&mut self, cx: &mut Context, mover: u32, slot: usize) {
+        let entry = self.capacities.at(mover).slots[slot];
+        let idle = cx.config.batching().map_or(Mono::MAX, |batch| cx.now.mono + batch.idle);
+        // A slot with work that is past its idle time is looked at again later.
+        let idle = if entry.idle_at > cx.now.mono { entry.idle_at } else { idle };
+        let at = entry.max_at.map_or(idle, |max| idle.min(max));
+        cx.timers.set(Timer::Slot(mover, slot as u32), at);
+    }
+
+    /// Whether the tag waits for a slot, after something changed.
+    fn update_waiting(&mut self, cx: &mut Context, tag: u32) {
+        let entry = self.tags.at(tag);
+        let (key, waiting) = (entry.key, entry.waiting);
+        let wants = entry.wants_slot();
+        if wants == waiting.is_some() {
+            return;
+        }
+        let since = waiting.unwrap_or_else(|| cx.table.next_sequence());
+        self.tags.at_mut(tag).waiting = wants.then_some(since);
+        let queues = self.queues_mut(key.place);
+        queues.update(key.archive_id, |run_queue| set_member(&mut run_queue.tags, (since, tag), wants));
+    }
+
+    /// Gives the tag a slot if it wants one and one is free.
+    fn place_tag(&mut self, cx: &mut Context, movers: &mut Movers, tag: u32) {
+        self.update_waiting(cx, tag);
+        while self.tags.at(tag).waiting.is_some() {
+            let Some(mover) = self.mover_for_tag(movers, tag) else {
+                return;
+            };
+            self.give_slot(cx, movers, mover, tag);
+        }
+    }
+
+    /// Whether batches for this archive may have slots of a mover.
+    pub(super) fn batches_for(&self, movers: &Movers, mover: u32, archive_id: u32) -> bool {
+        movers.at(mover).serves(archive_id) && !movers.leaves_batches(mover, archive_id)
+    }
+
+    pub(super) fn has_free_slot(&self, movers: &Movers, mover: u32) -> bool {
+        self.capacities.at(mover).slots.iter().any(Slot::is_free) && !movers.is_barred(mover)
+    }
+
+    /// The mover with a free slot for the tag that has the fewest slots in use, the one that connected last first, as in C.
+    fn mover_for_tag(&self, movers: &Movers, tag: u32) -> Option<u32> {
+        let entry = self.tags.at(tag);
+        match entry.key.place {
+            Place::Any => {
+                let available = self.available.for_archive(entry.key.archive_id);
+                let free = available.into_iter().flatten().filter_map(|set| {
+                    let free = set.free.iter().take(PASSED_OVER);
+                    free.copied().find(|&(_, _, mover)| {
+                        !entry.slots.contains_key(&mover)
+                            && !movers.leaves_batches(mover, entry.key.archive_id)
+                    })
+                });
+                free.min().map(|(_, _, mover)| mover)
+            }
+            Place::Host(host) => {
+                let mover = movers.host(host).mover;
+                let fits = mover != NIL
+                    && !entry.slots.contains_key(&mover)
+                    && self.has_free_slot(movers, mover)
+                    && (!movers.at(mover).is_connected()
+                        || self.batches_for(movers, mover, entry.key.archive_id));
+                fits.then_some(mover)
+            }
+            Place::Set(set) => {
+                let free = movers.connected_of(&self.sets[set as usize].hosts).filter(|&mover| {
+                    !entry.slots.contains_key(&mover)
+                        && self.has_free_slot(movers, mover)
+                        && self.batches_for(movers, mover, entry.key.archive_id)
+                });
+                free.min_by_key(|&mover| self.free_key(movers, mover))
+            }
+        }
+    }
+
+    fn give_slot(&mut self, cx: &mut Context, movers: &mut Movers, mover: u32, tag: u32) {
+        let Some(batch) = cx.config.batching() else {
+            return;
+        };
+        let slots = &self.capacities.at(mover).slots;
+        let empty = slots.iter().position(|slot| slot.tag == NIL);
+        let Some(slot) = empty.or_else(|| slots.iter().position(|slot| slot.lapsed)) else {
+            return;
+        };
+        self.take_slot(cx, movers, mover, slot);
+        let now = cx.now.mono;
+        self.capacities.at_mut(mover).slots[slot] =
+            Slot { tag, lapsed: false, idle_at: now + batch.idle, max_at: batch.max.map(|max| now + max) };
+        let moved = cx.table.next_sequence();
+        let entry = self.tags.at_mut(tag);
+        entry.slots.insert(mover, slot as u32);
+        entry.moved = moved;
+        let classes = entry.classes.clone();
+        // Oversized requests are in no class's queue, so no class wakes the mover for them.
+        if !entry.run_queue.oversized[Kind::Archive.at()].by_cost.is_empty() {
+            self.fresh_movers.insert(mover);
+        }
+        self.update_waiting(cx, tag);
+        self.arm_slot(cx, mover, slot);
+        self.refresh_mover(cx, movers, mover);
+        self.fresh_classes.extend(classes);
+        let label = String::from_utf8_lossy(&cx.table.data(self.tags.at(tag).key.label).bytes).into_owned();
+        tracing::info!(mover = %movers.at(mover).id, slot, tag = %label, "new batch");
+    }
+
+    /// Takes a slot from its tag, if it has one.
+    fn take_slot(&mut self, cx: &mut Context, movers: &mut Movers, mover: u32, slot: usize) {
+        let tag = self.capacities.at(mover).slots[slot].tag;
+        if tag == NIL {
+            return;
+        }
+        self.capacities.at_mut(mover).slots[slot] = Slot::FREE;
+        cx.timers.clear(&Timer::Slot(mover, slot as u32));
+        let moved = cx.table.next_sequence();
+        let entry = self.tags.at_mut(tag);
+        entry.slots.remove(&mover);
+        entry.moved = moved;
+        self.update_waiting(cx, tag);
+        self.forget_tag_if_unused(cx, tag);
+        self.refresh_mover(cx, movers, mover);
+    }
+
+    /// The next tag that waits for a slot on this mover.
+    fn tag_for_mover(&self, movers: &Movers, mover: u32) -> Option<u32> {
+        let mut without = movers.kept_from(mover);
+        without.retain(|&archive_id| movers.leaves_batches(mover, archive_id));
+        let run_queues = self.run_queues_but(movers, mover, &without);
+        let first = |run_queue: &RunQueue| {
+            let tags = run_queue.tags.iter().take(PASSED_OVER);
+            tags.copied().find(|&(_, tag)| !self.tags.at(tag).slots.contains_key(&mover))
+        };
+        run_queues.into_iter().filter_map(first).min().map(|(_, tag)| tag)
+    }
+
+    /// Gives the free slots of a mover to tags that wait.
+    pub(super) fn fill_slots(&mut self, cx: &mut Context, movers: &mut Movers, mover: u32) {
+        while self.has_free_slot(movers, mover) {
+            let Some(tag) = self.tag_for_mover(movers, mover) else {
+                return;
+            };
+            self.give_slot(cx, movers, mover, tag);
+        }
+    }
+
+    /// Looks at a slot after its time has come or its tag's work has changed.
+    pub(super) fn slot_expired(&mut self, cx: &mut Context, movers: &mut Movers, mover: u32, slot: usize) {
+        let now = cx.now.mono;
+        let Some(&entry) = self.capacities.at(mover).slots.get(slot) else {
+            return;
+        };
+        if entry.is_free() {
+            return;
+        }
+        let running = self.capacities.at(mover).tag_running.contains_key(&entry.tag);
+        if !running && self.tags.at(entry.tag).queued == 0 && entry.idle_at <= now {
+            self.capacities.at_mut(mover).slots[slot].lapsed = true;
+            cx.timers.clear(&Timer::Slot(mover, slot as u32));
+            self.refresh_mover(cx, movers, mover);
+            self.fill_slots(cx, movers, mover);
+            return;
+        }
+        if entry.max_at.is_some_and(|max| max <= now) {
+            let connected = movers.at(mover).is_connected();
+            if connected && let Some(rival) = self.tag_for_mover(movers, mover) {
+                // The tag waits again, behind those that wait already.
+                self.take_slot(cx, movers, mover, slot);
+                self.give_slot(cx, movers, mover, rival);
+                self.place_tag_if_used(cx, movers, entry.tag);
+                return;
+            }
+            let max = cx.config.batching().and_then(|batch| batch.max);
+            self.capacities.at_mut(mover).slots[slot].max_at = max.map(|max| now + max);
+        }
+        self.arm_slot(cx, mover, slot);
+    }
+
+    fn place_tag_if_used(&mut self, cx: &mut Context, movers: &mut Movers, tag: u32) {
+        if self.tags.in_use(tag) && self.tags.at(tag).queued > 0 {
+            self.place_tag(cx, movers, tag);
+        }
+    }
+
+    /// The tag lost work: its slot may be free for others.
+    pub(super) fn review_tag(&mut self, cx: &mut Context, movers: &mut Movers, tag: u32) {
+        for (mover, slot) in self.tags.at(tag).first_slots() {
+            let entry = self.capacities.at(mover).slots[slot];
+            if entry.tag == tag && entry.idle_at <= cx.now.mono {
+                self.slot_expired(cx, movers, mover, slot);
+            }
+        }
+    }
+
+    /// How many archives of one tag this mover may run at a time.
+    pub fn slot_limit(&self, movers: &Movers, mover: u32) -> u32 {
+        let entry = movers.at(mover);
+        let slots = self.capacities.at(mover).slots.len().max(1) as u32;
+        entry.recv.and_then(|recv| recv.max_archive).map_or(u32::MAX, |max| max.div_ceil(slots))
+    }
+
+    /// Takes the slots of a mover away from tags that it cannot serve, all of them when it is gone for good; those tied to
+    /// its host stay if `keep_own`.
+    pub(super) fn give_up_slots(
+        &mut self,
+        cx: &mut Context,
+        movers: &mut Movers,
+        mover: u32,
+        keep_own: bool,
+    ) {
+        let (host, connected) = (movers.at(mover).host, movers.at(mover).is_connected());
+        let mut homeless = Vec::new();
+        for slot in 0..self.capacities.at(mover).slots.len() {
+            let tag = self.capacities.at(mover).slots[slot].tag;
+            if tag == NIL {
+                continue;
+            }
+            let key = self.tags.at(tag).key;
+            let own = host != NIL && key.place == Place::Host(host);
+            let keep = match connected {
+                true if movers.is_barred(mover) => own,
+                true => self.batches_for(movers, mover, key.archive_id),
+                false => keep_own && own,
+            };
+            if !keep {
+                self.take_slot(cx, movers, mover, slot);
+                homeless.push(tag);
+            }
+        }
+        for tag in homeless {
+            self.place_tag_if_used(cx, movers, tag);
+        }
+    }
+
+    /// After a change of the rules: nobody has a slot, every tag with work wants one.
+    pub(super) fn reset_slots(&mut self, cx: &mut Context, movers: &mut Movers) {
+        for mover in movers.everyone() {
+            for slot in 0..self.capacities.at(mover).slots.len() {
+                self.take_slot(cx, movers, mover, slot);
+            }
+            let slots = self.new_slots(cx);
+            self.capacities.at_mut(mover).slots = slots;
+            self.refresh_mover(cx, movers, mover);
+        }
+        for mover in movers.everyone() {
+            if movers.at(mover).is_present() {
+                self.fill_slots(cx, movers, mover);
+            }
+        }
+    }
+}

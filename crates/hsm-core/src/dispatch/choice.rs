@@ -1,0 +1,318 @@
+//! What goes next of all that a mover may take.
+
+use coordinatool_hsm_protocol::action::{KINDS, Kind};
+use coordinatool_hsm_protocol::index::NIL;
+
+use super::Dispatch;
+use super::priorities::Candidates;
+use super::queues::{ByPriority, ClassKey, PriorityQueue, RunQueue, RunQueues, SortKey};
+use super::tapes::TapeState;
+use crate::config::{PRIORITIES, Priority};
+use crate::context::Context;
+use crate::movers::Movers;
+use crate::table::{Handle, Place};
+
+/// How many classes are passed over in one search.
+const MOST_PASSED: usize = 64;
+
+/// Whether a request must stay where it is for now, for a reason that is not known here.
+pub trait Blocked: Fn(&Context, Handle) -> bool {}
+
+impl<F: Fn(&Context, Handle) -> bool> Blocked for F {}
+
+/// What a mover is to begin with.
+#[derive(Debug, Clone, Copy)]
+pub enum Pick {
+    Class(u32),
+    Oversized(Handle),
+}
+
+/// What there is at one place.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SourceKind {
+    /// The plain class.
+    Plain(u32),
+    /// The group of classes with priorities and shares.
+    Group,
+    /// Tapes that are ready to be mounted.
+    Ready,
+    /// A tape that the mover has.
+    Tape(u32),
+}
+
+/// Where a mover may take requests of one kind, archive id and flags.
+pub struct Source {
+    /// Of the plain class.
+    pub key: ClassKey,
+    pub what: SourceKind,
+    /// What the mover may still have of it.
+    pub left: u32,
+}
+
+impl Dispatch {
+    /// The run queues from which a mover may take requests that need no slot, without those of some archives.
+    pub(super) fn run_queues_but(&self, movers: &Movers, mover: u32, without: &[u32]) -> Vec<&RunQueue> {
+        let entry = movers.at(mover);
+        let served = |queues, ids, unknown| served(queues, ids, unknown, without);
+        let connected = entry.is_connected();
+        let mut run_queues = Vec::with_capacity(4);
+        let unknown = self.available.all.connected == 0;
+        if connected {
+            run_queues.extend(served(&self.global, &entry.archive_ids, unknown));
+        }
+        if entry.host != NIL {
+            let host = self.hosts.at(entry.host);
+            run_queues.extend(served(&host.queues, &entry.archive_ids, unknown));
+            if connected {
+                for &set in &host.sets {
+                    let queues = &self.sets[set as usize].queues;
+                    run_queues.extend(served(queues, &entry.archive_ids, unknown));
+                }
+            }
+        }
+        run_queues
+    }
+
+    /// The tags with a slot on this mover that may run more there.
+    fn open_tags(&self, movers: &Movers, mover: u32) -> Vec<u32> {
+        let entry = self.capacities.at(mover);
+        let limit = self.slot_limit(movers, mover);
+        let open = |tag: &u32| *tag != NIL && entry.running_of(*tag) < limit;
+        entry.slots.iter().map(|slot| slot.tag).filter(open).collect()
+    }
+
+    /// What goes first of all that the mover may take and has room for, and the priority classes it was chosen from.
+    pub(super) fn first_pick(
+        &self,
+        cx: &Context,
+        movers: &Movers,
+        mover: u32,
+        blocked: &impl Blocked,
+    ) -> (Option<Pick>, [bool; PRIORITIES]) {
+        let entry = movers.at(mover);
+        let max_bytes = entry.recv.map_or(0, |recv| recv.max_bytes);
+        let mut run_queues = self.run_queues_but(movers, mover, &[]);
+        let tags = self.open_tags(movers, mover);
+        run_queues.extend(tags.iter().map(|&tag| &self.tags.at(tag).run_queue));
+        let held = self.capacities.at(mover).tapes.iter().map(|&tape| self.tapes.at(tape));
+        let served = held.filter(|tape| self.serves_archive(movers.at(mover), tape.archive_id));
+        let mut tapes: Vec<&ByPriority> = served.map(|tape| &tape.by_priority).collect();
+        if self.has_room_for_tape(cx, mover) {
+            tapes.extend(run_queues.iter().map(|run_queue| &run_queue.tapes));
+        }
+        let mut candidates = Candidates::new();
+        let kept = movers.kept_from(mover);
+        for kind in KINDS {
+            if entry.room(kind.at()) == 0 {
+                continue;
+            }
+            if kind == Kind::Archive && !kept.is_empty() {
+                run_queues = self.run_queues_but(movers, mover, &kept);
+                let tags = tags.iter().map(|&tag| self.tags.at(tag));
+                run_queues
+                    .extend(tags.filter(|tag| !kept.contains(&tag.key.archive_id)).map(|tag| &tag.run_queue));
+            }
+            for by_priority in
+                run_queues.iter().map(|run_queue| &run_queue.by_priority).chain(tapes.iter().copied())
+            {
+                for priority in Priority::all_of(kind) {
+                    let queue = &by_priority[priority.at()];
+                    if let (Some((sort_key, class)), Some(due)) =
+                        (self.first_open(cx, queue, blocked), queue.due())
+                    {
+                        candidates.add(priority, due, (sort_key.turn, sort_key.due, 0), Pick::Class(class));
+                    }
+                }
+            }
+            for run_queue in &run_queues {
+                let oversized = &run_queue.oversized[kind.at()];
+                let all_fit = oversized.by_cost.last().is_some_and(|&(cost, _, _)| cost <= max_bytes);
+                let oversized = if all_fit {
+                    oversized.by_time.first().map(|&(_, _, handle)| handle)
+                } else {
+                    let small = oversized.by_cost.first().filter(|&&(cost, _, _)| cost <= max_bytes);
+                    small.map(|&(_, _, handle)| handle)
+                };
+                if let Some(handle) = oversized.filter(|&handle| !blocked(cx, handle)) {
+                    let priority = self.key_of(cx, handle).priority;
+                    let due = cx.table.due(handle);
+                    // It was first once already.
+                    candidates.add(priority, due, (0, due, 0), Pick::Oversized(handle));
+                }
+            }
+        }
+        let waiting = candidates.waiting();
+        (candidates.best(cx, self), waiting)
+    }
+
+    /// The first class of a priority class whose next request may be sent, or asked about.
+    fn first_open(
+        &self,
+        cx: &Context,
+        queue: &PriorityQueue,
+        blocked: &impl Blocked,
+    ) -> Option<(SortKey, u32)> {
+        let open = |&&(_, class): &&(SortKey, u32)| {
+            let entry = self.classes.at(class);
+            let next = match entry.key.tape {
+                NIL => None,
+                tape => self.tapes.next(tape, entry.key.list_key()),
+            };
+            !blocked(cx, next.unwrap_or(entry.list.head))
+        };
+        queue.by_turn.iter().take(MOST_PASSED).find(open).copied()
+    }
+
+    /// How many movers could take the requests of this class.
+    fn takers(&self, key: &ClassKey) -> u32 {
+        let takers = match key.place {
+            _ if key.tag != NIL => self.tags.at(key.tag).slots.len() as u32,
+            Place::Any => self.available.serving(key.archive_id),
+            Place::Host(_) => 1,
+            Place::Set(set) => self.sets[set as usize].connected,
+        };
+        takers.max(1)
+    }
+
+    /// Where the mover may take requests of one kind, archive id and flags: queues of plain classes, and groups of others.
+    pub(super) fn sources(
+        &self,
+        cx: &Context,
+        movers: &Movers,
+        mover: u32,
+        kind: Kind,
+        (archive_id, flags): (u32, u64),
+    ) -> Vec<Source> {
+        let entry = movers.at(mover);
+        let mut sources = Vec::with_capacity(4);
+        let mut add = |place, tag| {
+            let key = ClassKey::new((kind, archive_id, flags), place, tag);
+            let takers = self.takers(&key);
+            let class = self.classes.find(&key).filter(|&class| !self.classes.at(class).list.is_empty());
+            if let Some(class) = class {
+                let left = self.classes.at(class).list.len.div_ceil(takers);
+                sources.push(Source { key, what: SourceKind::Plain(class), left });
+            }
+            let Some(group) = self.groups.get(&key) else {
+                return;
+            };
+            if group.queued > 0 {
+                sources.push(Source { key, what: SourceKind::Group, left: group.queued.div_ceil(takers) });
+            }
+            if self.has_room_for_tape(cx, mover) {
+                sources.push(Source { key, what: SourceKind::Ready, left: u32::MAX });
+            }
+        };
+        add(Place::Any, NIL);
+        if entry.host != NIL {
+            add(Place::Host(entry.host), NIL);
+            for &set in &self.hosts.at(entry.host).sets {
+                add(Place::Set(set), NIL);
+            }
+        }
+        if kind == Kind::Archive {
+            for tag in self.open_tags(movers, mover) {
+                let place = self.tags.at(tag).key.place;
+                add(place, tag);
+            }
+        }
+        for &tape in &self.capacities.at(mover).tapes {
+            if matches!(self.tapes.at(tape).state, TapeState::Mounted { .. }) {
+                sources.push(tape_source(tape, kind, archive_id, flags));
+            }
+        }
+        sources
+    }
+
+    /// Which class goes next: the source it is in, and the class.
+    pub(super) fn next_of(
+        &self,
+        cx: &Context,
+        movers: &Movers,
+        mover: u32,
+        kind: Kind,
+        sources: &[Source],
+        blocked: &impl Blocked,
+    ) -> Option<(usize, u32)> {
+        let limit = self.slot_limit(movers, mover);
+        let mut candidates = Candidates::new();
+        for (at, source) in sources.iter().enumerate() {
+            let tag = source.key.tag;
+            let running = self.capacities.at(mover).running_of(tag);
+            if source.left == 0 || (tag != NIL && running >= limit) {
+                continue;
+            }
+            let group = self.groups.get(&source.key);
+            let by_priority = match source.what {
+                SourceKind::Plain(class) => {
+                    let head = self.classes.at(class).list.head;
+                    if head != NIL && !blocked(cx, head) {
+                        let due = cx.table.due(head);
+                        let order = (0, due, cx.table.at(head).timestamp);
+                        candidates.add(source.key.priority, due, order, (at, class));
+                    }
+                    continue;
+                }
+                SourceKind::Tape(tape) => {
+                    let list_key = (kind, source.key.archive_id, source.key.flags);
+                    let next = self.tapes.next(tape, list_key);
+                    if let Some(next) = next.filter(|&next| !blocked(cx, next)) {
+                        let class = cx.table.at(next).class;
+                        let key = self.classes.at(class).key;
+                        let due = cx.table.due(next).max(self.tapes.at(tape).floor);
+                        let turn = self.shares.turn(key.share, key.priority);
+                        let order = (turn, due, cx.table.at(next).timestamp);
+                        candidates.add(key.priority, due, order, (at, class));
+                    }
+                    continue;
+                }
+                SourceKind::Group => group.map(|group| &group.by_priority),
+                SourceKind::Ready => group.map(|group| &group.tapes),
+            };
+            let Some(by_priority) = by_priority else {
+                continue;
+            };
+            for priority in Priority::all_of(kind) {
+                let queue = &by_priority[priority.at()];
+                if let (Some((sort_key, class)), Some(due)) =
+                    (self.first_open(cx, queue, blocked), queue.due())
+                {
+                    let head = self.classes.at(class).list.head;
+                    let order = (sort_key.turn, sort_key.due, cx.table.at(head).timestamp);
+                    candidates.add(priority, due, order, (at, class));
+                }
+            }
+        }
+        candidates.best(cx, self)
+    }
+
+    pub(super) fn source_of(&self, class: u32, sources: &[Source]) -> Option<(usize, u32)> {
+        let key = self.classes.at(class).key;
+        let what = if key.tape == NIL { SourceKind::Group } else { SourceKind::Tape(key.tape) };
+        let found = |source: &Source| source.what == what && (key.tape != NIL || source.key == key.plain());
+        Some((sources.iter().position(found)?, class))
+    }
+}
+
+/// What a mover may take of a tape that it has.
+pub(super) fn tape_source(tape: u32, kind: Kind, archive_id: u32, flags: u64) -> Source {
+    let key = ClassKey { tape, ..ClassKey::new((kind, archive_id, flags), Place::Any, NIL) };
+    Source { key, what: SourceKind::Tape(tape), left: u32::MAX }
+}
+
+/// The run queues of a place for a mover of these archive ids.
+fn served<'a>(queues: &'a RunQueues, ids: &[u32], unknown: bool, without: &[u32]) -> Vec<&'a RunQueue> {
+    let open = |id: &&u32| !without.contains(id);
+    if ids.is_empty() && without.is_empty() {
+        return vec![&queues.all];
+    }
+    if ids.is_empty() {
+        return queues.by_id.iter().filter(|(id, _)| open(id)).map(|(_, run_queue)| run_queue).collect();
+    }
+    let mut run_queues: Vec<&RunQueue> =
+        ids.iter().filter(open).filter_map(|id| queues.by_id.get(id)).collect();
+    if unknown && !ids.contains(&0) {
+        run_queues.extend(queues.by_id.get(&0));
+    }
+    run_queues
+}

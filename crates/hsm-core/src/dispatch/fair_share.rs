@@ -1,0 +1,374 @@
+//! Fair share: within a priority class, users (or groups, projects, jobs, hints) take turns.
+//!
+//! Each share has a virtual time for each priority class, the time of its next turn; whoever has the lowest goes first, and a
+//! request moves its share on by one turn divided by its weight (weighted fair queueing). The clock of a priority class moves
+//! on by one turn divided by the weights of all who wait: who comes back after a pause begins there, so that pausing saves
+//! nothing up, and somebody always new cannot keep the others away.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use coordinatool_hsm_protocol::action::Kind;
+use coordinatool_hsm_protocol::index::NIL;
+
+use super::Dispatch;
+use super::queues::{ClassKey, Group, SortKey};
+use crate::collections::Interned;
+use crate::config::{PRIORITIES, Priority, ShareBy};
+use crate::context::Context;
+use crate::lookup::Attributes;
+use crate::table::{Handle, hint_value, without_nuls};
+
+/// Who a share belongs to.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+pub enum Owner {
+    /// Not known, or not known yet.
+    #[default]
+    Unknown,
+    User(u32),
+    Group(u32),
+    Project(u32),
+    Job(Box<str>),
+    Hint(Box<[u8]>),
+}
+
+impl Owner {
+    /// What it is: as `fair_share` names it.
+    pub fn kind(&self) -> &'static str {
+        match self {
+            Self::Unknown => "unknown",
+            Self::User(_) => "user",
+            Self::Group(_) => "group",
+            Self::Project(_) => "project",
+            Self::Job(_) => "job",
+            Self::Hint(_) => "hint",
+        }
+    }
+
+    /// As `share_weight` names it.
+    pub fn name(&self) -> String {
+        match self {
+            Self::Unknown => "unknown".to_owned(),
+            Self::User(id) | Self::Group(id) | Self::Project(id) => id.to_string(),
+            Self::Job(name) => name.to_string(),
+            Self::Hint(value) => String::from_utf8_lossy(value).into_owned(),
+        }
+    }
+
+    fn is_by(&self, by: &ShareBy) -> bool {
+        match self {
+            Self::Unknown => false,
+            Self::User(_) => *by == ShareBy::User,
+            Self::Group(_) => *by == ShareBy::Group,
+            Self::Project(_) => *by == ShareBy::Project,
+            Self::Job(_) => *by == ShareBy::Job,
+            Self::Hint(_) => matches!(by, ShareBy::Hint(_)),
+        }
+    }
+}
+
+/// One turn of a share with weight 1.
+const TURN: u64 = 1 << 20;
+/// What nobody could serve for a while does not go before everything else for more than this.
+const MOST_BEHIND: u64 = 4 * TURN;
+/// Shares without requests that are remembered because they had more than their turn.
+const MOST_IDLE: usize = 65_536;
+
+#[derive(Debug, Default)]
+pub struct Share {
+    pub owner: Owner,
+    weight: u64,
+    /// The configuration that the weight is from.
+    version: u32,
+    /// Classes that refer to it.
+    refs: u32,
+    /// Its restores that wait or run.
+    pub restores: u32,
+    turns: [u64; PRIORITIES],
+    queued: [u32; PRIORITIES],
+    /// In the list of idle shares.
+    idle: bool,
+}
+
+/// All shares.
+#[derive(Debug)]
+pub struct Shares {
+    entries: Interned<Owner, Share>,
+    idle: VecDeque<u32>,
+    clock: [u64; PRIORITIES],
+    /// Weights of all that wait.
+    active: [u64; PRIORITIES],
+}
+
+impl Default for Shares {
+    fn default() -> Self {
+        Self {
+            entries: Interned::default(),
+            idle: VecDeque::new(),
+            clock: [1 << 32; PRIORITIES],
+            active: [0; PRIORITIES],
+        }
+    }
+}
+
+impl Shares {
+    pub(super) fn at(&self, share: u32) -> &Share {
+        self.entries.at(share)
+    }
+
+    fn at_mut(&mut self, share: u32) -> &mut Share {
+        self.entries.at_mut(share)
+    }
+
+    /// How many are remembered.
+    pub(super) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// When the share's next turn in this priority class is.
+    pub(super) fn turn(&self, share: u32, priority: Priority) -> u64 {
+        if share == NIL { 0 } else { self.at(share).turns[priority.at()] }
+    }
+
+    fn intern(&mut self, owner: Owner) -> u32 {
+        if let Some(share) = self.entries.find(&owner) {
+            return share;
+        }
+        let share = Share { owner: owner.clone(), weight: 1, turns: self.clock, ..Share::default() };
+        self.entries.insert(owner, share)
+    }
+
+    /// Takes up a weight from another configuration.
+    fn weigh(&mut self, share: u32, version: u32, weights: &BTreeMap<String, u32>) {
+        if self.at(share).version == version {
+            return;
+        }
+        let entry = self.entries.at_mut(share);
+        let weight = u64::from(weights.get(&entry.owner.name()).copied().unwrap_or(1).max(1));
+        for priority in 0..PRIORITIES {
+            if entry.queued[priority] > 0 {
+                self.active[priority] = self.active[priority] - entry.weight + weight;
+            }
+        }
+        entry.weight = weight;
+        entry.version = version;
+    }
+
+    fn count(&mut self, share: u32, priority: usize, change: i64) {
+        let entry = self.entries.at_mut(share);
+        let before = entry.queued[priority];
+        entry.queued[priority] = before.wrapping_add_signed(change as i32);
+        if before == 0 && change > 0 {
+            entry.turns[priority] = entry.turns[priority].max(self.clock[priority]);
+            self.active[priority] += entry.weight;
+        } else if entry.queued[priority] == 0 && change < 0 {
+            self.active[priority] -= entry.weight;
+        }
+    }
+
+    /// One of its requests is given to a mover.
+    fn charge(&mut self, share: u32, priority: usize) {
+        let entry = self.entries.at_mut(share);
+        let others = if entry.queued[priority] > 0 { 0 } else { entry.weight };
+        let floor = self.clock[priority].saturating_sub(MOST_BEHIND);
+        entry.turns[priority] = entry.turns[priority].max(floor) + TURN / entry.weight;
+        self.clock[priority] += TURN / (self.active[priority] + others).max(1);
+    }
+
+    fn hold(&mut self, share: u32) {
+        self.at_mut(share).refs += 1;
+    }
+
+    fn release(&mut self, share: u32) {
+        self.at_mut(share).refs -= 1;
+        self.rest(share);
+    }
+
+    /// Begins to forget a share that nothing refers to.
+    pub(super) fn rest(&mut self, share: u32) {
+        let entry = self.at_mut(share);
+        if entry.refs == 0 && !entry.idle {
+            entry.idle = true;
+            self.idle.push_back(share);
+        }
+        for _ in 0..2 {
+            self.tidy();
+        }
+    }
+
+    /// Compares the counts with what was counted otherwise: by share and priority class, and by share.
+    ///
+    /// # Panics
+    /// When they differ.
+    pub(super) fn check(&self, queued: &BTreeMap<(u32, usize), u32>, restores: &BTreeMap<u32, u32>) {
+        let mut active = [0; PRIORITIES];
+        for id in self.entries.ids() {
+            let share = self.at(id);
+            assert_eq!(self.entries.find(&share.owner), Some(id), "every share is found");
+            assert_eq!(
+                restores.get(&id).copied().unwrap_or(0),
+                share.restores,
+                "restores of {:?}",
+                share.owner
+            );
+            for (priority, active) in active.iter_mut().enumerate() {
+                let known = queued.get(&(id, priority)).copied().unwrap_or(0);
+                assert_eq!(
+                    known, share.queued[priority],
+                    "what waits of {:?} in priority class {priority}",
+                    share.owner
+                );
+                *active += if known > 0 { share.weight } else { 0 };
+            }
+            assert!(share.refs > 0 || share.idle, "{:?} is referred to or idle", share.owner);
+        }
+        assert_eq!(active, self.active, "weights of those who wait");
+    }
+
+    /// Looks at one idle share: it is forgotten once the others have caught up with it.
+    fn tidy(&mut self) {
+        let Some(share) = self.idle.pop_front() else {
+            return;
+        };
+        let entry = self.at(share);
+        if entry.refs > 0 {
+            self.at_mut(share).idle = false;
+            return;
+        }
+        let caught_up = entry.turns.iter().zip(&self.clock).all(|(turn, clock)| turn <= clock);
+        if caught_up || self.idle.len() >= MOST_IDLE {
+            let owner = std::mem::take(&mut self.at_mut(share).owner);
+            self.entries.remove(&owner);
+        } else {
+            self.idle.push_back(share);
+        }
+    }
+}
+
+impl Dispatch {
+    /// The share of a request that comes in.
+    pub(super) fn share_of_new(&mut self, cx: &Context, data: u32) -> u32 {
+        let owner = match &cx.config.fair_share {
+            None => return NIL,
+            Some(ShareBy::Hint(name)) => {
+                let bytes = without_nuls(&cx.table.data(data).bytes);
+                let value = hint_value(bytes, name.as_bytes());
+                value.map_or(Owner::Unknown, |value| Owner::Hint(value.into()))
+            }
+            Some(_) => Owner::Unknown,
+        };
+        self.share_for(cx, owner)
+    }
+
+    /// The share of a request whose class is worked out again.
+    pub(super) fn share_again(&mut self, cx: &Context, key: &ClassKey, handle: Handle, data: u32) -> u32 {
+        match &cx.config.fair_share {
+            None => NIL,
+            Some(ShareBy::Hint(_)) => self.share_of_new(cx, data),
+            Some(by) if key.share != NIL && self.shares.at(key.share).owner.is_by(by) => key.share,
+            Some(_) => {
+                self.look_up_later(cx, handle);
+                self.share_for(cx, Owner::Unknown)
+            }
+        }
+    }
+
+    /// The share of a file with these attributes.
+    pub(super) fn share_of_file(&mut self, cx: &Context, attributes: &Attributes) -> Option<u32> {
+        let owner = match cx.config.fair_share.as_ref()? {
+            ShareBy::User => Owner::User(attributes.uid),
+            ShareBy::Group => Owner::Group(attributes.gid),
+            ShareBy::Project => Owner::Project(attributes.project),
+            ShareBy::Job => Owner::Job(attributes.job.clone()?),
+            ShareBy::Hint(_) => return None,
+        };
+        Some(self.share_for(cx, owner))
+    }
+
+    fn share_for(&mut self, cx: &Context, owner: Owner) -> u32 {
+        let share = self.shares.intern(owner);
+        self.shares.weigh(share, cx.config_version, &cx.config.share_weights);
+        share
+    }
+
+    /// Whether the request is in the share of the unknown for want of a look at its file.
+    pub(super) fn lacks_share(&self, cx: &Context, handle: Handle) -> bool {
+        let share = self.key_of(cx, handle).share;
+        cx.config.shares_by_file() && share != NIL && self.shares.at(share).owner == Owner::Unknown
+    }
+
+    /// A request enters a class, which is new if `new`.
+    pub(super) fn join_share(&mut self, key: &ClassKey, new: bool) {
+        if key.share == NIL {
+            return;
+        }
+        if new {
+            self.shares.hold(key.share);
+        }
+        if key.kind == Kind::Restore {
+            self.shares.at_mut(key.share).restores += 1;
+        }
+    }
+
+    /// A request leaves a class, which is gone if `last`.
+    pub(super) fn leave_share(&mut self, key: &ClassKey, last: bool) {
+        if key.share == NIL {
+            return;
+        }
+        if key.kind == Kind::Restore {
+            self.shares.at_mut(key.share).restores -= 1;
+        }
+        if last {
+            self.shares.release(key.share);
+        }
+    }
+
+    /// A request enters (`1`) or leaves (`-1`) the queue of a class.
+    pub(super) fn count_in_share(&mut self, cx: &Context, class: u32, change: i64) {
+        let key = self.classes.at(class).key;
+        if key.is_plain() {
+            return;
+        }
+        if key.share != NIL {
+            self.shares.weigh(key.share, cx.config_version, &cx.config.share_weights);
+            self.shares.count(key.share, key.priority.at(), change);
+        }
+        if key.tape == NIL {
+            self.update_group(&key, |group| group.queued = group.queued.wrapping_add_signed(change as i32));
+        }
+    }
+
+    /// Does something to the group of a class that is not plain.
+    pub(super) fn update_group(&mut self, key: &ClassKey, change: impl FnOnce(&mut Group)) {
+        if key.is_plain() {
+            return;
+        }
+        let plain = key.plain();
+        let group = self.groups.entry(plain).or_default();
+        change(group);
+        if group.is_empty() {
+            self.groups.remove(&plain);
+        }
+    }
+
+    /// How a class with this first request stands; `None` while nobody may have its tape.
+    pub(super) fn sort_key(&self, cx: &Context, key: &ClassKey, head: Handle) -> Option<SortKey> {
+        let floor = if key.tape == NIL { 0 } else { self.tapes.at(key.tape).floor };
+        let sort_key =
+            SortKey { turn: self.shares.turn(key.share, key.priority), due: cx.table.due(head).max(floor) };
+        self.tapes.is_offered(key.tape).then_some(sort_key)
+    }
+
+    /// Whether the share of a class has had a turn since the class was put in its run queues.
+    pub(super) fn is_stale(&self, class: u32) -> bool {
+        let entry = self.classes.at(class);
+        let turn = self.shares.turn(entry.key.share, entry.key.priority);
+        entry.sort_key.is_some_and(|sort_key| sort_key.turn != turn)
+    }
+
+    /// A request of this class is given to a mover.
+    pub(super) fn charge_share(&mut self, key: &ClassKey) {
+        if key.share != NIL {
+            self.shares.charge(key.share, key.priority.at());
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! What others may read of the queues.
+
+use std::collections::BTreeSet;
+
+use super::Dispatch;
+use super::batches::{Tag, TagKey};
+use super::capacity::Capacity;
+use super::fair_share::Owner;
+use super::host_mapping::{HostQueue, HostSet};
+use super::queues::{Class, ClassKey, RunQueue};
+use super::tapes::Tape;
+use crate::collections::{Interned, SideTable};
+use crate::context::Context;
+use crate::counters::Counters;
+use crate::movers::Movers;
+use crate::table::{Handle, Place};
+
+/// What is only shown of the queues, lent for reading.
+pub struct QueuesView<'a> {
+    pub classes: &'a Interned<ClassKey, Class>,
+    pub tags: &'a Interned<TagKey, Tag>,
+    /// By mover.
+    pub capacities: &'a SideTable<Capacity>,
+    pub hosts: &'a SideTable<HostQueue>,
+    pub sets: &'a [HostSet],
+    /// Classes with requests that need no batch slot: (place, kind, class).
+    pub shown: &'a BTreeSet<(Place, u8, u32)>,
+    pub(super) dispatch: &'a Dispatch,
+}
+
+impl Dispatch {
+    pub fn view(&self) -> QueuesView<'_> {
+        let Self { classes, tags, capacities, hosts, sets, shown, .. } = self;
+        QueuesView { classes, tags, capacities, hosts, sets, shown, dispatch: self }
+    }
+
+    /// What the requests of this one's class have in common.
+    pub fn key_of(&self, cx: &Context, handle: Handle) -> &ClassKey {
+        &self.classes.at(cx.table.at(handle).class).key
+    }
+
+    /// How many requests wait for this mover alone.
+    pub fn own_queue(&self, movers: &Movers, mover: u32) -> u64 {
+        self.hosts.at(movers.at(mover).host).queued
+    }
+}
+
+impl<'a> QueuesView<'a> {
+    pub fn tape(&self, tape: u32) -> &Tape {
+        self.dispatch.tapes.at(tape)
+    }
+
+    pub fn owner(&self, share: u32) -> &'a Owner {
+        &self.dispatch.shares.at(share).owner
+    }
+
+    /// What waits at a place, for any archive.
+    pub fn run_queue_at(&self, place: Place) -> &RunQueue {
+        match place {
+            Place::Any => &self.dispatch.global.all,
+            Place::Host(host) => &self.hosts.at(host).queues.all,
+            Place::Set(set) => &self.sets[set as usize].queues.all,
+        }
+    }
+
+    /// Fills in the gauges of this part.
+    pub fn count(&self, counts: &mut Counters) {
+        counts.classes = self.classes.len() as u64;
+        counts.shares = self.dispatch.shares.len() as u64;
+        counts.tapes = self.dispatch.tapes.len() as u64;
+        counts.stranded = self.dispatch.unserved.counted;
+    }
+}

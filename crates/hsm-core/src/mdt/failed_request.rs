@@ -1,0 +1,288 @@
+//! A failed request, as it is kept, stored and shown.
+
+use std::collections::VecDeque;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use coordinatool_base::time::{Mono, Now, Wall};
+use coordinatool_hsm_protocol::action::{Action, ActionItem, Kind, RequestKey, Target};
+use serde::{Deserialize, Serialize};
+
+use super::retries::MOST_ATTEMPTS;
+use crate::outcome::Attempt;
+use crate::selection::Select;
+use crate::table::fits_data;
+
+/// Kind of the records in the store.
+pub(super) const RECORD: &str = "letter";
+
+/// What is being done about a failed request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stage {
+    /// The MDT is asked for it then.
+    Waiting(Mono),
+    /// The MDT is being asked.
+    Asking,
+    /// There is, or soon will be, a request for it again.
+    Alive,
+    /// Nothing: it failed too often, or cannot be asked for.
+    Dead,
+}
+
+/// A failed request.
+#[derive(Debug)]
+pub struct Failure {
+    /// The last one, with its original data.
+    pub item: ActionItem,
+    /// Only the beginning of its data is known, so that it cannot be asked for.
+    pub truncated: bool,
+    /// The last attempts, the oldest first.
+    pub attempts: VecDeque<Attempt>,
+    pub failures: u32,
+    /// Failures that do not count against the limit.
+    pub(super) spared: u32,
+    /// How often the MDT was asked since it last took a request.
+    pub asks: u32,
+    /// What it answered last.
+    pub refused: Option<i32>,
+    pub stage: Stage,
+    /// Path of a released file of which the archive has no copy.
+    pub missing: Option<String>,
+    /// Path of a released file whose copy was not found, while some movers of the archive could not be tried.
+    pub(super) unconfirmed: Option<String>,
+    /// The movers that found no usable copy, in the order in which they were tried.
+    pub(super) without_copy: Vec<String>,
+    /// Its place among all.
+    pub order: u64,
+}
+
+/// A failed request in the store.
+#[derive(Serialize, Deserialize)]
+struct Record {
+    version: u32,
+    action: u32,
+    fid: String,
+    dfid: String,
+    cookie: u64,
+    archive_id: u32,
+    flags: u64,
+    offset: u64,
+    length: u64,
+    gid: u64,
+    timestamp: i64,
+    data: String,
+    extra: String,
+    truncated: bool,
+    failures: u32,
+    spared: u32,
+    refused: Option<i32>,
+    /// `waiting`, `alive` or `dead`.
+    stage: String,
+    /// When it is asked for again, for `waiting`.
+    due: i64,
+    attempts: Vec<(u64, String, i32, i64, i64)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    missing: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    unconfirmed: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    without_copy: Vec<String>,
+}
+
+impl Failure {
+    pub(super) fn new(item: ActionItem, truncated: bool) -> Self {
+        Self {
+            item,
+            truncated,
+            attempts: VecDeque::new(),
+            failures: 0,
+            spared: 0,
+            asks: 0,
+            refused: None,
+            stage: Stage::Dead,
+            missing: None,
+            unconfirmed: None,
+            without_copy: Vec::new(),
+            order: 0,
+        }
+    }
+
+    /// Another attempt failed.
+    pub(super) fn failed(&mut self, item: ActionItem, truncated: bool, attempt: Attempt) {
+        // Full data that an earlier attempt had is worth more than the beginning of it.
+        if !truncated || self.truncated {
+            self.item = item;
+            self.truncated = truncated;
+        }
+        if self.attempts.len() >= MOST_ATTEMPTS {
+            self.attempts.pop_front();
+        }
+        self.attempts.push_back(attempt);
+        self.failures += 1;
+        self.refused = None;
+    }
+
+    /// Whether an order is about it.
+    pub(super) fn fits(&self, target: &Target, select: &Select) -> bool {
+        let (fid, kind, archive_id) = target;
+        let last = self.attempts.back().map(|attempt| attempt.mover.as_str());
+        (select.fids.is_empty() || select.fids.contains(fid))
+            && select.cookie.is_none_or(|cookie| cookie == self.item.cookie)
+            && select.action.is_none_or(|action| action == kind.action())
+            && select.archive_id.is_none_or(|id| id == *archive_id)
+            && select.mover.as_deref().is_none_or(|mover| last == Some(mover))
+            && select.hint.as_deref().is_none_or(|hint| fits_data(&self.item.data, hint))
+    }
+
+    pub(super) fn view(&self, now: Now) -> FailedRequest {
+        let last = self.attempts.back();
+        FailedRequest {
+            key: self.item.key(),
+            action: self.item.action,
+            archive_id: self.item.archive_id,
+            data: self.item.data.clone(),
+            failed: last.map_or(Wall(0), |attempt| attempt.failed),
+            failures: self.failures,
+            errno: last.map_or(0, |attempt| attempt.errno),
+            mover: last.map_or_else(String::new, |attempt| attempt.mover.clone()),
+            retry: if let Stage::Waiting(due) = self.stage { Some(now.wall_at(due)) } else { None },
+            asking: self.stage == Stage::Asking,
+            trying: self.stage == Stage::Alive,
+            refused: self.refused,
+            missing: self.missing.clone(),
+            attempts: self.attempts.iter().cloned().collect(),
+        }
+    }
+
+    pub(super) fn record_name((fid, kind, archive_id): &Target) -> String {
+        format!("{RECORD}/{fid}/{}/{archive_id}", kind.action())
+    }
+
+    pub(super) fn to_record(&self, now: Now) -> String {
+        let item = &self.item;
+        let (stage, due) = match self.stage {
+            Stage::Waiting(due) => ("waiting", now.wall_at(due).0),
+            // Whether it was asked is not known after a crash: it is looked at again.
+            Stage::Asking => ("waiting", now.wall.0),
+            Stage::Alive => ("alive", 0),
+            Stage::Dead => ("dead", 0),
+        };
+        let attempt = |attempt: &Attempt| {
+            let mover = attempt.mover.clone();
+            (attempt.cookie, mover, attempt.errno, attempt.sent.0, attempt.failed.0)
+        };
+        let record = Record {
+            version: 1,
+            action: item.action.hsma(),
+            fid: item.fid.to_string(),
+            dfid: item.dfid.to_string(),
+            cookie: item.cookie,
+            archive_id: item.archive_id,
+            flags: item.flags,
+            offset: item.extent_offset,
+            length: item.extent_length,
+            gid: item.gid,
+            timestamp: item.timestamp,
+            data: BASE64.encode(&item.data),
+            extra: item.extra.to_string(),
+            truncated: self.truncated,
+            failures: self.failures,
+            spared: self.spared,
+            refused: self.refused,
+            stage: stage.to_owned(),
+            due,
+            attempts: self.attempts.iter().map(attempt).collect(),
+            missing: self.missing.clone(),
+            unconfirmed: self.unconfirmed.clone(),
+            without_copy: self.without_copy.clone(),
+        };
+        // Plain members of plain types: this cannot fail.
+        serde_json::to_string(&record).unwrap_or_default()
+    }
+
+    pub(super) fn from_record(value: &str, now: Now) -> Result<(Target, Self), String> {
+        let record: Record = serde_json::from_str(value).map_err(|error| error.to_string())?;
+        if record.version != 1 {
+            return Err(format!("version {} is not known", record.version));
+        }
+        let action = Action::from_hsma(record.action);
+        let (Some(action), Some(kind)) = (action, action.and_then(Kind::of)) else {
+            return Err(format!("{} is no action", record.action));
+        };
+        let fid = |text: &str| text.parse().map_err(|_| format!("`{text}` is no FID"));
+        let data = BASE64.decode(&record.data).map_err(|error| format!("data: {error}"))?;
+        let item = ActionItem {
+            action,
+            fid: fid(&record.fid)?,
+            dfid: fid(&record.dfid)?,
+            extent_offset: record.offset,
+            extent_length: record.length,
+            cookie: record.cookie,
+            gid: record.gid,
+            archive_id: record.archive_id,
+            flags: record.flags,
+            data: data.into(),
+            timestamp: record.timestamp,
+            extra: record.extra.into(),
+        };
+        let left = u64::try_from(record.due.saturating_sub(now.wall.0)).unwrap_or(0);
+        let stage = match record.stage.as_str() {
+            "waiting" => Stage::Waiting(Mono(now.mono.0.saturating_add(left))),
+            "alive" => Stage::Alive,
+            "dead" => Stage::Dead,
+            other => return Err(format!("`{other}` is no stage")),
+        };
+        let attempts = record.attempts.into_iter().map(|(cookie, mover, errno, sent, failed)| Attempt {
+            cookie,
+            mover,
+            errno,
+            sent: Wall(sent),
+            failed: Wall(failed),
+        });
+        let failure = Self {
+            missing: record.missing,
+            unconfirmed: record.unconfirmed,
+            without_copy: record.without_copy,
+            attempts: attempts.take(MOST_ATTEMPTS).collect(),
+            failures: record.failures,
+            spared: record.spared.min(record.failures),
+            refused: record.refused,
+            stage,
+            ..Self::new(item, record.truncated)
+        };
+        Ok(((failure.item.fid, kind, failure.item.archive_id), failure))
+    }
+}
+
+/// A request that failed and that nobody has asked for again, or not yet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FailedRequest {
+    /// The request that failed last.
+    pub key: RequestKey,
+    /// What was to be done.
+    pub action: Action,
+    /// Archive id.
+    pub archive_id: u32,
+    /// What the user passed with it.
+    pub data: Box<[u8]>,
+    /// When it failed last.
+    pub failed: Wall,
+    /// How often it failed.
+    pub failures: u32,
+    /// The last error: a positive errno.
+    pub errno: i32,
+    /// The mover on which it failed last; empty when it was given up before anybody had it.
+    pub mover: String,
+    /// When the MDT is asked for it again; `None` for one that is given up.
+    pub retry: Option<Wall>,
+    /// The MDT is being asked for it now.
+    pub asking: bool,
+    /// There is a request for it again, or soon will be.
+    pub trying: bool,
+    /// What came of asking the MDT last: a positive errno.
+    pub refused: Option<i32>,
+    /// The file is released and the archive has no copy of it: its path, or its FID.
+    pub missing: Option<String>,
+    /// The last attempts, as far as they are known, the oldest first.
+    pub attempts: Vec<Attempt>,
+}

@@ -1,0 +1,170 @@
+//! What of movers' policies survives a restart: quarantines, and what operators order.
+//!
+//! A quarantine is kept by wall clock, with how many there were in a row. Its record is written in the step that changes it.
+
+use std::time::Duration;
+
+use coordinatool_base::time::{Mono, Wall};
+use coordinatool_hsm_protocol::index::NIL;
+
+use super::quarantine::Quarantine;
+use super::{MoverChange, Movers};
+use crate::context::Context;
+use crate::effect::Effects;
+
+/// Kinds of records: `KIND/MOVER`.
+const DRAIN: &str = "drain";
+const QUARANTINE: &str = "quarantine";
+const LIMIT: &str = "limit";
+
+/// Names for which operators may have decided something at the same time.
+const MOST_NAMED: usize = 4096;
+
+/// After a restart, movers have so much time to come before one in quarantine is let go because nobody else is there.
+const COMING_BACK: Duration = Duration::from_secs(60);
+
+/// A quarantine as it is recorded: `until=NANOSECONDS times=N`, or `trial times=N`.
+fn to_record(quarantine: Quarantine, times: u32, wall: impl Fn(Mono) -> Wall) -> String {
+    match quarantine {
+        Quarantine::Until(at) => format!("until={} times={times}", wall(at).0),
+        Quarantine::Trial(_) => format!("trial times={times}"),
+    }
+}
+
+/// When it ends (`None` for one that is over but for the trial), and how many there were in a row.
+fn from_record(value: &str) -> Option<(Option<Wall>, u32)> {
+    let (state, times) = value.split_once(" times=")?;
+    let until = match state.strip_prefix("until=") {
+        Some(until) => Some(Wall(until.parse().ok()?)),
+        None if state == "trial" => None,
+        None => return None,
+    };
+    Some((until, times.parse().ok()?))
+}
+
+impl Movers {
+    /// Records what has become of quarantines in this step.
+    pub(super) fn record_quarantines(&mut self, cx: &Context, effects: &mut Effects) {
+        for name in std::mem::take(&mut self.policies.changed) {
+            let policy = self.policies.get(&name);
+            let wall = |at| cx.now.wall_at(at);
+            let value = policy.and_then(|policy| Some(to_record(policy.quarantine?, policy.times, wall)));
+            effects.record(format!("{QUARANTINE}/{name}"), value);
+        }
+    }
+
+    fn recovered_quarantine(&mut self, cx: &mut Context, record: &str, name: &str, value: &str) {
+        let Some((until, times)) = from_record(value) else {
+            tracing::error!(record, value, "cannot read a record on a quarantine");
+            return;
+        };
+        if cx.config.quarantine.errors == 0 {
+            tracing::info!(mover = name, "there are no quarantines any more: this one is over");
+            self.policies.changed.insert(name.into());
+            return;
+        }
+        let left = until.map_or(0, |until| u64::try_from(until.0.saturating_sub(cx.now.wall.0)).unwrap_or(0));
+        // A clock that was wrong must not keep a mover out for longer than any quarantine lasts.
+        let left = Duration::from_nanos(left).min(self.longest_quarantine(cx));
+        let (until, now) = (cx.now.mono + left, cx.now.mono);
+        let policy = self.policies.get_mut(name);
+        policy.times = times;
+        policy.quarantine =
+            Some(if left.is_zero() { Quarantine::Trial(NIL) } else { Quarantine::Until(until) });
+        tracing::warn!(
+            mover = name,
+            seconds = left.as_secs(),
+            "this mover is in quarantine since before the restart"
+        );
+        self.policies.quarantined.insert(name.into());
+        if !left.is_zero() {
+            self.wake_mover_at(cx, until, name);
+        }
+        self.policies.review_at = Some(now + COMING_BACK);
+        self.wake_mover_at(cx, now + COMING_BACK, name);
+    }
+
+    /// Takes up a record of an earlier run. Returns the mover, if it was about the policy for one.
+    pub fn recover_policy<'a>(&mut self, cx: &mut Context, record: &'a str, value: &str) -> Option<&'a str> {
+        let (kind, name) = record.split_once('/').filter(|(_, name)| !name.is_empty())?;
+        match kind {
+            QUARANTINE => self.recovered_quarantine(cx, record, name, value),
+            DRAIN => {
+                tracing::warn!(
+                    mover = name,
+                    "this mover is drained: it gets nothing until an operator lets it"
+                );
+                self.policies.get_mut(name).drained = true;
+            }
+            LIMIT => match value.strip_prefix("max=").and_then(|most| most.parse::<u32>().ok()) {
+                Some(most) => {
+                    tracing::warn!(
+                        mover = name,
+                        most,
+                        "an operator limited what this mover runs at the same time"
+                    );
+                    self.policies.get_mut(name).most = Some(most);
+                }
+                None => tracing::error!(record, value, "cannot read a record on a limit"),
+            },
+            _ => return None,
+        }
+        Some(name)
+    }
+
+    /// An operator has a mover drained, limited, or released from quarantine. Returns whether that is a change, or why not.
+    pub fn order(
+        &mut self,
+        cx: &Context,
+        name: &str,
+        change: MoverChange,
+        effects: &mut Effects,
+    ) -> Result<bool, String> {
+        let policy = self.policies.get(name);
+        let before = policy.map_or((false, None), |policy| (policy.drained, policy.most));
+        let (verb, kind, value, after) = match change {
+            MoverChange::Drained(on) => {
+                ("drained", DRAIN, on.then(|| format!("since={}", cx.now.wall.0)), (on, before.1))
+            }
+            MoverChange::Limited(most) => {
+                ("limited", LIMIT, most.map(|most| format!("max={most}")), (before.0, most))
+            }
+            MoverChange::Released if policy.is_some_and(|policy| policy.quarantine.is_some()) => {
+                self.end_quarantine(name);
+                return Ok(true);
+            }
+            MoverChange::Released => return Err(format!("mover {name} is not in quarantine")),
+            _ => unreachable!("no operator orders {change:?}"),
+        };
+        if name.is_empty() {
+            return Err(format!("a mover without an id cannot be {verb}"));
+        }
+        if after == before {
+            return Ok(false);
+        }
+        if value.is_some() && self.policies.named() >= MOST_NAMED {
+            return Err(format!("{MOST_NAMED} movers are drained or limited already"));
+        }
+        let policy = self.policies.get_mut(name);
+        (policy.drained, policy.most) = after;
+        effects.record(format!("{kind}/{name}"), value);
+        Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_are_read_as_they_were_written() {
+        let wall = |at: Mono| Wall(at.0 as i64 + 5);
+        let until = to_record(Quarantine::Until(Mono(10)), 3, wall);
+        assert_eq!((&*until, from_record(&until)), ("until=15 times=3", Some((Some(Wall(15)), 3))));
+        let trial = to_record(Quarantine::Trial(7), 1, wall);
+        assert_eq!((&*trial, from_record(&trial)), ("trial times=1", Some((None, 1))));
+        for wrong in ["", "until= times=1", "until=1", "trial", "trial times=x", "other times=1"] {
+            assert_eq!(from_record(wrong), None, "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! What operators order, and what they are answered.
+
+use coordinatool_hsm_protocol::reconcile::Reconciled;
+
+use super::selection::{RequestView, Select};
+
+/// One order of an operator. The shell never uses a number twice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct AskId(pub u64);
+
+/// What an operator wants done.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Order {
+    /// `lock`, as in the mover protocol.
+    Lock(coordinatool_hsm_protocol::message::Lock),
+    /// Cancel requests, those that wait at once and those that run through their movers. The answer is
+    /// [`OperatorReply::Cancel`], once all requests that were there at the time of the order were looked at; until then
+    /// [`super::Coordinator::orders`] shows how far it is.
+    Cancel {
+        /// Which requests.
+        select: Select,
+        /// Only count them and show some.
+        preview: bool,
+        /// How many to show at most.
+        examples: usize,
+    },
+    /// A mover gets nothing new and finishes what it has, or gets work again. Survives restarts.
+    Drain {
+        /// The mover's id; it need not be connected.
+        mover: String,
+        /// Whether it is drained from now on.
+        on: bool,
+    },
+    /// A mover runs at most so many requests at the same time, whatever it asks for. Survives restarts.
+    Limit {
+        /// The mover's id; it need not be connected.
+        mover: String,
+        /// How many; `None` for as many as it asks for, within the configuration's limits.
+        most: Option<u32>,
+    },
+    /// A mover in quarantine gets work again at once.
+    Release {
+        /// The mover's id.
+        mover: String,
+    },
+    /// Archives are made for this archive again, though movers could not write to it.
+    Resume {
+        /// Which.
+        archive_id: u32,
+    },
+    /// Ask the MDT again for failed requests. The answer is [`OperatorReply::Letters`].
+    Retry {
+        /// Which of [`super::Coordinator::dead_letters`].
+        select: Select,
+    },
+    /// Forget failed requests. The answer is [`OperatorReply::Letters`].
+    Forget {
+        /// Which of [`super::Coordinator::dead_letters`].
+        select: Select,
+    },
+}
+
+/// What came of an order.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum OperatorReply {
+    /// It was done.
+    Done,
+    /// It was not, and why.
+    Refused(String),
+    /// What came of comparing a listing with what is here.
+    Reconciled(Box<Reconciled>),
+    /// Of [`Order::Cancel`].
+    Cancel(CancelReport),
+    /// Of [`Order::Retry`] and [`Order::Forget`]: how many failed requests it was about.
+    Letters(u64),
+}
+
+/// What a cancel by an operator hits.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct CancelReport {
+    /// Nothing was done.
+    pub preview: bool,
+    /// Requests that were selected.
+    pub selected: u64,
+    /// Of those, waiting: ended at the MDT now.
+    pub waiting: u64,
+    /// Of those, running: a cancel goes to their movers. A mover that cannot cancel finishes them.
+    pub running: u64,
+    /// Of those running, how many had a cancel already.
+    pub cancelling: u64,
+    /// Parts of a thousand of all requests that were looked at; 1000 at the end.
+    pub progress: u32,
+    /// The first ones.
+    pub examples: Vec<RequestView>,
+}

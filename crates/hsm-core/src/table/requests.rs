@@ -1,0 +1,262 @@
+//! Requests by their identities: added, found, started, stopped and removed.
+
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::action::{ActionItem, Kind, RequestKey};
+use coordinatool_hsm_protocol::index::NIL;
+use lustreapi_sys::Fid;
+use rustc_hash::FxHashMap;
+use smallvec::SmallVec;
+
+use super::Table;
+use super::request::{CLAIMED, Few, Handle, LOST_AT_MDT, RARE, REJOINED, Rare, Request, STORED, State};
+
+impl Table {
+    pub fn at(&self, handle: Handle) -> &Request {
+        self.slab.at(handle)
+    }
+
+    /// The request with this identity.
+    pub fn find(&self, key: RequestKey) -> Option<Handle> {
+        self.by_file.find(&self.slab, key.fid, key.cookie)
+    }
+
+    /// The request known to have had this data FID.
+    pub fn find_alias(&self, cookie: u64, dfid: Fid) -> Option<Handle> {
+        self.aliases.get(&(cookie, dfid)).copied()
+    }
+
+    /// The request by either of its FIDs, the file's own first.
+    pub fn find_any(&self, cookie: u64, fid: Fid) -> Option<Handle> {
+        self.find(RequestKey { cookie, fid }).or_else(|| self.find_alias(cookie, fid))
+    }
+
+    /// All requests for a file, by its own FID; at most so many.
+    pub fn of_file(&self, fid: Fid, most: usize) -> Vec<Handle> {
+        self.by_file.all(&self.slab, fid, most)
+    }
+
+    /// What `owner` runs under the names that it gives.
+    pub fn find_running(&self, cookie: u64, dfid: Fid, owner: u32) -> Option<Handle> {
+        let own = |handle: &Handle| {
+            let request = self.at(*handle);
+            request.state == State::Running && request.owner == owner
+        };
+        self.find_any(cookie, dfid)
+            .filter(own)
+            .or_else(|| self.find_alias(cookie, dfid).filter(own))
+            .or_else(|| self.find_truncated(cookie, dfid, owner))
+    }
+
+    /// What runs on `owner` under this FID or data FID, with a cookie of the same low half: C movers truncate
+    /// cookies.
+    fn find_truncated(&self, cookie: u64, dfid: Fid, owner: u32) -> Option<Handle> {
+        let same = |handle: &Handle| {
+            let request = self.at(*handle);
+            request.owner == owner && request.cookie as u32 == cookie as u32
+        };
+        self.busy.get(&dfid).into_iter().chain(self.running.get(&dfid)).flatten().copied().find(same)
+    }
+
+    /// Adds a request that is not there; it is loose.
+    pub fn add(&mut self, item: &ActionItem, kind: Kind, queued: Mono, class: u32, data: u32) -> Handle {
+        let handle = self.slab.allocate();
+        let ActionItem { cookie, fid, timestamp, .. } = *item;
+        let request = self.slab.at_mut(handle);
+        *request = Request {
+            cookie,
+            fid,
+            timestamp,
+            queued,
+            class,
+            data,
+            kind,
+            linked: 0,
+            state: State::Loose,
+            ..*request
+        };
+        *self.headers.at_mut(class) = (item.archive_id, item.flags);
+        self.by_file.insert(&self.slab, handle);
+        let usual = item.dfid == item.fid
+            && item.extent_offset == 0
+            && item.extent_length == u64::MAX
+            && item.gid == 0
+            && item.extra.is_empty();
+        if !usual {
+            self.rare.insert(handle, Rare::of(item));
+            self.slab.at_mut(handle).set(RARE, true);
+            if item.dfid != item.fid {
+                self.aliases.entry((item.cookie, item.dfid)).or_insert(handle);
+            }
+        }
+        handle
+    }
+
+    /// Notes another data FID of a request.
+    pub fn add_alias(&mut self, handle: Handle, dfid: Fid) {
+        const MOST: usize = 8;
+        let request = self.slab.at_mut(handle);
+        let Request { cookie, fid, kind, state, .. } = *request;
+        if dfid == fid {
+            return;
+        }
+        request.set(RARE, true);
+        let usual = || Rare::of(&ActionItem::new(kind.action(), fid, cookie, 0));
+        let rare = self.rare.entry(handle).or_insert_with(usual);
+        if rare.dfid == dfid || rare.aliases.contains(&dfid) || rare.aliases.len() >= MOST {
+            return;
+        }
+        rare.aliases.push(dfid);
+        self.aliases.entry((cookie, dfid)).or_insert(handle);
+        if state == State::Running {
+            self.running.entry(dfid).or_default().push(handle);
+        }
+    }
+
+    pub fn rare(&self, handle: Handle) -> Option<&Rare> {
+        if !self.at(handle).has(RARE) {
+            return None;
+        }
+        self.rare.get(&handle).map(|rare| &**rare)
+    }
+
+    pub fn dfid(&self, handle: Handle) -> Fid {
+        self.rare(handle).map_or(self.at(handle).fid, |rare| rare.dfid)
+    }
+
+    /// Data FIDs other than the file's own.
+    fn other_fids(&self, handle: Handle) -> SmallVec<[Fid; 2]> {
+        let Some(rare) = self.rare(handle) else {
+            return SmallVec::new();
+        };
+        let first = (rare.dfid != self.at(handle).fid).then_some(rare.dfid);
+        first.into_iter().chain(rare.aliases.iter().copied()).collect()
+    }
+
+    /// A mover has it from now on.
+    pub fn start(&mut self, handle: Handle, owner: u32, now: Mono) {
+        self.clear_released(handle);
+        self.enter(handle, State::Running);
+        for fid in self.other_fids(handle) {
+            self.running.entry(fid).or_default().push(handle);
+        }
+        let request = self.slab.at_mut(handle);
+        request.owner = owner;
+        request.waited_ms =
+            u32::try_from(now.0.saturating_sub(request.queued.0) / 1_000_000).unwrap_or(u32::MAX);
+        self.busy.entry(request.fid).or_default().push(handle);
+    }
+
+    /// No mover has it any more; it is loose.
+    pub fn stop(&mut self, handle: Handle) {
+        for fid in self.other_fids(handle) {
+            remove_from(&mut self.running, fid, handle);
+        }
+        let request = self.slab.at_mut(handle);
+        request.owner = NIL;
+        request.state = State::Loose;
+        request.set(CLAIMED | REJOINED | LOST_AT_MDT, false);
+        remove_from(&mut self.busy, request.fid, handle);
+    }
+
+    /// Forgets a loose request.
+    pub fn remove(&mut self, handle: Handle) {
+        assert_eq!(self.at(handle).state, State::Loose, "only a loose request can be forgotten");
+        let cookie = self.at(handle).cookie;
+        if self.at(handle).has(RARE) {
+            for dfid in self.other_fids(handle) {
+                if self.aliases.get(&(cookie, dfid)) == Some(&handle) {
+                    self.aliases.remove(&(cookie, dfid));
+                }
+            }
+            self.rare.remove(&handle);
+        }
+        self.by_file.remove(&self.slab, handle);
+        if !self.at(handle).has(STORED) {
+            self.unpersisted.remove(&handle);
+        }
+        self.data.release(self.at(handle).data);
+        self.slab.release(handle);
+    }
+}
+
+fn remove_from(running: &mut FxHashMap<Fid, Few>, fid: Fid, handle: Handle) {
+    if let Some(of_file) = running.get_mut(&fid) {
+        of_file.retain(|other| *other != handle);
+        if of_file.is_empty() {
+            running.remove(&fid);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use coordinatool_hsm_protocol::action::Action;
+
+    use super::*;
+    use crate::table::slab::List;
+
+    fn item(cookie: u64, oid: u32, dfid: u32) -> ActionItem {
+        let fid = |oid| Fid::new(0x2_0000_0401, oid, 0);
+        ActionItem { dfid: fid(dfid), timestamp: 1, ..ActionItem::new(Action::Restore, fid(oid), cookie, 1) }
+    }
+
+    #[test]
+    fn requests_are_found_by_key_alias_and_truncated_cookie() {
+        let fid = |oid| Fid::new(0x2_0000_0401, oid, 0);
+        let mut requests = Table::default();
+        let add = |requests: &mut Table, item: &ActionItem| {
+            let data = requests.intern(b"", false);
+            requests.add(item, Kind::Restore, Mono(0), 0, data)
+        };
+        let plain = add(&mut requests, &item(0xf_692f_08f6, 1, 1));
+        let moved = add(&mut requests, &item(7, 2, 20));
+        assert_eq!(requests.find(RequestKey { cookie: 7, fid: fid(2) }), Some(moved));
+        assert_eq!(requests.find(RequestKey { cookie: 7, fid: fid(20) }), None);
+        assert_eq!(requests.find_any(7, fid(20)), Some(moved));
+        requests.start(plain, 3, Mono(0));
+        assert_eq!(requests.find_truncated(0x692f_08f6, fid(1), 3), Some(plain));
+        assert_eq!(requests.find_truncated(0x692f_08f6, fid(1), 4), None);
+        assert_eq!(requests.find_truncated(0x692f_08f7, fid(1), 3), None);
+        assert_eq!(requests.find_truncated(0x692f_08f6, fid(10), 3), None);
+        requests.add_alias(plain, fid(10));
+        assert_eq!(requests.find_truncated(0xffff_ffff_692f_08f6, fid(10), 3), Some(plain));
+        requests.stop(plain);
+        assert_eq!(requests.find_truncated(0x692f_08f6, fid(10), 3), None);
+        requests.start(moved, 3, Mono(0));
+        assert_eq!(requests.find_truncated(7, fid(20), 3), Some(moved));
+        requests.stop(moved);
+        requests.remove(plain);
+        requests.remove(moved);
+        assert_eq!(requests.find_any(7, fid(20)), None);
+        assert_eq!(requests.find_any(0xf_692f_08f6, fid(10)), None);
+        assert_eq!(requests.slab.len(), 0);
+        assert!(requests.aliases.is_empty() && requests.running.is_empty() && requests.rare.is_empty());
+    }
+
+    #[test]
+    fn lists_keep_order_and_length() {
+        let mut requests = Table::default();
+        let handles: Vec<_> = (1..=4)
+            .map(|n| requests.add(&item(n, n as u32, n as u32), Kind::Restore, Mono(0), 0, 0))
+            .collect();
+        let mut list = List::default();
+        requests.link(&mut list, NIL, handles[1]);
+        requests.link(&mut list, NIL, handles[2]);
+        requests.link(&mut list, handles[1], handles[0]);
+        requests.link(&mut list, NIL, handles[3]);
+        requests.slab.unlink(&mut list, handles[2]);
+        requests.slab.insert_before(&mut list, handles[3], handles[2]);
+        requests.slab.unlink(&mut list, handles[0]);
+        requests.slab.insert_before(&mut list, handles[1], handles[0]);
+        requests.slab.unlink(&mut list, handles[3]);
+        requests.slab.insert_before(&mut list, NIL, handles[3]);
+        let seen: Vec<_> = requests.list_from(list.head).collect();
+        assert_eq!(seen, handles);
+        assert_eq!((list.head, list.tail, list.len), (handles[0], handles[3], 4));
+        for handle in seen {
+            requests.slab.unlink(&mut list, handle);
+        }
+        assert_eq!(list, List::default());
+    }
+}

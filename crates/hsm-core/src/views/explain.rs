@@ -1,0 +1,367 @@
+//! Why a request is where it is: asked of the same state and by the same rules by which work is handed out.
+
+use coordinatool_base::time::Wall;
+use coordinatool_hsm_protocol::action::Kind;
+use coordinatool_hsm_protocol::index::NIL;
+use coordinatool_hsm_protocol::message::Lock;
+
+use super::Inspector;
+use super::reason::Reason;
+use super::requests::{Explanation, Find, Position};
+use crate::dispatch::{ClassKey, PENDING, TapeState};
+use crate::movers::Quarantine;
+use crate::table::{CANCELLING, Handle, Place, REDELIVERED, STORED, State};
+use crate::timers::Timer;
+
+/// How many requests of a file, and movers or slots in a reason, are shown at most.
+const MOST: usize = 64;
+
+/// How far a queue is counted from the request to its ends.
+const COUNTED: u64 = 4096;
+
+impl Inspector<'_> {
+    pub fn explain(&self, find: &Find) -> Vec<Explanation> {
+        let handles = match *find {
+            Find::File(fid) => self.cx.table.of_file(fid, MOST),
+            Find::Request(key) => self.cx.table.find_any(key.cookie, key.fid).into_iter().collect(),
+        };
+        handles.into_iter().map(|handle| self.explain_one(handle)).collect()
+    }
+
+    fn explain_one(&self, handle: Handle) -> Explanation {
+        let request = self.cx.table.at(handle);
+        let tag = self.queues.classes.at(request.class).key.tag;
+        let position = (request.state == State::Queued).then(|| self.position(handle));
+        let mut reasons = Vec::new();
+        self.reasons(handle, &mut reasons);
+        if let Some(position) = position.filter(|position| position.ahead > 0) {
+            reasons.push(Reason::Behind { ahead: position.ahead });
+        }
+        if reasons.is_empty() {
+            reasons.push(Reason::NextStep);
+        }
+        Explanation {
+            request: self.request_view(handle),
+            position,
+            tag: (tag != NIL).then(|| self.label(tag).into()),
+            reasons,
+            cancel: request
+                .has(CANCELLING)
+                .then(|| self.movers.cancel_of(handle).is_some_and(|cancel| cancel.sent)),
+            durable: request.has(STORED),
+            redelivered: request.has(REDELIVERED),
+            attempts: self.mdt.attempts(self.cx, handle),
+        }
+    }
+
+    /// The place of a queued request in its queue.
+    fn position(&self, handle: Handle) -> Position {
+        let list = self.queues.classes.at(self.cx.table.at(handle).class).list;
+        let of = u64::from(list.len);
+        let steps = |next: &dyn Fn(Handle) -> Handle| {
+            let (mut at, mut steps) = (next(handle), 0);
+            while at != NIL && steps < COUNTED {
+                at = next(at);
+                steps += 1;
+            }
+            (at == NIL).then_some(steps)
+        };
+        if let Some(ahead) = steps(&|at| self.cx.table.at(at).prev) {
+            return Position { ahead, of, exact: true };
+        }
+        if let Some(behind) = steps(&|at| self.cx.table.at(at).next) {
+            return Position { ahead: of - behind - 1, of, exact: true };
+        }
+        // What is queued later has a larger number, but for the few that were put at the front.
+        let number = |at: Handle| self.cx.table.at(at).linked;
+        let (first, last, own) = (number(list.head), number(list.tail), number(handle));
+        let span = last.saturating_sub(first).max(1);
+        let ahead = u128::from(of) * u128::from(own.saturating_sub(first).min(span)) / u128::from(span);
+        let most = of.saturating_sub(COUNTED + 1);
+        Position { ahead: (ahead as u64).clamp(COUNTED.min(most), most), of, exact: false }
+    }
+
+    fn name(&self, mover: u32) -> String {
+        self.movers.at(mover).id.to_string()
+    }
+
+    fn reasons(&self, handle: Handle, reasons: &mut Vec<Reason>) {
+        let request = self.cx.table.at(handle);
+        let (state, fid, kind, class) = (request.state, request.fid, request.kind, request.class);
+        if state == State::Running {
+            return reasons.push(self.why_running(handle));
+        }
+        if self.cx.lock != Lock::Unlocked {
+            reasons.push(Reason::Locked { quitting: self.cx.lock == Lock::LockedQuit });
+        }
+        if state == State::Settling {
+            let until = self.time_of(Timer::Settle).unwrap_or(self.cx.now.wall);
+            return reasons.push(Reason::Settling { until });
+        }
+        if state == State::Lost {
+            return reasons.push(Reason::Doubtful);
+        }
+        if state == State::Bound {
+            return reasons.push(Reason::Bound);
+        }
+        if state == State::Checking {
+            reasons.push(Reason::Asking);
+        }
+        self.why_file(handle, reasons);
+        if state == State::WaitsForFile {
+            if let Some(other) = self.cx.table.next_of_file(fid, class) {
+                reasons.push(Reason::FileTurn { key: self.cx.table.at(other).key() });
+            }
+            return;
+        }
+        if let Some(reached) = self.queues.limit_reached(self.cx, handle) {
+            let until = reached.until.map(|at| self.cx.now.wall_at(at));
+            reasons.push(Reason::Limit { name: reached.group.name(), running: reached.running, until });
+        }
+        if state != State::Limited {
+            self.why_no_mover(handle, self.queues.classes.at(class).key, kind, reasons);
+        }
+    }
+
+    fn why_running(&self, handle: Handle) -> Reason {
+        let request = self.cx.table.at(handle);
+        let entry = self.movers.at(request.owner);
+        if !entry.is_connected() {
+            return self.away(request.owner);
+        }
+        let waited = i64::from(request.waited_ms).saturating_mul(1_000_000);
+        Reason::Running { mover: entry.id.to_string(), since: Wall(request.timestamp.saturating_add(waited)) }
+    }
+
+    fn away(&self, mover: u32) -> Reason {
+        let entry = self.movers.at(mover);
+        let until = self.time_of(Timer::Grace(mover)).unwrap_or(self.cx.now.wall);
+        Reason::MoverAway { mover: entry.id.to_string(), since: entry.disconnected_at, until }
+    }
+
+    /// What runs for the file and keeps the request.
+    fn why_file(&self, handle: Handle, reasons: &mut Vec<Reason>) {
+        let request = self.cx.table.at(handle);
+        if !self.cx.table.is_kept_by_file(request.fid, request.kind) {
+            return;
+        }
+        for other in self.cx.table.running_for(request.fid).take(MOST) {
+            if request.kind == Kind::Restore && other.kind == Kind::Archive {
+                continue;
+            }
+            let (key, action, mover) = (other.key(), other.kind.action(), self.name(other.owner));
+            reasons.push(Reason::FileBusy { key, action, mover });
+        }
+    }
+
+    /// No connected mover serves the archive; one that is refused may.
+    fn why_nobody_serves(&self, archive_id: u32, reasons: &mut Vec<Reason>) {
+        reasons.push(Reason::NoMover { archive_id });
+        let refused = self.roster.refused_movers(self.cx.now).into_iter();
+        let serves = |ids: &[u32]| ids.is_empty() || ids.contains(&archive_id);
+        let refused = refused.filter(|refused| serves(&refused.archive_ids));
+        reasons.extend(
+            refused.take(MOST).map(|refused| Reason::Refused { mover: refused.id, peer: refused.peer }),
+        );
+    }
+
+    /// Why each mover that could take the request does not.
+    fn why_no_mover(&self, handle: Handle, key: ClassKey, kind: Kind, reasons: &mut Vec<Reason>) {
+        let present = |mover: &u32| self.movers.at(*mover).is_present();
+        let by_place: Vec<u32> = match key.place {
+            Place::Any => self.movers.connected_movers().filter(present).collect(),
+            _ => self.movers.connected_of(self.dispatch.hosts_at(&key.place)).collect(),
+        };
+        if by_place.is_empty() {
+            return reasons.push(self.nobody(key));
+        }
+        let serving: Vec<u32> = by_place
+            .iter()
+            .copied()
+            .filter(|&mover| self.dispatch.serves_archive(self.movers.at(mover), key.archive_id))
+            .collect();
+        if serving.is_empty() {
+            match key.place {
+                Place::Any => self.why_nobody_serves(key.archive_id, reasons),
+                _ => {
+                    reasons.extend(by_place.into_iter().take(MOST).map(|mover| Reason::NotServed {
+                        mover: self.name(mover),
+                        archive_id: key.archive_id,
+                    }))
+                }
+            }
+            return;
+        }
+        let (kept, serving): (Vec<u32>, Vec<u32>) =
+            serving.into_iter().partition(|&mover| self.movers.is_kept_from(mover, kind, key.archive_id));
+        if !kept.is_empty() {
+            let mut all = self.roster.paused_archives(self.cx).into_iter();
+            reasons.extend(all.find(|paused| paused.archive_id == key.archive_id).map(Reason::ArchivePaused));
+        }
+        if serving.is_empty() {
+            return;
+        }
+        let Some(serving) = self.why_tape(key, serving, reasons) else { return };
+        let candidates = match key.tag {
+            NIL => serving,
+            tag if self.queues.tags.at(tag).slots.is_empty() => {
+                return self.why_no_slot(&serving, reasons);
+            }
+            tag => self.queues.tags.at(tag).slots.keys().copied().filter(present).collect(),
+        };
+        if candidates.is_empty() && key.tag == NIL {
+            return;
+        }
+        if candidates.is_empty() {
+            // Whoever has the batch's slot is away, and keeps it for a while.
+            let away = self.queues.tags.at(key.tag).slots.keys().take(MOST);
+            return reasons.extend(away.map(|&mover| self.away(mover)));
+        }
+        let cost = self.cx.table.cost(handle);
+        let buffers = candidates.iter().filter_map(|&mover| self.movers.at(mover).recv);
+        let largest = buffers.map(|recv| recv.max_bytes).max();
+        if let Some(largest) = largest.filter(|&largest| largest < cost) {
+            reasons.push(Reason::TooLarge { bytes: cost, largest });
+        }
+        // Said once is enough.
+        let cost = largest.map_or(cost, |largest| cost.min(largest));
+        let obstacles: Option<Vec<Reason>> =
+            candidates.iter().take(MOST).map(|&mover| self.obstacle(mover, key, kind, cost)).collect();
+        // A mover without an obstacle is about to take it, or what is before it.
+        reasons.extend(obstacles.into_iter().flatten());
+    }
+
+    /// What keeps the request's tape. Returns the movers that could take the request all the same; `None` for nobody.
+    fn why_tape(&self, key: ClassKey, serving: Vec<u32>, reasons: &mut Vec<Reason>) -> Option<Vec<u32>> {
+        if key.tape == NIL {
+            return Some(serving);
+        }
+        if key.tape == PENDING {
+            reasons.push(Reason::Locating);
+            return None;
+        }
+        let entry = self.queues.tape(key.tape);
+        let tape = entry.name.to_string();
+        match entry.state {
+            TapeState::Idle | TapeState::Gathering => {
+                let until = self.time_of(Timer::Tape(key.tape));
+                reasons.push(Reason::TapeGathers { tape, until });
+                None
+            }
+            TapeState::Mounted { mover, .. } => {
+                reasons.push(Reason::TapeMounted { tape, mover: self.name(mover), leaving: false });
+                Some(serving.into_iter().filter(|&other| other == mover).collect())
+            }
+            TapeState::Draining { mover } => {
+                reasons.push(Reason::TapeMounted { tape, mover: self.name(mover), leaving: true });
+                None
+            }
+            TapeState::Ready => {
+                let (free, busy): (Vec<u32>, Vec<u32>) =
+                    serving.into_iter().partition(|&mover| self.dispatch.has_room_for_tape(self.cx, mover));
+                let busy = busy.into_iter().take(MOST);
+                reasons.extend(busy.map(|mover| Reason::TapesBusy { mover: self.name(mover) }));
+                (!free.is_empty()).then_some(free)
+            }
+        }
+    }
+
+    fn nobody(&self, key: ClassKey) -> Reason {
+        match key.place {
+            Place::Any => Reason::NoMover { archive_id: key.archive_id },
+            Place::Host(host) => {
+                let entry = self.movers.host(host);
+                let since = (entry.mover != NIL).then(|| self.movers.at(entry.mover).disconnected_at);
+                Reason::HostAbsent { mover: entry.name.to_string(), since: since.filter(|at| at.0 > 0) }
+            }
+            Place::Set(set) => {
+                let hosts = self.queues.sets[set as usize].hosts.iter().take(MOST);
+                let movers = hosts.map(|&host| self.movers.host(host).name.to_string()).collect();
+                Reason::HostsAbsent { movers }
+            }
+        }
+    }
+
+    /// Why this mover does not take a request, in the order in which that is decided; `None` if nothing keeps it.
+    fn obstacle(&self, mover: u32, key: ClassKey, kind: Kind, cost: u64) -> Option<Reason> {
+        let entry = self.movers.at(mover);
+        let name = || entry.id.to_string();
+        if let Some(barred) = self.why_barred(mover) {
+            return Some(barred);
+        }
+        let quarantine = self.movers.policy(mover).and_then(|policy| policy.quarantine);
+        if matches!(quarantine, Some(Quarantine::Trial(given)) if given != NIL) {
+            return Some(Reason::OnTrial { mover: name() });
+        }
+        let Some(recv) = entry.recv else {
+            return Some(Reason::MoverNotAsking { mover: name() });
+        };
+        if entry.room(kind.at()) == 0 {
+            let running = entry.running[kind.at()];
+            let most = [recv.max_restore, recv.max_remove, recv.max_archive][kind.at()];
+            return Some(match most.filter(|&most| running >= most) {
+                Some(most) => Reason::MoverFull { mover: name(), running, most },
+                None => Reason::MoverLimit {
+                    mover: name(),
+                    running: u32::try_from(entry.load()).unwrap_or(u32::MAX),
+                    until: self.movers.mover_opens(self.cx, mover).map(|at| self.cx.now.wall_at(at)),
+                },
+            });
+        }
+        let of_tag = self.queues.capacities.at(mover).running_of(key.tag);
+        if key.tag != NIL && of_tag >= self.dispatch.slot_limit(self.movers, mover) {
+            return Some(Reason::BatchFull {
+                mover: name(),
+                running: of_tag,
+                most: self.dispatch.slot_limit(self.movers, mover),
+            });
+        }
+        if recv.max_bytes < cost {
+            return Some(Reason::TooLarge { bytes: cost, largest: recv.max_bytes });
+        }
+        entry.waiting.is_none().then(|| Reason::MoverNotAsking { mover: name() })
+    }
+
+    /// What keeps a mover from work for a long time.
+    fn why_barred(&self, mover: u32) -> Option<Reason> {
+        let policy = self.movers.policy(mover)?;
+        match policy.quarantine {
+            _ if policy.drained => Some(Reason::Draining { mover: self.name(mover) }),
+            Some(Quarantine::Until(at)) => {
+                Some(Reason::Quarantined { mover: self.name(mover), until: self.cx.now.wall_at(at) })
+            }
+            _ => None,
+        }
+    }
+
+    /// When a timer is due, if it is set.
+    fn time_of(&self, timer: Timer) -> Option<Wall> {
+        self.cx.timers.at(&timer).map(|at| self.cx.now.wall_at(at))
+    }
+
+    /// Who has the slots that a batch waits for.
+    fn why_no_slot(&self, serving: &[u32], reasons: &mut Vec<Reason>) {
+        let before = reasons.len();
+        for &mover in serving {
+            reasons.extend(self.why_barred(mover));
+            for slot in
+                self.queues.capacities.at(mover).slots.iter().filter(|slot| slot.tag != NIL && !slot.lapsed)
+            {
+                let tag = self.queues.tags.at(slot.tag);
+                let idle = tag.queued == 0 && tag.running == 0;
+                let until = if idle { Some(slot.idle_at) } else { slot.max_at };
+                reasons.push(Reason::SlotHeld {
+                    mover: self.name(mover),
+                    tag: self.label(slot.tag).into(),
+                    until: until.map(|at| self.cx.now.wall_at(at)),
+                });
+            }
+            if reasons.len() - before >= MOST {
+                return;
+            }
+        }
+        if reasons.len() == before {
+            reasons.push(Reason::NoSlot);
+        }
+    }
+}

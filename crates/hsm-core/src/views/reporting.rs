@@ -1,0 +1,272 @@
+//! Reporting files: what users read about their requests. The lines and the life of a file are those of C 0.4.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use coordinatool_hsm_protocol::action::Kind;
+use coordinatool_hsm_protocol::index::NIL;
+use lustreapi_sys::Fid;
+
+use super::Views;
+use crate::collections::Interned;
+use crate::context::Context;
+use crate::dispatch::Dispatch;
+use crate::effect::{Effect, Effects};
+use crate::movers::Movers;
+use crate::table::{Bookmark, Handle, NO_REPORT, Place, REPORTED, report_name};
+use crate::timers::Timer;
+
+/// What has happened to a request.
+#[derive(Debug, Clone, Copy)]
+pub enum Line {
+    New,
+    /// It was placed in a queue: told if that is the queue of one mover.
+    Assign,
+    /// It goes to this mover: after `assign` for what any mover of a mapping could have taken.
+    Sent(u32),
+    /// It has ended under this data FID, with this status.
+    Done(Fid, i32),
+    Cancel,
+}
+
+/// A reporting file in use.
+#[derive(Debug, Default)]
+struct File {
+    name: String,
+    /// Requests that report to it.
+    refs: u64,
+    /// Intervals until it is removed, once no request reports to it.
+    left: u8,
+    serial: u32,
+}
+
+/// Requests whose progress is being reported.
+#[derive(Debug, Default)]
+struct Walk {
+    /// Queues still to come: class and the name to give.
+    classes: VecDeque<(u32, String)>,
+    name: String,
+    at: Option<Bookmark>,
+    position: u64,
+    totals: BTreeMap<String, u64>,
+    /// Requests that came later are left out.
+    up_to: u64,
+    found: bool,
+}
+
+/// All reporting files.
+#[derive(Debug, Default)]
+pub struct Reports {
+    files: Interned<String, File>,
+    /// Files that no request reports to.
+    ended: BTreeSet<u32>,
+    /// Files that some do.
+    in_use: u64,
+    serial: u32,
+    walk: Option<Walk>,
+}
+
+impl Reports {
+    fn intern(&mut self, name: &str) -> u64 {
+        let id = self.files.find(name).unwrap_or_else(|| {
+            self.serial = self.serial.wrapping_add(1);
+            self.files.insert(
+                name.to_owned(),
+                File { name: name.to_owned(), serial: self.serial, ..File::default() },
+            )
+        });
+        u64::from(id) << 32 | u64::from(self.files.at(id).serial)
+    }
+
+    fn get(&mut self, report: u64) -> Option<(u32, &mut File)> {
+        if report == NO_REPORT {
+            return None;
+        }
+        let id = (report >> 32) as u32;
+        let file = self.files.at_mut(id);
+        (file.serial == report as u32).then_some((id, file))
+    }
+
+    fn forget(&mut self, id: u32) -> String {
+        let file = std::mem::take(self.files.at_mut(id));
+        self.files.remove(&file.name);
+        self.ended.remove(&id);
+        file.name
+    }
+}
+
+impl Views {
+    /// Counts a new request in its reporting file, if it has one.
+    pub(super) fn report_join(&mut self, cx: &mut Context, handle: Handle) {
+        let Some(prefix) = &cx.config.reporting_hint else {
+            return;
+        };
+        let data = cx.table.at(handle).data;
+        let mut report = cx.table.data(data).report;
+        if self.reports.get(report).is_none() {
+            let known = cx.table.data(data);
+            let Some(name) = report_name(&known.bytes, prefix, known.truncated) else {
+                return;
+            };
+            report = self.reports.intern(name);
+            cx.table.set_report(data, report);
+        }
+        let Some((id, file)) = self.reports.get(report) else {
+            return;
+        };
+        file.refs += 1;
+        if file.refs == 1 {
+            self.reports.in_use += 1;
+            self.reports.ended.remove(&id);
+        }
+        cx.table.set(handle, REPORTED, true);
+        self.arm_report(cx);
+    }
+
+    fn arm_report(&mut self, cx: &mut Context) {
+        if !cx.config.reporting_interval.is_zero()
+            && !cx.timers.is_set(&Timer::Report)
+            && self.reports.walk.is_none()
+        {
+            cx.timers.set(Timer::Report, cx.now.mono + cx.config.reporting_interval);
+        }
+    }
+
+    /// A request has ended.
+    pub(super) fn report_ended(&mut self, cx: &mut Context, handle: Handle) {
+        let request = cx.table.at(handle);
+        if !request.has(REPORTED) {
+            return;
+        }
+        let report = cx.table.data(request.data).report;
+        let Some((id, file)) = self.reports.get(report) else {
+            return;
+        };
+        file.refs -= 1;
+        if file.refs > 0 {
+            return;
+        }
+        file.left = 2;
+        self.reports.in_use -= 1;
+        if cx.config.reporting_interval.is_zero() {
+            self.reports.forget(id);
+        } else {
+            self.reports.ended.insert(id);
+            self.arm_report(cx);
+        }
+    }
+
+    /// Writes a line to the reporting file of a request, if it has one.
+    pub fn report(
+        &mut self,
+        cx: &Context,
+        movers: &Movers,
+        dispatch: &Dispatch,
+        handle: Handle,
+        line: Line,
+        effects: &mut Effects,
+    ) {
+        if !cx.table.at(handle).has(REPORTED) {
+            return;
+        }
+        let dfid = cx.table.dfid(handle);
+        let mut write = |line| self.write_report(cx, handle, line, effects);
+        match (line, dispatch.key_of(cx, handle).place) {
+            (Line::New, _) => write(format!("new {dfid}")),
+            (Line::Assign, Place::Host(host)) => write(format!("assign {dfid} {}", movers.host(host).name)),
+            (Line::Assign, _) => {}
+            (Line::Sent(mover), place) => {
+                if let Place::Set(_) = place {
+                    write(format!("assign {dfid} {}", movers.at(mover).id));
+                }
+                write(format!("sent {dfid} {}", movers.at(mover).id));
+            }
+            (Line::Done(dfid, status), _) => write(format!("done {dfid} {status}")),
+            (Line::Cancel, _) => write(format!("cancel {dfid}")),
+        }
+    }
+
+    fn write_report(&mut self, cx: &Context, handle: Handle, line: String, effects: &mut Effects) {
+        if let Some((_, file)) = self.reports.get(cx.table.data(cx.table.at(handle).data).report) {
+            effects.visible.push(Effect::Report { name: file.name.clone(), line });
+        }
+    }
+
+    /// An interval is over: reports on the restores that wait and removes files without requests.
+    pub fn due(&mut self, cx: &Context, movers: &Movers, dispatch: &Dispatch, effects: &mut Effects) {
+        for id in self.reports.ended.clone() {
+            let file = self.reports.files.at_mut(id);
+            file.left -= 1;
+            if file.left == 0 {
+                let name = self.reports.forget(id);
+                effects.visible.push(Effect::RemoveReport { name });
+            }
+        }
+        let mut walk =
+            Walk { up_to: cx.table.sequence(), found: !self.reports.ended.is_empty(), ..Walk::default() };
+        if self.reports.in_use > 0 {
+            for &(place, kind, class) in dispatch.view().shown {
+                if kind != Kind::Restore as u8 {
+                    continue;
+                }
+                let name = match place {
+                    Place::Host(host) => movers.host(host).name.to_string(),
+                    Place::Any | Place::Set(_) => "global_queue".to_owned(),
+                };
+                *walk.totals.entry(name.clone()).or_insert(0) +=
+                    u64::from(dispatch.view().classes.at(class).list.len);
+                walk.classes.push_back((class, name));
+            }
+        }
+        self.reports.walk = Some(walk);
+    }
+
+    /// Goes on reporting progress.
+    pub fn report_slice(
+        &mut self,
+        cx: &mut Context,
+        dispatch: &Dispatch,
+        left: &mut usize,
+        effects: &mut Effects,
+    ) {
+        let Some(mut walk) = self.reports.walk.take() else {
+            return;
+        };
+        let mut at = walk.at.take().map_or(NIL, |bookmark| cx.table.resume(bookmark));
+        while *left > 0 {
+            if at == NIL {
+                let Some((class, name)) = walk.classes.pop_front() else {
+                    if walk.found {
+                        self.arm_report(cx);
+                    }
+                    return;
+                };
+                if name != walk.name {
+                    walk.position = 0;
+                    walk.name = name;
+                }
+                let classes = dispatch.view().classes;
+                if classes.in_use(class) && classes.at(class).key.kind == Kind::Restore {
+                    at = classes.at(class).list.head;
+                }
+                continue;
+            }
+            *left -= 1;
+            let handle = at;
+            let request = cx.table.at(handle);
+            at = request.next;
+            if request.linked > walk.up_to {
+                continue;
+            }
+            walk.position += 1;
+            if request.has(REPORTED) {
+                walk.found = true;
+                let total = walk.totals.get(&walk.name).copied().unwrap_or(0);
+                let line =
+                    format!("progress {} {} {}/{total}", cx.table.dfid(handle), walk.name, walk.position);
+                self.write_report(cx, handle, line, effects);
+            }
+        }
+        walk.at = (at != NIL).then(|| cx.table.bookmark(at));
+        self.reports.walk = Some(walk);
+    }
+}

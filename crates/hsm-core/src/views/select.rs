@@ -1,0 +1,52 @@
+//! Which requests an order is about.
+
+use coordinatool_base::time::Wall;
+use coordinatool_hsm_protocol::index::NIL;
+
+use super::Inspector;
+use crate::selection::{RequestView, Select};
+use crate::table::{Handle, Place, State, fits_data};
+
+impl Inspector<'_> {
+    /// The mover that runs the request, or that alone may have it.
+    fn mover_of(&self, handle: Handle) -> Option<&str> {
+        match (self.cx.table.at(handle).owner, self.dispatch.key_of(self.cx, handle).place) {
+            (NIL, Place::Host(host)) => Some(&self.movers.host(host).name),
+            (NIL, _) => None,
+            (owner, _) => Some(&self.movers.at(owner).id),
+        }
+    }
+
+    /// Whether an order is about this request.
+    pub fn selected(&self, handle: Handle, select: &Select) -> bool {
+        let request = self.cx.table.at(handle);
+        select.running.is_none_or(|running| running == (request.state == State::Running))
+            && (select.fids.is_empty() || select.fids.contains(&request.fid))
+            && select.cookie.is_none_or(|cookie| cookie == request.cookie)
+            && select.action.is_none_or(|action| action == request.kind.action())
+            && select.archive_id.is_none_or(|id| id == self.cx.table.archive_id(handle))
+            && select.mover.as_deref().is_none_or(|mover| self.mover_of(handle) == Some(mover))
+            && select.user.is_none_or(|user| self.dispatch.user_of(self.cx, handle) == Some(user))
+            && select
+                .hint
+                .as_deref()
+                .is_none_or(|hint| fits_data(&self.cx.table.data(request.data).bytes, hint))
+    }
+
+    /// What an answer shows of a request.
+    pub fn request_view(&self, handle: Handle) -> RequestView {
+        let request = self.cx.table.at(handle);
+        let class = self.queues.classes.at(request.class).key;
+        RequestView {
+            key: request.key(),
+            action: request.kind.action(),
+            archive_id: class.archive_id,
+            flags: class.flags,
+            data: self.cx.table.data(request.data).bytes[..].into(),
+            queued: Wall(request.timestamp),
+            age: self.cx.now.mono.since(request.queued),
+            state: request.state.view(),
+            mover: self.mover_of(handle).map(str::to_owned),
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! What changes something. Every answer comes when what was decided is durable.
+
+use axum::body::Bytes;
+use axum::extract::{ConnectInfo, Path};
+use axum::http::StatusCode;
+use coordinatool_base::time::Wall;
+use coordinatool_hsm_core::ops::{CancelReport, Lock, Select};
+use coordinatool_hsm_core::{OperatorReply, Order};
+use coordinatool_http::body;
+use coordinatool_http::envelope::{Problem, good, no_such_verb};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::{Answer, Operator, invalid};
+
+/// Requests that a cancel shows unless told.
+const USUAL_EXAMPLES: usize = 20;
+const MOST_EXAMPLES: usize = 1000;
+/// Longest id of a mover in an order, in bytes.
+const MAX_ID: usize = 255;
+
+/// Gives an order and puts what came of it into an answer.
+async fn order((context, ConnectInfo(caller)): &Operator, order: Order) -> Answer {
+    let reply = context.core.order(caller.to_string(), order).await?;
+    let now = context.core.look(|_, now| now.wall).await?;
+    answer(reply, now)
+}
+
+/// What came of an order, as an answer.
+pub(super) fn answer(reply: OperatorReply, now: Wall) -> Answer {
+    match reply {
+        OperatorReply::Done => Ok(good(StatusCode::OK, ())),
+        OperatorReply::Refused(why) => Err(Problem::new(StatusCode::CONFLICT, why)),
+        OperatorReply::Cancel(report) => Ok(good(StatusCode::OK, CancelReport::new(&report, now))),
+        OperatorReply::Letters(count) => Ok(good(StatusCode::OK, json!({"selected": count}))),
+        OperatorReply::Reconciled(report) => Ok(good(StatusCode::OK, report)),
+    }
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct LockBody {
+    lock: Lock,
+}
+
+/// `POST /api/v1/hsm/lock`: `{"lock": "unlocked"|"locked"|"quit"}`.
+pub async fn lock(operator: Operator, bytes: Bytes) -> Answer {
+    let lock = body::parse::<LockBody>(&bytes)?.lock;
+    order(&operator, Order::Lock(lock.into())).await
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct CancelBody {
+    select: Select,
+    preview: bool,
+    examples: Option<usize>,
+}
+
+/// `POST /api/v1/hsm/cancel`: `{"select": {...}, "preview": true, "examples": 20}`.
+pub async fn cancel(operator: Operator, bytes: Bytes) -> Answer {
+    let body: CancelBody = body::parse(&bytes)?;
+    let select = selection(&body.select, body.preview)?;
+    let examples = body.examples.unwrap_or(USUAL_EXAMPLES).min(MOST_EXAMPLES);
+    order(&operator, Order::Cancel { select, preview: body.preview, examples }).await
+}
+
+/// What is meant; everything only where that was said, or nothing is done.
+fn selection(select: &Select, harmless: bool) -> Result<coordinatool_hsm_core::views::Select, Problem> {
+    if select.all && !select.is_everything() {
+        return Err(invalid("all: cannot be with anything that leaves something out"));
+    }
+    if select.is_everything() && !select.all && !harmless {
+        return Err(invalid("select: nothing is selected; {\"all\": true} means all requests"));
+    }
+    select.to_core().map_err(invalid)
+}
+
+/// How much a mover may run at the same time; `null` ends the limit.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct LimitBody {
+    // So that it has to be said.
+    #[serde(deserialize_with = "Option::deserialize")]
+    max: Option<u32>,
+}
+
+/// `POST /api/v1/hsm/movers/{id}/{verb}`: `drain`, `undrain`, `release`, and `limit` with `{"max": N}`.
+pub async fn mover(operator: Operator, Path((mover, verb)): Path<(String, String)>, bytes: Bytes) -> Answer {
+    let most = if verb == "limit" {
+        body::parse::<LimitBody>(&bytes)?.max
+    } else {
+        body::nothing(&bytes)?;
+        None
+    };
+    if mover.is_empty() || mover.len() > MAX_ID {
+        return Err(invalid(format!("the id of a mover has 1 to {MAX_ID} bytes")));
+    }
+    let wanted = match verb.as_str() {
+        "drain" => Order::Drain { mover, on: true },
+        "undrain" => Order::Drain { mover, on: false },
+        "limit" => Order::Limit { mover, most },
+        "release" => Order::Release { mover },
+        other => return Err(no_such_verb(other, "drain, undrain, limit, release")),
+    };
+    order(&operator, wanted).await
+}
+
+/// `POST /api/v1/hsm/archives/{id}/resume`
+pub async fn resume(operator: Operator, Path(archive_id): Path<u32>, bytes: Bytes) -> Answer {
+    body::nothing(&bytes)?;
+    order(&operator, Order::Resume { archive_id }).await
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct LettersBody {
+    select: Select,
+}
+
+/// `POST /api/v1/hsm/dead-letters/{verb}`: `retry`, `forget`; `{"select": {...}}`.
+pub async fn letters(operator: Operator, Path(verb): Path<String>, bytes: Bytes) -> Answer {
+    let body: LettersBody = body::parse(&bytes)?;
+    let select = selection(&body.select, false)?;
+    let wanted = match verb.as_str() {
+        "retry" => Order::Retry { select },
+        "forget" => Order::Forget { select },
+        other => return Err(no_such_verb(other, "retry, forget")),
+    };
+    order(&operator, wanted).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn everything_must_be_said() {
+        let nothing = Select::default();
+        let all = Select { all: true, ..Select::default() };
+        let some = Select { archive_id: Some(2), ..Select::default() };
+        let both = Select { all: true, ..some.clone() };
+        assert!(selection(&nothing, false).unwrap_err().errors[0].contains("all"));
+        assert!(selection(&nothing, true).is_ok() && selection(&all, false).is_ok());
+        assert_eq!(selection(&some, false).unwrap().archive_id, Some(2));
+        assert!(selection(&both, true).is_err());
+    }
+}

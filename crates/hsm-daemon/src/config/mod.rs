@@ -1,0 +1,318 @@
+//! What the daemon is to do: command line, environment, file and defaults put together.
+
+mod doubts;
+mod key;
+pub(crate) mod movers;
+mod scheduling;
+mod settings;
+pub(crate) mod values;
+pub mod work_limits;
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use coordinatool_base::config;
+use coordinatool_base::config::{LineKind, Owner, Problem, keys};
+use coordinatool_hsm_core::config::BatchConfig;
+use coordinatool_system::files::read_up_to;
+
+use self::scheduling::Scheduling;
+pub use self::settings::{Limits, Lustre, Redis, RedisServer, Settings, StoreKind, instance};
+use super::locator::settings::LocatorKeys;
+use super::options::Options;
+use crate::record;
+
+/// Something to log once it is known how much is to be logged.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Note {
+    /// Looks wrong.
+    Warn(String),
+    /// Good to know.
+    Info(String),
+}
+
+/// Settings and what is to be said about them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Loaded {
+    /// The settings.
+    pub settings: Settings,
+    /// In the order in which they were found.
+    pub notes: Vec<Note>,
+}
+
+/// Everything that is wrong: one line each.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{}", .0.iter().map(Problem::to_string).collect::<Vec<_>>().join("\n"))]
+pub struct Problems(pub Vec<Problem>);
+
+/// The outside world as far as settings come from it.
+pub trait Sources {
+    /// The value of an environment variable.
+    fn env(&self, name: &str) -> Option<OsString>;
+    /// The content of a file.
+    fn file(&self, path: &Path) -> io::Result<Vec<u8>>;
+}
+
+/// The longest configuration file, in bytes: longer ones are a mistake, as is a device without end.
+const LONGEST_FILE: u64 = 16 << 20;
+
+/// The real environment and files.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct System;
+
+impl Sources for System {
+    fn env(&self, name: &str) -> Option<OsString> {
+        std::env::var_os(name)
+    }
+
+    fn file(&self, path: &Path) -> io::Result<Vec<u8>> {
+        let bytes = read_up_to(std::fs::File::open(path)?, LONGEST_FILE + 1)?;
+        if bytes.len() as u64 > LONGEST_FILE {
+            let text = format!("it has more than {LONGEST_FILE} bytes");
+            return Err(io::Error::new(io::ErrorKind::FileTooLarge, text));
+        }
+        Ok(bytes)
+    }
+}
+
+/// Puts command line, environment, file and defaults together, in this order of precedence.
+///
+/// # Errors
+/// Everything that is wrong, and with it what only looks wrong.
+pub fn load(options: &Options, sources: &dyn Sources) -> Result<Loaded, Problems> {
+    let Examined { loaded, problems, .. } = examine(options, sources);
+    if problems.is_empty() { Ok(loaded) } else { Err(Problems(problems)) }
+}
+
+/// All that can be said of a configuration.
+#[derive(Debug)]
+pub(super) struct Examined {
+    /// What was understood of it.
+    pub(super) loaded: Loaded,
+    /// What is wrong. If anything is, what only looks wrong is here as well.
+    pub(super) problems: Vec<Problem>,
+    /// Where each key was set last.
+    pub(super) places: BTreeMap<&'static str, String>,
+}
+
+/// Reads everything, however much is wrong.
+pub(super) fn examine(options: &Options, sources: &dyn Sources) -> Examined {
+    let mut loader = Loader::default();
+    loader.file(options, sources);
+    loader.environment(sources);
+    loader.options(options);
+    loader.finish()
+}
+
+#[derive(Default)]
+struct Loader {
+    settings: Settings,
+    slice: Option<(u64, u64)>,
+    slots: Option<u64>,
+    archive_ids: Vec<u32>,
+    scheduling: Scheduling,
+    locator: LocatorKeys,
+    record: record::Settings,
+    lustre_none: bool,
+    places: BTreeMap<&'static str, String>,
+    notes: Vec<Note>,
+    problems: Vec<Problem>,
+}
+
+impl Loader {
+    fn problem(&mut self, place: &str, message: impl Into<String>) {
+        self.problems.push(Problem::at(place, message));
+    }
+
+    fn file(&mut self, options: &Options, sources: &dyn Sources) {
+        let named = options.config.clone().or_else(|| sources.env(config::CONF_ENV).map(PathBuf::from));
+        let required = named.is_some();
+        let path = named.unwrap_or_else(|| PathBuf::from(config::DEFAULT_PATH));
+        let shown = path.display().to_string();
+        let text = match sources.file(&path) {
+            Ok(text) => text,
+            Err(error) if error.kind() == io::ErrorKind::NotFound && !required => {
+                self.notes.push(Note::Info(format!("configuration file {shown} not found, skipping it")));
+                return;
+            }
+            Err(error) => {
+                return self.problem(&shown, format!("cannot read the configuration file: {error}"));
+            }
+        };
+        let mut earlier = doubts::EarlierLines::default();
+        for line in config::lines(&config::decode(&text)) {
+            let place = format!("{shown}:{}", line.number);
+            let (name, value) = match line.kind {
+                LineKind::Pair { key, value } => (key, value),
+                LineKind::Bare { key } => (key, ""),
+                LineKind::NotText => {
+                    self.problem(&place, "this line is not UTF-8 text: save the file as UTF-8");
+                    continue;
+                }
+            };
+            let Some(key) = keys::find(name) else {
+                self.notes.push(Note::Warn(format!("{place}: {}", config::unknown_key(name, Owner::Server))));
+                continue;
+            };
+            if value.is_empty() && !key.may_be_empty {
+                let text = format!("{place}: skipping `{name}`, which has no value");
+                self.notes.push(Note::Warn(text));
+                continue;
+            }
+            if key.owner != Owner::Client {
+                if let Err(message) = self.set(key.name, value, &place) {
+                    self.problem(&place, format!("{}: {message}", key.name));
+                    continue;
+                }
+                if self.problems.is_empty() {
+                    self.notes.push(Note::Info(format!("{place}: {} set to '{value}'", key.name)));
+                }
+            }
+            let doubts =
+                [doubts::of_value(key.name, value), earlier.replaced_by(line.number, key.name, value)];
+            let warning = |doubt| Note::Warn(format!("{place}: {}: {doubt}", key.name));
+            self.notes.extend(doubts.into_iter().flatten().map(warning));
+        }
+    }
+
+    fn environment(&mut self, sources: &dyn Sources) {
+        for key in keys::KEYS.iter().filter(|key| key.owner != Owner::Client) {
+            let Some(name) = key.env else { continue };
+            let Some(value) = sources.env(name) else { continue };
+            let Some(value) = value.to_str() else {
+                self.problem(name, "the value is not UTF-8 text");
+                continue;
+            };
+            match self.set(key.name, value, name) {
+                Ok(()) => self.notes.push(Note::Info(format!("environment: {name} set to '{value}'"))),
+                Err(message) => self.problem(name, message),
+            }
+        }
+    }
+
+    fn option(&mut self, key: &'static str, option: &str, value: &str) {
+        if let Err(message) = self.set(key, value, option) {
+            self.problem(option, message);
+        }
+    }
+
+    fn options(&mut self, options: &Options) {
+        let texts = [
+            ("host", "--host", options.host.as_deref()),
+            ("port", "--port", options.port.as_deref()),
+            ("redis_host", "--redis-host", options.redis_host.as_deref()),
+            ("redis_port", "--redis-port", options.redis_port.as_deref()),
+            ("client_grace_ms", "--client-grace", options.client_grace.as_deref()),
+            ("lustre", "--lustre", options.lustre.as_deref()),
+            ("fsname", "--fsname", options.fsname.as_deref()),
+            ("store", "--store", options.store.as_deref()),
+            ("api_socket", "--api-socket", options.api_socket.as_deref()),
+        ];
+        for (key, option, value) in texts {
+            if let Some(value) = value {
+                self.option(key, option, value);
+            }
+        }
+        if options.state_dir.is_some() {
+            self.settings.state_dir.clone_from(&options.state_dir);
+        }
+        // The first of them discards what the file says.
+        if !options.archive.is_empty() {
+            self.archive_ids.clear();
+        }
+        for value in &options.archive {
+            self.option("archive_id", "--archive", value);
+        }
+        let steps = i32::from(options.verbose) - i32::from(options.quiet);
+        self.settings.verbose = self.settings.verbose.moved(steps);
+        match options.mount.as_slice() {
+            [] => {
+                let told = options.lustre.is_some() || self.settings.lustre != Lustre::None;
+                // A configuration can be looked at before there is a mount point.
+                if !told && !self.lustre_none && !options.check_config {
+                    self.problem(
+                        "command line",
+                        "no mount point specified (or `--lustre none --fsname NAME`)",
+                    );
+                }
+            }
+            [mount] => {
+                let explicit_none = options.lustre.as_deref().is_some_and(|l| l.eq_ignore_ascii_case("none"));
+                if explicit_none {
+                    let text = "a mount point and `--lustre none` contradict each other: leave one out";
+                    self.problem("command line", text);
+                } else {
+                    self.settings.lustre = Lustre::Mount(mount.clone());
+                }
+            }
+            [_, more @ ..] => {
+                let words: Vec<_> = more.iter().map(|path| path.display().to_string()).collect();
+                let text = format!("only one mount point can be given: what is `{}`?", words.join(" "));
+                self.problem("command line", text);
+            }
+        }
+        let told = self.lustre_none || !options.check_config;
+        let none = options.mount.is_empty() && self.settings.lustre == Lustre::None && told;
+        if none && self.settings.fsname.is_none() && self.problems.is_empty() {
+            self.problem("command line", "`--lustre none` needs `--fsname NAME`");
+        }
+    }
+
+    fn finish(mut self) -> Examined {
+        // What follows from what was not understood is no news.
+        let said = self.notes.len();
+        self.problems.extend(self.settings.security.problems());
+        if self.settings.store == StoreKind::Redis && self.settings.redis == Redis::Disabled {
+            let text =
+                "`store redis` needs a redis, and `redis_host` is set to nothing: leave one of them out";
+            self.problem("store", text);
+        }
+        let hsm = &mut self.settings.hsm;
+        self.notes.extend(self.scheduling.finish(hsm).into_iter().map(Note::Warn));
+        let (locator, warnings) = self.locator.finish(hsm);
+        self.settings.locator = locator;
+        self.notes.extend(warnings.into_iter().map(Note::Warn));
+        hsm.archive_ids = self.archive_ids;
+        hsm.batch = match (self.slice, self.slots.unwrap_or(1)) {
+            (None | Some((0, _)), _) | (_, 0) => None,
+            (Some((idle, max)), slots) => Some(BatchConfig {
+                idle: Duration::from_secs(idle),
+                max: (max > 0).then(|| Duration::from_secs(max)),
+                slots: u32::try_from(slots).unwrap_or(u32::MAX),
+            }),
+        };
+        if self.settings.lustre == Lustre::None {
+            // There is nobody to keep requests alive at, and nobody to give them back to.
+            hsm.request_timeout = Duration::ZERO;
+        }
+        hsm.lease = hsm.lease.min(hsm.client_grace);
+        let half = match (&self.settings.reporting_dir, &hsm.reporting_hint) {
+            (Some(_), None) => Some(("reporting_dir", "reporting_hint")),
+            (None, Some(_)) => Some(("reporting_hint", "reporting_dir")),
+            _ => None,
+        };
+        if let Some((set, unset)) = half {
+            let text = format!("{set} was set without {unset}, reporting disabled");
+            self.notes.push(Note::Warn(text));
+            self.settings.reporting_dir = None;
+            self.settings.hsm.reporting_hint = None;
+        }
+        if !self.record.directory.as_os_str().is_empty() {
+            // Who it was and how much: what a record is asked for.
+            self.settings.hsm.count_bytes = true;
+            self.settings.record = Some(self.record);
+        }
+        if !self.problems.is_empty() {
+            let warnings = self.notes[..said].iter().filter_map(|note| match note {
+                Note::Warn(text) => Some(text.split_once(": ").unwrap_or(("configuration", text))),
+                Note::Info(_) => None,
+            });
+            self.problems.extend(warnings.map(|(place, text)| Problem::at(place, text)));
+        }
+        let loaded = Loaded { settings: self.settings, notes: self.notes };
+        Examined { loaded, problems: self.problems, places: self.places }
+    }
+}

@@ -1,0 +1,165 @@
+//! Lustre: the registration, taken over or new, what asks it, and what is left to the next run.
+
+use std::os::fd::{AsFd, OwnedFd};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinatool_hsm_protocol::action::ActionItem;
+use coordinatool_hsm_protocol::lustre_call::LustreCall;
+use coordinatool_lustre::calls::Calls;
+use coordinatool_lustre::kuc::Copytool;
+use coordinatool_lustre::link::{CurrentMount, FromLustre, Tell};
+use coordinatool_lustre::mount;
+use tokio::sync::mpsc::UnboundedSender;
+
+use super::inputs::Input;
+use super::{Daemon, DaemonError};
+use crate::files::Files;
+use crate::handover;
+use crate::handover::Registration;
+use crate::shell::{LustreCalls, Shell};
+
+/// How long a process that ends waits for the MDTs.
+const LAST_WORDS: Duration = Duration::from_secs(2);
+
+impl Daemon<'_> {
+    /// Returns the mount, and the registration of the previous run if there is one for this mount.
+    pub(super) fn take_over(
+        &mut self,
+        inputs: &UnboundedSender<Input>,
+    ) -> Result<(Option<CurrentMount>, Option<Copytool>), DaemonError> {
+        let inherited = self.inherited.registration();
+        let Some(mount) = self.mount.take() else { return Ok((None, None)) };
+        let Some(Registration { pipe, root }) = inherited else {
+            return Ok((Some(CurrentMount::new(mount)), None));
+        };
+        match mount.adopt(root) {
+            Ok(mount) => {
+                let mount = CurrentMount::new(mount);
+                let ids = self.settings.hsm.archive_ids.clone();
+                let copytool = Copytool::adopt(mount.clone(), ids, tell_of(inputs), pipe)?;
+                Ok((Some(mount), Some(copytool)))
+            }
+            Err((mount, root)) => {
+                tracing::warn!("something else is mounted now: the registration of the last run is given up");
+                // A kernel that waits for room in the pipe lets go first.
+                drop(pipe);
+                self.old_roots.push(root);
+                Ok((Some(CurrentMount::new(mount)), None))
+            }
+        }
+    }
+
+    pub(super) fn connect_lustre(
+        &mut self,
+        mount: Option<CurrentMount>,
+        adopted: Option<Copytool>,
+        shell: &Rc<Shell>,
+        inputs: &UnboundedSender<Input>,
+    ) -> Result<Option<Copytool>, DaemonError> {
+        let tell = tell_of(inputs);
+        let Some(mount) = mount else {
+            shell.connect_lustre(Rc::new(NoLustre { tell }), self.start_files(None, inputs)?);
+            return Ok(None);
+        };
+        let copytool = match adopted {
+            Some(copytool) => copytool,
+            None => {
+                let ids = self.settings.hsm.archive_ids.clone();
+                let old = std::mem::take(&mut self.old_roots);
+                Copytool::replace(old, mount.clone(), ids, Arc::clone(&tell))?
+            }
+        };
+        let files = self.start_files(Some(mount.clone()), inputs)?;
+        shell.connect_lustre(Rc::new(Calls::start(mount, tell)?), files);
+        Ok(Some(copytool))
+    }
+
+    /// Starts what looks at files and at the file system.
+    fn start_files(
+        &self,
+        mount: Option<CurrentMount>,
+        inputs: &UnboundedSender<Input>,
+    ) -> Result<Rc<Files>, DaemonError> {
+        let inputs = inputs.clone();
+        let space = self.settings.hsm.archives_first_when_full.is_some();
+        let files = Files::start(mount, self.settings.locator.clone(), space, move |event| {
+            // The loop only goes away with the process.
+            let _ = inputs.send(Input::Files(event));
+        });
+        Ok(Rc::new(files?))
+    }
+
+    /// Leaves what the next run can go on with to the service manager, if there is one. Everything that was read is stored.
+    pub(super) fn hand_over(&self, listeners: &[std::net::TcpListener], copytool: Option<Copytool>) {
+        if !handover::possible() {
+            return;
+        }
+        let registration = copytool
+            .and_then(|mut copytool| copytool.take_registration())
+            .map(|(pipe, root)| Registration { pipe, root });
+        let ids = &self.settings.hsm.archive_ids;
+        let listeners: Vec<_> = listeners.iter().map(AsFd::as_fd).collect();
+        match handover::keep(&listeners, registration.as_ref(), ids) {
+            Ok(()) => tracing::info!("left to the next run: what listens, and the registration at lustre"),
+            Err(error) => tracing::warn!("nothing can be left to the next run: {error}"),
+        }
+        // Where nobody keeps them: a kernel that waits for room in the pipe lets go before the registration ends.
+        if let Some(Registration { pipe, root }) = registration {
+            drop(pipe);
+            drop(root);
+        }
+    }
+}
+
+/// Ends what earlier runs have registered through these roots, as far as the MDTs answer soon: this process ends.
+pub fn end_registrations(roots: Vec<OwnedFd>) {
+    if roots.is_empty() {
+        return;
+    }
+    let (ended, wait) = std::sync::mpsc::channel();
+    let end = move || {
+        roots.into_iter().for_each(mount::end_registration);
+        // Nobody may wait any more.
+        let _ = ended.send(());
+    };
+    if std::thread::Builder::new().name("unregister".into()).spawn(end).is_ok() {
+        // Disconnected or too late: the roots are closed with this process.
+        let _ = wait.recv_timeout(LAST_WORDS);
+    }
+}
+
+/// How threads that talk to Lustre reach the loop.
+fn tell_of(inputs: &UnboundedSender<Input>) -> Tell {
+    let inputs = inputs.clone();
+    Arc::new(move |message| {
+        // The loop only goes away with the process.
+        let _ = inputs.send(Input::Lustre(message));
+    })
+}
+
+/// Without a Lustre nobody else knows of a request.
+struct NoLustre {
+    tell: Tell,
+}
+
+impl LustreCalls for NoLustre {
+    fn end(&self, item: ActionItem, _errno: i32) {
+        (self.tell)(FromLustre::Ended { key: item.key(), errno: libc::ENOENT });
+    }
+
+    fn ask(&self, call: LustreCall) {
+        (self.tell)(FromLustre::Answered(call.answer(libc::ENOTCONN)));
+    }
+}
+
+impl LustreCalls for Calls {
+    fn end(&self, item: ActionItem, errno: i32) {
+        Calls::end(self, item, errno);
+    }
+
+    fn ask(&self, call: LustreCall) {
+        Calls::ask(self, call);
+    }
+}

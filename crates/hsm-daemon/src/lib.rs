@@ -1,0 +1,86 @@
+//! The daemon: everything around the coordinator's core that touches the world.
+//!
+//! One thread runs the core, the connections and the timers ([`shell`]). Threads of their own are: the store
+//! ([`committer`]), the reader of the kernel's pipe and the ends at Lustre ([`coordinatool_lustre`]), names of peers ([`names`]),
+//! reporting files ([`reporting`]), HTTP ([`api`]), looks at files ([`attributes`]) and at the file system ([`space`]); none of
+//! them can delay another.
+//!
+//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
+//! stable names.
+
+pub mod api;
+pub mod attributes;
+mod backlog;
+mod check;
+pub mod committer;
+pub mod config;
+pub mod connection;
+pub mod daemon;
+pub mod files;
+pub mod ha_child;
+pub mod handle;
+pub mod handover;
+mod host_checks;
+pub mod inputs;
+mod job_queue;
+pub mod listener;
+pub mod locator;
+mod lookup_pool;
+pub mod names;
+pub mod options;
+mod recent;
+pub mod reconcile;
+pub mod record;
+pub mod reporting;
+pub mod restore_ahead;
+pub mod security;
+pub mod shell;
+pub mod space;
+pub mod stores;
+pub mod transport;
+
+use std::process::ExitCode;
+
+use self::handover::Inherited;
+use self::options::Options;
+
+/// Runs the daemon until it is stopped. The exit code is 0 after a clean stop, 1 if it cannot start or is stopped twice, 69
+/// if another daemon serves the file system, and 70 after a panic.
+pub fn run(options: &Options) -> ExitCode {
+    if options.check_config {
+        return check::run(options);
+    }
+    let passed = handover::Passed::take();
+    let loaded = match config::load(options, &config::System) {
+        Ok(loaded) => loaded,
+        Err(problems) => {
+            for problem in &problems.0 {
+                eprintln!("coordinatool: {problem}");
+            }
+            daemon::end_registrations(Inherited::sort(passed, &[]).give_up());
+            return ExitCode::FAILURE;
+        }
+    };
+    let _flush = coordinatool_system::logging::Flush;
+    let logging = coordinatool_system::logging::Logging::start(loaded.settings.verbose);
+    coordinatool_system::logging::exit_on_panic();
+    let inherited = Inherited::sort(passed, &loaded.settings.hsm.archive_ids);
+    let socket =
+        options.ha_socket.clone().unwrap_or_else(|| coordinatool_http::local_socket::HA_SOCKET.into());
+    let child =
+        options.ha_arguments().map(|arguments| ha_child::HaChild::start(arguments, socket)).transpose();
+    let child = match child {
+        Ok(child) => child,
+        Err(error) => {
+            tracing::error!("the HA manager cannot be started: {error}");
+            return ExitCode::FAILURE;
+        }
+    };
+    match daemon::run(options, loaded, &logging, child.as_ref(), inherited) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            tracing::error!("{error}");
+            ExitCode::from(error.exit_code())
+        }
+    }
+}

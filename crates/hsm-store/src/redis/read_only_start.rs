@@ -1,0 +1,107 @@
+//! A start with a redis that can be read and takes nothing, as one whose memory is full, while an earlier run left changes for
+//! it: all is known nevertheless, and redis is caught up with when it takes something again.
+
+use std::collections::BTreeMap;
+
+use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
+use coordinatool_hsm_protocol::store_op::StoreOp;
+
+use super::replay::{Plan, Refused};
+use super::requests::Requests;
+use super::store::RedisStore;
+use crate::{Recovery, StoreError};
+
+/// Requests, and who has them.
+#[derive(Debug, Default)]
+struct Known {
+    requests: BTreeMap<RequestKey, (ActionItem, Option<String>)>,
+}
+
+impl Known {
+    fn apply(&mut self, op: StoreOp) {
+        match op {
+            StoreOp::Put(item) => {
+                let key = item.key();
+                let mover = self.requests.remove(&key).and_then(|(_, mover)| mover);
+                self.requests.insert(key, (item, mover));
+            }
+            StoreOp::Assign { key, mover } => self.assign(key, Some(mover)),
+            StoreOp::Unassign { key } => self.assign(key, None),
+            StoreOp::Remove { key } => drop(self.requests.remove(&key)),
+            StoreOp::Note { .. } => {}
+        }
+    }
+
+    fn assign(&mut self, key: RequestKey, mover: Option<String>) {
+        if let Some((_, assigned)) = self.requests.get_mut(&key) {
+            *assigned = mover;
+        }
+    }
+}
+
+impl RedisStore {
+    /// Hands out what redis holds with the changes that it lacks, and falls behind at once.
+    pub(super) fn start_read_only(
+        &mut self,
+        refused: &Refused,
+        recovery: &mut Recovery,
+        found: &mut dyn FnMut(ActionItem, Option<String>),
+    ) -> Result<(), StoreError> {
+        let Refused { about, numbers, plan, reason } = refused;
+        let mut known = Known::default();
+        if !matches!(plan, Plan::Anew(_)) {
+            let take =
+                &mut |item: ActionItem, mover, _| drop(known.requests.insert(item.key(), (item, mover)));
+            let handed = self.hand_out(false, recovery, take);
+            handed.map_err(|error| self.error("cannot be read", error))?;
+        }
+        for number in &numbers[plan.skip()..] {
+            let file = self.spill.read(*number).map_err(|error| self.spill_error(error))?;
+            for op in file.ops() {
+                if let StoreOp::Note { name, value } = &op {
+                    self.remember_note(name, value.as_deref());
+                }
+                known.apply(op);
+            }
+        }
+        if plan.skip() > 0 {
+            self.spill.drop_before(numbers[plan.skip()]);
+        }
+
+        recovery.requests = known.requests.len() as u64;
+        let mut movers = BTreeMap::new();
+        let mut requests = Requests::default();
+        for (key, (item, mover)) in known.requests {
+            requests.push(item);
+            movers.extend(mover.map(|mover| (key, mover)));
+        }
+        for item in requests.in_order() {
+            let mover = movers.remove(&item.key());
+            found(item, mover);
+        }
+        // We go on as the run that left the changes, so that they still follow what redis says.
+        (self.confirmed, self.attempted) = (about.confirmed, about.attempted);
+        self.fall_behind_from_the_start(reason, *plan);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+    use crate::samples::{assign, item, put, remove, unassign};
+
+    #[test]
+    fn changes_are_applied_to_what_is_known() {
+        let other = || ActionItem { archive_id: 7, ..item(1) };
+        let mut known = Known::default();
+        let first = [put(1), put(2), put(3), assign(1, "a"), assign(2, "a"), assign(9, "nobody's")];
+        for op in first.into_iter().chain([StoreOp::Put(other()), unassign(2), remove(3)]) {
+            known.apply(op);
+        }
+        let mut left: Vec<_> = known.requests.into_values().collect();
+        left.sort_by_key(|(item, _)| item.cookie);
+        assert_eq!(left, [(other(), Some("a".to_owned())), (item(2), None)]);
+    }
+}

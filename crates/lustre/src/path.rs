@@ -1,0 +1,164 @@
+//! FIDs of paths, as `lfs path2fid` finds them, and the directory through which a file is opened by its FID.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+
+use lustreapi_sys::Fid;
+use rustix::fs::{Access, OFlags};
+use rustix::io::Errno;
+
+use super::file::open_for_ioctl;
+use super::mount::Mount;
+use super::sys;
+
+/// Below the root of a file system: has an entry for each FID, though it cannot be listed.
+const BY_FID: &str = ".lustre/fid";
+
+/// Why a path has no FID.
+#[derive(Debug, thiserror::Error)]
+pub enum PathError {
+    /// It cannot be opened.
+    #[error("cannot open {}: {source}{}", path.display(), hint(source))]
+    Open {
+        /// The path.
+        path: PathBuf,
+        /// What the system says.
+        source: io::Error,
+    },
+    /// It is on something else.
+    #[error("{} is not in a Lustre file system; where that is not mounted, give the FID: [0x200000401:0x1:0x0]", path.display())]
+    NotLustre {
+        /// The path.
+        path: PathBuf,
+    },
+    /// Lustre refused.
+    #[error("cannot find the FID of {}: {source}", path.display())]
+    Ask {
+        /// The path.
+        path: PathBuf,
+        /// What the system says.
+        source: io::Error,
+    },
+}
+
+fn hint(error: &io::Error) -> &'static str {
+    match error.raw_os_error() {
+        Some(libc::ELOOP) => " (a symbolic link: requests are for what it points to)",
+        _ => "",
+    }
+}
+
+/// The FID of a file or directory. Opening does not restore a released file.
+///
+/// # Errors
+/// See [`PathError`].
+pub fn fid_of(path: &Path) -> Result<Fid, PathError> {
+    let file = open_for_ioctl(path, OFlags::NOFOLLOW)
+        .map_err(|errno| PathError::Open { path: path.to_owned(), source: errno.into() })?;
+    sys::fid_of(file.as_fd()).map_err(|source| match source.raw_os_error() {
+        Some(libc::ENOTTY | libc::EINVAL | libc::ENOSYS | libc::EOPNOTSUPP) => {
+            PathError::NotLustre { path: path.to_owned() }
+        }
+        _ => PathError::Ask { path: path.to_owned(), source },
+    })
+}
+
+/// Why files cannot be opened by FID.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ByFidError {
+    /// The host has no Lustre client mount.
+    #[error("no Lustre file system is mounted on this host")]
+    NotMounted,
+    /// The named file system is not among the mounts.
+    #[error("the file system `{0}` is not mounted on this host")]
+    UnknownName(String),
+    /// No file system was named, and several are mounted.
+    #[error("several Lustre file systems are mounted ({}); select one with --fs NAME", .0.join(", "))]
+    Ambiguous(Vec<String>),
+    /// The user lacks the capability that `.lustre/fid` requires.
+    #[error("this user may not open files through {}; use paths, or run the command as root", .0.display())]
+    Forbidden(PathBuf),
+    /// The mount has no `.lustre/fid`.
+    #[error("{} is not available, as on a subdirectory mount; use paths", .0.display())]
+    Unavailable(PathBuf),
+}
+
+/// The `.lustre/fid` directory of the named file system, or of the only one that is mounted.
+///
+/// The same FID usually exists in every file system, so the working directory does not decide between several.
+pub fn by_fid_directory(fsname: Option<&str>) -> Result<PathBuf, ByFidError> {
+    let table = std::fs::read("/proc/self/mounts").unwrap_or_default();
+    let mut mounts = client_mounts(&String::from_utf8_lossy(&table));
+    // The embedded Lustre is not in the kernel's table.
+    if let Ok(current) = std::env::current_dir()
+        && let Some(root) = current.ancestors().filter(|above| above.join(BY_FID).is_dir()).last()
+        && let Ok(mount) = Mount::open(root, None)
+    {
+        mounts.insert(mount.fsname().to_owned(), root.to_owned());
+    }
+    let directory = select_mount(mounts, fsname)?.join(BY_FID);
+    match rustix::fs::access(&directory, Access::EXEC_OK) {
+        Ok(()) => Ok(directory),
+        Err(Errno::ACCESS | Errno::PERM) => Err(ByFidError::Forbidden(directory)),
+        Err(_) => Err(ByFidError::Unavailable(directory)),
+    }
+}
+
+/// A mount point for each Lustre file system in `/proc/self/mounts`. A mount of the root wins over one of a subdirectory.
+fn client_mounts(table: &str) -> BTreeMap<String, PathBuf> {
+    let mut mounts = BTreeMap::new();
+    for line in table.lines() {
+        let fields: Vec<&str> = line.split(' ').collect();
+        let [source, point, "lustre", ..] = fields[..] else { continue };
+        // The targets of a server have the same type, but a device as their source.
+        let Some((_, path)) = source.rsplit_once(":/") else { continue };
+        let (name, subdirectory) = path.split_once('/').unwrap_or((path, ""));
+        if subdirectory.is_empty() || !mounts.contains_key(name) {
+            mounts.insert(name.to_owned(), PathBuf::from(point.replace("\\040", " ")));
+        }
+    }
+    mounts
+}
+
+fn select_mount(mut mounts: BTreeMap<String, PathBuf>, fsname: Option<&str>) -> Result<PathBuf, ByFidError> {
+    match fsname {
+        Some(name) => mounts.remove(name).ok_or_else(|| ByFidError::UnknownName(name.to_owned())),
+        None if mounts.len() > 1 => Err(ByFidError::Ambiguous(mounts.into_keys().collect())),
+        None => mounts.into_values().next().ok_or(ByFidError::NotMounted),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fid_needs_one_file_system() {
+        let scratch = "/dev/sdb /mnt/mdt lustre ro 0 0\n\
+            10.0.0.1@tcp:10.0.0.2@tcp:/scratch /mnt/my\\040scratch lustre rw 0 0\n\
+            10.0.0.1@tcp:/scratch/project /project lustre rw 0 0\n\
+            nfs:/home /home nfs rw 0 0\n";
+        let both = format!("{scratch}10.0.1.1@o2ib:/store /store lustre rw 0 0\n");
+        let select = |table: &str, name| select_mount(client_mounts(table), name);
+        assert_eq!(select(scratch, None), Ok("/mnt/my scratch".into()));
+        assert_eq!(select(&both, Some("store")), Ok("/store".into()));
+        assert_eq!(select(&both, None), Err(ByFidError::Ambiguous(vec!["scratch".into(), "store".into()])));
+        assert_eq!(select(&both, Some("home")), Err(ByFidError::UnknownName("home".into())));
+        assert_eq!(select("", None), Err(ByFidError::NotMounted));
+    }
+
+    #[test]
+    fn what_is_no_lustre_is_told() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("file");
+        std::fs::write(&file, "").unwrap();
+        let link = dir.path().join("link");
+        std::os::unix::fs::symlink(&file, &link).unwrap();
+        let text = |path: &Path| fid_of(path).unwrap_err().to_string();
+        assert!(text(&file).contains("is not in a Lustre file system"), "{}", text(&file));
+        assert!(text(&dir.path().join("none")).contains("No such file"));
+        assert!(text(&link).contains("symbolic link"));
+    }
+}

@@ -1,0 +1,75 @@
+//! `coordinatool-observer`: see the library.
+
+use std::io::IsTerminal;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Parser;
+use coordinatool_observer::options::{Command, Options};
+use coordinatool_observer::reader::{self, Readings};
+use coordinatool_observer::{plugins, server};
+use coordinatool_tls::pki::{Endpoint, Paths, Role, Trust};
+use tokio::net::TcpListener;
+use tokio::runtime::Runtime;
+use tokio::signal::unix::{SignalKind, signal};
+
+fn main() -> ExitCode {
+    let options = Options::parse();
+    let result = match &options.command {
+        Some(Command::Read { source }) => reader::print(*source, &options.root, options.run_dir.as_deref()),
+        Some(Command::Plugin { name }) => try_plugin(name, &options),
+        None => run(&options),
+    };
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("coordinatool-observer: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn runtime() -> Result<Runtime, String> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())
+}
+
+fn try_plugin(name: &str, options: &Options) -> Result<(), String> {
+    let path = if name.contains('/') { name.into() } else { options.plugins.join(name) };
+    let reading = runtime()?.block_on(plugins::ask(&path, Duration::from_secs(options.deadline)));
+    reading.map_err(|why| format!("{name}: {why}"))?.print()
+}
+
+/// Listens until told to stop.
+fn run(options: &Options) -> Result<(), String> {
+    let logs = tracing_subscriber::fmt().with_writer(std::io::stderr).with_target(false).without_time();
+    logs.with_ansi(std::io::stderr().is_terminal()).init();
+    let open = |certificate| Endpoint::open(Role::Agent, Paths::beside(certificate), Trust::default());
+    let tls = options.certificate.as_deref().map(open).transpose().map_err(|error| error.to_string())?;
+    runtime()?.block_on(async {
+        let mut stop = signal(SignalKind::terminate()).map_err(|error| error.to_string())?;
+        let readings = Readings::default();
+        let mut first = None;
+        for address in &options.listen {
+            let failed = |error| format!("cannot listen on {address}: {error} (--listen)");
+            let listener = TcpListener::bind(address).await.map_err(failed)?;
+            let address = listener.local_addr().map_err(failed)?;
+            match tls {
+                Some(_) => tracing::info!("listening on https://{address}/metrics"),
+                None => tracing::info!(
+                    "listening on http://{address}/metrics, for all who reach it (--listen, --certificate)"
+                ),
+            }
+            first.get_or_insert(address);
+            tokio::spawn(server::serve(listener, tls.clone(), readings.clone()));
+        }
+        readings.keep(options);
+        if let (Some(path), Some(address)) = (&options.address_file, first) {
+            std::fs::write(path, address.to_string())
+                .map_err(|error| format!("{}: {error}", path.display()))?;
+        }
+        // Without a service manager nobody wants to know.
+        let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
+        stop.recv().await;
+        Ok(())
+    })
+}

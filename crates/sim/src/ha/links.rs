@@ -1,0 +1,253 @@
+//! Connections between managers and agents, over paths that work in one direction, both, or none.
+//!
+//! Bytes that are sent while a path does not work stay in the sender's socket and arrive when it works again, even if the
+//! sender is dead by then: an order may come out of a dead manager's socket.
+
+use coordinatool_ha_model::ids::LinkId;
+use coordinatool_ha_model::protocol::frame::Decoder;
+use serde::de::DeserializeOwned;
+
+use super::agents::AgentInput;
+use super::clock::{MILLI, SECOND};
+use super::managers::ManagerInput;
+use super::world::{Task, World};
+use crate::network::{End, Piece};
+
+/// Unacknowledged for so long, a connection breaks (TCP_USER_TIMEOUT and keepalive).
+const USER_TIMEOUT: u64 = 60 * SECOND;
+
+/// Managers dial agents.
+pub(super) const MANAGER: End = End::Peer;
+pub(super) const AGENT: End = End::Daemon;
+
+/// The processes at the ends of a connection.
+#[derive(Debug)]
+pub(super) struct Ends {
+    pub(super) manager: usize,
+    pub(super) manager_life: u64,
+    /// What the manager calls it.
+    pub(super) manager_link: LinkId,
+    pub(super) host: usize,
+    pub(super) boot: u64,
+    pub(super) agent_life: u64,
+    decoders: [Decoder; 2],
+}
+
+impl Ends {
+    fn node(&self, side: End) -> usize {
+        match side {
+            MANAGER => self.manager,
+            AGENT => super::managers::MANAGERS + self.host,
+        }
+    }
+}
+
+impl World {
+    pub(super) fn net_delay(&mut self) -> u64 {
+        let longest = self.net.max_delay;
+        let rng = &mut self.net.rng;
+        if rng.one_in(50) { rng.below(longest * 8) } else { 20_000 + rng.below(longest) }
+    }
+
+    /// A new connection, which both kernels agree upon.
+    pub(super) fn open_link(&mut self, manager: usize, manager_link: LinkId, host: usize) -> Option<u64> {
+        let agent_life = self.hosts[host].agent.as_ref()?.life;
+        Some(self.net.open(Ends {
+            manager,
+            manager_life: self.managers[manager].life,
+            manager_link,
+            host,
+            boot: self.hosts[host].boot,
+            agent_life,
+            decoders: Default::default(),
+        }))
+    }
+
+    /// Sends bytes towards one side.
+    pub(super) fn send_bytes(&mut self, key: u64, to: End, bytes: Vec<u8>) {
+        let now = self.now;
+        let Some(link) = self.net.links.get_mut(&key).filter(|link| link.is_open(to.other())) else { return };
+        if link.towards(to).due().is_some_and(|at| at + USER_TIMEOUT < now) {
+            return self.break_link(key, to.other(), "no acknowledgement of what was sent");
+        }
+        if bytes.len() > 8 && self.net.rng.one_in(30) {
+            let cut = 1 + self.net.rng.below(bytes.len() as u64 - 1) as usize;
+            let (first, rest) = bytes.split_at(cut);
+            self.push(key, to, Piece::Bytes(first.to_vec()));
+            self.push(key, to, Piece::Bytes(rest.to_vec()));
+        } else {
+            self.push(key, to, Piece::Bytes(bytes));
+        }
+    }
+
+    fn push(&mut self, key: u64, to: End, piece: Piece) {
+        let delay = self.net_delay();
+        let now = self.now;
+        let Some(link) = self.net.links.get_mut(&key) else { return };
+        let stream = link.towards(to);
+        let at = stream.behind(now + delay);
+        stream.pieces.push_back((at, piece));
+        self.at(at, Task::Deliver { link: key, to });
+    }
+
+    /// One side closes in an orderly way, or its process dies: what it sent before still arrives.
+    pub(super) fn close_link(&mut self, key: u64, by: End) {
+        let Some(link) = self.net.links.get_mut(&key).filter(|link| link.is_open(by)) else { return };
+        link.hang_up(by);
+        self.push(key, by.other(), Piece::End);
+    }
+
+    /// One side's machine is gone: nothing more comes from it, not even an end.
+    pub(super) fn abandon_link(&mut self, key: u64, by: End) {
+        let late = self.net.rng.one_in(2);
+        let Some(link) = self.net.links.get_mut(&key) else { return };
+        link.shut(by);
+        if !late {
+            link.towards(by.other()).pieces.clear();
+        }
+        // What was sent to it stays with its sender, which tries again and again.
+    }
+
+    /// One side learns that a connection broke.
+    pub(super) fn break_link(&mut self, key: u64, side: End, why: &'static str) {
+        let Some(link) = self.net.links.get_mut(&key).filter(|link| link.is_open(side)) else { return };
+        link.hang_up(side);
+        let gone = !link.is_open(side.other());
+        let Ends { manager, manager_life, manager_link, host, boot, agent_life, .. } = link.ends;
+        match side {
+            MANAGER => self.manager_lost_link(manager, manager_life, manager_link, why),
+            AGENT => self.agent_lost_link(host, boot, agent_life, LinkId(key)),
+        }
+        if gone {
+            self.net.links.remove(&key);
+        }
+    }
+
+    /// The next piece of a stream is due.
+    pub(super) fn deliver(&mut self, key: u64, to: End) {
+        let Some(link) = self.net.links.get_mut(&key) else { return };
+        let (from_node, to_node) = (link.ends.node(to.other()), link.ends.node(to));
+        let now = self.now;
+        if link.towards(to).due().is_none_or(|at| at > now) {
+            return;
+        }
+        if self.blocked.contains(&(from_node, to_node)) {
+            self.report.stuck += 1;
+            return;
+        }
+        let Ends { manager, manager_life, manager_link, host, boot, agent_life, .. } = link.ends;
+        if to == AGENT && !self.hosts[host].answers() {
+            // Nothing acknowledges it: it is sent again and again.
+            return;
+        }
+        let lives = match to {
+            AGENT => {
+                self.hosts[host].boot == boot
+                    && self.hosts[host].agent.as_ref().is_some_and(|agent| agent.life == agent_life)
+            }
+            MANAGER => {
+                self.managers[manager].life == manager_life && self.managers[manager].process.is_some()
+            }
+        };
+        let Some(link) = self.net.links.get_mut(&key) else { return };
+        let Some((_, piece)) = link.towards(to).pieces.pop_front() else { return };
+        let open = link.is_open(to) && lives;
+        match piece {
+            Piece::Bytes(_) if !open => {
+                link.shut(to);
+                if link.is_open(to.other()) {
+                    self.push(key, to.other(), Piece::Reset);
+                } else {
+                    self.net.links.remove(&key);
+                }
+            }
+            // They are put together even if the process is stopped, which changes nothing.
+            Piece::Bytes(bytes) if to == AGENT => {
+                for message in self.decode(key, to, &bytes) {
+                    self.agent_input(host, agent_life, AgentInput::Message { link: key, message });
+                }
+            }
+            Piece::Bytes(bytes) => {
+                for message in self.decode(key, to, &bytes) {
+                    self.judge_heard(manager, host, &message);
+                    self.manager_input(manager, ManagerInput::Message { link: manager_link, message });
+                }
+            }
+            Piece::End | Piece::Reset => {
+                if matches!(piece, Piece::Reset) {
+                    link.shut(to.other());
+                }
+                if open {
+                    self.break_link(key, to, "reset by peer");
+                } else {
+                    self.net.links.remove(&key);
+                }
+            }
+        }
+    }
+
+    /// The messages that these bytes complete.
+    fn decode<M: DeserializeOwned>(&mut self, key: u64, at: End, bytes: &[u8]) -> Vec<M> {
+        let Some(link) = self.net.links.get_mut(&key) else { return Vec::new() };
+        let decoder = &mut link.ends.decoders[at as usize];
+        decoder.push(bytes);
+        let messages: Result<_, _> = std::iter::from_fn(|| decoder.pop().transpose()).collect();
+        messages
+            .inspect_err(|error| self.fail(format!("connection {key}: a broken stream: {error}")))
+            .unwrap_or_default()
+    }
+
+    /// What waits in sockets for a path or a host comes out.
+    pub(super) fn flush(&mut self, concerns: impl Fn(usize, usize) -> bool) {
+        let mut due = Vec::new();
+        for (key, link) in &mut self.net.links {
+            for side in [AGENT, MANAGER] {
+                let (from, to) = (link.ends.node(side.other()), link.ends.node(side));
+                let waiting = link.towards(side).pieces.len();
+                if waiting > 0 && (concerns(from, to) || concerns(to, from)) {
+                    due.push((*key, side, waiting));
+                }
+            }
+        }
+        for (key, side, waiting) in due {
+            // The next retransmission.
+            let delay = self.net.rng.below(3 * SECOND);
+            for _ in 0..waiting {
+                self.after(delay + MILLI, Task::Deliver { link: key, to: side });
+            }
+        }
+    }
+
+    /// A path works again.
+    pub(super) fn heal(&mut self, one: usize, other: usize) {
+        let cut = self.blocked.remove(&(one, other)) | self.blocked.remove(&(other, one));
+        if cut {
+            self.tell(format_args!("path {one} - {other} works again"));
+            self.flush(|from, to| (from, to) == (one, other));
+        }
+    }
+
+    /// A random connection is reset by something in between.
+    pub(super) fn reset_some_link(&mut self) -> bool {
+        let keys: Vec<u64> = self
+            .net
+            .links
+            .iter()
+            .filter(|(_, link)| link.is_open(MANAGER) && link.is_open(AGENT))
+            .map(|(key, _)| *key)
+            .collect();
+        let Some(key) = self.rng.faults.pick(&keys).copied() else { return false };
+        let sides = if self.rng.faults.one_in(2) {
+            vec![MANAGER]
+        } else if self.rng.faults.one_in(2) {
+            vec![AGENT]
+        } else {
+            vec![MANAGER, AGENT]
+        };
+        self.tell(format_args!("connection {key} is reset for {sides:?}"));
+        for side in sides {
+            self.break_link(key, side, "reset on its way");
+        }
+        true
+    }
+}

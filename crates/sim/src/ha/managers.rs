@@ -1,0 +1,487 @@
+//! Managers' processes: what surrounds the engine.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use coordinatool_base::time::Mono;
+use coordinatool_ha_core::election::{Leader, Standby, etcd};
+use coordinatool_ha_core::engine::{
+    CommitGate, ConnectError, Effect, Effects, Engine, Event, LostState, Released, Start,
+};
+use coordinatool_ha_model::command::{Denied, DeniedKind};
+use coordinatool_ha_model::config::Config;
+use coordinatool_ha_model::ids::{CallId, LinkId, ManagerId, ManagerRun};
+use coordinatool_ha_model::protocol::{FromAgent, ToAgent, frame};
+use coordinatool_ha_model::state::{State, log};
+
+use super::clock::{Clock, MILLI, SECOND};
+use super::devices::Call;
+use super::journals::File;
+use super::links::{AGENT, MANAGER};
+use super::scenario::{Scenario, number_of};
+use super::world::{ManagerTask, Task, World};
+
+/// The managers that there may be: the site's own and a rival, or all that share etcd.
+pub(super) const MANAGERS: usize = 3;
+
+/// What reaches a manager's process.
+#[derive(Debug, Clone)]
+pub(super) enum ManagerInput {
+    /// An event.
+    Event(Event),
+    /// What came of a request to etcd.
+    Etcd(Result<etcd::Answer, etcd::Error>),
+    /// A message, as it came out of the stream.
+    Message { link: LinkId, message: FromAgent },
+}
+
+/// A manager: its node, its file, and its process if it runs.
+#[derive(Debug)]
+pub(super) struct Manager {
+    pub(super) clock: Clock,
+    pub(super) config: Config,
+    pub(super) manage: bool,
+    /// Its journal.
+    pub(super) file: File,
+    /// There was one: if it is gone now, it was lost.
+    pub(super) copies: Vec<File>,
+    pub(super) process: Option<Process>,
+    /// In its place, before it is elected.
+    pub(super) standby: Option<Standby>,
+    pub(super) run: ManagerRun,
+    /// Counts processes.
+    pub(super) life: u64,
+    /// Calls of fence agents that have not ended.
+    pub(super) calls: BTreeMap<CallId, Call>,
+    /// A start is planned.
+    pub(super) coming: bool,
+}
+
+/// A manager's process.
+#[derive(Debug)]
+pub(super) struct Process {
+    pub(super) engine: Engine,
+    /// Since when a signal has stopped it.
+    stopped: Option<u64>,
+    inbox: Vec<ManagerInput>,
+    /// A sync ended while it was stopped.
+    synced: Option<(usize, u64)>,
+    wake: Option<u64>,
+    links: BTreeMap<LinkId, u64>,
+    /// Connections that are being made.
+    dialling: BTreeSet<LinkId>,
+    pub(super) gate: CommitGate,
+    pub(super) leader: Option<Leader>,
+    syncing: bool,
+}
+
+impl Process {
+    /// Whether something waits for the journal.
+    pub(super) fn is_waiting(&self) -> bool {
+        self.gate.unstored().is_some()
+    }
+
+    pub(super) fn is_stopped(&self) -> bool {
+        self.stopped.is_some()
+    }
+}
+
+impl Manager {
+    pub(super) fn new(scenario: &Scenario) -> Self {
+        Self {
+            clock: Clock { ppm: 0, ahead: 7 * SECOND, lost: 0, wall_offset: 0 },
+            config: scenario.config.clone(),
+            manage: scenario.manage,
+            file: File::default(),
+            copies: Vec::new(),
+            process: None,
+            standby: None,
+            run: ManagerRun(0),
+            life: 0,
+            calls: BTreeMap::new(),
+            coming: false,
+        }
+    }
+}
+
+impl World {
+    pub(super) fn start_manager(&mut self, number: usize) {
+        let manager = &mut self.managers[number];
+        manager.coming = false;
+        if manager.process.is_some() || manager.standby.is_some() {
+            return;
+        }
+        manager.life += 1;
+        let absent = manager.file.length() == 0;
+        // As the shell does: what is found is written anew.
+        let (state, lost) = match log::recover(&manager.file.current) {
+            _ if absent => (State::default(), LostState::Absent),
+            Ok(found) => (found.state, found.damage.map_or(LostState::No, LostState::Damaged)),
+            Err(why) => return self.fail(format!("manager {number}: {why}")),
+        };
+        match log::file(&state) {
+            Ok(bytes) => manager.file = File::new(bytes),
+            Err(why) => return self.fail(format!("manager {number}: {why}")),
+        }
+        manager.run = ManagerRun(self.rng.managers.next_u64());
+        match (self.scenario.lease(), manager.config.clone()) {
+            (Some(lease), _) => self.stand_by(number, lease, &state),
+            (None, config) => self.lead(number, config, (state, lost), None),
+        }
+    }
+
+    /// Starts its engine.
+    pub(super) fn lead(
+        &mut self,
+        number: usize,
+        config: Config,
+        (state, lost): (State, LostState),
+        leader: Option<Leader>,
+    ) {
+        let (now, manager) = (self.now, &mut self.managers[number]);
+        let start = Start {
+            config,
+            manage: manager.manage,
+            state,
+            lost: lost.clone(),
+            new_manager: ManagerId(self.rng.managers.next_u64()),
+            run: manager.run,
+        };
+        let mut effects = Effects::default();
+        let engine = Engine::new(manager.clock.now(now), start, &mut effects);
+        manager.process = Some(Process {
+            engine,
+            stopped: None,
+            inbox: Vec::new(),
+            synced: None,
+            wake: None,
+            links: BTreeMap::new(),
+            dialling: BTreeSet::new(),
+            gate: CommitGate::default(),
+            leader,
+            syncing: false,
+        });
+        self.tell(format_args!("manager {number}: starts, state lost: {lost:?}"));
+        self.judge_manager_start(number, &lost);
+        self.take_effects(number, effects);
+    }
+
+    /// Its process dies.
+    pub(super) fn kill_manager(&mut self, number: usize) {
+        self.managers[number].standby = None;
+        let Some(process) = self.managers[number].process.take() else { return };
+        self.tell(format_args!("manager {number}: dies"));
+        self.count_manager_death();
+        for key in process.links.into_values() {
+            self.close_link(key, MANAGER);
+        }
+        // Fence agents die with it, but what they have asked a device for may still happen.
+        self.managers[number].calls.clear();
+        if self.managers[number].file.crash(&mut self.rng.disks) {
+            self.report.manager_unsynced += 1;
+        }
+    }
+
+    /// SIGSTOP.
+    pub(super) fn stop_manager(&mut self, number: usize, time: u64) {
+        let now = self.now;
+        let Some(process) = self.managers[number].process.as_mut().filter(|process| !process.is_stopped())
+        else {
+            return;
+        };
+        process.stopped = Some(now);
+        self.tell(format_args!("manager {number}: is stopped"));
+        self.on_manager(number, time, ManagerTask::Continue);
+    }
+
+    pub(super) fn manager_task(&mut self, number: usize, life: u64, what: ManagerTask) {
+        if self.managers[number].life != life {
+            return;
+        }
+        let now = self.now;
+        let Some(process) = &mut self.managers[number].process else {
+            return match what {
+                ManagerTask::Input(ManagerInput::Etcd(answer)) => self.etcd_answered(number, answer),
+                ManagerTask::Wake => self.drive_standby(number),
+                _ => {}
+            };
+        };
+        match what {
+            ManagerTask::Input(input) => self.manager_input(number, input),
+            ManagerTask::Wake => {
+                if process.wake.is_some_and(|at| at <= now) {
+                    process.wake = None;
+                }
+                if !process.is_stopped() {
+                    self.manager_event(number, Event::Tick);
+                }
+            }
+            ManagerTask::Synced { length, commit } if process.is_stopped() => {
+                process.synced = Some((length, commit))
+            }
+            ManagerTask::Synced { length, commit } => self.journal_synced(number, length, commit),
+            ManagerTask::Continue => self.continue_manager(number),
+        }
+    }
+
+    fn continue_manager(&mut self, number: usize) {
+        let tick_first = self.rng.managers.one_in(2);
+        let now = self.now;
+        let Some(process) = &mut self.managers[number].process else { return };
+        let paused = process.stopped.take().map_or(0, |since| now - since);
+        let inbox = std::mem::take(&mut process.inbox);
+        let synced = process.synced.take();
+        self.judge_pause(number, paused);
+        self.tell(format_args!("manager {number}: goes on, {} inputs wait", inbox.len()));
+        if let Some((length, commit)) = synced {
+            self.journal_synced(number, length, commit);
+        }
+        if tick_first {
+            self.manager_event(number, Event::Tick);
+        }
+        for input in inbox {
+            self.manager_input(number, input);
+        }
+        self.manager_event(number, Event::Tick);
+    }
+
+    pub(super) fn manager_input(&mut self, number: usize, input: ManagerInput) {
+        let Some(process) = &mut self.managers[number].process else { return };
+        if process.is_stopped() {
+            process.inbox.push(input);
+            return;
+        }
+        match input {
+            ManagerInput::Etcd(answer) => self.etcd_answered(number, answer),
+            ManagerInput::Event(event) => {
+                if let Event::Disconnected { link, .. } = &event {
+                    process.links.remove(link);
+                }
+                self.manager_event(number, event);
+            }
+            ManagerInput::Message { link, message } => {
+                if process.links.contains_key(&link) {
+                    self.manager_event(number, Event::Received { link, message });
+                }
+            }
+        }
+    }
+
+    pub(super) fn manager_lost_link(&mut self, number: usize, life: u64, link: LinkId, why: &str) {
+        let error = match why {
+            "no acknowledgement of what was sent" => ConnectError::TimedOut,
+            _ => ConnectError::Refused(why.to_owned()),
+        };
+        if self.managers[number].life == life {
+            let input = ManagerInput::Event(Event::Disconnected { link, error });
+            self.on_manager(number, 0, ManagerTask::Input(input));
+        }
+    }
+
+    /// The engine takes an event, and what it wants is done.
+    pub(super) fn manager_event(&mut self, number: usize, event: Event) {
+        self.judge_event(number, &event);
+        let now = self.managers[number].clock.now(self.now);
+        let Some(process) = &mut self.managers[number].process else { return };
+        if event == Event::Tick && process.gate.holds_connections() {
+            return self.drive_manager(number);
+        }
+        if let Event::Request(request) = &event
+            && let Some(alert) = process.gate.alert(now)
+        {
+            return self.judge_reply(
+                number,
+                request.token,
+                Err(Denied { kind: DeniedKind::Conflict, message: alert.text }),
+            );
+        }
+        let mut effects = Effects::default();
+        process.engine.handle(now, event, &mut effects);
+        process.engine.check();
+        self.take_effects(number, effects);
+    }
+
+    fn take_effects(&mut self, number: usize, effects: Effects) {
+        let manager = &mut self.managers[number];
+        let now = manager.clock.now(self.now);
+        let Some(process) = &mut manager.process else { return };
+        if let Some(commit) = process.gate.begin_step(now, &effects, process.leader.is_some()) {
+            match &mut process.leader {
+                Some(leader) => leader.append(commit, &effects.records),
+                None => manager.file.current.extend(log::lines(&effects.records).unwrap_or_default()),
+            }
+            effects.records.iter().for_each(|record| self.judge_record(number, commit, record));
+        }
+        self.judge_decided(number, &effects.effects);
+        let Some(process) = &mut self.managers[number].process else { return };
+        for effect in process.gate.submit(now, effects.effects) {
+            self.release(number, Released::InTime(effect));
+        }
+        self.drive_manager(number);
+    }
+
+    /// Has its store do what is due, and sets its timer.
+    pub(super) fn drive_manager(&mut self, number: usize) {
+        let (now, manager) = (self.now, &mut self.managers[number]);
+        let Some(Process { leader, engine, .. }) = &mut manager.process else { return };
+        match leader.as_mut().map(|leader| leader.request(manager.clock.mono(now), engine.state())) {
+            Some(Some(request)) => self.ask_etcd(number, request),
+            Some(None) => {}
+            None => self.begin_sync(number),
+        }
+        let manager = &mut self.managers[number];
+        let Some(process) = &mut manager.process else { return };
+        let tick = if process.gate.holds_connections() { Mono::MAX } else { process.engine.next_deadline() };
+        let deadline = process.leader.as_ref().map_or(tick, |leader| tick.min(leader.next_deadline()));
+        let Some(due) = manager.clock.reaches(deadline) else { return };
+        if process.wake.is_none_or(|wake| due < wake) {
+            process.wake = Some(due.max(now));
+            self.on_manager(number, due.saturating_sub(now), ManagerTask::Wake);
+        }
+    }
+
+    fn begin_sync(&mut self, number: usize) {
+        let longest = self.scenario.sync_delay;
+        let length = self.managers[number].file.length();
+        let Some(process) = &mut self.managers[number].process else { return };
+        let Some(commit) = process.gate.unstored().filter(|_| !process.syncing) else { return };
+        process.syncing = true;
+        let rng = &mut self.rng.disks;
+        let delay = if rng.one_in(100) { rng.below(5 * SECOND) } else { rng.below(longest) };
+        let hangs = self.rng.hangs.as_mut().filter(|_| !self.calm);
+        let hang = hangs.and_then(|rng| rng.one_in(20).then(|| rng.between(5, 30) * SECOND));
+
+        let delay = hang.unwrap_or(delay);
+        self.on_manager(number, delay, ManagerTask::Synced { length, commit });
+    }
+
+    fn journal_synced(&mut self, number: usize, length: usize, commit: u64) {
+        self.managers[number].file.synced(length);
+        self.commit_stored(number, commit);
+        self.drive_manager(number);
+    }
+
+    pub(super) fn commit_stored(&mut self, number: usize, commit: u64) {
+        let now = self.managers[number].clock.now(self.now);
+        self.judge_synced(number, commit);
+        let Some(process) = &mut self.managers[number].process else { return };
+        process.syncing = false;
+        process.gate.stored(now, commit);
+        let ready: Vec<_> = std::iter::from_fn(|| process.gate.release(now)).flatten().collect();
+        ready.into_iter().for_each(|released| self.release(number, released));
+    }
+
+    fn release(&mut self, number: usize, released: Released) {
+        let manager = &mut self.managers[number];
+        let released = match (released, manager.process.as_mut().and_then(|process| process.leader.as_mut()))
+        {
+            (Released::InTime(effect), Some(leader)) => leader.admit(manager.clock.mono(self.now), effect),
+            (released, _) => Some(released),
+        };
+        match released {
+            Some(Released::InTime(effect)) => self.manager_effect(number, effect),
+            Some(Released::TooLate(_, instead)) => self.do_instead(number, instead),
+            None => {}
+        }
+    }
+
+    /// It was decided too long ago.
+    fn do_instead(&mut self, number: usize, event: Event) {
+        self.report.too_late += 1;
+        if let Event::Disconnected { link, .. } = &event {
+            let process = self.managers[number].process.as_mut();
+            let Some(key) = process.and_then(|process| process.links.remove(link)) else { return };
+            self.close_link(key, MANAGER);
+        }
+        self.on_manager(number, 0, ManagerTask::Input(ManagerInput::Event(event)));
+    }
+
+    pub(super) fn manager_effect(&mut self, number: usize, effect: Effect) {
+        self.judge_delay(number, &effect);
+        let Some(process) = &mut self.managers[number].process else { return };
+        match effect {
+            Effect::Connect { link, address, timeout, .. } => {
+                let give_up =
+                    self.now + u64::try_from(timeout.min(Duration::from_secs(60)).as_nanos()).unwrap_or(0);
+                process.dialling.insert(link);
+                let life = self.managers[number].life;
+                let host = number_of(&address);
+                let delay = self.net_delay();
+                self.after(delay, Task::Connect { manager: number, life, link, host, give_up });
+            }
+            Effect::Send { link, message } => {
+                let Some(key) = process.links.get(&link).copied() else { return };
+                if self.trace && !matches!(message, ToAgent::Acknowledge { .. }) {
+                    self.tell(format_args!("manager {number} -> {key}: {message:?}"));
+                }
+                self.judge_to_agent(number, &message);
+                match frame::encode(&message) {
+                    Ok(bytes) => self.send_bytes(key, AGENT, bytes),
+                    Err(error) => self.fail(format!("manager {number}: {error}")),
+                }
+            }
+            Effect::Close { link } => {
+                process.dialling.remove(&link);
+                if let Some(key) = process.links.remove(&link) {
+                    self.close_link(key, MANAGER);
+                }
+            }
+            Effect::CallDevice { call, host, device, action, .. } => {
+                self.call_device(number, call, &host, &device, action);
+            }
+            Effect::CancelCall { call } => self.cancel_call(number, call),
+            Effect::Reply { token, answer } => self.judge_reply(number, token, answer),
+            Effect::Answer { .. } => {}
+        }
+    }
+
+    /// A connection is tried.
+    pub(super) fn try_connection(
+        &mut self,
+        number: usize,
+        life: u64,
+        link: LinkId,
+        host: usize,
+        give_up: u64,
+    ) {
+        let dials = |process: &Process| process.dialling.contains(&link);
+        if self.managers[number].life != life || !self.managers[number].process.as_ref().is_some_and(dials) {
+            return;
+        }
+        let node = MANAGERS + host;
+        let passes = !self.blocked.contains(&(number, node)) && !self.blocked.contains(&(node, number));
+        let answers = self.hosts.get(host).is_some_and(|machine| machine.answers());
+        if !passes || !answers {
+            if self.now >= give_up {
+                let unreachable = self.net.rng.one_in(3);
+                let error = if unreachable {
+                    ConnectError::Unreachable("no route to host".to_owned())
+                } else {
+                    ConnectError::TimedOut
+                };
+                self.dialled(number, Event::ConnectFailed { link, error }, link);
+            } else {
+                // SYN is sent again.
+                let wait = (give_up - self.now).clamp(MILLI, SECOND);
+                self.after(wait, Task::Connect { manager: number, life, link, host, give_up });
+            }
+            return;
+        }
+        let Some(key) = self.open_link(number, link, host) else {
+            let error = ConnectError::Refused("connection refused".to_owned());
+            return self.dialled(number, Event::ConnectFailed { link, error }, link);
+        };
+        if let Some(process) = &mut self.managers[number].process {
+            process.links.insert(link, key);
+        }
+        self.agent_connected(host, key);
+        self.dialled(number, Event::Connected { link }, link);
+    }
+
+    fn dialled(&mut self, number: usize, event: Event, link: LinkId) {
+        if let Some(process) = &mut self.managers[number].process {
+            process.dialling.remove(&link);
+        }
+        self.manager_input(number, ManagerInput::Event(event));
+    }
+}

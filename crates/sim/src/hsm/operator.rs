@@ -1,0 +1,102 @@
+//! The operator: looks at the status, locks and unlocks, and queues what the MDTs show as active.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coordinatool_hsm_protocol::action::RequestKey;
+use coordinatool_hsm_protocol::message::Lock;
+use coordinatool_hsm_protocol::wire::client::{
+    QueueWriter, ServerMessage, parse_reply, write_lock, write_status,
+};
+use coordinatool_hsm_protocol::wire::decoder::{Decoder, Limits};
+use coordinatool_lustre::active_requests::{Line, State, parse_line};
+
+use super::tasks::Task;
+use super::world::{Owner, World};
+use crate::network::{Arrival, End, LinkId};
+
+/// What the operator does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClientCommand {
+    /// `coordinatool-client -v -v`.
+    Status,
+    /// `--lock`, `--unlock`.
+    Lock(Lock),
+    /// `lctl get_param mdt.*.hsm.active_requests | coordinatool-client -Q`.
+    Requeue,
+}
+
+/// Connections of the operator.
+#[derive(Debug, Default)]
+pub struct Operator {
+    sessions: BTreeMap<LinkId, (ClientCommand, Decoder)>,
+    /// What was handed in from lists.
+    pub(super) listed: BTreeSet<RequestKey>,
+}
+
+impl World {
+    /// Starts a command; tries again later when the daemon is away.
+    pub(super) fn run_command(&mut self, command: ClientCommand) -> Result<(), String> {
+        if self.daemon.is_none() {
+            self.after(1_000_000_000, Task::Operator(command));
+            return Ok(());
+        }
+        let mut bytes = Vec::new();
+        match command {
+            ClientCommand::Status => write_status(6, &mut bytes),
+            ClientCommand::Lock(lock) => write_lock(lock, &mut bytes),
+            ClientCommand::Requeue => {
+                let text = self.fs.get_param("mdt.*.hsm.active_requests").map_err(|e| e.to_string())?;
+                let mut queue = QueueWriter::begin(Some("testfs0"), &mut bytes);
+                for line in text.lines() {
+                    match parse_line(line.as_bytes()).map_err(|error| format!("{error}: {line}"))? {
+                        Line::Record(record)
+                            if matches!(record.state, State::Active { canceled: false, .. }) =>
+                        {
+                            queue.item(&record.item, &mut bytes);
+                            self.operator.listed.insert(record.item.key());
+                            self.report.requeued += 1;
+                        }
+                        _ => {}
+                    }
+                }
+                queue.end(&mut bytes);
+            }
+        }
+        self.note(format_args!("operator: {command:?}"));
+        let link = self.net.connect();
+        self.link_owner.insert(link, Owner::Operator);
+        self.operator.sessions.insert(link, (command, Decoder::new(Limits::default())));
+        self.with_daemon(|daemon, clock| daemon.accept(clock, link, format!("operator:{}", link.0)))?;
+        self.net.send(self.now, link, End::Peer, &bytes);
+        Ok(())
+    }
+
+    /// Something arrives at the operator's end.
+    pub(super) fn operator_arrival(&mut self, link: LinkId, arrival: Arrival) -> Result<(), String> {
+        let Some((command, decoder)) = self.operator.sessions.get_mut(&link) else { return Ok(()) };
+        let command = *command;
+        let Arrival::Bytes(bytes) = arrival else {
+            // The daemon went away in the middle.
+            self.operator.sessions.remove(&link);
+            self.after(1_000_000_000, Task::Operator(command));
+            return Ok(());
+        };
+        decoder.push(&bytes);
+        let Some(object) = decoder.next_object().map_err(|error| error.to_string())? else { return Ok(()) };
+        let reply = parse_reply(object).map_err(|error| format!("{command:?}: {error}"))?;
+        match (command, &reply) {
+            (ClientCommand::Status, ServerMessage::Status(_)) => {
+                serde_json::from_slice::<serde::de::IgnoredAny>(object).map_err(|error| error.to_string())?;
+                self.report.statuses += 1;
+            }
+            (ClientCommand::Lock(_), ServerMessage::Lock(Ok(())))
+            | (ClientCommand::Requeue, ServerMessage::Queue { .. }) => {}
+            _ => return Err(format!("the answer to {command:?} is {reply:?}")),
+        }
+        self.note(format_args!("operator: {command:?} is done"));
+        self.acknowledged(link)?;
+        self.operator.sessions.remove(&link);
+        self.net.close(self.now, link, End::Peer);
+        Ok(())
+    }
+}

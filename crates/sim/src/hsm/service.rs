@@ -1,0 +1,214 @@
+//! The daemon as a service in the world: it starts, registers, stops, crashes, and comes back.
+
+use coordinatool_base::time::Now;
+use coordinatool_hsm_core::{Effect, Event};
+use coordinatool_hsm_protocol::action::Action;
+use coordinatool_hsm_protocol::lustre_call::{FileState, LustreAnswer, LustreCall};
+use coordinatool_hsm_store::embedded::EmbeddedStore;
+use coordinatool_hsm_store::journal::JournalOptions;
+use coordinatool_hsm_store::memory_disk::Crash;
+use libc::{EALREADY, ECANCELED, ENOSYS};
+use lustre_sim::mdt::{self, Call};
+
+use super::copytool::mdt_action;
+use super::daemon::{Daemon, Output};
+use super::redis::{Backend, Redis};
+use super::scenario::SECOND;
+use super::tasks::{Task, Then};
+use super::world::{DAEMON, World};
+use crate::network::{End, LinkId};
+
+/// What the daemon asks, as the MDTs understand it.
+fn mdt_call(call: &LustreCall) -> Call {
+    match call {
+        LustreCall::KeepAlive { key, .. } => Call::Progress(mdt::Progress::keepalive(key.fid, key.cookie)),
+        LustreCall::State { key, .. } | LustreCall::Released { key, .. } => Call::StateGet { fid: key.fid },
+        LustreCall::Logged { key, .. } => Call::CurrentAction { fid: key.fid },
+        LustreCall::Request { item, .. } => {
+            let extent = mdt::Extent { offset: item.extent_offset, length: item.extent_length };
+            Call::Request(mdt::UserRequest {
+                action: mdt_action(item.action),
+                archive_id: item.archive_id,
+                flags: item.flags,
+                items: vec![(item.fid, extent)],
+                data: item.data.to_vec(),
+            })
+        }
+    }
+}
+
+fn hsm_action(action: mdt::Action) -> Option<Action> {
+    match action {
+        mdt::Action::Archive => Some(Action::Archive),
+        mdt::Action::Restore => Some(Action::Restore),
+        mdt::Action::Remove => Some(Action::Remove),
+        mdt::Action::Cancel => None,
+    }
+}
+
+/// What the MDTs say, as the daemon understands it.
+pub(super) fn answer_of(call: &LustreCall, result: Result<mdt::Answer, mdt::Errno>) -> LustreAnswer {
+    match (call, result) {
+        (call, Err(errno)) => call.answer(i32::from(errno.0)),
+        (LustreCall::State { key, number }, Ok(mdt::Answer::State(state))) => {
+            let state = FileState { states: state.flags, archive_id: state.archive_id };
+            LustreAnswer::State { key: *key, number: *number, state: Ok(state) }
+        }
+        (LustreCall::Released { key, number }, Ok(mdt::Answer::State(state))) => {
+            let released = state.flags & lustreapi_sys::abi::HS_RELEASED != 0;
+            LustreAnswer::Released { key: *key, number: *number, released: Ok(released.then(String::new)) }
+        }
+        (LustreCall::Logged { key, number }, Ok(mdt::Answer::Action(current))) => LustreAnswer::Logged {
+            key: *key,
+            number: *number,
+            logged: Ok(current.action.and_then(hsm_action)),
+        },
+        (call, Ok(_)) => call.answer(0),
+    }
+}
+
+impl World {
+    /// Has the daemon do something now, if it runs.
+    pub(super) fn with_daemon(
+        &mut self,
+        act: impl FnOnce(&mut Daemon, Now) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let clock = self.clock();
+        self.daemon.as_mut().map_or(Ok(()), |daemon| act(daemon, clock))
+    }
+
+    /// Gives an event to the daemon, if it is still in this life.
+    pub(super) fn tell_daemon(&mut self, boot: u64, event: Event) -> Result<(), String> {
+        self.with_daemon(|daemon, clock| if daemon.boot == boot { daemon.feed(clock, event) } else { Ok(()) })
+    }
+
+    pub(super) fn daemon_output(&mut self, output: Output) -> Result<(), String> {
+        let boot = self.boots;
+        match output {
+            Output::Send(link, bytes) => self.net.send(self.now, link, End::Daemon, &bytes),
+            Output::Close(link) => {
+                self.net.close(self.now, link, End::Daemon);
+                self.with_daemon(|daemon, clock| daemon.gone(clock, link))?;
+            }
+            Output::Effect(Effect::Probe { conn }) => {
+                let delay = self.rng.below(3 * SECOND);
+                self.after(delay, Task::Probed { boot, link: LinkId(conn.0) });
+            }
+            Output::Effect(Effect::EndAtLustre { item, errno }) => {
+                self.may_end(&item, errno)?;
+                // Cancelled by whomever; EALREADY where an error would harm the file, ENOSYS where the MDT would take a cancel
+                // that it knows nothing of for a success.
+                let refused = item.action == Action::Remove && self.released_at.contains_key(&item.fid);
+                if matches!(errno, ECANCELED | EALREADY | ENOSYS) || refused {
+                    self.given_up.insert(item.key());
+                }
+                let end = super::copytool::end_of(&item, item.fid, errno, 0);
+                let mut delay = self.rng.below(2_000_000);
+                if self.now < self.slow_until {
+                    delay += self.quirk_rng.below(40 * SECOND);
+                }
+                let then = Then::DaemonEnd { boot, key: item.key() };
+                self.after(delay, Task::Call { client: DAEMON, call: Call::CopyEnd(end), then });
+            }
+            Output::Effect(Effect::AskLustre(call)) => {
+                self.call(DAEMON, mdt_call(&call), Then::DaemonAsk { boot, call });
+            }
+            Output::Effect(Effect::LookUp { keys, wanted }) => self.look_up(boot, keys, wanted),
+            Output::Effect(Effect::Locate(sought)) => self.locate(boot, sought),
+            Output::Effect(Effect::Operator { reply, .. }) => self.order_answered(&reply),
+            Output::Effect(other) => return Err(format!("the daemon was not asked for {other:?}")),
+        }
+        Ok(())
+    }
+
+    pub(super) fn start_daemon(&mut self) -> Result<(), String> {
+        if self.daemon.is_some() {
+            return Ok(());
+        }
+        if self.redis.as_ref().is_some_and(|redis| redis.is_down()) {
+            // It can neither read nor write what it is to remember.
+            self.after(SECOND, Task::DaemonStart);
+            return Ok(());
+        }
+        self.boots += 1;
+        let clock = self.clock();
+        // Small segments, so that the journal turns over and compacts.
+        let options = JournalOptions { segment_bytes: 16 << 10, seed: self.seed ^ self.boots };
+        let store = match self.redis.take() {
+            Some(redis) => Some(Backend::Redis(redis)),
+            None if self.scenario.store => {
+                Some(Backend::Embedded(Box::new(EmbeddedStore::on(std::mem::take(&mut self.disk), options))))
+            }
+            None => None,
+        };
+        let mut daemon = Daemon::start(self.boots, &self.scenario.config, self.seed, clock, store)?;
+        if daemon.redis().is_some_and(Redis::take_lost) {
+            self.forget_with_redis();
+        }
+        self.judge_recovery(&daemon)?;
+        self.began(daemon.keys());
+        self.daemon = Some(daemon);
+        self.sync_planned = false;
+        let boots = self.boots;
+        self.note(format_args!("daemon: started for the {boots}. time"));
+        self.register(boots);
+        if self.boots > 1 && !self.unaided() {
+            // What died between the pipe and the store, or with a daemon without a store, the operator queues again.
+            let delay = self.rng.between(1, 5) * SECOND;
+            self.after(delay, self.catch_up());
+        }
+        Ok(())
+    }
+
+    pub(super) fn register(&mut self, boot: u64) {
+        self.call(DAEMON, Call::Register { receiver: 1, archives: Vec::new() }, Then::Registered { boot });
+    }
+
+    /// The daemon's process is gone: cleanly, or not.
+    pub(super) fn end_daemon(&mut self, cleanly: bool) -> Result<(), String> {
+        let Some(mut daemon) = self.daemon.take() else { return Ok(()) };
+        self.no_longer_promised(std::mem::take(&mut daemon.ended));
+        if !cleanly {
+            self.forget_unseen(&daemon);
+        }
+        if !self.scenario.store {
+            self.promised.clear();
+        }
+        self.report.behind_at_end += u64::from(daemon.redis().is_some_and(|redis| redis.is_behind()));
+        let counters = daemon.core.counters();
+        self.count(&counters);
+        self.report.ends_left += counters.ending * u64::from(self.scenario.store);
+        let queued = counters.pending.iter().any(|n| *n > 0);
+        let running = counters.running.iter().any(|n| *n > 0);
+        for attempt in self.movers.iter_mut().flat_map(|m| m.attempts.values_mut()) {
+            attempt.cancel_acked |= attempt.cannot_cancel;
+        }
+        let clock = self.clock();
+        if cleanly {
+            self.report.stop_with_work += u64::from(queued || running);
+            self.keep(daemon.stop(clock)?);
+        } else {
+            self.report.crash_with_queued += u64::from(queued);
+            self.report.crash_with_running += u64::from(running);
+            self.report.crash_with_unsynced += u64::from(daemon.unsynced());
+            self.keep(daemon.leave());
+            let seed = self.rng.next_u64();
+            let how = match self.rng.below(3) {
+                0 => Crash::Process,
+                1 => Crash::Nothing,
+                _ => Crash::Torn(seed),
+            };
+            self.disk.crash(how);
+        }
+        self.note(format_args!("daemon: {}", if cleanly { "stopped" } else { "crashed" }));
+        let links: Vec<LinkId> = self.link_owner.keys().copied().collect();
+        for link in links {
+            let delay = self.rng.below(SECOND);
+            self.net.cut(self.now, link, delay, 0);
+        }
+        self.call(DAEMON, Call::Unregister { receiver: 1 }, Then::Nobody);
+        let delay = self.rng.between(SECOND / 100, 8 * SECOND);
+        self.after(delay, Task::DaemonStart);
+        Ok(())
+    }
+}

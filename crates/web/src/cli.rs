@@ -1,0 +1,130 @@
+//! The command line.
+
+use std::io::{self, BufRead, IsTerminal};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{Parser, Subcommand};
+use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+
+use crate::auth::{Account, Accounts, Role};
+use crate::config::Config;
+use crate::service;
+
+/// Shows and steers the file systems, HSM and high availability of a Lustre site in a browser
+#[derive(Debug, Parser)]
+#[command(name = "coordinatool-web", version = coordinatool_base::VERSION)]
+struct Options {
+    #[command(subcommand)]
+    command: Option<Command>,
+    /// Whom to ask, and where to listen. One line will do: `observe: oss[1-40],mds[1-2]`
+    #[arg(short, long, value_name = "FILE", default_value = "/etc/coordinatool-web/web.conf")]
+    config: PathBuf,
+    /// Directory of accounts, dashboards and history
+    #[arg(long, value_name = "DIR", default_value = "/var/lib/coordinatool-web", global = true)]
+    state_dir: PathBuf,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Accounts of people and scripts
+    #[command(subcommand)]
+    User(UserCommand),
+}
+
+#[derive(Debug, Subcommand)]
+enum UserCommand {
+    /// Add or replace an account. Its password is read from standard input
+    Add {
+        /// Letters, digits and -_.@
+        name: String,
+        /// What it may do [default: what it may now, or reader]
+        #[arg(long)]
+        role: Option<Role>,
+        /// For a script: no password, but a token, which is printed once
+        #[arg(long)]
+        token: bool,
+        /// For somebody whom the reverse proxy logs in: no password
+        #[arg(long, conflicts_with = "token")]
+        proxy: bool,
+    },
+    /// Take an account away, and log it out
+    Remove {
+        /// Its name
+        name: String,
+    },
+    /// All accounts, with their roles
+    List,
+}
+
+/// The program. Exit code 0 after SIGTERM, 1 when something fails, 2 for a wrong command line.
+pub fn main() -> ExitCode {
+    let options = Options::parse();
+    let result = match options.command {
+        Some(Command::User(command)) => user(&Accounts::of(&options.state_dir), command),
+        None => Config::load(&options.config).and_then(|config| service::run(&config, &options.state_dir)),
+    };
+    let Err(error) = result else { return ExitCode::SUCCESS };
+    error.to_string().lines().for_each(|line| eprintln!("coordinatool-web: {line}"));
+    ExitCode::FAILURE
+}
+
+fn user(accounts: &Accounts, command: UserCommand) -> io::Result<()> {
+    match command {
+        UserCommand::Add { name, role, token, proxy } => {
+            let role = role.or(accounts.named(&name)?.map(|known| known.role)).unwrap_or(Role::Reader);
+            let mut account = Account::new(&name, role)?;
+            let token = token.then(|| account.new_token()).transpose()?;
+            if token.is_none() && !proxy {
+                account.set_password(&password()?)?;
+            }
+            accounts.put(account)?;
+            token.inspect(|token| println!("{token}"));
+        }
+        UserCommand::Remove { name } => accounts.remove(&name)?,
+        UserCommand::List => {
+            accounts.all()?.iter().for_each(|account| println!("{}\t{}", account.name, account.role));
+        }
+    }
+    Ok(())
+}
+
+/// Reads a password, unseen on a terminal.
+fn password() -> io::Result<String> {
+    let input = io::stdin();
+    let terminal = input.is_terminal().then(|| tcgetattr(&input)).transpose()?;
+    if let Some(settings) = &terminal {
+        let mut unseen = settings.clone();
+        unseen.local_modes.remove(LocalModes::ECHO);
+        tcsetattr(&input, OptionalActions::Now, &unseen)?;
+        eprint!("Password: ");
+    }
+    let line = input.lock().lines().next().transpose();
+    if let Some(settings) = &terminal {
+        tcsetattr(&input, OptionalActions::Now, settings)?;
+        eprintln!();
+    }
+    Ok(line?.unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+
+    #[test]
+    fn the_manual_has_all_options_and_keys() {
+        let manual = include_str!("../../../docs/man/coordinatool-web.8").replace("\\-", "-");
+        let mut commands = vec![Options::command()];
+        while let Some(command) = commands.pop() {
+            for option in command.get_arguments().filter_map(|argument| argument.get_long()) {
+                assert!(manual.contains(&format!("--{option}")), "{option}");
+            }
+            commands.extend(command.get_subcommands().cloned());
+        }
+        for key in crate::config::KEYS.split(", ") {
+            assert!(manual.contains(&format!("{key}:")), "{key}");
+        }
+    }
+}
