@@ -31,7 +31,7 @@ cargo test --workspace --tests --quiet --config "target.$host.runner = ['$self',
 
 # These keep all processors busy, so that heartbeats in other tests would be late. And Chromium (page) drops its connections
 # whenever another test adds a network interface.
-alone='/(coordinatool|fuzz|ha_init|hsm_hostile|hsm_kill|hsm_properties|page|sim_hsm|store_journal|stress)-[0-9a-f]+$'
+alone='/(coordinatool|fuzz|properties|page|seeds|embedded|preload|stress)-[0-9a-f]+$'
 run() { xargs -d '\n' -n 1 -P "$1" "$self" --run; }
 failed=""
 printf '%s\n' "$notes"/* | grep -E "$alone" | run 1 || failed=yes

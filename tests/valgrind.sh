@@ -13,9 +13,9 @@ export COORDINATOOL_TEST_PATIENCE=${COORDINATOOL_TEST_PATIENCE:-300}
 memcheck="valgrind -q --error-exitcode=99 --max-threads=1500"
 # Left out: tests whose leases of a second or two lapse while valgrind translates, and the one that leaves no memory to it. A
 # thousand threads must begin within a minute, or are taken for idle: they come alone.
-PUPPET_WRAPPER=$memcheck cargo test --quiet -p coordinatool-preload --test real_processes --test descriptors \
-	--test hostile -- --test-threads 4 --skip a_lapsed_lease_stops --skip progress_renews_the_lease \
+PUPPET_WRAPPER=$memcheck cargo test --quiet -p coordinatool-preload --test preload -- \
+	real_processes:: descriptors:: hostile:: --test-threads 4 --skip a_lapsed_lease_stops --skip progress_renews_the_lease \
 	--skip a_lack_of_memory --skip many_children_end --skip a_thousand_threads
-PUPPET_WRAPPER=$memcheck cargo test --quiet -p coordinatool-preload --test hostile a_thousand_threads
-PUPPET_WRAPPER="$memcheck --suppressions=$PWD/tests/valgrind.supp" cargo test --quiet -p coordinatool-preload --test secure
-COORDINATOOL_STRESS_WRAPPER=$memcheck cargo test --quiet -p coordinatool-preload --test stress "$@" -- --nocapture
+PUPPET_WRAPPER=$memcheck cargo test --quiet -p coordinatool-preload --test preload a_thousand_threads
+PUPPET_WRAPPER="$memcheck --suppressions=$PWD/tests/valgrind.supp" cargo test --quiet -p coordinatool-preload --test preload secure::
+COORDINATOOL_STRESS_WRAPPER=$memcheck cargo test --quiet -p coordinatool-preload --test preload stress:: "$@" -- --nocapture

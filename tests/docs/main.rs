@@ -5,6 +5,7 @@
 //! behind its fence that follows a typed one is what that prints, compared by `shown`.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod c_differences;
 mod commands;
 mod links;
 mod manuals;

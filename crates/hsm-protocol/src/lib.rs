@@ -14,4 +14,6 @@ pub mod message;
 pub mod reconcile;
 pub mod shim;
 pub mod store_op;
+#[cfg(test)]
+mod tests;
 pub mod wire;

@@ -39,7 +39,7 @@ pub use mover::{Gate, Mover, MoverSettings, copies};
 pub use network::{FarNetwork, skip};
 pub use peer::Peer;
 pub use process::{Process, TEST_VARIABLE, kill_processes_of, processes_of, processes_with, send};
-pub use programs::Programs;
+pub use programs::{Programs, current_test_name};
 pub use random::{Random, seed};
 pub use redis::{ASSIGNED, Backup, REQUESTS, Redis};
 pub use rustix::process::Signal;

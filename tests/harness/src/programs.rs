@@ -73,3 +73,18 @@ impl Programs {
         link
     }
 }
+
+/// The full name of the running test, for a test that executes itself again with `--exact NAME`.
+///
+/// A name that is written out would go stale when the test moves, and `--exact` succeeds if it matches no test.
+///
+/// # Panics
+/// If it is not called on the thread of a test.
+pub fn current_test_name() -> String {
+    let thread = std::thread::current();
+    thread
+        .name()
+        .filter(|name| *name != "main")
+        .expect("the test runner names each thread after its test")
+        .to_owned()
+}

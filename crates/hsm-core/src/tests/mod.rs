@@ -3,6 +3,7 @@
 mod batches;
 mod bound_restores;
 mod cancels;
+mod clock;
 mod dispatch_checks;
 mod explaining;
 mod failures;

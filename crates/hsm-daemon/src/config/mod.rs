@@ -2,6 +2,8 @@
 
 mod doubts;
 mod key;
+#[cfg(test)]
+mod load_tests;
 pub(crate) mod movers;
 mod scheduling;
 mod settings;

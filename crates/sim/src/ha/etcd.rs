@@ -1,4 +1,4 @@
-//! etcd, as far as managers use it, and what goes wrong with it. `tests/ha_managers` asks the same of a real one.
+//! etcd, as far as managers use it, and what goes wrong with it. `tests/ha/managers` asks the same of a real one.
 
 use std::collections::BTreeMap;
 

@@ -345,10 +345,10 @@ fn describe(status: &Status) -> String {
 
 /// A loopback address that only this cluster uses, so that no port is ever taken: 127.P.P.N.
 fn own_address() -> String {
-    static NEXT: AtomicU8 = AtomicU8::new(1);
+    static NEXT: AtomicU8 = AtomicU8::new(0);
     let [_, _, high, low] = std::process::id().to_be_bytes();
     let number = NEXT.fetch_add(1, Ordering::Relaxed);
-    format!("127.{high}.{low}.{}", number.clamp(1, 254))
+    format!("127.{high}.{low}.{}", number % 254 + 1)
 }
 
 impl Drop for Cluster {

@@ -18,7 +18,7 @@
 //! - What shall *not* happen is given time by [`Cluster::settle`].
 //! - Each test fails at its end if a resource was ever started while it was active, or about to be, on another host
 //!   ([`Cluster::expect_double`] is for what may be active twice). A test may ask for it earlier: [`Cluster::doubles`].
-//! - [`Cluster::with_site`] gives the hosts disks and Lustre's programs: see `tests/ha_file_systems/main.rs`.
+//! - [`Cluster::with_site`] gives the hosts disks and Lustre's programs: see `tests/ha/file_systems/mod.rs`.
 //! - All processes, cgroups and files go with the cluster; logs are kept if the test fails (`COORDINATOOL_KEEP_LOGS` keeps
 //!   them always).
 

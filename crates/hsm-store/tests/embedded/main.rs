@@ -1,0 +1,5 @@
+//! The embedded store, on a simulated disk and in a real directory.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+mod directory;
+mod journal;

@@ -1,0 +1,14 @@
+//! The embedded Lustre: the MDT model, and the server with its library and copytool.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+mod mdt_ends;
+mod mdt_lifecycle;
+mod mdt_passes;
+mod mdt_properties;
+mod mdt_real_session;
+mod mdt_requests;
+mod mdt_world;
+mod server;
+mod server_copytool;
+mod server_library;
+mod server_replay;

@@ -1,0 +1,9 @@
+//! The preload library inside real copytool processes.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+mod descriptors;
+mod hostile;
+mod real_processes;
+mod rig;
+mod secure;
+mod stress;

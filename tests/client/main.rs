@@ -1,0 +1,13 @@
+//! The command lines `coordinatool-client` and `halo`, mostly against mock servers.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+mod connection;
+mod ha;
+mod ha_manager;
+mod ha_offline;
+mod ha_support;
+mod halo;
+mod output;
+mod queue;
+mod support;
+mod terminal;

@@ -1,0 +1,176 @@
+//! What a person meets at a terminal: tables that fit it, help, colours, and completion by the shells themselves.
+
+use std::process::Command;
+
+use crate::ha_support::{Manager, Say, good, program, run, shown_at_terminal};
+use serde_json::{Value, json};
+
+fn movers() -> Value {
+    let errors = json!([{"errno": 5, "count": 7}]);
+    json!([
+        {"id": "mover-a.example.org", "is_mover": true, "connected": true, "archive_ids": [1, 2], "most": [4, 1, 8],
+         "done": {"restore": 10, "remove": 2, "archive": 1234}, "failed": 7, "errors": errors, "recent_errors": 3,
+         "slots": [{"text": "tag=a"}, null], "limit": 8},
+        {"id": "mover-b.example.org", "is_mover": true, "connected": true, "archive_ids": [], "own_queue": 3},
+    ])
+}
+
+fn ended() -> Value {
+    json!([{"fid": "[0x200000401:0x1f:0x0]", "cookie": "0x5f0c9b02", "action": "ARCHIVE", "archive_id": 1, "outcome": "done",
+            "status": 5, "mover": "mover-a.example.org", "queued": 1, "sent": 2, "ended": 3, "data": {"text": "tag=a"}}])
+}
+
+/// Answers what the daemon and the manager answer.
+fn daemon() -> Manager {
+    Manager::start(|asked, _| match asked.path.split('?').next().unwrap_or_default() {
+        "/api/v1/hsm/movers" => good(movers()),
+        "/api/v1/hsm/status" => good(json!({"fsname": "fs", "version": "1", "movers": movers()})),
+        "/api/v1/hsm/history" => good(ended()),
+        "/api/v1/ha/status" => good(json!({
+            "cluster": "lab", "managed": true, "epoch": 3, "superseded": false, "maintenance_until": null,
+            "hosts": [], "alerts": [], "commands": [],
+            "groups": [{
+                "id": "pool1", "managed": true, "phase": "running", "waits_for": [], "home": "oss1", "failover": ["oss2"],
+                "location": "oss1", "stopped_by_operator": false, "maintenance_until": null, "resources": [],
+            }],
+        })),
+        _ => Say::Answer(404, String::new()),
+    })
+}
+
+fn client(daemon: &Manager, arguments: &[&str]) -> Command {
+    let mut command = program("coordinatool-client");
+    command.args(arguments).env("COORDINATOOL_API_SOCKET", daemon.socket());
+    command.env("COORDINATOOL_HA_SOCKET", daemon.socket()).env("COORDINATOOL_CONF", "/dev/null");
+    command
+}
+
+#[test]
+fn tables_fit_the_terminal_and_lose_nothing() {
+    let daemon = daemon();
+    for arguments in [&["movers"][..], &["status"], &["history"]] {
+        let piped = run(client(&daemon, arguments)).out;
+        assert!(piped.lines().any(|line| line.len() > 100), "a row is a line: {piped}");
+        for columns in [60, 80, 120] {
+            let shown = shown_at_terminal(client(&daemon, arguments), columns);
+            for line in shown.lines() {
+                assert!(line.chars().count() <= columns.into(), "{columns}: {line:?} of\n{shown}");
+            }
+            for word in piped.split_whitespace() {
+                assert!(shown.contains(word), "{columns}: no {word} in\n{shown}");
+            }
+        }
+    }
+}
+
+/// no-color.org
+#[test]
+fn colours_can_be_forbidden() {
+    let daemon = daemon();
+    for arguments in [&["status", "--help"][..], &["ha", "--help"], &["ha", "stats"]] {
+        let mut command = client(&daemon, arguments);
+        command.env("TERM", "xterm").env_remove("NO_COLOR");
+        assert!(shown_at_terminal(command, 80).contains('\x1b'), "{arguments:?}");
+        let mut command = client(&daemon, arguments);
+        command.env("TERM", "xterm").env("NO_COLOR", "1");
+        assert!(!shown_at_terminal(command, 80).contains('\x1b'), "{arguments:?}");
+    }
+    // The daemon's log.
+    let log = |forbidden: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_coordinatool"));
+        command.args(["-c", "/dev/null", "/no/such/mount"]).env("NO_COLOR", forbidden);
+        shown_at_terminal(command, 80)
+    };
+    assert!(log("").contains('\x1b') && log("").contains("/no/such/mount"), "{}", log(""));
+    assert!(log("1").contains("/no/such/mount") && !log("1").contains('\x1b'), "{}", log("1"));
+}
+
+/// What a command has of its own comes before what many have.
+#[test]
+fn help_begins_with_what_is_special() {
+    let daemon = daemon();
+    for (arguments, own, common) in [
+        (&["drain", "--help"][..], "--wait", "--socket"),
+        (&["cancel", "--help"], "--dry-run", "--socket"),
+        (&["top", "--help"], "--interval", "--fs"),
+        (&["ha", "fence", "--help"], "--force", "--reason"),
+        (&["ha", "maintenance", "--help"], "--for", "--socket"),
+    ] {
+        let help = run(client(&daemon, arguments)).out;
+        let at =
+            |option: &str| help.rfind(&format!("{option} ")).or_else(|| help.rfind(&format!("{option}\n")));
+        assert!(at(own).unwrap() < at(common).unwrap(), "{arguments:?}: {help}");
+    }
+}
+
+#[test]
+fn a_mistyped_subcommand_gets_the_nearest() {
+    for (typed, meant) in
+        [("stauts", "status"), ("mover", "movers"), ("dead-leters", "dead-letters"), ("hp", "ha")]
+    {
+        let ran = run(client(&daemon(), &[typed]));
+        assert_eq!(ran.code, Some(1));
+        assert!(ran.err.contains(&format!("did you mean `{meant}`?")), "{ran:?}");
+    }
+}
+
+/// What each shell offers behind some words.
+fn offered(daemon: &Manager, shell: &str, line: &str) -> Vec<String> {
+    let name = line.split(' ').next().unwrap();
+    let mut halo = vec!["ha", "completion", shell];
+    if name == "halo" {
+        halo.push("--halo");
+    }
+    let script = run(client(daemon, &halo)).out;
+    let file = daemon.directory.path().join(format!("{name}.{shell}"));
+    std::fs::write(&file, script).unwrap();
+    let file = file.display();
+    let function = format!("_{}", name.replace('-', "_"));
+    let mut command = Command::new(shell);
+    match shell {
+        "bash" => command.args(["--norc", "-c"]).arg(format!(
+            "source {file}; line='{line}'; COMP_WORDS=($line); [[ $line != *' ' ]] || COMP_WORDS+=('')\n\
+             COMP_CWORD=$((${{#COMP_WORDS[@]}} - 1)); {function} {name}; printf '%s\\n' \"${{COMPREPLY[@]}}\""
+        )),
+        // _describe is zsh's own way to show what an array holds; here it only prints it.
+        "zsh" => command.args(["-f", "-c"]).arg(format!(
+            "compdef() {{ }}; _files() {{ print files }}; _describe() {{ print -l -- ${{(P)4}} }}; source {file}\n\
+             words=(${{(s: :)${{:-{line}}}}}); [[ '{line}' != *' ' ]] || words+=(''); CURRENT=$#words; {function}"
+        )),
+        _ => command.args(["--no-config", "-c"]).arg(format!("source {file}; complete -C '{line}'")),
+    };
+    let path = std::path::Path::new(env!("CARGO_BIN_EXE_coordinatool-client"))
+        .parent()
+        .unwrap()
+        .display()
+        .to_string();
+    command.env("PATH", format!("{path}:{}", std::env::var("PATH").unwrap()));
+    command.env("COORDINATOOL_API_SOCKET", daemon.socket()).env("COORDINATOOL_HA_SOCKET", daemon.socket());
+    command.env("COORDINATOOL_CONF", "/dev/null").env("HOME", daemon.directory.path());
+    let ran = run(command);
+    assert_eq!(ran.err, "", "{shell}: {line}");
+    let words = ran.out.lines().map(|line| line.split(['\t', ':']).next().unwrap().to_owned());
+    let mut words: Vec<String> = words.filter(|word| !word.is_empty()).collect();
+    words.sort();
+    words
+}
+
+#[test]
+fn shells_complete_words_options_and_names() {
+    let daemon = daemon();
+    for shell in ["bash", "zsh", "fish"] {
+        for (line, wanted) in [
+            ("coordinatool-client h", &["ha", "history"][..]),
+            ("coordinatool-client --lo", &["--lock", "--lock-quit"]),
+            ("coordinatool-client drain ", &["mover-a.example.org", "mover-b.example.org"]),
+            ("coordinatool-client history --mover mover-a", &["mover-a.example.org"]),
+            ("coordinatool-client ha move ", &["pool1"]),
+            ("halo manage p", &["pool1"]),
+        ] {
+            assert_eq!(offered(&daemon, shell, line), wanted, "{shell}: {line}");
+        }
+    }
+    // Nobody answers: no names, and no word about it.
+    let nobody = Manager::start(|_, _| Say::Nothing);
+    assert_eq!(offered(&nobody, "bash", "coordinatool-client drain m"), Vec::<String>::new());
+}

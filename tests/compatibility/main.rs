@@ -1,0 +1,5 @@
+//! Compatibility with released versions: exported Rust names and stored data.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+mod released_names;
+mod stored_formats;

@@ -1,0 +1,164 @@
+//! What earlier versions stored opens whole: samples of each format, written by the version that `tests/data/formats/README.md`
+//! names.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use coordinatool_ha_model::state::log;
+use coordinatool_hsm_store::embedded::SEGMENT_BYTES;
+use coordinatool_hsm_store::redis::{Options, RedisStore, Server};
+use coordinatool_hsm_store::{EmbeddedStore, Store};
+use harness::{Redis, TestbedSettings, Value};
+
+fn sample(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/formats").join(name)
+}
+
+fn text(name: &str) -> String {
+    fs::read_to_string(sample(name)).unwrap()
+}
+
+/// All that a store holds, in order, in words that do not change with the code.
+fn listing(store: &mut dyn Store) -> String {
+    let mut out = String::new();
+    let recovery = store.recover(&mut |item, mover| {
+        out += &format!(
+            "{} {} {:#x} {} archive={} flags={:#x} gid={} extent={}+{} data={} extra={} mover={}\n",
+            item.action.name(),
+            item.fid,
+            item.cookie,
+            item.dfid,
+            item.archive_id,
+            item.flags,
+            item.gid,
+            item.extent_offset,
+            item.extent_length,
+            item.data.escape_ascii(),
+            item.extra,
+            mover.as_deref().unwrap_or("-")
+        );
+    });
+    assert_eq!(recovery.unwrap().quarantined, Vec::<String>::new());
+    let notes: BTreeMap<String, String> = store.take_notes().into_iter().collect();
+    notes.iter().for_each(|(name, value)| out += &format!("note {name} = {value}\n"));
+    out
+}
+
+#[test]
+fn journal_1() {
+    let scratch = tempfile::tempdir().unwrap();
+    for entry in fs::read_dir(sample("journal-1")).unwrap() {
+        let entry = entry.unwrap();
+        let segment = scratch.path().join(entry.file_name());
+        fs::copy(entry.path(), &segment).unwrap();
+        File::options().write(true).open(segment).unwrap().set_len(SEGMENT_BYTES.into()).unwrap();
+    }
+    // The second time it is read as this version left it.
+    for _ in 0..2 {
+        let mut store = EmbeddedStore::open(scratch.path()).unwrap();
+        assert_eq!(listing(&mut store), text("journal-1.txt"));
+    }
+}
+
+#[test]
+fn redis_hashes() {
+    let bed = TestbedSettings::new("stored-redis").mounts(1).start();
+    let redis = Redis::start(&bed);
+    let hashes: BTreeMap<String, BTreeMap<String, String>> =
+        serde_json::from_str(&text("redis.json")).unwrap();
+    for (hash, fields) in &hashes {
+        fields.iter().for_each(|(field, value)| redis.set(hash, field, value.as_bytes()));
+    }
+    for run in 1..=2 {
+        let server = Server { host: redis.host(), port: 6379, user: None, password: None };
+        let options =
+            Options { server, namespace: "coordinatool".to_owned(), fsname: "testfs0".to_owned(), run };
+        let mut store = RedisStore::open(options, &bed.directory().join("spill")).unwrap().unwrap();
+        assert_eq!(listing(&mut store), text("redis.txt"));
+    }
+}
+
+#[test]
+fn state_of_the_ha_manager() {
+    let found = log::recover(&fs::read(sample("ha-state")).unwrap()).unwrap();
+    assert_eq!(found.damage, None);
+    let state = found.state;
+    assert_eq!(state.manager.map(|id| id.0), Some(334_186_387_231_401_160));
+    assert_eq!((state.epoch.0, state.last_fence.0, state.last_command.0), (1, 2, 3));
+    assert_eq!((state.candidates.len(), state.seen.len(), state.events.len()), (4, 2, 23));
+    let flags = |group: &str| {
+        let (_, flags) = state.groups.iter().find(|(id, _)| id.to_string() == group).unwrap();
+        (flags.unmanaged, flags.stopped)
+    };
+    assert_eq!((flags("g0"), flags("g1")), ((true, false), (false, true)));
+    assert!(state.hosts.iter().any(|(host, flags)| host.to_string() == "h1" && flags.deactivated));
+    let failures: Vec<_> = state.failures.values().flatten().map(|failure| failure.what.as_str()).collect();
+    assert_eq!(failures, ["failed (1): no space in the pool"]);
+    let fences: Vec<_> = state.fences.values().flatten().collect();
+    assert!(fences.iter().all(|fence| fence.result.as_ref().is_some_and(|(success, _)| *success)));
+    // What is written anew says the same.
+    let again = log::recover(&log::file(&state).unwrap()).unwrap();
+    assert_eq!((again.state, again.damage), (state, None));
+}
+
+#[test]
+fn state_that_managers_share() {
+    let stored = fs::read(sample("ha-state-etcd")).unwrap();
+    let state = coordinatool_ha_core::election::restore(&stored, Default::default(), "mgmt1").unwrap();
+    assert_eq!((state.epoch.0, state.lineage.highest(), &state.went_back), (2, 16, &None));
+    assert_eq!((state.candidates.len(), state.joined.len()), (5, 3));
+    assert!(state.configuration.as_ref().is_some_and(|text| text.contains("mkdir -p /run/policy")));
+    assert_eq!(log::recover(&log::file(&state).unwrap()).unwrap().state, state);
+}
+
+#[test]
+fn state_with_jobs() {
+    let found = log::recover(&fs::read(sample("ha-state-jobs")).unwrap()).unwrap();
+    let state = found.state;
+    assert_eq!((found.damage, state.last_command.0, state.in_service.len()), (None, 24, 4));
+    assert_eq!((state.retired.len(), state.parameters["scratch"].len()), (1, 8));
+    let last = &state.jobs[&state.last_command].jobs[0];
+    assert_eq!((last.object.as_str(), &last.end), ("scratch-OST0003", &None));
+    assert!(last.steps[0].what.starts_with("mkfs.lustre --ost"));
+    assert_eq!(log::recover(&log::file(&state).unwrap()).unwrap().state, state);
+}
+
+#[test]
+fn state_with_service_nodes_and_storage_scopes() {
+    let found = log::recover(&fs::read(sample("ha-state-service-nodes")).unwrap()).unwrap();
+    let state = found.state;
+    assert_eq!((found.damage, state.service_nodes.len()), (None, 5));
+    assert_eq!(state.service_nodes["acc-OST0001"], ["192.168.77.2@tcp"]);
+    assert!(
+        !state.storage_scopes.is_empty() && state.storage_scopes.values().all(|scopes| scopes.len() == 2)
+    );
+    assert_eq!(log::recover(&log::file(&state).unwrap()).unwrap().state, state);
+}
+
+#[test]
+fn request_record_1() {
+    // With a limit, `history` prints requests as it has parsed them; without one it copies the lines.
+    let output = Command::new(env!("CARGO_BIN_EXE_coordinatool-client"))
+        .args(["history", "--json", "--limit", "100", "--record-dir"])
+        .arg(sample("record-1"))
+        .output()
+        .unwrap();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{errors}");
+    assert!(
+        errors.contains("3 ended requests are missing") && errors.contains("1 lines cannot be read"),
+        "{errors}"
+    );
+    let objects =
+        |text: &str| -> Vec<Value> { text.lines().map(|line| serde_json::from_str(line).unwrap()).collect() };
+    let stored = objects(&text("record-1/testfs0-20261226T083035.jsonl"));
+    let read = objects(&String::from_utf8(output.stdout).unwrap());
+    assert_eq!((stored.len(), read.len()), (7, 7));
+    for (stored, read) in stored.iter().zip(&read) {
+        for (field, value) in stored.as_object().unwrap() {
+            assert_eq!(read.get(field), Some(value), "{field} of {stored}");
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! Both APIs over TLS, as the command line and curl use them.
+
+use std::net::IpAddr;
+use std::process::Command;
+
+use harness::ha::{Cluster, Shape};
+use harness::{Daemon, FileSet, MoverSettings, Request, Settings, TestDirectory, Testbed, Value};
+
+/// An authority with a certificate of each role, and a server's for one address.
+struct Site {
+    files: TestDirectory,
+    server: String,
+}
+
+/// Whether the client succeeds, and all that it says.
+fn client(arguments: &[&str]) -> (bool, String) {
+    let output = Command::new(env!("CARGO_BIN_EXE_coordinatool-client")).args(arguments).output().unwrap();
+    (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+}
+
+impl Site {
+    fn new(address: IpAddr, port: u16) -> Self {
+        let site = Self { files: TestDirectory::new("remote"), server: format!("{address}:{port}") };
+        let server = format!("issue api --role server --also {address}");
+        for words in [
+            "init --name test",
+            &server,
+            "issue alice --role admin",
+            "issue mon --role read_only",
+            "issue page --role web",
+            "issue m0 --role mover",
+        ] {
+            let line = format!("ca {words} --dir {}", site.file(""));
+            let (good, said) = client(&line.split(' ').collect::<Vec<_>>());
+            assert!(good, "{said}");
+        }
+        site
+    }
+
+    fn file(&self, name: &str) -> String {
+        self.files.join("ca").join(name).display().to_string()
+    }
+
+    #[track_caller]
+    fn expect(&self, who: &str, words: &str, succeeds: bool, says: &str) {
+        let line = format!("--server {} --certificate {}.crt {words}", self.server, self.file(who));
+        let (good, said) = client(&line.split(' ').collect::<Vec<_>>());
+        assert!(good == succeeds && said.contains(says), "{who} {words}: {said}");
+    }
+
+    /// What curl gets with the page's certificate.
+    fn curl(&self, path: &str, more: &[&str]) -> Value {
+        let mut curl = Command::new("curl");
+        curl.args(["-sS", "--noproxy", "*", "--cacert", &self.file("ca.crt")]);
+        curl.args(["--cert", &self.file("page.crt"), "--key", &self.file("page.key")]);
+        let output = curl.args(more).arg(format!("https://{}/api/v1/{path}", self.server)).output().unwrap();
+        serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"))
+    }
+
+    /// Whether the page may do something for anna, who has typed this.
+    fn page_may(&self, path: &str, typed: &str) -> bool {
+        let confirm = format!("Coordinatool-Confirm: {typed}");
+        let answer = self.curl(path, &["-X", "POST", "-H", "Coordinatool-User: anna", "-H", &confirm]);
+        answer["success"] == true
+    }
+
+    /// The status once it has another revision, or after so many seconds.
+    fn status_after(&self, role: &str, status: &Value, seconds: u32) -> Value {
+        let revision = status["revision"].as_u64().unwrap_or(0);
+        self.curl(&format!("{role}/status?revision={revision}&wait={seconds}"), &[])["response"].take()
+    }
+
+    /// A status, if it has kept its revision for a second.
+    fn resting(&self, role: &str) -> Option<Value> {
+        let status = self.status_after(role, &Value::Null, 0);
+        (self.status_after(role, &status, 1)["revision"].as_u64()? == status["revision"]).then_some(status)
+    }
+}
+
+fn manager() -> (Cluster, Site) {
+    let mut cluster = Cluster::new(Shape::pair());
+    let site = Site::new(cluster.address().parse().unwrap(), 5126);
+    let arguments = ["--api-listen", &site.server, "--tls-dir", &site.file("")].map(str::to_owned);
+    cluster.reshape(|shape| shape.manager_arguments.extend(arguments));
+    cluster.start_agents();
+    cluster.start_manager();
+    cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
+    (cluster, site)
+}
+
+fn set(cluster: &mut Cluster, key: &str, value: &str) {
+    cluster.reshape(|shape| drop(shape.settings.insert(key.to_owned(), value.to_owned())));
+    cluster.command("reload").unwrap();
+}
+
+#[test]
+fn the_manager_is_steered_from_another_host() {
+    let (mut cluster, site) = manager();
+    site.expect("mon", "ha status", true, "g0");
+    site.expect("mon", "ha move g0", false, "may only read");
+    site.expect("m0", "ha status", false, "none of the roles");
+    site.expect("nobody", "ha status", false, "nobody.crt");
+    site.expect("alice", "ha move g0", true, "");
+    assert!(cluster.is_placed("g0", "h1"));
+    site.expect("mon", "ha history g0", true, "alice (certificate)");
+    set(&mut cluster, "barred", "[Alice]");
+    site.expect("alice", "ha status", false, "alice is barred");
+
+    // Neither side believes another authority.
+    let other = Site::new(cluster.address().parse().unwrap(), 5126);
+    other.expect("mon", "ha status", false, "no trust");
+    std::fs::copy(site.file("ca.crt"), other.file("ca.crt")).unwrap();
+    other.expect("mon", "ha status", false, "");
+    // Nor is a server believed that is another host.
+    assert!(client(&["ca", "issue", "elsewhere", "--role", "server", "--dir", &site.file("")]).0);
+    for kind in ["crt", "key"] {
+        std::fs::rename(site.file(&format!("elsewhere.{kind}")), site.file(&format!("api.{kind}"))).unwrap();
+    }
+    site.expect("mon", "ha status", false, "the certificate is for elsewhere");
+}
+
+#[test]
+fn the_key_of_a_page_does_no_more_than_the_manager_allows() {
+    let (mut cluster, site) = manager();
+    assert!(!site.page_may("ha/groups/g0/move", ""));
+    set(&mut cluster, "web", "operate");
+    cluster.wait_until("monitors change no revision", |_| site.resting("ha").is_some());
+    let before = site.status_after("ha", &Value::Null, 0);
+    assert!(site.page_may("ha/groups/g0/move", ""));
+    cluster.wait_placed(&[("g0", "h1")]);
+    assert_ne!(site.status_after("ha", &before, 60)["revision"], before["revision"]);
+    site.expect("mon", "ha history g0", true, "anna (through page)");
+    assert!(!site.page_may("ha/hosts/h0/fence", "h0"));
+    set(&mut cluster, "web", "administer");
+    assert!(!site.page_may("ha/hosts/h0/fence", "h1"));
+    assert_eq!(cluster.fenced(), [""; 0]);
+    assert!(site.page_may("ha/hosts/h0/fence", "h0"));
+    cluster.wait_until("it is off", |cluster| cluster.is_off("h0"));
+}
+
+#[test]
+fn the_daemon_is_steered_from_another_host() {
+    let bed = Testbed::start("api-remote");
+    let site = Site::new(bed.address().ip(), 5125);
+    let mut settings = Settings::new().line(format!("api_listen {}", site.server)).line("web operate");
+    for (key, file) in [("tls_ca", "ca.crt"), ("tls_cert", "api.crt"), ("tls_key", "api.key")] {
+        settings = settings.line(format!("{key} {}", site.file(file)));
+    }
+    let _daemon = Daemon::start(&bed, &settings);
+    let _mover = MoverSettings::new(&bed, "m0", 1).start(&bed);
+    let files = FileSet::create(&bed, 0..2);
+    files.part(0..1).archive(&Request::default());
+    files.part(0..1).wait_archived();
+    site.expect("mon", "status", true, "testfs0");
+    site.expect("mon", "drain m0", false, "may only read");
+    site.expect("m0", "requests", false, "none of the roles");
+    site.expect("alice", "drain m0", true, "gets nothing new");
+    site.expect("alice", "history --since 1d", false, "on the daemon's host");
+    files.part(1..2).archive(&Request::default());
+    let waiting = || site.resting("hsm").filter(|status| status["queued"]["archive"] == 1);
+    let before = bed.wait_for("time alone changes no revision", waiting);
+    assert!(!site.page_may("hsm/reconcile", "testfs0"));
+    std::thread::scope(|scope| {
+        let waiter = scope.spawn(|| site.status_after("hsm", &before, 60));
+        assert!(site.page_may("hsm/movers/m0/undrain", ""));
+        assert_ne!(waiter.join().unwrap()["revision"], before["revision"]);
+    });
+    files.wait_archived();
+}

@@ -1,0 +1,236 @@
+//! The first start: on a host that knows nothing of coordinatool, without a configuration and with wrong ones.
+//!
+//! The tests run on "fresh hosts": a network, an `/etc/hosts` and a `/run` of their own (`unshare`), so that the usual port and
+//! sockets are free and names are known or not as the test wants.
+
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+use std::process::{Child, Command, Output, Stdio};
+
+use harness::{Daemon as LustreDaemon, FileSet, MoverSettings, Request, Settings, Testbed};
+use rustix::process::{Pid, Signal, kill_process};
+
+const INSIDE: &str = "TEST_ON_FRESH_HOST";
+
+/// Runs the current test again on a fresh host, whose names come from there (`hosts` in nsswitch.conf(5)). Returns whether
+/// this is already there.
+fn on_fresh_host(names: &str) -> bool {
+    if std::env::var_os(INSIDE).is_some() {
+        return true;
+    }
+    let test = &harness::current_test_name();
+    let script = "ip link set lo up && mount -t tmpfs none /run && cd /run && echo \"hosts: $2\" >nsswitch && : >hosts && \
+        echo 'nameserver 127.0.0.1' >resolv && mount --bind nsswitch /etc/nsswitch.conf && mount --bind hosts /etc/hosts && \
+        { mount --bind resolv /etc/resolv.conf || :; } && exec \"$0\" --exact \"$1\" --nocapture";
+    let status = Command::new("unshare")
+        .args(["--net", "--mount", "--map-root-user", "sh", "-c", script])
+        .arg(std::env::current_exe().unwrap())
+        .args([test, names])
+        .env(INSIDE, "1")
+        .status()
+        .expect("`unshare` (util-linux) is needed");
+    assert!(status.success(), "on a fresh host: {status}; `ip` (iproute2) and user namespaces are needed");
+    false
+}
+
+fn program(path: &str, arguments: &[&str]) -> Command {
+    let mut command = Command::new(path);
+    for (name, _) in std::env::vars_os() {
+        if name.to_string_lossy().starts_with("COORDINATOOL") {
+            command.env_remove(name);
+        }
+    }
+    command.args(arguments).env_remove("STATE_DIRECTORY").stdin(Stdio::null());
+    command
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+/// A daemon of the usual kind, which keeps its requests in a directory of its own.
+struct Daemon {
+    child: Child,
+    log: Vec<String>,
+}
+
+impl Daemon {
+    /// Starts it and reads its log up to a line with this text.
+    fn start(directory: &Path, arguments: &[&str], until: &str) -> Self {
+        let mut command =
+            program(env!("CARGO_BIN_EXE_coordinatool"), &["--lustre", "none", "--fsname", "lus"]);
+        command.arg("--state-dir").arg(directory).args(arguments);
+        let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
+        let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
+        let mut log = Vec::new();
+        while log.last().is_none_or(|line: &String| !line.contains(until)) {
+            match lines.next() {
+                Some(line) => log.push(line.unwrap()),
+                None => panic!("the daemon ended without `{until}`:\n{}", log.join("\n")),
+            }
+        }
+        // What follows is read, so that nobody waits.
+        std::thread::spawn(move || lines.map_while(Result::ok).for_each(drop));
+        Self { child, log }
+    }
+
+    /// The only line of the log that has this.
+    fn line(&self, text: &str) -> &str {
+        let found: Vec<_> = self.log.iter().filter(|line| line.contains(text)).collect();
+        assert_eq!(found.len(), 1, "{text}:\n{}", self.log.join("\n"));
+        found[0]
+    }
+}
+
+impl Drop for Daemon {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// Nobody knows the default name `coordinatool` there.
+#[test]
+fn a_daemon_without_a_configuration_serves_its_own_host() {
+    if !on_fresh_host("files") {
+        return;
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let state = directory.path().join("state");
+    let daemon = Daemon::start(&state, &[], "Starting main loop");
+    // `localhost` is not known here either: that is a redis that is not there.
+    let serves = daemon.line(" serves ");
+    for part in [env!("CARGO_PKG_VERSION"), "lus", "127.0.0.1:5123", state.to_str().unwrap()] {
+        assert!(serves.contains(part), "{part}: {serves}");
+    }
+    assert!(
+        daemon.line("nobody knows the name `coordinatool`").contains("set `host` to "),
+        "{:?}",
+        daemon.log
+    );
+    assert!(daemon.line("plain_role admin").contains("`plain_role mover`"), "{:?}", daemon.log);
+
+    for socket in ["off", "/run/coordinatool/mover-lus.sock"] {
+        let mut client = program(env!("CARGO_BIN_EXE_coordinatool-client"), &["--timeout", "10"]);
+        let Output { status, stdout, stderr } =
+            client.env("COORDINATOOL_LOCAL_SOCKET", socket).output().unwrap();
+        assert!(status.success() && text(&stdout).contains("\"status\""), "{socket}: {}", text(&stderr));
+    }
+
+    // Another one for the same file system has its port, but not the sockets.
+    let second = Daemon::start(&directory.path().join("second"), &["-p", "5200"], "Starting main loop");
+    let owner = format!("process {} (coordinatool)", daemon.child.id());
+    for (socket, key) in [("hsm-lus.sock", "`api_socket PATH`"), ("mover-lus.sock", "`local_socket PATH`")] {
+        let line = second.line(&format!("/run/coordinatool/{socket}"));
+        assert!(line.contains(&owner) && line.contains(key) && line.contains("stop one"), "{line}");
+    }
+}
+
+#[test]
+fn a_name_server_that_is_away_is_waited_for() {
+    if !on_fresh_host("files dns") {
+        return;
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let daemon = Daemon::start(directory.path(), &["--store", "none"], "no name server answers");
+    assert!(daemon.line("no name server answers").contains("`coordinatool`"), "{:?}", daemon.log);
+    assert!(std::net::TcpStream::connect("127.0.0.1:5123").is_err(), "the name may be another host's");
+    let (code, said) = check(directory.path(), b"store none\n");
+    assert_eq!(code, Some(1), "{said}");
+    assert!(
+        said.contains("the daemon cannot start: no name server answers") && said.contains("/etc/hosts"),
+        "{said}"
+    );
+    assert_eq!(check(directory.path(), b"store none\nhost 127.0.0.1\n").0, Some(0));
+}
+
+/// `timeout` sends its signal to the daemon and to the whole group (coreutils timeout.c); a second one would end it at once.
+#[test]
+fn signals_that_come_together_are_one() {
+    let directory = tempfile::tempdir().unwrap();
+    let args = ["-H", "127.0.0.1", "-p", "0", "--api-socket", "none", "--redis-host", ""];
+    let conf = directory.path().join("conf");
+    std::fs::write(&conf, "local_socket off\n").unwrap();
+    let args = [&args[..], &["-c", conf.to_str().unwrap()]].concat();
+    let mut daemon = Daemon::start(&directory.path().join("state"), &args, "Starting main loop");
+    let pid = Pid::from_child(&daemon.child);
+    // Signals of one kind may become one on the way.
+    kill_process(pid, Signal::TERM).unwrap();
+    kill_process(pid, Signal::INT).unwrap();
+    assert_eq!(daemon.child.wait().unwrap().code(), Some(0));
+}
+
+/// What `--check-config` ends with, and what it says.
+fn check(directory: &Path, conf: &[u8]) -> (Option<i32>, String) {
+    let path = directory.join("coordinatool.conf");
+    std::fs::write(&path, conf).unwrap();
+    let arguments = ["--check-config", "-c", path.to_str().unwrap()];
+    let output = program(env!("CARGO_BIN_EXE_coordinatool"), &arguments).output().unwrap();
+    let said = text(&output.stdout) + &text(&output.stderr);
+    (output.status.code(), said.replace(path.to_str().unwrap(), "conf"))
+}
+
+#[test]
+fn only_what_can_work_is_good() {
+    if !on_fresh_host("files") {
+        return;
+    }
+    std::fs::write("/run/hosts", "127.0.0.1 hsm0\n192.0.2.1 elsewhere\n").unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let check = |conf: &str| check(directory.path(), conf.as_bytes());
+    let listens = "listens on             hsm0, port 5200 (no TLS)";
+    for conf in [
+        "host hsm0\nport 5200\n",
+        "host = hsm0\nport=5200 # not the usual one\n",
+        "host: hsm0\r\nport 5200\r\n",
+    ] {
+        let (code, said) = check(conf);
+        assert_eq!(code, Some(0), "{conf}{said}");
+        assert!(said.contains(listens) && said.ends_with("The configuration is good.\n"), "{conf}{said}");
+    }
+    let (code, said) = check("host hsm0\narchive_on_hosts tag=a mover[0-1],tape # both\nblah 1\n");
+    assert!(code == Some(0) && said.contains("with `tag=a` go to mover0 mover1 tape\n"), "{said}");
+    assert!(
+        said.contains("conf:3: skipping unknown key `blah`") && said.contains("but for the warning"),
+        "{said}"
+    );
+    let (code, said) = check("host elsewhere\n");
+    assert!(code == Some(0) && said.contains("`elsewhere` is no address of this host"), "{said}");
+
+    // All at once.
+    let (code, said) = check(
+        "host hsm1\nport no-such-service\nclient_grace_ms x\nprot 1\nredis_host hsm2\narchive_on_hosts a m[0-\n\
+         api_group no-such-group\ntls on\n",
+    );
+    assert_eq!(code, Some(1), "{said}");
+    for want in [
+        "conf:1: host: nobody knows `hsm1`",
+        "conf:2: port: `no-such-service` is no port",
+        "conf:3: client_grace_ms: `x`",
+        "conf:4: skipping unknown key `prot`: did you mean `port`?",
+        "conf:5: redis_host: nobody knows `hsm2`",
+        "conf:6: archive_on_hosts: `m[0-`: a bracket is not closed",
+        "conf:7: api_group: ",
+        "conf:8: tls: on needs",
+    ] {
+        assert!(said.contains(want), "{want}:\n{said}");
+    }
+    assert!(!said.contains("is good"), "{said}");
+}
+
+#[test]
+fn a_mover_finds_the_daemon_of_its_host_without_its_name() {
+    if !on_fresh_host("files") {
+        return;
+    }
+    let bed = Testbed::start("unnamed");
+    // The last line counts: this is the default.
+    bed.configure(&Settings::new().line("host coordinatool"));
+    let daemon = LustreDaemon::start_without_waiting(&bed, &[]);
+    bed.wait("the daemon serves", || daemon.log().contains("Starting main loop"));
+    let mover = MoverSettings::new(&bed, "m0", 1).own_archive(&bed).start(&bed);
+    let files = FileSet::create(&bed, 1..3);
+    files.archive(&Request { archive_id: None, data: Vec::new() });
+    files.wait_archived();
+    assert!(mover.log().contains("set `host` to its name in /etc/coordinatool.conf"), "{}", mover.log());
+}

@@ -1,0 +1,193 @@
+//! What is done to a file system that runs. `--no-hsm` keeps the client from the coordinators of this machine.
+
+use harness::ha::CLIENT;
+use harness::json;
+
+use super::support::*;
+
+const FOUR: [(&str, &[&str]); 4] =
+    [("MGT", ON_H0), ("MDT0000", ON_H1), ("MDT0001", ON_H0), ("OST0000", ON_H1)];
+const STOPS: [&str; 4] = ["fs-MDT0001", "fs-MDT0000", "fs-OST0000", "MGS"];
+const STARTS: [&str; 4] = ["MGS", "fs-MDT0000", "fs-MDT0001", "fs-OST0000"];
+
+#[test]
+fn targets_stop_are_checked_and_start_in_order() {
+    let (mut cluster, [.., ost]) = created(patient(), FOUR);
+    cluster.mount_client("fs");
+    let said = refused(&cluster, "fs stop fs --no-hsm --yes");
+    assert!(said.contains("10.0.0.200@tcp") && said.contains("--force"), "{said}");
+    assert!(refused(&cluster, "fs check fs-OST0000").contains("must be stopped first"));
+    assert_eq!(cluster.site().mounted().len(), 4);
+
+    let stops =
+        order_of(&mut cluster, "unmounted", |it| drop(it.run_client("fs stop fs --no-hsm --yes --force")));
+    assert_eq!(stops, STOPS);
+    cluster.run_client("fs check fs-OST0000 --repair --yes");
+    assert_eq!(cluster.site().count("checked", &ost.serial), 1);
+    assert_eq!(
+        order_of(&mut cluster, "mounted", |it| drop(it.run_client("fs start fs --no-hsm -y"))),
+        STARTS
+    );
+    assert_eq!(cluster.seen_by_client("fs"), ["MDT0000", "MDT0001", "OST0000"]);
+}
+
+/// The servers get other NIDs, and a client finds all targets at them, also after a failover.
+fn renumber<const N: usize>(targets: [(&str, &[&str]); N], writeconf: bool) {
+    let (mut cluster, disks) = created(patient(), targets);
+    let (site, file) = (cluster.site().clone(), cluster.directory().join("ha.d/fs.yaml"));
+    std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("10.0.0.", "10.9.9.")).unwrap();
+    let command = cluster.order("file-systems/fs/nids", &json!({"writeconf": writeconf})).unwrap();
+    for (host, nid) in [("h0", "10.9.9.1@tcp"), ("h1", "10.9.9.2@tcp")] {
+        wait_job(&cluster, command, host, &format!("give it the NIDs {nid}"));
+        let refusal = refused(&cluster, "start fs-OST0000");
+        assert!(refusal.contains("new addresses"), "{refusal}");
+        assert!(site.mounted().is_empty());
+        site.set_host(host, &[nid]);
+    }
+    finish(&mut cluster, command);
+    assert_made_once(&cluster, &disks);
+    let log = site.run("h0", "lctl --device MGS llog_print fs-client");
+    assert!(!log.contains("10.0.0."), "{log}");
+    cluster.mount_client("fs");
+    cluster.run_client("move fs-OST0000 --to h0");
+    wait_mounted(&cluster, "fs-OST0000", "h0");
+    let all: Vec<_> = targets.iter().map(|(name, _)| *name).filter(|name| *name != "MGT").collect();
+    assert_eq!(cluster.seen_by_client("fs"), all);
+}
+
+#[test]
+fn nids_are_replaced() {
+    renumber([("MDT0000", ON_H0), ("OST0000", ON_H1)], false);
+}
+
+#[test]
+fn nids_are_changed_by_writing_the_logs_anew() {
+    renumber(FOUR, true);
+}
+
+#[test]
+fn nids_are_not_changed_while_the_host_of_the_mgs_has_another_mount() {
+    let (cluster, _) = created(patient(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]);
+    cluster.site().make_directory("h0", "/mnt/fs");
+    cluster.site().run("h0", "mount -t lustre 10.0.0.1@tcp:/fs /mnt/fs");
+    let printed = refused(&cluster, "fs nids fs --no-hsm --yes --force");
+    assert!(
+        printed.contains("fails on h0 while it has other Lustre mounts: a client mount of fs"),
+        "{printed}"
+    );
+    assert_eq!(cluster.site().mounted().len(), 2);
+    cluster.run_client("fs nids fs --no-hsm --yes --force --writeconf --dry-run");
+}
+
+#[test]
+fn show_prints_the_nids_in_effect_after_a_cancelled_change() {
+    let (mut cluster, _) = created(patient(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]);
+    let (site, file) = (cluster.site().clone(), cluster.directory().join("ha.d/fs.yaml"));
+    std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("10.0.0.", "10.9.9.")).unwrap();
+    let command = begin(&cluster, "file-systems/fs/nids");
+    wait_job(&cluster, command, "h0", "give it the NIDs");
+    cluster.run_client(&format!("command {command} cancel"));
+    assert!(outcome(&mut cluster, command).is_err());
+    let assert_shown = |source: &str, cause: &str| {
+        let output = cluster.client(&["fs", "show", "fs"]);
+        let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(printed.contains(&format!("clients mount: {source}\n")), "{printed}");
+        assert!(printed.contains(&format!("are not in effect: {cause}")), "{printed}");
+    };
+    let old = "10.0.0.1@tcp:10.0.0.2@tcp:/fs";
+    assert_shown(old, "h0 has 10.0.0.1@tcp");
+
+    let renumber = |network: &str| {
+        site.set_host("h0", &[&format!("{network}.1@tcp")]);
+        site.set_host("h1", &[&format!("{network}.2@tcp")]);
+    };
+    renumber("10.9.9");
+    assert_shown("-", &format!("command {command} has not rewritten"));
+    renumber("10.0.0");
+    cluster.run_client("fs start fs --no-hsm");
+    assert_shown(old, "fs-OST0000 uses the MGS at 10.0.0.1@tcp");
+}
+
+#[test]
+fn mount_options_are_used_at_the_first_mount_and_after_a_move() {
+    let (cluster, _) = planned(patient(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]);
+    let file = cluster.directory().join("ha.d/fs.yaml");
+    let text = std::fs::read_to_string(&file).unwrap();
+    std::fs::write(&file, text.replace("name: OST0000,", "name: OST0000, mount_options: [noscrub],"))
+        .unwrap();
+    let has_option = |host| {
+        let mounts = std::fs::read_to_string(cluster.site().root(host).join("proc/self/mountinfo")).unwrap();
+        mounts.lines().any(|line| line.contains("svname=fs-OST0000") && line.contains(",noscrub"))
+    };
+    cluster.run_client("fs create fs --yes");
+    assert!(has_option("h1"));
+    cluster.run_client("move fs-OST0000 --to h0");
+    wait_mounted(&cluster, "fs-OST0000", "h0");
+    assert!(has_option("h0"));
+}
+
+#[test]
+fn an_ost_is_emptied_and_taken_away() {
+    let (cluster, [mdt, old, other]) =
+        created(patient(), [("MDT0000", ON_H0), ("OST0000", ON_H1), ("OST0001", ON_H1)]);
+    let site = cluster.site();
+    cluster.mount_client("fs");
+    site.run(CLIENT, "lfs setstripe -i 0 /mnt/fs/old");
+    let said = refused(&cluster, "fs retire-ost fs-OST0001 --remove --yes --mount /");
+    assert!(said.contains("fs-OST0001 may still get new objects"), "{said}");
+    let long = cluster.client(&["fs", "retire-ost", "fs-OST0000", "--reason", &"x".repeat(1001)]);
+    assert_eq!(long.status.code(), Some(1), "{long:?}");
+    let said = cluster.run_client("fs retire-ost fs-OST0000");
+    assert!(said.contains("lfs find MOUNT --ost fs-OST0000_UUID -type f -print0 | lfs migrate -0"), "{said}");
+
+    // It gets no new objects, wherever the MDT runs.
+    site.run(CLIENT, "lfs setstripe -i 0 /mnt/fs/new");
+    cluster.run_client("move fs-MDT0000 --to h1");
+    wait_mounted(&cluster, "fs-MDT0000", "h1");
+    site.run(CLIENT, "lfs setstripe -i 0 /mnt/fs/newer");
+    assert_eq!(site.run(CLIENT, "lfs find /mnt/fs --ost fs-OST0000_UUID"), "/mnt/fs/old\n");
+
+    let remove = || {
+        let point = site.root(CLIENT).join("mnt/fs");
+        let mut command =
+            cluster.client_command(&["fs", "retire-ost", "fs-OST0000", "--remove", "--yes", "--mount"]);
+        command.arg(point).env("PATH", site.root(CLIENT).join("bin")).stderr(std::process::Stdio::piped());
+        let output = command.output().unwrap();
+        (output.status.success(), String::from_utf8(output.stderr).unwrap())
+    };
+    let (removed, said) = remove();
+    assert!(!removed && said.contains("files are left on fs-OST0000, as /mnt/fs/old"), "{said}");
+    site.run(CLIENT, "lfs migrate /mnt/fs/old");
+    assert_eq!(remove(), (true, String::new()));
+    assert!(!site.mounted().contains_key("fs-OST0000"));
+    assert!(!site.run("h1", "lctl --device MGS llog_print fs-client").contains("OST0000"));
+
+    cluster.run_client("fs stop fs --no-hsm --yes --force");
+    cluster.run_client("fs start fs --no-hsm");
+    assert_eq!(site.count("mounted", &old.serial), 1);
+    cluster.write_file_system("fs", &[("MDT0000", &mdt), ("OST0001", &other)]);
+    cluster.run_client("reload --yes");
+    site.run(CLIENT, "lfs df");
+    assert_eq!(cluster.seen_by_client("fs"), ["MDT0000", "OST0001"]);
+}
+
+#[test]
+fn the_site_is_shut_down_and_started() {
+    let (mut cluster, _) = created(watchful(), FOUR);
+    let run = |what| {
+        move |cluster: &mut _| {
+            let command = begin(cluster, what);
+            finish(cluster, command);
+        }
+    };
+    assert_eq!(order_of(&mut cluster, "unmounted", run("site/shutdown")), STOPS);
+    assert!(cluster.is_off("h0") && cluster.is_off("h1"));
+    // The power work takes the manager's host too.
+    cluster.crash_manager();
+    assert_eq!(order_of(&mut cluster, "mounted", run("site/start")), STARTS);
+    let mut fenced = cluster.fenced();
+    fenced.sort();
+    assert_eq!(fenced, ["h0 on", "h1 on"]);
+    cluster.mount_client("fs");
+    assert_eq!(cluster.seen_by_client("fs"), ["MDT0000", "MDT0001", "OST0000"]);
+}

@@ -1,0 +1,136 @@
+//! `fs create` and `fs extend`: what they make, and what they leave alone.
+
+use harness::ha::{CLIENT, Cluster};
+
+use super::support::*;
+
+#[test]
+fn from_empty_disks_to_a_client_and_a_failover() {
+    let mut cluster = Cluster::with_site(watchful());
+    let disks = [8, 1, 8].map(|size| cluster.add_disk(size, ON_H0));
+    let taken = cluster.add_disk(8, ON_H0);
+    cluster.site().sign(&taken.serial, "xfs", "backup");
+    let content = cluster.site().content(&taken.serial);
+    cluster.start_agents();
+    cluster.start_manager();
+    cluster.wait_connected();
+
+    let draft =
+        cluster.run_client(&format!("discover --devices fs --config {}", cluster.configuration().display()));
+    assert!(draft.contains("it holds backup (xfs)"), "{draft}");
+    cluster.run_client("fs create fs --dry-run");
+    assert_eq!(cluster.site().ledger(), []);
+    let said = cluster.run_client("fs create fs --yes");
+    assert_made_once(&cluster, &disks);
+    assert_eq!(cluster.site().run("h1", &format!("e2label {}", disks[1].path)), "fs-MDT0000\n");
+    assert!(cluster.site().content(&taken.serial) == content);
+
+    // A client mounts what it is told to.
+    let (_, source) = said.split_once("mount -t lustre ").unwrap();
+    let source = source.split(' ').next().unwrap();
+    cluster.site().make_directory(CLIENT, "/mnt/fs");
+    cluster.site().run(CLIENT, &format!("mount -t lustre {source} /mnt/fs"));
+    let all = ["MDT0000", "OST0000", "OST0001"];
+    assert_eq!(cluster.seen_by_client("fs"), all);
+
+    let lost = cluster.site().mounted()["fs-MDT0000"].clone();
+    // It hangs with its targets mounted, so that only fencing frees them.
+    cluster.pause_agent(&lost);
+    for target in all {
+        wait_mounted(&cluster, &format!("fs-{target}"), if lost == "h0" { "h1" } else { "h0" });
+    }
+    assert_eq!(cluster.fenced(), [format!("{lost} off")]);
+    assert_eq!(cluster.seen_by_client("fs"), all);
+    cluster.site().run(CLIENT, "umount /mnt/fs");
+    cluster.site().run(CLIENT, &format!("mount -t lustre {source} /mnt/fs"));
+}
+
+#[test]
+fn a_live_ost_under_another_name_is_refused() {
+    let (cluster, [mdt]) = created(patient(), [("MDT0000", ON_H0)]);
+    let site = cluster.site();
+    // It runs on h1, and the manager knows nothing of it.
+    let live = cluster.add_disk(1, ON_H0);
+    site.run("h1", &format!("mkfs.lustre --ost --fsname=fs --index=7 --mgsnode=10.0.0.1@tcp {}", live.path));
+    site.run("h1", &format!("mount -t lustre {} /mnt", live.path));
+    let content = site.content(&live.serial);
+    let mut wanted = cluster.add_disk(1, ON_H0);
+    let mut attempt = |serial: &str, path: &str, words: &str| {
+        (wanted.serial, wanted.path) = (serial.to_owned(), path.to_owned());
+        cluster.write_file_system("fs", &[("MDT0000", &mdt), ("OST0000", &wanted)]);
+        let said = refused(&cluster, "fs extend fs --yes");
+        assert!(said.contains(words), "{said}");
+    };
+    let (blank, other_name) = ("5000c50000000003", site.run("h0", &format!("realpath {}", live.path)));
+    attempt(&live.serial, other_name.trim(), "holds fs-OST0007");
+    // A blank disk is meant, but the path leads to the live one.
+    attempt(blank, other_name.trim(), blank);
+    assert!(site.content(&live.serial) == content);
+    assert_eq!(site.mounted()["fs-OST0007"], "h1");
+    assert_eq!((site.count("format-begun", &live.serial), site.count("format-begun", blank)), (1, 0));
+
+    // Nor is its index given to another disk.
+    wanted.path = format!("/dev/disk/by-id/wwn-0x{blank}");
+    cluster.write_file_system("fs", &[("MDT0000", &mdt), ("OST0007", &wanted)]);
+    let said = refused(&cluster, "fs extend fs --yes");
+    assert!(said.contains("the MGS knows fs-OST0007 already"), "{said}");
+    assert_eq!(site.count("format-begun", blank), 0);
+}
+
+#[test]
+fn a_server_that_dies_during_an_extension_fails_over() {
+    let (mut cluster, [mdt, old]) = created(watchful(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]);
+    cluster.mount_client("fs");
+    let new = cluster.add_disk(1, ON_H1);
+    cluster.write_file_system("fs", &[("MDT0000", &mdt), ("OST0000", &old), ("OST0001", &new)]);
+    cluster.site().hold(&new.serial, "after-label");
+    let command = begin(&cluster, "file-systems/fs/extend");
+    assert_eq!(cluster.site().wait_held(&new.serial, "after-label"), "h1");
+
+    cluster.power_off("h1");
+    cluster.site().release(&new.serial, "after-label");
+    wait_mounted(&cluster, "fs-OST0000", "h0");
+    assert_eq!(cluster.seen_by_client("fs"), ["MDT0000", "OST0000"]);
+    assert_eq!(jobs(&cluster, command)["progress"]["state"], "running");
+
+    cluster.run_client("power on h1 --no-wait");
+    finish(&mut cluster, command);
+    assert_made_once(&cluster, [&mdt, &old, &new]);
+    assert_eq!(cluster.seen_by_client("fs"), ["MDT0000", "OST0000", "OST0001"]);
+}
+
+/// A real MGS keeps a registration waiting for a dead server, and that keeps all other mounts of the host waiting.
+#[test]
+fn a_failover_goes_before_a_first_mount() {
+    let (mut cluster, [mdt, old]) = created(patient(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]);
+    let new = cluster.add_disk(1, ON_H0);
+    cluster.write_file_system("fs", &[("MDT0000", &mdt), ("OST0000", &old), ("OST0001", &new)]);
+    cluster.site().hold(&new.serial, "after-label");
+    let command = begin(&cluster, "file-systems/fs/extend");
+    cluster.site().wait_held(&new.serial, "after-label");
+    cluster.power_off("h1");
+    cluster.site().release(&new.serial, "after-label");
+    wait_job(&cluster, command, "fs-OST0001", "when fs-OST0000 runs again");
+
+    let mounts = order_of(&mut cluster, "mounted", |cluster| {
+        cluster.run_client("fence h1");
+        finish(cluster, command);
+    });
+    assert_eq!(mounts, ["fs-OST0000", "fs-OST0001"]);
+}
+
+/// The agent has mounted it in a directory of its own, where the resource agent does not look.
+#[test]
+fn an_mgs_that_a_killed_step_leaves_mounted_is_stopped() {
+    let (mut cluster, [mdt]) = created(patient(), [("MDT0000", ON_H0)]);
+    cluster.site().hold(&mdt.serial, "after-registration");
+    let command = begin(&cluster, "file-systems/fs/nids");
+    cluster.site().wait_held(&mdt.serial, "after-registration");
+    begin(&cluster, &format!("commands/{command}/cancel"));
+    assert_eq!(outcome(&mut cluster, command), Err("cancelled".to_owned()));
+    cluster.site().release(&mdt.serial, "after-registration");
+    begin(&cluster, &format!("commands/{command}/retry"));
+    finish(&mut cluster, command);
+    wait_mounted(&cluster, "fs-MDT0000", "h0");
+    assert_eq!(cluster.fenced(), [""; 0]);
+}

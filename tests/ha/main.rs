@@ -1,0 +1,14 @@
+//! High availability with managers, agents, resource agents and fence agents as real processes.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+mod agent;
+mod chaos;
+mod checklist;
+mod faults;
+mod fence_agents;
+mod file_systems;
+mod manager;
+mod managers;
+mod operators;
+mod own_agents;
+mod resource_agents;

@@ -1,0 +1,97 @@
+//! Several managers over a real etcd.
+
+mod etcd_faults;
+mod paused;
+mod takeovers;
+
+use harness::ha::{Cluster, Etcd, GroupShape, Shape};
+
+/// The first leads. The last is the one that [`Cluster`] asks.
+const MANAGERS: [&str; 3] = ["m0", "m1", "manager"];
+const PAIR: [(&str, &str); 2] = [("g0", "h0"), ("g1", "h1")];
+
+struct Site {
+    etcd: Etcd,
+    cluster: Cluster,
+}
+
+impl Site {
+    /// Nothing is started.
+    fn new(mut cluster: Cluster, members: u16) -> Self {
+        let etcd = Etcd::new(cluster.directory(), cluster.address(), members);
+        cluster.use_etcd(&etcd.urls());
+        Self { etcd, cluster }
+    }
+
+    fn pair() -> Self {
+        Self::new(Cluster::new(Shape::pair().set("detection_time", "3s")), 1)
+    }
+
+    /// Five hosts in networks of their own, each with a group; three members of etcd; certificates. `None`: skipped.
+    fn in_networks() -> Option<Self> {
+        let group = |host: usize| {
+            GroupShape::new(&format!("g{host}"), &format!("h{host}"), &[&format!("h{}", (host + 1) % 5)])
+        };
+        let shape = (0..5)
+            .map(group)
+            .fold(Shape::hosts(5), Shape::group)
+            .set("detection_time", "3s")
+            .set("monitor_interval", "2s");
+        let cluster = Cluster::isolated(shape)
+            .map_err(|why| harness::skip("several_managers_in_networks", &why))
+            .ok()?;
+        let tls = cluster.certificates().display().to_string();
+        said(
+            &cluster,
+            &["ca", "issue", "api", "--role", "server", "--also", cluster.address(), "--dir", &tls],
+        );
+        said(&cluster, &["ca", "issue", "alice", "--role", "admin", "--dir", &tls]);
+        Some(Self::new(cluster, 3))
+    }
+
+    fn api(&self, manager: usize) -> String {
+        format!("{}:{}", self.cluster.address(), 15126 + manager)
+    }
+
+    fn join(&mut self, manager: usize) {
+        let (api, host) = (self.api(manager), self.cluster.address().to_owned());
+        let arguments = ["--advertise", &host, "--api-listen", &api];
+        let given = if self.cluster.certificates().exists() { 4 } else { 2 };
+        self.cluster.join_manager(MANAGERS[manager], &arguments[..given]);
+    }
+
+    fn start(mut self) -> Self {
+        self.etcd.start();
+        self.cluster.start_agents();
+        (0..3).for_each(|manager| self.join(manager));
+        self.wait_running();
+        self
+    }
+
+    fn wait_running(&self) {
+        self.cluster.wait("all runs", |status| status.groups.iter().all(|group| group.phase == "running"));
+    }
+
+    /// Waits until a successor has reached all hosts.
+    fn wait_epoch_after(&self, epoch: u64) {
+        self.cluster.wait("a standby leads", |status| {
+            status.epoch > epoch && status.hosts.iter().all(|host| host.state == "connected")
+        });
+    }
+}
+
+/// What a command prints that must succeed.
+fn said(cluster: &Cluster, arguments: &[&str]) -> String {
+    let output = cluster.client(arguments);
+    assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// How many starts and stops there were.
+fn acts(cluster: &Cluster) -> usize {
+    cluster.history().iter().filter(|record| record.code == "begin").count()
+}
+
+fn read(path: std::path::PathBuf) -> String {
+    std::fs::read_to_string(path).unwrap_or_default()
+}

@@ -1,0 +1,24 @@
+//! The whole HSM system as real processes: the embedded Lustre, the daemon, movers and the command line.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+mod api;
+mod captured;
+mod copytools;
+mod defects;
+mod events;
+mod fair;
+mod handover;
+mod lists;
+mod mdt;
+mod mdt_calls;
+mod ops;
+mod redis;
+mod registration;
+mod restore_ahead;
+mod rows;
+mod rows_redis;
+mod saving;
+mod seen;
+mod tape;
+mod tls;
+mod users;
