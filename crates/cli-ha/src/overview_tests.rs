@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use coordinatool_ha_model::command::Progress;
 use coordinatool_ha_model::ids::{CommandId, Epoch};
 use coordinatool_ha_model::ocf::Recovery;
-use coordinatool_ha_model::status::{Alert, Failure, PowerStatus, Seen};
+use coordinatool_ha_model::status::{Alert, AlertKind, Failure, PowerStatus, Seen};
 
 use super::*;
 
@@ -149,6 +149,7 @@ fn trouble() -> Status {
         text: "frozen".into(),
         command: Some("coordinatool-client ha fence oss2".into()),
         since: NOW - 90 * S,
+        kind: AlertKind::GroupFrozen,
     });
     status.commands.push(CommandStatus {
         id: CommandId(12),

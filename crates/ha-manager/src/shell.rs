@@ -14,7 +14,7 @@ use coordinatool_ha_model::ids::{CallId, LinkId, ReplyToken};
 use coordinatool_ha_model::protocol::{ToAgent, frame};
 use coordinatool_ha_model::state;
 use coordinatool_ha_model::state::{Event as Happened, Record};
-use coordinatool_ha_model::status::{Alert, Severity, Status};
+use coordinatool_ha_model::status::{Alert, AlertKind, Status};
 use coordinatool_system::clock::Clock;
 use coordinatool_system::fence_path::AgentPath;
 use coordinatool_tls::pki::Endpoint;
@@ -377,13 +377,8 @@ impl Shell {
         }
         status.alerts.splice(..0, stalled);
         for warning in self.endpoint.iter().flat_map(Endpoint::warnings) {
-            status.alerts.push(Alert {
-                severity: Severity::Warning,
-                object: "cluster".to_owned(),
-                text: format!("certificate: {warning}"),
-                command: None,
-                since: self.clock.now().wall.0,
-            });
+            let text = format!("certificate: {warning}");
+            status.alerts.push(Alert::new(AlertKind::Certificate, "cluster", text, self.clock.now().wall.0));
         }
         status
     }

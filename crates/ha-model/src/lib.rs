@@ -4,6 +4,7 @@
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
 //! stable names.
 
+mod alert_kind;
 pub mod command;
 pub mod config;
 pub mod fencing;

@@ -210,7 +210,7 @@ mod tests {
     use super::*;
     use crate::config::NotifyWay;
     use crate::ids::Epoch;
-    use crate::status::{GroupStatus, Phase};
+    use crate::status::{AlertKind, GroupStatus, Phase};
 
     fn receiver(per_hour: u32) -> Notices {
         let way = NotifyWay::Program { words: vec!["/bin/true".to_owned()] };
@@ -223,13 +223,7 @@ mod tests {
     }
 
     fn status(alerts: &[&str], place: &str) -> Status {
-        let alert = |text: &&str| Alert {
-            severity: Severity::Critical,
-            object: "oss1".to_owned(),
-            text: (*text).to_owned(),
-            command: None,
-            since: 0,
-        };
+        let alert = |text: &&str| Alert::new(AlertKind::HostLost, "oss1", *text, 0);
         let group = GroupStatus {
             id: "pool1".into(),
             managed: true,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub use super::alert_kind::AlertKind;
 use super::command::Progress;
 use super::ids::{CommandId, Epoch, GroupId, HostId, ResourceId};
 use super::ocf::Recovery;
@@ -269,6 +270,29 @@ pub struct Alert {
     pub command: Option<String>,
     /// Since when.
     pub since: i64,
+    /// The cause, for programs. This is the last field, so that alerts sort by severity, object and text.
+    #[serde(default)]
+    pub kind: AlertKind,
+}
+
+impl Alert {
+    /// An alert with the severity of its kind, and without a command.
+    pub fn new(kind: AlertKind, object: &str, text: impl Into<String>, since: i64) -> Self {
+        Self {
+            severity: kind.severity(),
+            object: object.to_owned(),
+            text: text.into(),
+            command: None,
+            since,
+            kind,
+        }
+    }
+
+    /// Sets the command that helps.
+    #[must_use]
+    pub fn with_command(self, command: impl Into<Option<String>>) -> Self {
+        Self { command: command.into(), ..self }
+    }
 }
 
 /// How urgent an alert is.

@@ -4,158 +4,156 @@ use coordinatool_base::time::Now;
 use coordinatool_ha_model::config::FenceAttempts;
 use coordinatool_ha_model::ids::{GroupId, HostId};
 use coordinatool_ha_model::protocol::Isolation;
-use coordinatool_ha_model::status::{Alert, HostState, Phase, Severity};
+use coordinatool_ha_model::status::{Alert, AlertKind, HostState, Phase};
 
 use super::event::LostState;
-use super::hosts::MustFence;
+use super::hosts::{HostEntry, MustFence};
 use super::machine::Engine;
 
 impl Engine {
     pub(super) fn alerts(&self, now: Now) -> Vec<Alert> {
+        let mut alerts = self.cluster_alerts();
+        for (id, host) in self.hosts.iter() {
+            alerts.extend(self.liveness_alert(id, host));
+            alerts.extend(self.fencing_alerts(now, id, host));
+            alerts.extend(self.setup_alerts(id, host));
+        }
+        alerts.extend(self.group_alerts());
+        alerts.sort();
+        alerts
+    }
+
+    fn cluster_alerts(&self) -> Vec<Alert> {
+        let alert = |kind, text: String| Alert::new(kind, "cluster", text, self.begun_at);
+        let takeover = || "coordinatool-client ha takeover".to_owned();
         let mut alerts = Vec::new();
-        let mut add = |severity, object: &str, text: String, command: Option<String>, since: i64| {
-            alerts.push(Alert { severity, object: object.to_owned(), text, command, since });
-        };
         if let Some(epoch) = self.superseded {
             let text = format!(
                 "another manager has taken over (epoch {epoch}): this one only observes; one of the two must be stopped"
             );
-            add(
-                Severity::Critical,
-                "cluster",
-                text,
-                Some("coordinatool-client ha takeover".to_owned()),
-                self.begun_at,
-            );
+            alerts.push(alert(AlertKind::Superseded, text).with_command(takeover()));
         }
         if let Some(why) = &self.state.went_back {
             let text = format!(
                 "etcd went back: {why}; nothing is started, stopped or fenced until an operator confirms"
             );
-            let command = Some("coordinatool-client ha takeover".to_owned());
-            add(Severity::Critical, "cluster", text, command, self.begun_at);
+            alerts.push(alert(AlertKind::EtcdWentBack, text).with_command(takeover()));
         }
         if self.state.detached && !self.uses_etcd() && self.config.source.is_some() {
             let text = "this manager goes on without etcd, so no other can take over".to_owned();
-            let command = Some("coordinatool-client ha etcd attach".to_owned());
-            add(Severity::Warning, "cluster", text, command, self.begun_at);
+            let command = "coordinatool-client ha etcd attach".to_owned();
+            alerts.push(alert(AlertKind::EtcdDetached, text).with_command(command));
         }
         if let LostState::Damaged(how) = &self.lost {
-            add(
-                Severity::Warning,
-                "cluster",
-                format!("a part of the stored state was damaged: {how}"),
-                None,
-                self.begun_at,
+            let text = format!("a part of the stored state was damaged: {how}");
+            alerts.push(alert(AlertKind::StateDamaged, text));
+        }
+        alerts
+    }
+
+    fn liveness_alert(&self, id: &HostId, host: &HostEntry) -> Option<Alert> {
+        let (kind, text, command) = match host.state {
+            HostState::Refused if host.detail.contains("obeys another manager") => {
+                let command = "coordinatool-client ha takeover".to_owned();
+                (AlertKind::HostHasOtherManager, host.detail.clone(), Some(command))
+            }
+            HostState::Refused => (AlertKind::HostRefused, host.detail.clone(), None),
+            HostState::Lost => {
+                (AlertKind::HostLost, format!("it is lost: {}", host.detail), self.advice_on_lost(id))
+            }
+            HostState::AgentDown => {
+                let text = format!("{}; {}", host.detail, self.what_follows(id));
+                (AlertKind::AgentDown, text, Some("systemctl start coordinatool-agent".to_owned()))
+            }
+            _ => return None,
+        };
+        Some(Alert::new(kind, id.as_str(), text, host.since.0).with_command(command))
+    }
+
+    fn fencing_alerts(&self, now: Now, id: &HostId, host: &HostEntry) -> Vec<Alert> {
+        let alert = |kind, text: String| Alert::new(kind, id.as_str(), text, host.since.0);
+        let command = |verb: &str| format!("coordinatool-client ha {verb} {id}");
+        let mut alerts = Vec::new();
+        // A reset makes the manager use the devices again. A silent host needs an operator who checks its power.
+        let remedy = if host.is_up() { "reset" } else { "confirm-off" };
+        let devices = self.state.distrusted_devices.get(id).into_iter().flat_map(|devices| devices.values());
+        let devices = devices.filter(|why| host.distrust.as_ref() != Some(why));
+        for why in host.distrust.iter().chain(devices) {
+            alerts.push(alert(AlertKind::FenceDeviceDistrusted, why.clone()).with_command(command(remedy)));
+        }
+        if let Some(MustFence { why, .. }) = &host.must_fence {
+            let force = if self.would_fence(id) { "" } else { " --force" };
+            let text = format!("it must be fenced: {why}");
+            alerts.push(alert(AlertKind::HostMustBeFenced, text).with_command(command("fence") + force));
+        }
+        // While an attempt is running, the alerts of the host's groups report it.
+        if self.is_fenced(id) && !self.power.get(id).is_some_and(|change| change.is_fence()) {
+            let mut attempts = self.state.fences.get(id).into_iter().flatten();
+            let (kind, what, remedy) = if !host.is_up() && self.last_fencing_failed(id).is_some() {
+                (AlertKind::FencingFailed, "fencing it failed", "confirm-off")
+            } else if attempts.any(|attempt| matches!(attempt.result, Some((true, _)))) {
+                (AlertKind::HostFenced, "it was fenced", "reset")
+            } else {
+                (AlertKind::FencingFailed, "fencing it was tried, without success yet", "reset")
+            };
+            let text = format!("{what}; {}", self.state_of_automatic_fencing(now, id));
+            alerts.push(alert(kind, text).with_command(command(remedy)));
+        }
+        if let Some((why, _)) = &host.unfencing_failed {
+            let text = format!("its fence devices do not let it in, so nothing is started there: {why}");
+            alerts.push(alert(AlertKind::UnfencingFailed, text));
+        }
+        for wrong in self.checks.get(id).into_iter().flat_map(|check| check.wrong.values()) {
+            alerts.push(
+                alert(AlertKind::FenceDeviceFailing, wrong.clone()).with_command(command("power status")),
             );
         }
-        for (id, host) in &self.hosts {
-            let since = host.since.0;
-            // Its devices are asked again after a reset; who is silent needs somebody who looks.
-            let believe = if host.is_up() { "reset" } else { "confirm-off" };
-            let believe = format!("coordinatool-client ha {believe} {id}");
-            if let Some(why) = &host.distrust {
-                let command = believe.clone();
-                add(Severity::Critical, id.as_str(), why.clone(), Some(command), since);
-            }
-            for why in self.state.distrusted_devices.get(id).into_iter().flat_map(|devices| devices.values())
-            {
-                if host.distrust.as_ref() != Some(why) {
-                    add(Severity::Critical, id.as_str(), why.clone(), Some(believe.clone()), since);
-                }
-            }
-            if let Some(MustFence { why, .. }) = &host.must_fence {
-                let force = if self.would_fence(id) { "" } else { " --force" };
-                let command = format!("coordinatool-client ha fence {id}{force}");
-                add(
-                    Severity::Critical,
-                    id.as_str(),
-                    format!("it must be fenced: {why}"),
-                    Some(command),
-                    since,
-                );
-            }
-            match host.state {
-                HostState::Refused => {
-                    let command = host
-                        .detail
-                        .contains("obeys another manager")
-                        .then(|| "coordinatool-client ha takeover".to_owned());
-                    add(Severity::Critical, id.as_str(), host.detail.clone(), command, since);
-                }
-                HostState::Lost => {
-                    let text = format!("it is lost: {}", host.detail);
-                    add(Severity::Critical, id.as_str(), text, self.advice_on_lost(id), since)
-                }
-                HostState::AgentDown => {
-                    let text = format!("{}; {}", host.detail, self.what_follows(id));
-                    let command = Some("systemctl start coordinatool-agent".to_owned());
-                    add(Severity::Warning, id.as_str(), text, command, since);
-                }
-                _ => {}
-            }
-            // While it is tried again its groups say so.
-            if self.is_fenced(id) && !self.power.get(id).is_some_and(|change| change.is_fence()) {
-                let silent = !host.is_up() && self.last_fencing_failed(id).is_some();
-                let command = if silent { "confirm-off" } else { "reset" };
-                let command = format!("coordinatool-client ha {command} {id}");
-                let attempts = self.state.fences.get(id).into_iter().flatten();
-                let done = attempts.into_iter().any(|attempt| matches!(attempt.result, Some((true, _))));
-                let what = if done { "it was fenced" } else { "fencing it was tried, without success yet" };
-                let what = if silent { "fencing it failed" } else { what };
-                let text = format!("{what}; {}", self.state_of_automatic_fencing(now, id));
-                add(Severity::Warning, id.as_str(), text, Some(command), since);
-            }
-            if let Some((why, _)) = &host.unfencing_failed {
-                let text = format!("its fence devices do not let it in, so nothing is started there: {why}");
-                add(Severity::Critical, id.as_str(), text, None, since);
-            }
-            if host.config.is_some() && !host.can_be_fenced() && self.manage {
-                add(
-                    Severity::Warning,
-                    id.as_str(),
-                    "it has no fence device: its groups cannot fail over".to_owned(),
-                    None,
-                    since,
-                );
-            }
-            if host.agent.as_ref().is_some_and(|agent| agent.isolation == Isolation::Scan) {
-                let text = "its agent has no cgroups: processes of an operation may escape it".to_owned();
-                add(Severity::Warning, id.as_str(), text, None, since);
-            }
-            if host.config.as_ref().is_some_and(|config| config.self_protection.is_some())
-                && host.agent.as_ref().is_some_and(|agent| agent.watchdog.is_none())
-            {
-                let text = "self-protection is configured, but it has no hardware watchdog".to_owned();
-                add(Severity::Warning, id.as_str(), text, None, since);
-            }
-            if let Some(check) = self.checks.get(id) {
-                for wrong in check.wrong.values() {
-                    let command = Some(format!("coordinatool-client ha power status {id}"));
-                    add(Severity::Warning, id.as_str(), wrong.clone(), command, since);
-                }
-            }
+        alerts
+    }
+
+    /// Alerts for protection that a host lacks.
+    fn setup_alerts(&self, id: &HostId, host: &HostEntry) -> Vec<Alert> {
+        let alert = |kind, text: &str| Alert::new(kind, id.as_str(), text, host.since.0);
+        let mut alerts = Vec::new();
+        if host.config.is_some() && !host.can_be_fenced() && self.manage {
+            alerts
+                .push(alert(AlertKind::NoFenceDevice, "it has no fence device: its groups cannot fail over"));
         }
-        for (id, group) in &self.groups {
-            let severity = match group.phase {
-                Phase::Frozen | Phase::Failed => Severity::Critical,
+        if host.agent.as_ref().is_some_and(|agent| agent.isolation == Isolation::Scan) {
+            let text = "its agent has no cgroups: processes of an operation may escape it";
+            alerts.push(alert(AlertKind::NoCgroups, text));
+        }
+        if host.config.as_ref().is_some_and(|config| config.self_protection.is_some())
+            && host.agent.as_ref().is_some_and(|agent| agent.watchdog.is_none())
+        {
+            let text = "self-protection is configured, but it has no hardware watchdog";
+            alerts.push(alert(AlertKind::NoWatchdog, text));
+        }
+        alerts
+    }
+
+    fn group_alerts(&self) -> Vec<Alert> {
+        let mut alerts = Vec::new();
+        for (id, group) in self.groups.iter() {
+            let kind = match group.phase {
+                Phase::Frozen => AlertKind::GroupFrozen,
+                Phase::Failed => AlertKind::GroupFailed,
                 _ if group.waits_for.is_empty() => continue,
-                Phase::Unknown | Phase::Stopped => Severity::Critical,
-                _ => Severity::Warning,
+                Phase::Unknown | Phase::Stopped => AlertKind::GroupDown,
+                _ => AlertKind::GroupWaiting,
             };
             let text = group.waits_for.join("; ");
             let clear = (group.phase == Phase::Failed).then(|| format!("coordinatool-client ha clear {id}"));
             let command = clear.or_else(|| group.waits_for.iter().find_map(|text| command_in(text)));
-            add(severity, id.as_str(), text, command, group.since);
+            alerts.push(Alert::new(kind, id.as_str(), text, group.since).with_command(command));
         }
         for (id, host, why, since) in self.given_up_moves() {
             let text = format!(
                 "its move to {host}, which a restart of the manager interrupted, was given up: {why}"
             );
             let command = format!("coordinatool-client ha move {id} --to {host}");
-            add(Severity::Warning, id.as_str(), text, Some(command), since);
+            alerts.push(Alert::new(AlertKind::MoveAbandoned, id.as_str(), text, since).with_command(command));
         }
-        alerts.sort();
         alerts
     }
 

@@ -7,7 +7,7 @@ use coordinatool_base::commit::Gate;
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_model::protocol::ToAgent;
 use coordinatool_ha_model::state::Record;
-use coordinatool_ha_model::status::{Alert, Severity};
+use coordinatool_ha_model::status::{Alert, AlertKind};
 
 use super::event::{Effect, Effects, Event, LATE};
 
@@ -145,7 +145,7 @@ impl CommitGate {
         };
         let (why, since) = self.failing.clone().or_else(hangs)?;
         let text = format!("the state cannot be stored, so nothing is done: {why}");
-        Some(Alert { severity: Severity::Critical, object: "cluster".to_owned(), text, command: None, since })
+        Some(Alert::new(AlertKind::StateNotStored, "cluster", text, since))
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::ids::{GroupId, HostId};
-use coordinatool_ha_model::status::{Alert, Phase, Severity};
+use coordinatool_ha_model::status::{Alert, AlertKind, Phase};
 
 use super::machine::Engine;
 use super::placement::Obstacle;
@@ -40,13 +40,10 @@ impl Engine {
                 names.push(format!("{} others", groups.len() - NAMED));
             }
             let why: Vec<String> = obstacles.iter().take(NAMED).map(ToString::to_string).collect();
-            Alert {
-                severity: Severity::Warning,
-                object: host.to_string(),
-                text: format!("nowhere to fail over to for {}: {}", names.join(", "), why.join(", ")),
-                command: obstacles.iter().find_map(Obstacle::command),
-                since: self.hosts.get(&host).map_or(self.begun_at, |host| host.since.0),
-            }
+            let text = format!("nowhere to fail over to for {}: {}", names.join(", "), why.join(", "));
+            let since = self.hosts.get(&host).map_or(self.begun_at, |host| host.since.0);
+            Alert::new(AlertKind::NoFailoverHost, host.as_str(), text, since)
+                .with_command(obstacles.iter().find_map(Obstacle::command))
         };
         found.into_iter().map(alert).collect()
     }

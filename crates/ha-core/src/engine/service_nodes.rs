@@ -14,7 +14,7 @@ use coordinatool_ha_model::file_system::{FileSystem, Role, llog};
 use coordinatool_ha_model::ids::{GroupId, HostId};
 use coordinatool_ha_model::jobs::task::{Change, OfflineWork, Printed, Query};
 use coordinatool_ha_model::state::Record;
-use coordinatool_ha_model::status::{Alert, Severity};
+use coordinatool_ha_model::status::{Alert, AlertKind};
 
 use super::machine::Engine;
 use super::placement::{NAMED, Obstacle};
@@ -258,12 +258,9 @@ impl Engine {
         let nodes = self.service_nodes();
         let mut alerts = Vec::new();
         for (name, system) in &self.config.file_systems {
-            let alert = |severity, object: &str, text| Alert {
-                severity,
-                object: object.to_owned(),
-                text,
-                command: Some(format!("coordinatool-client fs nids {name}")),
-                since: self.begun_at,
+            let alert = |kind, object: &str, text: String| {
+                Alert::new(kind, object, text, self.begun_at)
+                    .with_command(format!("coordinatool-client fs nids {name}"))
             };
             let mut idle: BTreeMap<&HostId, Vec<&str>> = BTreeMap::new();
             for target in &system.targets {
@@ -277,7 +274,7 @@ impl Engine {
                     let text = format!(
                         "it runs on {host}, which is not one of its service nodes: clients look for it only at {nids}; move it, or register the NIDs of {host}"
                     );
-                    alerts.push(alert(Severity::Critical, &target.name, text));
+                    alerts.push(alert(AlertKind::TargetUnreachable, &target.name, text));
                 }
             }
             for (host, targets) in idle {
@@ -288,7 +285,7 @@ impl Engine {
                 let text = format!(
                     "it is not a service node of {names}, so clients would not find them after a failover to it; remove it from their hosts, or register its NIDs"
                 );
-                alerts.push(alert(Severity::Warning, host.as_str(), text));
+                alerts.push(alert(AlertKind::NotServiceNode, host.as_str(), text));
             }
         }
         alerts

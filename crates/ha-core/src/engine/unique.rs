@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use coordinatool_ha_model::config::Resource;
-use coordinatool_ha_model::status::{Alert, Severity};
+use coordinatool_ha_model::status::{Alert, AlertKind};
 
 use super::knowledge::{Subject, SubjectId};
 use super::machine::Engine;
@@ -53,15 +53,11 @@ impl Engine {
         self.subjects.iter().filter(|(_, subject)| subject.current).filter_map(|(id, subject)| {
             let mut aliases = subject.aliases.range(..id).filter_map(|alias| self.subjects.get(alias));
             let (kind, other) = (&subject.spec.kind, &aliases.find(|alias| alias.current)?.spec.id);
-            Some(Alert {
-                severity: Severity::Critical,
-                object: subject.spec.id.to_string(),
-                text: format!(
-                    "it is the same as {other} by the parameters that {kind} calls unique, so only one is started: correct the configuration"
-                ),
-                command: Some("coordinatool-client ha reload".to_owned()),
-                since: self.begun_at,
-            })
+            let text = format!(
+                "it is the same as {other} by the parameters that {kind} calls unique, so only one is started: correct the configuration"
+            );
+            let alert = Alert::new(AlertKind::DuplicateResource, subject.spec.id.as_str(), text, self.begun_at);
+            Some(alert.with_command("coordinatool-client ha reload".to_owned()))
         })
     }
 }

@@ -1,8 +1,9 @@
 //! The OpenAPI document of the HA role.
 
 use axum::Json;
+use coordinatool_ha_model::status::AlertKind;
 use coordinatool_http::document::{Members, Operation, act, document as build, read};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// What may be said with a command. All of it is optional.
 const COMMAND: Members = &[
@@ -169,11 +170,46 @@ const OPERATIONS: &[Operation] = &[
 
 /// `GET /api/v1/openapi.json`
 pub async fn document() -> Json<Value> {
-    build("coordinatool, high availability", OPERATIONS)
+    let mut document = build("coordinatool, high availability", OPERATIONS);
+    document.0["components"]["schemas"]["Alert"] = alert_schema();
+    document
+}
+
+fn alert_schema() -> Value {
+    let kinds: Vec<&str> = AlertKind::ALL.iter().map(|kind| kind.as_str()).collect();
+    json!({
+        "type": "object",
+        "description": "An element of `alerts` in the response of GET /api/v1/ha/status",
+        "required": ["severity", "object", "text", "since"],
+        "properties": {
+            "kind": {
+                "type": "string",
+                "enum": kinds,
+                "description": "The cause. Older managers omit it, and newer ones may add values",
+            },
+            "severity": {"type": "string", "enum": ["critical", "warning"]},
+            "object": {"type": "string"},
+            "text": {"type": "string", "description": "For people; it can change in any version"},
+            "command": {"type": ["string", "null"]},
+            "since": {"type": "integer", "description": "Nanoseconds since the Unix epoch"},
+        },
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    #[tokio::test]
+    async fn every_alert_kind_is_documented() {
+        let document = super::document().await.0;
+        let listed =
+            document["components"]["schemas"]["Alert"]["properties"]["kind"]["enum"].as_array().unwrap();
+        let manual = include_str!("../../../../docs/api.md");
+        for kind in super::AlertKind::ALL {
+            assert!(listed.contains(&kind.as_str().into()), "{kind:?}");
+            assert!(manual.contains(&format!("| `{}` |", kind.as_str())), "{kind:?}");
+        }
+    }
+
     /// Also that nothing is described twice.
     #[tokio::test]
     async fn there_is_a_document() {

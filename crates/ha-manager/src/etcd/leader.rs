@@ -7,7 +7,7 @@ use coordinatool_ha_core::election::etcd::{Answer, Error, Request};
 use coordinatool_ha_core::election::{Leader, Output};
 use coordinatool_ha_core::engine::Effect;
 use coordinatool_ha_model::state::State;
-use coordinatool_ha_model::status::{Alert, Severity, Status};
+use coordinatool_ha_model::status::{Alert, AlertKind, Status};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::{Client, CopyFile};
@@ -83,15 +83,17 @@ impl EtcdStore {
     pub fn add_to(&self, status: &mut Status) {
         status.managers = self.leader.managers();
         let (warnings, since) = self.warnings.clone();
-        let alone = self.is_alone().then(|| "no other manager stands by".to_owned());
-        let alert = |text| Alert {
-            severity: Severity::Warning,
-            object: "cluster".to_owned(),
-            text,
-            command: None,
-            since,
-        };
-        status.alerts.extend(warnings.into_iter().chain(alone).map(alert));
+        for warning in warnings {
+            status.alerts.push(Alert::new(AlertKind::EtcdWarning, "cluster", warning, since));
+        }
+        if self.is_alone() {
+            status.alerts.push(Alert::new(
+                AlertKind::NoStandby,
+                "cluster",
+                "no other manager stands by",
+                since,
+            ));
+        }
     }
 }
 

@@ -175,6 +175,7 @@ pub fn request(url: &str, authorization: Option<&str>, json: &str, patience: Dur
 #[cfg(test)]
 mod tests {
     use coordinatool_ha_model::notices::Happening;
+    use coordinatool_ha_model::status::AlertKind;
 
     use super::*;
 
@@ -185,6 +186,7 @@ mod tests {
             text: text.to_owned(),
             command: Some("coordinatool-client ha reset oss1".to_owned()),
             since: 1_000_000_000,
+            kind: AlertKind::FenceDeviceDistrusted,
         };
         let happening = Happening {
             topic: Topic::Fencing,

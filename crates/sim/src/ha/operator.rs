@@ -5,7 +5,7 @@ use std::time::Duration;
 use coordinatool_ha_core::engine::Event;
 use coordinatool_ha_model::command::{Command, PowerCommand, Request};
 use coordinatool_ha_model::ids::{GroupId, HostId, ReplyToken};
-use coordinatool_ha_model::status::{HostState, Phase};
+use coordinatool_ha_model::status::{AlertKind, HostState, Phase};
 
 use super::clock::SECOND;
 use super::device_names::disk_of;
@@ -218,7 +218,7 @@ impl World {
         let stuck: Vec<usize> = (0..self.hosts.len())
             .filter(|number| {
                 let id = self.hosts[*number].id.as_str();
-                status.alerts.iter().any(|a| a.object == id && a.text.starts_with("it must be fenced"))
+                status.alerts.iter().any(|a| a.object == id && a.kind == AlertKind::HostMustBeFenced)
             })
             .filter(|_| self.now > self.calm_since + 300 * SECOND)
             .collect();

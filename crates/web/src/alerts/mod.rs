@@ -16,6 +16,9 @@ use crate::events::{Event, Part};
 pub struct Alert {
     /// The same for as long as it lasts, while numbers in its text change. One that gets worse is another one.
     pub key: String,
+    /// The key that this alert had while its manager sent no `kind`. `alerts.json` may still use it.
+    #[serde(skip)]
+    pub former_key: Option<String>,
     pub severity: Severity,
     pub part: Part,
     pub subject: String,
@@ -64,6 +67,7 @@ impl Ledger {
     /// Completes the alerts that there are now, the most urgent first. Returns an event for each that is new or over. None is over
     /// unless the list `is_complete`.
     pub fn follow(&mut self, alerts: &mut [Alert], is_complete: bool, now: u64) -> Vec<Event> {
+        alerts.iter().for_each(|alert| self.migrate_key(alert));
         let mut events = Vec::new();
         let present: BTreeSet<_> = alerts.iter().map(|alert| &alert.key).collect();
         self.raised.retain(|key, raised| {
@@ -87,6 +91,17 @@ impl Ledger {
         }
         alerts.sort_by_key(|alert| (alert.is_muted(), alert.severity, alert.silence.is_some()));
         events
+    }
+
+    /// Moves the entries stored under an alert's former key to its current key.
+    fn migrate_key(&mut self, alert: &Alert) {
+        let Some(former) = &alert.former_key else { return };
+        if let Some(raised) = self.raised.remove(former) {
+            self.raised.entry(alert.key.clone()).or_insert(raised);
+        }
+        if let Some(silence) = self.silenced.remove(former) {
+            self.silenced.entry(alert.key.clone()).or_insert(silence);
+        }
     }
 
     /// `None` takes it back.

@@ -1,8 +1,8 @@
 //! What needs attention, and what to do about it. Managers and daemons judge for themselves; servers and targets are judged here.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use coordinatool_ha_model::status::{Phase, Status};
+use coordinatool_ha_model::status::{AlertKind, Phase, Status};
 
 use super::Severity::{self, Critical, Warning};
 use super::{Alert, word};
@@ -66,6 +66,7 @@ impl About<'_> {
         let Self { part, subject, page } = *self;
         Alert {
             key: format!("{} {subject} {} {kind}", part.name(), word(severity)),
+            former_key: None,
             severity,
             part,
             subject: subject.to_owned(),
@@ -121,15 +122,29 @@ fn mounted_twice(site: &Site) -> impl Iterator<Item = Alert> {
     })
 }
 
+/// Identifies an alert that has no kind by the first words of its text, without details, numbers and units of time.
+fn first_words(text: &str) -> String {
+    let gist = text.split('(').next().unwrap_or_default();
+    let words: Vec<_> =
+        gist.split(|c: char| !c.is_alphabetic()).filter(|word| word.len() > 3).take(8).collect();
+    words.join(" ")
+}
+
 fn of_manager(site: &Site, at: &str, status: &Status, found: &mut Vec<Alert>) {
+    let mut counts: BTreeMap<(&str, AlertKind), usize> = BTreeMap::new();
     for told in &status.alerts {
-        // These have no kind: their words stand for it, without details, numbers and units of time.
-        let gist = told.text.split('(').next().unwrap_or_default();
-        let words: Vec<_> =
-            gist.split(|c: char| !c.is_alphabetic()).filter(|word| word.len() > 3).take(8).collect();
         let about = About { part: Part::Ha, subject: &told.object, page: "/ha" };
-        let alert =
-            about.alert(told.severity, &format!("{} {}", status.cluster, words.join(" ")), told.text.clone());
+        let keyed =
+            |name: &str| about.alert(told.severity, &format!("{} {name}", status.cluster), told.text.clone());
+        let by_text = keyed(&first_words(&told.text));
+        let alert = if told.kind == AlertKind::Unknown {
+            by_text
+        } else {
+            // Alerts of one kind and object are numbered, so that muting one fence device does not hide a second one.
+            let count = counts.entry((told.object.as_str(), told.kind)).or_default();
+            *count += 1;
+            Alert { former_key: Some(by_text.key), ..keyed(&format!("{} {count}", told.kind.as_str())) }
+        };
         let order = told.command.as_ref().and_then(|command| crate::orders::of_command(at, status, command));
         let alert = Alert { command: told.command.clone(), order, since: seconds(told.since), ..alert };
         let group = status
@@ -289,6 +304,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::alerts::{Ledger, Silence};
 
     #[test]
     fn a_target_on_two_servers_is_told_from_one_that_moves() {
@@ -297,6 +313,37 @@ mod tests {
             crate::site::tests::hear(&mut site, server, now, now, json!([{"name": "a-MDT0000"}]));
             assert_eq!(find(&site).len(), alerts, "{now}");
         }
+    }
+
+    fn manager_alerts(alerts: serde_json::Value) -> Vec<Alert> {
+        let status = json!({"cluster": "c", "managed": true, "epoch": 1, "superseded": false, "hosts": [],
+            "groups": [], "commands": [], "alerts": alerts});
+        let mut found = Vec::new();
+        of_manager(&Site::default(), "m", &serde_json::from_value(status).unwrap(), &mut found);
+        found
+    }
+
+    #[test]
+    fn a_muted_manager_alert_stays_muted_when_it_gains_a_kind_and_its_text_changes() {
+        let alert = |kind: &str, text: &str| json!({"kind": kind, "severity": "warning", "object": "oss1", "text": text, "since": 0});
+        let mut ledger = Ledger::default();
+        let mut old = manager_alerts(json!([alert("unknown", "ipmi does not work")]));
+        assert_eq!(ledger.follow(&mut old, true, 100).len(), 1);
+        ledger.silence(
+            &old[0].key,
+            Some(Silence { by: "anna".into(), note: String::new(), muted_until: Some(900) }),
+        );
+        for text in ["ipmi does not work", "the check of ipmi failed"] {
+            let mut new = manager_alerts(json!([alert("fence_device_failing", text)]));
+            assert_eq!(ledger.follow(&mut new, true, 200), [], "{text}");
+            assert!(new[0].is_muted() && new[0].since == 100, "{text}");
+        }
+        let mut two = manager_alerts(json!([
+            alert("fence_device_failing", "ipmi"),
+            alert("fence_device_failing", "pdu")
+        ]));
+        ledger.follow(&mut two, true, 300);
+        assert_eq!(two.iter().filter(|alert| alert.is_muted()).count(), 1);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use coordinatool_ha_model::ids::CommandId;
 use coordinatool_ha_model::jobs::job::Job;
 use coordinatool_ha_model::jobs::plan;
 use coordinatool_ha_model::jobs::status::{Control, JobState, JobStatus, JobsStatus};
-use coordinatool_ha_model::status::{Alert, Severity};
+use coordinatool_ha_model::status::{Alert, AlertKind};
 
 use super::present_stage;
 use crate::engine::machine::Engine;
@@ -81,13 +81,9 @@ impl Engine {
                 more => format!("{} and {more} more targets are", first.name),
             };
             let verb = if new.iter().any(|target| target.rank() < 2) { "create" } else { "extend" };
-            alerts.push(Alert {
-                severity: Severity::Warning,
-                object: system.name.clone(),
-                text: format!("{which} not in service: neither started nor failed over"),
-                command: Some(format!("coordinatool-client fs {verb} {}", system.name)),
-                since: self.begun_at,
-            });
+            let text = format!("{which} not in service: neither started nor failed over");
+            let alert = Alert::new(AlertKind::TargetNotInService, &system.name, text, self.begun_at);
+            alerts.push(alert.with_command(format!("coordinatool-client fs {verb} {}", system.name)));
         }
         alerts
     }

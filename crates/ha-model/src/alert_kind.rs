@@ -1,0 +1,135 @@
+//! The machine-readable kinds of the manager's alerts.
+
+use serde::{Deserialize, Serialize};
+
+use crate::status::Severity;
+
+/// Defines the enum, its names and its severities from one table.
+macro_rules! alert_kinds {
+    ($($(#[$doc:meta])* $variant:ident = $name:literal, $severity:ident;)*) => {
+        /// The cause of an alert. Programs match on the kind, because the text can change in any version.
+        ///
+        /// The names are part of the API (`docs/api.md`): add new ones, but never rename or reuse one.
+        #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+        pub enum AlertKind {
+            $($(#[$doc])* #[serde(rename = $name)] $variant,)*
+            /// An older manager sent no kind, or a newer one sent a kind that this version does not have.
+            #[default]
+            #[serde(other, rename = "unknown")]
+            Unknown,
+        }
+
+        impl AlertKind {
+            /// Every kind that this version raises.
+            pub const ALL: &[Self] = &[$(Self::$variant),*];
+
+            /// The name in JSON.
+            pub fn as_str(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $name,)*
+                    Self::Unknown => "unknown",
+                }
+            }
+
+            /// The severity with which this version raises alerts of this kind.
+            pub fn severity(self) -> Severity {
+                match self {
+                    $(Self::$variant => Severity::$severity,)*
+                    Self::Unknown => Severity::Warning,
+                }
+            }
+        }
+    };
+}
+
+alert_kinds! {
+    /// Another manager has taken over; this one only observes.
+    Superseded = "superseded", Critical;
+    /// etcd has lost records; the manager does not act until an operator confirms.
+    EtcdWentBack = "etcd_went_back", Critical;
+    /// The manager runs without etcd, so no standby can take over.
+    EtcdDetached = "etcd_detached", Warning;
+    /// etcd or the list of managers has a problem.
+    EtcdWarning = "etcd_warning", Warning;
+    /// No standby manager is running.
+    NoStandby = "no_standby", Warning;
+    /// A part of the stored state could not be read.
+    StateDamaged = "state_damaged", Warning;
+    /// The state cannot be written, so the manager does not act.
+    StateNotStored = "state_not_stored", Critical;
+    /// A certificate of the manager needs attention, for example because it expires soon.
+    Certificate = "certificate", Warning;
+    /// The host has not answered within the detection time.
+    HostLost = "host_lost", Critical;
+    /// The agent answers, but cannot be used.
+    HostRefused = "host_refused", Critical;
+    /// The agent is registered with another manager.
+    HostHasOtherManager = "host_has_other_manager", Critical;
+    /// A resource cannot be stopped on the host, or an operation does not end.
+    HostMustBeFenced = "host_must_be_fenced", Critical;
+    /// The host was fenced and has not been reset.
+    HostFenced = "host_fenced", Warning;
+    /// Fencing the host was attempted and has not succeeded.
+    FencingFailed = "fencing_failed", Warning;
+    /// Unfencing the host failed, so no resource is started there.
+    UnfencingFailed = "unfencing_failed", Critical;
+    /// The kernel answers, but no agent listens.
+    AgentDown = "agent_down", Warning;
+    /// The host has no fence device.
+    NoFenceDevice = "no_fence_device", Warning;
+    /// A fence device failed its regular check.
+    FenceDeviceFailing = "fence_device_failing", Warning;
+    /// A fence device reported a wrong power state, or belongs to another machine.
+    FenceDeviceDistrusted = "fence_device_distrusted", Critical;
+    /// The agent runs without cgroups.
+    NoCgroups = "no_cgroups", Warning;
+    /// Self-protection is configured, but the host has no hardware watchdog.
+    NoWatchdog = "no_watchdog", Warning;
+    /// Groups on the host have no other host that could run them.
+    NoFailoverHost = "no_failover_host", Warning;
+    /// The host is configured for targets that clients would not find there.
+    NotServiceNode = "not_service_node", Warning;
+    /// The group may be active on more than one host, so the manager leaves it alone.
+    GroupFrozen = "group_frozen", Critical;
+    /// A resource of the group failed too often.
+    GroupFailed = "group_failed", Critical;
+    /// The group is not known to run anywhere, and cannot be started yet.
+    GroupDown = "group_down", Critical;
+    /// A start, stop or move of the group is delayed.
+    GroupWaiting = "group_waiting", Warning;
+    /// A move that a restart of the manager interrupted cannot be completed.
+    MoveAbandoned = "move_abandoned", Warning;
+    /// The configuration has the same resource under two names.
+    DuplicateResource = "duplicate_resource", Critical;
+    /// The target runs on a host that is not one of its service nodes.
+    TargetUnreachable = "target_unreachable", Critical;
+    /// Configured targets have not been formatted and registered.
+    TargetNotInService = "target_not_in_service", Warning;
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::status::Alert;
+
+    #[test]
+    fn every_kind_round_trips_under_its_name() {
+        for kind in AlertKind::ALL {
+            let name = json!(kind);
+            assert_eq!(name, kind.as_str());
+            assert_eq!(serde_json::from_value::<AlertKind>(name).unwrap(), *kind);
+        }
+    }
+
+    #[test]
+    fn alerts_of_older_and_newer_managers_are_accepted() {
+        let mut alert = json!({"severity": "critical", "object": "oss1", "text": "lost", "since": 0});
+        assert_eq!(Alert::deserialize(&alert).unwrap().kind, AlertKind::Unknown);
+        alert["kind"] = json!("added_in_a_later_version");
+        assert_eq!(Alert::deserialize(&alert).unwrap().kind, AlertKind::Unknown);
+        alert["kind"] = json!("host_lost");
+        assert_eq!(Alert::deserialize(&alert).unwrap().kind, AlertKind::HostLost);
+    }
+}
