@@ -3,9 +3,15 @@
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
 //! stable names.
 
+pub mod api_error;
 pub mod commit;
 pub mod config;
+pub mod duration;
+pub mod host_name;
 pub mod json;
+pub mod prometheus;
+pub mod sockets;
+pub mod text;
 pub mod time;
 pub mod wwid;
 

@@ -3,6 +3,7 @@
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
 //! stable names.
 
+pub mod accept;
 pub mod block;
 pub mod clock;
 pub mod fence_path;
