@@ -3,7 +3,7 @@
 # coordinatool-ha.yaml(5). Check a file with
 #     coordinatool-client ha validate FILE
 #
-# Durations: 500ms, 30s, 2m, 1h, 1d; a plain number counts seconds. A file of
+# Durations: 500ms, 30s, 2m, 1h30m, 1d; a plain number counts seconds. A file of
 # HALO (/etc/halo/halo.conf) is one of these as well, without the optional keys.
 
 # What holds for the cluster. All of it is optional; except where it says so,

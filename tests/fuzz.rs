@@ -174,6 +174,7 @@ targets! {
     spill_frames
     halo_state
     client_config
+    duration
     ocf_metadata
     ha_records
     server_config

@@ -45,6 +45,7 @@ pub const TARGETS: &[Target] = &[
     ("spill_frames", store::spill_frames),
     ("halo_state", ha::halo),
     ("client_config", settings::client),
+    ("duration", settings::duration),
     ("ocf_metadata", ha::metadata),
     ("ha_records", ha::records),
     ("server_config", settings::config),

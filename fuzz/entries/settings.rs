@@ -6,8 +6,9 @@ use std::fs::OpenOptions;
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
+use coordinatool_base::duration;
 use coordinatool_cli::args::Options as ClientOptions;
 use coordinatool_cli::settings::{Settings, Surroundings};
 use coordinatool_hsm_daemon::config::{Note, Sources, load};
@@ -86,6 +87,17 @@ pub fn config(data: &[u8]) {
             problems.to_string().lines().for_each(place);
         }
     }
+}
+
+/// A duration is rejected, or has the same value when it is written as seconds. Appending a term adds to a sum.
+pub fn duration(data: &[u8]) {
+    let text = String::from_utf8_lossy(data);
+    let Some(time) = duration::parse(&text) else { return };
+    let as_seconds = format!("{}.{:09}", time.as_secs(), time.subsec_nanos());
+    assert_eq!(duration::parse(&as_seconds), Some(time));
+    let has_unit = text.contains(|c: char| c.is_ascii_alphabetic());
+    let expected = time.checked_add(Duration::from_secs(1)).filter(|_| has_unit);
+    assert_eq!(duration::parse(&format!("{text} 1s")), expected);
 }
 
 /// A key file is taken, or refused without a word of what is in it.

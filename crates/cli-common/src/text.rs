@@ -4,40 +4,20 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coordinatool_base::config::nodeset::NodeSet;
+pub use coordinatool_base::duration::{ago, span};
+pub use coordinatool_base::text::one_line;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 pub use crate::table::Table;
 
-/// Reads `90`, `30s`, `1h30m`, `2d`: seconds without a unit.
+/// Parses the value of an option with [`coordinatool_base::duration::parse`].
 ///
 /// # Errors
-/// Says what is wrong with it.
+/// A message with examples, if the text is not a duration.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("{text:?} is not a time; write it like 90s, 30m, 1h30m or 2d");
-    let mut seconds: u64 = 0;
-    let mut rest = text.trim();
-    if rest.is_empty() {
-        return Err(wrong());
-    }
-    while !rest.is_empty() {
-        let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
-        let (number, behind) = rest.split_at(digits);
-        let number: u64 = number.parse().map_err(|_| wrong())?;
-        let letters = behind.bytes().take_while(u8::is_ascii_alphabetic).count();
-        let (unit, behind) = behind.split_at(letters);
-        let factor = match unit {
-            "" if digits == text.trim().len() => 1,
-            "s" => 1,
-            "m" | "min" => 60,
-            "h" => 3600,
-            "d" => 86_400,
-            _ => return Err(wrong()),
-        };
-        seconds = number.checked_mul(factor).and_then(|part| seconds.checked_add(part)).ok_or_else(wrong)?;
-        rest = behind.trim_start();
-    }
-    Ok(Duration::from_secs(seconds))
+    coordinatool_base::duration::parse(text)
+        .ok_or_else(|| format!("{text:?} is not a time; write it like 90s, 30m, 1h30m or 2d"))
 }
 
 /// All hosts of some nodesets (`oss1`, `oss[1-4]`), each once, in the order in which they were given.
@@ -80,29 +60,9 @@ pub fn moment(wall: i64) -> String {
     }
 }
 
-/// How long something is ago, or takes, in one or two units.
-pub fn span(time: Duration) -> String {
-    let seconds = time.as_secs();
-    let two = |big: u64, unit: &str, small: u64, small_unit: &str| match small {
-        0 => format!("{big} {unit}"),
-        _ => format!("{big} {unit} {small} {small_unit}"),
-    };
-    match seconds {
-        0..60 => format!("{seconds} s"),
-        60..3600 => two(seconds / 60, "min", seconds % 60, "s"),
-        3600..86_400 => two(seconds / 3600, "h", seconds % 3600 / 60, "min"),
-        _ => two(seconds / 86_400, "d", seconds % 86_400 / 3600, "h"),
-    }
-}
-
 /// ` for 3 min`, or nothing where it is not known since when (0).
 pub fn lasting(now: i64, since: i64) -> String {
     if since <= 0 { String::new() } else { format!(" for {}", ago(now, since)) }
-}
-
-/// How long `wall` is ago; what is not over counts as now.
-pub fn ago(now: i64, wall: i64) -> String {
-    span(Duration::from_nanos(now.saturating_sub(wall).max(0).unsigned_abs()))
 }
 
 /// The wall clock, in nanoseconds since the epoch.
@@ -124,12 +84,6 @@ pub fn size(bytes: u64) -> String {
     if unit == "B" || value >= 10.0 { format!("{value:.0} {unit}") } else { format!("{value:.1} {unit}") }
 }
 
-/// A text of an agent on one line, without anything that a terminal obeys.
-pub fn one_line(text: &str) -> String {
-    let parts: Vec<&str> = text.lines().map(str::trim).filter(|part| !part.is_empty()).collect();
-    parts.join("; ").replace(char::is_control, " ")
-}
-
 /// A number of things: `1 request`, `2 requests`.
 pub fn count(number: u64, one: &str) -> String {
     if number == 1 { format!("1 {one}") } else { format!("{number} {one}s") }
@@ -148,12 +102,14 @@ mod tests {
             ("5min", 300),
             ("1h30m", 5400),
             ("1h 30m", 5400),
+            ("1.5h", 5400),
+            ("2000ms", 2),
             ("2d", 172_800),
             ("0", 0),
         ] {
             assert_eq!(duration(text), Ok(Duration::from_secs(seconds)), "{text}");
         }
-        for text in ["", "h", "1y", "-1s", "1.5h", "5 5", "1h30", "18446744073709551615d"] {
+        for text in ["", "h", "1y", "-1s", "5 5", "1h30", "18446744073709551615d"] {
             assert!(duration(text).is_err(), "{text}");
         }
     }
@@ -179,26 +135,6 @@ mod tests {
         assert_eq!(fold(&["h0", "h1", "mds"]), "h[0-1],mds");
         assert_eq!(fold(&["[::1]", "h1"]), "[::1],h1");
         assert_eq!(fold(&[]), "");
-    }
-
-    #[test]
-    fn spans_have_two_units() {
-        for (seconds, text) in [
-            (0, "0 s"),
-            (59, "59 s"),
-            (60, "1 min"),
-            (61, "1 min 1 s"),
-            (3600, "1 h"),
-            (5400, "1 h 30 min"),
-            (90_000, "1 d 1 h"),
-        ] {
-            assert_eq!(span(Duration::from_secs(seconds)), text);
-        }
-    }
-
-    #[test]
-    fn texts_cannot_steer_the_terminal() {
-        assert_eq!(one_line("a\n\n  b\x1b[2J\r\nc\td\n"), "a; b [2J; c d");
     }
 
     proptest::proptest! {

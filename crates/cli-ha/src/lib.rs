@@ -29,6 +29,7 @@ pub mod validate;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::{CommandFactory, FromArgMatches};
 use coordinatool_cli_common::api::Api;
@@ -172,7 +173,9 @@ async fn run(options: Options, script: CompletionScript) -> Outcome {
         }
         Command::Maintenance { object, time, end: _, acting } => {
             match maintenance(&api, object.as_deref()).await {
-                Ok(order) => (vec![order.with("seconds", time.unwrap_or_default().as_secs())], acting),
+                Ok(order) => {
+                    (vec![order.with("seconds", maintenance_seconds(time.unwrap_or_default()))], acting)
+                }
                 Err(error) => return Outcome::failed(error),
             }
         }
@@ -194,6 +197,11 @@ async fn on_hosts(api: &Api, hosts: Hosts, verb: &str, parameter: Option<(&str, 
     }
 }
 
+/// Rounds up, because the API takes whole seconds and 0 ends the maintenance.
+fn maintenance_seconds(time: Duration) -> u64 {
+    time.as_secs().saturating_add(u64::from(time.subsec_nanos() > 0))
+}
+
 /// Finds out whether a name is a group or a host.
 async fn maintenance(api: &Api, object: Option<&str>) -> Result<Order, String> {
     let Some(name) = object else { return Ok(Order::at("maintenance", "cluster")) };
@@ -206,5 +214,16 @@ async fn maintenance(api: &Api, object: Option<&str>) -> Result<Order, String> {
         (false, true) => Ok(Order::host(name, "maintenance")),
         (true, true) => Err(format!("'{name}' is a group and a host")),
         (false, false) => Err(format!("'{name}' is neither a group nor a host")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_maintenance_is_not_rounded_to_its_end() {
+        let seconds = [0, 500, 1000, 1500].map(|millis| maintenance_seconds(Duration::from_millis(millis)));
+        assert_eq!(seconds, [0, 1, 1, 2]);
     }
 }

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use coordinatool_base::duration;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
@@ -26,8 +27,7 @@ pub(crate) fn seconds(nanoseconds: i64) -> u64 {
 /// `from` and `to`, or else the last `span`, or else the last hour. From a minute to a year, and never beyond `latest`.
 pub fn range(address: &Address, latest: u64) -> Range<u64> {
     let to = address.number("to").unwrap_or(latest).min(latest).max(366 * DAY);
-    let span =
-        coordinatool_cli_common::text::duration(address.get("span")).map_or(HOUR, |span| span.as_secs());
+    let span = duration::parse(address.get("span")).map_or(HOUR, |span| span.as_secs());
     let length = address.number("from").map_or(span, |from| to.saturating_sub(from));
     to - length.clamp(60, 366 * DAY)..to
 }
@@ -53,7 +53,7 @@ pub(crate) fn offset(at: u64) -> i64 {
 
 /// `3 min 20 s`
 pub(crate) fn span(seconds: u64) -> String {
-    coordinatool_cli_common::text::span(Duration::from_secs(seconds))
+    duration::span(Duration::from_secs(seconds))
 }
 
 #[cfg(test)]

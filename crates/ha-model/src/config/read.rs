@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use coordinatool_base::config::suggest::nearest;
+use coordinatool_base::duration;
 
 use super::keys::Section;
 use super::problem::{Problem, shown};
@@ -278,7 +279,7 @@ impl Reader {
     /// A time of at least `least` and at most a month.
     pub fn duration(&mut self, field: &Field<'_>, least: Duration) -> Option<Duration> {
         let node = field.node?;
-        let (range, hint) = match node.text().and_then(duration) {
+        let (range, hint) = match node.text().and_then(duration::parse) {
             Some(time) if (least..=LONGEST).contains(&time) => return Some(time),
             Some(_) => (format!(" from {} to {}", show(least), show(LONGEST)), None),
             None => (String::new(), Some("write 500ms, 30s, 2m, 1h or a number of seconds")),
@@ -297,29 +298,6 @@ impl Reader {
         }
         texts
     }
-}
-
-/// Reads `500ms`, `30s`, `2m`, `1h`, `1d`, `1.5s`; seconds where there is no unit.
-fn duration(text: &str) -> Option<Duration> {
-    let text = text.trim();
-    let digits = text.bytes().take_while(|byte| byte.is_ascii_digit() || *byte == b'.').count();
-    let (number, unit) = text.split_at(digits);
-    let (whole, part) = number.split_once('.').unwrap_or((number, ""));
-    let nanos: u128 = match unit.trim() {
-        "ms" => 1_000_000,
-        "" | "s" => 1_000_000_000,
-        "m" | "min" => 60_000_000_000,
-        "h" => 3_600_000_000_000,
-        "d" => 86_400_000_000_000,
-        _ => return None,
-    };
-    if whole.is_empty() || part.len() > 9 || number.ends_with('.') {
-        return None;
-    }
-    let part: u128 = if part.is_empty() { 0 } else { format!("{part:0<9}").parse().ok()? };
-    let whole: u128 = whole.parse::<u64>().ok()?.into();
-    let total = whole * nanos + part * nanos / 1_000_000_000;
-    u64::try_from(total).ok().map(Duration::from_nanos)
 }
 
 /// A time as one would write it in the configuration.
@@ -347,6 +325,7 @@ mod tests {
             ("500ms", Some(500)),
             ("2m", Some(120_000)),
             (" 1 h ", Some(3_600_000)),
+            ("1h30m", Some(5_400_000)),
             ("1.5", Some(1500)),
             ("0", Some(0)),
             ("31d", Some(31 * 86_400_000)),
@@ -361,10 +340,10 @@ mod tests {
             ("18446744073709551615d", None),
         ];
         for (text, millis) in table {
-            let time = duration(text);
+            let time = duration::parse(text);
             assert_eq!(time, millis.map(Duration::from_millis), "{text:?}");
             if let Some(time) = time {
-                assert_eq!(duration(&show(time)), Some(time), "{text:?}");
+                assert_eq!(duration::parse(&show(time)), Some(time), "{text:?}");
             }
         }
     }

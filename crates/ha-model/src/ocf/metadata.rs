@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coordinatool_base::duration;
+
 /// Longest meta-data that are read, in bytes.
 pub const MAX_METADATA: usize = 1 << 20;
 
@@ -33,7 +35,7 @@ impl Metadata {
         let mut metadata = Self::default();
         for action in root.descendants().filter(|node| node.has_tag_name("action")) {
             let Some(name) = action.attribute("name") else { continue };
-            let duration = |attribute| action.attribute(attribute).and_then(duration);
+            let duration = |attribute| action.attribute(attribute).and_then(duration::parse);
             // Of several monitors (roles, depths) the first is the plain one.
             metadata.actions.entry(name.to_owned()).or_insert((duration("timeout"), duration("interval")));
         }
@@ -60,21 +62,6 @@ impl Metadata {
     pub fn interval(&self) -> Option<Duration> {
         self.actions.get("monitor")?.1.filter(|time| !time.is_zero())
     }
-}
-
-/// `20`, `20s`, `500ms`, `5min`: seconds unless said otherwise.
-fn duration(text: &str) -> Option<Duration> {
-    let text = text.trim();
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let number: u64 = text[..digits].parse().ok()?;
-    let seconds = match text[digits..].trim() {
-        "" | "s" | "sec" => number,
-        "ms" | "msec" => return Some(Duration::from_millis(number)),
-        "m" | "min" => number.checked_mul(60)?,
-        "h" | "hr" => number.checked_mul(3600)?,
-        _ => return None,
-    };
-    Some(Duration::from_secs(seconds))
 }
 
 #[cfg(test)]

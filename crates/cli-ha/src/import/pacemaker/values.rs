@@ -36,17 +36,15 @@ pub(super) fn boolean(text: &str) -> Option<bool> {
 }
 
 /// Parses `20` (seconds), `20s`, `500ms`, `5min` or `1h`.
+///
+/// Rejects fractions, sums and days. They are not Pacemaker's syntax, so the cluster may have used another time than the
+/// text suggests.
 pub(super) fn duration(text: &str) -> Option<Duration> {
-    let text = text.trim();
-    let (number, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
-    let unit_ms = match unit.trim().to_ascii_lowercase().as_str() {
-        "ms" | "msec" => 1,
-        "" | "s" | "sec" => 1000,
-        "m" | "min" => 60_000,
-        "h" | "hr" => 3_600_000,
-        _ => return None,
-    };
-    number.parse::<u64>().ok()?.checked_mul(unit_ms).map(Duration::from_millis)
+    let unit = text.trim().trim_start_matches(|c: char| c.is_ascii_digit()).trim_start();
+    if !unit.bytes().all(|byte| byte.is_ascii_alphabetic()) || unit.eq_ignore_ascii_case("d") {
+        return None;
+    }
+    coordinatool_base::duration::parse(text)
 }
 
 /// Formats a duration for the HA configuration.
@@ -79,6 +77,10 @@ mod tests {
             ("20", Some("20s")),
             ("2min", Some("120s")),
             ("500ms", Some("500ms")),
+            ("2 HR", Some("7200s")),
+            ("1.5s", None),
+            ("1h30m", None),
+            ("1d", None),
             ("PT5M", None),
             ("", None),
         ] {
