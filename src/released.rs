@@ -101,8 +101,9 @@ pub mod client {
         pub mod options {
             pub use coordinatool_cli_ha::options::{
                 Acting, Anything, Asking, COMMON, Command, EtcdCommand, EventsCommand, EventsOptions, Groups,
-                Hosts, Options, PowerAction, SOCKET, StatusOptions, Target, ValidateOptions,
+                Hosts, Options, PowerAction, StatusOptions, Target, ValidateOptions,
             };
+            pub use coordinatool_base::sockets::HA_SOCKET as SOCKET;
         }
         pub mod overview { pub use coordinatool_cli_ha::overview::render; }
         pub mod param { pub use coordinatool_cli_ha::param::{ParamOptions, run}; }
@@ -145,7 +146,7 @@ pub mod client {
         pub mod selection { pub use coordinatool_cli::hsm::selection::{file, query, user}; }
         pub mod which_daemon {
             pub use coordinatool_cli::hsm::which_daemon::{settings, socket};
-            pub use coordinatool_cli_common::daemons::{DIRECTORY, PREFIX};
+            pub use coordinatool_base::sockets::{DIRECTORY, HSM_PREFIX as PREFIX};
         }
         pub use crate::client::hsm::render as words;
     }
@@ -507,8 +508,9 @@ pub mod ops {
 pub mod security {
     pub use coordinatool_tls::mover::{
         ALPN_CERTIFICATE, ALPN_PSK, Asking, ClientSettings, Credentials, DEFAULT_TLS_PORT, FileError, Keys,
-        OUR_URIS, PREFIX, Psk, SERVER_URI, SOCKETS, Session, explain, provider, server_name,
+        OUR_URIS, PREFIX, Psk, SERVER_URI, Session, explain, provider, server_name,
     };
+    pub use coordinatool_base::sockets::DIRECTORY as SOCKETS;
     pub mod files {
         pub use coordinatool_tls::mover::files::{
             FileError, Stamp, certificates, read, read_key, read_secret, stamp,
@@ -525,7 +527,8 @@ pub mod server {
         pub use coordinatool_ha_manager::api::{Context, router, serve, serve_metrics};
         pub use coordinatool_hsm_daemon::api::sockets::{Api, Parts, Wanted};
         pub use coordinatool_hsm_daemon::handle::{Loop, Stopping};
-        pub use coordinatool_http::local_socket::{DIRECTORY, Place, usual_socket};
+        pub use coordinatool_base::sockets::DIRECTORY;
+        pub use coordinatool_http::local_socket::{Place, usual_socket};
         pub mod caller { pub use coordinatool_http::caller::{Caller, Groups, guard}; }
         pub mod hsm {
             pub use coordinatool_hsm_daemon::api::{Context, run};
@@ -561,7 +564,7 @@ pub mod server {
             pub use coordinatool_ha_manager::options::{
                 CONFIG, HALO_CONFIG, HALO_STATE, HaOptions, Options, STATE_DIR,
             };
-            pub use coordinatool_http::local_socket::HA_SOCKET as SOCKET;
+            pub use coordinatool_base::sockets::HA_SOCKET as SOCKET;
         }
         pub mod process {
             pub use coordinatool_ha_manager::process::{main, run};
@@ -571,7 +574,7 @@ pub mod server {
     }
     pub mod ha_child {
         pub use coordinatool_hsm_daemon::ha_child::HaChild;
-        pub use coordinatool_http::local_socket::HA_SOCKET as SOCKET;
+        pub use coordinatool_base::sockets::HA_SOCKET as SOCKET;
     }
     pub mod inputs { pub use coordinatool_hsm_daemon::inputs::{Holding, Inputs}; }
     pub mod listener {
@@ -582,7 +585,8 @@ pub mod server {
         pub use coordinatool_system::rate_limited_log::{RateLimitedLog as Complaint, RateLimitedLog};
     }
     pub mod local_socket {
-        pub use coordinatool_http::local_socket::{DIRECTORY, Place, advice, bind, usual_socket};
+        pub use coordinatool_base::sockets::DIRECTORY;
+        pub use coordinatool_http::local_socket::{Place, advice, bind, usual_socket};
     }
     pub mod locator {
         pub use coordinatool_hsm_daemon::locator::{Found, Locator};

@@ -7,10 +7,6 @@ use std::io;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
-/// The default directory of the daemons' sockets.
-pub const DIRECTORY: &str = "/run/coordinatool";
-/// The prefix of the names of the HSM daemons' API sockets.
-pub const PREFIX: &str = "hsm-";
 /// Where systemd has what starts with the host (systemd.unit(5), `.wants/`).
 pub const ENABLED: &str = "/etc/systemd/system/multi-user.target.wants";
 

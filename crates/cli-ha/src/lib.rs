@@ -32,6 +32,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{CommandFactory, FromArgMatches};
+use coordinatool_base::sockets::HA_SOCKET;
 use coordinatool_cli_common::api::Api;
 use coordinatool_cli_common::console::{complain, print, run_async, usage};
 use coordinatool_cli_common::{remote, text};
@@ -39,7 +40,7 @@ use coordinatool_ha_model::ids::CommandId;
 use serde_json::{Map, Value};
 
 use self::act::{Order, carry_out};
-use self::options::{Asking, Command, EventsCommand, Hosts, Options, SOCKET, Target};
+use self::options::{Asking, Command, EventsCommand, Hosts, Options, Target};
 
 /// Subcommands that may be typed without `ha`: they are not about failover alone.
 pub const WITHOUT_HA: [&str; 5] = ["ca", "fs", "param", "site", "storage"];
@@ -103,7 +104,7 @@ pub fn main(args: impl Iterator<Item = OsString>, script: CompletionScript) -> E
 /// Where the manager listens.
 fn socket(given: Option<PathBuf>, variables: &[&str]) -> PathBuf {
     let from = |name: &&str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    given.or_else(|| variables.iter().find_map(from)).unwrap_or_else(|| PathBuf::from(SOCKET))
+    given.or_else(|| variables.iter().find_map(from)).unwrap_or_else(|| PathBuf::from(HA_SOCKET))
 }
 
 /// Where the manager listens: as told, else as the environment says, else where it does by default.

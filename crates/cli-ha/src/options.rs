@@ -9,9 +9,6 @@ use super::ca::CaCommand;
 use super::fs::drafts::Discover;
 use super::import::ImportOptions;
 
-/// Where the manager listens unless something else is said.
-pub const SOCKET: &str = "/run/coordinatool/ha.sock";
-
 /// What the options are called in the help that several commands have.
 pub const COMMON: &str = "Common options";
 

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_base::host_name::short_name;
 use coordinatool_cli_common::api::Api;
 use coordinatool_cli_common::console::{complain, print, say};
 use coordinatool_cli_common::table::{Table, columns};
@@ -339,10 +340,7 @@ async fn here(loaded: &Loaded, ocf_root: &Path) -> Vec<Problem> {
     }
     problems.extend(check_unique(loaded, &unique));
     let name = coordinatool_system::hostname();
-    let short = name.split('.').next().unwrap_or(&name);
-    let of_this = |host: &&HostId| {
-        host.as_str() == name || host.as_str() == short || host.as_str().split('.').next() == Some(short)
-    };
+    let of_this = |host: &&HostId| short_name(host.as_str()) == short_name(&name);
     let Some(host) = loaded.config.hosts.keys().find(of_this) else {
         complain(&format!(
             "{name} is no host of this configuration: what it mounts by itself was not checked"

@@ -9,8 +9,9 @@ use std::net::{IpAddr, UdpSocket};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
+use coordinatool_base::sockets::DIRECTORY;
 use coordinatool_cli_common::daemons::{ENABLED, Only, only};
-use coordinatool_tls::mover::{PREFIX, SOCKETS};
+use coordinatool_tls::mover::PREFIX;
 use dns_lookup::LookupErrorKind;
 
 /// What is configured about it.
@@ -38,7 +39,7 @@ enum Whose {
 /// # Errors
 /// When several daemons run here and no name says which is meant.
 pub fn find(configured: &LocalSocket, default_host: &str) -> Result<Option<PathBuf>, String> {
-    choose(configured, whose(default_host), || only(Path::new(SOCKETS), PREFIX, Path::new(ENABLED)))
+    choose(configured, whose(default_host), || only(Path::new(DIRECTORY), PREFIX, Path::new(ENABLED)))
 }
 
 fn choose(
@@ -58,7 +59,7 @@ fn choose(
             // The default port is one daemon's, whichever else there are.
             Only::Several(_) if host == Whose::Ours => Ok(None),
             Only::Several(which) => {
-                Err(format!("{which}. -H {SOCKETS}/{PREFIX}FSNAME.sock says which is meant"))
+                Err(format!("{which}. -H {DIRECTORY}/{PREFIX}FSNAME.sock says which is meant"))
             }
             Only::Nobody => Ok(None),
         },

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::{ArgAction, Args, Parser};
-use coordinatool_http::local_socket::HA_SOCKET as SOCKET;
+use coordinatool_base::sockets::HA_SOCKET;
 
 /// Where the configuration is, unless told.
 pub const CONFIG: &str = "/etc/coordinatool/ha.yaml";
@@ -39,7 +39,7 @@ pub struct HaOptions {
     #[arg(long, visible_alias = "ha-config", value_name = "FILE", env = "HALO_CONFIG")]
     pub config: Option<PathBuf>,
     /// Socket of the API
-    #[arg(long, visible_alias = "ha-socket", value_name = "PATH", env = "HALO_SOCKET", default_value = SOCKET)]
+    #[arg(long, visible_alias = "ha-socket", value_name = "PATH", env = "HALO_SOCKET", default_value = HA_SOCKET)]
     pub socket: PathBuf,
     /// Directory of what must survive a restart
     #[arg(long, visible_alias = "ha-state-dir", value_name = "DIR", default_value = STATE_DIR)]

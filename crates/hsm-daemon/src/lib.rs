@@ -65,8 +65,7 @@ pub fn run(options: &Options) -> ExitCode {
     let logging = coordinatool_system::logging::Logging::start(loaded.settings.verbose);
     coordinatool_system::logging::exit_on_panic();
     let inherited = Inherited::sort(passed, &loaded.settings.hsm.archive_ids);
-    let socket =
-        options.ha_socket.clone().unwrap_or_else(|| coordinatool_http::local_socket::HA_SOCKET.into());
+    let socket = options.ha_socket.clone().unwrap_or_else(|| coordinatool_base::sockets::HA_SOCKET.into());
     let child =
         options.ha_arguments().map(|arguments| ha_child::HaChild::start(arguments, socket)).transpose();
     let child = match child {

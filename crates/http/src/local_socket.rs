@@ -5,6 +5,7 @@ use std::os::unix::fs::{DirBuilderExt, FileTypeExt, PermissionsExt, chown};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
+use coordinatool_base::sockets::{DIRECTORY, HSM_PREFIX};
 use nix::unistd::{Gid, Uid, User, getgrouplist};
 use tokio::net::UnixListener;
 
@@ -71,11 +72,6 @@ pub fn advice(error: &io::Error, fsname: &str, key: &str, none: &str) -> String 
     )
 }
 
-/// Where sockets are, unless told.
-pub const DIRECTORY: &str = "/run/coordinatool";
-/// The default socket of the HA manager's API.
-pub const HA_SOCKET: &str = "/run/coordinatool/ha.sock";
-
 /// Where the API is to be.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Place {
@@ -90,7 +86,7 @@ pub enum Place {
 
 /// The usual socket of a file system.
 pub fn usual_socket(fsname: &str) -> PathBuf {
-    Path::new(DIRECTORY).join(format!("hsm-{fsname}.sock"))
+    Path::new(DIRECTORY).join(format!("{HSM_PREFIX}{fsname}.sock"))
 }
 
 /// The number of a group that `key` names.

@@ -4,9 +4,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use coordinatool_base::sockets::{DIRECTORY, HSM_PREFIX};
 use coordinatool_cli_common::api::Api;
 use coordinatool_cli_common::console::complain;
-use coordinatool_cli_common::daemons::{DIRECTORY, PREFIX, sockets};
+use coordinatool_cli_common::daemons::sockets;
 use coordinatool_cli_common::remote::{HSM_PORT, RemoteOptions};
 use coordinatool_cli_common::text::{duration, span};
 use coordinatool_ha_model::file_system::status::FileSystemStatus;
@@ -80,7 +81,7 @@ impl HsmOptions {
         if self.no_hsm {
             return Ok(Vec::new());
         }
-        let local = sockets(Path::new(DIRECTORY), PREFIX).into_iter().filter(|socket| socket.listens);
+        let local = sockets(Path::new(DIRECTORY), HSM_PREFIX).into_iter().filter(|socket| socket.listens);
         let local =
             local.filter(|socket| name.is_none_or(|name| name == socket.fsname)).map(|socket| socket.path);
         let mut all: Vec<Api> = local.chain(self.hsm_socket.clone()).map(|path| Api::new(&path)).collect();

@@ -5,6 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_base::host_name::short_name;
+
 use super::report::Report;
 use crate::draft::{Cloned, Draft, Group, Host, Resource};
 
@@ -73,10 +75,8 @@ fn device(resource: &Resource) -> Option<&str> {
 
 /// Compares host names without their domains, because one file may have short names and another full ones.
 fn share_host(left: &Group, right: &Group) -> bool {
-    let is_same = |left: &str, right: &str| {
-        let is_short_for = |short: &str, full: &str| full.split('.').next() == Some(short);
-        left == right || is_short_for(left, right) || is_short_for(right, left)
-    };
+    let is_same =
+        |left: &str, right: &str| left == right || left == short_name(right) || short_name(left) == right;
     left.hosts().any(|host| right.hosts().any(|other| is_same(host, other)))
 }
 

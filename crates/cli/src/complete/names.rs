@@ -52,8 +52,8 @@ pub fn names(kind: Kind, given: &Given) -> Vec<String> {
     let found = match kind {
         Kind::FileSystem => {
             let found = sockets(
-                Path::new(coordinatool_cli_common::daemons::DIRECTORY),
-                coordinatool_cli_common::daemons::PREFIX,
+                Path::new(coordinatool_base::sockets::DIRECTORY),
+                coordinatool_base::sockets::HSM_PREFIX,
             );
             return found.into_iter().map(|socket| socket.fsname).collect();
         }

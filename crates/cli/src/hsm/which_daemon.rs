@@ -3,7 +3,8 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use coordinatool_cli_common::daemons::{DIRECTORY, ENABLED, Only, PREFIX, list, only, sockets};
+use coordinatool_base::sockets::{DIRECTORY, HSM_PREFIX};
+use coordinatool_cli_common::daemons::{ENABLED, Only, list, only, sockets};
 use coordinatool_lustre::mount::mounted_name;
 
 use super::Stop;
@@ -61,7 +62,7 @@ fn configured(place: &Place, around: &dyn Surroundings) -> Result<Option<PathBuf
 
 /// The socket of a file system's daemon, which must run.
 fn of(directory: &Path, name: &str) -> Result<PathBuf, Stop> {
-    let found = sockets(directory, PREFIX);
+    let found = sockets(directory, HSM_PREFIX);
     if let Some(socket) = found.iter().find(|socket| socket.fsname == name && socket.listens) {
         return Ok(socket.path.clone());
     }
@@ -75,10 +76,10 @@ fn of(directory: &Path, name: &str) -> Result<PathBuf, Stop> {
 
 /// The only daemon that this host has.
 fn the_only(directory: &Path, enabled: &Path) -> Result<PathBuf, Stop> {
-    match only(directory, PREFIX, enabled) {
+    match only(directory, HSM_PREFIX, enabled) {
         Only::One(socket) => Ok(socket),
         Only::Nobody => Err(Stop::Failed(format!(
-            "no coordinatool daemon runs on this host: there is no {PREFIX}*.sock in {}. Run this on the host of the \
+            "no coordinatool daemon runs on this host: there is no {HSM_PREFIX}*.sock in {}. Run this on the host of the \
              daemon; `systemctl list-units 'coordinatool*'` shows what runs, --socket PATH asks one that listens elsewhere",
             directory.display()
         ))),

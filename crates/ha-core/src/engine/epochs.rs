@@ -1,5 +1,6 @@
 //! Who leads: epochs, seals that others gave, and takeovers.
 
+use coordinatool_base::host_name::is_same_host;
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::ids::{Epoch, HostId};
 use coordinatool_ha_model::protocol::{Rejected, VERSION, Welcome};
@@ -54,7 +55,7 @@ impl Engine {
                 format!("its agent speaks version {agent} of the protocol, this manager {VERSION}")
             }
             Rejected::Cluster { cluster } => format!("its agent belongs to the cluster {cluster:?}"),
-            Rejected::Host { host } if is_same_name(host, id) => format!(
+            Rejected::Host { host } if is_same_host(host.as_str(), id.as_str()) => format!(
                 "its agent calls it {host}: give it `--host {id}` (COORDINATOOL_AGENT_OPTS in \
                  /etc/sysconfig/coordinatool-agent), or call it {host} in the configuration"
             ),
@@ -72,12 +73,4 @@ impl Engine {
         };
         self.refuse_host(now, id, why);
     }
-}
-
-/// Whether one is the other's name in full: `oss1` and `oss1.site.example`.
-fn is_same_name(one: &HostId, other: &HostId) -> bool {
-    let begins = |long: &HostId, short: &HostId| {
-        long.as_str().strip_prefix(short.as_str()).is_some_and(|rest| rest.starts_with('.'))
-    };
-    begins(one, other) || begins(other, one)
 }

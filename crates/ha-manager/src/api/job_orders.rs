@@ -4,6 +4,7 @@ use axum::body::Bytes;
 use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
+use coordinatool_base::host_name::short_name;
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config;
 use coordinatool_ha_model::config::Config;
@@ -197,10 +198,9 @@ impl<'a> Given<'a> {
     /// The manager's own host stays on: nobody would tell how it has ended.
     fn spared_hosts(&self) -> Vec<HostId> {
         let own = coordinatool_system::hostname();
-        let short = |name: &str| name.split('.').next().map(str::to_ascii_lowercase);
+        let is_own = |host: &HostId| short_name(host.as_str()).eq_ignore_ascii_case(short_name(&own));
         let hosts = self.config.0.hosts.keys();
-        let own =
-            hosts.filter(|host| short(host.as_str()) == short(&own) && !self.body.except.contains(host));
+        let own = hosts.filter(|host| is_own(host) && !self.body.except.contains(host));
         self.body.except.iter().chain(own).cloned().collect()
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use coordinatool_base::config::Permission;
+use coordinatool_base::host_name::short_name;
 use coordinatool_hsm_protocol::message::{Message, Reply};
 use coordinatool_http::access::Access;
 use coordinatool_tls::pki::{Peer, Role};
@@ -137,7 +138,7 @@ impl Policy {
 /// of movers that are not given one.
 fn is_called(peer: &Peer, id: &str) -> bool {
     let id = id.to_ascii_lowercase();
-    peer.names.iter().any(|name| *name == id || name.split('.').next() == Some(id.as_str()))
+    peer.names.iter().any(|name| *name == id || short_name(name) == id)
 }
 
 /// The least access that a message needs. What is not listed needs the most.

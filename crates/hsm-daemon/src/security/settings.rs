@@ -3,8 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use coordinatool_base::config::{Problem, parse_port, parse_switch};
+use coordinatool_base::sockets::DIRECTORY;
 use coordinatool_http::access::Access;
-use coordinatool_tls::mover::{DEFAULT_TLS_PORT, PREFIX, SOCKETS};
+use coordinatool_tls::mover::{DEFAULT_TLS_PORT, PREFIX};
 use coordinatool_tls::pki::Paths;
 
 use super::credentials::Sources;
@@ -53,7 +54,7 @@ pub struct LocalSocket {
 impl LocalSocket {
     /// Where it is for a file system.
     pub fn place(&self, fsname: &str) -> Option<PathBuf> {
-        let by_default = || Path::new(SOCKETS).join(format!("{PREFIX}{fsname}.sock"));
+        let by_default = || Path::new(DIRECTORY).join(format!("{PREFIX}{fsname}.sock"));
         (!self.off).then(|| self.path.clone().unwrap_or_else(by_default))
     }
 }

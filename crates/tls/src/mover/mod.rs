@@ -51,7 +51,5 @@ pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// Where the socket of the local administrator is by default: `mover-FSNAME.sock` in here. Clients look for it.
-pub const SOCKETS: &str = "/run/coordinatool";
-/// Sockets of this name speak the mover protocol; those of the API and of high availability are beside them.
+/// The prefix of the local socket that speaks the mover protocol: `mover-FSNAME.sock` in the default socket directory.
 pub const PREFIX: &str = "mover-";

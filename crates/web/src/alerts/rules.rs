@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_base::host_name::is_same_host;
 use coordinatool_ha_model::status::{AlertKind, Phase, Status};
 
 use super::Severity::{self, Critical, Warning};
@@ -14,7 +15,7 @@ use crate::site::manager::{mounting_resource, mounts};
 use crate::site::report::Pacemaker;
 use crate::site::storage::PLUGIN;
 use crate::site::target::{State, Target};
-use crate::site::{Contact, Server, Site, is_same_host};
+use crate::site::{Contact, Server, Site};
 use crate::time::seconds;
 use crate::units::Unit;
 

@@ -1,12 +1,12 @@
 //! The components of the storage, and the targets that depend on each.
 
+use coordinatool_base::host_name::is_same_host;
 use maud::{Markup, html};
 use serde_json::Value;
 
 use super::parts::{badge, link, list};
 use super::{Page, View};
 use crate::orders::{self, Scope};
-use crate::site::is_same_host;
 use crate::site::report::{Component, ComponentState};
 use crate::site::storage::Node;
 use crate::site::target::Target;

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use coordinatool_base::host_name::is_same_host;
 use coordinatool_ha_model::command::Progress;
 use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::state::Event;
@@ -129,7 +130,7 @@ pub fn mounting_resource<'a>(group: &'a GroupStatus, target: &Target) -> Option<
     let is_its = |value| {
         [&target.facts.device, &target.facts.mounted_on].iter().any(|known| known.as_ref() == Some(value))
     };
-    let is_there = hosts(group).any(|host| super::is_same_host(host, &target.server));
+    let is_there = hosts(group).any(|host| is_same_host(host, &target.server));
     group.resources.iter().find(|resource| {
         resource.id.as_str() == target.name() || is_there && resource.parameters.values().any(is_its)
     })

@@ -14,6 +14,7 @@ pub(crate) mod volumes;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use coordinatool_base::host_name::is_same_host;
 use coordinatool_ha_model::status::{GroupStatus, Status};
 use coordinatool_hsm_core::ops;
 pub use server::Server;
@@ -33,11 +34,6 @@ pub(crate) enum Contact {
     Answers,
     /// With the reason.
     Lost(String),
-}
-
-/// Whether two names are equal, or one is the other in full: `oss1` and `oss1.site.example`.
-pub(crate) fn is_same_host(one: &str, other: &str) -> bool {
-    one.split('.').zip(other.split('.')).all(|(one, other)| one.eq_ignore_ascii_case(other))
 }
 
 #[derive(Debug, Clone, Default)]
