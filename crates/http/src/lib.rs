@@ -14,7 +14,6 @@ pub mod document;
 pub mod envelope;
 pub mod grant;
 pub mod local_socket;
-pub mod prometheus;
 pub mod remote;
 pub mod revision;
 pub mod serve;

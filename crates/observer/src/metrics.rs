@@ -1,18 +1,9 @@
-//! Figures in Prometheus' text format.
-//!
-//! <https://prometheus.io/docs/instrumenting/exposition_formats/#text-based-format>
+//! Collects metrics in any order, and groups them by family as Prometheus' text format requires.
 
 use std::collections::BTreeMap;
-use std::fmt::{Display, Write};
+use std::fmt::Display;
 
-/// What a figure does.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
-    /// Only grows, until its target is mounted anew.
-    Counter,
-    /// Goes up and down.
-    Gauge,
-}
+use coordinatool_base::prometheus::{Kind, Page};
 
 /// A metric: one name, of which there may be many series.
 #[derive(Debug, PartialEq, Eq)]
@@ -41,7 +32,7 @@ impl Family {
 #[derive(Debug, Default)]
 pub struct Metrics {
     /// By name, each with the lines of its series: those of one metric must stand together.
-    families: BTreeMap<&'static str, (&'static Family, String)>,
+    families: BTreeMap<&'static str, Page>,
 }
 
 impl Metrics {
@@ -52,36 +43,17 @@ impl Metrics {
 
     /// The same with a number of any kind.
     pub fn add_number(&mut self, family: &'static Family, labels: &[(&str, &str)], value: impl Display) {
-        let (_, lines) = self.families.entry(family.name).or_insert_with(|| (family, String::new()));
-        lines.push_str(family.name);
-        if !labels.is_empty() {
-            lines.push('{');
-            for (index, (name, text)) in labels.iter().enumerate() {
-                if index > 0 {
-                    lines.push(',');
-                }
-                lines.push_str(name);
-                lines.push_str("=\"");
-                escape(text, lines);
-                lines.push('"');
-            }
-            lines.push('}');
-        }
-        // Writing into a text cannot fail.
-        let _ = writeln!(lines, " {value}");
+        let page = self.families.entry(family.name).or_insert_with(|| {
+            let mut page = Page::default();
+            page.family(family.name, family.kind, family.help);
+            page
+        });
+        page.value(labels, value);
     }
 
     /// All of them, by name.
     pub fn text(self) -> String {
-        let mut text = String::new();
-        for (name, (family, lines)) in self.families {
-            let kind = match family.kind {
-                Kind::Counter => "counter",
-                Kind::Gauge => "gauge",
-            };
-            let _ = write!(text, "# HELP {name} {}\n# TYPE {name} {kind}\n{lines}", family.help);
-        }
-        text
+        self.families.into_values().map(Page::finish).collect()
     }
 }
 
@@ -99,18 +71,6 @@ pub fn merge<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
         }
     }
     families.into_values().flatten().collect()
-}
-
-/// A label's text: a job's or a client's name may hold anything.
-fn escape(text: &str, into: &mut String) {
-    for c in text.chars() {
-        match c {
-            '\\' => into.push_str("\\\\"),
-            '"' => into.push_str("\\\""),
-            '\n' => into.push_str("\\n"),
-            c => into.push(c),
-        }
-    }
 }
 
 #[cfg(test)]

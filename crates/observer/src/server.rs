@@ -6,6 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use coordinatool_base::prometheus;
 use coordinatool_tls::pki::{Endpoint, Role};
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
@@ -89,7 +90,7 @@ fn answer<B>(request: &Request<B>, readings: &Readings) -> Response<Full<Bytes>>
         return plain(StatusCode::METHOD_NOT_ALLOWED, "There is nothing to change here: GET only.\n".into());
     }
     match request.uri().path() {
-        "/metrics" => response(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", metrics(readings)),
+        "/metrics" => response(StatusCode::OK, prometheus::CONTENT_TYPE, metrics(readings)),
         "/api/v1/observer" => response(StatusCode::OK, "application/json", facts(readings)),
         "/" => plain(StatusCode::OK, "/metrics\n/api/v1/observer\n".into()),
         _ => plain(StatusCode::NOT_FOUND, "There are /metrics and /api/v1/observer.\n".into()),

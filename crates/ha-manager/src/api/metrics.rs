@@ -3,9 +3,9 @@
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
+use coordinatool_base::prometheus::{self, Kind, Page};
 use coordinatool_ha_model::status::{HostState, Phase, Severity, Status};
 use coordinatool_http::envelope::Problem;
-use coordinatool_http::prometheus::{Page, TYPE};
 
 use super::Context;
 use crate::handle::Snapshot;
@@ -13,20 +13,20 @@ use crate::handle::Snapshot;
 /// `GET /metrics`
 pub async fn metrics(State(context): State<Context>) -> Result<Response, Problem> {
     let snapshot = context.manager.status().await?;
-    Ok(([(header::CONTENT_TYPE, TYPE)], render(&snapshot)).into_response())
+    Ok(([(header::CONTENT_TYPE, prometheus::CONTENT_TYPE)], render(&snapshot)).into_response())
 }
 
 /// `GET /metrics` of a standby: the leader's would be counted twice.
 pub async fn of_standby() -> Response {
     let mut page = Page::default();
     leads(&mut page, false);
-    ([(header::CONTENT_TYPE, TYPE)], page.finish()).into_response()
+    ([(header::CONTENT_TYPE, prometheus::CONTENT_TYPE)], page.finish()).into_response()
 }
 
 fn leads(page: &mut Page, leads: bool) {
     page.single(
         "lustre_ha_leader",
-        "gauge",
+        Kind::Gauge,
         "Whether this manager leads: 0 for a standby.",
         f64::from(leads),
     );
@@ -35,21 +35,21 @@ fn leads(page: &mut Page, leads: bool) {
 fn render(snapshot: &Snapshot) -> String {
     let status = &snapshot.status;
     let mut page = Page::default();
-    page.family("lustre_ha_manager_info", "gauge", "The manager and its cluster.");
+    page.family("lustre_ha_manager_info", Kind::Gauge, "The manager and its cluster.");
     page.value(&[("cluster", &status.cluster), ("version", env!("CARGO_PKG_VERSION"))], 1.0);
     let help = "Whether anything is started, stopped or fenced: 0 if it only observes.";
-    page.single("lustre_ha_managed", "gauge", help, f64::from(status.managed && !status.superseded));
-    page.family("lustre_ha_alerts", "gauge", "What needs an operator.");
+    page.single("lustre_ha_managed", Kind::Gauge, help, f64::from(status.managed && !status.superseded));
+    page.family("lustre_ha_alerts", Kind::Gauge, "What needs an operator.");
     for (name, severity) in [("critical", Severity::Critical), ("warning", Severity::Warning)] {
         let count = status.alerts.iter().filter(|alert| alert.severity == severity).count();
         page.value(&[("severity", name)], count as f64);
     }
     leads(&mut page, true);
     let standbys = status.managers.iter().filter(|manager| !manager.leads).count();
-    page.single("lustre_ha_standbys", "gauge", "Other managers that could take over.", standbys as f64);
+    page.single("lustre_ha_standbys", Kind::Gauge, "Other managers that could take over.", standbys as f64);
     hosts(&mut page, status);
     groups(&mut page, status);
-    page.family("lustre_ha_events_total", "counter", "What happened since the manager began, by kind.");
+    page.family("lustre_ha_events_total", Kind::Counter, "What happened since the manager began, by kind.");
     for (event, count) in &snapshot.happened {
         page.value(&[("event", event)], *count as f64);
     }
@@ -66,7 +66,7 @@ fn hosts(page: &mut Page, status: &Status) {
         ("lustre_ha_host_fenced", "Whether a host was fenced and not reset since.", |host| host.fenced),
     ];
     for (name, help, what) in families {
-        page.family(name, "gauge", help);
+        page.family(name, Kind::Gauge, help);
         for host in &status.hosts {
             page.value(&[("host", host.id.as_str())], f64::from(what(host)));
         }
@@ -76,22 +76,22 @@ fn hosts(page: &mut Page, status: &Status) {
 fn groups(page: &mut Page, status: &Status) {
     page.family(
         "lustre_ha_group_running",
-        "gauge",
+        Kind::Gauge,
         "Whether all of a group runs; the host is where it does.",
     );
     for group in &status.groups {
         let host = group.location.as_ref().map(|host| host.as_str()).unwrap_or_default();
         page.value(&[("group", group.id.as_str()), ("host", host)], f64::from(group.phase == Phase::Running));
     }
-    page.family("lustre_ha_group_at_home", "gauge", "Whether a group is on its home host.");
+    page.family("lustre_ha_group_at_home", Kind::Gauge, "Whether a group is on its home host.");
     for group in &status.groups {
         page.value(&[("group", group.id.as_str())], f64::from(group.location.as_ref() == Some(&group.home)));
     }
-    page.family("lustre_ha_group_managed", "gauge", "Whether a group is managed.");
+    page.family("lustre_ha_group_managed", Kind::Gauge, "Whether a group is managed.");
     for group in &status.groups {
         page.value(&[("group", group.id.as_str())], f64::from(group.managed));
     }
-    page.family("lustre_ha_resource_failures", "gauge", "Failures of a resource that still count.");
+    page.family("lustre_ha_resource_failures", Kind::Gauge, "Failures of a resource that still count.");
     for resource in status.groups.iter().flat_map(|group| &group.resources) {
         page.value(&[("resource", resource.id.as_str())], resource.failures.len() as f64);
     }

@@ -3,6 +3,7 @@
 use axum::extract::State;
 use axum::http::header;
 use axum::response::IntoResponse;
+use coordinatool_base::prometheus::{self, Kind, Page};
 use coordinatool_hsm_core::mover_views::{Flow, Histogram, MoverView, Top};
 use coordinatool_hsm_core::overview::Overview;
 use coordinatool_hsm_core::paused::PausedArchive;
@@ -10,7 +11,6 @@ use coordinatool_hsm_core::{Counters, TopWalk};
 use coordinatool_hsm_protocol::action::Action;
 use coordinatool_hsm_protocol::message::Lock;
 use coordinatool_hsm_store::Health;
-use coordinatool_http::prometheus::{Page, TYPE};
 
 use super::{Answer, Context};
 use crate::shell::{Shell, StoreState};
@@ -48,17 +48,17 @@ pub async fn metrics(State(context): State<Context>) -> Answer {
     let walk = context.walk(0).await?;
     let moment = context.core.with(moment).await?;
     let text = render(&context.fsname, &walk, &moment);
-    Ok(([(header::CONTENT_TYPE, TYPE)], text).into_response())
+    Ok(([(header::CONTENT_TYPE, prometheus::CONTENT_TYPE)], text).into_response())
 }
 
 fn render(fsname: &str, walk: &TopWalk, moment: &Moment) -> String {
     let mut page = Page::default();
-    page.family("lustre_hsm_coordinator_info", "gauge", "The coordinator and what it serves.");
+    page.family("lustre_hsm_coordinator_info", Kind::Gauge, "The coordinator and what it serves.");
     page.value(&[("fsname", fsname), ("version", env!("CARGO_PKG_VERSION"))], 1.0);
     state(&mut page, moment);
     requests(&mut page, &walk.top);
     flows(&mut page, &moment.flows);
-    page.family("lustre_hsm_errors_total", "counter", "Requests that failed on movers, by errno.");
+    page.family("lustre_hsm_errors_total", Kind::Counter, "Requests that failed on movers, by errno.");
     for (errno, count) in &moment.errors {
         page.value(&[("errno", &errno.to_string())], *count as f64);
     }
@@ -74,42 +74,42 @@ fn state(page: &mut Page, moment: &Moment) {
         Lock::Locked => 1.0,
         Lock::LockedQuit => 2.0,
     };
-    page.single("lustre_hsm_locked", "gauge", help, lock);
+    page.single("lustre_hsm_locked", Kind::Gauge, help, lock);
     let full = f64::from(moment.overview.store_full);
-    page.single("lustre_hsm_store_full", "gauge", "Whether the store takes no more.", full);
+    page.single("lustre_hsm_store_full", Kind::Gauge, "Whether the store takes no more.", full);
     let help = "Whether so much waits for the store that movers are not read.";
-    page.single("lustre_hsm_store_behind", "gauge", help, f64::from(moment.store.behind));
+    page.single("lustre_hsm_store_behind", Kind::Gauge, help, f64::from(moment.store.behind));
     let help = "Changes that the store has not made durable yet.";
-    page.single("lustre_hsm_store_backlog", "gauge", help, moment.store.unstored as f64);
+    page.single("lustre_hsm_store_backlog", Kind::Gauge, help, moment.store.unstored as f64);
     let help = "Whether redis lacks requests, which wait on this node's disk.";
-    page.single("lustre_hsm_store_trouble", "gauge", help, f64::from(moment.health.trouble.is_some()));
+    page.single("lustre_hsm_store_trouble", Kind::Gauge, help, f64::from(moment.health.trouble.is_some()));
     let help = "Bytes that wait on this node's disk until redis has everything again.";
-    page.single("lustre_hsm_store_spilled_bytes", "gauge", help, moment.health.spilled_bytes as f64);
+    page.single("lustre_hsm_store_spilled_bytes", Kind::Gauge, help, moment.health.spilled_bytes as f64);
     let help = "Requests in redis that the C version would not see.";
-    page.single("lustre_hsm_store_not_for_c", "gauge", help, moment.health.not_for_c as f64);
+    page.single("lustre_hsm_store_not_for_c", Kind::Gauge, help, moment.health.not_for_c as f64);
     let help = "Settings of redis that may lose what it has confirmed.";
-    page.single("lustre_hsm_store_warnings", "gauge", help, moment.health.warnings.len() as f64);
+    page.single("lustre_hsm_store_warnings", Kind::Gauge, help, moment.health.warnings.len() as f64);
     let help = "Released files whose copies are not in the archive: lost data.";
-    page.single("lustre_hsm_missing_copies", "gauge", help, moment.missing as f64);
+    page.single("lustre_hsm_missing_copies", Kind::Gauge, help, moment.missing as f64);
     let help = "Archives to which movers cannot write: 1 when none can, 0 while others go on.";
-    page.family("lustre_hsm_archive_paused", "gauge", help);
+    page.family("lustre_hsm_archive_paused", Kind::Gauge, help);
     for paused in &moment.paused {
         let (archive, errno) = (paused.archive_id.to_string(), paused.errno.to_string());
         page.value(&[("archive", &archive), ("errno", &errno)], f64::from(paused.whole));
     }
     let help = "Requests that failed and may be asked for again.";
-    page.single("lustre_hsm_dead_letters", "gauge", help, moment.counters.letters as f64);
+    page.single("lustre_hsm_dead_letters", Kind::Gauge, help, moment.counters.letters as f64);
 }
 
 fn requests(page: &mut Page, top: &Top) {
-    page.family("lustre_hsm_requests", "gauge", "Requests, by action, archive and status.");
+    page.family("lustre_hsm_requests", Kind::Gauge, "Requests, by action, archive and status.");
     for (action, archive, load) in &top.classes {
         let (action, archive) = (action.name(), archive.to_string());
         for (status, count) in [("WAITING", load.waiting), ("STARTED", load.running)] {
             page.value(&[("action", action), ("archive", &archive), ("status", status)], count as f64);
         }
     }
-    page.family("lustre_hsm_oldest_seconds", "gauge", "How long the head of a queue has waited.");
+    page.family("lustre_hsm_oldest_seconds", Kind::Gauge, "How long the head of a queue has waited.");
     for (action, archive, load) in &top.classes {
         let oldest = load.oldest.unwrap_or_default().as_secs_f64();
         page.value(&[("action", action.name()), ("archive", &archive.to_string())], oldest);
@@ -117,7 +117,11 @@ fn requests(page: &mut Page, top: &Top) {
 }
 
 fn flows(page: &mut Page, flows: &[(Action, u32, Flow)]) {
-    page.family("lustre_hsm_ended_total", "counter", "Requests that ended, by action, archive and result.");
+    page.family(
+        "lustre_hsm_ended_total",
+        Kind::Counter,
+        "Requests that ended, by action, archive and result.",
+    );
     for (action, archive, flow) in flows {
         let archive = archive.to_string();
         let results = [
@@ -132,7 +136,7 @@ fn flows(page: &mut Page, flows: &[(Action, u32, Flow)]) {
         }
     }
     let help = "Times of requests that movers ended: `queued` until they were sent, `sent` until they ended.";
-    page.family("lustre_hsm_request_seconds", "histogram", help);
+    page.family("lustre_hsm_request_seconds", Kind::Histogram, help);
     for (action, archive, flow) in flows {
         let archive = archive.to_string();
         for (stage, times) in [("queued", &flow.waited), ("sent", &flow.ran)] {
@@ -147,7 +151,7 @@ const KINDS: [&str; 3] = ["RESTORE", "REMOVE", "ARCHIVE"];
 
 fn movers(page: &mut Page, movers: &[MoverView]) {
     let named = || movers.iter().filter(|mover| !mover.anonymous).take(MOST_MOVERS);
-    page.family("lustre_hsm_mover_state", "gauge", "1 for each state that a mover is in.");
+    page.family("lustre_hsm_mover_state", Kind::Gauge, "1 for each state that a mover is in.");
     for mover in named() {
         let states = [
             ("connected", mover.connected),
@@ -159,30 +163,30 @@ fn movers(page: &mut Page, movers: &[MoverView]) {
             page.value(&[("mover", &mover.id), ("state", state)], f64::from(on));
         }
     }
-    page.family("lustre_hsm_mover_inflight", "gauge", "Requests that a mover runs, by action.");
+    page.family("lustre_hsm_mover_inflight", Kind::Gauge, "Requests that a mover runs, by action.");
     for mover in named() {
         for (kind, count) in KINDS.iter().zip(mover.running) {
             page.value(&[("mover", &mover.id), ("action", kind)], f64::from(count));
         }
     }
-    page.family("lustre_hsm_mover_ended_total", "counter", "Requests that a mover ended, by action.");
+    page.family("lustre_hsm_mover_ended_total", Kind::Counter, "Requests that a mover ended, by action.");
     for mover in named() {
         for (kind, count) in KINDS.iter().zip(mover.done) {
             page.value(&[("mover", &mover.id), ("action", kind)], count as f64);
         }
     }
-    page.family("lustre_hsm_mover_failed_total", "counter", "Requests that failed on a mover.");
+    page.family("lustre_hsm_mover_failed_total", Kind::Counter, "Requests that failed on a mover.");
     for mover in named() {
         page.value(&[("mover", &mover.id)], mover.failed as f64);
     }
-    page.family("lustre_hsm_mover_errors_total", "counter", "Errors told by a mover, by errno.");
+    page.family("lustre_hsm_mover_errors_total", Kind::Counter, "Errors told by a mover, by errno.");
     for mover in named() {
         for (errno, count) in &mover.errors {
             page.value(&[("mover", &mover.id), ("errno", &errno.to_string())], *count as f64);
         }
     }
     let help = "Bytes of requests that a mover ended well, as far as their files' sizes are known.";
-    page.family("lustre_hsm_bytes_total", "counter", help);
+    page.family("lustre_hsm_bytes_total", Kind::Counter, help);
     for mover in named() {
         for (action, archive, bytes) in &mover.bytes {
             let labels =
@@ -190,20 +194,24 @@ fn movers(page: &mut Page, movers: &[MoverView]) {
             page.value(&labels, *bytes as f64);
         }
     }
-    page.family("lustre_hsm_mover_queue", "gauge", "Requests that only this mover may take.");
+    page.family("lustre_hsm_mover_queue", Kind::Gauge, "Requests that only this mover may take.");
     for mover in named() {
         page.value(&[("mover", &mover.id)], mover.own_queue as f64);
     }
     let anonymous = movers.iter().filter(|mover| mover.anonymous).count();
-    page.single("lustre_hsm_anonymous_peers", "gauge", "Connections without an id.", anonymous as f64);
+    page.single("lustre_hsm_anonymous_peers", Kind::Gauge, "Connections without an id.", anonymous as f64);
 }
 
 fn counters(page: &mut Page, counters: &Counters) {
-    page.family("lustre_hsm_inflight", "gauge", "Requests that movers have, by action.");
+    page.family("lustre_hsm_inflight", Kind::Gauge, "Requests that movers have, by action.");
     for (kind, count) in KINDS.iter().zip(counters.running) {
         page.value(&[("action", kind)], count as f64);
     }
-    page.family("lustre_hsm_keepalives_total", "counter", "What keepalives and questions to MDTs came to.");
+    page.family(
+        "lustre_hsm_keepalives_total",
+        Kind::Counter,
+        "What keepalives and questions to MDTs came to.",
+    );
     let results = [
         ("sent", counters.keepalives),
         ("cancelled", counters.found_cancelled),
@@ -308,7 +316,7 @@ fn counters(page: &mut Page, counters: &Counters) {
         ),
     ];
     for (name, help, value) in totals {
-        page.single(name, "counter", help, value as f64);
+        page.single(name, Kind::Counter, help, value as f64);
     }
     let gauges = [
         (
@@ -340,6 +348,6 @@ fn counters(page: &mut Page, counters: &Counters) {
         ("lustre_hsm_asking", "Requests about which an MDT is asked before they are sent.", counters.asking),
     ];
     for (name, help, value) in gauges {
-        page.single(name, "gauge", help, value as f64);
+        page.single(name, Kind::Gauge, help, value as f64);
     }
 }
