@@ -2,9 +2,8 @@
 
 use std::cell::Cell;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_ha_core::agent::Event;
@@ -12,6 +11,7 @@ use coordinatool_ha_io::framed;
 use coordinatool_ha_io::framed::Stream;
 use coordinatool_ha_model::ids::LinkId;
 use coordinatool_ha_model::protocol::ToAgent;
+use coordinatool_system::accept::{AddressLimit, Incoming};
 use coordinatool_tls::pki::Endpoint;
 use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
 use tokio::net::{TcpListener, TcpStream};
@@ -90,20 +90,11 @@ async fn accept(
     links: Rc<Links>,
     inputs: mpsc::Sender<Input>,
 ) {
-    let strangers = Arc::new(Semaphore::new(MAX_STRANGERS));
-    let mut sources = Sources::default();
+    let mut incoming = Incoming::new(listener, "cannot accept a connection").max_connections(MAX_STRANGERS);
+    let mut sources = AddressLimit::new(MAX_FROM_ONE);
     loop {
-        let Ok(stranger) = Arc::clone(&strangers).acquire_owned().await else { return };
-        let (stream, from) = match listener.accept().await {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                tracing::warn!("cannot accept a connection: {error}");
-                // Out of descriptors, for instance: it will not be better at once.
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                continue;
-            }
-        };
-        let Some(source) = sources.enter(from.ip()) else {
+        let (stream, from, stranger) = incoming.accept().await;
+        let Some(source) = sources.admit(from.ip()) else {
             tracing::debug!(%from, "refused: {MAX_FROM_ONE} others from there have not proven who they are");
             continue;
         };
@@ -133,22 +124,6 @@ fn notice_the_end(stream: &TcpStream) -> io::Result<()> {
     let ask = TcpKeepalive::new().with_time(SILENCE).with_interval(SILENCE / 4).with_retries(4);
     socket.set_tcp_keepalive(&ask)?;
     socket.set_tcp_user_timeout(Some(SILENCE * 2))
-}
-
-/// Addresses that strangers come from, once for each of them.
-#[derive(Debug, Default)]
-struct Sources(Vec<Rc<IpAddr>>);
-
-impl Sources {
-    /// One more from there, until what is returned is dropped; `None` when there are too many.
-    fn enter(&mut self, from: IpAddr) -> Option<Rc<IpAddr>> {
-        self.0.retain(|source| Rc::strong_count(source) > 1);
-        if self.0.iter().filter(|source| ***source == from).count() >= MAX_FROM_ONE {
-            return None;
-        }
-        self.0.push(Rc::new(from));
-        self.0.last().cloned()
-    }
 }
 
 async fn prove(endpoint: Option<Endpoint>, stream: TcpStream, from: SocketAddr) -> Option<Box<dyn Stream>> {

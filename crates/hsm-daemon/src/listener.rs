@@ -173,6 +173,9 @@ fn listen(address: SocketAddr) -> io::Result<std::net::TcpListener> {
 }
 
 /// Accepts peers for ever. `welcome` says why it does not want one.
+///
+/// Unlike [`coordinatool_system::accept::Incoming`], this does not leave peers in the backlog when the process is out of
+/// file descriptors. It closes their connections, so that a mover notices the refusal at once.
 pub async fn accept(
     listener: TcpListener,
     mut welcome: impl FnMut(TcpStream, SocketAddr) -> Result<(), String>,

@@ -15,7 +15,7 @@ use tokio::net::TcpListener;
 use super::caller::{Caller, refuse};
 use super::envelope::Problem;
 use super::grant::Grant;
-use super::serve::{ClientSlots, answer, bind_tcp};
+use super::serve::{answer, bind_tcp, clients};
 
 /// Time for a handshake.
 const HANDSHAKE: Duration = Duration::from_secs(5);
@@ -79,12 +79,13 @@ impl Listener {
             Ok(socket) => socket,
             Err(error) => return tracing::error!("the API cannot be served over TLS: {error}"),
         };
-        let (slots, warnings) = (ClientSlots::new(), Rc::new(RateLimitedLog::default()));
-        while let Some((stream, slot)) = slots.next(|| socket.accept()).await {
+        let warnings = Rc::new(RateLimitedLog::default());
+        let mut clients = clients(socket);
+        loop {
+            let (stream, from, slot) = clients.accept().await;
             let (router, rules, endpoint, warnings) =
                 (router.clone(), rules.clone(), self.endpoint.clone(), warnings.clone());
             tokio::task::spawn_local(async move {
-                let from = stream.peer_addr().map(|address| address.to_string()).unwrap_or_default();
                 let _ = stream.set_nodelay(true);
                 let shaken = tokio::time::timeout(HANDSHAKE, endpoint.accept_any_role(stream)).await;
                 match shaken.unwrap_or_else(|late| Err(late.into())) {

@@ -1,7 +1,6 @@
 //! Connections of clients: so many at once, and none of them for ever without saying anything.
 
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -10,13 +9,12 @@ use axum::http::StatusCode;
 use axum::middleware::{self, Next};
 use axum::response::Response;
 use axum::{Extension, Router};
-use coordinatool_system::rate_limited_log::RateLimitedLog;
+use coordinatool_system::accept::{Incoming, Listener};
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::caller::{self, Caller, Groups};
 use super::envelope::{Problem, no_such_path};
@@ -36,44 +34,17 @@ pub fn with_whole_bodies<S: Clone + Send + Sync + 'static>(router: Router<S>) ->
     router.layer(middleware::from_fn(with_whole_body))
 }
 
-/// Where clients come in, so many at once.
-pub(super) struct ClientSlots {
-    slots: Arc<Semaphore>,
-    warnings: RateLimitedLog,
-}
-
-impl ClientSlots {
-    pub(super) fn new() -> Self {
-        Self { slots: Arc::new(Semaphore::new(MAX_CLIENTS)), warnings: RateLimitedLog::default() }
-    }
-
-    /// The next client, as soon as there is room for one, with the slot that it has while it is here.
-    pub(super) async fn next<S, A, Accepted>(
-        &self,
-        accept: impl Fn() -> Accepted,
-    ) -> Option<(S, OwnedSemaphorePermit)>
-    where
-        Accepted: Future<Output = io::Result<(S, A)>>,
-    {
-        let slot = Arc::clone(&self.slots).acquire_owned().await.ok()?;
-        loop {
-            match accept().await {
-                Ok((stream, _)) => return Some((stream, slot)),
-                Err(error) => {
-                    self.warnings.log(format_args!("the API cannot accept a client: {error}"));
-                    // Out of descriptors, for instance: it will not be better at once.
-                    tokio::time::sleep(Duration::from_millis(100)).await;
-                }
-            }
-        }
-    }
+/// The connections of one API socket. Each socket has its own limit.
+pub(super) fn clients<L: Listener>(socket: L) -> Incoming<L> {
+    Incoming::new(socket, "the API cannot accept a client").max_connections(MAX_CLIENTS)
 }
 
 /// Answers requests for as long as the process runs, those that the caller may make.
 pub async fn serve(socket: UnixListener, router: Router, groups: Groups) {
     let router = router.layer(middleware::from_fn(caller::guard));
-    let slots = ClientSlots::new();
-    while let Some((stream, slot)) = slots.next(|| socket.accept()).await {
+    let mut clients = clients(socket);
+    loop {
+        let (stream, _, slot) = clients.accept().await;
         let router = router.clone();
         tokio::task::spawn_local(async move {
             let caller = Caller::of(&stream, groups).await;
@@ -93,8 +64,9 @@ pub fn bind_tcp(address: &str) -> io::Result<std::net::TcpListener> {
 /// Answers over TCP, without a caller: nothing that could change anything, or tells what files are called.
 pub async fn metrics(socket: TcpListener, page: axum::routing::MethodRouter) {
     let router = with_whole_bodies(Router::new().route("/metrics", page).fallback(no_such_path));
-    let slots = ClientSlots::new();
-    while let Some((stream, slot)) = slots.next(|| socket.accept()).await {
+    let mut clients = clients(socket);
+    loop {
+        let (stream, _, slot) = clients.accept().await;
         let router = router.clone();
         tokio::task::spawn_local(async move {
             answer(stream, router).await;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use coordinatool_base::prometheus;
+use coordinatool_system::accept;
 use coordinatool_tls::pki::{Endpoint, Role};
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
@@ -19,7 +20,6 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
 
 use crate::metrics::{Family, Metrics, merge};
 use crate::reader::Readings;
@@ -42,18 +42,9 @@ static FAILING: Family = Family::gauge(
 
 /// Answers for as long as the process runs.
 pub async fn serve(listener: TcpListener, tls: Option<Endpoint>, readings: Readings) {
-    let room = Arc::new(Semaphore::new(MAX_CLIENTS));
+    let mut incoming = accept::Incoming::new(listener, "cannot accept a client").max_connections(MAX_CLIENTS);
     loop {
-        let Ok(slot) = Arc::clone(&room).acquire_owned().await else { return };
-        let stream = match listener.accept().await {
-            Ok((stream, _)) => stream,
-            Err(error) => {
-                tracing::warn!("cannot accept a client: {error}");
-                // Out of descriptors, for instance: it will not be better at once.
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                continue;
-            }
-        };
+        let (stream, _, slot) = incoming.accept().await;
         let (tls, readings) = (tls.clone(), readings.clone());
         tokio::spawn(async move {
             if let Err(error) = admit(stream, tls, &readings).await {

@@ -2,10 +2,10 @@
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 use std::{fs, io};
 
 use coordinatool_http::local_socket;
+use coordinatool_system::accept::Incoming;
 use coordinatool_system::rate_limited_log::RateLimitedLog;
 use nix::unistd::{Gid, Group, Uid};
 use tokio::net::UnixListener;
@@ -88,21 +88,15 @@ pub async fn accept(
     mut welcome: impl FnMut(tokio::net::UnixStream, String) -> Result<(), String>,
 ) {
     let warnings = RateLimitedLog::default();
+    let mut incoming = Incoming::new(listener, "Clients: Could not accept a local connection");
     loop {
-        match listener.accept().await {
-            Ok((stream, _)) => {
-                let admitted = stream.peer_cred().map_err(|error| error.to_string()).and_then(|peer| {
-                    gate.admit(&peer)?;
-                    Ok(format!("local:{}", peer.pid().unwrap_or(0)))
-                });
-                if let Err(why) = admitted.and_then(|name| welcome(stream, name)) {
-                    warnings.log(format_args!("Clients: a local peer was refused: {why}"));
-                }
-            }
-            Err(error) => {
-                warnings.log(format_args!("Clients: Could not accept a local connection: {error}"));
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
+        let (stream, ..) = incoming.accept().await;
+        let admitted = stream.peer_cred().map_err(|error| error.to_string()).and_then(|peer| {
+            gate.admit(&peer)?;
+            Ok(format!("local:{}", peer.pid().unwrap_or(0)))
+        });
+        if let Err(why) = admitted.and_then(|name| welcome(stream, name)) {
+            warnings.log(format_args!("Clients: a local peer was refused: {why}"));
         }
     }
 }

@@ -1,15 +1,14 @@
 //! Connections: HTTPS for browsers, and a unix socket for a reverse proxy. No password travels in the open.
 
-use std::collections::HashMap;
 use std::fs::{self, Permissions};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::Path;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Router;
+use coordinatool_system::accept::{self, AddressLimit, Listener};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::{Service, service_fn};
@@ -17,8 +16,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UnixListener};
-use tokio::sync::Semaphore;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
 use super::App;
@@ -27,8 +25,9 @@ use crate::config::Config;
 use crate::files::at;
 
 const PORT: u16 = 8043;
-/// Connections at once, and of these from one address.
-const MAX_CONNECTIONS: (usize, usize) = (2048, 512);
+const MAX_CONNECTIONS: usize = 2048;
+const MAX_CONNECTIONS_PER_ADDRESS: usize = 512;
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// For a handshake, for the head of a request, and between signs of life.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// After so long a connection is closed, also one that has never said anything. Browsers make another one.
@@ -92,20 +91,15 @@ fn bind(path: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-async fn next<T, Accepted: Future<Output = io::Result<T>>>(accept: impl Fn() -> Accepted) -> T {
-    loop {
-        match accept().await {
-            Ok(accepted) => return accepted,
-            Err(error) => tracing::warn!("cannot accept a connection: {error}"),
-        }
-        // Out of descriptors, for instance: it will not be better at once.
-        sleep(Duration::from_secs(1)).await;
-    }
+fn connections<L: Listener>(listener: L) -> accept::Incoming<L> {
+    accept::Incoming::new(listener, "cannot accept a connection").retry_delay(ACCEPT_RETRY_DELAY)
 }
 
 async fn serve_proxy(listener: UnixListener, router: Router) {
+    let mut connections = connections(listener);
     loop {
-        tokio::spawn(converse(next(|| listener.accept()).await.0, false, Peer(None), router.clone()));
+        let (stream, ..) = connections.accept().await;
+        tokio::spawn(converse(stream, false, Peer(None), router.clone()));
     }
 }
 
@@ -115,14 +109,12 @@ async fn serve_browsers(
     certificate: Certificate,
     router: Router,
 ) {
-    let room = Arc::new(Semaphore::new(MAX_CONNECTIONS.0));
-    let mut shares = HashMap::<IpAddr, Arc<Semaphore>>::new();
+    let mut connections = connections(listener).max_connections(MAX_CONNECTIONS);
+    let mut per_address = AddressLimit::new(MAX_CONNECTIONS_PER_ADDRESS);
     let mut loaded = Instant::now();
-    while let Ok(slot) = room.clone().acquire_owned().await {
-        let (stream, from) = next(|| listener.accept()).await;
-        shares.retain(|_, share| share.available_permits() < MAX_CONNECTIONS.1);
-        let share = shares.entry(from.ip()).or_insert_with(|| Semaphore::new(MAX_CONNECTIONS.1).into());
-        let Ok(share) = share.clone().try_acquire_owned() else { continue };
+    loop {
+        let (stream, from, slot) = connections.accept().await;
+        let Some(share) = per_address.admit(from.ip()) else { continue };
         if loaded.elapsed() > RENEWAL {
             loaded = Instant::now();
             tls = certificate
