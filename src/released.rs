@@ -19,7 +19,10 @@ pub mod agent {
 #[cfg(feature = "hsm-client")]
 pub mod client {
     pub use coordinatool_cli::{main, program};
-    pub mod api { pub use coordinatool_cli_common::api::{Api, ApiError, segment}; }
+    pub mod api {
+        pub use coordinatool_cli_common::api::{Api, ApiError};
+        pub use coordinatool_http_client::address::segment;
+    }
     pub mod args {
         pub use coordinatool_cli::args::{Command, Mode, Options, UsageError, long_options, parse};
     }
@@ -156,7 +159,8 @@ pub mod client {
     pub mod psk { pub use coordinatool_cli::psk::{command, main}; }
     pub mod queue { pub use coordinatool_cli::queue::{ITEMS, QueueError, Queuer, Summary, TRUNCATED}; }
     pub mod remote {
-        pub use coordinatool_cli_common::remote::{HA_PORT, HSM_PORT, Remote, RemoteOptions, split};
+        pub use coordinatool_cli_common::remote::{Remote, RemoteOptions};
+        pub use coordinatool_http_client::address::{HA_PORT, HSM_PORT, split};
     }
     pub mod settings { pub use coordinatool_cli::settings::{MAX_FILE, Settings, Surroundings}; }
     pub mod stream { pub use coordinatool_cli::stream::{Stream, distrust}; }

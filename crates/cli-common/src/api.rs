@@ -6,14 +6,14 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use coordinatool_base::api_error::ErrorKind;
+use coordinatool_http_client::{self as client, Connection, ErrorResponse, Stream, read_body};
 use coordinatool_tls::pki::is_distrust;
-use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
+use http_body_util::{BodyExt, Full};
 use hyper::body::{Body, Bytes, Frame, Incoming};
 use hyper::{Method, Request, Response, StatusCode, header};
-use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 
@@ -66,10 +66,31 @@ pub enum ApiError {
     Strange(String),
 }
 
+/// An [`ApiError`] with the kind of error that the server returned.
+///
+/// The kind is not a field of [`ApiError::Refused`] because that would break released code which matches on it.
+#[derive(Debug)]
+pub struct Failure {
+    /// The error to show.
+    pub error: ApiError,
+    /// `None` if the server did not reject the request, or the kind is unknown.
+    pub kind: Option<ErrorKind>,
+}
+
+impl From<ApiError> for Failure {
+    fn from(error: ApiError) -> Self {
+        Self { error, kind: None }
+    }
+}
+
+impl From<Failure> for ApiError {
+    fn from(failure: Failure) -> Self {
+        failure.error
+    }
+}
+
 #[derive(serde::Deserialize)]
 struct Envelope {
-    #[serde(default)]
-    errors: Vec<String>,
     #[serde(default)]
     response: Value,
 }
@@ -83,10 +104,6 @@ enum Way {
     Socket(PathBuf),
     Remote(Remote),
 }
-
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 impl Way {
     async fn connect(&self) -> Result<Box<dyn Stream>, ApiError> {
@@ -113,9 +130,9 @@ fn distrust(why: &io::Error) -> ApiError {
 }
 
 /// That our certificate is refused shows only at the first read.
-fn lost(error: hyper::Error) -> ApiError {
-    let cause = std::error::Error::source(&error).and_then(|cause| cause.downcast_ref());
-    cause.filter(|cause| is_distrust(cause)).map_or_else(|| ApiError::Lost(error.to_string()), distrust)
+fn lost(error: client::Error) -> ApiError {
+    let cause = error.io_cause().filter(|cause| is_distrust(cause));
+    cause.map_or_else(|| ApiError::Lost(error.to_string()), distrust)
 }
 
 impl Api {
@@ -134,7 +151,7 @@ impl Api {
     /// # Errors
     /// See [`ApiError`].
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ApiError> {
-        self.envelope(Method::GET, path, None, PATIENCE).await
+        Ok(self.request(Method::GET, path, None, Duration::ZERO).await?)
     }
 
     /// `GET` of something that is answered after `time` at the latest.
@@ -142,7 +159,7 @@ impl Api {
     /// # Errors
     /// See [`ApiError`].
     pub async fn get_waiting<T: DeserializeOwned>(&self, path: &str, time: Duration) -> Result<T, ApiError> {
-        self.envelope(Method::GET, path, None, PATIENCE + time).await
+        Ok(self.request(Method::GET, path, None, time).await?)
     }
 
     /// `POST`, and what is in the envelope.
@@ -150,7 +167,7 @@ impl Api {
     /// # Errors
     /// See [`ApiError`].
     pub async fn post<T: DeserializeOwned>(&self, path: &str, body: &Value) -> Result<T, ApiError> {
-        self.envelope(Method::POST, path, Some(body), PATIENCE).await
+        Ok(self.request(Method::POST, path, Some(body), Duration::ZERO).await?)
     }
 
     /// `POST` of something that is answered after `time` at the latest.
@@ -163,7 +180,7 @@ impl Api {
         body: &Value,
         time: Duration,
     ) -> Result<T, ApiError> {
-        self.envelope(Method::POST, path, Some(body), PATIENCE + time).await
+        Ok(self.request(Method::POST, path, Some(body), time).await?)
     }
 
     /// `GET` of an answer without an envelope: HALO's.
@@ -173,19 +190,23 @@ impl Api {
     pub async fn get_plain<T: DeserializeOwned>(&self, path: &str) -> Result<T, ApiError> {
         let (status, body) = self.whole(Method::GET, path, None, PATIENCE).await?;
         if !status.is_success() {
-            return Err(refusal(status, &body));
+            return Err(refusal(status, &body).error);
         }
         serde_json::from_slice(&body).map_err(|error| ApiError::Strange(error.to_string()))
     }
 
-    async fn envelope<T: DeserializeOwned>(
+    /// Sends a request that the server may take `time` longer than usual to complete, and returns the envelope's `response`.
+    ///
+    /// # Errors
+    /// See [`Failure`].
+    pub async fn request<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,
         body: Option<&Value>,
-        patience: Duration,
-    ) -> Result<T, ApiError> {
-        let (status, body) = self.whole(method, path, body, patience).await?;
+        time: Duration,
+    ) -> Result<T, Failure> {
+        let (status, body) = self.whole(method, path, body, PATIENCE + time).await?;
         read(status, &body)
     }
 
@@ -199,14 +220,13 @@ impl Api {
         let whole = async {
             let response = self.send(method, path, body).await?;
             let status = response.status();
-            let body = Limited::new(response.into_body(), MAX_ANSWER).collect().await.map_err(|error| {
-                if error.is::<LengthLimitError>() {
-                    ApiError::Strange(format!("it is longer than {MAX_ANSWER} bytes"))
-                } else {
-                    ApiError::Lost(error.to_string())
+            match read_body(response.into_body(), MAX_ANSWER).await {
+                Ok(body) => Ok((status, body)),
+                Err(client::Error::TooLong) => {
+                    Err(ApiError::Strange(format!("it is longer than {MAX_ANSWER} bytes")))
                 }
-            })?;
-            Ok((status, body.to_bytes()))
+                Err(error) => Err(ApiError::Lost(error.to_string())),
+            }
         };
         tokio::time::timeout(patience, whole)
             .await
@@ -270,17 +290,13 @@ impl Api {
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        let stream = self.0.connect().await?;
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(lost)?;
-        // What it fails with is told to the request and the body as well.
-        tokio::spawn(async move { drop(connection.await) });
+        let connection = Connection::start(self.0.connect().await?).await.map_err(lost)?;
         let mut request = Request::builder().method(method).uri(path).header("host", "coordinatool");
         if let Some(kind) = kind {
             request = request.header("content-type", kind);
         }
         let request = request.body(body).map_err(|error| ApiError::Strange(error.to_string()))?;
-        sender.send_request(request).await.map_err(lost)
+        connection.send(request).await.map_err(lost)
     }
 
     /// `POST` of a long text as it comes: an error in `parts` breaks it off.
@@ -294,9 +310,9 @@ impl Api {
     ) -> Result<T, ApiError> {
         let response = self.send_body(Method::POST, path, Some("text/plain"), Parts(parts)).await?;
         let status = response.status();
-        let body = Limited::new(response.into_body(), MAX_ANSWER).collect().await;
-        let body = body.map_err(|error| ApiError::Lost(error.to_string()))?.to_bytes();
-        read(status, &body)
+        let body = read_body(response.into_body(), MAX_ANSWER).await;
+        let body = body.map_err(|error| ApiError::Lost(error.to_string()))?;
+        Ok(read(status, &body)?)
     }
 
     /// A stream of events (`text/event-stream`): calls `each` with the data of each of them, until the manager ends it.
@@ -328,8 +344,8 @@ impl Api {
         let status = response.status();
         let mut body = response.into_body();
         if !status.is_success() {
-            let text = Limited::new(body, MAX_EVENT).collect().await;
-            return Err(refusal(status, &text.map(|text| text.to_bytes()).unwrap_or_default()));
+            let text = read_body(body, MAX_EVENT).await.unwrap_or_default();
+            return Err(refusal(status, &text).error);
         }
         let mut rest: Vec<u8> = Vec::new();
         while let Some(frame) = body.frame().await {
@@ -352,13 +368,13 @@ impl Api {
 }
 
 /// What is in the envelope.
-fn read<T: DeserializeOwned>(status: StatusCode, body: &[u8]) -> Result<T, ApiError> {
+fn read<T: DeserializeOwned>(status: StatusCode, body: &[u8]) -> Result<T, Failure> {
     if !status.is_success() {
         return Err(refusal(status, body));
     }
     let envelope: Envelope =
         serde_json::from_slice(body).map_err(|error| ApiError::Strange(error.to_string()))?;
-    serde_json::from_value(envelope.response).map_err(|error| ApiError::Strange(error.to_string()))
+    serde_json::from_value(envelope.response).map_err(|error| ApiError::Strange(error.to_string()).into())
 }
 
 /// A body that comes in parts.
@@ -378,33 +394,17 @@ impl Body for Parts {
 }
 
 /// The reasons in a refusal, whatever form they have.
-fn refusal(status: StatusCode, body: &[u8]) -> ApiError {
-    let mut errors = match serde_json::from_slice::<Envelope>(body) {
-        Ok(envelope) => envelope.errors,
-        Err(_) => {
-            let text = String::from_utf8_lossy(&body[..body.len().min(4096)]);
-            let text = text.trim();
-            if text.is_empty() { Vec::new() } else { vec![text.to_owned()] }
-        }
-    };
+fn refusal(status: StatusCode, body: &[u8]) -> Failure {
+    let ErrorResponse { kind, mut errors } = ErrorResponse::parse(status, body).unwrap_or_else(|| {
+        let text = String::from_utf8_lossy(&body[..body.len().min(4096)]);
+        let text = text.trim();
+        let errors = if text.is_empty() { Vec::new() } else { vec![text.to_owned()] };
+        ErrorResponse { kind: None, errors }
+    });
     if errors.is_empty() {
         errors.push(format!("the manager answered {status}"));
     }
-    ApiError::Refused { status, errors }
-}
-
-/// A name as a part of a path.
-pub fn segment(name: &str) -> String {
-    let mut text = String::with_capacity(name.len());
-    for byte in name.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
-                text.push(char::from(byte))
-            }
-            _ => text.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    text
+    Failure { error: ApiError::Refused { status, errors }, kind }
 }
 
 #[cfg(test)]
@@ -412,15 +412,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_escaped() {
-        assert_eq!(segment("tank/ost 1"), "tank%2Fost%201");
-        assert_eq!(segment("ost-0.a_b~"), "ost-0.a_b~");
-        assert_eq!(segment("ä?#"), "%C3%A4%3F%23");
-    }
-
-    #[test]
     fn reasons_are_found() {
-        let errors = |body: &str| match refusal(StatusCode::CONFLICT, body.as_bytes()) {
+        let errors = |body: &str| match refusal(StatusCode::CONFLICT, body.as_bytes()).error {
             ApiError::Refused { errors, .. } => errors,
             other => panic!("{other}"),
         };

@@ -1,22 +1,17 @@
 //! `--server`: the API of a daemon or manager on another host, over TLS.
 
 use std::io;
-use std::net::{Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use coordinatool_http_client::address::{HA_PORT, split};
+use coordinatool_http_client::{connect_tcp, connect_tls};
 use coordinatool_tls::pki::{Identity, Paths};
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-/// The port of the HSM daemon's API, unless told.
-pub const HSM_PORT: u16 = 5125;
-/// The port of the HA manager's API, unless told.
-pub const HA_PORT: u16 = 5126;
 /// Time to connect and shake hands.
 const PATIENCE: Duration = Duration::from_secs(15);
 const HEADING: &str = "On another host";
@@ -56,21 +51,6 @@ impl RemoteOptions {
     }
 }
 
-/// `HOST`, `HOST:PORT` or `[ADDRESS]:PORT`. `None` if it is none of these.
-pub fn split(server: &str, usual: u16) -> Option<(ServerName<'static>, u16)> {
-    if let Ok(address) = server.parse::<SocketAddr>() {
-        return Some((address.ip().into(), address.port()));
-    }
-    if let Ok(address) = server.trim_matches(['[', ']']).parse::<Ipv6Addr>() {
-        return Some((address.into(), usual));
-    }
-    let (host, port) = match server.split_once(':') {
-        Some((host, port)) => (host, port.parse().ok()?),
-        None => (server, usual),
-    };
-    Some((host.to_owned().try_into().ok()?, port))
-}
-
 /// An API on another host.
 #[derive(Debug, Clone)]
 pub struct Remote {
@@ -96,9 +76,8 @@ impl Remote {
         for (host, port) in &self.servers {
             let connect = async {
                 let config = self.identity.api_client_config(&host.to_str()).map_err(io::Error::other)?;
-                let stream = TcpStream::connect((&*host.to_str(), *port)).await?;
-                stream.set_nodelay(true)?;
-                TlsConnector::from(Arc::new(config)).connect(host.clone(), stream).await
+                let stream = connect_tcp((&*host.to_str(), *port)).await?;
+                connect_tls(stream, host.clone(), config).await
             };
             failed = match tokio::time::timeout(patience, connect).await {
                 Ok(Ok(stream)) => return Ok(stream),
@@ -115,26 +94,5 @@ impl std::fmt::Display for Remote {
         let all: Vec<String> =
             self.servers.iter().map(|(host, port)| format!("{} port {port}", host.to_str())).collect();
         f.write_str(&all.join(", "))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn hosts_and_ports() {
-        let read = |text| split(text, 1).map(|(host, port)| format!("{} {port}", host.to_str()));
-        for (text, wanted) in [
-            ("a.b", "a.b 1"),
-            ("a:2", "a 2"),
-            ("10.0.0.1", "10.0.0.1 1"),
-            ("::1", "::1 1"),
-            ("[::1]", "::1 1"),
-            ("[::1]:2", "::1 2"),
-        ] {
-            assert_eq!(read(text).as_deref(), Some(wanted));
-        }
-        assert_eq!(["", "a:", "a:b", "https://a", "a b"].map(read), [const { None }; 5]);
     }
 }

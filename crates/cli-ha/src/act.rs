@@ -4,13 +4,16 @@ use std::collections::VecDeque;
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
-use coordinatool_cli_common::api::{Api, ApiError, segment};
+use coordinatool_base::api_error::ErrorKind;
+use coordinatool_cli_common::api::{Api, ApiError, Failure};
 use coordinatool_cli_common::console::{complain, say};
 use coordinatool_cli_common::text::one_line;
 use coordinatool_ha_model::command::{Accepted, Progress};
 use coordinatool_ha_model::ids::CommandId;
 use coordinatool_ha_model::status::CommandStatus;
-use hyper::StatusCode;
+use coordinatool_http_client::address::segment;
+use hyper::{Method, StatusCode};
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -60,8 +63,8 @@ impl Order {
     }
 
     /// Hands it in.
-    pub(super) async fn post(self, api: &Api) -> Result<Accepted, ApiError> {
-        api.post(&self.path, &self.body.into()).await
+    pub(super) async fn post<T: DeserializeOwned>(self, api: &Api) -> Result<T, Failure> {
+        api.request(Method::POST, &self.path, Some(&self.body.into()), Duration::ZERO).await
     }
 
     /// With a parameter.
@@ -105,9 +108,9 @@ pub async fn carry_out(api: &Api, orders: &[Order], acting: &Acting) -> Outcome 
 /// never ends the program again.
 pub(super) async fn try_out(api: &Api, order: &Order, acting: &Acting) -> Result<Accepted, Outcome> {
     let trial = order.clone().with_some("reason", acting.reason.clone()).with("dry_run", true);
-    trial.post(api).await.map_err(|error| {
-        reporter(acting.json, false).failed(&order.about, &error);
-        if is_misread(&error) { Outcome::BadConfiguration } else { Outcome::Failed }
+    trial.post(api).await.map_err(|failure| {
+        reporter(acting.json, false).failed(&order.about, &failure.error);
+        if is_misread(&failure) { Outcome::BadConfiguration } else { Outcome::Failed }
     })
 }
 
@@ -129,17 +132,17 @@ pub(super) async fn carry_out_for(
         let (mut good, mut misread) = (true, false);
         for order in orders {
             let full = order.clone().with_some("reason", acting.reason.clone());
-            match full.with_some("dry_run", acting.dry_run.then_some(true)).post(api).await {
+            match full.with_some("dry_run", acting.dry_run.then_some(true)).post::<Accepted>(api).await {
                 Ok(mut accepted) => {
                     accepted.command = accepted.command.map(|own| other.unwrap_or(own));
                     reporter.accepted(&order.about, &accepted, acting);
                     pending.extend(accepted.command.map(|id| (order.about.as_str(), id)));
                 }
-                Err(error) => {
+                Err(failure) => {
                     good = false;
-                    misread |= is_misread(&error);
-                    reporter.failed(&order.about, &error);
-                    if nobody(&error) {
+                    misread |= is_misread(&failure);
+                    reporter.failed(&order.about, &failure.error);
+                    if nobody(&failure.error) {
                         break;
                     }
                 }
@@ -269,10 +272,9 @@ pub(super) fn nobody(error: &ApiError) -> bool {
     matches!(error, ApiError::NoManager { .. } | ApiError::Forbidden { .. })
 }
 
-/// Whether a file that the manager is to read is wrong. Only the body of a request is refused with the same code.
-pub(super) fn is_misread(error: &ApiError) -> bool {
-    let of_body = |error: &String| error.starts_with("the body: ");
-    matches!(error, ApiError::Refused { status, errors } if *status == 422 && !errors.iter().any(of_body))
+/// Whether the manager rejected its configuration files.
+pub(super) fn is_misread(failure: &Failure) -> bool {
+    failure.kind == Some(ErrorKind::InvalidConfiguration)
 }
 
 const LOST: &str = "the manager is gone; waiting for it to come back";

@@ -123,19 +123,19 @@ pub(super) async fn reload(api: &Api, asking: Asking) -> Outcome {
     let order = Order::at("reload", "configuration");
     let show = !asking.acting.json;
     if asking.acting.dry_run || !asking.yes {
-        let answer = api.post::<serde_json::Value>(&order.path, &serde_json::json!({"dry_run": true})).await;
+        let answer = order.clone().with("dry_run", true).post::<serde_json::Value>(api).await;
         let parsed = answer.and_then(|value| {
             serde_json::from_value::<Difference>(value.clone())
                 .map(|difference| (value, difference))
-                .map_err(|error| ApiError::Strange(error.to_string()))
+                .map_err(|error| ApiError::Strange(error.to_string()).into())
         });
         let (value, difference) = match parsed {
             Ok(answer) => answer,
-            Err(error) if is_misread(&error) => {
-                complain(&error.to_string());
+            Err(failure) if is_misread(&failure) => {
+                complain(&failure.error.to_string());
                 return Outcome::BadConfiguration;
             }
-            Err(error) => return Outcome::failed(error),
+            Err(failure) => return Outcome::failed(failure.error),
         };
         if show {
             for warning in &difference.warnings {

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use coordinatool_cli_common::api::{Api, ApiError, segment};
+use coordinatool_cli_common::api::{Api, ApiError};
 use coordinatool_cli_common::console::{complain, say};
 use coordinatool_cli_common::text::{moment, now, one_line};
 use coordinatool_ha_model::state::Event;
 use coordinatool_ha_model::status::{Failure, Status};
+use coordinatool_http_client::address::segment;
 
 use super::Outcome;
 use super::options::EventsOptions;

@@ -35,8 +35,9 @@ use clap::{CommandFactory, FromArgMatches};
 use coordinatool_base::sockets::HA_SOCKET;
 use coordinatool_cli_common::api::Api;
 use coordinatool_cli_common::console::{complain, print, run_async, usage};
-use coordinatool_cli_common::{remote, text};
+use coordinatool_cli_common::text;
 use coordinatool_ha_model::ids::CommandId;
+use coordinatool_http_client::address::HA_PORT;
 use serde_json::{Map, Value};
 
 use self::act::{Order, carry_out};
@@ -113,7 +114,7 @@ pub fn manager_socket(given: Option<PathBuf>) -> PathBuf {
 }
 
 async fn run(options: Options, script: CompletionScript) -> Outcome {
-    let api = match options.remote.open(remote::HA_PORT) {
+    let api = match options.remote.open(HA_PORT) {
         Ok(remote) => remote.map_or_else(|| Api::new(&manager_socket(options.socket)), Api::remote),
         Err(error) => return Outcome::usage(&error),
     };

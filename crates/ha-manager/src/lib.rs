@@ -18,7 +18,6 @@ mod batching;
 mod etcd;
 pub mod fence_agent;
 pub mod handle;
-pub(crate) mod http_client;
 mod journal;
 mod links;
 mod listeners;

@@ -7,8 +7,7 @@ use std::{fmt, fs, io};
 
 use coordinatool_base::config::nodeset::NodeSet;
 use coordinatool_base::config::{LineKind, decode, lines, parse_switch};
-use coordinatool_cli_common::remote;
-use coordinatool_cli_common::remote::{HA_PORT, HSM_PORT};
+use coordinatool_http_client::address::{self, HA_PORT, HSM_PORT};
 
 use crate::auth::Role;
 use crate::files::at;
@@ -29,7 +28,7 @@ pub(crate) struct HostPort {
 impl HostPort {
     pub fn parse(text: &str, usual_port: u16) -> Result<Self, String> {
         let (host, port) =
-            remote::split(text, usual_port).ok_or_else(|| format!("{text:?} is not HOST or HOST:PORT"))?;
+            address::split(text, usual_port).ok_or_else(|| format!("{text:?} is not HOST or HOST:PORT"))?;
         Ok(Self { host: host.to_str().into_owned(), port })
     }
 }

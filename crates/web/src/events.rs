@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use coordinatool_cli::hsm::render::errno;
+use coordinatool_hsm_text::errno;
 use serde::{Deserialize, Serialize};
 
 use crate::files;

@@ -8,8 +8,8 @@ use Scope::{
     Archive, Cluster, Command, Component, Daemon, Failed, FileSystem, Group, Host, Mover, Parameter, Request,
     Resource, Target,
 };
-use coordinatool_cli_common::api::segment;
 use coordinatool_ha_model::status::Status;
+use coordinatool_http_client::address::segment;
 use serde_json::{Value, json};
 
 use crate::address::Address;

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use coordinatool_cli_common::api::{Api, ApiError, segment};
+use coordinatool_cli_common::api::{Api, ApiError, Failure};
 use coordinatool_cli_common::console::{complain, print, say};
 use coordinatool_cli_common::text::{hosts, one_line};
 use coordinatool_ha_io::config_files;
@@ -13,6 +13,8 @@ use coordinatool_ha_model::config::File;
 use coordinatool_ha_model::file_system::draft::{Draft, append};
 use coordinatool_ha_model::file_system::names::check_fsname;
 use coordinatool_ha_model::jobs::task::QUERY_TIME;
+use coordinatool_http_client::address::segment;
+use hyper::Method;
 use serde_json::json;
 
 use super::super::Outcome;
@@ -102,7 +104,7 @@ pub(super) async fn import(api: &Api, options: ImportOptions) -> Result<Outcome,
     let file = Planned::new(config.as_deref(), &name, &draft)?;
     let reload = Order::at("reload", "configuration");
     let changes = async || {
-        let answer = api.post::<Difference>(&reload.path, &json!({"dry_run": true})).await;
+        let answer = reload.clone().with("dry_run", true).post::<Difference>(api).await;
         answer.map(|answer| answer.difference).map_err(refused)
     };
     for line in changes().await? {
@@ -126,17 +128,17 @@ pub(super) async fn import(api: &Api, options: ImportOptions) -> Result<Outcome,
 
 async fn fetch(api: &Api, name: &str, from: &str) -> Result<Draft, Outcome> {
     let path = format!("/api/v1/ha/file-systems/{name}/draft?from={from}");
-    let draft: Draft = api.get_waiting(&path, QUERY_TIME).await.map_err(refused)?;
+    let draft: Draft = api.request(Method::GET, &path, None, QUERY_TIME).await.map_err(refused)?;
     draft.warnings.iter().for_each(|warning| complain(&format!("warning: {}", one_line(warning))));
     Ok(draft)
 }
 
-fn refused(error: ApiError) -> Outcome {
-    match &error {
+fn refused(failure: Failure) -> Outcome {
+    match &failure.error {
         ApiError::Refused { errors, .. } => errors.iter().for_each(|line| complain(&one_line(line))),
         other => complain(&other.to_string()),
     }
-    if is_misread(&error) { Outcome::BadConfiguration } else { Outcome::Failed }
+    if is_misread(&failure) { Outcome::BadConfiguration } else { Outcome::Failed }
 }
 
 /// A file of `ha.d` as it will be. The configuration loads with it.

@@ -8,10 +8,11 @@ use coordinatool_base::sockets::{DIRECTORY, HSM_PREFIX};
 use coordinatool_cli_common::api::Api;
 use coordinatool_cli_common::console::complain;
 use coordinatool_cli_common::daemons::sockets;
-use coordinatool_cli_common::remote::{HSM_PORT, RemoteOptions};
+use coordinatool_cli_common::remote::RemoteOptions;
 use coordinatool_cli_common::text::{duration, span};
 use coordinatool_ha_model::file_system::status::FileSystemStatus;
 use coordinatool_hsm_core::ops::{Lock, Status};
+use coordinatool_http_client::address::HSM_PORT;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 

@@ -4,9 +4,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use coordinatool_cli_common::api::{Api, segment};
+use coordinatool_cli_common::api::Api;
 use coordinatool_cli_common::text::{hosts, one_line};
 use coordinatool_ha_model::file_system::parameters::status::ParametersStatus;
+use coordinatool_http_client::address::segment;
 use coordinatool_system::program;
 use coordinatool_system::program::{Keep, Output, Running};
 

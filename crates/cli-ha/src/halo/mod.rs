@@ -60,7 +60,11 @@ async fn run(options: Options) -> Outcome {
         }
         Command::Events { command: EventsCommand::Show } => return show(&api, status::events).await,
         Command::Events { command: EventsCommand::Clear } => {
-            return match Order::at("clear_events", "events").post(&api).await {
+            return match Order::at("clear_events", "events")
+                .post::<Accepted>(&api)
+                .await
+                .map_err(ApiError::from)
+            {
                 Ok(_) => Outcome::Done,
                 Err(ApiError::Refused { errors, .. }) => {
                     fail(&format!("Could not clear events: {}", errors.join("\n")))
@@ -83,7 +87,7 @@ async fn run(options: Options) -> Outcome {
         Command::Reset(host) => of_host("reset", host),
     };
     let subject = order.about.clone();
-    match order.post(&api).await {
+    match order.post::<Accepted>(&api).await.map_err(ApiError::from) {
         Err(ApiError::Refused { status, errors }) => {
             fail(&refusal(verb, &subject, status == 404, &errors.join("\n")))
         }

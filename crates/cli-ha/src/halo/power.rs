@@ -7,6 +7,7 @@ use std::time::Duration;
 use coordinatool_cli_common::api::Api;
 use coordinatool_cli_common::console::say;
 use coordinatool_cli_common::text::{hosts, one_line};
+use coordinatool_ha_model::command::Accepted;
 use coordinatool_ha_model::status::Status;
 use coordinatool_system::fence_path::AgentPath;
 use coordinatool_system::program;
@@ -77,7 +78,11 @@ fn badly(error: impl ToString) -> Ended {
 
 /// Has the manager do it. Returns whether the host is on.
 async fn ask(api: &Api, host: &str, action: PowerAction) -> Result<bool, Ended> {
-    let accepted = Order::host(host, "power").with("action", action.word()).post(api).await;
+    let accepted = Order::host(host, "power")
+        .with("action", action.word())
+        .post::<Accepted>(api)
+        .await
+        .map_err(|failure| failure.error);
     let accepted = accepted
         .map_err(|error| if nobody(&error) { Ended::NoManager(error.to_string()) } else { badly(error) })?;
     if let Some(id) = accepted.command

@@ -6,12 +6,13 @@ mod show;
 use std::io::{self, IsTerminal};
 
 use clap::{Args, Subcommand};
-use coordinatool_cli_common::api::{Api, segment};
+use coordinatool_cli_common::api::Api;
 use coordinatool_cli_common::console::{complain, print, say};
 use coordinatool_cli_common::table::columns;
 use coordinatool_cli_common::text::one_line;
 use coordinatool_ha_model::file_system::parameters::status::{ParameterStatus, ParametersStatus};
 use coordinatool_ha_model::file_system::status::FileSystemStatus;
+use coordinatool_http_client::address::segment;
 
 use super::Outcome;
 use super::act::{Order, carry_out};

@@ -3,9 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
-use coordinatool_cli_common::api::{Api, segment};
+use coordinatool_cli_common::api::Api;
 use coordinatool_cli_common::text::one_line;
 use coordinatool_hsm_core::ops::{FidText, FileReport};
+use coordinatool_http_client::address::segment;
 use lustreapi_sys::Fid;
 
 use crate::hsm::options::Place;

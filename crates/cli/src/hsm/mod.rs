@@ -21,7 +21,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, FromArgMatches};
 use coordinatool_cli_common::api::{Api, ApiError};
 use coordinatool_cli_common::console::{complain, print, run_async, usage};
-use coordinatool_cli_common::remote;
+use coordinatool_http_client::address::HSM_PORT;
 
 use self::options::{Command, Options};
 use super::complete;
@@ -165,7 +165,7 @@ fn ended(outcome: Run) -> ExitCode {
 }
 
 async fn run(options: Options) -> Run {
-    let api = match options.remote.open(remote::HSM_PORT).map_err(Stop::Usage)? {
+    let api = match options.remote.open(HSM_PORT).map_err(Stop::Usage)? {
         Some(_) if options.place.fs.is_some() => {
             return Err(Stop::Usage(
                 "--fs: on another host, the port of --server says which daemon is meant".to_owned(),

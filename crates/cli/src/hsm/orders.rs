@@ -3,11 +3,12 @@
 use std::io::{self, BufRead, IsTerminal};
 use std::time::Duration;
 
-use coordinatool_cli_common::api::{Api, ApiError, segment};
+use coordinatool_cli_common::api::{Api, ApiError};
 use coordinatool_cli_common::console::{complain, print};
 use coordinatool_cli_common::table::columns;
 use coordinatool_cli_common::text::{count, now};
 use coordinatool_hsm_core::ops::{CancelReport, DeadLetter, Mover, Select};
+use coordinatool_http_client::address::segment;
 use serde_json::{Value, json};
 
 use super::options::{

@@ -1,10 +1,11 @@
 //! `explain`, `history`, `requests`, `movers`, `dead-letters`.
 
-use coordinatool_cli_common::api::{Api, ApiError, segment};
+use coordinatool_cli_common::api::{Api, ApiError};
 use coordinatool_cli_common::console::print;
 use coordinatool_cli_common::table::{columns, page};
 use coordinatool_cli_common::text::now;
 use coordinatool_hsm_core::ops::{DeadLetter, Ended, FileReport, Mover, Request, Status};
+use coordinatool_http_client::address::segment;
 use serde_json::Value;
 
 use super::options::{ExplainOptions, HistoryOptions, Plain, RequestsOptions};

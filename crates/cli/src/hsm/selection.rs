@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use coordinatool_cli_common::api::segment;
 use coordinatool_hsm_core::ops::{FidText, Select};
+use coordinatool_http_client::address::segment;
 use coordinatool_lustre::path::fid_of;
 
 use super::Stop;

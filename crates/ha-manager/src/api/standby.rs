@@ -13,16 +13,15 @@ use coordinatool_ha_core::election::Member;
 use coordinatool_http::caller::Operator;
 use coordinatool_http::envelope::Problem;
 use coordinatool_http::grant;
+use coordinatool_http_client::{Connection, connect_tcp};
 use coordinatool_tls::pki::{Endpoint, is_distrust};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tokio::sync::watch;
 
 use super::Sockets;
 use super::rules::StandbyRules;
 use crate::api::{etcd, metrics};
 use crate::handle::Leadership;
-use crate::http_client;
-use crate::http_client::{Sender, with_cause};
 use crate::restart::EtcdSwitch;
 
 /// Time to connect to the leader.
@@ -66,14 +65,13 @@ impl Context {
         ([(header::RETRY_AFTER, "1")], Problem::new(StatusCode::SERVICE_UNAVAILABLE, text)).into_response()
     }
 
-    async fn connect(&self, address: &str) -> io::Result<Sender> {
+    async fn connect(&self, address: &str) -> io::Result<Connection> {
         let Some(endpoint) = &self.endpoint else {
-            return http_client::begin(UnixStream::connect(address).await?).await;
+            return Ok(Connection::start(UnixStream::connect(address).await?).await?);
         };
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
-        let stream = TcpStream::connect(address).await?;
-        stream.set_nodelay(true)?;
-        http_client::begin(endpoint.connect_to_api(host, stream).await?).await
+        let stream = connect_tcp(address).await?;
+        Ok(Connection::start(endpoint.connect_to_api(host, stream).await?).await?)
     }
 }
 
@@ -98,11 +96,11 @@ async fn forward((State(context), ConnectInfo(caller)): Operator<Context>, mut r
     let Some(address) = &leader.address else { return unreachable(&leader, NO_ADDRESS) };
     let silent =
         |error: io::Error| context.unavailable(&format!("the leader at {address} does not answer ({error})"));
-    let mut sender = match tokio::time::timeout(CONNECT, context.connect(address))
+    let connection = match tokio::time::timeout(CONNECT, context.connect(address))
         .await
         .unwrap_or_else(|late| Err(late.into()))
     {
-        Ok(sender) => sender,
+        Ok(connection) => connection,
         Err(error) if is_distrust(&error) => return unreachable(&leader, format!("is not trusted: {error}")),
         Err(error) => return silent(error),
     };
@@ -113,7 +111,7 @@ async fn forward((State(context), ConnectInfo(caller)): Operator<Context>, mut r
     }
     let (reads, mut leadership) = (request.method() == Method::GET, context.leadership.clone());
     let answer = tokio::select! {
-        answer = sender.send_request(request) => answer.map_err(with_cause),
+        answer = connection.send(request) => answer.map_err(io::Error::from),
         _ = leadership.wait_for(|seen| seen.leader.as_ref() != Some(&leader)) => Err(io::Error::other("it leads no more")),
     };
     match answer {

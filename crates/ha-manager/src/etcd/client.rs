@@ -4,15 +4,15 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use axum::body::{Body, Bytes};
 use coordinatool_ha_core::election::etcd::{Answer, Error, Request, patience};
 use coordinatool_ha_core::election::gateway;
 use coordinatool_ha_model::config::Etcd;
+use coordinatool_http_client::{Connection, connect_tcp, connect_tls};
 use coordinatool_tls::pki::{Endpoint, Paths, Role, Trust};
+use hyper::body::Bytes;
 use hyper::http::request::Builder;
 
-use crate::http_client;
-use crate::http_client::{Sender, with_cause};
+use crate::names;
 
 /// No answer is longer, in bytes: the whole log is the longest.
 const MAX_ANSWER: usize = 16 << 20;
@@ -27,7 +27,7 @@ pub struct Client {
     prefix: String,
     patience: Duration,
     tls: Option<Endpoint>,
-    sender: Option<Sender>,
+    connection: Option<Connection>,
 }
 
 impl Client {
@@ -45,7 +45,7 @@ impl Client {
                 .map(open)
                 .transpose()
                 .map_err(|error| format!("{error} (cluster.etcd_certificate)"))?,
-            sender: None,
+            connection: None,
         })
     }
 
@@ -55,7 +55,7 @@ impl Client {
             members: self.members.clone(),
             prefix: self.prefix.clone(),
             tls: self.tls.clone(),
-            sender: None,
+            connection: None,
             ..*self
         }
     }
@@ -85,7 +85,7 @@ impl Client {
         let mut warnings: Vec<String> =
             certificates.map(|warning| format!("certificate for etcd: {warning}")).collect();
         for _ in 0..self.members.len() {
-            let metrics = self.exchange(hyper::Request::get("/metrics"), Body::empty()).await;
+            let metrics = self.exchange(hyper::Request::get("/metrics"), Bytes::new()).await;
             let member = self.next_member();
             match metrics.map(|text| gateway::quota_used(&String::from_utf8_lossy(&text))) {
                 Ok(Some(used)) if used >= FILLING => warnings.push(format!(
@@ -102,28 +102,35 @@ impl Client {
     /// Names the one that it leaves.
     fn next_member(&mut self) -> String {
         let Some((host, port)) = self.members.first().cloned() else { return String::new() };
-        self.sender = None;
+        self.connection = None;
         self.members.rotate_left(1);
         format!("{host} port {port}")
     }
 
-    async fn exchange(&mut self, request: Builder, body: Body) -> io::Result<Bytes> {
+    async fn exchange(&mut self, request: Builder, body: Bytes) -> io::Result<Bytes> {
         let exchange = async {
             let (host, port) = self.members.first().ok_or(io::ErrorKind::NotFound)?;
-            let mut sender = match (self.sender.take(), &self.tls) {
-                (Some(sender), _) => sender,
-                (None, Some(tls)) => {
-                    http_client::connect(host, *port, Some(tls.foreign_client_config().await?)).await?
-                }
-                (None, None) => http_client::connect(host, *port, None).await?,
+            let mut connection = match self.connection.take() {
+                Some(connection) => connection,
+                None => connect(host, *port, self.tls.as_ref()).await?,
             };
             let request = request.header("host", host).body(body).map_err(io::Error::other)?;
-            sender.ready().await.map_err(with_cause)?;
-            let body = sender.send_request(request).await.map_err(with_cause)?.into_body();
-            let bytes = axum::body::to_bytes(Body::new(body), MAX_ANSWER).await.map_err(io::Error::other)?;
-            self.sender = Some(sender);
+            // etcd's gateway reports errors in the body, so the status is not needed.
+            let (_, bytes) = connection.fetch(request, MAX_ANSWER).await?;
+            self.connection = Some(connection);
             Ok(bytes)
         };
         tokio::time::timeout(self.patience, exchange).await?
     }
+}
+
+async fn connect(host: &str, port: u16, tls: Option<&Endpoint>) -> io::Result<Connection> {
+    let config = match tls {
+        Some(tls) => Some(tls.foreign_client_config().await?),
+        None => None,
+    };
+    let stream = connect_tcp(&*names::addresses(host, port).await?).await?;
+    let Some(config) = config else { return Ok(Connection::start(stream).await?) };
+    let name = host.to_owned().try_into().map_err(io::Error::other)?;
+    Ok(Connection::start(connect_tls(stream, name, config).await?).await?)
 }

@@ -3,10 +3,9 @@
 use std::io;
 use std::time::Duration;
 
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Bytes;
-use hyper::{Method, Request, Uri, header};
-use hyper_util::rt::TokioIo;
+use axum::body::Body;
+use axum::http::{Method, Request, Uri, header};
+use coordinatool_http_client::{Connection, connect_tcp, read_body};
 
 /// The most that an answer may have.
 const MAX_ANSWER: usize = 4 << 20;
@@ -22,26 +21,23 @@ async fn exchange(url: &str, body: Vec<u8>) -> io::Result<Vec<u8>> {
     let uri: Uri = url.parse().map_err(io::Error::other)?;
     let authority = uri.authority().ok_or_else(|| io::Error::other("the URL names no host"))?;
     let host = authority.host().trim_matches(['[', ']']);
-    let stream = tokio::net::TcpStream::connect((host, authority.port_u16().unwrap_or(80))).await?;
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
-    let connection = tokio::spawn(connection);
+    let stream = connect_tcp((host, authority.port_u16().unwrap_or(80))).await?;
+    let connection = Connection::start(stream).await.map_err(io::Error::other)?;
     let path = uri.path_and_query().map_or("/", |path| path.as_str());
     let request = Request::builder()
         .method(Method::POST)
         .uri(path)
         .header(header::HOST, authority.as_str())
         .header(header::CONTENT_TYPE, "application/json")
-        .body(Full::new(Bytes::from(body)))
+        .body(Body::from(body))
         .map_err(io::Error::other)?;
-    let response = sender.send_request(request).await.map_err(io::Error::other)?;
+    let response = connection.send(request).await.map_err(io::Error::other)?;
     let status = response.status();
-    let answer = Limited::new(response.into_body(), MAX_ANSWER).collect().await.map_err(io::Error::other)?;
-    connection.abort();
+    let answer = read_body(response.into_body(), MAX_ANSWER).await?;
     if !status.is_success() {
         return Err(io::Error::other(format!("it answers {status}")));
     }
-    Ok(answer.to_bytes().to_vec())
+    Ok(answer.to_vec())
 }
 
 #[cfg(test)]

@@ -5,18 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use coordinatool_base::api_error::ErrorKind;
+use coordinatool_http_client::{self as client, ErrorResponse, connect_tcp};
 use coordinatool_tls::pki::Endpoint;
-use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Bytes;
-use hyper::client::conn::http1::{self, SendRequest};
 use hyper::http::request::Builder;
 use hyper::{Request, StatusCode};
-use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 
 use crate::config::HostPort;
 
@@ -44,12 +41,12 @@ pub struct Connection {
     /// Which of them is asked, by all connections to them.
     turn: Arc<AtomicUsize>,
     security: Security,
-    sender: Option<SendRequest<Full<Bytes>>>,
+    open: Option<client::Connection>,
 }
 
 impl Connection {
     pub fn new(to: HostPort, security: Security) -> Self {
-        Self { to: vec![to], turn: Arc::default(), security, sender: None }
+        Self { to: vec![to], turn: Arc::default(), security, open: None }
     }
 
     /// With other managers, of which the one that leads is found.
@@ -64,12 +61,12 @@ impl Connection {
 
     /// Another one to the same.
     pub fn another(&self) -> Self {
-        Self { to: self.to.clone(), turn: self.turn.clone(), security: self.security.clone(), sender: None }
+        Self { to: self.to.clone(), turn: self.turn.clone(), security: self.security.clone(), open: None }
     }
 
     /// The body of the answer. The error is [`io::ErrorKind::InvalidInput`] if the other side refuses, with its words.
     pub async fn fetch(&mut self, path: &str) -> io::Result<Bytes> {
-        let was_open = self.sender.is_some();
+        let was_open = self.open.is_some();
         match self.send(Request::get(path), Bytes::new(), PATIENCE).await {
             // It may have been closed for idleness just now.
             Err(error) if was_open && error.kind() == io::ErrorKind::Other => {
@@ -86,7 +83,7 @@ impl Connection {
 
     /// Goes on to the next manager; false once it has been round all of them.
     pub fn try_next(&mut self) -> bool {
-        self.sender = None;
+        self.open = None;
         !(self.turn.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(self.to.len())
     }
 
@@ -105,49 +102,32 @@ impl Connection {
 
     async fn send(&mut self, request: Builder, body: Bytes, patience: Duration) -> io::Result<Bytes> {
         let exchange = async {
-            let request = request
-                .header("host", self.to().to_string())
-                .body(Full::new(body))
-                .map_err(io::Error::other)?;
-            let mut sender = match self.sender.take() {
-                Some(sender) => sender,
+            let request =
+                request.header("host", self.to().to_string()).body(body).map_err(io::Error::other)?;
+            let mut open = match self.open.take() {
+                Some(open) => open,
                 None => self.connect().await?,
             };
-            sender.ready().await.map_err(with_cause)?;
-            let (head, body) = sender.send_request(request).await.map_err(with_cause)?.into_parts();
-            let body = Limited::new(body, MAX_ANSWER).collect().await.map_err(io::Error::other)?.to_bytes();
-            self.sender = Some(sender);
-            if head.status.is_success() { Ok(body) } else { Err(refusal(head.status, &body)) }
+            let (status, body) = open.fetch(request, MAX_ANSWER).await?;
+            self.open = Some(open);
+            if status.is_success() { Ok(body) } else { Err(refusal(status, &body)) }
         };
         let late =
             |_| io::Error::new(io::ErrorKind::TimedOut, format!("silent for {} s", patience.as_secs()));
         tokio::time::timeout(patience, exchange).await.map_err(late)?
     }
 
-    async fn connect(&self) -> io::Result<SendRequest<Full<Bytes>>> {
+    async fn connect(&self) -> io::Result<client::Connection> {
         let host = self.to().host.as_str();
-        let stream = TcpStream::connect((host, self.to().port)).await?;
-        stream.set_nodelay(true)?;
-        match &self.security {
-            Security::None => begin(stream).await,
-            Security::Agent(tls, name) => begin(tls.connect(&[name, host], stream).await?).await,
-            Security::Api(tls) => begin(tls.connect_to_api(host, stream).await?).await,
-        }
+        let stream = connect_tcp((host, self.to().port)).await?;
+        Ok(match &self.security {
+            Security::None => client::Connection::start(stream).await?,
+            Security::Agent(tls, name) => {
+                client::Connection::start(tls.connect(&[name, host], stream).await?).await?
+            }
+            Security::Api(tls) => client::Connection::start(tls.connect_to_api(host, stream).await?).await?,
+        })
     }
-}
-
-async fn begin(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-) -> io::Result<SendRequest<Full<Bytes>>> {
-    let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(with_cause)?;
-    // It ends with the sender.
-    tokio::spawn(connection);
-    Ok(sender)
-}
-
-/// hyper's own words are "connection error", also for a certificate that is refused.
-fn with_cause(error: hyper::Error) -> io::Error {
-    io::Error::other(std::error::Error::source(&error).map_or_else(|| error.to_string(), ToString::to_string))
 }
 
 /// What is in the envelope of an API.
@@ -160,17 +140,12 @@ pub(super) fn response<T: DeserializeOwned>(body: &[u8]) -> io::Result<T> {
 }
 
 fn refusal(code: StatusCode, body: &[u8]) -> io::Error {
-    #[derive(Deserialize)]
-    struct Envelope {
-        errors: Vec<String>,
-    }
-    let words = match serde_json::from_slice(body).map(|Envelope { errors }| errors.join("; ")) {
-        // What every version says of a route that it does not have.
-        Ok(words) if words.starts_with("there is no /") => {
-            format!("the manager or daemon is older than this page: {words}")
+    let words = match ErrorResponse::parse(code, body).filter(|response| !response.errors.is_empty()) {
+        Some(ErrorResponse { kind: Some(ErrorKind::UnknownPath), errors }) => {
+            format!("the manager or daemon is older than this page: {}", errors.join("; "))
         }
-        Ok(words) => words,
-        Err(_) => format!("another program has that port ({code})"),
+        Some(response) => response.errors.join("; "),
+        None => format!("another program has that port ({code})"),
     };
     io::Error::new(io::ErrorKind::InvalidInput, words)
 }
@@ -185,6 +160,11 @@ mod tests {
                 r#"{"errors": ["there is no /api/v1/ha/devices"]}"#,
                 "the manager or daemon is older than this page: there is no /api/v1/ha/devices",
             ),
+            (
+                r#"{"errors": ["no such route"], "kind": "unknown_path"}"#,
+                "the manager or daemon is older than this page: no such route",
+            ),
+            ("{}", "another program has that port (404 Not Found)"),
             ("<html>", "another program has that port (404 Not Found)"),
         ] {
             assert_eq!(super::refusal(super::StatusCode::NOT_FOUND, body.as_bytes()).to_string(), wanted);

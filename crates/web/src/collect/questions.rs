@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use coordinatool_cli_common::api::segment;
 use coordinatool_ha_model::status::Status;
+use coordinatool_http_client::address::segment;
 use hyper::body::Bytes;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;

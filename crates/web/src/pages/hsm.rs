@@ -1,7 +1,7 @@
 //! HSM of a file system: what waits and runs and why, its movers, and what has failed.
 
-use coordinatool_cli::hsm::render::errno;
 use coordinatool_hsm_core::ops::{ClassLoad, DeadLetter, Load, Lock, Status};
+use coordinatool_hsm_text::errno;
 use maud::{Markup, html};
 
 use super::parts::{ask, badge, choice, list, or_dash, out_of_date};

@@ -1,6 +1,5 @@
 //! Single HSM requests, which the daemon is asked for when somebody wants to see them.
 
-use coordinatool_cli::hsm::render;
 use coordinatool_hsm_core::ops::{FileReport, Request};
 use maud::html;
 
@@ -8,7 +7,7 @@ use super::parts::or_dash;
 use super::{Page, View};
 use crate::address::Address;
 use crate::orders::Scope;
-use crate::time::span;
+use crate::time::{seconds, show, span};
 
 /// Requests that are asked for: there may be millions.
 pub const MOST: usize = 1000;
@@ -37,8 +36,9 @@ pub fn list(view: &View<'_>, mut requests: Vec<Request>) -> Page {
 /// In the words of `coordinatool-client explain`.
 pub fn file(view: &View<'_>, at: &str, report: &FileReport) -> Page {
     let fid = report.fid.to_string();
+    let text = coordinatool_hsm_text::report(report, &fid, |at| show(seconds(at), "%Y-%m-%d %H:%M:%S"));
     let content = html! {
-        pre.card { @for line in render::report(report, &fid).lines() { (line) br; } }
+        pre.card { @for line in text.lines() { (line) br; } }
         @if !report.requests.is_empty() { p { (view.orders(at, Scope::Request, &fid, &["cancel"])) } }
     };
     Page::new(fid, content)
