@@ -21,7 +21,7 @@ pub mod peer;
 #[cfg(test)]
 mod tests;
 mod verify;
-#[cfg(feature = "certificates")]
+#[cfg(feature = "read-certificates")]
 mod x509;
 
 use std::path::{Path, PathBuf};

@@ -43,7 +43,7 @@ pub struct Facts {
     pub until_text: String,
 }
 
-#[cfg(not(feature = "certificates"))]
+#[cfg(not(feature = "read-certificates"))]
 impl Facts {
     pub fn of(_certificate: &[u8]) -> Result<Self, String> {
         Err("this is the demo's build, which reads no certificates: take that of `cargo build`".to_owned())
