@@ -85,6 +85,22 @@ fn mistakes_are_told_in_the_envelope() {
     }
 }
 
+#[test]
+fn errors_have_a_kind() {
+    let daemon = Setup::default().start();
+    for (method, path, body, kind) in [
+        ("GET", "/api/v1/hsm/nothing", "", "unknown_path"),
+        ("POST", "/api/v1/hsm/movers/m1/shoot", "", "unknown_verb"),
+        ("POST", "/api/v1/hsm/status", "", "method_not_allowed"),
+        ("GET", "/api/v1/hsm/explain?fid=x", "", "invalid_request"),
+        ("POST", "/api/v1/hsm/cancel", "{", "invalid_body"),
+        ("POST", "/api/v1/hsm/movers/m1/release", "", "conflict"),
+    ] {
+        let answer = ask(&socket(&daemon), method, path, body).unwrap();
+        assert_eq!(answer.json()["kind"], kind, "{method} {path} {body}: {}", answer.body);
+    }
+}
+
 /// Every path of the document is there, under its method.
 #[test]
 fn the_document_describes_what_there_is() {

@@ -1,7 +1,7 @@
 //! Bodies of requests.
 
 use axum::body::Bytes;
-use axum::http::StatusCode;
+use coordinatool_base::api_error::ErrorKind;
 use serde::de::DeserializeOwned;
 
 use super::envelope::Problem;
@@ -10,7 +10,7 @@ use super::envelope::Problem;
 pub fn parse<T: DeserializeOwned>(bytes: &Bytes) -> Result<T, Problem> {
     let text: &[u8] = if bytes.is_empty() { b"{}" } else { bytes };
     serde_json::from_slice(text)
-        .map_err(|error| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, format!("the body: {error}")))
+        .map_err(|error| Problem::new(ErrorKind::InvalidBody, format!("the body: {error}")))
 }
 
 /// For orders that have all they need in their path.

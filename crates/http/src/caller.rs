@@ -4,9 +4,10 @@ use std::fmt;
 use std::time::Duration;
 
 use axum::extract::{ConnectInfo, Request};
-use axum::http::{Method, StatusCode};
+use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use coordinatool_base::api_error::ErrorKind;
 use nix::unistd::{Gid, Uid};
 use tokio::net::UnixStream;
 
@@ -105,7 +106,7 @@ pub(super) async fn refuse(request: Request, why: String) -> Response {
     // Read, so that a client that is still writing gets the answer instead of a broken pipe.
     let body = axum::body::to_bytes(request.into_body(), MAX_IGNORED);
     let _ = tokio::time::timeout(NAME, body).await;
-    Problem::new(StatusCode::FORBIDDEN, why).into_response()
+    Problem::new(ErrorKind::Forbidden, why).into_response()
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use axum::Json;
+use coordinatool_base::api_error::ErrorKind;
 use serde_json::{Map, Value, json};
 
 /// Names of members or parameters with their types in the schema. A type of several words is one of them, as text.
@@ -65,6 +66,11 @@ impl Operation {
                     force, 422 not understood, 503 stopping"},
             },
         });
+        // HALO's routes return their errors as plain text.
+        if self.path.starts_with("/api/") {
+            described["responses"]["default"]["content"] =
+                json!({"application/json": {"schema": {"$ref": "#/components/schemas/Error"}}});
+        }
         if !self.body.is_empty() {
             let properties: Map<String, Value> =
                 self.body.iter().map(|(name, kind)| ((*name).to_owned(), schema(kind))).collect();
@@ -85,6 +91,20 @@ fn schema(kind: &str) -> Value {
     if words.len() > 1 { json!({"type": "string", "enum": words}) } else { json!({"type": kind}) }
 }
 
+fn error_schema() -> Value {
+    let kinds = ErrorKind::ALL.map(ErrorKind::name);
+    json!({
+        "type": "object",
+        "required": ["errors", "kind", "response", "success"],
+        "properties": {
+            "errors": {"type": "array", "items": {"type": "string"}, "description": "Messages for people. They can change."},
+            "kind": {"type": "string", "enum": kinds, "description": "Stable. Later versions can add kinds."},
+            "response": {"type": "null"},
+            "success": {"const": false},
+        },
+    })
+}
+
 /// The document of these operations.
 pub fn document(title: &str, operations: &[Operation]) -> Json<Value> {
     let mut paths: Map<String, Value> = Map::new();
@@ -103,12 +123,22 @@ pub fn document(title: &str, operations: &[Operation]) -> Json<Value> {
                 \"response\": ..., \"success\": true}.",
         },
         "paths": paths,
+        "components": {"schemas": {"Error": error_schema()}},
     }))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn errors_refer_to_a_schema_with_the_kinds() {
+        let document = document("a", &[read("/api/v1/a", "An a", &[])]).0;
+        let content = &document["paths"]["/api/v1/a"]["get"]["responses"]["default"]["content"];
+        let reference = content["application/json"]["schema"]["$ref"].as_str().unwrap();
+        let schema = document.pointer(reference.trim_start_matches('#')).unwrap();
+        assert!(schema["properties"]["kind"]["enum"].as_array().unwrap().contains(&json!("unknown_path")));
+    }
 
     #[test]
     fn operations_say_what_they_take() {

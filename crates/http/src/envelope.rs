@@ -1,15 +1,16 @@
-//! The form of all our answers: `{"errors": [], "response": ..., "success": true}`.
+//! The form of all our answers: `{"errors": [], "response": ..., "success": true}`. An error also has a `kind`.
 
 use axum::Json;
 use axum::http::{Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
+use coordinatool_base::api_error::ErrorKind;
 use serde::Serialize;
 
 /// An answer that is not what was asked for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// The HTTP code.
-    pub code: StatusCode,
+    /// The kind of error, which also determines the HTTP status.
+    pub kind: ErrorKind,
     /// What is wrong.
     pub errors: Vec<String>,
 }
@@ -17,19 +18,22 @@ pub struct Problem {
 #[derive(Serialize)]
 struct Envelope<T> {
     errors: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    kind: Option<&'static str>,
     response: Option<T>,
     success: bool,
 }
 
 /// A good answer.
 pub fn good<T: Serialize>(code: StatusCode, response: T) -> Response {
-    (code, Json(Envelope { errors: Vec::new(), response: Some(response), success: true })).into_response()
+    (code, Json(Envelope { errors: Vec::new(), kind: None, response: Some(response), success: true }))
+        .into_response()
 }
 
 /// A good answer as it is written.
 pub fn envelope<T: Serialize>(response: T) -> Vec<u8> {
     // What is asked for has no maps with keys that are no text, which is all that could fail.
-    serde_json::to_vec(&Envelope { errors: Vec::new(), response: Some(response), success: true })
+    serde_json::to_vec(&Envelope { errors: Vec::new(), kind: None, response: Some(response), success: true })
         .unwrap_or_default()
 }
 
@@ -40,15 +44,21 @@ pub fn written(envelope: &[u8]) -> Response {
 
 impl Problem {
     /// With one error.
-    pub fn new(code: StatusCode, error: impl ToString) -> Self {
-        Self { code, errors: vec![error.to_string()] }
+    pub fn new(kind: ErrorKind, error: impl ToString) -> Self {
+        Self { kind, errors: vec![error.to_string()] }
     }
+}
+
+/// The HTTP status of a kind of error.
+pub fn status(kind: ErrorKind) -> StatusCode {
+    StatusCode::from_u16(kind.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
 }
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let envelope = Envelope::<()> { errors: self.errors, response: None, success: false };
-        (self.code, Json(envelope)).into_response()
+        let kind = Some(self.kind.name());
+        let envelope = Envelope::<()> { errors: self.errors, kind, response: None, success: false };
+        (status(self.kind), Json(envelope)).into_response()
     }
 }
 
@@ -56,18 +66,41 @@ impl IntoResponse for Problem {
 pub async fn no_such_method(method: Method, uri: Uri) -> Problem {
     let error =
         format!("{} does not take {method} (GET reads, POST acts; see GET /api/v1/openapi.json)", uri.path());
-    Problem::new(StatusCode::METHOD_NOT_ALLOWED, error)
+    Problem::new(ErrorKind::MethodNotAllowed, error)
 }
 
 /// For paths that are nobody's.
 pub async fn no_such_path(uri: Uri) -> Problem {
     Problem::new(
-        StatusCode::NOT_FOUND,
+        ErrorKind::UnknownPath,
         format!("there is no {} (GET /api/v1/openapi.json lists what there is)", uri.path()),
     )
 }
 
 /// For a verb that a path does not know.
 pub fn no_such_verb(verb: &str, known: &str) -> Problem {
-    Problem::new(StatusCode::NOT_FOUND, format!("there is no {verb:?} here, but {known}"))
+    Problem::new(ErrorKind::UnknownVerb, format!("there is no {verb:?} here, but {known}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_errors_have_a_kind() {
+        let response = Problem::new(ErrorKind::InvalidBody, "why").into_response();
+        assert_eq!(response.status(), StatusCode::UNPROCESSABLE_ENTITY);
+        let body = axum::body::to_bytes(response.into_body(), 1024).await.unwrap();
+        assert_eq!(body, r#"{"errors":["why"],"kind":"invalid_body","response":null,"success":false}"#);
+        assert_eq!(envelope(1), br#"{"errors":[],"response":1,"success":true}"#);
+    }
+
+    #[test]
+    fn the_manual_lists_each_kind_with_its_status() {
+        let manual = include_str!("../../../docs/api.md");
+        for kind in ErrorKind::ALL {
+            let row = format!("| `{}` | {} |", kind.name(), status(kind).as_u16());
+            assert!(manual.contains(&row), "{row}");
+        }
+    }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
-use axum::http::StatusCode;
+use coordinatool_base::api_error::ErrorKind;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -46,7 +46,7 @@ pub async fn next<T, Look>(asked: Asked, look: impl Fn() -> Look) -> Result<Revi
 where
     Look: Future<Output = Result<Revised<T>, Problem>>,
 {
-    let Query(known) = asked.map_err(|wrong| Problem::new(StatusCode::BAD_REQUEST, wrong.body_text()))?;
+    let Query(known) = asked.map_err(|wrong| Problem::new(ErrorKind::InvalidRequest, wrong.body_text()))?;
     let deadline = Instant::now() + Duration::from_secs(known.wait.unwrap_or(MAX_WAIT).min(MAX_WAIT));
     loop {
         let present = look().await?;

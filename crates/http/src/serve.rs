@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{ConnectInfo, Request};
-use axum::http::StatusCode;
 use axum::middleware::{self, Next};
 use axum::response::Response;
 use axum::{Extension, Router};
+use coordinatool_base::api_error::ErrorKind;
 use coordinatool_system::accept::{Incoming, Listener};
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -92,11 +92,10 @@ where
 async fn with_whole_body(request: Request, next: Next) -> Result<Response, Problem> {
     let (head, body) = request.into_parts();
     let read = tokio::time::timeout(BODY, axum::body::to_bytes(body, MAX_BODY)).await;
-    let late =
-        |_| Problem::new(StatusCode::REQUEST_TIMEOUT, format!("the body did not come within {BODY:?}"));
+    let late = |_| Problem::new(ErrorKind::RequestTimeout, format!("the body did not come within {BODY:?}"));
     let bytes = read.map_err(late)?.map_err(|_| {
         let error = format!("the body is longer than {MAX_BODY} bytes, or broken off");
-        Problem::new(StatusCode::PAYLOAD_TOO_LARGE, error)
+        Problem::new(ErrorKind::BodyTooLarge, error)
     })?;
     Ok(next.run(Request::from_parts(head, Body::from(bytes))).await)
 }

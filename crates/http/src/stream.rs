@@ -3,9 +3,9 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
+use coordinatool_base::api_error::ErrorKind;
 use serde::Serialize;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -54,7 +54,7 @@ impl Followers {
     {
         let Ok(place) = Arc::clone(&self.0).try_acquire_owned() else {
             let error = format!("{MOST} others follow already");
-            return Problem::new(StatusCode::SERVICE_UNAVAILABLE, error).into_response();
+            return Problem::new(ErrorKind::TooManyStreams, error).into_response();
         };
         let (sender, receiver) = mpsc::channel(QUEUE);
         let telling = tell(Follower(sender));
@@ -68,6 +68,8 @@ impl Followers {
 
 #[cfg(test)]
 mod tests {
+    use axum::http::StatusCode;
+
     use super::*;
 
     #[tokio::test]

@@ -59,6 +59,22 @@ fn answers_have_honest_codes() {
 }
 
 #[test]
+fn errors_have_a_kind() {
+    let cluster = Cluster::start(Shape::pair());
+    for (path, body, kind) in [
+        ("/api/v1/ha/no/such/route", "{}", "unknown_path"),
+        ("/api/v1/ha/groups/g0/explode", "{}", "unknown_verb"),
+        ("/api/v1/ha/groups/none/manage", "{}", "not_found"),
+        ("/api/v1/ha/hosts/h0/power", "{}", "invalid_request"),
+        ("/api/v1/ha/maintenance", r#"{"seconds":99999999999}"#, "invalid_body"),
+        ("/api/v1/ha/hosts/h0/reset", "{}", "conflict"),
+    ] {
+        let answer = cluster.ask("POST", path, body);
+        assert_eq!(answer.json()["kind"], kind, "{path} {body}: {}", answer.body);
+    }
+}
+
+#[test]
 fn bodies_are_limited() {
     let cluster = Cluster::start(Shape::pair());
     let body = format!("{{\"reason\":\"{}\"}}", "x".repeat(100_000));

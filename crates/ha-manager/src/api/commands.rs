@@ -6,6 +6,7 @@ use axum::body::Bytes;
 use axum::extract::{ConnectInfo, Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::Response;
+use coordinatool_base::api_error::ErrorKind;
 use coordinatool_ha_model::command::{Command, PowerCommand, Progress};
 use coordinatool_ha_model::ids::CommandId;
 use coordinatool_http::envelope::{Problem, envelope, good, no_such_verb, written};
@@ -48,15 +49,14 @@ const MAX_MAINTENANCE: u64 = 366 * 24 * 3600;
 pub(super) fn check_reason(reason: Option<&str>) -> Result<(), Problem> {
     if reason.is_some_and(|reason| reason.len() > MAX_REASON) {
         let error = format!("the body: reason: more than {MAX_REASON} bytes");
-        return Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, error));
+        return Err(Problem::new(ErrorKind::InvalidBody, error));
     }
     Ok(())
 }
 
 impl Body {
     pub(super) fn parse(bytes: &Bytes) -> Result<Self, Problem> {
-        let wrong =
-            |error: String| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, format!("the body: {error}"));
+        let wrong = |error: String| Problem::new(ErrorKind::InvalidBody, format!("the body: {error}"));
         let body: Self = coordinatool_http::body::parse(bytes)?;
         check_reason(body.reason.as_deref())?;
         if body.seconds.is_some_and(|seconds| seconds > MAX_MAINTENANCE) {
@@ -66,12 +66,12 @@ impl Body {
     }
 
     fn time(&self) -> Result<Duration, Problem> {
-        let missing = || Problem::new(StatusCode::BAD_REQUEST, "seconds: for how long? (0 ends it)");
+        let missing = || Problem::new(ErrorKind::InvalidRequest, "seconds: for how long? (0 ends it)");
         self.seconds.map(Duration::from_secs).ok_or_else(missing)
     }
 
     fn target(&self, verb: &str) -> Result<String, Problem> {
-        let missing = || Problem::new(StatusCode::BAD_REQUEST, format!("target: {verb} what?"));
+        let missing = || Problem::new(ErrorKind::InvalidRequest, format!("target: {verb} what?"));
         self.target.clone().ok_or_else(missing)
     }
 }
@@ -124,7 +124,7 @@ pub async fn command(
 ) -> Answer {
     let id = CommandId(id);
     let missing =
-        || Problem::new(StatusCode::NOT_FOUND, format!("there is no command {id}, or it ended long ago"));
+        || Problem::new(ErrorKind::NotFound, format!("there is no command {id}, or it ended long ago"));
     let mut changes = context.manager.changes();
     let deadline = tokio::time::Instant::now() + Duration::from_secs(waiting.wait.unwrap_or(0).min(60));
     let first = context.manager.command(id).await?.ok_or_else(missing)?;
@@ -171,7 +171,8 @@ pub async fn host(operator: Operator, Path((id, verb)): Path<(String, String)>, 
         "fence" => Command::Fence { host, force: body.force },
         "reset" => Command::Reset { host },
         "power" => {
-            let missing = || Problem::new(StatusCode::BAD_REQUEST, "action: \"on\", \"off\" or \"status\"?");
+            let missing =
+                || Problem::new(ErrorKind::InvalidRequest, "action: \"on\", \"off\" or \"status\"?");
             Command::Power { host, action: body.action.ok_or_else(missing)? }
         }
         "confirm_off" => Command::ConfirmOff { host },
@@ -210,6 +211,6 @@ async fn load_again((context, ConnectInfo(caller)): &Operator, body: Body) -> An
     let (manager, file) = (&context.manager, &context.config_file);
     match reload::reload(manager, file, caller.to_string(), reason, dry_run).await {
         Ok(reloaded) => Ok(good(if dry_run { StatusCode::OK } else { StatusCode::ACCEPTED }, reloaded)),
-        Err(errors) => Err(Problem { code: StatusCode::UNPROCESSABLE_ENTITY, errors }),
+        Err(errors) => Err(Problem { kind: ErrorKind::InvalidConfiguration, errors }),
     }
 }

@@ -6,6 +6,7 @@ use axum::extract::{ConnectInfo, Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::post;
+use coordinatool_base::api_error::ErrorKind;
 use coordinatool_ha_model::command::Accepted;
 use coordinatool_http::caller::Operator;
 use coordinatool_http::envelope::{Problem, good, no_such_verb};
@@ -35,7 +36,7 @@ async fn set(
         "attach" => (false, ATTACH),
         other => return Err(no_such_verb(other, "detach, attach")),
     };
-    let conflict = |why: String| Problem::new(StatusCode::CONFLICT, why);
+    let conflict = |why: String| Problem::new(ErrorKind::Conflict, why);
     let switch =
         switch.ok_or_else(|| conflict("this manager was started without `cluster.etcd`".to_owned()))?;
     let set = tokio::task::spawn_blocking(move || {

@@ -8,10 +8,11 @@ use axum::http::StatusCode;
 use coordinatool_ha_model::command::{Command, Progress};
 use coordinatool_ha_model::state::Event;
 use coordinatool_ha_model::status::{GroupStatus, HostState, ResourceStatus, SeenState, Status};
+use coordinatool_http::envelope;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::refusals::code;
+use super::refusals::error_kind;
 use super::{Context, Operator};
 use crate::handle::{EventFilter, Order};
 
@@ -164,7 +165,7 @@ async fn order(
 ) -> Answer {
     let order = Order { command, by: caller.to_string(), reason, dry_run: false };
     let answer = context.manager.order(order).await.map_err(internal)?;
-    let accepted = answer.map_err(|denied| (code(denied.kind), denied.message))?;
+    let accepted = answer.map_err(|denied| (envelope::status(error_kind(denied.kind)), denied.message))?;
     let Some(id) = accepted.command.filter(|_| wait) else { return Ok(()) };
     let mut changes = context.manager.changes();
     loop {

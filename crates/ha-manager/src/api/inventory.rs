@@ -7,6 +7,7 @@ use axum::extract::rejection::QueryRejection;
 use axum::extract::{Path, Query as Asked, State};
 use axum::http::StatusCode;
 use axum::response::Response;
+use coordinatool_base::api_error::ErrorKind;
 use coordinatool_base::config::suggest::did_you_mean;
 use coordinatool_ha_core::engine::Engine;
 use coordinatool_ha_model::command::Denied;
@@ -33,7 +34,7 @@ type Answer = Result<Response, Problem>;
 const QUICK: Duration = Duration::from_secs(3);
 
 fn parameters<T>(asked: Result<Asked<T>, QueryRejection>) -> Result<T, Problem> {
-    asked.map(|Asked(all)| all).map_err(|wrong| Problem::new(StatusCode::BAD_REQUEST, wrong.body_text()))
+    asked.map(|Asked(all)| all).map_err(|wrong| Problem::new(ErrorKind::InvalidRequest, wrong.body_text()))
 }
 
 /// What may be said with `GET file-systems`.
@@ -58,7 +59,7 @@ pub async fn list(State(context): State<Context>, asked: Result<Asked<Wanted>, Q
 pub async fn one(State(context): State<Context>, Path(name): Path<String>) -> Answer {
     let listing = listing(&context).await?;
     let found = listing.find(&name).map_err(|error| Problem {
-        code: StatusCode::NOT_FOUND,
+        kind: ErrorKind::NotFound,
         errors: [vec![error], listing.warnings.clone()].concat(),
     });
     Ok(good(StatusCode::OK, found?))
@@ -111,15 +112,15 @@ pub async fn draft(
     asked: Result<Asked<Drafting>, QueryRejection>,
 ) -> Answer {
     let (Drafting { from, hosts }, manager) = (parameters(asked)?, &context.manager);
-    check_fsname(&name).map_err(|rule| Problem::new(StatusCode::BAD_REQUEST, rule))?;
+    check_fsname(&name).map_err(|rule| Problem::new(ErrorKind::InvalidRequest, rule))?;
     let in_force = manager.config().await?;
     let hosts: Vec<HostId> = hosts.split_terminator(',').map(HostId::from).collect();
     if let Some(host) = hosts.iter().find(|host| !in_force.hosts.contains_key(*host)) {
         let hint = did_you_mean(host.as_str(), in_force.hosts.keys().map(HostId::as_str));
-        return Err(Problem::new(StatusCode::NOT_FOUND, format!("there is no host {host}{hint}")));
+        return Err(Problem::new(ErrorKind::NotFound, format!("there is no host {host}{hint}")));
     }
     let config = with_drafts(&context, &in_force).await;
-    let config = config.map_err(|errors| Problem { code: StatusCode::UNPROCESSABLE_ENTITY, errors })?;
+    let config = config.map_err(|errors| Problem { kind: ErrorKind::InvalidConfiguration, errors })?;
     let surveys = surveys(manager, &in_force, from == Source::Devices, QUERY_TIME).await;
     let site = Site { config: &config, surveys: &surveys };
     let log = registered(manager, site, &name).await;
@@ -129,7 +130,7 @@ pub async fn draft(
         Source::Devices => draft::from_devices(site, &name, &hosts, &log.unwrap_or_default()),
         Source::Mounted => draft::from_mounted(site, &name, &log.unwrap_or_default()),
     };
-    let mut made = made.map_err(|errors| Problem { code: StatusCode::CONFLICT, errors })?;
+    let mut made = made.map_err(|errors| Problem { kind: ErrorKind::Conflict, errors })?;
     made.warnings.extend(doubt.filter(|_| made.extends || from == Source::Mounted));
     Ok(good(StatusCode::OK, made))
 }

@@ -2,8 +2,8 @@
 
 use axum::body::Bytes;
 use axum::extract::Path;
-use axum::http::StatusCode;
 use axum::response::Response;
+use coordinatool_base::api_error::ErrorKind;
 use coordinatool_base::host_name::short_name;
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config;
@@ -66,7 +66,7 @@ impl<'a> Given<'a> {
     /// Reads the files again.
     async fn reload(&mut self) -> Result<(), Problem> {
         let loaded = reload::read(&self.operator.0.config_file).await;
-        let loaded = loaded.map_err(|errors| Problem { code: StatusCode::UNPROCESSABLE_ENTITY, errors })?;
+        let loaded = loaded.map_err(|errors| Problem { kind: ErrorKind::InvalidConfiguration, errors })?;
         if loaded.config != self.config.0 {
             let difference = config::difference(&self.config.0, &loaded.config);
             self.notes.before.extend(difference.into_iter().map(|line| format!("configuration: {line}")));
@@ -98,7 +98,7 @@ impl<'a> Given<'a> {
         }
         if !told.is_empty() && !self.body.force {
             told.push("Unmount them first. With --force they wait until the file system is back.".to_owned());
-            return Err(Problem { code: StatusCode::CONFLICT, errors: told });
+            return Err(Problem { kind: ErrorKind::Conflict, errors: told });
         }
         self.notes.before.append(&mut told);
         Ok(())
@@ -145,7 +145,7 @@ impl<'a> Given<'a> {
             );
             if position == 0 {
                 let fix = "Move or unmount them first, or use --writeconf.".to_owned();
-                return Err(Problem { code: StatusCode::CONFLICT, errors: vec![problem, fix] });
+                return Err(Problem { kind: ErrorKind::Conflict, errors: vec![problem, fix] });
             }
             self.notes.before.push(format!("warning: {problem}"));
         }

@@ -4,6 +4,7 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
+use coordinatool_base::api_error::ErrorKind;
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::ids::CommandId;
 use coordinatool_ha_model::jobs::order::Steering;
@@ -20,7 +21,7 @@ type Answer = Result<Response, Problem>;
 async fn find(context: &Context, id: u64) -> Result<JobsStatus, Problem> {
     let found = context.manager.read(move |engine| engine.jobs_status(CommandId(id))).await?;
     found.ok_or_else(|| {
-        Problem::new(StatusCode::NOT_FOUND, format!("there is no command {id}, or it ended long ago"))
+        Problem::new(ErrorKind::NotFound, format!("there is no command {id}, or it ended long ago"))
     })
 }
 
@@ -33,8 +34,8 @@ pub async fn list(State(context): State<Context>, Path(id): Path<u64>) -> Answer
 pub async fn output(State(context): State<Context>, Path((id, number)): Path<(u64, u32)>) -> Answer {
     let jobs = find(&context, id).await?.jobs;
     let step = jobs.into_iter().flat_map(|job| job.steps).find(|step| step.number == number);
-    let step = step
-        .ok_or_else(|| Problem::new(StatusCode::NOT_FOUND, format!("command {id} has no step {number}")))?;
+    let step =
+        step.ok_or_else(|| Problem::new(ErrorKind::NotFound, format!("command {id} has no step {number}")))?;
     let output: String =
         context.manager.query(&step.host, Query::Output(step.order)).await.map_err(refusals::problem)?;
     Ok(good(StatusCode::OK, json!({ "output": output })))

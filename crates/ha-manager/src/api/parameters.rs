@@ -6,6 +6,7 @@ use axum::body::Bytes;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::Response;
+use coordinatool_base::api_error::ErrorKind;
 use coordinatool_base::config::suggest::did_you_mean;
 use coordinatool_ha_core::engine::Engine;
 use coordinatool_ha_model::command::{Command, Denied};
@@ -46,7 +47,7 @@ pub async fn list(
     let only = only.name.map(|name| site.resolve(&name)).transpose()?;
     let (parameters, names) = site.read(&context.manager, only.as_deref()).await;
     if let Some(name) = &only {
-        parameters.knows(name).map_err(|errors| Problem { code: StatusCode::NOT_FOUND, errors })?;
+        parameters.knows(name).map_err(|errors| Problem { kind: ErrorKind::NotFound, errors })?;
     }
     Ok(good(StatusCode::OK, parameters.status(&names)))
 }
@@ -113,7 +114,7 @@ impl Site {
         let Some(own) = all.get(&system) else {
             let hint = did_you_mean(&system, all.keys().map(String::as_str));
             return Err(Problem::new(
-                StatusCode::NOT_FOUND,
+                ErrorKind::NotFound,
                 format!("there is no file system {system} in the configuration{hint}"),
             ));
         };
@@ -148,7 +149,7 @@ impl Site {
     }
 
     fn resolve(&self, name: &str) -> Result<String, Problem> {
-        resolve(name, &self.system).map_err(|why| Problem::new(StatusCode::BAD_REQUEST, why))
+        resolve(name, &self.system).map_err(|why| Problem::new(ErrorKind::InvalidRequest, why))
     }
 
     /// Asks for one parameter or for all, and says which these are. Who does not answer is named in the warnings.

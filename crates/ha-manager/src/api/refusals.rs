@@ -1,6 +1,6 @@
 //! What the manager refuses, as HTTP has it.
 
-use axum::http::StatusCode;
+use coordinatool_base::api_error::ErrorKind;
 use coordinatool_ha_model::command::{Denied, DeniedKind};
 use coordinatool_http::envelope::Problem;
 
@@ -8,20 +8,20 @@ use crate::handle::Stopping;
 
 impl From<Stopping> for Problem {
     fn from(stopping: Stopping) -> Self {
-        Self::new(StatusCode::SERVICE_UNAVAILABLE, stopping)
+        Self::new(ErrorKind::Stopping, stopping)
     }
 }
 
-/// The code for a refusal.
-pub fn code(kind: DeniedKind) -> StatusCode {
+/// The kind of API error for a command that the engine has denied.
+pub fn error_kind(kind: DeniedKind) -> ErrorKind {
     match kind {
-        DeniedKind::NotFound => StatusCode::NOT_FOUND,
-        DeniedKind::Conflict => StatusCode::CONFLICT,
-        DeniedKind::Invalid => StatusCode::BAD_REQUEST,
+        DeniedKind::NotFound => ErrorKind::NotFound,
+        DeniedKind::Conflict => ErrorKind::Conflict,
+        DeniedKind::Invalid => ErrorKind::InvalidRequest,
     }
 }
 
 /// The HTTP error for a command that the engine has denied.
 pub fn problem(denied: Denied) -> Problem {
-    Problem::new(code(denied.kind), denied.message)
+    Problem::new(error_kind(denied.kind), denied.message)
 }

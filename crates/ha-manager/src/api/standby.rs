@@ -9,6 +9,7 @@ use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use coordinatool_base::api_error::ErrorKind;
 use coordinatool_ha_core::election::Member;
 use coordinatool_http::caller::Operator;
 use coordinatool_http::envelope::Problem;
@@ -62,7 +63,7 @@ impl Context {
         let trouble = self.leadership.borrow().trouble.clone();
         let text =
             trouble.map_or_else(|| why.to_owned(), |trouble| format!("{why}, and {trouble}; {advice}"));
-        ([(header::RETRY_AFTER, "1")], Problem::new(StatusCode::SERVICE_UNAVAILABLE, text)).into_response()
+        ([(header::RETRY_AFTER, "1")], Problem::new(ErrorKind::NoLeader, text)).into_response()
     }
 
     async fn connect(&self, address: &str) -> io::Result<Connection> {
@@ -76,7 +77,7 @@ impl Context {
 }
 
 fn unreachable(leader: &Member, why: impl std::fmt::Display) -> Response {
-    Problem::new(StatusCode::BAD_GATEWAY, format!("the manager on {} leads, but {why}", leader.host))
+    Problem::new(ErrorKind::LeaderUnreachable, format!("the manager on {} leads, but {why}", leader.host))
         .into_response()
 }
 
@@ -88,7 +89,7 @@ async fn redirect(State(context): State<Context>, uri: Uri) -> Response {
     let Some(address) = &leader.address else { return unreachable(&leader, NO_ADDRESS) };
     let location = format!("https://{address}{}", uri.path_and_query().map_or("/", |path| path.as_str()));
     let text = format!("this is a standby; the manager at {address} leads");
-    ([(header::LOCATION, location)], Problem::new(StatusCode::TEMPORARY_REDIRECT, text)).into_response()
+    ([(header::LOCATION, location)], Problem::new(ErrorKind::NotLeader, text)).into_response()
 }
 
 async fn forward((State(context), ConnectInfo(caller)): Operator<Context>, mut request: Request) -> Response {

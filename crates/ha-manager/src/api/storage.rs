@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use axum::body::Bytes;
 use axum::extract::Path;
-use axum::http::StatusCode;
 use axum::response::Response;
+use coordinatool_base::api_error::ErrorKind;
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::Secret;
 use coordinatool_ha_model::ids::HostId;
@@ -40,7 +40,7 @@ struct Body {
 }
 
 fn wrong(what: &str) -> Problem {
-    Problem::new(StatusCode::UNPROCESSABLE_ENTITY, format!("the body: {what}"))
+    Problem::new(ErrorKind::InvalidBody, format!("the body: {what}"))
 }
 
 impl Body {

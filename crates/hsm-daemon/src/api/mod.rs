@@ -19,9 +19,9 @@ mod status;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get, post};
+use coordinatool_base::api_error::ErrorKind;
 use coordinatool_hsm_core::{Coordinator, TopWalk};
 use coordinatool_http::caller::Groups;
 use coordinatool_http::envelope::Problem;
@@ -52,7 +52,7 @@ type Answer = Result<Response, Problem>;
 
 /// What was asked for cannot be.
 fn invalid(error: impl ToString) -> Problem {
-    Problem::new(StatusCode::BAD_REQUEST, error)
+    Problem::new(ErrorKind::InvalidRequest, error)
 }
 
 impl Context {
@@ -75,7 +75,7 @@ impl Context {
 
 impl From<Stopping> for Problem {
     fn from(stopping: Stopping) -> Self {
-        Self::new(StatusCode::SERVICE_UNAVAILABLE, stopping)
+        Self::new(ErrorKind::Stopping, stopping)
     }
 }
 

@@ -3,6 +3,7 @@
 use axum::body::Bytes;
 use axum::extract::{ConnectInfo, Path};
 use axum::http::StatusCode;
+use coordinatool_base::api_error::ErrorKind;
 use coordinatool_base::time::Wall;
 use coordinatool_hsm_core::ops::{CancelReport, Lock, Select};
 use coordinatool_hsm_core::{OperatorReply, Order};
@@ -30,7 +31,7 @@ async fn order((context, ConnectInfo(caller)): &Operator, order: Order) -> Answe
 pub(super) fn answer(reply: OperatorReply, now: Wall) -> Answer {
     match reply {
         OperatorReply::Done => Ok(good(StatusCode::OK, ())),
-        OperatorReply::Refused(why) => Err(Problem::new(StatusCode::CONFLICT, why)),
+        OperatorReply::Refused(why) => Err(Problem::new(ErrorKind::Conflict, why)),
         OperatorReply::Cancel(report) => Ok(good(StatusCode::OK, CancelReport::new(&report, now))),
         OperatorReply::Letters(count) => Ok(good(StatusCode::OK, json!({"selected": count}))),
         OperatorReply::Reconciled(report) => Ok(good(StatusCode::OK, report)),

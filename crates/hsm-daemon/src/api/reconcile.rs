@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{ConnectInfo, Query, State};
-use axum::http::StatusCode;
+use coordinatool_base::api_error::ErrorKind;
 use coordinatool_base::time::Wall;
 use coordinatool_hsm_core::{Event, OperatorReply};
 use coordinatool_hsm_protocol::reconcile::{Listing, Reconcile};
@@ -63,7 +63,7 @@ pub async fn reconcile(
         }
         (listing, feed)
     };
-    let internal = |error| Problem::new(StatusCode::INTERNAL_SERVER_ERROR, error);
+    let internal = |error| Problem::new(ErrorKind::Internal, error);
     let (listing, reader) = tokio::task::spawn_blocking(begin).await.map_err(internal)?;
     // Of its own, so that it comes to an end also when whoever sends it goes away.
     let task = tokio::spawn(async move { feed(&context.core, &learner, reader, listing, body).await });

@@ -6,6 +6,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
+use coordinatool_base::api_error::ErrorKind;
 use serde::Serialize;
 use serde_json::{Map, json};
 
@@ -22,8 +23,9 @@ pub fn envelope(result: Result<impl Serialize, String>) -> Response {
     match result {
         Ok(response) => Json(json!({"errors": [], "response": response, "success": true})).into_response(),
         Err(why) => {
-            (StatusCode::CONFLICT, Json(json!({"errors": [why], "response": null, "success": false})))
-                .into_response()
+            let kind = ErrorKind::Conflict.name();
+            let body = json!({"errors": [why], "kind": kind, "response": null, "success": false});
+            (StatusCode::CONFLICT, Json(body)).into_response()
         }
     }
 }
