@@ -1,0 +1,49 @@
+//! Installing the Debian packages that tests and checks need.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use crate::Result;
+use crate::process::{CommandExt, command, is_installed};
+
+/// Something that must be installed, and the Debian package that provides it.
+pub enum Requirement {
+    Program(&'static str, &'static str),
+    File(&'static str, &'static str),
+    /// A shared library, given by the beginning of its name.
+    Library(&'static str, &'static str),
+}
+
+impl Requirement {
+    fn missing_package(&self) -> Option<&'static str> {
+        let (present, package) = match *self {
+            Self::Program(name, package) => (is_installed(name), package),
+            Self::File(path, package) => (Path::new(path).exists(), package),
+            Self::Library(name, package) => {
+                (command("/sbin/ldconfig").arg("-p").read().is_ok_and(|list| list.contains(name)), package)
+            }
+        };
+        (!present).then_some(package)
+    }
+}
+
+/// Installs the missing packages as root on Debian. Anywhere else, fails with a list of them.
+pub fn install<'a>(requirements: impl IntoIterator<Item = &'a Requirement>) -> Result {
+    let missing: BTreeSet<&str> = requirements.into_iter().filter_map(Requirement::missing_package).collect();
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let names = Vec::from_iter(missing.iter().copied()).join(" ");
+    let is_root = command("id").arg("-u").read()?.trim() == "0";
+    if !is_root || !is_installed("apt-get") {
+        return Err(format!("packages are missing; install them as root: apt-get install {names}").into());
+    }
+    println!("Installing {names} ...");
+    command("apt-get").args(["-qq", "update"]).run()?;
+    command("apt-get")
+        .args(["-qq", "-y", "install", "--no-install-recommends"])
+        .args(missing)
+        .env("DEBIAN_FRONTEND", "noninteractive")
+        .read()
+        .map(drop)
+}

@@ -1,0 +1,83 @@
+//! Runs the project's tests, simulators and checks. `docs/testing.md` describes them.
+
+mod architecture;
+mod args;
+mod ci;
+mod debian;
+mod features;
+mod fuzz;
+mod mutate;
+mod process;
+mod shellcheck;
+mod sim;
+mod test;
+mod workspace;
+
+use std::process::ExitCode;
+
+use args::Args;
+
+/// Errors are only ever printed, so they need no type of their own.
+type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+const USAGE: &str = "\
+Usage: cargo xtask COMMAND
+
+  ci [OPTIONS]               Run the checks that must pass before a change lands
+      --full                 Add long simulator runs, all mutations, documentation and feature builds
+      --only STEP,...        Run only these steps, after `build` if they need it
+      --skip STEP,...        Leave out these steps
+      --list                 Print the selected steps and their commands
+
+  test [OPTIONS] [FILTER...] Build and run the tests whose PROGRAM::MODULE::NAME contains a filter
+      --test PROGRAM,...     Build and run only these integration test programs
+      --no-retry             Do not repeat a failed test on its own
+      --no-run               Only build
+      --list                 Print the selected tests
+
+  sim [--full] [hsm|ha|jobs...]
+                             Run the simulators and compare their fingerprints
+
+  mutate [OPTIONS] [NAME...] Check that the simulators detect the bugs in tests/mutations; NAME may end in *
+      --check                Only check that the mutations still apply
+      --search               Search for a new seed if the `try` seed fails to detect one (optimized build)
+
+  fuzz [--seconds N] [TARGET...]
+                             Run the fuzz targets under libFuzzer, for 60 seconds each by default
+
+  architecture               Check the dependency rules between the crates
+  features                   Check that each feature builds alone
+  shellcheck                 Check all shell scripts
+";
+
+fn main() -> ExitCode {
+    match run() {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run() -> Result {
+    let mut words = std::env::args().skip(1);
+    let command = words.next().unwrap_or_else(|| "help".to_owned());
+    let mut args = Args::new(words);
+    if matches!(command.as_str(), "help" | "--help" | "-h") || args.flag("--help") {
+        print!("{USAGE}");
+        return Ok(());
+    }
+    std::env::set_current_dir(workspace::root())?;
+    match command.as_str() {
+        "architecture" => args.finish().and_then(|()| architecture::run()),
+        "ci" => ci::run(args),
+        "features" => args.finish().and_then(|()| features::run()),
+        "fuzz" => fuzz::run(args),
+        "mutate" => mutate::run(args),
+        "shellcheck" => args.finish().and_then(|()| shellcheck::run()),
+        "sim" => sim::run(args),
+        "test" => test::run(args),
+        _ => Err(format!("unknown command `{command}`; see `cargo xtask help`").into()),
+    }
+}

@@ -1,0 +1,147 @@
+//! Puts many mutations into one build.
+//!
+//! A function gets one copy of its body for each mutation that changes it. An environment variable selects the copy at
+//! run time. The sources are not parsed: this relies on rustfmt's layout.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use super::Sources;
+use super::mutation::Mutation;
+use crate::{Result, workspace};
+
+/// Holds the name of the active mutation.
+pub const VARIABLE: &str = "COORDINATOOL_MUTATION";
+
+/// Source files, split by [`split`], with the switches that have been added so far.
+#[derive(Default)]
+pub struct Switches(BTreeMap<PathBuf, Vec<String>>);
+
+impl Switches {
+    /// Adds a mutation if it changes only function bodies. Otherwise returns false: it needs a build of its own.
+    pub fn add(&mut self, mutation: &Mutation) -> Result<bool> {
+        let mut changes = Vec::new();
+        for (path, mutated) in &mutation.sources {
+            let original = split(&workspace::read(path)?);
+            let Some(bodies) = changed_bodies(&original, split(mutated)) else { return Ok(false) };
+            changes.push((path, original, bodies));
+        }
+        for (path, original, bodies) in changes {
+            let pieces = self.0.entry(path.clone()).or_insert(original);
+            for (index, body) in bodies {
+                pieces[index] = switch(&mutation.name, &body, &pieces[index]);
+            }
+        }
+        Ok(true)
+    }
+
+    pub fn into_sources(self) -> Sources {
+        self.0.into_iter().map(|(path, pieces)| (path, pieces.concat())).collect()
+    }
+}
+
+/// The generated code is self-contained, so it works in any crate.
+fn switch(name: &str, mutated_body: &str, other_body: &str) -> String {
+    format!(
+        "static MUTATED: ::std::sync::LazyLock<bool> =\n\
+         ::std::sync::LazyLock::new(|| ::std::env::var({VARIABLE:?}).is_ok_and(|name| name == {name:?}));\n\
+         if *MUTATED {{\n{mutated_body}}} else {{\n{other_body}}}\n"
+    )
+}
+
+/// Returns the index and the new text of each changed body, or `None` if anything else has changed.
+fn changed_bodies(original: &[String], mutated: Vec<String>) -> Option<Vec<(usize, String)>> {
+    if original.len() != mutated.len() {
+        return None;
+    }
+    let changed = mutated.into_iter().enumerate().filter(|(index, piece)| *piece != original[*index]);
+    changed.map(|(index, piece)| (index % 2 == 1).then_some((index, piece))).collect()
+}
+
+/// Splits a source file. The pieces with an odd index are the bodies of functions that can hold a switch.
+///
+/// A `const fn` cannot read the variable, and two copies of a body that returns `impl Trait` can differ in type.
+fn split(source: &str) -> Vec<String> {
+    let mut pieces = Vec::new();
+    let mut outside = String::new();
+    let mut lines = source.split_inclusive('\n').peekable();
+    while let Some(line) = lines.next() {
+        outside.push_str(line);
+        if !starts_function(line) {
+            continue;
+        }
+        let mut signature = line.to_owned();
+        while !signature.trim_end().ends_with(['{', '}', ';'])
+            && let Some(line) = lines.next()
+        {
+            signature.push_str(line);
+            outside.push_str(line);
+        }
+        let returns_impl = signature.split_once("->").is_some_and(|(_, result)| result.contains("impl "));
+        if !signature.ends_with("{\n") || returns_impl {
+            continue;
+        }
+        let indentation = &line[..line.len() - line.trim_start().len()];
+        let closing_line = format!("{indentation}}}\n");
+        let body = std::iter::from_fn(|| lines.next_if(|line| *line != closing_line)).collect();
+        pieces.extend([std::mem::take(&mut outside), body]);
+    }
+    pieces.push(outside);
+    pieces
+}
+
+fn starts_function(line: &str) -> bool {
+    let line = line.trim_start();
+    let without_visibility = match line.strip_prefix("pub(") {
+        Some(rest) => rest.split_once(") ").map_or(rest, |(_, rest)| rest),
+        None => line.strip_prefix("pub ").unwrap_or(line),
+    };
+    without_visibility.starts_with("fn ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SOURCE: &str = "\
+const LIMIT: u32 = 1;
+impl Counter {
+    pub(in crate::a) fn add(
+        &self,
+    ) -> u32 {
+        if true {
+            2
+        }
+    }
+    const fn constant() -> u32 {
+        3
+    }
+    fn items() -> impl Iterator<Item = u32> {
+        4..
+    }
+    fn empty() {}
+}
+";
+
+    fn changes(old: &str, new: &str) -> Option<Vec<(usize, String)>> {
+        changed_bodies(&split(SOURCE), split(&SOURCE.replace(old, new)))
+    }
+
+    #[test]
+    fn splitting_loses_no_text() {
+        assert_eq!(split(SOURCE).concat(), SOURCE);
+    }
+
+    #[test]
+    fn a_change_inside_a_body_is_switched() {
+        let body = "        if false {\n            2\n        }\n";
+        assert_eq!(changes("true", "false"), Some(vec![(1, body.to_owned())]));
+    }
+
+    #[test]
+    fn other_changes_need_a_build_of_their_own() {
+        for (old, new) in [("= 1", "= 0"), ("&self", "self"), ("  3", "  0"), ("4..", "0..")] {
+            assert_eq!(changes(old, new), None, "{old}");
+        }
+    }
+}
