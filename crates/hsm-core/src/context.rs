@@ -2,14 +2,12 @@
 
 use std::time::Duration;
 
-use coordinatool_base::time::Now;
+use coordinatool_base::time::{Mono, Now};
 use coordinatool_hsm_protocol::message::Lock;
 
-use super::collections::Deadlines;
 use super::config::HsmConfig;
 use super::counters::Counters;
 use super::table::Table;
-use super::timers::Timer;
 
 /// Requests handled in one step of work that is cut into slices.
 pub(super) const SLICE: usize = 1024;
@@ -26,8 +24,9 @@ pub(super) struct Context {
     pub lock: Lock,
     pub store_full: bool,
     pub table: Table,
-    pub timers: Deadlines<Timer>,
     pub counts: Counters,
+    /// Set while work that was cut into slices needs another tick.
+    next_slice: Option<Mono>,
     random_state: u64,
     last_timestamp: i64,
 }
@@ -42,7 +41,7 @@ impl Context {
             lock: Lock::Unlocked,
             store_full: false,
             table: Table::default(),
-            timers: Deadlines::default(),
+            next_slice: None,
             counts: Counters::default(),
             random_state: seed,
             last_timestamp: 0,
@@ -51,7 +50,17 @@ impl Context {
 
     /// Asks for a tick at once.
     pub fn slice_later(&mut self) {
-        self.timers.set(Timer::Slice, self.now.mono);
+        self.next_slice = Some(self.now.mono);
+    }
+
+    /// When [`Self::slice_later`] was last called, if its tick is still to come.
+    pub fn next_slice(&self) -> Option<Mono> {
+        self.next_slice
+    }
+
+    /// The tick that [`Self::slice_later`] requested has come.
+    pub fn begin_slice(&mut self) {
+        self.next_slice = None;
     }
 
     /// `active_request_timeout`, zero when nothing is to be kept alive.

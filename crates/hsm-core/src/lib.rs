@@ -4,8 +4,9 @@
 //! [`Effect`]s it answers with; the simulator does the same with a virtual clock. Nothing here reads a socket, a file or a
 //! clock.
 //!
-//! Its parts stand on each other in one order, and each keeps its state to itself: `table`; `movers` and `mdt`; `dispatch`;
-//! `views`; `coordinator`. The files beside them are the words that all of them share. `docs/development.md` says more.
+//! Its parts are layered: `table`, then `mdt` and `dispatch` (which contains the movers), then `views`, then `coordinator`.
+//! Each part keeps its state and its timers in private fields. Only the coordinator owns the parts, and it lends a part
+//! nothing but lower layers. The other modules define types that all parts share.
 //!
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
 //! stable names.
@@ -20,16 +21,15 @@ pub mod counters;
 mod dispatch;
 pub mod effect;
 pub mod event;
+mod ids;
 mod lookup;
 mod mdt;
-mod movers;
 pub mod operator;
 pub mod ops;
 mod outcome;
 pub mod restore_ahead;
 mod selection;
 mod table;
-mod timers;
 pub mod views;
 
 pub use config::{HsmConfig, limits};
@@ -51,7 +51,7 @@ pub mod missing {
 
 /// Archives to which movers cannot write.
 pub mod paused {
-    pub use super::movers::PausedArchive;
+    pub use super::dispatch::movers::PausedArchive;
 }
 
 /// Movers that fail too often.
@@ -61,7 +61,7 @@ pub mod quarantine {
 
 /// Copytools that are refused since another one has their id.
 pub mod refused {
-    pub use super::movers::RefusedMover;
+    pub use super::dispatch::movers::RefusedMover;
 }
 
 #[cfg(test)]

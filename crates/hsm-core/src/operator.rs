@@ -75,6 +75,46 @@ pub enum OperatorReply {
     Letters(u64),
 }
 
+/// Why the coordinator rejects an order or a listing. [`OperatorReply::Refused`] carries its text.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum OrderError {
+    #[error("an empty hint is in no data")]
+    EmptyHint,
+    #[error("no mover has an empty id")]
+    EmptyMover,
+    #[error("whose files requests are about is not known here")]
+    OwnersUnknown,
+    #[error("{0} cancels are going on already: wait for one to end")]
+    TooManyCancels(usize),
+    #[error("failed requests neither wait nor run")]
+    FailedByState,
+    #[error("users of failed requests are not kept")]
+    FailedByUser,
+    #[error("a mover without an id cannot be drained")]
+    DrainAnonymous,
+    #[error("a mover without an id cannot be limited")]
+    LimitAnonymous,
+    #[error("{0} movers are drained or limited already")]
+    TooManyPolicies(usize),
+    #[error("mover {0} is not in quarantine")]
+    NotQuarantined(String),
+    #[error("archive {0} is not paused")]
+    NotPaused(u32),
+    /// Holds the reason that the reader of the listing gave.
+    #[error("{0}")]
+    ListingAborted(String),
+    #[error("the listing of {0} is still being looked into")]
+    ListingInProgress(String),
+    #[error("another listing came before this one had ended")]
+    ListingReplaced,
+}
+
+impl From<OrderError> for OperatorReply {
+    fn from(error: OrderError) -> Self {
+        Self::Refused(error.to_string())
+    }
+}
+
 /// What a cancel by an operator hits.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CancelReport {

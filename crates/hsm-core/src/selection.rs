@@ -27,19 +27,6 @@ pub struct Select {
     pub running: Option<bool>,
 }
 
-impl Select {
-    /// Why this makes no sense, if it does not.
-    pub(super) fn problem(&self) -> Option<&'static str> {
-        if self.hint.as_deref() == Some("") {
-            return Some("an empty hint is in no data");
-        }
-        if self.mover.as_deref() == Some("") {
-            return Some("no mover has an empty id");
-        }
-        None
-    }
-}
-
 /// What an answer shows of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequestView {

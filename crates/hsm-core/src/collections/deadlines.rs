@@ -57,6 +57,11 @@ impl<K: Ord + Clone> Deadlines<K> {
         self.by_time.first().map(|(at, _)| *at)
     }
 
+    /// The first deadline and its key.
+    pub fn first(&self) -> Option<(Mono, K)> {
+        self.by_time.first().cloned()
+    }
+
     /// Takes a key that is due.
     pub fn pop(&mut self, now: Mono) -> Option<K> {
         self.next().filter(|&at| at <= now)?;

@@ -2,75 +2,78 @@
 
 use std::borrow::Borrow;
 use std::hash::Hash;
+use std::marker::PhantomData;
 
 use coordinatool_hsm_protocol::index::NIL;
 use rustc_hash::FxHashMap;
 
+use crate::ids::Id;
+
 /// Entries by id. The id that was freed last is used again first; until then its entry can still be read.
 #[derive(Debug)]
-pub struct Slab<T> {
+pub struct Slab<I, T> {
     entries: Vec<T>,
     used: Vec<bool>,
-    free: Vec<u32>,
+    free: Vec<I>,
 }
 
-impl<T> Default for Slab<T> {
+impl<I, T> Default for Slab<I, T> {
     fn default() -> Self {
         Self { entries: Vec::new(), used: Vec::new(), free: Vec::new() }
     }
 }
 
-impl<T> Slab<T> {
-    pub fn at(&self, id: u32) -> &T {
-        &self.entries[id as usize]
+impl<I: Id, T> Slab<I, T> {
+    pub fn at(&self, id: I) -> &T {
+        &self.entries[id.index()]
     }
 
-    pub fn at_mut(&mut self, id: u32) -> &mut T {
-        &mut self.entries[id as usize]
+    pub fn at_mut(&mut self, id: I) -> &mut T {
+        &mut self.entries[id.index()]
     }
 
-    pub fn insert(&mut self, entry: T) -> u32 {
+    pub fn insert(&mut self, entry: T) -> I {
         if let Some(id) = self.free.pop() {
-            self.entries[id as usize] = entry;
-            self.used[id as usize] = true;
+            self.entries[id.index()] = entry;
+            self.used[id.index()] = true;
             return id;
         }
-        let id = self.entries.len() as u32;
-        assert!(id < NIL, "more than 4 billion entries");
+        let id = I::new(self.entries.len() as u32);
+        assert!(id.raw() < NIL, "more than 4 billion entries");
         self.entries.push(entry);
         self.used.push(true);
         id
     }
 
-    pub fn remove(&mut self, id: u32) {
-        self.used[id as usize] = false;
+    pub fn remove(&mut self, id: I) {
+        self.used[id.index()] = false;
         self.free.push(id);
     }
 }
 
 /// A slab whose entries are found by a key as well.
 #[derive(Debug)]
-pub struct Interned<K, T> {
-    slab: Slab<T>,
-    index: FxHashMap<K, u32>,
+pub struct Interned<I, K, T> {
+    slab: Slab<I, T>,
+    index: FxHashMap<K, I>,
 }
 
-impl<K, T> Default for Interned<K, T> {
+impl<I, K, T> Default for Interned<I, K, T> {
     fn default() -> Self {
         Self { slab: Slab::default(), index: FxHashMap::default() }
     }
 }
 
-impl<K: Hash + Eq, T> Interned<K, T> {
-    pub fn at(&self, id: u32) -> &T {
+impl<I: Id, K: Hash + Eq, T> Interned<I, K, T> {
+    pub fn at(&self, id: I) -> &T {
         self.slab.at(id)
     }
 
-    pub fn at_mut(&mut self, id: u32) -> &mut T {
+    pub fn at_mut(&mut self, id: I) -> &mut T {
         self.slab.at_mut(id)
     }
 
-    pub fn find<Q: Hash + Eq + ?Sized>(&self, key: &Q) -> Option<u32>
+    pub fn find<Q: Hash + Eq + ?Sized>(&self, key: &Q) -> Option<I>
     where
         K: Borrow<Q>,
     {
@@ -78,7 +81,7 @@ impl<K: Hash + Eq, T> Interned<K, T> {
     }
 
     /// Adds an entry for a key that has none.
-    pub fn insert(&mut self, key: K, entry: T) -> u32 {
+    pub fn insert(&mut self, key: K, entry: T) -> I {
         let id = self.slab.insert(entry);
         self.index.insert(key, id);
         id
@@ -90,8 +93,8 @@ impl<K: Hash + Eq, T> Interned<K, T> {
         }
     }
 
-    pub fn in_use(&self, id: u32) -> bool {
-        self.slab.used.get(id as usize) == Some(&true)
+    pub fn in_use(&self, id: I) -> bool {
+        self.slab.used.get(id.index()) == Some(&true)
     }
 
     pub fn len(&self) -> usize {
@@ -99,50 +102,55 @@ impl<K: Hash + Eq, T> Interned<K, T> {
     }
 
     /// Ids below this were given out at some time.
-    pub fn capacity(&self) -> u32 {
-        self.slab.entries.len() as u32
+    pub fn end(&self) -> I {
+        I::new(self.slab.entries.len() as u32)
     }
 
     /// Ids in use, in order.
-    pub fn ids(&self) -> impl Iterator<Item = u32> {
-        (0..self.capacity()).filter(|&id| self.in_use(id))
+    pub fn ids(&self) -> impl Iterator<Item = I> {
+        I::new(0).until(self.end()).filter(|&id| self.in_use(id))
     }
 }
 
 /// What one module keeps for ids that another gives out. Each entry is the default until it is changed.
 #[derive(Debug, Default)]
-pub struct SideTable<T> {
+pub struct SideTable<I, T> {
     entries: Vec<T>,
     unchanged: T,
+    id: PhantomData<I>,
 }
 
-impl<T: Default> SideTable<T> {
-    pub fn at(&self, id: u32) -> &T {
-        self.entries.get(id as usize).unwrap_or(&self.unchanged)
+impl<I: Id, T: Default> SideTable<I, T> {
+    pub fn at(&self, id: I) -> &T {
+        self.entries.get(id.index()).unwrap_or(&self.unchanged)
     }
 
-    pub fn at_mut(&mut self, id: u32) -> &mut T {
-        if self.entries.len() <= id as usize {
-            assert!(id < NIL, "there is no entry for nobody");
-            self.entries.resize_with(id as usize + 1, T::default);
+    pub fn at_mut(&mut self, id: I) -> &mut T {
+        if self.entries.len() <= id.index() {
+            assert!(id.raw() < NIL, "there is no entry for nobody");
+            self.entries.resize_with(id.index() + 1, T::default);
         }
-        &mut self.entries[id as usize]
+        &mut self.entries[id.index()]
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ids::TagId;
 
     #[test]
     fn the_id_that_was_freed_last_is_used_first() {
-        let mut table = Interned::default();
-        assert_eq!(["a", "b", "c"].map(|key| table.insert(key, key)), [0, 1, 2]);
+        let mut table: Interned<TagId, _, _> = Interned::default();
+        assert_eq!(["a", "b", "c"].map(|key| table.insert(key, key).raw()), [0, 1, 2]);
         for key in ["a", "c", "c"] {
             table.remove(&key);
         }
-        assert_eq!((table.find("a"), table.find("b"), table.ids().collect()), (None, Some(1), vec![1]));
-        assert_eq!(["d", "e", "f"].map(|key| table.insert(key, key)), [2, 0, 3]);
-        assert_eq!(*table.at(0), "e");
+        assert_eq!(
+            (table.find("a"), table.find("b"), table.ids().collect()),
+            (None, Some(TagId::new(1)), vec![TagId::new(1)])
+        );
+        assert_eq!(["d", "e", "f"].map(|key| table.insert(key, key).raw()), [2, 0, 3]);
+        assert_eq!(*table.at(TagId::FIRST), "e");
     }
 }

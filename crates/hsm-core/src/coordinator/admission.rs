@@ -7,7 +7,8 @@ use super::Coordinator;
 use crate::dispatch::At;
 use crate::effect::Effects;
 use crate::event::ConnId;
-use crate::table::{Handle, LISTED, RECOVERED, REDELIVERED, State};
+use crate::ids::Handle;
+use crate::table::{LISTED, RECOVERED, REDELIVERED, State};
 use crate::views::Line;
 use crate::views::feed::RequestChange;
 
@@ -102,7 +103,7 @@ impl Coordinator {
         } else if !self.mdt.check_if_copy_gone(&mut self.cx, handle, effects)
             && !self.dispatch.joins_limited(&mut self.cx, handle)
         {
-            self.dispatch.enqueue(&mut self.cx, &mut self.movers, handle, At::Back);
+            self.dispatch.enqueue(&mut self.cx, handle, At::Back);
         }
     }
 
@@ -147,14 +148,14 @@ impl Coordinator {
         } else {
             self.store(handle, item, effects);
         }
-        self.views.request_changed(&self.cx, &self.movers, handle, None, RequestChange::Admitted);
+        self.views.request_changed(&self.cx, handle, None, RequestChange::Admitted);
         self.report(handle, Line::New, effects);
         Some(handle)
     }
 
     /// Adds a request that is not there; it is loose.
     pub(super) fn insert(&mut self, item: &ActionItem, kind: Kind) -> Handle {
-        let handle = self.dispatch.admit(&mut self.cx, &mut self.movers, item, kind, is_truncated(item));
+        let handle = self.dispatch.admit(&mut self.cx, item, kind, is_truncated(item));
         self.mdt.admitted(&mut self.cx, handle);
         self.avoid_tried_movers(handle);
         self.views.admitted(&mut self.cx, handle);

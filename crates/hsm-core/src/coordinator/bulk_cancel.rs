@@ -3,10 +3,12 @@
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
 
 use super::Coordinator;
+use crate::context::Context;
 use crate::effect::{Effect, Effects};
-use crate::operator::{AskId, CancelReport, OperatorReply};
+use crate::ids::Handle;
+use crate::operator::{AskId, CancelReport, OperatorReply, OrderError};
 use crate::selection::Select;
-use crate::table::{CANCELLING, Cursor, Handle, State};
+use crate::table::{CANCELLING, Cursor, State};
 use crate::views::Line;
 
 /// How many cancels may go on at the same time, and examples that one may show.
@@ -27,39 +29,48 @@ pub(super) struct BulkCancel {
     report: CancelReport,
 }
 
-impl Coordinator {
-    /// Begins a cancel. The answer follows, at once or later.
-    pub(super) fn start_bulk_cancel(
-        &mut self,
-        ask: AskId,
+impl BulkCancel {
+    /// Prepares the cancel of the selected requests that are known now.
+    pub(super) fn new(
+        cx: &Context,
         select: Select,
         preview: bool,
         examples: usize,
-        effects: &mut Effects,
-    ) -> Option<OperatorReply> {
-        if let Some(problem) = select.problem() {
-            return Some(OperatorReply::Refused(problem.to_owned()));
+    ) -> Result<Self, OrderError> {
+        if select.hint.as_deref() == Some("") {
+            return Err(OrderError::EmptyHint);
         }
-        if select.user.is_some() && !self.cx.config.knows_users() {
-            return Some(OperatorReply::Refused(
-                "whose files requests are about is not known here".to_owned(),
-            ));
+        if select.mover.as_deref() == Some("") {
+            return Err(OrderError::EmptyMover);
         }
-        if self.bulk_cancels.len() >= MOST_CANCELS {
-            let text = format!("{MOST_CANCELS} cancels are going on already: wait for one to end");
-            return Some(OperatorReply::Refused(text));
+        if select.user.is_some() && !cx.config.knows_users() {
+            return Err(OrderError::OwnersUnknown);
         }
-        let mut cancel = BulkCancel {
+        Ok(Self {
+            select,
             examples: examples.min(MOST_EXAMPLES),
-            up_to: self.cx.last_timestamp(),
+            up_to: cx.last_timestamp(),
             at: Cursor::default(),
             report: CancelReport { preview, ..CancelReport::default() },
-            select,
-        };
+        })
+    }
+}
+
+impl Coordinator {
+    /// Begins a cancel. Returns the reply, or `None` if the reply follows later.
+    pub(super) fn start_bulk_cancel(
+        &mut self,
+        ask: AskId,
+        mut cancel: BulkCancel,
+        effects: &mut Effects,
+    ) -> Result<Option<OperatorReply>, OrderError> {
+        if self.bulk_cancels.len() >= MOST_CANCELS {
+            return Err(OrderError::TooManyCancels(MOST_CANCELS));
+        }
         if cancel.select.fids.is_empty() {
             self.bulk_cancels.insert(ask, cancel);
             self.cx.slice_later();
-            return None;
+            return Ok(None);
         }
         // Files are found without a walk.
         let mut fids = cancel.select.fids.clone();
@@ -71,7 +82,7 @@ impl Coordinator {
             }
         }
         cancel.report.progress = 1000;
-        Some(OperatorReply::Cancel(cancel.report))
+        Ok(Some(OperatorReply::Cancel(cancel.report)))
     }
 
     /// Goes on with the cancels of operators.
@@ -143,9 +154,8 @@ impl Coordinator {
             ..self.cx.table.item(handle, true)
         };
         let owner = self.cx.table.at(handle).owner;
-        tracing::info!(key = %item.key(), mover = %self.movers.at(owner).id, "an operator's cancel goes to the mover");
-        self.movers.cancel(&mut self.cx, handle, item, true);
-        self.dispatch.wake_mover(owner);
+        tracing::info!(key = %item.key(), mover = %self.dispatch.movers.at(owner).id, "an operator's cancel goes to the mover");
+        self.dispatch.cancel(&mut self.cx, handle, item, true);
     }
 
     /// An operator cancels what waits: the MDT is told at once.

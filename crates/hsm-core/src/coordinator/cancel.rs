@@ -8,8 +8,9 @@ use coordinatool_hsm_protocol::errno::{EALREADY, ECANCELED};
 
 use super::Coordinator;
 use crate::effect::Effects;
+use crate::ids::Handle;
 use crate::outcome::Outcome;
-use crate::table::{CANCELLING, Handle, State};
+use crate::table::{CANCELLING, State};
 use crate::views::Line;
 
 impl Coordinator {
@@ -34,9 +35,8 @@ impl Coordinator {
         let request = self.cx.table.at(handle);
         let (state, owner) = (request.state, request.owner);
         if state == State::Running {
-            tracing::info!(%key, mover = %self.movers.at(owner).id, "cancel goes to the mover");
-            self.movers.cancel(&mut self.cx, handle, item, false);
-            self.dispatch.wake_mover(owner);
+            tracing::info!(%key, mover = %self.dispatch.movers.at(owner).id, "cancel goes to the mover");
+            self.dispatch.cancel(&mut self.cx, handle, item, false);
             return;
         }
         tracing::info!(%key, "cancelled while it waited");
@@ -64,14 +64,15 @@ impl Coordinator {
     fn end_loose(&mut self, handle: Handle, item: ActionItem, errno: i32, effects: &mut Effects) {
         let fid = self.cx.table.at(handle).fid;
         self.views.set_outcome(handle, Outcome::Cancelled, ECANCELED);
-        self.mdt.end_cancelled(&self.cx, handle, item, errno, effects);
+        self.mdt.clear_failure(self.cx.table.target(handle), effects);
+        self.mdt.end_cancelled(&self.cx, item, errno, effects);
         self.forget(handle, effects);
-        self.dispatch.release_file(&mut self.cx, &mut self.movers, fid);
+        self.dispatch.release_file(&mut self.cx, fid);
     }
 
     /// A running request with a cancel has lost its mover: nobody else gets it.
     pub(super) fn end_cancelled(&mut self, handle: Handle, effects: &mut Effects) {
-        let cancel = self.movers.drop_cancel(&mut self.cx, handle);
+        let cancel = self.dispatch.movers.drop_cancel(&mut self.cx, handle);
         let by_operator = cancel.as_ref().is_some_and(|cancel| cancel.by_operator);
         let item = cancel.map_or_else(|| self.cx.table.item(handle, true), |cancel| cancel.item);
         let errno = self.mdt.cancel_error(&self.cx, handle, by_operator);

@@ -6,12 +6,12 @@ use coordinatool_hsm_protocol::message::{Done, Reply};
 
 use super::Coordinator;
 use crate::config::{HostRule, HsmConfig};
+use crate::dispatch::movers::{Movers, Peer};
 use crate::effect::Effects;
-use crate::event::ConnId;
-use crate::mdt::LostRequest;
-use crate::movers::Movers;
+use crate::ids::{Handle, MoverId};
+use crate::mdt::{CopySearch, LostRequest, ReleasedFile};
 use crate::outcome::{Blame, Outcome, UntriedMover};
-use crate::table::{Handle, REDELIVERED};
+use crate::table::REDELIVERED;
 use crate::views::Line;
 
 /// Returns the rule for whether another mover is left. `locator_host strict` forbids every mover but the located one.
@@ -29,48 +29,50 @@ fn untried<'a>(
 impl Coordinator {
     /// The movers that a running request has been given to in this search, the present one last.
     pub(super) fn tried_movers(&self, handle: Handle) -> Vec<String> {
-        let present = &*self.movers.at(self.cx.table.at(handle).owner).id;
+        let present = &*self.dispatch.movers.at(self.cx.table.at(handle).owner).id;
         let earlier = self.dispatch.tried_movers(handle).iter().map(String::as_str);
         earlier.filter(|name| *name != present).chain([present]).map(str::to_owned).collect()
     }
 
     fn can_try_another(&self, handle: Handle, tried: &[String]) -> bool {
-        untried(&self.cx.config, &self.movers)(self.cx.table.target(handle), tried) == UntriedMover::Available
+        untried(&self.cx.config, &self.dispatch.movers)(self.cx.table.target(handle), tried)
+            == UntriedMover::Available
     }
 
     /// Keeps a new, loose request away from the movers that did not find its copy in earlier attempts.
     pub(super) fn avoid_tried_movers(&mut self, handle: Handle) {
         let tried = self.mdt.movers_without_copy(&self.cx, handle);
         if !tried.is_empty() && self.can_try_another(handle, tried) {
-            self.dispatch.redirect(&self.cx, &mut self.movers, handle, tried.to_vec());
-            self.dispatch.renew_class(&mut self.cx, &mut self.movers, handle);
+            self.dispatch.redirect(&self.cx, handle, tried.to_vec());
+            self.dispatch.renew_class(&mut self.cx, handle);
         }
     }
 
     /// A mover found no copy to restore, and has not reported that to the MDT. The request goes to another mover, or the
     /// coordinator reports the error.
-    pub(super) fn withheld(&mut self, conn: ConnId, mover: u32, done: Done, effects: &mut Effects) {
+    pub(super) fn withheld(&mut self, peer: Peer, done: Done, effects: &mut Effects) {
         let is_restore = |handle: &Handle| self.cx.table.at(*handle).kind == Kind::Restore;
-        let handle = self.cx.table.find_running(done.cookie, done.dfid, mover).filter(is_restore);
+        let handle = self.cx.table.find_running(done.cookie, done.dfid, peer.mover).filter(is_restore);
         let Some(handle) = handle.filter(|_| NO_COPY.contains(&done.status)) else {
-            return self.done(conn, mover, done, false, effects);
+            return self.done(peer, done, false, effects);
         };
-        if self.movers.cancel_of(handle).is_some() {
+        if self.dispatch.movers.cancel_of(handle).is_some() {
             self.end_cancelled(handle, effects);
         } else {
-            self.restore_found_no_copy(handle, mover, done, effects);
+            self.restore_found_no_copy(handle, peer.mover, done, effects);
         }
-        effects.reply(conn, Reply::Done);
+        effects.reply(peer.conn, Reply::Done);
     }
 
-    fn restore_found_no_copy(&mut self, handle: Handle, mover: u32, done: Done, effects: &mut Effects) {
+    fn restore_found_no_copy(&mut self, handle: Handle, mover: MoverId, done: Done, effects: &mut Effects) {
         let (key, tried) = (self.cx.table.at(handle).key(), self.tried_movers(handle));
-        self.movers.said_done(&mut self.cx, handle, mover, false);
-        self.judge_mover(mover, handle, done.status, Blame::No);
+        self.dispatch.movers.said_done(&mut self.cx, handle, false);
+        self.judge_mover(handle, done.status, Blame::No);
+        let search = CopySearch { handle, tried: &tried, status: done.status };
         if self.can_try_another(handle, &tried) {
-            tracing::info!(%key, mover = %self.movers.at(mover).id, status = done.status, "no usable copy found: trying another mover");
-            self.mdt.record_tried_movers(&mut self.cx, handle, &tried, done.status, effects);
-            self.dispatch.redirect(&self.cx, &mut self.movers, handle, tried);
+            tracing::info!(%key, mover = %self.dispatch.movers.at(mover).id, status = done.status, "no usable copy found: trying another mover");
+            self.mdt.record_tried_movers(&mut self.cx, search, effects);
+            self.dispatch.redirect(&self.cx, handle, tried);
             self.cx.table.set(handle, REDELIVERED, false);
             return self.requeue(handle, effects);
         }
@@ -78,10 +80,10 @@ impl Coordinator {
         self.mdt.end(&self.cx, self.cx.table.item(handle, true), done.status, effects);
         self.stop(handle);
         self.views.set_outcome(handle, Outcome::Done, done.status);
-        self.movers.count_done(&mut self.cx, mover, Kind::Restore);
-        self.mdt.look_for_copy(&mut self.cx, handle, &tried, done.status, effects);
+        self.dispatch.movers.count_done(&mut self.cx, mover, Kind::Restore);
+        self.mdt.look_for_copy(&mut self.cx, search, effects);
         self.forget(handle, effects);
-        self.dispatch.release_file(&mut self.cx, &mut self.movers, key.fid);
+        self.dispatch.release_file(&mut self.cx, key.fid);
     }
 
     /// If a running REMOVE found no copy and another mover may find it: how the request is to be submitted again.
@@ -105,28 +107,27 @@ impl Coordinator {
     }
 
     /// `finder` has completed a request, so the movers that reported its copy as missing were wrong.
-    pub(super) fn blame_for_missed_copy(&mut self, handle: Handle, finder: u32) {
+    pub(super) fn blame_for_missed_copy(&mut self, handle: Handle, finder: MoverId) {
         for name in self.mdt.movers_proved_wrong(&self.cx, handle) {
-            let Some(mover) = self.movers.mover_named(&name).filter(|&mover| mover != finder) else {
+            let Some(mover) = self.dispatch.movers.mover_named(&name).filter(|&mover| mover != finder) else {
                 continue;
             };
-            let needed = self.dispatch.own_queue(&self.movers, mover) > 0;
-            if let Some(change) = self.movers.blame_for_missed_copy(&mut self.cx, mover, needed) {
+            if let Some(change) = self.dispatch.blame_for_missed_copy(&mut self.cx, mover) {
                 self.policy_changed(&name, Some(change));
             }
         }
     }
 
     /// A restore found no copy, and its file is still released.
-    pub(super) fn copy_is_missing(&mut self, target: Target, path: String, effects: &mut Effects) {
-        let untried = untried(&self.cx.config, &self.movers);
-        self.mdt.decide_missing_copy(&mut self.cx, target, path, untried, effects);
+    pub(super) fn copy_is_missing(&mut self, file: ReleasedFile, effects: &mut Effects) {
+        let untried = untried(&self.cx.config, &self.dispatch.movers);
+        self.mdt.decide_missing_copy(&self.cx, file, untried, effects);
     }
 
     /// Updates all searches after the set of available movers has changed.
     pub(super) fn review_copy_searches(&mut self, mover_forgotten: bool, effects: &mut Effects) {
-        self.dispatch.review_redirects(&mut self.cx, &mut self.movers);
-        let untried = untried(&self.cx.config, &self.movers);
-        self.mdt.review_missing_copies(&mut self.cx, untried, mover_forgotten, effects);
+        self.dispatch.review_redirects(&mut self.cx);
+        let untried = untried(&self.cx.config, &self.dispatch.movers);
+        self.mdt.review_missing_copies(&self.cx, untried, mover_forgotten, effects);
     }
 }

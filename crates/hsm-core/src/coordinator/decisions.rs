@@ -7,10 +7,10 @@ use super::Coordinator;
 use crate::context::SLICE;
 use crate::dispatch::At;
 use crate::effect::Effects;
-use crate::mdt::{AHEAD, Decision};
+use crate::ids::Handle;
+use crate::mdt::{AHEAD, Decision, MdtTimer};
 use crate::outcome::Outcome;
-use crate::table::{Handle, RECOVERED, State};
-use crate::timers::Timer;
+use crate::table::{RECOVERED, State};
 use crate::views::Line;
 
 impl Coordinator {
@@ -23,7 +23,7 @@ impl Coordinator {
             // A mover that was not given this one may have the next.
             self.dispatch.wake_class(class);
             if checked.has_room_again {
-                self.dispatch.wake_everyone(&self.movers);
+                self.dispatch.wake_everyone();
             }
         }
         let decision = self.mdt.lustre_answered(&mut self.cx, answer, effects);
@@ -42,11 +42,11 @@ impl Coordinator {
             Decision::Requeue(handle) => {
                 self.unqueue(handle);
                 self.queue_again(handle, At::Front, effects);
-                self.mdt.arm_lost(&mut self.cx);
+                self.mdt.arm_lost(&self.cx);
             }
             Decision::RunAgain(handle) => {
                 self.unqueue(handle);
-                self.dispatch.renew_class(&mut self.cx, &mut self.movers, handle);
+                self.dispatch.renew_class(&mut self.cx, handle);
                 self.cx.counts.requeued += 1;
                 self.unassign(handle, effects);
                 self.queue_again(handle, At::Back, effects);
@@ -56,7 +56,7 @@ impl Coordinator {
                 self.withdraw(handle);
                 self.mdt.look_into(&mut self.cx, handle, lost);
                 if self.cx.table.clear_released(handle) {
-                    self.dispatch.release_file(&mut self.cx, &mut self.movers, fid);
+                    self.dispatch.release_file(&mut self.cx, fid);
                 }
             }
             Decision::Cancel(handle) => self.cancelled_at_mdt(handle, effects),
@@ -76,9 +76,9 @@ impl Coordinator {
                 let target = self.cx.table.target(handle);
                 self.views.set_outcome(handle, Outcome::Done, status);
                 self.drop_waiting(handle, effects);
-                self.mdt.not_alive(&mut self.cx, target, effects);
+                self.mdt.not_alive(&self.cx, target, effects);
             }
-            Decision::NoCopy(target, path) => self.copy_is_missing(target, path, effects),
+            Decision::NoCopy(file) => self.copy_is_missing(file, effects),
             Decision::End(handle, errno) => {
                 self.report(handle, Line::Done(self.cx.table.dfid(handle), errno), effects);
                 self.end_undone(handle, errno, effects);
@@ -89,7 +89,7 @@ impl Coordinator {
     fn back_from_check(&mut self, handle: Handle) {
         if self.cx.table.at(handle).state == State::Checking {
             self.unqueue(handle);
-            self.dispatch.enqueue(&mut self.cx, &mut self.movers, handle, At::InOrder(AHEAD));
+            self.dispatch.enqueue(&mut self.cx, handle, At::InOrder(AHEAD));
         }
     }
 
@@ -101,10 +101,10 @@ impl Coordinator {
         self.drop_waiting(handle, effects);
     }
 
-    pub(super) fn mdt_due(&mut self, timer: Timer, effects: &mut Effects) {
+    pub(super) fn mdt_due(&mut self, timer: MdtTimer, effects: &mut Effects) {
         let now = self.cx.now.mono;
         for _ in 0..SLICE {
-            let lives = |mover| self.movers.lives(mover, now);
+            let lives = |mover| self.dispatch.movers.lives(mover, now);
             let Some(decision) = self.mdt.due(&mut self.cx, timer, lives, effects) else { break };
             self.carry_out(decision, effects);
         }
@@ -115,6 +115,6 @@ impl Coordinator {
         self.withdraw(handle);
         self.views.set_unknown_at_mdt(handle);
         self.forget(handle, effects);
-        self.mdt.arm_lost(&mut self.cx);
+        self.mdt.arm_lost(&self.cx);
     }
 }

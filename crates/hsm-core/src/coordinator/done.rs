@@ -5,32 +5,32 @@ use coordinatool_hsm_protocol::errno::ENOSYS;
 use coordinatool_hsm_protocol::message::{Done, Reply};
 
 use super::Coordinator;
+use crate::dispatch::movers::Peer;
 use crate::effect::Effects;
-use crate::event::ConnId;
-use crate::mdt::{AfterEnd, LostRequest};
+use crate::ids::Handle;
+use crate::mdt::{Acknowledgement, AfterEnd, Completion, CopySearch, LostRequest};
 use crate::outcome::{Blame, Outcome};
-use crate::table::{Handle, REDELIVERED};
+use crate::table::REDELIVERED;
 use crate::views::Line;
 
 impl Coordinator {
     /// `unacknowledged`: the copytool succeeded, but the MDT did not take its end.
     pub(super) fn done(
         &mut self,
-        conn: ConnId,
-        mover: u32,
+        Peer { conn, mover }: Peer,
         done: Done,
         unacknowledged: bool,
         effects: &mut Effects,
     ) {
         match self.cx.table.find_running(done.cookie, done.dfid, mover) {
             Some(handle) if unacknowledged && self.keeps_removed(handle) => {
-                self.removed_unacknowledged(handle, mover, done, effects);
+                self.removed_unacknowledged(handle, done, effects);
             }
-            Some(handle) => self.finished(handle, mover, done, unacknowledged, effects),
+            Some(handle) => self.finished(handle, done, unacknowledged, effects),
             None => {
                 self.cx.counts.foreign_dones += 1;
                 tracing::info!(
-                    mover = %self.movers.at(mover).id, fid = %done.dfid, cookie = done.cookie, status = done.status,
+                    mover = %self.dispatch.movers.at(mover).id, fid = %done.dfid, cookie = done.cookie, status = done.status,
                     "done for what this mover does not run: ignored"
                 );
             }
@@ -45,41 +45,35 @@ impl Coordinator {
     }
 
     /// The copy is gone and the MDT did not take the end: the request stays until the MDT knows. A cancel came too late.
-    fn removed_unacknowledged(&mut self, handle: Handle, mover: u32, done: Done, effects: &mut Effects) {
-        let key = self.cx.table.at(handle).key();
+    fn removed_unacknowledged(&mut self, handle: Handle, done: Done, effects: &mut Effects) {
+        let request = self.cx.table.at(handle);
+        let (key, mover) = (request.key(), request.owner);
         tracing::info!(
-            %key, status = done.status, mover = %self.movers.at(mover).id,
+            %key, status = done.status, mover = %self.dispatch.movers.at(mover).id,
             "the copy is removed, and the MDT has not taken the end: it is told again"
         );
         self.report(handle, Line::Done(done.dfid, done.status), effects);
-        self.movers.said_done(&mut self.cx, handle, mover, true);
-        self.judge_mover(mover, handle, 0, Blame::No);
+        self.dispatch.movers.said_done(&mut self.cx, handle, true);
+        self.judge_mover(handle, 0, Blame::No);
         self.cx.table.set(handle, REDELIVERED, false);
         match self.mdt.unacknowledged_remove(&self.cx, handle, done.status, effects) {
-            Some(lost) => self.look_into_end(handle, mover, lost, effects),
+            Some(lost) => self.look_into_end(handle, lost, effects),
             // When its turn comes it is found to be done.
             None => self.requeue(handle, effects),
         }
     }
 
-    fn finished(
-        &mut self,
-        handle: Handle,
-        mover: u32,
-        done: Done,
-        unacknowledged: bool,
-        effects: &mut Effects,
-    ) {
+    fn finished(&mut self, handle: Handle, done: Done, unacknowledged: bool, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
-        let (key, kind) = (request.key(), request.kind);
-        let cancelled = self.movers.cancel_of(handle).map(|cancel| cancel.sent);
+        let (key, kind, mover) = (request.key(), request.kind, request.owner);
+        let cancelled = self.dispatch.movers.cancel_of(handle).map(|cancel| cancel.sent);
         if cancelled == Some(true) && done.status == ENOSYS {
-            tracing::info!(%key, mover = %self.movers.at(mover).id, "the mover cannot cancel: it goes on");
+            tracing::info!(%key, mover = %self.dispatch.movers.at(mover).id, "the mover cannot cancel: it goes on");
             return;
         }
-        tracing::debug!(%key, mover = %self.movers.at(mover).id, status = done.status, "done");
+        tracing::debug!(%key, mover = %self.dispatch.movers.at(mover).id, status = done.status, "done");
         self.report(handle, Line::Done(done.dfid, done.status), effects);
-        self.movers.said_done(&mut self.cx, handle, mover, done.status == 0);
+        self.dispatch.movers.said_done(&mut self.cx, handle, done.status == 0);
         if cancelled.is_some() {
             self.mdt.clear_failure(self.cx.table.target(handle), effects);
         } else if !self.is_final(handle, done.status, unacknowledged, effects) {
@@ -92,7 +86,7 @@ impl Coordinator {
             self.cx.counts.done_cancel += 1;
         } else {
             self.views.set_outcome(handle, Outcome::Done, done.status);
-            self.movers.count_done(&mut self.cx, mover, kind);
+            self.dispatch.movers.count_done(&mut self.cx, mover, kind);
         }
         // The MDT refused the end of what an operator wanted to be cancelled: it may wait still.
         if unacknowledged && cancelled.is_some() && self.cx.config.ask_lustre {
@@ -100,38 +94,45 @@ impl Coordinator {
             self.mdt.end(&self.cx, self.cx.table.item(handle, true), errno, effects);
         }
         if cancelled.is_none() {
-            self.mdt.look_for_copy(&mut self.cx, handle, &tried, done.status, effects);
+            let search = CopySearch { handle, tried: &tried, status: done.status };
+            self.mdt.look_for_copy(&mut self.cx, search, effects);
         }
         self.forget(handle, effects);
         if kind == Kind::Remove && done.status == 0 {
             self.mdt.copy_removed(&mut self.cx, key);
         }
-        self.dispatch.release_file(&mut self.cx, &mut self.movers, key.fid);
+        self.dispatch.release_file(&mut self.cx, key.fid);
     }
 
     /// Judges the end of a request that nobody cancelled. Where that is not final, the request has left its mover.
     fn is_final(&mut self, handle: Handle, status: i32, unacknowledged: bool, effects: &mut Effects) -> bool {
         let mover = self.cx.table.at(handle).owner;
-        let ours = self.movers.at(mover).features.lease;
+        let acknowledgement = if unacknowledged {
+            Acknowledgement::Refused
+        } else if self.dispatch.movers.at(mover).features.lease {
+            Acknowledgement::NotRefused
+        } else {
+            Acknowledgement::Unknown
+        };
         // First: an MDT that restarted knows nothing of a request whose list came twice before that.
-        let lost = self.mdt.unacknowledged_end(&self.cx, handle, status, unacknowledged, ours);
+        let lost = self.mdt.unacknowledged_end(&self.cx, handle, status, acknowledgement);
         if let Some(lost) = self.remove_elsewhere(handle, status, effects).or(lost) {
             // It is not the mover's error that it could not say that it succeeded.
             if !unacknowledged {
-                self.judge_mover(mover, handle, status, Blame::No);
+                self.judge_mover(handle, status, Blame::No);
             }
-            self.look_into_end(handle, mover, lost, effects);
+            self.look_into_end(handle, lost, effects);
             return false;
         }
         let blame = if unacknowledged { Blame::No } else { self.judge_archive(handle, status, effects) };
-        self.judge_mover(mover, handle, status, blame);
+        self.judge_mover(handle, status, blame);
         if status == 0 {
             self.blame_for_missed_copy(handle, mover);
         }
-        let name = &self.movers.at(mover).id;
-        match self.mdt.ended_by_mover(&mut self.cx, handle, name, status, blame, effects) {
+        let completion = Completion { handle, mover: &self.dispatch.movers.at(mover).id, status };
+        match self.mdt.ended_by_mover(&mut self.cx, completion, blame, effects) {
             AfterEnd::Final => return true,
-            AfterEnd::LookInto(lost) => self.look_into_end(handle, mover, lost, effects),
+            AfterEnd::LookInto(lost) => self.look_into_end(handle, lost, effects),
             AfterEnd::Requeue => self.requeue(handle, effects),
             AfterEnd::Unbind => self.unbind(handle, effects),
         }
@@ -139,15 +140,15 @@ impl Coordinator {
     }
 
     /// A mover has ended a request, and more is to be done about it.
-    fn look_into_end(&mut self, handle: Handle, mover: u32, lost: LostRequest, effects: &mut Effects) {
+    fn look_into_end(&mut self, handle: Handle, lost: LostRequest, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
-        let (fid, kind) = (request.fid, request.kind);
+        let (fid, kind, mover) = (request.fid, request.kind, request.owner);
         self.cx.table.set(handle, REDELIVERED, false);
         self.stop(handle);
-        self.dispatch.renew_class(&mut self.cx, &mut self.movers, handle);
+        self.dispatch.renew_class(&mut self.cx, handle);
         self.unassign(handle, effects);
-        self.movers.count_done(&mut self.cx, mover, kind);
+        self.dispatch.movers.count_done(&mut self.cx, mover, kind);
         self.mdt.look_into(&mut self.cx, handle, lost);
-        self.dispatch.release_file(&mut self.cx, &mut self.movers, fid);
+        self.dispatch.release_file(&mut self.cx, fid);
     }
 }

@@ -11,8 +11,7 @@ impl Coordinator {
     pub fn check(&self) {
         self.check_counts();
         self.cx.table.check();
-        self.movers.check(&self.cx);
-        self.dispatch.check(&self.cx, &self.movers);
+        self.dispatch.check(&self.cx);
         self.mdt.check(&self.cx);
     }
 

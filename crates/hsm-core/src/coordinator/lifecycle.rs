@@ -3,20 +3,18 @@
 use coordinatool_hsm_protocol::store_op::StoreOp;
 
 use super::Coordinator;
-use crate::dispatch::{At, DueStep, Overdue};
+use crate::dispatch::{At, DispatchTimer, DueStep, Overdue};
 use crate::effect::Effects;
-use crate::table::{Handle, LOST_AT_MDT, MOVED, Request, STORED, State};
-use crate::timers::Timer;
+use crate::ids::{Handle, MoverId};
+use crate::table::{LOST_AT_MDT, MOVED, STORED, State};
 use crate::views::Line;
 use crate::views::feed::RequestChange;
 
 impl Coordinator {
     /// A loose request starts on a mover.
-    pub(super) fn start(&mut self, handle: Handle, mover: u32, effects: &mut Effects) {
+    pub(super) fn start(&mut self, handle: Handle, mover: MoverId, effects: &mut Effects) {
         let kind = self.cx.table.at(handle).kind.at();
-        self.cx.table.start(handle, mover, self.cx.now.mono);
-        self.movers.started(&mut self.cx, handle, mover);
-        self.dispatch.started(&mut self.cx, &mut self.movers, handle, mover);
+        self.dispatch.start(&mut self.cx, handle, mover);
         self.mdt.started(&self.cx, handle, effects);
         self.views.started(&self.cx, handle);
         self.cx.counts.pending[kind] -= 1;
@@ -26,11 +24,9 @@ impl Coordinator {
 
     /// A running request stops; it is loose then, and counted as waiting. Whoever calls this lets go what waits for the file.
     pub(super) fn stop(&mut self, handle: Handle) {
-        let Request { owner, kind, .. } = *self.cx.table.at(handle);
-        self.views.stopped(&self.cx, &self.movers, handle);
-        self.movers.stopped(&mut self.cx, handle, owner);
-        self.cx.table.stop(handle);
-        self.dispatch.stopped(&mut self.cx, &mut self.movers, handle, owner);
+        let kind = self.cx.table.at(handle).kind;
+        self.views.stopped(&self.cx, &self.dispatch.movers, handle);
+        self.dispatch.stop(&mut self.cx, handle);
         self.mdt.stopped(&self.cx, handle);
         self.cx.counts.running[kind.at()] -= 1;
         self.cx.counts.pending[kind.at()] += 1;
@@ -40,26 +36,26 @@ impl Coordinator {
     pub(super) fn requeue(&mut self, handle: Handle, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
         let (fid, lost_at_mdt, mover) = (request.fid, request.has(LOST_AT_MDT), request.owner);
-        let mover = self.movers.at(mover).id.clone();
+        let mover = self.dispatch.movers.at(mover).id.clone();
         self.cx.table.set(handle, MOVED, true);
         self.stop(handle);
-        self.dispatch.renew_class(&mut self.cx, &mut self.movers, handle);
+        self.dispatch.renew_class(&mut self.cx, handle);
         self.cx.counts.requeued += 1;
         self.unassign(handle, effects);
-        self.views.request_changed(&self.cx, &self.movers, handle, Some(&mover), RequestChange::Requeued);
+        self.views.request_changed(&self.cx, handle, Some(&mover), RequestChange::Requeued);
         if self.must_settle(handle) {
             self.cx.table.let_settle(handle);
         } else if !lost_at_mdt || !self.mdt.look_into_requeued(&mut self.cx, handle) {
-            self.dispatch.enqueue(&mut self.cx, &mut self.movers, handle, At::Back);
+            self.dispatch.enqueue(&mut self.cx, handle, At::Back);
         }
         self.report(handle, Line::Assign, effects);
-        self.dispatch.release_file(&mut self.cx, &mut self.movers, fid);
+        self.dispatch.release_file(&mut self.cx, fid);
     }
 
     /// Forgets a loose request: it has ended.
     pub(super) fn forget(&mut self, handle: Handle, effects: &mut Effects) {
         let let_go = self.cx.table.clear_released(handle);
-        self.views.ended(&mut self.cx, &self.movers, &self.dispatch, self.mdt.view(), handle);
+        self.views.ended(&self.cx, &self.dispatch, self.mdt.view(), handle);
         let request = self.cx.table.at(handle);
         let (key, kind, class) = (request.key(), request.kind, request.class);
         if request.has(STORED) {
@@ -71,7 +67,7 @@ impl Coordinator {
         self.cx.counts.pending[kind.at()] -= 1;
         self.cx.counts.ended += 1;
         if let_go {
-            self.dispatch.release_file(&mut self.cx, &mut self.movers, key.fid);
+            self.dispatch.release_file(&mut self.cx, key.fid);
         }
     }
 
@@ -81,17 +77,17 @@ impl Coordinator {
         let (key, fid) = (request.key(), request.fid);
         tracing::warn!(
             %key,
-            mover = %self.movers.at(request.owner).id,
+            mover = %self.dispatch.movers.at(request.owner).id,
             "this restore is bound to a mover that is gone: ended with an error, and requested again"
         );
-        let mover = self.movers.at(request.owner).id.to_string();
+        let mover = self.dispatch.movers.at(request.owner).id.to_string();
         self.stop(handle);
         self.mdt.unbind(&mut self.cx, handle, mover, effects);
-        self.dispatch.release_file(&mut self.cx, &mut self.movers, fid);
+        self.dispatch.release_file(&mut self.cx, fid);
     }
 
     pub(super) fn report(&mut self, handle: Handle, line: Line, effects: &mut Effects) {
-        self.views.report(&self.cx, &self.movers, &self.dispatch, handle, line, effects);
+        self.views.report(&self.cx, &self.dispatch, handle, line, effects);
     }
 
     /// A loose request waits for its file.
@@ -105,9 +101,7 @@ impl Coordinator {
     /// Takes a request out of wherever it waits. It is loose then.
     pub(super) fn unqueue(&mut self, handle: Handle) {
         match self.cx.table.at(handle).state {
-            State::Queued | State::Oversized | State::Limited => {
-                self.dispatch.take_out(&mut self.cx, &mut self.movers, handle)
-            }
+            State::Queued | State::Oversized | State::Limited => self.dispatch.take_out(&mut self.cx, handle),
             State::Checking | State::Lost | State::Bound => self.mdt.take_out(&mut self.cx, handle),
             _ => self.cx.table.leave(handle),
         }
@@ -119,9 +113,9 @@ impl Coordinator {
         self.dispatch.refresh_class(&self.cx, self.cx.table.at(handle).class);
     }
 
-    pub(super) fn dispatch_due(&mut self, timer: Timer, effects: &mut Effects) {
+    pub(super) fn dispatch_due(&mut self, timer: DispatchTimer, effects: &mut Effects) {
         let mut step = DueStep::default();
-        while let Some(due) = self.dispatch.due(&mut self.cx, &mut self.movers, timer, &mut step) {
+        while let Some(due) = self.dispatch.due(&mut self.cx, timer, &mut step) {
             match due {
                 Overdue::Unlocated(handle, rank) => self.reclassify(handle, rank, effects),
                 Overdue::Unserved(handle, errno) => {
@@ -142,7 +136,7 @@ impl Coordinator {
         if self.cx.table.is_kept_by_file(request.fid, request.kind) {
             self.wait_for_file(handle);
         } else if !self.mdt.check_if_copy_gone(&mut self.cx, handle, effects) {
-            self.dispatch.enqueue(&mut self.cx, &mut self.movers, handle, at);
+            self.dispatch.enqueue(&mut self.cx, handle, at);
         }
     }
 }

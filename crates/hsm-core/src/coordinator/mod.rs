@@ -17,6 +17,7 @@ mod recovery;
 mod serving;
 mod sessions;
 mod startup;
+mod timers;
 
 use std::collections::BTreeMap;
 
@@ -24,29 +25,26 @@ use bulk_cancel::BulkCancel;
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_hsm_protocol::message::{Message, Reply};
 use startup::Reading;
+use timers::CoordinatorTimer;
 
+use crate::collections::Deadlines;
 use crate::config::HsmConfig;
 use crate::context::{Context, SLICE};
 use crate::dispatch::Dispatch;
 use crate::effect::Effects;
 use crate::event::{ConnId, Event};
 use crate::mdt::Mdt;
-use crate::movers::Movers;
 use crate::operator::AskId;
-use crate::timers::Timer;
 use crate::views::Views;
-
-/// Due timers handled in one call; the rest follows in the next.
-const TIMERS_PER_CALL: usize = 4096;
 
 /// The coordinator: which request goes to which mover, and when.
 #[derive(Debug)]
 pub struct Coordinator {
     cx: Context,
-    movers: Movers,
     dispatch: Dispatch,
     mdt: Mdt,
     views: Views,
+    timers: Deadlines<CoordinatorTimer>,
     /// Set while the store is still being read.
     reading: Option<Box<Reading>>,
     /// Cancels of operators that are going on.
@@ -59,17 +57,15 @@ pub struct Coordinator {
 impl Coordinator {
     /// A coordinator that knows nothing yet. `seed` feeds its only randomness, the choice among equal hosts.
     pub fn new(config: HsmConfig, seed: u64, now: Now) -> Self {
-        let (cx, mut movers) = (Context::new(config, seed, now), Movers::default());
-        movers.name_hosts(&cx);
-        let (dispatch, mdt, views, bulk_cancels) = Default::default();
+        let cx = Context::new(config, seed, now);
         Self {
+            dispatch: Dispatch::new(&cx),
             cx,
-            movers,
-            dispatch,
-            mdt,
-            views,
+            mdt: Mdt::default(),
+            views: Views::default(),
+            timers: Deadlines::default(),
             reading: None,
-            bulk_cancels,
+            bulk_cancels: BTreeMap::new(),
             availability_changed: false,
             terminated: false,
         }
@@ -84,14 +80,14 @@ impl Coordinator {
             let Some(event) = self.while_reading(event, effects) else { return };
             event
         };
-        if self.cx.timers.next().is_some_and(|due| due <= now.mono) {
+        if self.first_deadline().is_some_and(|due| due <= now.mono) {
             self.expire(effects);
         }
         // What is asked while the store is read is not carried out.
         let may_ask = !matches!(event, Event::Recovered { .. } | Event::RecoveredNotes(_));
         match event {
-            Event::Connected { conn, peer } => self.connected(conn, peer),
-            Event::PeerNamed { conn, peer } => self.movers.peer_named(conn, peer),
+            Event::Connected { conn, peer } => self.dispatch.connect(&mut self.cx, conn, peer),
+            Event::PeerNamed { conn, peer } => self.dispatch.movers.peer_named(conn, peer),
             Event::Disconnected { conn } => self.disconnected(conn, effects),
             Event::Message { conn, message } => self.message(conn, message, effects),
             Event::Lustre { items } => self.lustre(items, effects),
@@ -117,11 +113,11 @@ impl Coordinator {
             self.review_copy_searches(false, effects);
         }
         self.work_slice(effects);
-        self.dispatch.review(&mut self.cx, &mut self.movers);
+        self.dispatch.review(&mut self.cx);
         self.dispatch(effects);
         // What was just given out may leave a tape without work, which lets its mover have another, or be the one request that
         // shows whether an archive takes anything.
-        if self.dispatch.review(&mut self.cx, &mut self.movers) {
+        if self.dispatch.review(&mut self.cx) {
             self.dispatch(effects);
         }
         if self.dispatch.has_lookups() {
@@ -130,42 +126,36 @@ impl Coordinator {
         if self.dispatch.has_reviews() {
             self.cx.slice_later();
         }
-        self.movers.persist(&self.cx, effects);
+        self.dispatch.movers.persist(&self.cx, effects);
         self.quit_if_idle(effects);
     }
 
     /// When [`Event::Tick`] is wanted at the latest; `None` when nothing is pending.
     pub fn next_deadline(&self) -> Option<Mono> {
         // What is due waits for the end of reading.
-        if self.reading.is_some() { None } else { self.cx.timers.next() }
+        if self.reading.is_some() { None } else { self.first_deadline() }
     }
 
     fn message(&mut self, conn: ConnId, message: Message, effects: &mut Effects) {
-        let Some(mover) = self.movers.of_connection(conn) else {
+        let Some(peer) = self.dispatch.movers.peer(conn) else {
             tracing::debug!(conn = conn.0, "message from a connection that is gone");
             return;
         };
         match message {
             Message::Ehlo(ehlo) => {
-                if let Some(hello) = self.movers.ehlo(&mut self.cx, conn, mover, ehlo, effects) {
+                if let Some(hello) = self.dispatch.movers.ehlo(&self.cx, peer, ehlo, effects) {
                     self.welcome(hello, effects);
                 }
             }
-            Message::EhloBadArchiveId => self.movers.ehlo_bad_archive_id(conn, mover, effects),
+            Message::EhloBadArchiveId => self.dispatch.movers.ehlo_bad_archive_id(peer, effects),
             Message::Recv(recv) => {
-                let is_first = self.movers.at(mover).recv.is_none();
-                let Some(is_new) = self.movers.recv(&mut self.cx, conn, mover, recv, effects) else { return };
-                if is_new {
-                    self.dispatch.place_mover(&mut self.cx, &mut self.movers, mover);
-                }
-                self.availability_changed |= is_first;
-                self.dispatch.wake_mover(mover);
+                self.availability_changed |= self.dispatch.recv(&mut self.cx, peer, recv, effects);
             }
-            Message::Done(done) => self.done(conn, mover, done, false, effects),
-            Message::Unheard(done) => self.done(conn, mover, done, true, effects),
-            Message::Withheld(done) => self.withheld(conn, mover, done, effects),
+            Message::Done(done) => self.done(peer, done, false, effects),
+            Message::Unheard(done) => self.done(peer, done, true, effects),
+            Message::Withheld(done) => self.withheld(peer, done, effects),
             Message::GoesOn => {
-                tracing::info!(mover = %self.movers.at(mover).id, "the mover cannot cancel: it goes on");
+                tracing::info!(mover = %self.dispatch.movers.at(peer.mover).id, "the mover cannot cancel: it goes on");
                 effects.reply(conn, Reply::Done);
             }
             Message::DoneIncomplete => {
@@ -175,42 +165,15 @@ impl Coordinator {
             Message::Queue(queue) => self.queue(conn, queue, effects),
             Message::Lock(lock) => self.set_lock(conn, lock, effects),
             Message::Status { verbose } => self.views.start_status(&self.cx, conn, verbose, effects),
-            Message::Lease { serial } => self.movers.renew_lease(&self.cx, conn, mover, serial, effects),
+            Message::Lease { serial } => self.dispatch.movers.renew_lease(&self.cx, peer, serial, effects),
         }
     }
 
     fn reconfigure(&mut self, config: HsmConfig) {
         let old = std::mem::replace(&mut self.cx.config, config);
         self.cx.config_version += 1;
-        if self.cx.config.reporting_hint.is_none() {
-            self.cx.timers.clear(&Timer::Report);
-        }
-        self.movers.name_hosts(&self.cx);
-        self.dispatch.reconfigure(&mut self.cx, &mut self.movers, &old);
-    }
-
-    fn expire(&mut self, effects: &mut Effects) {
-        for _ in 0..TIMERS_PER_CALL {
-            let Some(timer) = self.cx.timers.pop(self.cx.now.mono) else { return };
-            match timer {
-                Timer::Slice => {}
-                Timer::Settle => self.settle(effects),
-                Timer::Grace(mover) => self.grace_ended(mover, effects),
-                Timer::Probe(_) | Timer::Policy | Timer::Archives => self.movers_due(timer, effects),
-                Timer::PendingEnd
-                | Timer::Checks
-                | Timer::Bound
-                | Timer::KeepAlive
-                | Timer::LostRequest
-                | Timer::Retry => self.mdt_due(timer, effects),
-                Timer::Slot(..)
-                | Timer::Limits
-                | Timer::Tape(_)
-                | Timer::NoEligibleMover
-                | Timer::Locations => self.dispatch_due(timer, effects),
-                Timer::Report => self.views.due(&self.cx, &self.movers, &self.dispatch, effects),
-            }
-        }
+        self.views.reconfigure(&self.cx);
+        self.dispatch.reconfigure(&mut self.cx, &old);
     }
 
     /// Does a part of what is too much for one step.
@@ -220,7 +183,7 @@ impl Coordinator {
         self.settle_slice(&mut left, effects);
         self.reclassify_slice(&mut left, effects);
         self.bulk_cancel_slice(&mut left, effects);
-        self.dispatch.limits_slice(&mut self.cx, &mut self.movers, &mut left);
+        self.dispatch.limits_slice(&mut self.cx, &mut left);
         self.persist_slice(&mut left, effects);
         self.views.report_slice(&mut self.cx, &self.dispatch, &mut left, effects);
         self.mdt.reconcile_slice(&mut self.cx, &mut left, effects);

@@ -3,10 +3,11 @@
 use coordinatool_hsm_protocol::message::{Lock, Reply};
 
 use super::Coordinator;
+use super::bulk_cancel::BulkCancel;
+use crate::dispatch::movers::MoverChange;
 use crate::effect::{Effect, Effects};
 use crate::event::ConnId;
-use crate::movers::MoverChange;
-use crate::operator::{AskId, OperatorReply, Order};
+use crate::operator::{AskId, OperatorReply, Order, OrderError};
 
 /// Name of the record that is in a store while nothing is to be handed out.
 pub(super) const LOCKED: &str = "locked";
@@ -15,9 +16,8 @@ impl Coordinator {
     pub(super) fn operator(&mut self, ask: AskId, who: &str, order: Order, effects: &mut Effects) {
         tracing::info!(who, ?order, "order of an operator");
         if let Some(reply) = self.obey(ask, order, effects).transpose() {
-            effects
-                .visible
-                .push(Effect::Operator { ask, reply: reply.unwrap_or_else(OperatorReply::Refused) });
+            let reply = reply.unwrap_or_else(OperatorReply::from);
+            effects.visible.push(Effect::Operator { ask, reply });
         }
     }
 
@@ -27,39 +27,44 @@ impl Coordinator {
         ask: AskId,
         order: Order,
         effects: &mut Effects,
-    ) -> Result<Option<OperatorReply>, String> {
+    ) -> Result<Option<OperatorReply>, OrderError> {
         let mut reply = OperatorReply::Done;
         match order {
             Order::Lock(lock) => self.set_lock_to(lock, effects),
             Order::Cancel { select, preview, examples } => {
-                return Ok(self.start_bulk_cancel(ask, select, preview, examples, effects));
+                let cancel = BulkCancel::new(&self.cx, select, preview, examples)?;
+                return self.start_bulk_cancel(ask, cancel, effects);
             }
             Order::Retry { select } | Order::Forget { select } if select.running.is_some() => {
-                return Err("failed requests neither wait nor run".to_owned());
+                return Err(OrderError::FailedByState);
             }
             Order::Retry { select } | Order::Forget { select } if select.user.is_some() => {
-                return Err("users of failed requests are not kept".to_owned());
+                return Err(OrderError::FailedByUser);
             }
             Order::Retry { select } => {
                 reply = OperatorReply::Letters(self.mdt.retry_failed(&mut self.cx, &select, effects))
             }
             Order::Forget { select } => {
-                reply = OperatorReply::Letters(self.mdt.forget_failed(&mut self.cx, &select, effects))
+                reply = OperatorReply::Letters(self.mdt.forget_failed(&self.cx, &select, effects))
             }
             Order::Drain { mover, on } => self.order_mover(&mover, MoverChange::Drained(on), effects)?,
             Order::Limit { mover, most } => self.order_mover(&mover, MoverChange::Limited(most), effects)?,
             Order::Release { mover } => self.order_mover(&mover, MoverChange::Released, effects)?,
             Order::Resume { archive_id } => {
-                let movers = self.movers.resume(&mut self.cx, archive_id)?;
-                self.dispatch.capacities_changed(&mut self.cx, &mut self.movers, movers);
+                self.dispatch.resume(&mut self.cx, archive_id)?;
                 self.mdt.archive_resumed(&mut self.cx, archive_id, effects);
             }
         }
         Ok(Some(reply))
     }
 
-    fn order_mover(&mut self, name: &str, change: MoverChange, effects: &mut Effects) -> Result<(), String> {
-        if self.movers.order(&self.cx, name, change, effects)? {
+    fn order_mover(
+        &mut self,
+        name: &str,
+        change: MoverChange,
+        effects: &mut Effects,
+    ) -> Result<(), OrderError> {
+        if self.dispatch.movers.order(&self.cx, name, change, effects)? {
             self.policy_changed(name, Some(change));
             if let MoverChange::Drained(_) = change {
                 self.review_quarantines();
@@ -88,7 +93,7 @@ impl Coordinator {
             self.terminated = false;
         }
         if lock == Lock::Unlocked {
-            self.dispatch.wake_everyone(&self.movers);
+            self.dispatch.wake_everyone();
         }
     }
 

@@ -1,12 +1,12 @@
 //! What the store is told of requests, and what it should hold.
 
 use coordinatool_hsm_protocol::action::ActionItem;
-use coordinatool_hsm_protocol::index::NIL;
 use coordinatool_hsm_protocol::store_op::StoreOp;
 
 use super::Coordinator;
 use crate::effect::Effects;
-use crate::table::{ASSIGNED, Cursor, Handle, LISTED, STORED, State};
+use crate::ids::{Handle, MoverId};
+use crate::table::{ASSIGNED, Cursor, LISTED, STORED, State};
 
 /// The most entries looked at in one slice.
 const LOOK: usize = 8192;
@@ -49,8 +49,8 @@ impl Coordinator {
         }
         let mover = match request.owner {
             _ if !request.has(ASSIGNED) => None,
-            NIL => self.mdt.mover_of_bound(handle),
-            owner => Some(self.movers.at(owner).id.to_string()),
+            MoverId::NONE => self.mdt.mover_of_bound(handle),
+            owner => Some(self.dispatch.movers.at(owner).id.to_string()),
         };
         out.push((self.cx.table.item(handle, true), mover));
     }
@@ -96,9 +96,11 @@ impl Coordinator {
     /// The store learns the mover of a request that it has, unless that has no name to come back under.
     pub(super) fn assign(&mut self, handle: Handle, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
-        if request.state == State::Running && request.has(STORED) && self.movers.at(request.owner).host != NIL
+        if request.state == State::Running
+            && request.has(STORED)
+            && self.dispatch.movers.at(request.owner).host.is_some()
         {
-            let mover = String::from(&*self.movers.at(request.owner).id);
+            let mover = String::from(&*self.dispatch.movers.at(request.owner).id);
             effects.store.push(StoreOp::Assign { key: request.key(), mover });
             self.cx.table.set(handle, ASSIGNED, true);
         }

@@ -7,10 +7,11 @@ use coordinatool_hsm_protocol::action::Action;
 use coordinatool_hsm_protocol::message::StatusCursor;
 
 use super::Coordinator;
+use super::timers::CoordinatorTimer;
 use crate::counters::Counters;
 use crate::dispatch::NoEligibleMover;
+use crate::dispatch::movers::{PausedArchive, RefusedMover};
 use crate::mdt::{FailedRequest, MissingCopies};
-use crate::movers::{PausedArchive, RefusedMover};
 use crate::selection::Select;
 use crate::views::feed::Happening;
 use crate::views::listing::{BySequence, ListCursor, ListPart};
@@ -41,23 +42,23 @@ impl Coordinator {
 
     /// Copytools that were refused lately.
     pub fn refused_movers(&self, now: Now) -> Vec<RefusedMover> {
-        self.movers.view().refused_movers(now)
+        self.dispatch.movers.view().refused_movers(now)
     }
 
     /// Names of drained movers.
     pub fn drained(&self) -> Vec<String> {
-        let drained = self.movers.view().policies.after(None).filter(|(_, policy)| policy.drained);
+        let drained = self.dispatch.movers.view().policies.after(None).filter(|(_, policy)| policy.drained);
         drained.map(|(name, _)| name.to_owned()).collect()
     }
 
     /// Archives to which movers cannot write.
     pub fn paused_archives(&self) -> Vec<PausedArchive> {
-        self.movers.view().paused_archives(&self.cx)
+        self.dispatch.movers.view().paused_archives(&self.cx)
     }
 
     /// Requests that no connected mover can take, by class; those that have been so only since the last look are missing.
     pub fn stranded(&self) -> Vec<NoEligibleMover> {
-        self.dispatch.view().unserved(&self.cx, &self.movers)
+        self.dispatch.view().unserved(&self.cx)
     }
 
     /// Requests that the MDTs had not handed over when they were compared last, by the sequence of their FIDs and action.
@@ -160,7 +161,8 @@ impl Coordinator {
 
     /// What was counted so far.
     pub fn counters(&self) -> Counters {
-        let mut counts = Counters { connected: self.movers.view().connected.len() as u64, ..self.cx.counts };
+        let mut counts =
+            Counters { connected: self.dispatch.movers.view().connected.len() as u64, ..self.cx.counts };
         self.cx.table.count(&mut counts);
         self.dispatch.view().count(&mut counts);
         self.mdt.view().count(&mut counts);
@@ -168,9 +170,17 @@ impl Coordinator {
     }
 
     pub(super) fn inspect(&self) -> Inspector<'_> {
-        let Self { cx, movers, dispatch, mdt, views, .. } = self;
-        let (roster, queues, mdt) = (movers.view(), dispatch.view(), mdt.view());
-        Inspector { cx, movers, roster, dispatch, queues, mdt, views, read_so_far: self.read_so_far() }
+        Inspector {
+            cx: &self.cx,
+            movers: &self.dispatch.movers,
+            roster: self.dispatch.movers.view(),
+            dispatch: &self.dispatch,
+            queues: self.dispatch.view(),
+            mdt: self.mdt.view(),
+            views: &self.views,
+            read_so_far: self.read_so_far(),
+            settle_until: self.timers.at(&CoordinatorTimer::Settle),
+        }
     }
 
     /// Appends the next part of a running answer to `status`, about `limit` bytes of it. Returns whether the answer is

@@ -5,8 +5,9 @@ use coordinatool_hsm_protocol::action::RequestKey;
 use super::Coordinator;
 use crate::dispatch::{At, Rank};
 use crate::effect::{Effect, Effects};
+use crate::ids::Handle;
 use crate::lookup::{Attributes, Located};
-use crate::table::{Handle, Request, State};
+use crate::table::{Request, State};
 use crate::views::Line;
 
 impl Coordinator {
@@ -25,27 +26,27 @@ impl Coordinator {
             State::WaitsForFile => {
                 self.wait_for_file(handle);
                 // What kept it may have been the one before it in its old class.
-                self.dispatch.release_file(&mut self.cx, &mut self.movers, fid);
+                self.dispatch.release_file(&mut self.cx, fid);
             }
             State::Settling => self.cx.table.let_settle(handle),
             State::Checking => self.mdt.check_first(&mut self.cx, handle, effects),
             State::Limited if self.dispatch.set_aside_if_limited(&mut self.cx, handle) => {}
             _ => {
-                self.dispatch.enqueue(&mut self.cx, &mut self.movers, handle, At::ByAge);
+                self.dispatch.enqueue(&mut self.cx, handle, At::ByAge);
                 if self.dispatch.key_of(&self.cx, handle).place != place {
                     self.report(handle, Line::Assign, effects);
                 }
             }
         }
         if let_go {
-            self.dispatch.release_file(&mut self.cx, &mut self.movers, fid);
+            self.dispatch.release_file(&mut self.cx, fid);
         }
     }
 
     /// After a new configuration: puts requests that wait into the queues where they belong now.
     pub(super) fn reclassify_slice(&mut self, left: &mut usize, effects: &mut Effects) {
         while *left > 0
-            && let Some((handle, rank)) = self.dispatch.next_to_reclassify(&mut self.cx, &mut self.movers)
+            && let Some((handle, rank)) = self.dispatch.next_to_reclassify(&mut self.cx)
         {
             *left -= 1;
             self.reclassify(handle, rank, effects);
@@ -57,14 +58,13 @@ impl Coordinator {
         if let Some((keys, wanted)) = self.dispatch.look_up(&mut self.cx) {
             effects.visible.push(Effect::LookUp { keys, wanted });
         }
-        effects.visible.extend(self.dispatch.locate(&mut self.cx, &self.movers).map(Effect::Locate));
+        effects.visible.extend(self.dispatch.locate(&mut self.cx).map(Effect::Locate));
     }
 
     pub(super) fn looked_up(&mut self, found: Vec<(RequestKey, Option<Attributes>)>, effects: &mut Effects) {
         tracing::debug!(files = found.len(), "owners looked up");
         for (key, attributes) in found {
-            if let Some((handle, rank)) = self.dispatch.looked_up(&mut self.cx, &self.movers, key, attributes)
-            {
+            if let Some((handle, rank)) = self.dispatch.looked_up(&self.cx, key, attributes) {
                 self.reclassify(handle, rank, effects);
             }
         }
@@ -73,10 +73,9 @@ impl Coordinator {
     pub(super) fn located(&mut self, found: Vec<(RequestKey, Located)>, effects: &mut Effects) {
         tracing::debug!(requests = found.len(), "located");
         for (key, located) in found {
-            if let Some((handle, rank)) = self.dispatch.located(&mut self.cx, &mut self.movers, key, located)
-            {
+            if let Some((handle, rank)) = self.dispatch.located(&self.cx, key, located) {
                 self.reclassify(handle, rank, effects);
-                self.dispatch.review_tape_of(rank);
+                self.dispatch.review_tape_later(rank.tape);
             }
         }
     }

@@ -7,10 +7,11 @@ use coordinatool_hsm_protocol::store_op::{SETTLING, StoreOp};
 use super::Coordinator;
 use super::orders::LOCKED;
 use super::persistence::take_from_list;
+use super::timers::CoordinatorTimer;
 use crate::dispatch::At;
 use crate::effect::Effects;
-use crate::table::{ASSIGNED, CLAIMED, Handle, LISTED, RECOVERED, STORED};
-use crate::timers::Timer;
+use crate::ids::Handle;
+use crate::table::{ASSIGNED, CLAIMED, LISTED, RECOVERED, STORED};
 
 impl Coordinator {
     /// What a store held. Assigned requests belong to their mover, which has its full grace to come back; the others are
@@ -22,10 +23,10 @@ impl Coordinator {
         effects: &mut Effects,
     ) {
         // While nobody was here, nobody kept them alive.
-        self.mdt.keep_alive_soon(&mut self.cx);
+        self.mdt.keep_alive_soon(&self.cx);
         let suspect = suspect && !self.cx.config.settle.is_zero();
-        if suspect && !requests.is_empty() && !self.cx.timers.is_set(&Timer::Settle) {
-            self.cx.timers.set(Timer::Settle, self.cx.now.mono + self.cx.config.settle);
+        if suspect && !requests.is_empty() && !self.timers.is_set(&CoordinatorTimer::Settle) {
+            self.timers.set(CoordinatorTimer::Settle, self.cx.now.mono + self.cx.config.settle);
             effects.record(SETTLING.to_owned(), Some("1".to_owned()));
         }
         for (mut item, mover) in requests {
@@ -57,8 +58,7 @@ impl Coordinator {
     }
 
     fn recovered_running(&mut self, handle: Handle, name: &str) {
-        let host = self.movers.intern_host(name);
-        let mover = self.dispatch.await_mover(&mut self.cx, &mut self.movers, host);
+        let mover = self.dispatch.await_named(&mut self.cx, name);
         // The store knows already.
         let mut known = Effects::default();
         self.start(handle, mover, &mut known);
@@ -69,7 +69,7 @@ impl Coordinator {
 
     /// Whether another mover than the one that a suspect store named may have it, and has not had time to say so.
     pub(super) fn must_settle(&self, handle: Handle) -> bool {
-        self.cx.timers.is_set(&Timer::Settle) && self.cx.table.at(handle).has(RECOVERED)
+        self.timers.is_set(&CoordinatorTimer::Settle) && self.cx.table.at(handle).has(RECOVERED)
     }
 
     /// The time for claims is over.
@@ -80,7 +80,7 @@ impl Coordinator {
 
     /// Lets recovered requests go, the newest first and each to the front, so that they are before what came since.
     pub(super) fn settle_slice(&mut self, left: &mut usize, effects: &mut Effects) {
-        if self.cx.table.settling().is_empty() || self.cx.timers.is_set(&Timer::Settle) {
+        if self.cx.table.settling().is_empty() || self.timers.is_set(&CoordinatorTimer::Settle) {
             return;
         }
         while *left > 0 && !self.cx.table.settling().is_empty() {
@@ -94,7 +94,7 @@ impl Coordinator {
     /// Takes up what an earlier run recorded. A record that nobody knows is of a newer version: it stays in the store.
     pub(super) fn recovered_records(&mut self, records: Vec<(String, String)>) {
         for (name, value) in records {
-            if let Some(mover) = self.movers.recover_policy(&mut self.cx, &name, &value) {
+            if let Some(mover) = self.dispatch.movers.recover_policy(&self.cx, &name, &value) {
                 self.policy_changed(mover, None);
             } else if name == LOCKED {
                 tracing::warn!(
@@ -102,8 +102,8 @@ impl Coordinator {
                 );
                 self.cx.lock = Lock::Locked;
             } else if name != SETTLING
-                && !self.mdt.recover(&mut self.cx, &name, &value)
-                && !self.movers.recover(&mut self.cx, &name, &value)
+                && !self.mdt.recover(&self.cx, &name, &value)
+                && !self.dispatch.movers.recover(&self.cx, &name, &value)
             {
                 tracing::warn!(name, value, "this record of an earlier run means nothing to this version");
             }

@@ -5,11 +5,12 @@ use coordinatool_hsm_protocol::message::{Lock, WorkList};
 
 use super::Coordinator;
 use crate::context::Context;
+use crate::dispatch::movers::Answer;
 use crate::dispatch::{Blocked, Draft};
 use crate::effect::{Effect, Effects};
+use crate::ids::{Handle, MoverId};
 use crate::mdt::Mdt;
-use crate::movers::Answer;
-use crate::table::{Handle, Request};
+use crate::table::Request;
 use crate::views::Line;
 use crate::views::feed::RequestChange;
 
@@ -22,7 +23,7 @@ impl Coordinator {
     /// Gives work to movers that wait.
     pub(super) fn dispatch(&mut self, effects: &mut Effects) {
         let mut round = self.dispatch.begin_round();
-        while let Some(mover) = self.dispatch.next_mover(&self.cx, &self.movers, &mut round) {
+        while let Some(mover) = self.dispatch.next_mover(&self.cx, &mut round) {
             if !self.serve(mover, effects) {
                 round.pass(mover);
             }
@@ -30,9 +31,9 @@ impl Coordinator {
     }
 
     /// Answers a mover that waits, if there is anything for it. Returns whether it was answered.
-    fn serve(&mut self, mover: u32, effects: &mut Effects) -> bool {
+    fn serve(&mut self, mover: MoverId, effects: &mut Effects) -> bool {
         // Each request that it is given would move it among those that wait.
-        let Some(answer) = self.movers.stop_waiting(&mut self.cx, mover) else { return false };
+        let Some(answer) = self.dispatch.movers.stop_waiting(&mut self.cx, mover) else { return false };
         let Answer { conn, max_bytes, since, cancels: mut items } = answer;
         self.mdt.allow_checks();
         // A lock does not keep cancels, since they stop work. They go alone, so that nothing that is to be begun stands
@@ -41,50 +42,49 @@ impl Coordinator {
             items = self.draft_work(mover, max_bytes, effects);
         }
         let Some(&ActionItem { archive_id, flags, .. }) = items.first() else {
-            self.movers.keep_waiting(mover, since);
-            self.dispatch.refresh_mover(&mut self.cx, &mut self.movers, mover);
+            self.dispatch.movers.keep_waiting(mover, since);
+            self.dispatch.refresh_mover(&mut self.cx, mover);
             return false;
         };
-        let binary_data = self.movers.at(mover).features.binary_data;
+        let binary_data = self.dispatch.movers.at(mover).features.binary_data;
         if !binary_data {
             for item in items.iter().filter(|item| std::str::from_utf8(&item.data).is_err()) {
                 tracing::warn!(
                     key = %item.key(),
-                    mover = %self.movers.at(mover).id,
+                    mover = %self.dispatch.movers.at(mover).id,
                     "the mover's library cannot take data that is not UTF-8: it gets replacement characters"
                 );
             }
         }
-        self.dispatch.refresh_mover(&mut self.cx, &mut self.movers, mover);
+        self.dispatch.refresh_mover(&mut self.cx, mover);
         let list = WorkList { archive_id, flags, items, binary_data };
         effects.visible.push(Effect::Work { conn, list });
         true
     }
 
     /// Adds what fits of one archive id and flags: the kind that is due first, then restores, removes, archives.
-    fn draft_work(&mut self, mover: u32, max_bytes: u64, effects: &mut Effects) -> Vec<ActionItem> {
+    fn draft_work(&mut self, mover: MoverId, max_bytes: u64, effects: &mut Effects) -> Vec<ActionItem> {
         let (mut draft, mut items) = (Draft::new(mover, max_bytes), Vec::new());
         while items.is_empty() {
             let before = draft.progress();
             let Some((first, oversized)) =
-                self.dispatch.first_for(&mut self.cx, &mut self.movers, &mut draft, &blocked(&self.mdt))
+                self.dispatch.first_for(&mut self.cx, &mut draft, &blocked(&self.mdt))
             else {
                 break;
             };
             if let Some(handle) = oversized {
-                self.take(handle, mover, &mut draft, &mut items, effects);
+                self.take(handle, &mut draft, &mut items, effects);
             }
             for kind in std::iter::once(first).chain(KINDS.into_iter().filter(|&kind| kind != first)) {
-                if !self.dispatch.begin_kind(&self.cx, &self.movers, &mut draft, kind) {
+                if !self.dispatch.begin_kind(&self.cx, &mut draft, kind) {
                     break;
                 }
                 loop {
-                    let (cx, movers) = (&mut self.cx, &mut self.movers);
-                    let next = self.dispatch.next_for(cx, movers, &mut draft, kind, &blocked(&self.mdt));
+                    let next = self.dispatch.next_for(&mut self.cx, &mut draft, kind, &blocked(&self.mdt));
                     let Some(handle) = next else { break };
-                    self.take(handle, mover, &mut draft, &mut items, effects);
+                    self.take(handle, &mut draft, &mut items, effects);
                 }
-                for head in self.dispatch.end_kind(&self.cx, &self.movers, &mut draft, kind) {
+                for head in self.dispatch.end_kind(&self.cx, &mut draft, kind) {
                     self.mdt.look_ahead(&mut self.cx, head, effects);
                 }
             }
@@ -100,7 +100,6 @@ impl Coordinator {
     fn take(
         &mut self,
         handle: Handle,
-        mover: u32,
         draft: &mut Draft,
         items: &mut Vec<ActionItem>,
         effects: &mut Effects,
@@ -118,15 +117,21 @@ impl Coordinator {
             self.mdt.check_first(&mut self.cx, handle, effects);
             return draft.set_aside();
         }
+        let mover = draft.mover();
         self.dispatch.give(&self.cx, draft, handle);
         self.report(handle, Line::Sent(mover), effects);
         self.start(handle, mover, effects);
-        self.movers.try_archive(&mut self.cx, handle, mover);
+        self.dispatch.movers.try_archive(&self.cx, handle, mover);
         let item = self.cx.table.item(handle, false);
-        self.views.request_changed(&self.cx, &self.movers, handle, None, RequestChange::Sent);
+        self.views.request_changed(
+            &self.cx,
+            handle,
+            Some(&self.dispatch.movers.at(mover).id),
+            RequestChange::Sent,
+        );
         if items.is_empty() {
             // For what it will have, as a rule.
-            items.reserve_exact(1 + self.movers.at(mover).room(kind.at()).min(15) as usize);
+            items.reserve_exact(1 + self.dispatch.movers.at(mover).room(kind.at()).min(15) as usize);
         }
         items.push(item);
     }

@@ -97,8 +97,8 @@ impl Coordinator {
                 effects.visible.truncate(seen);
             }
             Event::RecoveredNotes(records) => self.recovered_records(records),
-            Event::Connected { conn, peer } => self.connected(conn, peer),
-            Event::PeerNamed { conn, peer } => self.movers.peer_named(conn, peer),
+            Event::Connected { conn, peer } => self.dispatch.connect(&mut self.cx, conn, peer),
+            Event::PeerNamed { conn, peer } => self.dispatch.movers.peer_named(conn, peer),
             Event::Disconnected { conn } => {
                 if let Some(reading) = &mut self.reading {
                     reading.forget(conn);
@@ -123,16 +123,16 @@ impl Coordinator {
     }
 
     fn early_message(&mut self, conn: ConnId, message: Message, effects: &mut Effects) {
-        let (Some(mover), Some(reading)) = (self.movers.of_connection(conn), &mut self.reading) else {
+        let (Some(peer), Some(reading)) = (self.dispatch.movers.peer(conn), &mut self.reading) else {
             return;
         };
         let mut answered = false;
         match &message {
             Message::Status { verbose } => return self.views.start_status(&self.cx, conn, *verbose, effects),
             Message::Lease { serial } => {
-                return self.movers.renew_lease(&self.cx, conn, mover, *serial, effects);
+                return self.dispatch.movers.renew_lease(&self.cx, peer, *serial, effects);
             }
-            Message::EhloBadArchiveId => return self.movers.ehlo_bad_archive_id(conn, mover, effects),
+            Message::EhloBadArchiveId => return self.dispatch.movers.ehlo_bad_archive_id(peer, effects),
             Message::Ehlo(_) if reading.introduced.contains(&conn) => {
                 effects.refuse(conn, "ehlo", 22, "Client cannot send EHLO twice");
                 return;
@@ -143,7 +143,7 @@ impl Coordinator {
                     ehlo.id.as_ref().is_none_or(|id| reading.claimed.get(id).is_none_or(|&count| count == 0));
                 if unique && can_be_answered(ehlo) {
                     answered = true;
-                    self.movers.answer_early(&self.cx, conn, mover, ehlo, effects);
+                    self.dispatch.movers.answer_early(&self.cx, peer, ehlo, effects);
                 }
             }
             _ => {}

@@ -6,7 +6,6 @@
 use std::collections::VecDeque;
 
 use coordinatool_hsm_protocol::action::RequestKey;
-use coordinatool_hsm_protocol::index::NIL;
 use rustc_hash::FxHashMap;
 
 use super::Dispatch;
@@ -15,9 +14,9 @@ use super::priorities::Rank;
 use super::queues::ClassKey;
 use crate::config::ShareBy;
 use crate::context::{Context, SLICE};
+use crate::ids::Handle;
 use crate::lookup::{Attributes, Wanted};
-use crate::movers::Movers;
-use crate::table::{Handle, State};
+use crate::table::State;
 
 /// Lookups that the shell may have at a time.
 const MOST_ASKED: usize = 512;
@@ -83,8 +82,7 @@ impl Dispatch {
     /// What came of a lookup. Returns where the request stands now, if that may be elsewhere.
     pub fn looked_up(
         &mut self,
-        cx: &mut Context,
-        movers: &Movers,
+        cx: &Context,
         key: RequestKey,
         attributes: Option<Attributes>,
     ) -> Option<(Handle, Rank)> {
@@ -107,8 +105,8 @@ impl Dispatch {
             self.shares.rest(share);
             return None;
         }
-        let priority = self.priority_of(cx, class.kind, class.flags, request.data, share);
-        let (tape, place) = self.location_again(cx, movers, &class, handle);
+        let priority = self.priority_of(cx, class.list_key(), request.data, share);
+        let (tape, place) = self.location_again(cx, &class, handle);
         Some((handle, Rank { priority, share, tape, place }))
     }
 
@@ -129,7 +127,7 @@ impl Dispatch {
             return Some(file.user);
         }
         let share = self.key_of(cx, handle).share;
-        match (share != NIL).then(|| &self.shares.at(share).owner) {
+        match share.is_some().then(|| &self.shares.at(share).owner) {
             Some(Owner::User(uid)) => Some(*uid),
             _ => None,
         }

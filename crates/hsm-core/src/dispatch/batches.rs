@@ -9,14 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::Kind;
-use coordinatool_hsm_protocol::index::NIL;
 
 use super::Dispatch;
-use super::queues::{RunQueue, set_member};
+use super::DispatchTimer;
+use super::queues::{ListKey, RunQueue, set_member};
 use crate::context::Context;
-use crate::movers::Movers;
+use crate::ids::{ClassId, DataId, Id, MoverId, TagId};
 use crate::table::Place;
-use crate::timers::Timer;
 
 /// How many tags or movers are passed over in one search.
 const PASSED_OVER: usize = 64;
@@ -25,7 +24,7 @@ const PASSED_OVER: usize = 64;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct TagKey {
     /// Interned data as movers see it, without NULs at the end.
-    pub label: u32,
+    pub label: DataId,
     pub archive_id: u32,
     pub place: Place,
 }
@@ -37,13 +36,13 @@ pub struct Tag {
     /// What is queued.
     pub run_queue: RunQueue,
     /// Its classes with requests.
-    pub classes: BTreeSet<u32>,
+    pub classes: BTreeSet<ClassId>,
     /// Classes that refer to it.
     pub refs: u32,
     pub queued: u64,
     pub running: u64,
     /// Its slots: mover and number.
-    pub slots: BTreeMap<u32, u32>,
+    pub slots: BTreeMap<MoverId, u32>,
     /// Since when it waits for a slot (sequence number).
     pub waiting: Option<u64>,
     /// When its slots last changed (sequence number).
@@ -54,7 +53,7 @@ pub struct Tag {
 
 impl Tag {
     /// As many of its slots as are looked at in one go: mover and number.
-    fn first_slots(&self) -> Vec<(u32, usize)> {
+    fn first_slots(&self) -> Vec<(MoverId, usize)> {
         self.slots.iter().take(PASSED_OVER).map(|(&mover, &slot)| (mover, slot as usize)).collect()
     }
 
@@ -68,8 +67,8 @@ impl Tag {
 /// A place for one tag on a mover.
 #[derive(Debug, Clone, Copy)]
 pub struct Slot {
-    /// Its tag, `NIL` for none.
-    pub tag: u32,
+    /// Its tag, `NONE` for none.
+    pub tag: TagId,
     /// The tag had no work for too long: it is still shown, but any other may take the slot.
     pub lapsed: bool,
     pub idle_at: Mono,
@@ -77,10 +76,10 @@ pub struct Slot {
 }
 
 impl Slot {
-    pub(super) const FREE: Slot = Slot { tag: NIL, lapsed: false, idle_at: Mono(0), max_at: None };
+    pub(super) const FREE: Slot = Slot { tag: TagId::NONE, lapsed: false, idle_at: Mono(0), max_at: None };
 
     pub(super) fn is_free(&self) -> bool {
-        self.tag == NIL || self.lapsed
+        self.tag.is_none() || self.lapsed
     }
 }
 
@@ -90,28 +89,27 @@ impl Dispatch {
         vec![Slot::FREE; cx.config.batching().map_or(0, |batch| batch.slots as usize)]
     }
 
-    /// The tag of a request, `NIL` for one that is not batched.
+    /// The tag of a request, `NONE` for one that is not batched.
     pub(super) fn tag_for(
         &mut self,
         cx: &mut Context,
-        kind: Kind,
-        archive_id: u32,
+        (kind, archive_id, _): ListKey,
         place: Place,
-        data: u32,
-    ) -> u32 {
+        data: DataId,
+    ) -> TagId {
         if kind != Kind::Archive || cx.config.batching().is_none() {
-            return NIL;
+            return TagId::NONE;
         }
         let label = cx.table.label(data);
         let key = TagKey { label, archive_id, place };
         if let Some(tag) = self.tags.find(&key) {
             return tag;
         }
-        cx.table.hold_data(label);
-        self.tags.insert(key, Tag { key, spread: cx.table.data(label).bytes.is_empty(), ..Tag::default() })
+        cx.table.data.hold(label);
+        self.tags.insert(key, Tag { key, spread: cx.table.data.at(label).bytes.is_empty(), ..Tag::default() })
     }
 
-    pub(super) fn forget_tag_if_unused(&mut self, cx: &mut Context, tag: u32) {
+    pub(super) fn forget_tag_if_unused(&mut self, cx: &mut Context, tag: TagId) {
         let entry = self.tags.at(tag);
         if entry.refs > 0 || !entry.slots.is_empty() || !self.tags.in_use(tag) {
             return;
@@ -122,30 +120,30 @@ impl Dispatch {
             "an unused tag has no work"
         );
         self.tags.remove(&key);
-        cx.table.release_data(key.label);
+        cx.table.data.release(key.label);
     }
 
     /// A request enters (`1`) or leaves (`-1`) the tag's queue.
-    pub(super) fn count_in_tag(&mut self, cx: &mut Context, movers: &mut Movers, tag: u32, change: i64) {
+    pub(super) fn count_in_tag(&mut self, cx: &mut Context, tag: TagId, change: i64) {
         let entry = self.tags.at_mut(tag);
         entry.queued = entry.queued.wrapping_add_signed(change);
         if change > 0 {
             // There is work for the tag: its slots begin a new idle time.
             for (mover, slot) in entry.first_slots() {
-                self.refresh_slot(cx, movers, mover, slot);
+                self.refresh_slot(cx, mover, slot);
             }
-            self.place_tag(cx, movers, tag);
+            self.place_tag(cx, tag);
             return;
         }
         let idle = entry.queued == 0 && entry.running == 0;
         self.update_waiting(cx, tag);
         if idle {
-            self.review_tag(cx, movers, tag);
+            self.review_tag(cx, tag);
         }
     }
 
     /// There is work for the tag in this slot.
-    pub(super) fn refresh_slot(&mut self, cx: &mut Context, movers: &mut Movers, mover: u32, slot: usize) {
+    pub(super) fn refresh_slot(&mut self, cx: &mut Context, mover: MoverId, slot: usize) {
         let Some(batch) = cx.config.batching() else {
             return;
         };
@@ -158,21 +156,21 @@ impl Dispatch {
             entry.lapsed = false;
             entry.max_at = batch.max.map(|max| now + max);
             self.arm_slot(cx, mover, slot);
-            self.refresh_mover(cx, movers, mover);
+            self.refresh_mover(cx, mover);
         }
     }
 
-    fn arm_slot(&mut self, cx: &mut Context, mover: u32, slot: usize) {
+    fn arm_slot(&mut self, cx: &Context, mover: MoverId, slot: usize) {
         let entry = self.capacities.at(mover).slots[slot];
         let idle = cx.config.batching().map_or(Mono::MAX, |batch| cx.now.mono + batch.idle);
         // A slot with work that is past its idle time is looked at again later.
         let idle = if entry.idle_at > cx.now.mono { entry.idle_at } else { idle };
         let at = entry.max_at.map_or(idle, |max| idle.min(max));
-        cx.timers.set(Timer::Slot(mover, slot as u32), at);
+        self.timers.set(DispatchTimer::Slot(mover, slot as u32), at);
     }
 
     /// Whether the tag waits for a slot, after something changed.
-    fn update_waiting(&mut self, cx: &mut Context, tag: u32) {
+    fn update_waiting(&mut self, cx: &mut Context, tag: TagId) {
         let entry = self.tags.at(tag);
         let (key, waiting) = (entry.key, entry.waiting);
         let wants = entry.wants_slot();
@@ -186,27 +184,27 @@ impl Dispatch {
     }
 
     /// Gives the tag a slot if it wants one and one is free.
-    fn place_tag(&mut self, cx: &mut Context, movers: &mut Movers, tag: u32) {
+    fn place_tag(&mut self, cx: &mut Context, tag: TagId) {
         self.update_waiting(cx, tag);
         while self.tags.at(tag).waiting.is_some() {
-            let Some(mover) = self.mover_for_tag(movers, tag) else {
+            let Some(mover) = self.mover_for_tag(tag) else {
                 return;
             };
-            self.give_slot(cx, movers, mover, tag);
+            self.give_slot(cx, mover, tag);
         }
     }
 
     /// Whether batches for this archive may have slots of a mover.
-    pub(super) fn batches_for(&self, movers: &Movers, mover: u32, archive_id: u32) -> bool {
-        movers.at(mover).serves(archive_id) && !movers.leaves_batches(mover, archive_id)
+    pub(super) fn batches_for(&self, mover: MoverId, archive_id: u32) -> bool {
+        self.movers.at(mover).serves(archive_id) && !self.movers.leaves_batches(mover, archive_id)
     }
 
-    pub(super) fn has_free_slot(&self, movers: &Movers, mover: u32) -> bool {
-        self.capacities.at(mover).slots.iter().any(Slot::is_free) && !movers.is_barred(mover)
+    pub(super) fn has_free_slot(&self, mover: MoverId) -> bool {
+        self.capacities.at(mover).slots.iter().any(Slot::is_free) && !self.movers.is_barred(mover)
     }
 
     /// The mover with a free slot for the tag that has the fewest slots in use, the one that connected last first, as in C.
-    fn mover_for_tag(&self, movers: &Movers, tag: u32) -> Option<u32> {
+    fn mover_for_tag(&self, tag: TagId) -> Option<MoverId> {
         let entry = self.tags.at(tag);
         match entry.key.place {
             Place::Any => {
@@ -215,41 +213,41 @@ impl Dispatch {
                     let free = set.free.iter().take(PASSED_OVER);
                     free.copied().find(|&(_, _, mover)| {
                         !entry.slots.contains_key(&mover)
-                            && !movers.leaves_batches(mover, entry.key.archive_id)
+                            && !self.movers.leaves_batches(mover, entry.key.archive_id)
                     })
                 });
                 free.min().map(|(_, _, mover)| mover)
             }
             Place::Host(host) => {
-                let mover = movers.host(host).mover;
-                let fits = mover != NIL
+                let mover = self.movers.host(host).mover;
+                let fits = mover.is_some()
                     && !entry.slots.contains_key(&mover)
-                    && self.has_free_slot(movers, mover)
-                    && (!movers.at(mover).is_connected()
-                        || self.batches_for(movers, mover, entry.key.archive_id));
+                    && self.has_free_slot(mover)
+                    && (!self.movers.at(mover).is_connected()
+                        || self.batches_for(mover, entry.key.archive_id));
                 fits.then_some(mover)
             }
             Place::Set(set) => {
-                let free = movers.connected_of(&self.sets[set as usize].hosts).filter(|&mover| {
+                let free = self.movers.connected_of(&self.sets[set.index()].hosts).filter(|&mover| {
                     !entry.slots.contains_key(&mover)
-                        && self.has_free_slot(movers, mover)
-                        && self.batches_for(movers, mover, entry.key.archive_id)
+                        && self.has_free_slot(mover)
+                        && self.batches_for(mover, entry.key.archive_id)
                 });
-                free.min_by_key(|&mover| self.free_key(movers, mover))
+                free.min_by_key(|&mover| self.free_key(mover))
             }
         }
     }
 
-    fn give_slot(&mut self, cx: &mut Context, movers: &mut Movers, mover: u32, tag: u32) {
+    fn give_slot(&mut self, cx: &mut Context, mover: MoverId, tag: TagId) {
         let Some(batch) = cx.config.batching() else {
             return;
         };
         let slots = &self.capacities.at(mover).slots;
-        let empty = slots.iter().position(|slot| slot.tag == NIL);
+        let empty = slots.iter().position(|slot| slot.tag.is_none());
         let Some(slot) = empty.or_else(|| slots.iter().position(|slot| slot.lapsed)) else {
             return;
         };
-        self.take_slot(cx, movers, mover, slot);
+        self.take_slot(cx, mover, slot);
         let now = cx.now.mono;
         self.capacities.at_mut(mover).slots[slot] =
             Slot { tag, lapsed: false, idle_at: now + batch.idle, max_at: batch.max.map(|max| now + max) };
@@ -264,34 +262,35 @@ impl Dispatch {
         }
         self.update_waiting(cx, tag);
         self.arm_slot(cx, mover, slot);
-        self.refresh_mover(cx, movers, mover);
+        self.refresh_mover(cx, mover);
         self.fresh_classes.extend(classes);
-        let label = String::from_utf8_lossy(&cx.table.data(self.tags.at(tag).key.label).bytes).into_owned();
-        tracing::info!(mover = %movers.at(mover).id, slot, tag = %label, "new batch");
+        let label =
+            String::from_utf8_lossy(&cx.table.data.at(self.tags.at(tag).key.label).bytes).into_owned();
+        tracing::info!(mover = %self.movers.at(mover).id, slot, tag = %label, "new batch");
     }
 
     /// Takes a slot from its tag, if it has one.
-    fn take_slot(&mut self, cx: &mut Context, movers: &mut Movers, mover: u32, slot: usize) {
+    fn take_slot(&mut self, cx: &mut Context, mover: MoverId, slot: usize) {
         let tag = self.capacities.at(mover).slots[slot].tag;
-        if tag == NIL {
+        if tag.is_none() {
             return;
         }
         self.capacities.at_mut(mover).slots[slot] = Slot::FREE;
-        cx.timers.clear(&Timer::Slot(mover, slot as u32));
+        self.timers.clear(&DispatchTimer::Slot(mover, slot as u32));
         let moved = cx.table.next_sequence();
         let entry = self.tags.at_mut(tag);
         entry.slots.remove(&mover);
         entry.moved = moved;
         self.update_waiting(cx, tag);
         self.forget_tag_if_unused(cx, tag);
-        self.refresh_mover(cx, movers, mover);
+        self.refresh_mover(cx, mover);
     }
 
     /// The next tag that waits for a slot on this mover.
-    fn tag_for_mover(&self, movers: &Movers, mover: u32) -> Option<u32> {
-        let mut without = movers.kept_from(mover);
-        without.retain(|&archive_id| movers.leaves_batches(mover, archive_id));
-        let run_queues = self.run_queues_but(movers, mover, &without);
+    fn tag_for_mover(&self, mover: MoverId) -> Option<TagId> {
+        let mut without = self.movers.kept_from(mover);
+        without.retain(|&archive_id| self.movers.leaves_batches(mover, archive_id));
+        let run_queues = self.run_queues_but(mover, &without);
         let first = |run_queue: &RunQueue| {
             let tags = run_queue.tags.iter().take(PASSED_OVER);
             tags.copied().find(|&(_, tag)| !self.tags.at(tag).slots.contains_key(&mover))
@@ -300,17 +299,17 @@ impl Dispatch {
     }
 
     /// Gives the free slots of a mover to tags that wait.
-    pub(super) fn fill_slots(&mut self, cx: &mut Context, movers: &mut Movers, mover: u32) {
-        while self.has_free_slot(movers, mover) {
-            let Some(tag) = self.tag_for_mover(movers, mover) else {
+    pub(super) fn fill_slots(&mut self, cx: &mut Context, mover: MoverId) {
+        while self.has_free_slot(mover) {
+            let Some(tag) = self.tag_for_mover(mover) else {
                 return;
             };
-            self.give_slot(cx, movers, mover, tag);
+            self.give_slot(cx, mover, tag);
         }
     }
 
     /// Looks at a slot after its time has come or its tag's work has changed.
-    pub(super) fn slot_expired(&mut self, cx: &mut Context, movers: &mut Movers, mover: u32, slot: usize) {
+    pub(super) fn slot_expired(&mut self, cx: &mut Context, mover: MoverId, slot: usize) {
         let now = cx.now.mono;
         let Some(&entry) = self.capacities.at(mover).slots.get(slot) else {
             return;
@@ -321,18 +320,18 @@ impl Dispatch {
         let running = self.capacities.at(mover).tag_running.contains_key(&entry.tag);
         if !running && self.tags.at(entry.tag).queued == 0 && entry.idle_at <= now {
             self.capacities.at_mut(mover).slots[slot].lapsed = true;
-            cx.timers.clear(&Timer::Slot(mover, slot as u32));
-            self.refresh_mover(cx, movers, mover);
-            self.fill_slots(cx, movers, mover);
+            self.timers.clear(&DispatchTimer::Slot(mover, slot as u32));
+            self.refresh_mover(cx, mover);
+            self.fill_slots(cx, mover);
             return;
         }
         if entry.max_at.is_some_and(|max| max <= now) {
-            let connected = movers.at(mover).is_connected();
-            if connected && let Some(rival) = self.tag_for_mover(movers, mover) {
+            let connected = self.movers.at(mover).is_connected();
+            if connected && let Some(rival) = self.tag_for_mover(mover) {
                 // The tag waits again, behind those that wait already.
-                self.take_slot(cx, movers, mover, slot);
-                self.give_slot(cx, movers, mover, rival);
-                self.place_tag_if_used(cx, movers, entry.tag);
+                self.take_slot(cx, mover, slot);
+                self.give_slot(cx, mover, rival);
+                self.place_tag_if_used(cx, entry.tag);
                 return;
             }
             let max = cx.config.batching().and_then(|batch| batch.max);
@@ -341,75 +340,69 @@ impl Dispatch {
         self.arm_slot(cx, mover, slot);
     }
 
-    fn place_tag_if_used(&mut self, cx: &mut Context, movers: &mut Movers, tag: u32) {
+    fn place_tag_if_used(&mut self, cx: &mut Context, tag: TagId) {
         if self.tags.in_use(tag) && self.tags.at(tag).queued > 0 {
-            self.place_tag(cx, movers, tag);
+            self.place_tag(cx, tag);
         }
     }
 
     /// The tag lost work: its slot may be free for others.
-    pub(super) fn review_tag(&mut self, cx: &mut Context, movers: &mut Movers, tag: u32) {
+    pub(super) fn review_tag(&mut self, cx: &mut Context, tag: TagId) {
         for (mover, slot) in self.tags.at(tag).first_slots() {
             let entry = self.capacities.at(mover).slots[slot];
             if entry.tag == tag && entry.idle_at <= cx.now.mono {
-                self.slot_expired(cx, movers, mover, slot);
+                self.slot_expired(cx, mover, slot);
             }
         }
     }
 
     /// How many archives of one tag this mover may run at a time.
-    pub fn slot_limit(&self, movers: &Movers, mover: u32) -> u32 {
-        let entry = movers.at(mover);
+    pub fn slot_limit(&self, mover: MoverId) -> u32 {
+        let entry = self.movers.at(mover);
         let slots = self.capacities.at(mover).slots.len().max(1) as u32;
         entry.recv.and_then(|recv| recv.max_archive).map_or(u32::MAX, |max| max.div_ceil(slots))
     }
 
     /// Takes the slots of a mover away from tags that it cannot serve, all of them when it is gone for good; those tied to
     /// its host stay if `keep_own`.
-    pub(super) fn give_up_slots(
-        &mut self,
-        cx: &mut Context,
-        movers: &mut Movers,
-        mover: u32,
-        keep_own: bool,
-    ) {
-        let (host, connected) = (movers.at(mover).host, movers.at(mover).is_connected());
+    pub(super) fn give_up_slots(&mut self, cx: &mut Context, mover: MoverId, keep_own: bool) {
+        let (host, connected) = (self.movers.at(mover).host, self.movers.at(mover).is_connected());
         let mut homeless = Vec::new();
         for slot in 0..self.capacities.at(mover).slots.len() {
             let tag = self.capacities.at(mover).slots[slot].tag;
-            if tag == NIL {
+            if tag.is_none() {
                 continue;
             }
             let key = self.tags.at(tag).key;
-            let own = host != NIL && key.place == Place::Host(host);
+            let own = host.is_some() && key.place == Place::Host(host);
             let keep = match connected {
-                true if movers.is_barred(mover) => own,
-                true => self.batches_for(movers, mover, key.archive_id),
+                true if self.movers.is_barred(mover) => own,
+                true => self.batches_for(mover, key.archive_id),
                 false => keep_own && own,
             };
             if !keep {
-                self.take_slot(cx, movers, mover, slot);
+                self.take_slot(cx, mover, slot);
                 homeless.push(tag);
             }
         }
         for tag in homeless {
-            self.place_tag_if_used(cx, movers, tag);
+            self.place_tag_if_used(cx, tag);
         }
     }
 
     /// After a change of the rules: nobody has a slot, every tag with work wants one.
-    pub(super) fn reset_slots(&mut self, cx: &mut Context, movers: &mut Movers) {
-        for mover in movers.everyone() {
+    pub(super) fn reset_slots(&mut self, cx: &mut Context) {
+        for mover in self.movers.everyone() {
             for slot in 0..self.capacities.at(mover).slots.len() {
-                self.take_slot(cx, movers, mover, slot);
+                self.take_slot(cx, mover, slot);
             }
             let slots = self.new_slots(cx);
             self.capacities.at_mut(mover).slots = slots;
-            self.refresh_mover(cx, movers, mover);
+            self.refresh_mover(cx, mover);
         }
-        for mover in movers.everyone() {
-            if movers.at(mover).is_present() {
-                self.fill_slots(cx, movers, mover);
+        for mover in self.movers.everyone() {
+            if self.movers.at(mover).is_present() {
+                self.fill_slots(cx, mover);
             }
         }
     }

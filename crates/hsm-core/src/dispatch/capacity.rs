@@ -3,26 +3,26 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_hsm_protocol::action::KINDS;
-use coordinatool_hsm_protocol::index::NIL;
 
 use super::Dispatch;
+use super::DispatchTimer;
 use super::batches::Slot;
+use super::movers::Mover;
 use crate::context::Context;
-use crate::movers::{Mover, Movers};
-use crate::timers::Timer;
+use crate::ids::{HostId, Id, MoverId, TagId, TapeId};
 
 /// What a mover has of batches and tapes.
 #[derive(Debug, Default)]
 pub struct Capacity {
     pub slots: Vec<Slot>,
-    pub(super) tapes: Vec<u32>,
+    pub(super) tapes: Vec<TapeId>,
     /// What it runs of each tag.
-    pub(super) tag_running: BTreeMap<u32, u32>,
+    pub(super) tag_running: BTreeMap<TagId, u32>,
     listed: Availability,
 }
 
 impl Capacity {
-    pub fn running_of(&self, tag: u32) -> u32 {
+    pub fn running_of(&self, tag: TagId) -> u32 {
         self.tag_running.get(&tag).copied().unwrap_or(0)
     }
 
@@ -45,9 +45,9 @@ pub struct MoverSet {
     /// How many are connected.
     pub connected: u32,
     /// Waiting for work, with room for that kind.
-    pub waiting: [BTreeSet<(u64, u64, u32)>; 3],
+    pub waiting: [BTreeSet<(u64, u64, MoverId)>; 3],
     /// With a free batch slot, by the number of those taken.
-    pub free: BTreeSet<(u64, u64, u32)>,
+    pub free: BTreeSet<(u64, u64, MoverId)>,
 }
 
 impl MoverSet {
@@ -77,6 +77,11 @@ impl AvailableMovers {
         self.all.connected + self.by_id.get(&archive_id).map_or(0, |set| set.connected)
     }
 
+    /// Whether `mover` serves this archive. Every mover serves archive 0 while no connected mover serves all archives.
+    pub(super) fn is_served_by(&self, mover: &Mover, archive_id: u32) -> bool {
+        mover.serves(archive_id) || (archive_id == 0 && self.all.connected == 0)
+    }
+
     /// The sets whose members serve this archive.
     pub(super) fn for_archive(&self, archive_id: u32) -> [Option<&MoverSet>; 2] {
         if archive_id == 0 && self.all.connected == 0 {
@@ -87,73 +92,76 @@ impl AvailableMovers {
 }
 
 impl Dispatch {
-    /// Whether a mover serves an archive now. Archive 0 is everybody's while nobody serves all.
-    pub fn serves_archive(&self, mover: &Mover, archive_id: u32) -> bool {
-        mover.serves(archive_id) || (archive_id == 0 && self.available.all.connected == 0)
+    /// Whether a mover serves an archive now. See [`AvailableMovers::is_served_by`].
+    pub fn serves_archive(&self, mover: MoverId, archive_id: u32) -> bool {
+        self.available.is_served_by(self.movers.at(mover), archive_id)
     }
 
     /// There is a new peer.
-    pub fn mover_added(&mut self, cx: &Context, mover: u32) {
+    pub(super) fn mover_added(&mut self, cx: &Context, mover: MoverId) {
         *self.capacities.at_mut(mover) = Capacity { slots: self.new_slots(cx), ..Capacity::default() };
     }
 
+    /// The mover of this name. An unknown one is added as disconnected, with its full grace period.
+    pub fn await_named(&mut self, cx: &mut Context, name: &str) -> MoverId {
+        let host = self.movers.intern_host(name);
+        self.await_mover(cx, host)
+    }
+
     /// The mover of a host that has work; it is waited for if it is not known.
-    pub fn await_mover(&mut self, cx: &mut Context, movers: &mut Movers, host: u32) -> u32 {
-        if movers.host(host).mover == NIL {
-            let mover = movers.add_absent(cx, host);
+    pub(super) fn await_mover(&mut self, cx: &mut Context, host: HostId) -> MoverId {
+        if self.movers.host(host).mover.is_none() {
+            let mover = self.movers.add_absent(cx, host);
             self.mover_added(cx, mover);
         }
-        movers.host(host).mover
+        self.movers.host(host).mover
     }
 
     /// Puts a mover where it belongs by what it serves and may be given.
-    pub fn place_mover(&mut self, cx: &mut Context, movers: &mut Movers, mover: u32) {
-        self.review_allowance(cx, movers, mover);
-        if movers.at(mover).is_present() {
-            self.give_up_slots(cx, movers, mover, true);
-            self.fill_slots(cx, movers, mover);
+    pub fn place_mover(&mut self, cx: &mut Context, mover: MoverId) {
+        self.review_allowance(cx, mover);
+        if self.movers.at(mover).is_present() {
+            self.give_up_slots(cx, mover, true);
+            self.fill_slots(cx, mover);
         }
     }
 
     /// The same after a change, and lets each have what it may.
-    pub fn capacities_changed(
-        &mut self,
-        cx: &mut Context,
-        movers: &mut Movers,
-        changed: impl IntoIterator<Item = u32>,
-    ) {
+    pub fn capacities_changed(&mut self, cx: &mut Context, changed: impl IntoIterator<Item = MoverId>) {
         for mover in changed {
-            self.place_mover(cx, movers, mover);
+            self.place_mover(cx, mover);
             self.review_tapes_of(mover);
             self.wake_mover(mover);
         }
     }
 
-    pub(super) fn review_allowance(&mut self, cx: &mut Context, movers: &mut Movers, mover: u32) {
-        movers.refresh_allowance(cx, mover);
-        self.review_if_exhausted(movers, mover);
-        self.refresh_mover(cx, movers, mover);
+    /// Applies a changed policy to the mover of this name, if it is known.
+    pub fn policy_changed(&mut self, cx: &mut Context, name: &str) {
+        if let Some(mover) = self.movers.mover_named(name) {
+            self.movers.review_pauses_later();
+            self.capacities_changed(cx, [mover]);
+        }
+    }
+
+    pub(super) fn review_allowance(&mut self, cx: &mut Context, mover: MoverId) {
+        self.movers.refresh_allowance(cx, mover);
+        self.review_if_exhausted(mover);
+        self.refresh_mover(cx, mover);
     }
 
     /// A mover that may be given nothing does not keep tapes from others.
-    pub(super) fn review_if_exhausted(&mut self, movers: &Movers, mover: u32) {
-        if movers.at(mover).allowance == Some(0) {
+    pub(super) fn review_if_exhausted(&mut self, mover: MoverId) {
+        if self.movers.at(mover).allowance == Some(0) {
             self.review_tapes_of(mover);
         }
     }
 
-    /// Its connection is gone.
-    pub fn mover_left(&mut self, cx: &mut Context, movers: &mut Movers, mover: u32) {
-        self.review_tapes_of(mover);
-        self.refresh_mover(cx, movers, mover);
-    }
-
     /// It has been away for too long, and runs nothing. Returns whether requests still wait for it; else nothing refers to it
     /// any more.
-    pub fn mover_expired(&mut self, cx: &mut Context, movers: &mut Movers, mover: u32) -> bool {
-        let host = movers.at(mover).host;
+    pub fn mover_expired(&mut self, cx: &mut Context, mover: MoverId) -> bool {
+        let host = self.movers.at(mover).host;
         let stays = self.shows_requests(host);
-        self.give_up_slots(cx, movers, mover, stays);
+        self.give_up_slots(cx, mover, stays);
         if stays {
             if cx.config.locating.is_some() {
                 // Where its requests lie is asked again: others may be able to have them now.
@@ -162,30 +170,30 @@ impl Dispatch {
             return true;
         }
         for slot in 0..self.capacities.at(mover).slots.len() {
-            cx.timers.clear(&Timer::Slot(mover, slot as u32));
+            self.timers.clear(&DispatchTimer::Slot(mover, slot as u32));
         }
-        self.drop_tapes(cx, movers, mover);
+        self.drop_tapes(cx, mover);
         self.fresh_movers.remove(&mover);
         self.later_movers.remove(&mover);
         *self.capacities.at_mut(mover) = Capacity::default();
         for &set in &self.hosts.at(host).sets {
-            let set = &mut self.sets[set as usize];
+            let set = &mut self.sets[set.index()];
             if set.shown_at == host {
-                set.shown_at = NIL;
+                set.shown_at = HostId::NONE;
             }
         }
         false
     }
 
     /// Its rank among movers with a free slot.
-    pub(super) fn free_key(&self, movers: &Movers, mover: u32) -> (u64, u64) {
+    pub(super) fn free_key(&self, mover: MoverId) -> (u64, u64) {
         let used = self.capacities.at(mover).slots.iter().filter(|slot| !slot.is_free()).count();
-        (used as u64, u64::MAX - movers.at(mover).order)
+        (used as u64, u64::MAX - self.movers.at(mover).order)
     }
 
     /// Puts a mover where its state belongs among the available ones.
-    pub fn refresh_mover(&mut self, cx: &mut Context, movers: &mut Movers, mover: u32) {
-        let entry = movers.at(mover);
+    pub fn refresh_mover(&mut self, cx: &mut Context, mover: MoverId) {
+        let entry = self.movers.at(mover);
         let active = entry.is_present();
         let mut new = Availability { connected: active, ..Availability::default() };
         if active {
@@ -195,8 +203,8 @@ impl Dispatch {
                     new.waiting[kind] = (entry.room(kind) > 0).then_some((entry.load(), since));
                 }
             }
-            if self.has_free_slot(movers, mover) {
-                new.free = Some(self.free_key(movers, mover));
+            if self.has_free_slot(mover) {
+                new.free = Some(self.free_key(mover));
             }
         }
         let old = self.capacities.at(mover).listed;
@@ -228,23 +236,23 @@ impl Dispatch {
         self.capacities.at_mut(mover).listed = new;
         if served_all && self.available.all.connected == 0 && self.global.by_id.contains_key(&0) {
             // Requests without an archive id are everybody's now.
-            self.wake_everyone(movers);
+            self.wake_everyone();
         }
         if old.connected != new.connected {
-            movers.review_pauses_later();
-            self.count_in_sets(cx, movers, mover, new.connected);
+            self.movers.review_pauses_later();
+            self.count_in_sets(cx, mover, new.connected);
         }
     }
 
-    fn count_in_sets(&mut self, cx: &mut Context, movers: &Movers, mover: u32, connected: bool) {
-        let host = movers.at(mover).host;
+    fn count_in_sets(&mut self, cx: &mut Context, mover: MoverId, connected: bool) {
+        let host = self.movers.at(mover).host;
         for set in self.hosts.at(host).sets.clone() {
             let moved = cx.table.next_sequence();
-            let entry = &mut self.sets[set as usize];
+            let entry = &mut self.sets[set.index()];
             if connected {
                 entry.connected += 1;
-                if entry.shown_at != NIL {
-                    entry.shown_at = NIL;
+                if entry.shown_at.is_some() {
+                    entry.shown_at = HostId::NONE;
                     entry.moved = moved;
                 }
             } else {
@@ -260,8 +268,8 @@ impl Dispatch {
 
 /// Moves a mover from one rank to another; with `None` it is not in the set.
 fn move_mover(
-    set: &mut BTreeSet<(u64, u64, u32)>,
-    mover: u32,
+    set: &mut BTreeSet<(u64, u64, MoverId)>,
+    mover: MoverId,
     old: Option<(u64, u64)>,
     new: Option<(u64, u64)>,
 ) {

@@ -1,7 +1,6 @@
 //! What goes next of all that a mover may take.
 
 use coordinatool_hsm_protocol::action::{KINDS, Kind};
-use coordinatool_hsm_protocol::index::NIL;
 
 use super::Dispatch;
 use super::priorities::Candidates;
@@ -9,8 +8,8 @@ use super::queues::{ByPriority, ClassKey, PriorityQueue, RunQueue, RunQueues, So
 use super::tapes::TapeState;
 use crate::config::{PRIORITIES, Priority};
 use crate::context::Context;
-use crate::movers::Movers;
-use crate::table::{Handle, Place};
+use crate::ids::{ClassId, Handle, Id, MoverId, TagId, TapeId};
+use crate::table::Place;
 
 /// How many classes are passed over in one search.
 const MOST_PASSED: usize = 64;
@@ -23,7 +22,7 @@ impl<F: Fn(&Context, Handle) -> bool> Blocked for F {}
 /// What a mover is to begin with.
 #[derive(Debug, Clone, Copy)]
 pub enum Pick {
-    Class(u32),
+    Class(ClassId),
     Oversized(Handle),
 }
 
@@ -31,13 +30,13 @@ pub enum Pick {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SourceKind {
     /// The plain class.
-    Plain(u32),
+    Plain(ClassId),
     /// The group of classes with priorities and shares.
     Group,
     /// Tapes that are ready to be mounted.
     Ready,
     /// A tape that the mover has.
-    Tape(u32),
+    Tape(TapeId),
 }
 
 /// Where a mover may take requests of one kind, archive id and flags.
@@ -51,8 +50,8 @@ pub struct Source {
 
 impl Dispatch {
     /// The run queues from which a mover may take requests that need no slot, without those of some archives.
-    pub(super) fn run_queues_but(&self, movers: &Movers, mover: u32, without: &[u32]) -> Vec<&RunQueue> {
-        let entry = movers.at(mover);
+    pub(super) fn run_queues_but(&self, mover: MoverId, without: &[u32]) -> Vec<&RunQueue> {
+        let entry = self.movers.at(mover);
         let served = |queues, ids, unknown| served(queues, ids, unknown, without);
         let connected = entry.is_connected();
         let mut run_queues = Vec::with_capacity(4);
@@ -60,12 +59,12 @@ impl Dispatch {
         if connected {
             run_queues.extend(served(&self.global, &entry.archive_ids, unknown));
         }
-        if entry.host != NIL {
+        if entry.host.is_some() {
             let host = self.hosts.at(entry.host);
             run_queues.extend(served(&host.queues, &entry.archive_ids, unknown));
             if connected {
                 for &set in &host.sets {
-                    let queues = &self.sets[set as usize].queues;
+                    let queues = &self.sets[set.index()].queues;
                     run_queues.extend(served(queues, &entry.archive_ids, unknown));
                 }
             }
@@ -74,10 +73,10 @@ impl Dispatch {
     }
 
     /// The tags with a slot on this mover that may run more there.
-    fn open_tags(&self, movers: &Movers, mover: u32) -> Vec<u32> {
+    fn open_tags(&self, mover: MoverId) -> Vec<TagId> {
         let entry = self.capacities.at(mover);
-        let limit = self.slot_limit(movers, mover);
-        let open = |tag: &u32| *tag != NIL && entry.running_of(*tag) < limit;
+        let limit = self.slot_limit(mover);
+        let open = |tag: &TagId| tag.is_some() && entry.running_of(*tag) < limit;
         entry.slots.iter().map(|slot| slot.tag).filter(open).collect()
     }
 
@@ -85,29 +84,28 @@ impl Dispatch {
     pub(super) fn first_pick(
         &self,
         cx: &Context,
-        movers: &Movers,
-        mover: u32,
+        mover: MoverId,
         blocked: &impl Blocked,
     ) -> (Option<Pick>, [bool; PRIORITIES]) {
-        let entry = movers.at(mover);
+        let entry = self.movers.at(mover);
         let max_bytes = entry.recv.map_or(0, |recv| recv.max_bytes);
-        let mut run_queues = self.run_queues_but(movers, mover, &[]);
-        let tags = self.open_tags(movers, mover);
+        let mut run_queues = self.run_queues_but(mover, &[]);
+        let tags = self.open_tags(mover);
         run_queues.extend(tags.iter().map(|&tag| &self.tags.at(tag).run_queue));
         let held = self.capacities.at(mover).tapes.iter().map(|&tape| self.tapes.at(tape));
-        let served = held.filter(|tape| self.serves_archive(movers.at(mover), tape.archive_id));
+        let served = held.filter(|tape| self.serves_archive(mover, tape.archive_id));
         let mut tapes: Vec<&ByPriority> = served.map(|tape| &tape.by_priority).collect();
         if self.has_room_for_tape(cx, mover) {
             tapes.extend(run_queues.iter().map(|run_queue| &run_queue.tapes));
         }
         let mut candidates = Candidates::new();
-        let kept = movers.kept_from(mover);
+        let kept = self.movers.kept_from(mover);
         for kind in KINDS {
             if entry.room(kind.at()) == 0 {
                 continue;
             }
             if kind == Kind::Archive && !kept.is_empty() {
-                run_queues = self.run_queues_but(movers, mover, &kept);
+                run_queues = self.run_queues_but(mover, &kept);
                 let tags = tags.iter().map(|&tag| self.tags.at(tag));
                 run_queues
                     .extend(tags.filter(|tag| !kept.contains(&tag.key.archive_id)).map(|tag| &tag.run_queue));
@@ -151,11 +149,11 @@ impl Dispatch {
         cx: &Context,
         queue: &PriorityQueue,
         blocked: &impl Blocked,
-    ) -> Option<(SortKey, u32)> {
-        let open = |&&(_, class): &&(SortKey, u32)| {
+    ) -> Option<(SortKey, ClassId)> {
+        let open = |&&(_, class): &&(SortKey, ClassId)| {
             let entry = self.classes.at(class);
             let next = match entry.key.tape {
-                NIL => None,
+                TapeId::NONE => None,
                 tape => self.tapes.next(tape, entry.key.list_key()),
             };
             !blocked(cx, next.unwrap_or(entry.list.head))
@@ -166,10 +164,10 @@ impl Dispatch {
     /// How many movers could take the requests of this class.
     fn takers(&self, key: &ClassKey) -> u32 {
         let takers = match key.place {
-            _ if key.tag != NIL => self.tags.at(key.tag).slots.len() as u32,
+            _ if key.tag.is_some() => self.tags.at(key.tag).slots.len() as u32,
             Place::Any => self.available.serving(key.archive_id),
             Place::Host(_) => 1,
-            Place::Set(set) => self.sets[set as usize].connected,
+            Place::Set(set) => self.sets[set.index()].connected,
         };
         takers.max(1)
     }
@@ -178,12 +176,11 @@ impl Dispatch {
     pub(super) fn sources(
         &self,
         cx: &Context,
-        movers: &Movers,
-        mover: u32,
+        mover: MoverId,
         kind: Kind,
         (archive_id, flags): (u32, u64),
     ) -> Vec<Source> {
-        let entry = movers.at(mover);
+        let entry = self.movers.at(mover);
         let mut sources = Vec::with_capacity(4);
         let mut add = |place, tag| {
             let key = ClassKey::new((kind, archive_id, flags), place, tag);
@@ -203,15 +200,15 @@ impl Dispatch {
                 sources.push(Source { key, what: SourceKind::Ready, left: u32::MAX });
             }
         };
-        add(Place::Any, NIL);
-        if entry.host != NIL {
-            add(Place::Host(entry.host), NIL);
+        add(Place::Any, TagId::NONE);
+        if entry.host.is_some() {
+            add(Place::Host(entry.host), TagId::NONE);
             for &set in &self.hosts.at(entry.host).sets {
-                add(Place::Set(set), NIL);
+                add(Place::Set(set), TagId::NONE);
             }
         }
         if kind == Kind::Archive {
-            for tag in self.open_tags(movers, mover) {
+            for tag in self.open_tags(mover) {
                 let place = self.tags.at(tag).key.place;
                 add(place, tag);
             }
@@ -228,25 +225,23 @@ impl Dispatch {
     pub(super) fn next_of(
         &self,
         cx: &Context,
-        movers: &Movers,
-        mover: u32,
-        kind: Kind,
+        mover: MoverId,
         sources: &[Source],
         blocked: &impl Blocked,
-    ) -> Option<(usize, u32)> {
-        let limit = self.slot_limit(movers, mover);
+    ) -> Option<(usize, ClassId)> {
+        let limit = self.slot_limit(mover);
         let mut candidates = Candidates::new();
         for (at, source) in sources.iter().enumerate() {
-            let tag = source.key.tag;
+            let ClassKey { kind, tag, .. } = source.key;
             let running = self.capacities.at(mover).running_of(tag);
-            if source.left == 0 || (tag != NIL && running >= limit) {
+            if source.left == 0 || (tag.is_some() && running >= limit) {
                 continue;
             }
             let group = self.groups.get(&source.key);
             let by_priority = match source.what {
                 SourceKind::Plain(class) => {
                     let head = self.classes.at(class).list.head;
-                    if head != NIL && !blocked(cx, head) {
+                    if head.is_some() && !blocked(cx, head) {
                         let due = cx.table.due(head);
                         let order = (0, due, cx.table.at(head).timestamp);
                         candidates.add(source.key.priority, due, order, (at, class));
@@ -286,17 +281,18 @@ impl Dispatch {
         candidates.best(cx, self)
     }
 
-    pub(super) fn source_of(&self, class: u32, sources: &[Source]) -> Option<(usize, u32)> {
+    pub(super) fn source_of(&self, class: ClassId, sources: &[Source]) -> Option<(usize, ClassId)> {
         let key = self.classes.at(class).key;
-        let what = if key.tape == NIL { SourceKind::Group } else { SourceKind::Tape(key.tape) };
-        let found = |source: &Source| source.what == what && (key.tape != NIL || source.key == key.plain());
+        let what = if key.tape.is_none() { SourceKind::Group } else { SourceKind::Tape(key.tape) };
+        let found =
+            |source: &Source| source.what == what && (key.tape.is_some() || source.key == key.plain());
         Some((sources.iter().position(found)?, class))
     }
 }
 
 /// What a mover may take of a tape that it has.
-pub(super) fn tape_source(tape: u32, kind: Kind, archive_id: u32, flags: u64) -> Source {
-    let key = ClassKey { tape, ..ClassKey::new((kind, archive_id, flags), Place::Any, NIL) };
+pub(super) fn tape_source(tape: TapeId, kind: Kind, archive_id: u32, flags: u64) -> Source {
+    let key = ClassKey { tape, ..ClassKey::new((kind, archive_id, flags), Place::Any, TagId::NONE) };
     Source { key, what: SourceKind::Tape(tape), left: u32::MAX }
 }
 

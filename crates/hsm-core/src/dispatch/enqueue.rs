@@ -1,13 +1,12 @@
 //! Requests that enter and leave their queues.
 
-use coordinatool_hsm_protocol::index::NIL;
 use lustreapi_sys::Fid;
 
 use super::Dispatch;
 use super::queues::set_member;
 use crate::context::Context;
-use crate::movers::Movers;
-use crate::table::{Handle, Request, State};
+use crate::ids::{ClassId, Handle, Id};
+use crate::table::{Request, State};
 
 /// Where a request enters its queue.
 #[derive(Debug, Clone, Copy)]
@@ -22,68 +21,68 @@ pub enum At {
 
 impl Dispatch {
     /// Puts a loose request into its queue.
-    pub fn enqueue(&mut self, cx: &mut Context, movers: &mut Movers, handle: Handle, at: At) {
+    pub fn enqueue(&mut self, cx: &mut Context, handle: Handle, at: At) {
         let Request { state, class, timestamp, .. } = *cx.table.at(handle);
         assert_eq!(state, State::Loose, "only a loose request can be queued");
         let head = self.classes.at(class).list.head;
         let before = match at {
             At::Front => head,
-            At::ByAge if head != NIL && cx.table.due(handle) < cx.table.due(head) => head,
-            At::Back | At::ByAge => NIL,
+            At::ByAge if head.is_some() && cx.table.due(handle) < cx.table.due(head) => head,
+            At::Back | At::ByAge => Handle::NONE,
             At::InOrder(most) => {
                 let stops = |&(other, steps): &(Handle, u32)| {
                     steps == most || cx.table.at(other).timestamp > timestamp
                 };
-                cx.table.list_from(head).zip(0..).find(stops).map_or(NIL, |(other, _)| other)
+                cx.table.list_from(head).zip(0..).find(stops).map_or(Handle::NONE, |(other, _)| other)
             }
         };
         cx.table.enter(handle, State::Queued);
         cx.table.link(&mut self.classes.at_mut(class).list, before, handle);
         self.count_in_share(cx, class, 1);
         self.refresh_class(cx, class);
-        self.count_queued(cx, movers, class, 1);
+        self.count_queued(cx, class, 1);
         let key = self.classes.at(class).key;
         self.tape_queued(cx, &key, handle);
         self.fresh_classes.insert(class);
     }
 
-    fn count_queued(&mut self, cx: &mut Context, movers: &mut Movers, class: u32, change: i64) {
+    fn count_queued(&mut self, cx: &mut Context, class: ClassId, change: i64) {
         let key = self.classes.at(class).key;
-        self.count_at_place(cx, movers, key.place, change);
-        if key.tag != NIL {
-            self.count_in_tag(cx, movers, key.tag, change);
+        self.count_at_place(cx, key.place, change);
+        if key.tag.is_some() {
+            self.count_in_tag(cx, key.tag, change);
         }
     }
 
     /// Takes a request out of where it waits here. It is loose then. Its class may be in its run queues under a time that has
     /// passed: [`Self::refresh_class`] follows.
-    pub fn take_out(&mut self, cx: &mut Context, movers: &mut Movers, handle: Handle) {
+    pub fn take_out(&mut self, cx: &mut Context, handle: Handle) {
         let Request { state, class, .. } = *cx.table.at(handle);
         match state {
             State::Queued => {
                 cx.table.unlink(&mut self.classes.at_mut(class).list, handle);
                 self.count_in_share(cx, class, -1);
-                self.count_queued(cx, movers, class, -1);
+                self.count_queued(cx, class, -1);
                 let key = self.classes.at(class).key;
                 self.tape_unqueued(cx, &key, handle);
             }
-            State::Oversized => self.list_oversized(cx, movers, handle, false),
+            State::Oversized => self.list_oversized(cx, handle, false),
             _ => self.leave_limited(cx, handle),
         }
         cx.table.leave(handle);
     }
 
     /// Lets go what waits for a file, one request of each class.
-    pub fn release_file(&mut self, cx: &mut Context, movers: &mut Movers, fid: Fid) {
-        let mut class = 0;
+    pub fn release_file(&mut self, cx: &mut Context, fid: Fid) {
+        let mut class = ClassId::FIRST;
         while let Some(handle) = cx.table.release_next(fid, class) {
-            class = cx.table.at(handle).class + 1;
-            self.enqueue(cx, movers, handle, At::Front);
+            class = cx.table.at(handle).class.advanced(1);
+            self.enqueue(cx, handle, At::Front);
         }
     }
 
     /// Puts an oversized request where movers find it, or takes it from there.
-    fn list_oversized(&mut self, cx: &mut Context, movers: &mut Movers, handle: Handle, listed: bool) {
+    fn list_oversized(&mut self, cx: &mut Context, handle: Handle, listed: bool) {
         let (due, cost, key) = (cx.table.due(handle), cx.table.cost(handle), *self.key_of(cx, handle));
         let Request { linked, class, .. } = *cx.table.at(handle);
         self.update_run_queues(&key, |run_queue| {
@@ -93,16 +92,16 @@ impl Dispatch {
         });
         let change = if listed { 1 } else { -1 };
         self.count_in_share(cx, class, change);
-        self.count_queued(cx, movers, class, change);
+        self.count_queued(cx, class, change);
     }
 
     /// A loose request is too large for the buffer of a mover that met it: it waits for another.
-    pub(super) fn set_oversized(&mut self, cx: &mut Context, movers: &mut Movers, handle: Handle) {
+    pub(super) fn set_oversized(&mut self, cx: &mut Context, handle: Handle) {
         cx.table.enter(handle, State::Oversized);
-        self.list_oversized(cx, movers, handle, true);
+        self.list_oversized(cx, handle, true);
         let (key, cost) = (*self.key_of(cx, handle), cx.table.cost(handle));
         cx.counts.oversized += 1;
-        self.wake_for_oversized(cx, movers, &key, cost);
+        self.wake_for_oversized(cx, &key, cost);
         let key = cx.table.at(handle).key();
         tracing::warn!(%key, bytes = cost, "request is larger than a mover's buffer and waits for another mover");
     }

@@ -8,15 +8,15 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use coordinatool_hsm_protocol::action::Kind;
-use coordinatool_hsm_protocol::index::NIL;
 
 use super::Dispatch;
 use super::queues::{ClassKey, Group, SortKey};
 use crate::collections::Interned;
 use crate::config::{PRIORITIES, Priority, ShareBy};
 use crate::context::Context;
+use crate::ids::{ClassId, DataId, Handle, ShareId};
 use crate::lookup::Attributes;
-use crate::table::{Handle, hint_value, without_nuls};
+use crate::table::{hint_value, without_nuls};
 
 /// Who a share belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -92,8 +92,8 @@ pub struct Share {
 /// All shares.
 #[derive(Debug)]
 pub struct Shares {
-    entries: Interned<Owner, Share>,
-    idle: VecDeque<u32>,
+    entries: Interned<ShareId, Owner, Share>,
+    idle: VecDeque<ShareId>,
     clock: [u64; PRIORITIES],
     /// Weights of all that wait.
     active: [u64; PRIORITIES],
@@ -111,11 +111,11 @@ impl Default for Shares {
 }
 
 impl Shares {
-    pub(super) fn at(&self, share: u32) -> &Share {
+    pub(super) fn at(&self, share: ShareId) -> &Share {
         self.entries.at(share)
     }
 
-    fn at_mut(&mut self, share: u32) -> &mut Share {
+    fn at_mut(&mut self, share: ShareId) -> &mut Share {
         self.entries.at_mut(share)
     }
 
@@ -125,11 +125,11 @@ impl Shares {
     }
 
     /// When the share's next turn in this priority class is.
-    pub(super) fn turn(&self, share: u32, priority: Priority) -> u64 {
-        if share == NIL { 0 } else { self.at(share).turns[priority.at()] }
+    pub(super) fn turn(&self, share: ShareId, priority: Priority) -> u64 {
+        if share.is_none() { 0 } else { self.at(share).turns[priority.at()] }
     }
 
-    fn intern(&mut self, owner: Owner) -> u32 {
+    fn intern(&mut self, owner: Owner) -> ShareId {
         if let Some(share) = self.entries.find(&owner) {
             return share;
         }
@@ -138,7 +138,7 @@ impl Shares {
     }
 
     /// Takes up a weight from another configuration.
-    fn weigh(&mut self, share: u32, version: u32, weights: &BTreeMap<String, u32>) {
+    fn weigh(&mut self, share: ShareId, version: u32, weights: &BTreeMap<String, u32>) {
         if self.at(share).version == version {
             return;
         }
@@ -153,7 +153,7 @@ impl Shares {
         entry.version = version;
     }
 
-    fn count(&mut self, share: u32, priority: usize, change: i64) {
+    fn count(&mut self, share: ShareId, priority: usize, change: i64) {
         let entry = self.entries.at_mut(share);
         let before = entry.queued[priority];
         entry.queued[priority] = before.wrapping_add_signed(change as i32);
@@ -166,7 +166,7 @@ impl Shares {
     }
 
     /// One of its requests is given to a mover.
-    fn charge(&mut self, share: u32, priority: usize) {
+    fn charge(&mut self, share: ShareId, priority: usize) {
         let entry = self.entries.at_mut(share);
         let others = if entry.queued[priority] > 0 { 0 } else { entry.weight };
         let floor = self.clock[priority].saturating_sub(MOST_BEHIND);
@@ -174,17 +174,17 @@ impl Shares {
         self.clock[priority] += TURN / (self.active[priority] + others).max(1);
     }
 
-    fn hold(&mut self, share: u32) {
+    fn hold(&mut self, share: ShareId) {
         self.at_mut(share).refs += 1;
     }
 
-    fn release(&mut self, share: u32) {
+    fn release(&mut self, share: ShareId) {
         self.at_mut(share).refs -= 1;
         self.rest(share);
     }
 
     /// Begins to forget a share that nothing refers to.
-    pub(super) fn rest(&mut self, share: u32) {
+    pub(super) fn rest(&mut self, share: ShareId) {
         let entry = self.at_mut(share);
         if entry.refs == 0 && !entry.idle {
             entry.idle = true;
@@ -199,7 +199,7 @@ impl Shares {
     ///
     /// # Panics
     /// When they differ.
-    pub(super) fn check(&self, queued: &BTreeMap<(u32, usize), u32>, restores: &BTreeMap<u32, u32>) {
+    pub(super) fn check(&self, queued: &BTreeMap<(ShareId, usize), u32>, restores: &BTreeMap<ShareId, u32>) {
         let mut active = [0; PRIORITIES];
         for id in self.entries.ids() {
             let share = self.at(id);
@@ -246,11 +246,11 @@ impl Shares {
 
 impl Dispatch {
     /// The share of a request that comes in.
-    pub(super) fn share_of_new(&mut self, cx: &Context, data: u32) -> u32 {
+    pub(super) fn share_of_new(&mut self, cx: &Context, data: DataId) -> ShareId {
         let owner = match &cx.config.fair_share {
-            None => return NIL,
+            None => return ShareId::NONE,
             Some(ShareBy::Hint(name)) => {
-                let bytes = without_nuls(&cx.table.data(data).bytes);
+                let bytes = without_nuls(&cx.table.data.at(data).bytes);
                 let value = hint_value(bytes, name.as_bytes());
                 value.map_or(Owner::Unknown, |value| Owner::Hint(value.into()))
             }
@@ -260,11 +260,17 @@ impl Dispatch {
     }
 
     /// The share of a request whose class is worked out again.
-    pub(super) fn share_again(&mut self, cx: &Context, key: &ClassKey, handle: Handle, data: u32) -> u32 {
+    pub(super) fn share_again(
+        &mut self,
+        cx: &Context,
+        key: &ClassKey,
+        handle: Handle,
+        data: DataId,
+    ) -> ShareId {
         match &cx.config.fair_share {
-            None => NIL,
+            None => ShareId::NONE,
             Some(ShareBy::Hint(_)) => self.share_of_new(cx, data),
-            Some(by) if key.share != NIL && self.shares.at(key.share).owner.is_by(by) => key.share,
+            Some(by) if key.share.is_some() && self.shares.at(key.share).owner.is_by(by) => key.share,
             Some(_) => {
                 self.look_up_later(cx, handle);
                 self.share_for(cx, Owner::Unknown)
@@ -273,7 +279,7 @@ impl Dispatch {
     }
 
     /// The share of a file with these attributes.
-    pub(super) fn share_of_file(&mut self, cx: &Context, attributes: &Attributes) -> Option<u32> {
+    pub(super) fn share_of_file(&mut self, cx: &Context, attributes: &Attributes) -> Option<ShareId> {
         let owner = match cx.config.fair_share.as_ref()? {
             ShareBy::User => Owner::User(attributes.uid),
             ShareBy::Group => Owner::Group(attributes.gid),
@@ -284,7 +290,7 @@ impl Dispatch {
         Some(self.share_for(cx, owner))
     }
 
-    fn share_for(&mut self, cx: &Context, owner: Owner) -> u32 {
+    fn share_for(&mut self, cx: &Context, owner: Owner) -> ShareId {
         let share = self.shares.intern(owner);
         self.shares.weigh(share, cx.config_version, &cx.config.share_weights);
         share
@@ -293,12 +299,12 @@ impl Dispatch {
     /// Whether the request is in the share of the unknown for want of a look at its file.
     pub(super) fn lacks_share(&self, cx: &Context, handle: Handle) -> bool {
         let share = self.key_of(cx, handle).share;
-        cx.config.shares_by_file() && share != NIL && self.shares.at(share).owner == Owner::Unknown
+        cx.config.shares_by_file() && share.is_some() && self.shares.at(share).owner == Owner::Unknown
     }
 
     /// A request enters a class, which is new if `new`.
     pub(super) fn join_share(&mut self, key: &ClassKey, new: bool) {
-        if key.share == NIL {
+        if key.share.is_none() {
             return;
         }
         if new {
@@ -311,7 +317,7 @@ impl Dispatch {
 
     /// A request leaves a class, which is gone if `last`.
     pub(super) fn leave_share(&mut self, key: &ClassKey, last: bool) {
-        if key.share == NIL {
+        if key.share.is_none() {
             return;
         }
         if key.kind == Kind::Restore {
@@ -323,16 +329,16 @@ impl Dispatch {
     }
 
     /// A request enters (`1`) or leaves (`-1`) the queue of a class.
-    pub(super) fn count_in_share(&mut self, cx: &Context, class: u32, change: i64) {
+    pub(super) fn count_in_share(&mut self, cx: &Context, class: ClassId, change: i64) {
         let key = self.classes.at(class).key;
         if key.is_plain() {
             return;
         }
-        if key.share != NIL {
+        if key.share.is_some() {
             self.shares.weigh(key.share, cx.config_version, &cx.config.share_weights);
             self.shares.count(key.share, key.priority.at(), change);
         }
-        if key.tape == NIL {
+        if key.tape.is_none() {
             self.update_group(&key, |group| group.queued = group.queued.wrapping_add_signed(change as i32));
         }
     }
@@ -352,14 +358,14 @@ impl Dispatch {
 
     /// How a class with this first request stands; `None` while nobody may have its tape.
     pub(super) fn sort_key(&self, cx: &Context, key: &ClassKey, head: Handle) -> Option<SortKey> {
-        let floor = if key.tape == NIL { 0 } else { self.tapes.at(key.tape).floor };
+        let floor = if key.tape.is_none() { 0 } else { self.tapes.at(key.tape).floor };
         let sort_key =
             SortKey { turn: self.shares.turn(key.share, key.priority), due: cx.table.due(head).max(floor) };
         self.tapes.is_offered(key.tape).then_some(sort_key)
     }
 
     /// Whether the share of a class has had a turn since the class was put in its run queues.
-    pub(super) fn is_stale(&self, class: u32) -> bool {
+    pub(super) fn is_stale(&self, class: ClassId) -> bool {
         let entry = self.classes.at(class);
         let turn = self.shares.turn(entry.key.share, entry.key.priority);
         entry.sort_key.is_some_and(|sort_key| sort_key.turn != turn)
@@ -367,7 +373,7 @@ impl Dispatch {
 
     /// A request of this class is given to a mover.
     pub(super) fn charge_share(&mut self, key: &ClassKey) {
-        if key.share != NIL {
+        if key.share.is_some() {
             self.shares.charge(key.share, key.priority.at());
         }
     }

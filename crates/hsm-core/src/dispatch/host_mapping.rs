@@ -1,19 +1,18 @@
 //! Queues of hosts and of the sets of them that host mappings name, and where the data of a request sends it.
 
 use coordinatool_hsm_protocol::action::Kind;
-use coordinatool_hsm_protocol::index::NIL;
 
 use super::Dispatch;
 use super::queues::RunQueues;
 use crate::context::Context;
-use crate::movers::Movers;
+use crate::ids::{DataId, HostId, HostSetId, Id};
 use crate::table::{Mapped, Place, map_hosts};
 
 /// What waits for one host.
 #[derive(Debug, Default)]
 pub struct HostQueue {
     /// Sets that it belongs to.
-    pub sets: Vec<u32>,
+    pub sets: Vec<HostSetId>,
     /// What only this host may take.
     pub(super) queues: RunQueues,
     /// Requests queued for this host alone, tags included.
@@ -21,7 +20,7 @@ pub struct HostQueue {
 }
 
 impl HostQueue {
-    pub fn is_unused(&self) -> bool {
+    pub(super) fn is_unused(&self) -> bool {
         self.queued == 0 && self.queues.is_empty() && self.sets.is_empty()
     }
 }
@@ -29,7 +28,7 @@ impl HostQueue {
 /// The hosts of a mapping.
 #[derive(Debug, Default)]
 pub struct HostSet {
-    pub hosts: Vec<u32>,
+    pub hosts: Vec<HostId>,
     /// What any of these hosts may take.
     pub queues: RunQueues,
     /// Requests queued for this set, tags included.
@@ -37,129 +36,123 @@ pub struct HostSet {
     /// How many of them are connected.
     pub connected: u32,
     /// The host under which status shows the requests while none is connected.
-    pub shown_at: u32,
+    pub shown_at: HostId,
     /// When that last changed (sequence number).
     pub moved: u64,
 }
 
 impl Dispatch {
     /// Works out where archives with this data go and what movers see of it.
-    pub(super) fn plan(&mut self, cx: &mut Context, movers: &mut Movers, data: u32) {
-        if cx.table.data(data).planned == cx.config_version {
+    pub(super) fn plan(&mut self, cx: &mut Context, data: DataId) {
+        if cx.table.data.at(data).planned == cx.config_version {
             return;
         }
-        let entry = cx.table.data(data);
+        let entry = cx.table.data.at(data);
         let mapped = map_hosts(&cx.config.host_mappings, &entry.bytes, entry.truncated);
         let (place, sent) = match mapped {
             Mapped::No => (Place::Any, None),
             Mapped::Host { mapping, host, sent } => {
                 let name = &cx.config.host_mappings[mapping].hosts[host];
-                (Place::Host(movers.intern_host(name)), sent)
+                (Place::Host(self.movers.intern_host(name)), sent)
             }
             Mapped::Any(mapping) => {
                 let names = &cx.config.host_mappings[mapping].hosts;
-                let hosts = names.iter().map(|name| movers.intern_host(name)).collect();
-                (Place::Set(self.intern_set(movers, hosts)), None)
+                let hosts = names.iter().map(|name| self.movers.intern_host(name)).collect();
+                (Place::Set(self.intern_set(hosts)), None)
             }
         };
         cx.table.plan(data, cx.config_version, place, sent);
     }
 
     /// Where a request of this kind with this (planned) data goes.
-    pub(super) fn place_of(&self, cx: &Context, kind: Kind, data: u32) -> Place {
-        if kind == Kind::Archive { cx.table.data(data).place } else { Place::Any }
+    pub(super) fn place_of(&self, cx: &Context, kind: Kind, data: DataId) -> Place {
+        if kind == Kind::Archive { cx.table.data.at(data).place } else { Place::Any }
     }
 
     pub(super) fn queues_mut(&mut self, place: Place) -> &mut RunQueues {
         match place {
             Place::Any => &mut self.global,
             Place::Host(host) => &mut self.hosts.at_mut(host).queues,
-            Place::Set(set) => &mut self.sets[set as usize].queues,
+            Place::Set(set) => &mut self.sets[set.index()].queues,
         }
     }
 
     /// Counts a request that enters (`1`) or leaves (`-1`) the queues of a place, and sees to it that a host that is not
     /// there is shown.
-    pub(super) fn count_at_place(
-        &mut self,
-        cx: &mut Context,
-        movers: &mut Movers,
-        place: Place,
-        change: i64,
-    ) {
+    pub(super) fn count_at_place(&mut self, cx: &mut Context, place: Place, change: i64) {
         match place {
             Place::Any => {}
             Place::Host(host) => {
                 let entry = self.hosts.at_mut(host);
                 entry.queued = entry.queued.wrapping_add_signed(change);
                 if change > 0 {
-                    self.await_mover(cx, movers, host);
+                    self.await_mover(cx, host);
                 }
             }
             Place::Set(set) => {
-                let entry = &mut self.sets[set as usize];
+                let entry = &mut self.sets[set.index()];
                 entry.queued = entry.queued.wrapping_add_signed(change);
-                if change > 0 && entry.connected == 0 && entry.shown_at == NIL {
-                    self.show_set(cx, movers, set);
+                if change > 0 && entry.connected == 0 && entry.shown_at.is_none() {
+                    self.show_set(cx, set);
                 }
             }
         }
     }
 
     /// Chooses under which absent host the requests of a set are shown: one that was there, else any.
-    fn show_set(&mut self, cx: &mut Context, movers: &mut Movers, set: u32) {
-        let hosts = self.sets[set as usize].hosts.clone();
-        let known = hosts.iter().copied().find(|&host| movers.host(host).mover != NIL);
+    fn show_set(&mut self, cx: &mut Context, set: HostSetId) {
+        let hosts = self.sets[set.index()].hosts.clone();
+        let known = hosts.iter().copied().find(|&host| self.movers.host(host).mover.is_some());
         let host = match known {
             Some(host) => host,
             None => {
                 let host = hosts[cx.random(hosts.len())];
-                self.await_mover(cx, movers, host);
+                self.await_mover(cx, host);
                 host
             }
         };
         let moved = cx.table.next_sequence();
-        let entry = &mut self.sets[set as usize];
+        let entry = &mut self.sets[set.index()];
         entry.shown_at = host;
         entry.moved = moved;
     }
 
     /// Whether requests are shown under this host.
-    pub(super) fn shows_requests(&self, host: u32) -> bool {
+    pub(super) fn shows_requests(&self, host: HostId) -> bool {
         let entry = self.hosts.at(host);
         entry.queued > 0
             || entry.sets.iter().any(|&set| {
-                let set = &self.sets[set as usize];
+                let set = &self.sets[set.index()];
                 set.shown_at == host && set.queued > 0
             })
     }
 
-    fn intern_set(&mut self, movers: &Movers, mut hosts: Vec<u32>) -> u32 {
+    fn intern_set(&mut self, mut hosts: Vec<HostId>) -> HostSetId {
         hosts.sort_unstable();
         hosts.dedup();
-        let is_it = |set: &u32| self.sets[*set as usize].hosts == hosts;
+        let is_it = |set: &HostSetId| self.sets[set.index()].hosts == hosts;
         let found = match hosts.first() {
             Some(&host) => self.hosts.at(host).sets.iter().copied().find(is_it),
-            None => (0..self.sets.len() as u32).find(is_it),
+            None => (0..self.sets.len() as u32).map(HostSetId::new).find(is_it),
         };
         if let Some(set) = found {
             return set;
         }
-        let set = self.sets.len() as u32;
+        let set = HostSetId::new(self.sets.len() as u32);
         for &host in &hosts {
             self.hosts.at_mut(host).sets.push(set);
         }
-        let connected = movers.connected_of(&hosts).count() as u32;
-        self.sets.push(HostSet { hosts, connected, shown_at: NIL, ..HostSet::default() });
+        let connected = self.movers.connected_of(&hosts).count() as u32;
+        self.sets.push(HostSet { hosts, connected, shown_at: HostId::NONE, ..HostSet::default() });
         set
     }
 
     /// The hosts that a place names: none for [`Place::Any`].
-    pub fn hosts_at<'a>(&'a self, place: &'a Place) -> &'a [u32] {
+    pub fn hosts_at<'a>(&'a self, place: &'a Place) -> &'a [HostId] {
         match place {
             Place::Any => &[],
             Place::Host(host) => std::slice::from_ref(host),
-            Place::Set(set) => &self.sets[*set as usize].hosts,
+            Place::Set(set) => &self.sets[set.index()].hosts,
         }
     }
 }

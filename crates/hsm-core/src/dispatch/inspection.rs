@@ -12,19 +12,18 @@ use super::tapes::Tape;
 use crate::collections::{Interned, SideTable};
 use crate::context::Context;
 use crate::counters::Counters;
-use crate::movers::Movers;
-use crate::table::{Handle, Place};
+use crate::ids::{ClassId, Handle, HostId, Id, MoverId, ShareId, TagId, TapeId};
+use crate::table::Place;
 
 /// What is only shown of the queues, lent for reading.
 pub struct QueuesView<'a> {
-    pub classes: &'a Interned<ClassKey, Class>,
-    pub tags: &'a Interned<TagKey, Tag>,
-    /// By mover.
-    pub capacities: &'a SideTable<Capacity>,
-    pub hosts: &'a SideTable<HostQueue>,
+    pub classes: &'a Interned<ClassId, ClassKey, Class>,
+    pub tags: &'a Interned<TagId, TagKey, Tag>,
+    pub capacities: &'a SideTable<MoverId, Capacity>,
+    pub hosts: &'a SideTable<HostId, HostQueue>,
     pub sets: &'a [HostSet],
     /// Classes with requests that need no batch slot: (place, kind, class).
-    pub shown: &'a BTreeSet<(Place, u8, u32)>,
+    pub shown: &'a BTreeSet<(Place, u8, ClassId)>,
     pub(super) dispatch: &'a Dispatch,
 }
 
@@ -40,17 +39,17 @@ impl Dispatch {
     }
 
     /// How many requests wait for this mover alone.
-    pub fn own_queue(&self, movers: &Movers, mover: u32) -> u64 {
-        self.hosts.at(movers.at(mover).host).queued
+    pub fn own_queue(&self, mover: MoverId) -> u64 {
+        self.hosts.at(self.movers.at(mover).host).queued
     }
 }
 
 impl<'a> QueuesView<'a> {
-    pub fn tape(&self, tape: u32) -> &Tape {
+    pub fn tape(&self, tape: TapeId) -> &Tape {
         self.dispatch.tapes.at(tape)
     }
 
-    pub fn owner(&self, share: u32) -> &'a Owner {
+    pub fn owner(&self, share: ShareId) -> &'a Owner {
         &self.dispatch.shares.at(share).owner
     }
 
@@ -59,7 +58,7 @@ impl<'a> QueuesView<'a> {
         match place {
             Place::Any => &self.dispatch.global.all,
             Place::Host(host) => &self.hosts.at(host).queues.all,
-            Place::Set(set) => &self.sets[set as usize].queues.all,
+            Place::Set(set) => &self.sets[set.index()].queues.all,
         }
     }
 

@@ -3,28 +3,28 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_hsm_protocol::action::{KINDS, Kind};
-use coordinatool_hsm_protocol::index::NIL;
 
 use super::Dispatch;
 use super::queues::{ClassKey, RunQueue, RunQueues};
 use crate::context::Context;
-use crate::movers::Movers;
+use crate::ids::{ClassId, MoverId, ShareId, TagId, TapeId};
 use crate::table::{Place, State};
 
 impl Dispatch {
     /// # Panics
     /// When an invariant is broken.
-    pub fn check(&self, cx: &Context, movers: &Movers) {
+    pub fn check(&self, cx: &Context) {
+        self.movers.check(cx);
         self.check_classes(cx);
-        self.check_slots(cx, movers);
-        self.check_run_queues(cx, movers);
+        self.check_slots(cx);
+        self.check_run_queues(cx);
         self.check_shares(cx);
-        self.check_tapes(cx, movers);
+        self.check_tapes(cx);
     }
 
     fn check_shares(&self, cx: &Context) {
-        let mut queued: BTreeMap<(u32, usize), u32> = BTreeMap::new();
-        let mut restores: BTreeMap<u32, u32> = BTreeMap::new();
+        let mut queued: BTreeMap<(ShareId, usize), u32> = BTreeMap::new();
+        let mut restores: BTreeMap<ShareId, u32> = BTreeMap::new();
         let mut groups: BTreeMap<ClassKey, u32> = BTreeMap::new();
         for handle in cx.table.handles() {
             let request = cx.table.at(handle);
@@ -33,11 +33,11 @@ impl Dispatch {
                 continue;
             }
             let waits = matches!(request.state, State::Queued | State::Oversized);
-            if key.share != NIL {
+            if key.share.is_some() {
                 *restores.entry(key.share).or_insert(0) += u32::from(request.kind == Kind::Restore);
                 *queued.entry((key.share, key.priority.at())).or_insert(0) += u32::from(waits);
             }
-            if key.tape != NIL {
+            if key.tape.is_some() {
                 continue;
             }
             *groups.entry(key.plain()).or_insert(0) += u32::from(waits);
@@ -53,9 +53,9 @@ impl Dispatch {
     }
 
     /// A tape has what is queued for it, is with one mover at most, and never with one that is away and idle.
-    fn check_tapes(&self, cx: &Context, movers: &Movers) {
-        let mut queued: BTreeMap<u32, usize> = BTreeMap::new();
-        let mut running: BTreeMap<u32, u32> = BTreeMap::new();
+    fn check_tapes(&self, cx: &Context) {
+        let mut queued: BTreeMap<TapeId, usize> = BTreeMap::new();
+        let mut running: BTreeMap<TapeId, u32> = BTreeMap::new();
         for handle in cx.table.handles() {
             let request = cx.table.at(handle);
             if let Some(tape) = self.key_of(cx, handle).known_tape() {
@@ -63,8 +63,8 @@ impl Dispatch {
                 *running.entry(tape).or_insert(0) += u32::from(request.state == State::Running);
             }
         }
-        let mut mounted: BTreeMap<u32, u32> = BTreeMap::new();
-        for mover in movers.everyone() {
+        let mut mounted: BTreeMap<TapeId, MoverId> = BTreeMap::new();
+        for mover in self.movers.everyone() {
             for &tape in &self.capacities.at(mover).tapes {
                 assert_eq!(mounted.insert(tape, mover), None, "a tape is with one mover");
             }
@@ -74,7 +74,7 @@ impl Dispatch {
 
     fn check_classes(&self, cx: &Context) {
         let mut queued = BTreeSet::new();
-        let mut counted: BTreeMap<u32, (u32, u32)> = BTreeMap::new();
+        let mut counted: BTreeMap<ClassId, (u32, u32)> = BTreeMap::new();
         for handle in cx.table.handles() {
             let request = cx.table.at(handle);
             let (refs, running) = counted.entry(request.class).or_default();
@@ -87,8 +87,8 @@ impl Dispatch {
             let references = counted.get(&id).copied().unwrap_or_default();
             assert_eq!((class.refs, class.running), references, "references to a class");
             let due = class.sort_key.map(|sort_key| sort_key.due);
-            let head = (class.list.head != NIL).then(|| cx.table.due(class.list.head));
-            if class.key.tape == NIL {
+            let head = class.list.head.is_some().then(|| cx.table.due(class.list.head));
+            if class.key.tape.is_none() {
                 assert_eq!(due, head, "a class lies where its first request is due");
             } else {
                 assert!(due.is_none() || due >= head, "nothing on a tape is due too early");
@@ -115,8 +115,8 @@ impl Dispatch {
         }
     }
 
-    fn check_slots(&self, cx: &Context, movers: &Movers) {
-        let mut counted: BTreeMap<u32, (u64, u64)> = BTreeMap::new();
+    fn check_slots(&self, cx: &Context) {
+        let mut counted: BTreeMap<TagId, (u64, u64)> = BTreeMap::new();
         for handle in cx.table.handles() {
             let request = cx.table.at(handle);
             let (queued, running) = counted.entry(self.classes.at(request.class).key.tag).or_default();
@@ -136,24 +136,24 @@ impl Dispatch {
                 assert_eq!(self.capacities.at(mover).slots[slot as usize].tag, tag);
             }
         }
-        for mover in movers.everyone() {
-            let entry = movers.at(mover);
-            let mut tags: BTreeMap<u32, u32> = BTreeMap::new();
+        for mover in self.movers.everyone() {
+            let entry = self.movers.at(mover);
+            let mut tags: BTreeMap<TagId, u32> = BTreeMap::new();
             for handle in cx.table.list_from(entry.active.head) {
                 *tags.entry(self.key_of(cx, handle).tag).or_insert(0) += 1;
             }
-            tags.remove(&NIL);
+            tags.remove(&TagId::NONE);
             assert_eq!(tags, self.capacities.at(mover).tag_running, "tags running on {}", entry.id);
             for (number, slot) in self.capacities.at(mover).slots.iter().enumerate() {
-                if slot.tag != NIL {
+                if slot.tag.is_some() {
                     assert_eq!(self.tags.at(slot.tag).slots.get(&mover), Some(&(number as u32)));
                 }
-                let active = entry.is_present() && !movers.is_barred(mover);
+                let active = entry.is_present() && !self.movers.is_barred(mover);
                 let free = slot.is_free() && active;
                 if free && self.available.everyone.connected < 32 {
                     let idle = self.tags.ids().find(|&tag| {
                         let tag = self.tags.at(tag);
-                        let serves = self.batches_for(movers, mover, tag.key.archive_id);
+                        let serves = self.batches_for(mover, tag.key.archive_id);
                         let fits = tag.key.place == Place::Any
                             || self.hosts_at(&tag.key.place).contains(&entry.host);
                         tag.waiting.is_some() && serves && fits && !tag.slots.contains_key(&mover)
@@ -164,7 +164,7 @@ impl Dispatch {
         }
     }
 
-    fn check_run_queues(&self, cx: &Context, movers: &Movers) {
+    fn check_run_queues(&self, cx: &Context) {
         let run_queue = |run_queue: &RunQueue| {
             for priority in run_queue.by_priority.iter().chain(&run_queue.tapes) {
                 for &(sort_key, class) in &priority.by_turn {
@@ -201,9 +201,9 @@ impl Dispatch {
         for set in &self.sets {
             queues(&set.queues);
         }
-        for mover in movers.everyone() {
-            let host = movers.at(mover).host;
-            if host != NIL {
+        for mover in self.movers.everyone() {
+            let host = self.movers.at(mover).host;
+            if host.is_some() {
                 queues(&self.hosts.at(host).queues);
             }
         }

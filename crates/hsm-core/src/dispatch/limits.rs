@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use coordinatool_base::time::Mono;
 
+use super::DispatchTimer;
 use super::enqueue::At;
 use super::{Dispatch, QueuesView};
 use crate::bucket::Bucket;
 use crate::collections::Deadlines;
 use crate::config::Limit;
 use crate::context::{Context, SLICE};
-use crate::movers::Movers;
-use crate::table::{Handle, State, hint_value, without_nuls};
-use crate::timers::Timer;
+use crate::ids::{Handle, MoverId};
+use crate::table::{State, hint_value, without_nuls};
 
 /// When there is room but those who were let in have not taken it, others are let in after this time.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
@@ -92,7 +92,7 @@ impl Dispatch {
         let limits = &cx.config.limits;
         let mut groups = Vec::new();
         if !limits.hints.is_empty() {
-            let data = without_nuls(&cx.table.data(cx.table.at(handle).data).bytes);
+            let data = without_nuls(&cx.table.data.at(cx.table.at(handle).data).bytes);
             for (name, _, _) in &limits.hints {
                 if let Some(value) = hint_value(data, name.as_bytes())
                     && limits.of_hint(name, value).is_some()
@@ -171,17 +171,17 @@ impl Dispatch {
         self.limited.usage.entry(group.clone()).or_default().waiting.insert((timestamp, handle));
         self.limited.waiting.insert(handle, group.clone());
         match until {
-            Some(until) => self.wake_limit_at(cx, until, group),
+            Some(until) => self.wake_limit_at(until, group),
             // It joined others while there is room already.
             None if self.is_full(cx, &group).is_none() && !self.limited.wakes.is_set(&group) => {
-                self.wake_limit_at(cx, cx.now.mono + LOOK_AGAIN, group);
+                self.wake_limit_at(cx.now.mono + LOOK_AGAIN, group);
             }
             None => {}
         }
     }
 
     /// Takes a request out of where it is set aside.
-    pub(super) fn leave_limited(&mut self, cx: &mut Context, handle: Handle) {
+    pub(super) fn leave_limited(&mut self, cx: &Context, handle: Handle) {
         let timestamp = cx.table.at(handle).timestamp;
         if let Some(group) = self.limited.waiting.remove(&handle)
             && let Some(usage) = self.limited.usage.get_mut(&group)
@@ -191,14 +191,14 @@ impl Dispatch {
         }
     }
 
-    fn wake_limit_at(&mut self, cx: &mut Context, at: Mono, group: Group) {
+    fn wake_limit_at(&mut self, at: Mono, group: Group) {
         if self.limited.usage.contains_key(&group) {
             self.limited.wakes.set(group, at);
-            cx.timers.arm(Timer::Limits, self.limited.wakes.next());
+            self.timers.arm(DispatchTimer::Limits, self.limited.wakes.next());
         }
     }
 
-    fn forget_usage(&mut self, cx: &mut Context, group: &Group) {
+    fn forget_usage(&mut self, cx: &Context, group: &Group) {
         let Some(usage) = self.limited.usage.get(group) else {
             return;
         };
@@ -211,20 +211,20 @@ impl Dispatch {
         if rested {
             self.limited.usage.remove(group);
             if self.limited.wakes.clear(group) {
-                cx.timers.arm(Timer::Limits, self.limited.wakes.next());
+                self.timers.arm(DispatchTimer::Limits, self.limited.wakes.next());
             }
         } else if !self.limited.wakes.is_set(group)
             && let Some(rate) = rate
         {
-            self.wake_limit_at(cx, usage.bucket.open_at(rate), group.clone());
+            self.wake_limit_at(usage.bucket.open_at(rate), group.clone());
         }
     }
 
     /// A request is being sent to a mover: it counts from now on.
-    pub(super) fn begin_use(&mut self, cx: &mut Context, movers: &mut Movers, handle: Handle, mover: u32) {
+    pub(super) fn begin_use(&mut self, cx: &Context, handle: Handle, mover: MoverId) {
         if !cx.config.limits.any() {
-            movers.charge_mover(cx, handle, mover, 0);
-            return self.review_if_exhausted(movers, mover);
+            self.movers.charge_mover(cx, handle, mover, 0);
+            return self.review_if_exhausted(mover);
         }
         let bytes = self.size_of(cx, handle).unwrap_or(0);
         let groups = self.groups_of(cx, handle);
@@ -240,31 +240,31 @@ impl Dispatch {
         if bytes > 0 || !groups.is_empty() {
             self.limited.charges.insert(handle, Charge { groups: groups.into(), bytes });
         }
-        movers.charge_mover(cx, handle, mover, bytes);
-        self.review_if_exhausted(movers, mover);
+        self.movers.charge_mover(cx, handle, mover, bytes);
+        self.review_if_exhausted(mover);
     }
 
     /// A request has stopped on a mover: others may have its place.
-    pub(super) fn end_use(&mut self, cx: &mut Context, movers: &mut Movers, handle: Handle, mover: u32) {
+    pub(super) fn end_use(&mut self, cx: &mut Context, handle: Handle, mover: MoverId) {
         let Charge { groups, bytes } = self.limited.charges.remove(&handle).unwrap_or_default();
-        movers.discharge_mover(cx, handle, mover, bytes);
-        self.review_if_exhausted(movers, mover);
+        self.movers.discharge_mover(cx, handle, mover, bytes);
+        self.review_if_exhausted(mover);
         for group in groups {
             if let Some(usage) = self.limited.usage.get_mut(&group) {
                 usage.running = usage.running.saturating_sub(1);
                 usage.bytes = usage.bytes.saturating_sub(bytes);
             }
-            self.review_limit(cx, movers, &group);
+            self.review_limit(cx, &group);
         }
     }
 
-    fn review_limit(&mut self, cx: &mut Context, movers: &mut Movers, group: &Group) {
-        self.let_in(cx, movers, group);
+    fn review_limit(&mut self, cx: &mut Context, group: &Group) {
+        self.let_in(cx, group);
         self.forget_usage(cx, group);
     }
 
     /// Lets the oldest of what waits for a limit go, one for each that it has room for.
-    fn let_in(&mut self, cx: &mut Context, movers: &mut Movers, group: &Group) {
+    fn let_in(&mut self, cx: &mut Context, group: &Group) {
         if self.limited.usage.get(group).is_none_or(|usage| usage.waiting.is_empty()) {
             return;
         }
@@ -274,7 +274,7 @@ impl Dispatch {
         };
         if let Some(until) = self.is_full(cx, group) {
             if let Some(until) = until {
-                self.wake_limit_at(cx, until, group.clone());
+                self.wake_limit_at(until, group.clone());
             }
             return;
         }
@@ -289,17 +289,17 @@ impl Dispatch {
         let oldest: Vec<Handle> = usage.waiting.iter().take(room).map(|&(_, handle)| handle).collect();
         // The oldest is to be first, and each goes to the front.
         for handle in oldest.into_iter().rev() {
-            self.take_out(cx, movers, handle);
-            self.enqueue(cx, movers, handle, At::Front);
+            self.take_out(cx, handle);
+            self.enqueue(cx, handle, At::Front);
         }
         // Those who were let in may find no mover, or be cancelled: then others are to have the room.
         if self.limited.usage.get(group).is_some_and(|usage| !usage.waiting.is_empty()) {
-            self.wake_limit_at(cx, cx.now.mono + LOOK_AGAIN, group.clone());
+            self.wake_limit_at(cx.now.mono + LOOK_AGAIN, group.clone());
         }
     }
 
     /// Lets in what waits for limits that are no longer in the configuration, the newest first and each to the front.
-    pub fn limits_slice(&mut self, cx: &mut Context, movers: &mut Movers, left: &mut usize) {
+    pub fn limits_slice(&mut self, cx: &mut Context, left: &mut usize) {
         while *left > 0 {
             let Some(group) = self.limited.opening.first().cloned() else {
                 return;
@@ -307,20 +307,20 @@ impl Dispatch {
             let newest = self.limited.usage.get(&group).and_then(|usage| usage.waiting.last().copied());
             let Some((_, handle)) = newest.filter(|_| limit_of(cx, &group).is_none()) else {
                 self.limited.opening.remove(&group);
-                self.let_in(cx, movers, &group);
+                self.let_in(cx, &group);
                 continue;
             };
             *left -= 1;
-            self.take_out(cx, movers, handle);
-            self.enqueue(cx, movers, handle, At::Front);
+            self.take_out(cx, handle);
+            self.enqueue(cx, handle, At::Front);
         }
     }
 
     /// Looks at all limits again, after a new configuration.
-    pub(super) fn review_limits(&mut self, cx: &mut Context, movers: &mut Movers) {
+    pub(super) fn review_limits(&mut self, cx: &mut Context) {
         let groups: Vec<Group> = self.limited.usage.keys().cloned().collect();
         for group in groups {
-            self.review_limit(cx, movers, &group);
+            self.review_limit(cx, &group);
         }
     }
 
@@ -342,11 +342,11 @@ impl Dispatch {
     }
 
     /// Limits whose time has come.
-    pub(super) fn limits_due(&mut self, cx: &mut Context, movers: &mut Movers) {
+    pub(super) fn limits_due(&mut self, cx: &mut Context) {
         while let Some(group) = self.limited.wakes.pop(cx.now.mono) {
-            self.review_limit(cx, movers, &group);
+            self.review_limit(cx, &group);
         }
-        cx.timers.arm(Timer::Limits, self.limited.wakes.next());
+        self.timers.arm(DispatchTimer::Limits, self.limited.wakes.next());
     }
 }
 

@@ -6,33 +6,29 @@ use std::collections::VecDeque;
 
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::RequestKey;
-use coordinatool_hsm_protocol::index::NIL;
 use rustc_hash::FxHashMap;
 
+use super::DispatchTimer;
+use super::movers::Movers;
 use super::priorities::Rank;
 use super::queues::ClassKey;
-use super::tapes::PENDING;
 use super::{Dispatch, Overdue};
 use crate::config::HostRule;
 use crate::context::{Context, SLICE};
+use crate::ids::{Handle, MoverId, TapeId};
 use crate::lookup::{Located, Location, Sought};
-use crate::movers::Movers;
-use crate::table::{Handle, Place, State};
-use crate::timers::Timer;
+use crate::table::{Place, State};
 
 /// Requests with the locator at a time.
 const MOST_ASKED: usize = 1024;
 /// Longest name of a tape or host, in bytes.
 const MAX_NAME: usize = 255;
 
-/// The tape of a request that was located under an older configuration.
-const LAPSED: u32 = NIL - 1;
-
 /// What is known of a request.
 #[derive(Debug, Clone, Copy)]
 struct Where {
-    /// `PENDING` until it is located, `NIL` for no tape.
-    tape: u32,
+    /// `TapeId::PENDING` until it is located, `NONE` for no tape.
+    tape: TapeId,
     place: Option<Place>,
     position: u64,
 }
@@ -60,13 +56,13 @@ impl Locations {
     }
 
     fn is_pending(&self, handle: Handle) -> bool {
-        self.known.get(&handle).is_some_and(|known| known.tape == PENDING)
+        self.known.get(&handle).is_some_and(|known| known.tape == TapeId::PENDING)
     }
 }
 
 impl Dispatch {
     /// A request is to be located.
-    pub(super) fn locate_later(&mut self, cx: &mut Context, handle: Handle) {
+    pub(super) fn locate_later(&mut self, cx: &Context, handle: Handle) {
         let Some(locating) = &cx.config.locating else {
             return;
         };
@@ -74,7 +70,7 @@ impl Dispatch {
         let until = cx.now.mono + locating.wait;
         // What is in the order of its tape keeps its position until it leaves it.
         let position = self.locations.position(handle);
-        self.locations.known.insert(handle, Where { tape: PENDING, place: None, position });
+        self.locations.known.insert(handle, Where { tape: TapeId::PENDING, place: None, position });
         self.locations.waiting.push_back((handle, generation));
         self.locations.overdue.push_back((until, handle, generation));
         self.arm_locations(cx);
@@ -88,34 +84,34 @@ impl Dispatch {
     /// The tape and the place of a request whose class is worked out again.
     pub(super) fn location_again(
         &mut self,
-        cx: &mut Context,
-        movers: &Movers,
+        cx: &Context,
         key: &ClassKey,
         handle: Handle,
-    ) -> (u32, Option<Place>) {
+    ) -> (TapeId, Option<Place>) {
         let redirected = self.redirected_to(handle);
         if redirected.is_some() || !cx.config.locates(key.kind) {
             if let Some(known) = self.locations.known.get_mut(&handle) {
                 // The position stays: the request may still lie in the order of its tape.
-                known.tape = LAPSED;
+                known.tape = TapeId::LAPSED;
                 known.place = None;
             }
-            return (NIL, redirected);
+            return (TapeId::NONE, redirected);
         }
-        let away = matches!(key.place, Place::Host(host) if movers.connected_of(&[host]).next().is_none());
+        let away =
+            matches!(key.place, Place::Host(host) if self.movers.connected_of(&[host]).next().is_none());
         match self.locations.known.get(&handle) {
-            Some(known) if known.tape == PENDING || (known.tape != LAPSED && !away) => {
+            Some(known) if known.tape == TapeId::PENDING || (known.tape != TapeId::LAPSED && !away) => {
                 (known.tape, known.place)
             }
             _ => {
                 self.locate_later(cx, handle);
-                (PENDING, None)
+                (TapeId::PENDING, None)
             }
         }
     }
 
     /// What the locator is to be asked now.
-    pub fn locate(&mut self, cx: &mut Context, movers: &Movers) -> Option<Vec<Sought>> {
+    pub fn locate(&mut self, cx: &mut Context) -> Option<Vec<Sought>> {
         let mut sought = Vec::new();
         let mut left = SLICE;
         while self.locations.asked + sought.len() < MOST_ASKED && left > 0 {
@@ -132,10 +128,10 @@ impl Dispatch {
                 action: request.kind.action(),
                 archive_id: self.classes.at(request.class).key.archive_id,
                 focus: None,
-                data: cx.table.data(request.data).bytes[..].into(),
+                data: cx.table.data.at(request.data).bytes[..].into(),
             });
         }
-        focus(cx, movers, &mut sought);
+        focus(cx, &self.movers, &mut sought);
         if left == 0 {
             cx.slice_later();
         }
@@ -143,37 +139,26 @@ impl Dispatch {
         (!sought.is_empty()).then_some(sought)
     }
 
-    /// What the locator says. Returns where the request stands now; [`Self::review_tape_of`] follows once it is there.
-    pub fn located(
-        &mut self,
-        cx: &mut Context,
-        movers: &mut Movers,
-        key: RequestKey,
-        located: Located,
-    ) -> Option<(Handle, Rank)> {
+    /// What the locator says. Returns where the request stands now; [`Self::review_tape_later`] follows once it is there.
+    pub fn located(&mut self, cx: &Context, key: RequestKey, located: Located) -> Option<(Handle, Rank)> {
         self.locations.asked = self.locations.asked.saturating_sub(1);
         let handle = cx.table.find(key).filter(|&handle| self.locations.is_pending(handle))?;
         match located {
-            Located::At(location) => self.settle_location(cx, movers, handle, &location),
+            Located::At(location) => self.settle_location(cx, handle, &location),
             Located::Failed if cx.config.locating.as_ref().is_some_and(|locating| locating.retry) => {
                 let at = cx.now.mono + cx.config.client_grace;
                 self.locations.again.push_back((at, handle, cx.table.at(handle).generation));
                 self.arm_locations(cx);
                 None
             }
-            Located::Failed => self.settle_location(cx, movers, handle, &Location::default()),
+            Located::Failed => self.settle_location(cx, handle, &Location::default()),
         }
-    }
-
-    pub fn review_tape_of(&mut self, rank: Rank) {
-        self.tapes.review_later(rank.tape);
     }
 
     /// It is known where a request lies.
     fn settle_location(
         &mut self,
         cx: &Context,
-        movers: &mut Movers,
         handle: Handle,
         location: &Location,
     ) -> Option<(Handle, Rank)> {
@@ -181,20 +166,23 @@ impl Dispatch {
         let request = cx.table.at(handle);
         if request.state == State::Running {
             // Should it come back it is asked for again.
-            self.locations.known.insert(handle, Where { tape: NIL, place: None, position: u64::MAX });
+            self.locations
+                .known
+                .insert(handle, Where { tape: TapeId::NONE, place: None, position: u64::MAX });
             return None;
         }
         let key = self.classes.at(request.class).key;
         let rule = cx.config.locating.as_ref().map_or(HostRule::Ignore, |locating| locating.host);
         let host = location.host.as_ref().filter(good).and_then(|host| match rule {
             HostRule::Ignore => None,
-            HostRule::Strict => movers.pin_located(host),
+            HostRule::Strict => self.movers.pin_located(host),
             HostRule::Soft => {
-                let mover = movers.at(movers.mover_named(host)?);
-                (mover.is_connected() && mover.serves(key.archive_id)).then(|| movers.pin_located(host))?
+                let mover = self.movers.at(self.movers.mover_named(host)?);
+                (mover.is_connected() && mover.serves(key.archive_id))
+                    .then(|| self.movers.pin_located(host))?
             }
         });
-        let (mut tape, mut place) = (NIL, host.map(Place::Host));
+        let (mut tape, mut place) = (TapeId::NONE, host.map(Place::Host));
         if let Some(name) = location.tape.as_ref().filter(good) {
             // All of one tape is for the same movers.
             tape = self.tapes.intern(key.archive_id, name, place.unwrap_or(Place::Any));
@@ -206,12 +194,7 @@ impl Dispatch {
     }
 
     /// The next request whose location has been waited for long enough.
-    pub(super) fn locations_due(
-        &mut self,
-        cx: &mut Context,
-        movers: &mut Movers,
-        looked_at: &mut usize,
-    ) -> Option<Overdue> {
+    pub(super) fn locations_due(&mut self, cx: &Context, looked_at: &mut usize) -> Option<Overdue> {
         let now = cx.now.mono;
         while *looked_at < SLICE && self.locations.again.front().is_some_and(|&(at, _, _)| at <= now) {
             *looked_at += 1;
@@ -227,7 +210,7 @@ impl Dispatch {
             if !retry && same && self.locations.is_pending(handle) {
                 let key = cx.table.at(handle).key();
                 tracing::warn!(%key, "the locator does not answer: placed without it");
-                if let Some((handle, rank)) = self.settle_location(cx, movers, handle, &Location::default()) {
+                if let Some((handle, rank)) = self.settle_location(cx, handle, &Location::default()) {
                     return Some(Overdue::Unlocated(handle, rank));
                 }
             }
@@ -236,10 +219,10 @@ impl Dispatch {
         None
     }
 
-    fn arm_locations(&mut self, cx: &mut Context) {
+    fn arm_locations(&mut self, cx: &Context) {
         let fronts = [self.locations.overdue.front(), self.locations.again.front()];
         let first = fronts.into_iter().flatten().map(|&(at, _, _)| at.max(cx.now.mono)).min();
-        cx.timers.arm(Timer::Locations, first);
+        self.timers.arm(DispatchTimer::Locations, first);
     }
 }
 
@@ -248,9 +231,11 @@ fn focus(cx: &mut Context, movers: &Movers, sought: &mut [Sought]) {
     if sought.is_empty() {
         return;
     }
-    let named: Vec<u32> = movers.connected_movers().filter(|&mover| movers.at(mover).host != NIL).collect();
+    let named: Vec<MoverId> =
+        movers.connected_movers().filter(|&mover| movers.at(mover).host.is_some()).collect();
     let least = named.iter().map(|&mover| movers.at(mover).load()).min();
-    let idle: Vec<u32> = named.into_iter().filter(|&mover| Some(movers.at(mover).load()) == least).collect();
+    let idle: Vec<MoverId> =
+        named.into_iter().filter(|&mover| Some(movers.at(mover).load()) == least).collect();
     if idle.is_empty() {
         return;
     }

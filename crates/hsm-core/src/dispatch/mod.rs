@@ -1,22 +1,8 @@
-//! What goes to which mover next: queues, priorities, fair share, batches, tapes, limits and host mapping.
+//! Decides which request goes to which mover: queues, priorities, fair share, batches, tapes, limits and host mapping.
 //!
-//! It is never given effects, so it can answer nobody and store nothing, and it knows no MDT. Others may read its classes,
-//! batches and tapes; they are changed only here.
-//!
-//! Its face:
-//! - the life of a request: `admit`, `enqueue`, `joins_limited`, `set_aside_if_limited`, `release_file`, `take_out`,
-//!   `started`, `stopped`, `removed`
-//! - its class: `renew_class`, `next_to_reclassify`, `other_class`, `set_class`, `refresh_class`
-//! - its owner and location: `look_up`, `looked_up`, `locate`, `located`, `review_tape_of`
-//! - a copy that was not found: `redirect`, `tried_movers`, `review_redirects`
-//! - movers: `mover_added`, `await_mover`, `place_mover`, `refresh_mover`, `capacities_changed`, `mover_left`,
-//!   `mover_expired`
-//! - who is served: `wake_mover`, `wake_class`, `wake_everyone`, `begin_round`, `next_mover`
-//! - with what: `first_for`, `begin_kind`, `next_for`, `give`, `end_kind`
-//! - time and circumstances: `due`, `review`, `limits_slice`, `reconfigure`, `space_used`
-//! - rules and facts (reads): `key_of`, `user_of`, `size_of`, `own_queue`, `hosts_at`, `serves_archive`, `slot_limit`,
-//!   `has_room_for_tape`, `has_reviews`, `has_lookups`, `check`
-//! - what is only shown: `view`
+//! The movers belong to this part ([`movers`]), because almost every scheduling decision reads or changes a mover. The
+//! scheduling code receives no effects, so only a mover's session can send replies or write records. This part has no
+//! access to the MDTs.
 
 mod attributes;
 mod batches;
@@ -29,6 +15,7 @@ mod inspection;
 mod invariants;
 mod limits;
 mod locations;
+pub(super) mod movers;
 mod no_eligible_mover;
 mod priorities;
 mod queues;
@@ -48,7 +35,6 @@ use capacity::{AvailableMovers, Capacity};
 pub(super) use choice::Blocked;
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::{ActionItem, Kind};
-use coordinatool_hsm_protocol::index::NIL;
 pub(super) use enqueue::At;
 pub(super) use fair_share::Owner;
 use fair_share::Shares;
@@ -56,6 +42,7 @@ use host_mapping::{HostQueue, HostSet};
 pub(super) use inspection::QueuesView;
 use limits::Limited;
 use locations::Locations;
+use movers::Movers;
 pub use no_eligible_mover::NoEligibleMover;
 use no_eligible_mover::{Scan, Unserved};
 use priorities::Deficits;
@@ -65,25 +52,27 @@ use queues::{Class, RunQueues};
 use redirects::Redirect;
 use rustc_hash::FxHashMap;
 pub(super) use schedule::Draft;
+pub(super) use tapes::TapeState;
 use tapes::Tapes;
-pub(super) use tapes::{PENDING, TapeState};
 
-use crate::collections::{Interned, SideTable};
+use crate::collections::{Deadlines, Interned, SideTable};
 use crate::config::HsmConfig;
 use crate::context::Context;
-use crate::movers::Movers;
-use crate::table::{Cursor, Handle, Place};
-use crate::timers::Timer;
+use crate::ids::{ClassId, Handle, HostId, MoverId, TagId, TapeId};
+use crate::table::{Cursor, Place};
 
 /// All queues, and what each mover has of them.
 #[derive(Debug, Default)]
 pub(super) struct Dispatch {
-    classes: Interned<ClassKey, Class>,
+    /// The sessions of the movers, and their policies.
+    pub movers: Movers,
+    timers: Deadlines<DispatchTimer>,
+    classes: Interned<ClassId, ClassKey, Class>,
     /// Classes that differ from a plain one in priority and share only, by the key of that one.
     groups: FxHashMap<ClassKey, queues::Group>,
     /// What any mover may take.
     global: RunQueues,
-    hosts: SideTable<HostQueue>,
+    hosts: SideTable<HostId, HostQueue>,
     sets: Vec<HostSet>,
     shares: Shares,
     deficits: Deficits,
@@ -91,21 +80,20 @@ pub(super) struct Dispatch {
     tapes: Tapes,
     locations: Locations,
     redirects: BTreeMap<Handle, Redirect>,
-    tags: Interned<TagKey, Tag>,
+    tags: Interned<TagId, TagKey, Tag>,
     limited: Limited,
     unserved: Unserved,
-    /// By mover.
-    capacities: SideTable<Capacity>,
+    capacities: SideTable<MoverId, Capacity>,
     available: AvailableMovers,
     /// Classes with requests, by where they are shown: (place, kind, class). Those of tags are not here.
-    shown: BTreeSet<(Place, u8, u32)>,
+    shown: BTreeSet<(Place, u8, ClassId)>,
     /// Where a walk over all requests after a new configuration stands.
     reclassifying: Option<Cursor>,
     /// Classes that got requests in this step, and movers whose own situation changed.
-    fresh_classes: BTreeSet<u32>,
-    fresh_movers: BTreeSet<u32>,
+    fresh_classes: BTreeSet<ClassId>,
+    fresh_movers: BTreeSet<MoverId>,
     /// Movers to be looked at again in the next step.
-    later_movers: BTreeSet<u32>,
+    later_movers: BTreeSet<MoverId>,
 }
 
 /// A request that has waited for too long.
@@ -123,27 +111,51 @@ pub(super) struct DueStep {
     looked_at: usize,
 }
 
+/// The timers of the queues. Timers with equal deadlines fire in the order of the variants.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum DispatchTimer {
+    /// The idle time or the maximum time of a mover's batch slot (by number) may be over.
+    Slot(MoverId, u32),
+    /// The next scan for requests that no connected mover can accept.
+    NoEligibleMover,
+    /// A limit of a hint or a user may admit more requests.
+    Limits,
+    /// A tape has gathered requests, or has been mounted, for long enough.
+    Tape(TapeId),
+    /// Requests have waited too long for the locator, or are to be located again.
+    Locations,
+}
+
 impl Dispatch {
+    pub fn new(cx: &Context) -> Self {
+        let mut dispatch = Self::default();
+        dispatch.movers.name_hosts(cx);
+        dispatch
+    }
+
+    pub fn timers(&self) -> &Deadlines<DispatchTimer> {
+        &self.timers
+    }
+
+    /// Removes a timer that has expired. [`Self::due`] follows.
+    pub fn disarm(&mut self, timer: DispatchTimer) {
+        self.timers.clear(&timer);
+    }
+
     /// Adds a request to the table, in the class where it belongs; it is loose. `truncated`: only the beginning of its data is known.
-    pub fn admit(
-        &mut self,
-        cx: &mut Context,
-        movers: &mut Movers,
-        item: &ActionItem,
-        kind: Kind,
-        truncated: bool,
-    ) -> Handle {
-        let data = cx.table.intern(&item.data, truncated);
-        self.plan(cx, movers, data);
+    pub fn admit(&mut self, cx: &mut Context, item: &ActionItem, kind: Kind, truncated: bool) -> Handle {
+        let data = cx.table.data.intern(&item.data, truncated);
+        self.plan(cx, data);
         let share = self.share_of_new(cx, data);
-        let priority = self.priority_of(cx, kind, item.flags, data, share);
-        let tape = if cx.config.locates(kind) { PENDING } else { NIL };
+        let list_key = (kind, item.archive_id, item.flags);
+        let priority = self.priority_of(cx, list_key, data, share);
+        let tape = if cx.config.locates(kind) { TapeId::PENDING } else { TapeId::NONE };
         let rank = Rank { priority, share, tape, place: None };
-        let class = self.class_for(cx, (kind, item.archive_id, item.flags), data, rank);
+        let class = self.class_for(cx, list_key, data, rank);
         // When it came, on the clock of deadlines.
         let age = cx.now.wall.0.saturating_sub(item.timestamp).max(0) as u64;
         let handle = cx.table.add(item, kind, Mono(cx.now.mono.0.saturating_sub(age)), class, data);
-        if tape == PENDING {
+        if tape == TapeId::PENDING {
             self.locate_later(cx, handle);
         }
         if self.lacks_owner(cx, handle) {
@@ -153,33 +165,38 @@ impl Dispatch {
         handle
     }
 
-    /// A mover has it from now on.
-    pub fn started(&mut self, cx: &mut Context, movers: &mut Movers, handle: Handle, mover: u32) {
+    /// Starts a loose request on a mover.
+    pub fn start(&mut self, cx: &mut Context, handle: Handle, mover: MoverId) {
+        cx.table.start(handle, mover, cx.now.mono);
+        self.movers.started(cx, handle, mover);
         self.count_running(cx, handle, mover, 1);
-        self.begin_use(cx, movers, handle, mover);
-        self.refresh_mover(cx, movers, mover);
+        self.begin_use(cx, handle, mover);
+        self.refresh_mover(cx, mover);
     }
 
-    /// It has left this mover.
-    pub fn stopped(&mut self, cx: &mut Context, movers: &mut Movers, handle: Handle, mover: u32) {
+    /// Takes a running request from its mover. The request is loose afterwards.
+    pub fn stop(&mut self, cx: &mut Context, handle: Handle) {
+        let mover = cx.table.at(handle).owner;
+        self.movers.stopped(cx, handle, mover);
+        cx.table.stop(handle);
         let tag = self.count_running(cx, handle, mover, -1);
-        self.end_use(cx, movers, handle, mover);
-        if tag != NIL {
-            self.review_tag(cx, movers, tag);
+        self.end_use(cx, handle, mover);
+        if tag.is_some() {
+            self.review_tag(cx, tag);
         }
-        if movers.at(mover).waiting.is_some() {
+        if self.movers.at(mover).waiting.is_some() {
             self.wake_mover(mover);
         }
-        self.refresh_mover(cx, movers, mover);
+        self.refresh_mover(cx, mover);
     }
 
     /// Returns the tag in which it counts.
-    fn count_running(&mut self, cx: &Context, handle: Handle, mover: u32, change: i32) -> u32 {
+    fn count_running(&mut self, cx: &Context, handle: Handle, mover: MoverId, change: i32) -> TagId {
         let class = self.classes.at_mut(cx.table.at(handle).class);
         class.running = class.running.wrapping_add_signed(change);
         let key = class.key;
         self.count_on_tape(&key, change);
-        if key.tag != NIL {
+        if key.tag.is_some() {
             let tag = self.tags.at_mut(key.tag);
             tag.running = tag.running.wrapping_add_signed(change.into());
             let capacity = self.capacities.at_mut(mover);
@@ -192,7 +209,7 @@ impl Dispatch {
     }
 
     /// A request of this class has left the table.
-    pub fn removed(&mut self, cx: &mut Context, handle: Handle, class: u32) {
+    pub fn removed(&mut self, cx: &mut Context, handle: Handle, class: ClassId) {
         self.lookups.files.remove(&handle);
         self.forget_location(handle);
         self.redirects.remove(&handle);
@@ -201,48 +218,41 @@ impl Dispatch {
     }
 
     /// Does what is due; to be called with the same `step` until it returns `None`.
-    pub fn due(
-        &mut self,
-        cx: &mut Context,
-        movers: &mut Movers,
-        timer: Timer,
-        step: &mut DueStep,
-    ) -> Option<Overdue> {
+    pub fn due(&mut self, cx: &mut Context, timer: DispatchTimer, step: &mut DueStep) -> Option<Overdue> {
         match timer {
-            Timer::Slot(mover, slot) => self.slot_expired(cx, movers, mover, slot as usize),
-            Timer::Limits => self.limits_due(cx, movers),
-            Timer::Tape(tape) => self.tape_due(cx, movers, tape),
-            Timer::NoEligibleMover => {
+            DispatchTimer::Slot(mover, slot) => self.slot_expired(cx, mover, slot as usize),
+            DispatchTimer::Limits => self.limits_due(cx),
+            DispatchTimer::Tape(tape) => self.tape_due(cx, tape),
+            DispatchTimer::NoEligibleMover => {
                 let scan = step.scan.get_or_insert_with(|| self.scan_unserved());
-                return self.next_unserved(cx, movers, scan);
+                return self.next_unserved(cx, scan);
             }
-            Timer::Locations => return self.locations_due(cx, movers, &mut step.looked_at),
-            _ => unreachable!("{timer:?} is another part's"),
+            DispatchTimer::Locations => return self.locations_due(cx, &mut step.looked_at),
         }
         None
     }
 
     /// The configuration was `old` until now.
-    pub fn reconfigure(&mut self, cx: &mut Context, movers: &mut Movers, old: &HsmConfig) {
+    pub fn reconfigure(&mut self, cx: &mut Context, old: &HsmConfig) {
+        self.movers.name_hosts(cx);
         if old.batch != cx.config.batch {
-            self.reset_slots(cx, movers);
+            self.reset_slots(cx);
         }
         self.reclassify_all(cx);
-        for mover in movers.everyone() {
-            self.review_allowance(cx, movers, mover);
+        for mover in self.movers.everyone() {
+            self.review_allowance(cx, mover);
         }
-        self.review_limits(cx, movers);
-        self.wake_everyone(movers);
+        self.review_limits(cx);
+        self.wake_everyone();
     }
 
     /// Looks at tapes and paused archives whose work or movers have changed. Returns whether there were any.
-    pub fn review(&mut self, cx: &mut Context, movers: &mut Movers) -> bool {
-        let tapes = self.review_tapes(cx, movers);
-        let Some(failed) = movers.review_pauses(|mover, archive_id| self.serves_archive(mover, archive_id))
-        else {
+    pub fn review(&mut self, cx: &mut Context) -> bool {
+        let tapes = self.review_tapes(cx);
+        let Some(failed) = self.movers.review_pauses(&self.available) else {
             return tapes;
         };
-        self.capacities_changed(cx, movers, failed);
+        self.capacities_changed(cx, failed);
         true
     }
 

@@ -10,12 +10,12 @@ use std::time::Duration;
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::Action;
 
+use super::DispatchTimer;
 use super::queues::ClassKey;
 use super::{Dispatch, Overdue, QueuesView};
 use crate::context::Context;
-use crate::movers::Movers;
-use crate::table::{Handle, Place};
-use crate::timers::Timer;
+use crate::ids::{ClassId, Handle, Id};
+use crate::table::Place;
 
 /// How often classes are looked at.
 const EVERY: Duration = Duration::from_secs(30);
@@ -60,10 +60,10 @@ struct Entry {
 /// Classes without a mover.
 #[derive(Debug, Default)]
 pub struct Unserved {
-    of: BTreeMap<u32, Entry>,
+    of: BTreeMap<ClassId, Entry>,
     armed: bool,
     /// The class to be looked at next, while a look is under way.
-    at: Option<u32>,
+    at: Option<ClassId>,
     /// Requests counted so far in this look, and in the last one.
     counting: u64,
     pub(super) counted: u64,
@@ -71,76 +71,71 @@ pub struct Unserved {
 
 /// One step of a look at all classes.
 pub struct Scan {
-    class: u32,
-    until: u32,
-    end: u32,
+    class: ClassId,
+    until: ClassId,
+    end: ClassId,
     ended: u32,
     /// Since when the present class has had no mover, once that is known.
     since: Option<Mono>,
 }
 
 impl Dispatch {
-    fn queued_in(&self, class: u32) -> u64 {
+    fn queued_in(&self, class: ClassId) -> u64 {
         u64::from(self.classes.at(class).list.len)
     }
 
-    fn hosts_of(&self, movers: &Movers, place: Place) -> Vec<String> {
-        self.hosts_at(&place).iter().map(|&host| movers.host(host).name.to_string()).collect()
+    fn hosts_of(&self, place: Place) -> Vec<String> {
+        self.hosts_at(&place).iter().map(|&host| self.movers.host(host).name.to_string()).collect()
     }
 
     /// Whether requests are queued in this class and nobody who is connected can take them.
-    fn has_no_eligible_mover(&self, movers: &Movers, id: u32, key: &ClassKey) -> bool {
+    fn has_no_eligible_mover(&self, id: ClassId, key: &ClassKey) -> bool {
         self.classes.in_use(id)
             && self.classes.at(id).key == *key
             && !self.classes.at(id).list.is_empty()
-            && !self.has_taker(movers, key)
+            && !self.has_taker(key)
     }
 
     /// Whether a mover that is connected may take requests of this class, now or when it has room.
-    fn has_taker(&self, movers: &Movers, key: &ClassKey) -> bool {
+    fn has_taker(&self, key: &ClassKey) -> bool {
         if key.place == Place::Any {
             return self.available.serving(key.archive_id) > 0;
         }
-        movers
+        self.movers
             .connected_of(self.hosts_at(&key.place))
-            .any(|mover| self.serves_archive(movers.at(mover), key.archive_id))
+            .any(|mover| self.serves_archive(mover, key.archive_id))
     }
 
     /// There is something queued: it is looked at now and then.
-    pub(super) fn arm_unserved(&mut self, cx: &mut Context) {
+    pub(super) fn arm_unserved(&mut self, cx: &Context) {
         if !self.unserved.armed {
             self.unserved.armed = true;
             let every = match cx.config.stranded_timeout {
                 Duration::ZERO => EVERY,
                 timeout => (timeout / SHARE).clamp(Duration::from_millis(100), EVERY),
             };
-            cx.timers.set(Timer::NoEligibleMover, cx.now.mono + every);
+            self.timers.set(DispatchTimer::NoEligibleMover, cx.now.mono + every);
         }
     }
 
     /// A request was forgotten: when it was the last, nothing can lack a mover.
-    pub(super) fn disarm_unserved(&mut self, cx: &mut Context) {
+    pub(super) fn disarm_unserved(&mut self, cx: &Context) {
         if cx.table.len() == 0 {
             self.unserved = Unserved::default();
-            cx.timers.clear(&Timer::NoEligibleMover);
+            self.timers.clear(&DispatchTimer::NoEligibleMover);
         }
     }
 
     /// Begins to look at some classes.
     pub(super) fn scan_unserved(&mut self) -> Scan {
-        let (class, end) = (self.unserved.at.take().unwrap_or(0), self.classes.capacity());
-        Scan { class, until: end.min(class.saturating_add(CLASSES_PER_STEP)), end, ended: 0, since: None }
+        let (class, end) = (self.unserved.at.take().unwrap_or(ClassId::FIRST), self.classes.end());
+        Scan { class, until: end.min(class.advanced(CLASSES_PER_STEP)), end, ended: 0, since: None }
     }
 
     /// The next request that is to be ended, and with what error; `None` ends the step.
-    pub(super) fn next_unserved(
-        &mut self,
-        cx: &mut Context,
-        movers: &Movers,
-        scan: &mut Scan,
-    ) -> Option<Overdue> {
+    pub(super) fn next_unserved(&mut self, cx: &mut Context, scan: &mut Scan) -> Option<Overdue> {
         while scan.class < scan.until {
-            scan.since = scan.since.or_else(|| self.look_at_class(cx, movers, scan.class));
+            scan.since = scan.since.or_else(|| self.look_at_class(cx, scan.class));
             if let Some((handle, errno)) =
                 scan.since.and_then(|since| self.to_be_ended(cx, scan.class, since))
             {
@@ -155,11 +150,11 @@ impl Dispatch {
             if scan.since.take().is_some() {
                 self.unserved.counting += self.queued_in(scan.class);
             }
-            scan.class += 1;
+            scan.class = scan.class.advanced(1);
         }
         if scan.class < scan.end {
             self.unserved.at = Some(scan.class);
-            cx.timers.set(Timer::NoEligibleMover, Mono(cx.now.mono.0 + 1));
+            self.timers.set(DispatchTimer::NoEligibleMover, Mono(cx.now.mono.0 + 1));
             return None;
         }
         self.unserved.counted = std::mem::take(&mut self.unserved.counting);
@@ -171,9 +166,9 @@ impl Dispatch {
     }
 
     /// Since when no mover can take what is queued in a class, if that is so.
-    fn look_at_class(&mut self, cx: &Context, movers: &Movers, id: u32) -> Option<Mono> {
+    fn look_at_class(&mut self, cx: &Context, id: ClassId) -> Option<Mono> {
         let key = self.classes.at(id).key;
-        if !self.has_no_eligible_mover(movers, id, &key) {
+        if !self.has_no_eligible_mover(id, &key) {
             self.unserved.of.remove(&id);
             return None;
         }
@@ -189,7 +184,7 @@ impl Dispatch {
             tracing::warn!(
                 action = %key.kind.action(),
                 archive_id = key.archive_id,
-                hosts = self.hosts_of(movers, key.place).join(" "),
+                hosts = self.hosts_of(key.place).join(" "),
                 requests = self.queued_in(id),
                 seconds = now.since(since).as_secs(),
                 "requests wait and no mover that is connected can take them"
@@ -200,7 +195,7 @@ impl Dispatch {
 
     /// The request of a class without a mover that is to be ended next, and with what: one that waited too long, or the last to
     /// come of too many.
-    fn to_be_ended(&self, cx: &Context, id: u32, since: Mono) -> Option<(Handle, i32)> {
+    fn to_be_ended(&self, cx: &Context, id: ClassId, since: Mono) -> Option<(Handle, i32)> {
         // Nobody could be told, and the requests may be nowhere else.
         cx.keepalive_interval()?;
         if !self.classes.in_use(id) {
@@ -221,15 +216,15 @@ impl Dispatch {
 }
 
 impl QueuesView<'_> {
-    pub fn unserved(&self, cx: &Context, movers: &Movers) -> Vec<NoEligibleMover> {
+    pub fn unserved(&self, cx: &Context) -> Vec<NoEligibleMover> {
         let dispatch = self.dispatch;
         let known = dispatch.unserved.of.iter();
         known
-            .filter(|(id, entry)| dispatch.has_no_eligible_mover(movers, **id, &entry.key))
+            .filter(|(id, entry)| dispatch.has_no_eligible_mover(**id, &entry.key))
             .map(|(&id, entry)| NoEligibleMover {
                 action: entry.key.kind.action(),
                 archive_id: entry.key.archive_id,
-                hosts: dispatch.hosts_of(movers, entry.key.place),
+                hosts: dispatch.hosts_of(entry.key.place),
                 requests: dispatch.queued_in(id),
                 lasted: cx.now.mono.since(entry.since),
             })

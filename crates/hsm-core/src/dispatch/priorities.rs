@@ -7,22 +7,21 @@
 use std::time::Duration;
 
 use coordinatool_hsm_protocol::action::Kind;
-use coordinatool_hsm_protocol::index::NIL;
 use lustreapi_sys::abi::HSM_REQ_BLOCKING;
 
 use super::Dispatch;
-use super::queues::ClassKey;
+use super::queues::ListKey;
 use crate::config::{ALL_PRIORITIES, PRIORITIES, Priority};
 use crate::context::Context;
-use crate::movers::Movers;
-use crate::table::{Handle, Place, find_tag, hint_value, without_nuls};
+use crate::ids::{DataId, Handle, ShareId, TapeId};
+use crate::table::{Place, find_tag, hint_value, without_nuls};
 
 /// Where a request stands among others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rank {
     pub priority: Priority,
-    pub share: u32,
-    pub tape: u32,
+    pub share: ShareId,
+    pub tape: TapeId,
     /// Which movers may have it, if its location says so.
     pub place: Option<Place>,
 }
@@ -65,21 +64,20 @@ impl Dispatch {
     pub(super) fn priority_of(
         &self,
         cx: &Context,
-        kind: Kind,
-        flags: u64,
-        data: u32,
-        share: u32,
+        (kind, _, flags): ListKey,
+        data: DataId,
+        share: ShareId,
     ) -> Priority {
         let Some(priorities) = cx.config.priorities.as_ref().filter(|_| kind == Kind::Restore) else {
             return Priority::of(kind);
         };
-        let bytes = &cx.table.data(data).bytes;
+        let bytes = &cx.table.data.at(data).bytes;
         if flags & HSM_REQ_BLOCKING != 0 || (priorities.blocked_without_data && bytes.is_empty()) {
             return Priority::Blocked;
         }
         let hinted = priorities.bulk_hint.as_deref().is_some_and(|hint| is_hinted(bytes, hint));
         let many = priorities.bulk_restores > 0
-            && share != NIL
+            && share.is_some()
             && self.shares.at(share).restores >= priorities.bulk_restores;
         if hinted || many || is_hinted(bytes, crate::restore_ahead::HINT) {
             Priority::Bulk
@@ -89,20 +87,16 @@ impl Dispatch {
     }
 
     /// Where a request stands when its class is worked out again.
-    pub(super) fn rank_again(
-        &mut self,
-        cx: &mut Context,
-        movers: &Movers,
-        key: &ClassKey,
-        handle: Handle,
-        data: u32,
-    ) -> Rank {
-        let share = self.share_again(cx, key, handle, data);
-        let priority = self.priority_of(cx, key.kind, key.flags, data, share);
+    pub(super) fn rank_again(&mut self, cx: &mut Context, handle: Handle) -> Rank {
+        let data = cx.table.at(handle).data;
+        self.plan(cx, data);
+        let key = *self.key_of(cx, handle);
+        let share = self.share_again(cx, &key, handle, data);
+        let priority = self.priority_of(cx, key.list_key(), data, share);
         // What was one of many stays it, though there may be fewer now.
         let many =
             key.priority == Priority::Bulk && priority == Priority::Restore && cx.config.priorities.is_some();
-        let (tape, place) = self.location_again(cx, movers, key, handle);
+        let (tape, place) = self.location_again(cx, &key, handle);
         Rank { priority: if many { Priority::Bulk } else { priority }, share, tape, place }
     }
 

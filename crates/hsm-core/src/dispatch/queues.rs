@@ -7,11 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_hsm_protocol::action::Kind;
-use coordinatool_hsm_protocol::index::NIL;
 
-use super::tapes::PENDING;
 use crate::config::{PRIORITIES, Priority};
-use crate::table::{Handle, List, Place};
+use crate::ids::{ClassId, Handle, ShareId, TagId, TapeId};
+use crate::table::{List, Place};
 
 /// What the requests of a class have in common.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -20,14 +19,14 @@ pub struct ClassKey {
     pub archive_id: u32,
     pub flags: u64,
     pub place: Place,
-    /// The tag whose slot it needs, `NIL` for none.
-    pub tag: u32,
+    /// The tag whose slot it needs, `NONE` for none.
+    pub tag: TagId,
     /// How urgent it is.
     pub priority: Priority,
-    /// Whose requests they are, `NIL` where that does not matter.
-    pub share: u32,
-    /// On what tape their data lies, `NIL` for none.
-    pub tape: u32,
+    /// Whose requests they are, `NONE` where that does not matter.
+    pub share: ShareId,
+    /// On what tape their data lies, `NONE` for none.
+    pub tape: TapeId,
 }
 
 impl ClassKey {
@@ -36,18 +35,27 @@ impl ClassKey {
     }
 
     /// The key of a plain class.
-    pub(super) fn new((kind, archive_id, flags): ListKey, place: Place, tag: u32) -> Self {
-        Self { kind, archive_id, flags, place, tag, priority: Priority::of(kind), share: NIL, tape: NIL }
+    pub(super) fn new((kind, archive_id, flags): ListKey, place: Place, tag: TagId) -> Self {
+        Self {
+            kind,
+            archive_id,
+            flags,
+            place,
+            tag,
+            priority: Priority::of(kind),
+            share: ShareId::NONE,
+            tape: TapeId::NONE,
+        }
     }
 
     /// Their tape, if they are on one and it is known which.
-    pub(super) fn known_tape(&self) -> Option<u32> {
-        Some(self.tape).filter(|&tape| tape != NIL && tape != PENDING)
+    pub(super) fn known_tape(&self) -> Option<TapeId> {
+        Some(self.tape).filter(|&tape| tape.is_some() && tape != TapeId::PENDING)
     }
 
     /// The class for requests that only priorities, shares and tapes tell apart from these.
     pub(super) fn plain(&self) -> Self {
-        Self { priority: Priority::of(self.kind), share: NIL, tape: NIL, ..*self }
+        Self { priority: Priority::of(self.kind), share: ShareId::NONE, tape: TapeId::NONE, ..*self }
     }
 
     /// Whether no priority, share or tape tells these requests apart from others.
@@ -93,23 +101,33 @@ pub struct Oversized {
 #[derive(Debug, Default)]
 pub struct PriorityQueue {
     /// (sort key, class): whose turn it is.
-    pub by_turn: BTreeSet<(SortKey, u32)>,
+    pub by_turn: BTreeSet<(SortKey, ClassId)>,
     /// (due, class) of those with shares: how late the priority class is.
-    by_due: BTreeSet<(u64, u32)>,
+    by_due: BTreeSet<(u64, ClassId)>,
 }
 
 impl PriorityQueue {
-    fn insert(&mut self, sort_key: SortKey, class: u32) {
+    fn insert(&mut self, sort_key: SortKey, class: ClassId) {
         self.by_turn.insert((sort_key, class));
         if sort_key.turn != 0 {
             self.by_due.insert((sort_key.due, class));
         }
     }
 
-    fn remove(&mut self, sort_key: SortKey, class: u32) {
+    fn remove(&mut self, sort_key: SortKey, class: ClassId) {
         self.by_turn.remove(&(sort_key, class));
         if sort_key.turn != 0 {
             self.by_due.remove(&(sort_key.due, class));
+        }
+    }
+
+    /// Moves a class from one sort key to another; with `None` it is not in the queue.
+    pub(super) fn resort(&mut self, class: ClassId, old: Option<SortKey>, new: Option<SortKey>) {
+        if let Some(old) = old {
+            self.remove(old, class);
+        }
+        if let Some(new) = new {
+            self.insert(new, class);
         }
     }
 
@@ -124,23 +142,6 @@ impl PriorityQueue {
 
 /// Classes by priority class.
 pub type ByPriority = [PriorityQueue; PRIORITIES];
-
-/// Moves a class from one sort key to another.
-pub(super) fn resort(
-    by_priority: &mut ByPriority,
-    priority: Priority,
-    id: u32,
-    old: Option<SortKey>,
-    new: Option<SortKey>,
-) {
-    let priority = &mut by_priority[priority.at()];
-    if let Some(old) = old {
-        priority.remove(old, id);
-    }
-    if let Some(new) = new {
-        priority.insert(new, id);
-    }
-}
 
 /// Puts something into a set, or takes it out.
 pub(super) fn set_member<T: Ord>(set: &mut BTreeSet<T>, value: T, member: bool) {
@@ -178,7 +179,7 @@ pub struct RunQueue {
     /// For each kind.
     pub oversized: [Oversized; 3],
     /// Tags that want a slot: (since, tag).
-    pub tags: BTreeSet<(u64, u32)>,
+    pub tags: BTreeSet<(u64, TagId)>,
 }
 
 impl RunQueue {

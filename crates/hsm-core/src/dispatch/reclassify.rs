@@ -3,18 +3,17 @@
 use super::Dispatch;
 use super::priorities::Rank;
 use crate::context::Context;
-use crate::movers::Movers;
-use crate::table::{Cursor, Handle, Request, State};
+use crate::ids::{ClassId, Handle};
+use crate::table::{Cursor, Request, State};
 
 impl Dispatch {
     /// A loose request goes into the class where it belongs by the present configuration.
-    pub fn renew_class(&mut self, cx: &mut Context, movers: &mut Movers, handle: Handle) {
+    pub fn renew_class(&mut self, cx: &mut Context, handle: Handle) {
         let request = cx.table.at(handle);
         let (data, old) = (request.data, request.class);
-        self.plan(cx, movers, data);
         self.forget_location(handle);
         let key = self.classes.at(old).key;
-        let rank = self.rank_again(cx, movers, &key, handle, data);
+        let rank = self.rank_again(cx, handle);
         let new = self.class_for(cx, key.list_key(), data, rank);
         self.set_class(cx, handle, new);
     }
@@ -26,17 +25,15 @@ impl Dispatch {
     }
 
     /// The next of these, and where it stands now.
-    pub fn next_to_reclassify(&mut self, cx: &mut Context, movers: &mut Movers) -> Option<(Handle, Rank)> {
+    pub fn next_to_reclassify(&mut self, cx: &mut Context) -> Option<(Handle, Rank)> {
         let (mut cursor, mut unlimited) = (self.reclassifying.take()?, usize::MAX);
         let handle = cursor.next(&cx.table, &mut unlimited)?;
         self.reclassifying = cursor.rest(&cx.table);
-        let (data, key) = (cx.table.at(handle).data, *self.key_of(cx, handle));
-        self.plan(cx, movers, data);
-        Some((handle, self.rank_again(cx, movers, &key, handle, data)))
+        Some((handle, self.rank_again(cx, handle)))
     }
 
     /// The class to which a request is to move with this rank, if any: [`Self::set_class`] follows.
-    pub fn other_class(&mut self, cx: &mut Context, handle: Handle, rank: Rank) -> Option<u32> {
+    pub fn other_class(&mut self, cx: &mut Context, handle: Handle, rank: Rank) -> Option<ClassId> {
         let Request { state, data, class, .. } = *cx.table.at(handle);
         let new = self.class_for(cx, self.classes.at(class).key.list_key(), data, rank);
         // What runs counts in its tag, so it keeps its class until it stops.
@@ -48,7 +45,7 @@ impl Dispatch {
     }
 
     /// Moves a request that is in no queue.
-    pub fn set_class(&mut self, cx: &mut Context, handle: Handle, class: u32) {
+    pub fn set_class(&mut self, cx: &mut Context, handle: Handle, class: ClassId) {
         let old = cx.table.set_class(handle, class);
         self.release_class(cx, old);
     }

@@ -1,12 +1,11 @@
 //! Classes of requests, and the run queues in which movers find them.
 
-use coordinatool_hsm_protocol::index::NIL;
-
 use super::Dispatch;
 use super::priorities::Rank;
-use super::queues::{Class, ClassKey, ListKey, RunQueue, SortKey, resort, set_member};
+use super::queues::{Class, ClassKey, ListKey, RunQueue, SortKey, set_member};
 use super::tapes::TapeState;
 use crate::context::Context;
+use crate::ids::{ClassId, DataId};
 use crate::table::List;
 
 impl Dispatch {
@@ -14,12 +13,13 @@ impl Dispatch {
     pub(super) fn class_for(
         &mut self,
         cx: &mut Context,
-        (kind, archive_id, flags): ListKey,
-        data: u32,
+        list_key: ListKey,
+        data: DataId,
         rank: Rank,
-    ) -> u32 {
+    ) -> ClassId {
+        let (kind, archive_id, flags) = list_key;
         let place = rank.place.unwrap_or_else(|| self.place_of(cx, kind, data));
-        let tag = self.tag_for(cx, kind, archive_id, place, data);
+        let tag = self.tag_for(cx, list_key, place, data);
         let Rank { priority, share, tape, .. } = rank;
         let key = ClassKey { kind, archive_id, flags, place, tag, priority, share, tape };
         let known = self.classes.find(&key);
@@ -28,7 +28,7 @@ impl Dispatch {
             self.classes.at_mut(class).refs += 1;
             return class;
         }
-        if tag != NIL {
+        if tag.is_some() {
             self.tags.at_mut(tag).refs += 1;
         }
         self.tapes.hold(tape);
@@ -38,7 +38,7 @@ impl Dispatch {
         )
     }
 
-    pub(super) fn release_class(&mut self, cx: &mut Context, class: u32) {
+    pub(super) fn release_class(&mut self, cx: &mut Context, class: ClassId) {
         let entry = self.classes.at_mut(class);
         entry.refs -= 1;
         let (key, last) = (entry.key, entry.refs == 0);
@@ -52,7 +52,7 @@ impl Dispatch {
         }
         self.classes.remove(&key);
         self.tapes.release(key.tape);
-        if key.tag != NIL {
+        if key.tag.is_some() {
             self.tags.at_mut(key.tag).refs -= 1;
             self.forget_tag_if_unused(cx, key.tag);
         }
@@ -60,7 +60,7 @@ impl Dispatch {
 
     /// Does something to every run queue in which work of this class lies.
     pub(super) fn update_run_queues(&mut self, key: &ClassKey, mut change: impl FnMut(&mut RunQueue)) {
-        if key.tag == NIL {
+        if key.tag.is_none() {
             self.queues_mut(key.place).update(key.archive_id, change);
         } else {
             change(&mut self.tags.at_mut(key.tag).run_queue);
@@ -68,49 +68,47 @@ impl Dispatch {
     }
 
     /// Puts a class in its run queues as its first request and its share stand now.
-    pub fn refresh_class(&mut self, cx: &Context, id: u32) {
+    pub fn refresh_class(&mut self, cx: &Context, id: ClassId) {
         let class = self.classes.at(id);
         let (key, old, head) = (class.key, class.sort_key, class.list.head);
-        let new = if head == NIL { None } else { self.sort_key(cx, &key, head) };
+        let new = if head.is_none() { None } else { self.sort_key(cx, &key, head) };
         if old != new {
             self.classes.at_mut(id).sort_key = new;
             self.resort_class(&key, id, old, new);
         }
-        self.list_class(&key, id, head != NIL);
+        self.list_class(&key, id, head.is_some());
     }
 
     /// Takes a class out of its run queues; [`Self::refresh_class`] puts it in others.
-    pub(super) fn leave_run_queues(&mut self, id: u32) {
+    pub(super) fn leave_run_queues(&mut self, id: ClassId) {
         let old = self.classes.at_mut(id).sort_key.take();
         let key = self.classes.at(id).key;
         self.resort_class(&key, id, old, None);
     }
 
-    fn resort_class(&mut self, key: &ClassKey, id: u32, old: Option<SortKey>, new: Option<SortKey>) {
+    fn resort_class(&mut self, key: &ClassKey, id: ClassId, old: Option<SortKey>, new: Option<SortKey>) {
         if old == new {
             return;
         }
-        let priority = key.priority;
-        if key.tape == NIL {
-            self.update_run_queues(key, |run_queue| {
-                resort(&mut run_queue.by_priority, priority, id, old, new)
-            });
-            self.update_group(key, |group| resort(&mut group.by_priority, priority, id, old, new));
+        let priority = key.priority.at();
+        if key.tape.is_none() {
+            self.update_run_queues(key, |run_queue| run_queue.by_priority[priority].resort(id, old, new));
+            self.update_group(key, |group| group.by_priority[priority].resort(id, old, new));
         } else if self.tapes.at(key.tape).state == TapeState::Ready {
-            self.update_run_queues(key, |run_queue| resort(&mut run_queue.tapes, priority, id, old, new));
-            self.update_group(key, |group| resort(&mut group.tapes, priority, id, old, new));
+            self.update_run_queues(key, |run_queue| run_queue.tapes[priority].resort(id, old, new));
+            self.update_group(key, |group| group.tapes[priority].resort(id, old, new));
         } else {
-            resort(&mut self.tapes.at_mut(key.tape).by_priority, priority, id, old, new);
+            self.tapes.at_mut(key.tape).by_priority[priority].resort(id, old, new);
         }
     }
 
     /// Notes whether the class has requests.
-    fn list_class(&mut self, key: &ClassKey, id: u32, listed: bool) {
+    fn list_class(&mut self, key: &ClassKey, id: ClassId, listed: bool) {
         if self.classes.at(id).listed == listed {
             return;
         }
         self.classes.at_mut(id).listed = listed;
-        if key.tag != NIL {
+        if key.tag.is_some() {
             return set_member(&mut self.tags.at_mut(key.tag).classes, id, listed);
         }
         if let Some(tape) = key.known_tape() {

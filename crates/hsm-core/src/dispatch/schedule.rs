@@ -3,15 +3,14 @@
 //! What goes next of all that a mover may take is decided in [`super::choice`].
 
 use coordinatool_hsm_protocol::action::Kind;
-use coordinatool_hsm_protocol::index::NIL;
 
 use super::Dispatch;
 use super::choice::{Blocked, Pick, Source, SourceKind, tape_source};
+use super::movers::SMALLEST_BUFFER;
 use super::tapes::TapeState;
 use crate::config::PRIORITIES;
 use crate::context::Context;
-use crate::movers::{Movers, SMALLEST_BUFFER};
-use crate::table::Handle;
+use crate::ids::{ClassId, Handle, MoverId};
 
 /// The most items of one kind in one answer (C 0.4 looks at a hundred).
 const MOST_PER_KIND: u32 = 100;
@@ -22,7 +21,7 @@ const MOST_SET_ASIDE: u32 = 256;
 /// An answer to `recv` in the making.
 #[derive(Default)]
 pub struct Draft {
-    mover: u32,
+    mover: MoverId,
     /// Archive id and flags of everything in it.
     list_key: (u32, u64),
     bytes: u64,
@@ -33,16 +32,20 @@ pub struct Draft {
     /// The priority classes from which the mover could have had something.
     waiting: [bool; PRIORITIES],
     /// The class that goes before all others.
-    chosen: Option<u32>,
+    chosen: Option<ClassId>,
     /// Where the present kind is taken from, each with what this mover may have of it.
     sources: Vec<Source>,
     /// The source and class of the request that was named last.
-    last: Option<(usize, u32)>,
+    last: Option<(usize, ClassId)>,
 }
 
 impl Draft {
-    pub fn new(mover: u32, max_bytes: u64) -> Self {
+    pub fn new(mover: MoverId, max_bytes: u64) -> Self {
         Self { mover, max_bytes, ..Self::default() }
+    }
+
+    pub fn mover(&self) -> MoverId {
+        self.mover
     }
 
     /// How many requests were given or set aside.
@@ -61,7 +64,6 @@ impl Dispatch {
     pub fn first_for(
         &mut self,
         cx: &mut Context,
-        movers: &mut Movers,
         draft: &mut Draft,
         blocked: &impl Blocked,
     ) -> Option<(Kind, Option<Handle>)> {
@@ -71,22 +73,22 @@ impl Dispatch {
             return None;
         }
         let (key, oversized) = loop {
-            let (pick, waiting) = self.first_pick(cx, movers, draft.mover, blocked);
+            let (pick, waiting) = self.first_pick(cx, draft.mover, blocked);
             draft.waiting = waiting;
             match pick? {
                 Pick::Class(class) if self.is_stale(class) => self.refresh_class(cx, class),
                 Pick::Class(class) => {
                     let key = self.classes.at(class).key;
-                    if key.tape != NIL && self.tapes.at(key.tape).state == TapeState::Ready {
-                        self.mount(cx, movers, key.tape, draft.mover);
+                    if key.tape.is_some() && self.tapes.at(key.tape).state == TapeState::Ready {
+                        self.mount(cx, key.tape, draft.mover);
                     }
                     // Of plain classes that are due at the same time the oldest request goes first, wherever it is.
                     draft.chosen = (!key.is_plain()).then_some(class);
                     break (key, None);
                 }
                 Pick::Oversized(handle) => {
-                    self.keep_slot(cx, movers, draft.mover, handle);
-                    self.take_out(cx, movers, handle);
+                    self.keep_slot(cx, draft.mover, handle);
+                    self.take_out(cx, handle);
                     break (*self.key_of(cx, handle), Some(handle));
                 }
             }
@@ -96,10 +98,10 @@ impl Dispatch {
     }
 
     /// Turns to a kind. `false` when nothing more goes into the draft.
-    pub fn begin_kind(&self, cx: &Context, movers: &Movers, draft: &mut Draft, kind: Kind) -> bool {
-        let open = !draft.full && self.serves_archive(movers.at(draft.mover), draft.list_key.0);
+    pub fn begin_kind(&self, cx: &Context, draft: &mut Draft, kind: Kind) -> bool {
+        let open = !draft.full && self.serves_archive(draft.mover, draft.list_key.0);
         if open {
-            draft.sources = self.sources(cx, movers, draft.mover, kind, draft.list_key);
+            draft.sources = self.sources(cx, draft.mover, kind, draft.list_key);
         }
         open
     }
@@ -117,10 +119,10 @@ impl Dispatch {
     }
 
     /// Nothing more of a kind is taken. Returns the first requests of the queues of removes that the mover will come back to.
-    pub fn end_kind(&mut self, cx: &Context, movers: &Movers, draft: &mut Draft, kind: Kind) -> Vec<Handle> {
+    pub fn end_kind(&mut self, cx: &Context, draft: &mut Draft, kind: Kind) -> Vec<Handle> {
         draft.chosen = None;
         let comes_back = kind == Kind::Remove
-            && (draft.given[kind.at()] > 0 || movers.at(draft.mover).room(kind.at()) > 0);
+            && (draft.given[kind.at()] > 0 || self.movers.at(draft.mover).room(kind.at()) > 0);
         let mut heads = Vec::new();
         for source in &draft.sources {
             if let SourceKind::Plain(class) = source.what {
@@ -137,7 +139,6 @@ impl Dispatch {
     pub fn next_for(
         &mut self,
         cx: &mut Context,
-        movers: &mut Movers,
         draft: &mut Draft,
         kind: Kind,
         blocked: &impl Blocked,
@@ -148,8 +149,8 @@ impl Dispatch {
         let (mover, (archive_id, flags), sources) = (draft.mover, draft.list_key, &mut draft.sources);
         // To a paused archive it may be one request that is let through.
         while draft.given[kind.at()] < MOST_PER_KIND
-            && movers.at(mover).room(kind.at()) > 0
-            && !movers.is_kept_from(mover, kind, archive_id)
+            && self.movers.at(mover).room(kind.at()) > 0
+            && !self.movers.is_kept_from(mover, kind, archive_id)
         {
             // As C: nothing more once the smallest buffer would not fit.
             if (draft.bytes + SMALLEST_BUFFER > draft.max_bytes && draft.bytes > 0)
@@ -159,15 +160,14 @@ impl Dispatch {
                 break;
             }
             let wanted = draft.chosen.take().and_then(|chosen| self.source_of(chosen, sources));
-            let (mut at, class) =
-                wanted.or_else(|| self.next_of(cx, movers, mover, kind, sources, blocked))?;
+            let (mut at, class) = wanted.or_else(|| self.next_of(cx, mover, sources, blocked))?;
             if self.is_stale(class) {
                 self.refresh_class(cx, class);
                 continue;
             }
             if sources[at].what == SourceKind::Ready {
                 let tape = self.classes.at(class).key.tape;
-                self.mount(cx, movers, tape, mover);
+                self.mount(cx, tape, mover);
                 sources.push(tape_source(tape, kind, archive_id, flags));
                 at = sources.len() - 1;
                 if !self.has_room_for_tape(cx, mover) {
@@ -186,10 +186,10 @@ impl Dispatch {
             let class = cx.table.at(head).class;
             let cost = cx.table.cost(head);
             if cost > draft.max_bytes {
-                self.take_out(cx, movers, head);
+                self.take_out(cx, head);
                 self.refresh_unless_plain(cx, class);
                 self.leave_tape(cx, head);
-                self.set_oversized(cx, movers, head);
+                self.set_oversized(cx, head);
                 draft.set_aside += 1;
                 continue;
             }
@@ -197,11 +197,11 @@ impl Dispatch {
                 draft.full = true;
                 break;
             }
-            self.keep_slot(cx, movers, mover, head);
+            self.keep_slot(cx, mover, head);
             if let SourceKind::Tape(tape) = sources[at].what {
                 self.wind_to(cx, tape, head);
             }
-            self.take_out(cx, movers, head);
+            self.take_out(cx, head);
             draft.last = Some((at, class));
             return Some(head);
         }
@@ -209,19 +209,19 @@ impl Dispatch {
     }
 
     /// Plain classes are refreshed once, when the answer is complete.
-    fn refresh_unless_plain(&mut self, cx: &Context, class: u32) {
+    fn refresh_unless_plain(&mut self, cx: &Context, class: ClassId) {
         if self.classes.in_use(class) && !self.classes.at(class).key.is_plain() {
             self.refresh_class(cx, class);
         }
     }
 
     /// A request is about to leave its tag's queue for the mover: the slot begins a new idle time.
-    fn keep_slot(&mut self, cx: &mut Context, movers: &mut Movers, mover: u32, handle: Handle) {
+    fn keep_slot(&mut self, cx: &mut Context, mover: MoverId, handle: Handle) {
         let tag = self.key_of(cx, handle).tag;
-        if tag != NIL
+        if tag.is_some()
             && let Some(&slot) = self.tags.at(tag).slots.get(&mover)
         {
-            self.refresh_slot(cx, movers, mover, slot as usize);
+            self.refresh_slot(cx, mover, slot as usize);
         }
     }
 }

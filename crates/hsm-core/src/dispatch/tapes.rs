@@ -6,19 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use coordinatool_base::time::Mono;
-use coordinatool_hsm_protocol::index::NIL;
 
 use super::Dispatch;
+use super::DispatchTimer;
 use super::priorities::Rank;
 use super::queues::{ByPriority, ClassKey, ListKey};
 use crate::collections::Interned;
 use crate::context::Context;
-use crate::movers::Movers;
-use crate::table::{Handle, Place};
-use crate::timers::Timer;
-
-/// The tape of requests of which nobody knows yet where they are.
-pub const PENDING: u32 = 0;
+use crate::ids::{ClassId, Handle, MoverId, TapeId};
+use crate::table::Place;
 
 /// Who may have a tape.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -31,9 +27,9 @@ pub enum TapeState {
     /// The next mover may have it.
     Ready,
     /// This mover has it, until then at least.
-    Mounted { mover: u32, until: Mono },
+    Mounted { mover: MoverId, until: Mono },
     /// This mover finishes what it has begun.
-    Draining { mover: u32 },
+    Draining { mover: MoverId },
 }
 
 /// Where a request lies: (position, timestamp, request).
@@ -49,7 +45,7 @@ pub struct Tape {
     /// What is queued, for its mover.
     pub by_priority: ByPriority,
     /// Its classes with requests.
-    pub classes: BTreeSet<u32>,
+    pub classes: BTreeSet<ClassId>,
     /// What is queued, by place.
     order: BTreeSet<(ListKey, Spot)>,
     /// What was taken last.
@@ -63,18 +59,18 @@ pub struct Tape {
 /// All tapes.
 #[derive(Debug)]
 pub struct Tapes {
-    /// By archive id and name. The first, without a name, is [`PENDING`].
-    entries: Interned<(u32, Box<str>), Tape>,
+    /// By archive id and name. The first, without a name, is [`TapeId::PENDING`].
+    entries: Interned<TapeId, (u32, Box<str>), Tape>,
     /// How many wait for a mover.
     ready: u32,
     /// Mounted, but without work.
-    lingering: BTreeSet<u32>,
+    lingering: BTreeSet<TapeId>,
     /// To be looked at when the present step is done.
-    pub(super) to_review: VecDeque<u32>,
+    pub(super) to_review: VecDeque<TapeId>,
 }
 
 fn tape(archive_id: u32, name: &str, place: Place) -> Tape {
-    Tape { archive_id, name: name.into(), place, cursor: (0, i64::MIN, 0), ..Tape::default() }
+    Tape { archive_id, name: name.into(), place, cursor: (0, i64::MIN, Handle::FIRST), ..Tape::default() }
 }
 
 impl Default for Tapes {
@@ -86,11 +82,11 @@ impl Default for Tapes {
 }
 
 impl Tapes {
-    pub(super) fn at(&self, tape: u32) -> &Tape {
+    pub(super) fn at(&self, tape: TapeId) -> &Tape {
         self.entries.at(tape)
     }
 
-    pub(super) fn at_mut(&mut self, tape: u32) -> &mut Tape {
+    pub(super) fn at_mut(&mut self, tape: TapeId) -> &mut Tape {
         self.entries.at_mut(tape)
     }
 
@@ -100,28 +96,28 @@ impl Tapes {
     }
 
     /// The tape of this name and archive; a new one may be had by movers of this place.
-    pub(super) fn intern(&mut self, archive_id: u32, name: &str, place: Place) -> u32 {
+    pub(super) fn intern(&mut self, archive_id: u32, name: &str, place: Place) -> TapeId {
         let key = (archive_id, name.into());
         self.entries.find(&key).unwrap_or_else(|| self.entries.insert(key, tape(archive_id, name, place)))
     }
 
     /// A class refers to the tape.
-    pub(super) fn hold(&mut self, tape: u32) {
-        if tape != NIL {
+    pub(super) fn hold(&mut self, tape: TapeId) {
+        if tape.is_some() {
             self.at_mut(tape).refs += 1;
         }
     }
 
     /// A class refers to it no longer.
-    pub(super) fn release(&mut self, tape: u32) {
-        if tape != NIL {
+    pub(super) fn release(&mut self, tape: TapeId) {
+        if tape.is_some() {
             self.at_mut(tape).refs -= 1;
             self.review_later(tape);
         }
     }
 
-    pub(super) fn review_later(&mut self, tape: u32) {
-        if tape != NIL && tape != PENDING {
+    pub(super) fn review_later(&mut self, tape: TapeId) {
+        if tape.is_some() && tape != TapeId::PENDING {
             self.to_review.push_back(tape);
         }
     }
@@ -132,9 +128,9 @@ impl Tapes {
     /// When they differ.
     pub(super) fn check(
         &self,
-        queued: &BTreeMap<u32, usize>,
-        running: &BTreeMap<u32, u32>,
-        mounted: &BTreeMap<u32, u32>,
+        queued: &BTreeMap<TapeId, usize>,
+        running: &BTreeMap<TapeId, u32>,
+        mounted: &BTreeMap<TapeId, MoverId>,
     ) {
         let (mut ready, mut held) = (0, 0);
         for id in self.entries.ids() {
@@ -161,15 +157,15 @@ impl Tapes {
     }
 
     /// Whether a class of this tape lies where movers find it.
-    pub(super) fn is_offered(&self, tape: u32) -> bool {
-        tape == NIL || matches!(self.at(tape).state, TapeState::Ready | TapeState::Mounted { .. })
+    pub(super) fn is_offered(&self, tape: TapeId) -> bool {
+        tape.is_none() || matches!(self.at(tape).state, TapeState::Ready | TapeState::Mounted { .. })
     }
 
     /// The request that comes next on the tape, of those that go into one answer.
-    pub(super) fn next(&self, tape: u32, list_key: ListKey) -> Option<Handle> {
+    pub(super) fn next(&self, tape: TapeId, list_key: ListKey) -> Option<Handle> {
         let entry = self.at(tape);
-        let first = (list_key, (0, i64::MIN, 0));
-        let last = (list_key, (u64::MAX, i64::MAX, u32::MAX));
+        let first = (list_key, (0, i64::MIN, Handle::FIRST));
+        let last = (list_key, (u64::MAX, i64::MAX, Handle::NONE));
         let after = (list_key, entry.cursor);
         let ahead = entry.order.range(after..=last).next();
         ahead.or_else(|| entry.order.range(first..=last).next()).map(|&(_, (_, _, handle))| handle)
@@ -178,7 +174,7 @@ impl Tapes {
 
 impl Dispatch {
     /// Whether the mover may mount another tape.
-    pub fn has_room_for_tape(&self, cx: &Context, mover: u32) -> bool {
+    pub fn has_room_for_tape(&self, cx: &Context, mover: MoverId) -> bool {
         let most = cx.config.tape_rules().per_mover;
         most == 0 || (self.capacities.at(mover).tapes.len() as u32) < most
     }
@@ -189,7 +185,7 @@ impl Dispatch {
     }
 
     /// A request has entered the queue of this class.
-    pub(super) fn tape_queued(&mut self, cx: &mut Context, key: &ClassKey, handle: Handle) {
+    pub(super) fn tape_queued(&mut self, cx: &Context, key: &ClassKey, handle: Handle) {
         let Some(tape) = key.known_tape() else { return };
         let spot = self.spot(cx, handle);
         self.tapes.lingering.remove(&tape);
@@ -202,10 +198,10 @@ impl Dispatch {
             TapeState::Idle if rules.wait.is_zero() || enough => self.set_tape(cx, tape, TapeState::Ready),
             TapeState::Idle => {
                 self.set_tape(cx, tape, TapeState::Gathering);
-                cx.timers.set(Timer::Tape(tape), cx.now.mono + rules.wait);
+                self.timers.set(DispatchTimer::Tape(tape), cx.now.mono + rules.wait);
             }
             TapeState::Gathering if enough => self.set_tape(cx, tape, TapeState::Ready),
-            TapeState::Mounted { until, .. } => arm_tape(cx, tape, until),
+            TapeState::Mounted { until, .. } => self.arm_tape(tape, until),
             _ => {}
         }
     }
@@ -231,24 +227,24 @@ impl Dispatch {
         let request = cx.table.at(handle);
         let (class, data) = (request.class, request.data);
         let key = self.classes.at(class).key;
-        if key.tape == NIL {
+        if key.tape.is_none() {
             return;
         }
         self.forget_location(handle);
-        let rank = Rank { priority: key.priority, share: key.share, tape: NIL, place: None };
+        let rank = Rank { priority: key.priority, share: key.share, tape: TapeId::NONE, place: None };
         let new = self.class_for(cx, key.list_key(), data, rank);
         self.set_class(cx, handle, new);
     }
 
     /// The mover was given a request of the tape.
-    pub(super) fn wind_to(&mut self, cx: &Context, tape: u32, handle: Handle) {
+    pub(super) fn wind_to(&mut self, cx: &Context, tape: TapeId, handle: Handle) {
         self.tapes.at_mut(tape).cursor = self.spot(cx, handle);
     }
 
     /// Moves a tape to another state, and its classes to where they belong then.
-    fn set_tape(&mut self, cx: &mut Context, tape: u32, state: TapeState) {
+    fn set_tape(&mut self, cx: &Context, tape: TapeId, state: TapeState) {
         let old = self.tapes.at(tape).state;
-        let classes: Vec<u32> = self.tapes.at(tape).classes.iter().copied().collect();
+        let classes: Vec<ClassId> = self.tapes.at(tape).classes.iter().copied().collect();
         for &class in &classes {
             self.leave_run_queues(class);
         }
@@ -259,7 +255,7 @@ impl Dispatch {
             self.refresh_class(cx, class);
         }
         if state == TapeState::Ready {
-            cx.timers.clear(&Timer::Tape(tape));
+            self.timers.clear(&DispatchTimer::Tape(tape));
             self.fresh_classes.extend(classes);
             let lingering = std::mem::take(&mut self.tapes.lingering);
             self.tapes.to_review.extend(lingering);
@@ -267,19 +263,23 @@ impl Dispatch {
     }
 
     /// A mover takes a tape that is ready.
-    pub(super) fn mount(&mut self, cx: &mut Context, movers: &Movers, tape: u32, mover: u32) {
+    pub(super) fn mount(&mut self, cx: &Context, tape: TapeId, mover: MoverId) {
         let max = cx.config.tape_rules().max;
         let until = if max.is_zero() { Mono::MAX } else { cx.now.mono + max };
         self.set_tape(cx, tape, TapeState::Mounted { mover, until });
-        arm_tape(cx, tape, until);
+        self.arm_tape(tape, until);
         self.capacities.at_mut(mover).tapes.push(tape);
-        tracing::info!(tape = %self.tapes.at(tape).name, mover = %movers.at(mover).id, "tape goes to mover");
+        tracing::info!(tape = %self.tapes.at(tape).name, mover = %self.movers.at(mover).id, "tape goes to mover");
+    }
+
+    fn arm_tape(&mut self, tape: TapeId, until: Mono) {
+        self.timers.arm(DispatchTimer::Tape(tape), (until != Mono::MAX).then_some(until));
     }
 
     /// The mover has the tape no longer.
-    fn unmount(&mut self, cx: &mut Context, movers: &Movers, tape: u32, mover: u32) {
+    fn unmount(&mut self, cx: &Context, tape: TapeId, mover: MoverId) {
         self.capacities.at_mut(mover).tapes.retain(|&other| other != tape);
-        cx.timers.clear(&Timer::Tape(tape));
+        self.timers.clear(&DispatchTimer::Tape(tape));
         self.tapes.lingering.remove(&tape);
         let now = cx.now.mono.0;
         let entry = self.tapes.at_mut(tape);
@@ -287,17 +287,17 @@ impl Dispatch {
         let state = if entry.order.is_empty() { TapeState::Idle } else { TapeState::Ready };
         self.set_tape(cx, tape, state);
         self.fresh_movers.insert(mover);
-        tracing::info!(tape = %self.tapes.at(tape).name, mover = %movers.at(mover).id, "tape is free again");
+        tracing::info!(tape = %self.tapes.at(tape).name, mover = %self.movers.at(mover).id, "tape is free again");
     }
 
     /// The time of a tape has come.
-    pub(super) fn tape_due(&mut self, cx: &mut Context, movers: &Movers, tape: u32) {
+    pub(super) fn tape_due(&mut self, cx: &Context, tape: TapeId) {
         let entry = self.tapes.at(tape);
         let queued = !entry.order.is_empty();
         match entry.state {
             TapeState::Gathering => self.set_tape(cx, tape, TapeState::Ready),
             TapeState::Mounted { mover, .. } if !queued && entry.running == 0 => {
-                self.unmount(cx, movers, tape, mover);
+                self.unmount(cx, tape, mover);
                 self.tapes.review_later(tape);
             }
             TapeState::Mounted { mover, until } if until <= cx.now.mono => {
@@ -307,7 +307,7 @@ impl Dispatch {
                 } else {
                     let until = cx.now.mono + cx.config.tape_rules().max;
                     self.tapes.at_mut(tape).state = TapeState::Mounted { mover, until };
-                    cx.timers.set(Timer::Tape(tape), until);
+                    self.timers.set(DispatchTimer::Tape(tape), until);
                 }
             }
             _ => {}
@@ -315,37 +315,35 @@ impl Dispatch {
     }
 
     /// Looks at the tapes whose work or mover has changed. Returns whether there were any.
-    pub(super) fn review_tapes(&mut self, cx: &mut Context, movers: &Movers) -> bool {
+    pub(super) fn review_tapes(&mut self, cx: &Context) -> bool {
         let some = !self.tapes.to_review.is_empty();
         while let Some(tape) = self.tapes.to_review.pop_front() {
-            self.review_tape(cx, movers, tape);
+            self.review_tape(cx, tape);
         }
         some
     }
 
-    fn review_tape(&mut self, cx: &mut Context, movers: &Movers, tape: u32) {
+    fn review_tape(&mut self, cx: &Context, tape: TapeId) {
         let entry = self.tapes.at(tape);
         if !self.tapes.entries.in_use(tape) {
             return;
         }
         let (queued, running) = (!entry.order.is_empty(), entry.running > 0);
         match entry.state {
-            TapeState::Draining { mover } if !running => self.unmount(cx, movers, tape, mover),
-            TapeState::Mounted { mover, .. }
-                if !running && !self.can_use(movers, mover, entry.archive_id) =>
-            {
-                self.unmount(cx, movers, tape, mover);
+            TapeState::Draining { mover } if !running => self.unmount(cx, tape, mover),
+            TapeState::Mounted { mover, .. } if !running && !self.can_use(mover, entry.archive_id) => {
+                self.unmount(cx, tape, mover);
             }
             TapeState::Mounted { mover, .. } if !running && !queued => {
                 let wait = cx.config.tape_rules().wait;
                 if self.tapes.ready > 0 || wait.is_zero() {
-                    self.unmount(cx, movers, tape, mover);
+                    self.unmount(cx, tape, mover);
                 } else if self.tapes.lingering.insert(tape) {
-                    cx.timers.set(Timer::Tape(tape), cx.now.mono + wait);
+                    self.timers.set(DispatchTimer::Tape(tape), cx.now.mono + wait);
                 }
             }
             TapeState::Gathering | TapeState::Ready if !queued => {
-                cx.timers.clear(&Timer::Tape(tape));
+                self.timers.clear(&DispatchTimer::Tape(tape));
                 self.set_tape(cx, tape, TapeState::Idle);
             }
             _ => {}
@@ -359,26 +357,27 @@ impl Dispatch {
     }
 
     /// Whether the mover can be given requests of this archive at all.
-    fn can_use(&self, movers: &Movers, mover: u32, archive_id: u32) -> bool {
-        let entry = movers.at(mover);
-        entry.is_connected() && entry.allowance != Some(0) && self.serves_archive(entry, archive_id)
+    fn can_use(&self, mover: MoverId, archive_id: u32) -> bool {
+        let entry = self.movers.at(mover);
+        entry.is_connected() && entry.allowance != Some(0) && self.serves_archive(mover, archive_id)
     }
 
     /// The mover is about to be forgotten.
-    pub(super) fn drop_tapes(&mut self, cx: &mut Context, movers: &Movers, mover: u32) {
+    pub(super) fn drop_tapes(&mut self, cx: &Context, mover: MoverId) {
         for tape in self.capacities.at(mover).tapes.clone() {
-            self.unmount(cx, movers, tape, mover);
+            self.unmount(cx, tape, mover);
             self.tapes.review_later(tape);
         }
     }
 
+    /// Checks the state of a tape at the end of this step.
+    pub fn review_tape_later(&mut self, tape: TapeId) {
+        self.tapes.review_later(tape);
+    }
+
     /// The mover is not connected any more.
-    pub(super) fn review_tapes_of(&mut self, mover: u32) {
+    pub(super) fn review_tapes_of(&mut self, mover: MoverId) {
         let tapes = self.capacities.at(mover).tapes.clone();
         self.tapes.to_review.extend(tapes);
     }
-}
-
-fn arm_tape(cx: &mut Context, tape: u32, until: Mono) {
-    cx.timers.arm(Timer::Tape(tape), (until != Mono::MAX).then_some(until));
 }

@@ -19,14 +19,15 @@ use coordinatool_hsm_protocol::lustre_call::LustreCall;
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::HSM_REQ_BLOCKING;
 
-use super::questions::Questions;
+use super::MdtTimer;
+use super::questions::{Answer, Questions};
 use super::{Decision, Mdt};
 use crate::collections::Deadlines;
 use crate::context::{Context, SLICE};
 use crate::effect::Effects;
+use crate::ids::Handle;
 use crate::outcome::Outcome;
-use crate::table::{Handle, MOVED, State};
-use crate::timers::Timer;
+use crate::table::{MOVED, State};
 
 /// With this a bound restore is ended: its mover did not come back in time.
 const ETIMEDOUT: i32 = 110;
@@ -97,7 +98,7 @@ impl Mdt {
     fn add_bound(&mut self, cx: &mut Context, handle: Handle, stage: Stage, mover: Option<Box<str>>) {
         cx.table.enter(handle, State::Bound);
         self.bound.of.insert(handle, Bound { stage, mover, back: false, lost_at_mdt: false, tries: 0 });
-        cx.timers.arm(Timer::Bound, self.bound.due.next());
+        self.timers.arm(MdtTimer::Bound, self.bound.due.next());
     }
 
     /// A loose restore that this mover had is ended at its MDT, and requested again.
@@ -114,7 +115,7 @@ impl Mdt {
     fn end_bound(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) {
         cx.counts.unbound += 1;
         let item = cx.table.item(handle, true);
-        self.end_at_lustre(cx, item, ETIMEDOUT, false, effects);
+        self.end_at_lustre(item, ETIMEDOUT, false, effects);
     }
 
     /// A new restore is bound already when the MDT names a data FID that is not the file's: an operator queues what is
@@ -150,7 +151,7 @@ impl Mdt {
                 bound.stage = Stage::Ending;
                 self.bound.asked.withdraw(&handle);
                 if self.bound.due.clear(&handle) {
-                    cx.timers.arm(Timer::Bound, self.bound.due.next());
+                    self.timers.arm(MdtTimer::Bound, self.bound.due.next());
                 }
                 self.end_bound(cx, handle, effects);
             }
@@ -192,13 +193,8 @@ impl Mdt {
     }
 
     /// The MDT has taken it again, or has not. `None` if that was not asked here.
-    pub(super) fn bound_requested(
-        &mut self,
-        cx: &mut Context,
-        key: RequestKey,
-        number: u64,
-        errno: i32,
-    ) -> Option<Decision> {
+    pub(super) fn bound_requested(&mut self, cx: &Context, answer: Answer<i32>) -> Option<Decision> {
+        let Answer { key, number, value: errno } = answer;
         let handle = cx.table.find(key)?;
         self.bound.asked.take(&handle, number)?;
         let bound = self.bound.of.get_mut(&handle)?;
@@ -213,7 +209,7 @@ impl Mdt {
                 let pause = Duration::from_secs(1 << bound.tries.min(6)).min(LONGEST_PAUSE);
                 bound.tries += 1;
                 self.bound.due.set(handle, cx.now.mono + pause);
-                cx.timers.arm(Timer::Bound, self.bound.due.next());
+                self.timers.arm(MdtTimer::Bound, self.bound.due.next());
                 return Some(Decision::Wait);
             }
             _ => tracing::error!(%key, errno, "the MDT does not take this restore again"),
@@ -233,6 +229,6 @@ impl Mdt {
                 self.request_again(cx, handle, effects);
             }
         }
-        cx.timers.arm(Timer::Bound, self.bound.due.next());
+        self.timers.arm(MdtTimer::Bound, self.bound.due.next());
     }
 }

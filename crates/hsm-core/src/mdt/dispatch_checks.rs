@@ -11,10 +11,10 @@ use std::time::Duration;
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::{Action, Kind};
 use coordinatool_hsm_protocol::errno::{EALREADY, ECANCELED};
-use coordinatool_hsm_protocol::index::NIL;
 use coordinatool_hsm_protocol::lustre_call::{FileState, LustreAnswer, LustreCall};
 use lustreapi_sys::Fid;
 
+use super::MdtTimer;
 use super::dispatch_rules::{CheckResult, Subject, Topics};
 use super::lost_requests::{LostRequest, Stage};
 use super::questions::Questions;
@@ -22,8 +22,8 @@ use super::{Decision, Mdt};
 use crate::collections::{Deadlines, Recent};
 use crate::context::Context;
 use crate::effect::Effects;
-use crate::table::{ENDED_BEFORE, Handle, LISTED, RECOVERED, State, Table};
-use crate::timers::Timer;
+use crate::ids::Handle;
+use crate::table::{ENDED_BEFORE, LISTED, RECOVERED, State, Table};
 
 /// How long answers count, from when the questions were asked.
 pub(super) const FRESH: Duration = Duration::from_secs(10);
@@ -279,13 +279,13 @@ impl Mdt {
             effects.ask(LustreCall::Logged { key, number });
         }
         self.checks.again.set(handle, cx.now.mono + LOST);
-        cx.timers.arm(Timer::Checks, self.checks.again.next());
+        self.timers.arm(MdtTimer::Checks, self.checks.again.next());
     }
 
     /// A mover was looking for work in the queue that begins here: asks about what is next there, so that it finds it ready.
     pub fn look_ahead(&mut self, cx: &mut Context, mut at: Handle, effects: &mut Effects) {
         for _ in 0..AHEAD {
-            if at == NIL || self.checks.allowance == 0 || self.checks.is_full() {
+            if at.is_none() || self.checks.allowance == 0 || self.checks.is_full() {
                 return;
             }
             let next = cx.table.at(at).next;
@@ -345,7 +345,7 @@ impl Mdt {
             CheckResult::End(errno) => refuse(cx, handle, errno),
             CheckResult::Ended => self.drop_late(cx, handle),
         };
-        cx.timers.arm(Timer::Checks, self.checks.again.next());
+        self.timers.arm(MdtTimer::Checks, self.checks.again.next());
         Some(Checked { handle, decision, has_room_again: was_full && !self.checks.is_full() })
     }
 
@@ -372,7 +372,7 @@ impl Mdt {
     /// Asks again about one request whose time has come; `None` when there is none.
     pub(super) fn check_due(&mut self, cx: &mut Context, effects: &mut Effects) -> Option<Decision> {
         let due = self.checks.again.pop(cx.now.mono);
-        cx.timers.arm(Timer::Checks, self.checks.again.next());
+        self.timers.arm(MdtTimer::Checks, self.checks.again.next());
         let handle = due?;
         let tries = self.checks.of.withdraw(&handle).map_or(0, |check| check.tries);
         if self.questions(cx, handle).any() && cx.table.at(handle).state == State::Checking {

@@ -89,6 +89,23 @@ struct Record {
     without_copy: Vec<String>,
 }
 
+/// Why the stored record of a failed request cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RecordError {
+    #[error("{0}")]
+    Json(serde_json::Error),
+    #[error("version {0} is not known")]
+    Version(u32),
+    #[error("{0} is no action")]
+    Action(u32),
+    #[error("`{0}` is no FID")]
+    Fid(String),
+    #[error("data: {0}")]
+    Data(base64::DecodeError),
+    #[error("`{0}` is no stage")]
+    Stage(String),
+}
+
 impl Failure {
     pub(super) fn new(item: ActionItem, truncated: bool) -> Self {
         Self {
@@ -200,17 +217,17 @@ impl Failure {
         serde_json::to_string(&record).unwrap_or_default()
     }
 
-    pub(super) fn from_record(value: &str, now: Now) -> Result<(Target, Self), String> {
-        let record: Record = serde_json::from_str(value).map_err(|error| error.to_string())?;
+    pub(super) fn from_record(value: &str, now: Now) -> Result<(Target, Self), RecordError> {
+        let record: Record = serde_json::from_str(value).map_err(RecordError::Json)?;
         if record.version != 1 {
-            return Err(format!("version {} is not known", record.version));
+            return Err(RecordError::Version(record.version));
         }
         let action = Action::from_hsma(record.action);
         let (Some(action), Some(kind)) = (action, action.and_then(Kind::of)) else {
-            return Err(format!("{} is no action", record.action));
+            return Err(RecordError::Action(record.action));
         };
-        let fid = |text: &str| text.parse().map_err(|_| format!("`{text}` is no FID"));
-        let data = BASE64.decode(&record.data).map_err(|error| format!("data: {error}"))?;
+        let fid = |text: &str| text.parse().map_err(|_| RecordError::Fid(text.to_owned()));
+        let data = BASE64.decode(&record.data).map_err(RecordError::Data)?;
         let item = ActionItem {
             action,
             fid: fid(&record.fid)?,
@@ -230,7 +247,7 @@ impl Failure {
             "waiting" => Stage::Waiting(Mono(now.mono.0.saturating_add(left))),
             "alive" => Stage::Alive,
             "dead" => Stage::Dead,
-            other => return Err(format!("`{other}` is no stage")),
+            other => return Err(RecordError::Stage(other.to_owned())),
         };
         let attempts = record.attempts.into_iter().map(|(cookie, mover, errno, sent, failed)| Attempt {
             cookie,

@@ -9,9 +9,9 @@ use super::failed_request::Stage;
 use super::{FailedRequest, Mdt, MissingCopies};
 use crate::context::Context;
 use crate::counters::Counters;
+use crate::ids::Handle;
 use crate::outcome::Attempt;
 use crate::selection::Select;
-use crate::table::Handle;
 
 /// Failed requests looked at in one step.
 const LOOK: usize = 512;

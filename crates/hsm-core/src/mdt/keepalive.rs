@@ -13,11 +13,13 @@ use coordinatool_hsm_protocol::action::RequestKey;
 use coordinatool_hsm_protocol::errno::{ECANCELED, ENOENT};
 use coordinatool_hsm_protocol::lustre_call::LustreCall;
 
+use super::MdtTimer;
+use super::questions::Answer;
 use super::{Decision, Mdt};
 use crate::context::Context;
 use crate::effect::Effects;
-use crate::table::{Handle, State};
-use crate::timers::Timer;
+use crate::ids::{Handle, Id, MoverId};
+use crate::table::State;
 
 /// Entries of the slab looked at in one step.
 const LOOKED_AT: u32 = 2048;
@@ -40,8 +42,8 @@ pub struct KeepAlive {
     hurry: bool,
     /// When the round began.
     began: Mono,
-    /// Whom it looks at next.
-    cursor: Handle,
+    /// The index of the slab entry that is checked next.
+    cursor: u32,
     /// When the last step was, and for how many keepalives there was still time, in nanoseconds of the rate.
     stepped: Mono,
     spare: u64,
@@ -79,7 +81,7 @@ impl Mdt {
     }
 
     /// All requests are to be kept alive as soon as possible.
-    pub fn keep_alive_soon(&mut self, cx: &mut Context) {
+    pub fn keep_alive_soon(&mut self, cx: &Context) {
         self.keepalive.hurry = true;
         self.keepalive.cursor = 0;
         self.keepalive.armed = false;
@@ -87,7 +89,7 @@ impl Mdt {
     }
 
     /// There is something to be kept alive.
-    pub(super) fn arm_keepalive(&mut self, cx: &mut Context) {
+    pub(super) fn arm_keepalive(&mut self, cx: &Context) {
         if self.keepalive.armed {
             return;
         }
@@ -95,12 +97,12 @@ impl Mdt {
             return;
         };
         self.keepalive.armed = true;
-        if !cx.timers.is_set(&Timer::KeepAlive) {
+        if !self.timers.is_set(&MdtTimer::KeepAlive) {
             self.begin_round(cx, cx.now.mono);
             self.keepalive.stepped = cx.now.mono;
         }
         let wait = if self.keepalive.hurry { Duration::ZERO } else { interval / 64 };
-        cx.timers.set(Timer::KeepAlive, cx.now.mono + wait);
+        self.timers.set(MdtTimer::KeepAlive, cx.now.mono + wait);
     }
 
     fn begin_round(&mut self, cx: &Context, at: Mono) {
@@ -120,10 +122,10 @@ impl Mdt {
     }
 
     /// A request was forgotten: when it was the last, nobody needs to be woken.
-    pub(super) fn disarm_keepalive(&mut self, cx: &mut Context) {
+    pub(super) fn disarm_keepalive(&mut self, cx: &Context) {
         if self.keepalive.armed && cx.table.len() == 0 {
             self.keepalive.armed = false;
-            cx.timers.clear(&Timer::KeepAlive);
+            self.timers.clear(&MdtTimer::KeepAlive);
         }
     }
 
@@ -131,7 +133,7 @@ impl Mdt {
     pub(super) fn keepalive_step(
         &mut self,
         cx: &mut Context,
-        mover_lives: impl Fn(u32) -> bool,
+        mover_lives: impl Fn(MoverId) -> bool,
         effects: &mut Effects,
     ) {
         self.keepalive.armed = false;
@@ -162,7 +164,7 @@ impl Mdt {
                 break;
             }
             looked_at += 1;
-            if self.keep_one_alive(cx, self.keepalive.cursor, &mover_lives, effects) {
+            if self.keep_one_alive(cx, Handle::new(self.keepalive.cursor), &mover_lives, effects) {
                 spare -= cost;
             }
             self.keepalive.cursor += 1;
@@ -185,7 +187,7 @@ impl Mdt {
             now + share.clamp(Duration::from_millis(1).min(interval / 64), interval / 64)
         };
         self.keepalive.armed = true;
-        cx.timers.set(Timer::KeepAlive, next);
+        self.timers.set(MdtTimer::KeepAlive, next);
     }
 
     /// Returns whether a keepalive was sent.
@@ -193,7 +195,7 @@ impl Mdt {
         &mut self,
         cx: &mut Context,
         handle: Handle,
-        mover_lives: impl Fn(u32) -> bool,
+        mover_lives: impl Fn(MoverId) -> bool,
         effects: &mut Effects,
     ) -> bool {
         let request = cx.table.at(handle);
@@ -232,13 +234,12 @@ impl Mdt {
     pub(super) fn kept_alive(
         &mut self,
         cx: &mut Context,
-        key: RequestKey,
-        number: u64,
-        errno: i32,
+        answer: Answer<i32>,
         effects: &mut Effects,
     ) -> Decision {
+        let Answer { key, number, value: errno } = answer;
         self.keepalive.answered(key);
-        if let Some(decision) = self.reconcile_answered(cx, key, number, errno) {
+        if let Some(decision) = self.reconcile_answered(cx, answer) {
             return decision;
         }
         let Some(handle) = cx.table.find(key) else {

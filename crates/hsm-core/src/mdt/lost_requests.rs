@@ -9,7 +9,7 @@ use lustreapi_sys::Fid;
 
 use super::questions::Questions;
 use crate::collections::{Deadlines, Recent, Window};
-use crate::table::Handle;
+use crate::ids::Handle;
 
 /// Requests that may be lost at a time; more of them stay where they are until the next keepalive.
 const MOST: usize = 16_384;

@@ -7,19 +7,20 @@
 //! ENOENT can also mean that the file was deleted. A copy therefore counts as lost only if the file still exists and is released.
 //! That record is kept until the file is restored or an operator forgets it.
 
-use coordinatool_hsm_protocol::action::{Kind, RequestKey, Target};
+use coordinatool_hsm_protocol::action::{Kind, Target};
 use coordinatool_hsm_protocol::errno::{ENOENT, NO_COPY};
 use coordinatool_hsm_protocol::lustre_call::LustreCall;
 
 use super::failed_request::{Failure, Stage};
 use super::lost_requests::LostRequest;
+use super::questions::Answer;
 use super::retries::Then;
-use super::{Decision, Mdt};
+use super::{Completion, Decision, Mdt};
 use crate::context::Context;
 use crate::effect::Effects;
+use crate::ids::Handle;
 use crate::mdt::lost_requests;
 use crate::outcome::UntriedMover;
-use crate::table::Handle;
 
 /// Files whose copies are missing.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -28,6 +29,24 @@ pub struct MissingCopies {
     pub count: u64,
     /// Paths below the mount, or FIDs, of the first ones.
     pub files: Vec<String>,
+}
+
+/// A request for which the latest mover found no copy.
+#[derive(Debug, Clone, Copy)]
+pub struct CopySearch<'a> {
+    pub handle: Handle,
+    /// The movers that have been tried, the latest one last.
+    pub tried: &'a [String],
+    /// The errno that the latest mover reported.
+    pub status: i32,
+}
+
+/// A released file whose restore found no copy.
+#[derive(Debug)]
+pub struct ReleasedFile {
+    target: Target,
+    /// The path below the mount point, or the FID.
+    path: String,
 }
 
 impl Failure {
@@ -75,28 +94,21 @@ impl Mdt {
         }
     }
 
-    /// Records a failed attempt that another mover is going to repeat. `tried` ends with the mover of that attempt.
-    pub fn record_tried_movers(
-        &mut self,
-        cx: &mut Context,
-        handle: Handle,
-        tried: &[String],
-        status: i32,
-        effects: &mut Effects,
-    ) {
-        self.record_no_copy(cx, handle, tried, status, Then::OtherMover, effects);
+    /// Records a failed attempt that another mover is going to repeat.
+    pub fn record_tried_movers(&mut self, cx: &mut Context, search: CopySearch<'_>, effects: &mut Effects) {
+        self.record_no_copy(cx, search, Then::OtherMover, effects);
     }
 
     fn record_no_copy(
         &mut self,
         cx: &mut Context,
-        handle: Handle,
-        tried: &[String],
-        status: i32,
+        search: CopySearch<'_>,
         then: Then,
         effects: &mut Effects,
     ) {
-        self.keep_failed(cx, handle, tried.last().map_or("", String::as_str), status, then, effects);
+        let CopySearch { handle, tried, status } = search;
+        let mover = tried.last().map_or("", String::as_str);
+        self.keep_failed(cx, Completion { handle, mover, status }, then, effects);
         let target = cx.table.target(handle);
         let Some(failure) = self.failed.all.get_mut(&target) else { return };
         // These attempts do not count against `retry_limit`.
@@ -127,7 +139,7 @@ impl Mdt {
         if !self.can_look_into(cx) || !self.can_resubmit(cx) {
             return None;
         }
-        self.record_tried_movers(cx, handle, tried, ENOENT, effects);
+        self.record_tried_movers(cx, CopySearch { handle, tried, status: ENOENT }, effects);
         Some(LostRequest::new(lost_requests::Stage::Look))
     }
 
@@ -138,20 +150,14 @@ impl Mdt {
         }
     }
 
-    /// A request has ended at its MDT with `status`. If it is a restore that found no copy, checks whether the file is still
-    /// released; [`Decision::NoCopy`] follows if it is. `tried` ends with the mover of the last attempt.
-    pub fn look_for_copy(
-        &mut self,
-        cx: &mut Context,
-        handle: Handle,
-        tried: &[String],
-        status: i32,
-        effects: &mut Effects,
-    ) {
-        if !is_restore_without_copy(cx, handle, status) {
+    /// A request has ended at its MDT. If it is a restore that found no copy, checks whether the file is still
+    /// released; [`Decision::NoCopy`] follows if it is.
+    pub fn look_for_copy(&mut self, cx: &mut Context, search: CopySearch<'_>, effects: &mut Effects) {
+        let handle = search.handle;
+        if !is_restore_without_copy(cx, handle, search.status) {
             return;
         }
-        self.record_no_copy(cx, handle, tried, status, Then::NoCopy, effects);
+        self.record_no_copy(cx, search, Then::NoCopy, effects);
         let (key, target) = (cx.table.at(handle).key(), cx.table.target(handle));
         if self.failed.all.contains_key(&target) {
             let number = self.failed.sought.ask(&mut cx.table, key, target);
@@ -162,16 +168,15 @@ impl Mdt {
     /// Whether a file is released, and where it is.
     pub(super) fn copy_looked_for(
         &mut self,
-        key: RequestKey,
-        number: u64,
-        released: Result<Option<String>, i32>,
+        answer: Answer<Result<Option<String>, i32>>,
         effects: &mut Effects,
     ) -> Decision {
+        let Answer { key, number, value: released } = answer;
         let Some(target) = self.failed.sought.take(&key, number) else { return Decision::Wait };
         match released {
             Ok(Some(path)) => {
                 let path = if path.is_empty() { key.fid.to_string() } else { path };
-                return Decision::NoCopy(target, path);
+                return Decision::NoCopy(ReleasedFile { target, path });
             }
             Ok(None) | Err(ENOENT) => self.clear_failure(target, effects),
             Err(errno) => {
@@ -184,9 +189,8 @@ impl Mdt {
     /// Decides the next step for a released file of which the tried movers found no copy.
     pub fn decide_missing_copy(
         &mut self,
-        cx: &mut Context,
-        target: Target,
-        path: String,
+        cx: &Context,
+        ReleasedFile { target, path }: ReleasedFile,
         untried: impl Fn(Target, &[String]) -> UntriedMover,
         effects: &mut Effects,
     ) {
@@ -221,7 +225,7 @@ impl Mdt {
     /// copies whose last untried mover is gone. Takes time in proportion to the number of failed requests.
     pub fn review_missing_copies(
         &mut self,
-        cx: &mut Context,
+        cx: &Context,
         untried: impl Fn(Target, &[String]) -> UntriedMover,
         mover_forgotten: bool,
         effects: &mut Effects,
@@ -234,11 +238,11 @@ impl Mdt {
         };
         let changed = |(target, failure): (&Target, &Failure)| {
             let path = failure.stopped_search()?;
-            has_changed(target, failure).then(|| (*target, path.clone()))
+            has_changed(target, failure).then(|| ReleasedFile { target: *target, path: path.clone() })
         };
-        let searches: Vec<(Target, String)> = self.failed.all.iter().filter_map(changed).collect();
-        for (target, path) in searches {
-            self.decide_missing_copy(cx, target, path, &untried, effects);
+        let searches: Vec<ReleasedFile> = self.failed.all.iter().filter_map(changed).collect();
+        for file in searches {
+            self.decide_missing_copy(cx, file, &untried, effects);
         }
     }
 }

@@ -1,23 +1,6 @@
-//! All that is asked of, told to and owed to MDTs.
+//! The MDTs' side of requests: checks before dispatch, keepalives, lost and failed requests, pending ends and reconciliation.
 //!
-//! It knows no mover and no queue: where an answer moves or ends a request, it returns a [`Decision`].
-//!
-//! Its face:
-//! - the life of a request: `admitted`, `came_bound`, `redelivered`, `take_out`, `started`, `stopped`, `removed`
-//! - before it is sent: `allow_checks`, `check_first`, `check_if_copy_gone`, `look_ahead`, `lost_before_dispatch`,
-//!   `forget_check`
-//! - a mover has ended it: `unacknowledged_end`, `unacknowledged_remove`, `ended_by_mover`, `copy_removed`
-//! - a mover found no copy: `record_tried_movers`, `repeat_remove`, `look_for_copy`, `decide_missing_copy`,
-//!   `review_missing_copies`, `movers_without_copy`, `movers_proved_wrong`
-//! - it ends here: `end`, `end_undone`, `end_cancelled`, `unbind`
-//! - it may be lost: `look_into`, `look_into_requeued`, `arm_lost`, `keep_alive_soon`, `reconcile`, `reconcile_slice`
-//! - it has failed: `given_up`, `not_alive`, `clear_failure`, `retry_given_up`, `retry_failed`, `forget_failed`,
-//!   `archive_resumed`
-//! - the MDT speaks: `check_answered`, `lustre_answered`, `lustre_ended`, `told_timeout`
-//! - time and the store: `due`, `recover`
-//! - rules (reads): `may_send`, `is_blocked`, `has_ended`, `is_copy_gone`, `can_look_into`, `cancel_error`, `may_be_claimed`,
-//!   `mover_of_bound`, `check`
-//! - what is only shown: `view`
+//! This part has no access to movers or queues. Where an answer of an MDT moves or ends a request, it returns a [`Decision`].
 
 mod bound_restores;
 mod dispatch_checks;
@@ -38,7 +21,7 @@ mod unacknowledged_ends;
 mod undelivered;
 
 use bound_restores::BoundRestores;
-use coordinatool_hsm_protocol::action::{ActionItem, Kind, RequestKey, Target};
+use coordinatool_hsm_protocol::action::{ActionItem, Kind, RequestKey};
 use coordinatool_hsm_protocol::lustre_call::LustreAnswer;
 pub(super) use dispatch_checks::AHEAD;
 use dispatch_checks::{Checks, LateArchives};
@@ -48,19 +31,21 @@ use keepalive::KeepAlive;
 pub(super) use lost_requests::LostRequest;
 use lost_requests::LostRequests;
 pub use missing_copies::MissingCopies;
+pub(super) use missing_copies::{CopySearch, ReleasedFile};
 use pending_ends::PendingEnds;
+use questions::Answer;
 use removed_copies::RemovedCopies;
 use restart_checks::RestartChecks;
 use retries::Failures;
-pub(super) use unacknowledged_ends::AfterEnd;
+pub(super) use unacknowledged_ends::{Acknowledgement, AfterEnd, Completion};
 use undelivered::Undelivered;
 
-use crate::collections::Recent;
+use crate::collections::{Deadlines, Recent};
 use crate::context::Context;
 use crate::effect::Effects;
+use crate::ids::{Handle, MoverId};
 use crate::outcome::Outcome;
-use crate::table::{ENDED_BEFORE, Handle, State};
-use crate::timers::Timer;
+use crate::table::{ENDED_BEFORE, State};
 
 /// What is known of the MDTs' side of requests.
 #[derive(Debug, Default)]
@@ -78,6 +63,7 @@ pub(super) struct Mdt {
     waiting_at_mdts: Undelivered,
     /// Keys of the requests that ended last: a mover that still claims one must not bring it back to life.
     tombstones: Recent<RequestKey, ()>,
+    timers: Deadlines<MdtTimer>,
 }
 
 /// What is to be done with a request.
@@ -108,11 +94,37 @@ pub enum Decision {
     Failed(Handle, i32),
     /// It must not be done: it ends with this errno, here and at the MDT.
     End(Handle, i32),
-    /// A restore found no copy, and its file is still released at this path: [`Mdt::decide_missing_copy`] follows.
-    NoCopy(Target, String),
+    /// A restore found no copy, and its file is still released : [`Mdt::decide_missing_copy`] follows.
+    NoCopy(ReleasedFile),
+}
+
+/// The timers of the calls to the MDTs. Timers with equal deadlines fire in the order of the variants.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum MdtTimer {
+    /// Ends that an MDT could not accept are sent again.
+    PendingEnd,
+    /// Checks before dispatch that had no usable answer are repeated.
+    Checks,
+    /// Restores that were bound to a mover are ended or submitted again.
+    Bound,
+    /// The next requests are kept alive.
+    KeepAlive,
+    /// Requests that an MDT may have forgotten are checked.
+    LostRequest,
+    /// Failed requests are submitted again.
+    Retry,
 }
 
 impl Mdt {
+    pub fn timers(&self) -> &Deadlines<MdtTimer> {
+        &self.timers
+    }
+
+    /// Removes a timer that has expired. [`Self::due`] follows.
+    pub fn disarm(&mut self, timer: MdtTimer) {
+        self.timers.clear(&timer);
+    }
+
     pub fn view(&self) -> MdtView<'_> {
         MdtView(self)
     }
@@ -170,7 +182,7 @@ impl Mdt {
     }
 
     /// Takes up a record of an earlier run. Returns whether it was one of this part.
-    pub fn recover(&mut self, cx: &mut Context, name: &str, value: &str) -> bool {
+    pub fn recover(&mut self, cx: &Context, name: &str, value: &str) -> bool {
         match name.split_once('/') {
             Some((failed_request::RECORD, _)) => self.recovered_failure(cx, name, value),
             Some((removed_copies::RECORD, fid)) => self.recovered_removed(name, fid, value),
@@ -184,18 +196,17 @@ impl Mdt {
     pub fn due(
         &mut self,
         cx: &mut Context,
-        timer: Timer,
-        mover_lives: impl Fn(u32) -> bool,
+        timer: MdtTimer,
+        mover_lives: impl Fn(MoverId) -> bool,
         effects: &mut Effects,
     ) -> Option<Decision> {
         match timer {
-            Timer::PendingEnd => self.ends_due(cx, effects),
-            Timer::Checks => return self.check_due(cx, effects),
-            Timer::Bound => self.bound_due(cx, effects),
-            Timer::KeepAlive => self.keepalive_step(cx, mover_lives, effects),
-            Timer::LostRequest => self.lost_due(cx, effects),
-            Timer::Retry => self.retry_due(cx, effects),
-            _ => unreachable!("{timer:?} is another part's"),
+            MdtTimer::PendingEnd => self.ends_due(cx, effects),
+            MdtTimer::Checks => return self.check_due(cx, effects),
+            MdtTimer::Bound => self.bound_due(cx, effects),
+            MdtTimer::KeepAlive => self.keepalive_step(cx, mover_lives, effects),
+            MdtTimer::LostRequest => self.lost_due(cx, effects),
+            MdtTimer::Retry => self.retry_due(cx, effects),
         }
         None
     }
@@ -209,20 +220,23 @@ impl Mdt {
     ) -> Decision {
         match answer {
             LustreAnswer::KeptAlive { key, number, errno } => {
-                self.kept_alive(cx, key, number, errno, effects)
+                self.kept_alive(cx, Answer { key, number, value: errno }, effects)
             }
             LustreAnswer::State { key, number, state } => {
-                self.state_answered(cx, key, number, state, effects)
+                self.state_answered(cx, Answer { key, number, value: state }, effects)
             }
-            LustreAnswer::Logged { key, number, logged } => self.log_answered(cx, key, number, logged),
+            LustreAnswer::Logged { key, number, logged } => {
+                self.log_answered(cx, Answer { key, number, value: logged })
+            }
             LustreAnswer::Released { key, number, released } => {
-                self.copy_looked_for(key, number, released, effects)
+                self.copy_looked_for(Answer { key, number, value: released }, effects)
             }
             LustreAnswer::Requested { key, number, errno } => {
-                match self.bound_requested(cx, key, number, errno) {
+                let answer = Answer { key, number, value: errno };
+                match self.bound_requested(cx, answer) {
                     Some(decision) => decision,
-                    None if self.retry_answered(cx, key, number, errno, effects) => Decision::Wait,
-                    None => self.request_answered(cx, key, number, errno, effects),
+                    None if self.retry_answered(cx, answer, effects) => Decision::Wait,
+                    None => self.request_answered(cx, answer, effects),
                 }
             }
         }

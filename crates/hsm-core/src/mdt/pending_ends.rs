@@ -20,11 +20,11 @@ use coordinatool_hsm_protocol::errno::{EALREADY, ECANCELED, ENOENT, ENOSYS, LATE
 use coordinatool_hsm_protocol::store_op::StoreOp;
 use lustreapi_sys::Fid;
 
+use super::MdtTimer;
 use super::{Decision, Mdt};
 use crate::context::{Context, SLICE};
 use crate::effect::{Effect, Effects};
-use crate::table::Handle;
-use crate::timers::Timer;
+use crate::ids::Handle;
 
 /// When an MDT that could not take an end is told again.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
@@ -134,8 +134,8 @@ fn key_of(name: &str) -> Option<RequestKey> {
 impl Mdt {
     /// Ends a request at its MDT with an error. To be called before the request is forgotten.
     pub fn end(&mut self, cx: &Context, item: ActionItem, errno: i32, effects: &mut Effects) {
-        self.record_end(cx, &item, errno, effects);
-        self.end_at_lustre(cx, item, errno, true, effects);
+        let recorded = self.record_end(cx, &item, errno, effects);
+        self.end_at_lustre(item, errno, recorded, effects);
     }
 
     /// The same for one that waits, with this error if that does no harm.
@@ -143,17 +143,9 @@ impl Mdt {
         self.end(cx, cx.table.item(handle, true), self.harmless_error(cx, handle, errno), effects);
     }
 
-    /// The same for one that was cancelled, with the error of [`Self::cancel_error`]: it is not asked for again.
-    pub fn end_cancelled(
-        &mut self,
-        cx: &Context,
-        handle: Handle,
-        item: ActionItem,
-        errno: i32,
-        effects: &mut Effects,
-    ) {
+    /// The same for one that was cancelled, with the error of [`Self::cancel_error`].
+    pub fn end_cancelled(&mut self, cx: &Context, item: ActionItem, errno: i32, effects: &mut Effects) {
         let key = item.key();
-        self.clear_failure(cx.table.target(handle), effects);
         self.end(cx, item, errno, effects);
         if let Some(end) = self.pending_ends.of.get_mut(&key) {
             end.cancelled = true;
@@ -175,23 +167,29 @@ impl Mdt {
     }
 
     /// Records that an MDT is owed the end of a request. To be called before the request is forgotten. A full store takes the end
-    /// of a request, and nothing new.
-    pub(super) fn record_end(&self, cx: &Context, item: &ActionItem, errno: i32, effects: &mut Effects) {
+    /// of a request, and nothing new. Returns whether the record was written.
+    pub(super) fn record_end(
+        &self,
+        cx: &Context,
+        item: &ActionItem,
+        errno: i32,
+        effects: &mut Effects,
+    ) -> bool {
         if cx.store_full {
-            return;
+            return false;
         }
         let name = record_name(item.key());
         effects.record(name, Some(to_record(item, errno)));
+        true
     }
 
-    /// Tells the MDT that a request has ended, and how, and goes on until it knows. `recorded`: [`Self::record_end`] was called.
+    /// Tells the MDT that a request has ended, and how, and goes on until it knows. `recorded`: the result of [`Self::record_end`].
     ///
     /// # Panics
     /// For a success: only who has done a request may say so. A restore ended that way would be taken for the data. (That a
     /// mover has removed a copy is said elsewhere: [`super::removed_copies`].)
     pub(super) fn end_at_lustre(
         &mut self,
-        cx: &Context,
         item: ActionItem,
         errno: i32,
         recorded: bool,
@@ -199,7 +197,6 @@ impl Mdt {
     ) {
         assert!(errno > 0, "the coordinator ends no request with success");
         let key = item.key();
-        let recorded = recorded && !cx.store_full;
         if let Some(end) = self.pending_ends.of.get_mut(&key) {
             end.recorded |= recorded;
             return;
@@ -222,8 +219,8 @@ impl Mdt {
         };
         if LATER.contains(&errno) && end.tries < MOST_TRIES {
             self.pending_ends.again.insert(key);
-            if !cx.timers.is_set(&Timer::PendingEnd) {
-                cx.timers.set(Timer::PendingEnd, cx.now.mono + RETRY_AFTER);
+            if !self.timers.is_set(&MdtTimer::PendingEnd) {
+                self.timers.set(MdtTimer::PendingEnd, cx.now.mono + RETRY_AFTER);
             }
             return Decision::Wait;
         }
@@ -244,7 +241,7 @@ impl Mdt {
     }
 
     /// Gives ends once more.
-    pub(super) fn ends_due(&mut self, cx: &mut Context, effects: &mut Effects) {
+    pub(super) fn ends_due(&mut self, cx: &Context, effects: &mut Effects) {
         let forget = |key| StoreOp::Note { name: record_name(key), value: None };
         effects.store.extend(self.pending_ends.void.drain(..).map(forget));
         for _ in 0..SLICE {
@@ -255,18 +252,18 @@ impl Mdt {
             effects.visible.push(Effect::EndAtLustre { item, errno: end.errno });
         }
         if !self.pending_ends.again.is_empty() {
-            cx.timers.set(Timer::PendingEnd, cx.now.mono);
+            self.timers.set(MdtTimer::PendingEnd, cx.now.mono);
         }
     }
 
     /// Takes up a record of an earlier run. The end is given as soon as the store was read.
-    pub(super) fn recovered_end(&mut self, cx: &mut Context, name: &str, value: &str) {
+    pub(super) fn recovered_end(&mut self, cx: &Context, name: &str, value: &str) {
         let Some((key, (item, errno))) = key_of(name).and_then(|key| Some((key, from_record(key, value)?)))
         else {
             tracing::error!(name, value, "this record of an end that is owed to an MDT cannot be read");
             return;
         };
-        cx.timers.set(Timer::PendingEnd, cx.now.mono);
+        self.timers.set(MdtTimer::PendingEnd, cx.now.mono);
         if cx.table.find(key).is_some() {
             // A crash came before it was forgotten, so nobody saw that it was to end.
             self.pending_ends.void.push(key);

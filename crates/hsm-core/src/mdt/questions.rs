@@ -5,7 +5,18 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_hsm_protocol::action::RequestKey;
+
 use crate::table::Table;
+
+/// An MDT's answer to a question about a request.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Answer<T> {
+    pub key: RequestKey,
+    /// The number of the question.
+    pub number: u64,
+    pub value: T,
+}
 
 /// At most one open question for each key, with what the asker needs when the answer comes.
 #[derive(Debug)]

@@ -12,13 +12,14 @@ use coordinatool_hsm_protocol::errno::{ECANCELED, ENOENT};
 use coordinatool_hsm_protocol::lustre_call::LustreCall;
 use coordinatool_hsm_protocol::reconcile::{Adopt, Listed, ListedStatus, Listing, Reconcile, Reconciled};
 
-use super::questions::Questions;
+use super::questions::{Answer, Questions};
 use super::undelivered::Undelivered;
 use super::{Decision, Mdt};
 use crate::context::Context;
 use crate::effect::{Effect, Effects};
-use crate::operator::{AskId, OperatorReply};
-use crate::table::{Cursor, Handle, State};
+use crate::ids::{Handle, Id};
+use crate::operator::{AskId, OperatorReply, OrderError};
+use crate::table::{Cursor, State};
 
 /// Requests to be adopted or looked at that one listing may bring up; more of them are left to the next.
 const MOST_FOUND: usize = 100_000;
@@ -69,15 +70,15 @@ pub struct Run {
 
 impl Run {
     fn see(&mut self, handle: Handle) {
-        let at = handle as usize / 64;
+        let at = handle.index() / 64;
         if self.seen.len() <= at {
             self.seen.resize(at + 1, 0);
         }
-        self.seen[at] |= 1 << (handle % 64);
+        self.seen[at] |= 1 << (handle.index() % 64);
     }
 
     fn has_seen(&self, handle: Handle) -> bool {
-        self.seen.get(handle as usize / 64).is_some_and(|bits| bits & (1 << (handle % 64)) != 0)
+        self.seen.get(handle.index() / 64).is_some_and(|bits| bits & (1 << (handle.index() % 64)) != 0)
     }
 
     fn found(&mut self, key: RequestKey, found: Found) {
@@ -118,7 +119,7 @@ impl Mdt {
                     reason,
                     "a listing was cut off: nothing comes of it"
                 );
-                return refuse(ask, reason, effects);
+                return refuse(ask, OrderError::ListingAborted(reason), effects);
             }
         }
         self.reconciling = Some(run);
@@ -127,17 +128,11 @@ impl Mdt {
     fn begin_reconciling(&mut self, cx: &Context, ask: AskId, listing: Listing, effects: &mut Effects) {
         match self.reconciling.take() {
             Some(run) if run.phase != Phase::Reading => {
-                refuse(
-                    ask,
-                    format!("the listing of {} is still being looked into", run.listing.source),
-                    effects,
-                );
+                refuse(ask, OrderError::ListingInProgress(run.listing.source.clone()), effects);
                 self.reconciling = Some(run);
                 return;
             }
-            Some(run) => {
-                refuse(run.ask, "another listing came before this one had ended".to_owned(), effects)
-            }
+            Some(run) => refuse(run.ask, OrderError::ListingReplaced, effects),
             None => {}
         }
         let report = Reconciled { source: listing.source.clone(), ..Reconciled::default() };
@@ -245,13 +240,8 @@ impl Mdt {
     }
 
     /// The MDT's answer to a question about a difference, before anything else is made of it. `None` leaves it to others.
-    pub(super) fn reconcile_answered(
-        &mut self,
-        cx: &mut Context,
-        key: RequestKey,
-        number: u64,
-        errno: i32,
-    ) -> Option<Decision> {
+    pub(super) fn reconcile_answered(&mut self, cx: &mut Context, answer: Answer<i32>) -> Option<Decision> {
+        let Answer { key, number, value: errno } = answer;
         let run = self.reconciling.as_mut()?;
         let found = run.asked.take(&key, number)?;
         let handle = cx.table.find(key);
@@ -303,8 +293,8 @@ impl Mdt {
     }
 }
 
-fn refuse(ask: AskId, reason: String, effects: &mut Effects) {
-    effects.visible.push(Effect::Operator { ask, reply: OperatorReply::Refused(reason) });
+fn refuse(ask: AskId, error: OrderError, effects: &mut Effects) {
+    effects.visible.push(Effect::Operator { ask, reply: error.into() });
 }
 
 fn report(run: Run, effects: &mut Effects) {

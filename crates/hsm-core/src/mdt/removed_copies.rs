@@ -20,8 +20,8 @@ use super::lost_requests::{LostRequest, Stage};
 use super::{Decision, Mdt};
 use crate::context::Context;
 use crate::effect::Effects;
+use crate::ids::Handle;
 use crate::outcome::Outcome;
-use crate::table::Handle;
 
 /// Files remembered; beyond that the oldest are forgotten. No more than what movers remove during the restart of an MDT.
 const MOST: usize = 65_536;

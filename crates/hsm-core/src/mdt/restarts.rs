@@ -18,13 +18,15 @@ use coordinatool_hsm_protocol::lustre_call::{FileState, LustreCall};
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_RELEASED};
 
+use super::MdtTimer;
 use super::lost_requests::{ASKED_ALIVE, LostRequest, Stage};
+use super::questions::Answer;
 use super::{Decision, Mdt};
 use crate::context::Context;
 use crate::effect::{Effect, Effects};
+use crate::ids::Handle;
 use crate::outcome::Outcome;
-use crate::table::{ENDED_BEFORE, Handle, LISTED, LOST_AT_MDT, State};
-use crate::timers::Timer;
+use crate::table::{ENDED_BEFORE, LISTED, LOST_AT_MDT, State};
 
 /// Questions about them that the MDTs have not answered yet.
 const MOST_ASKED: usize = 128;
@@ -74,15 +76,15 @@ impl Mdt {
     }
 
     /// Goes on asking, if a request that has left makes room for another question.
-    pub fn arm_lost(&mut self, cx: &mut Context) {
+    pub fn arm_lost(&mut self, cx: &Context) {
         if let Some(at) = self.lost.due.next().filter(|_| self.lost.asked.len() < MOST_ASKED) {
             // Later than now: what is due is looked at in a step of its own.
-            cx.timers.set(Timer::LostRequest, at.max(Mono(cx.now.mono.0 + 1)));
+            self.timers.set(MdtTimer::LostRequest, at.max(Mono(cx.now.mono.0 + 1)));
         }
     }
 
     /// The next step comes after a while, twice as long each time.
-    pub(super) fn ask_later(&mut self, cx: &mut Context, handle: Handle) {
+    pub(super) fn ask_later(&mut self, cx: &Context, handle: Handle) {
         let longest = cx.keepalive_interval().unwrap_or(CONFIRM_AFTER).max(FIRST_RETRY);
         if let Some(lost) = self.lost.of.get_mut(&handle) {
             let wait = FIRST_RETRY.saturating_mul(1 << lost.tries.min(16)).min(longest);
@@ -92,7 +94,7 @@ impl Mdt {
         self.arm_lost(cx);
     }
 
-    pub(super) fn ask_now(&mut self, cx: &mut Context, handle: Handle, stage: Stage) {
+    pub(super) fn ask_now(&mut self, cx: &Context, handle: Handle, stage: Stage) {
         if let Some(lost) = self.lost.of.get_mut(&handle) {
             lost.stage = stage;
             lost.tries = 0;
@@ -200,7 +202,7 @@ impl Mdt {
     }
 
     /// The MDT should send it again, as it does after its restart.
-    fn await_redelivery(&mut self, cx: &mut Context, handle: Handle) {
+    fn await_redelivery(&mut self, cx: &Context, handle: Handle) {
         if let Some(lost) = self.lost.of.get_mut(&handle) {
             lost.stage = Stage::Redelivery;
         }
@@ -208,7 +210,7 @@ impl Mdt {
     }
 
     /// The MDT could not say whether it knows the request: the question is asked again.
-    pub(super) fn not_answered(&mut self, cx: &mut Context, handle: Handle, number: u64) {
+    pub(super) fn not_answered(&mut self, cx: &Context, handle: Handle, number: u64) {
         if self.lost.answered(handle, number, &ASKED_ALIVE).is_some() {
             self.ask_later(cx, handle);
         }
@@ -226,7 +228,7 @@ impl Mdt {
     }
 
     /// The MDT is asked once more, after a while.
-    fn confirm(&mut self, cx: &mut Context, handle: Handle) {
+    fn confirm(&mut self, cx: &Context, handle: Handle) {
         let after = cx.keepalive_interval().map_or(CONFIRM_AFTER, |at| at.min(CONFIRM_AFTER));
         if let Some(lost) = self.lost.of.get_mut(&handle) {
             lost.stage = Stage::Confirm;
@@ -239,11 +241,10 @@ impl Mdt {
     pub(super) fn state_answered(
         &mut self,
         cx: &mut Context,
-        key: RequestKey,
-        number: u64,
-        state: Result<FileState, i32>,
+        answer: Answer<Result<FileState, i32>>,
         effects: &mut Effects,
     ) -> Decision {
+        let Answer { key, number, value: state } = answer;
         let Some(handle) = cx.table.find(key) else {
             return Decision::Wait;
         };
@@ -324,10 +325,9 @@ impl Mdt {
     pub(super) fn log_answered(
         &mut self,
         cx: &mut Context,
-        key: RequestKey,
-        number: u64,
-        logged: Result<Option<Action>, i32>,
+        answer: Answer<Result<Option<Action>, i32>>,
     ) -> Decision {
+        let Answer { key, number, value: logged } = answer;
         let Some(handle) = self.lost_answered(cx, key, number, Stage::Logged) else { return Decision::Wait };
         let action = cx.table.at(handle).kind.action();
         match logged {
@@ -349,11 +349,10 @@ impl Mdt {
     pub(super) fn request_answered(
         &mut self,
         cx: &mut Context,
-        key: RequestKey,
-        number: u64,
-        errno: i32,
+        answer: Answer<i32>,
         effects: &mut Effects,
     ) -> Decision {
+        let Answer { key, number, value: errno } = answer;
         let Some(handle) = self.lost_answered(cx, key, number, Stage::Request) else { return Decision::Wait };
         let back = self.lost.of.get(&handle).is_some_and(|lost| lost.back);
         let later = LATER.contains(&errno) || errno == ENOSYS;

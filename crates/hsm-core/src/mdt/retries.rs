@@ -12,16 +12,16 @@ use coordinatool_hsm_protocol::action::{Kind, RequestKey, Target};
 use coordinatool_hsm_protocol::errno::{ECANCELED, ENOENT, LATER};
 use coordinatool_hsm_protocol::lustre_call::LustreCall;
 
-use super::Mdt;
+use super::MdtTimer;
 use super::failed_request::{Failure, Stage};
-use super::questions::Questions;
+use super::questions::{Answer, Questions};
+use super::{Completion, Mdt};
 use crate::collections::Deadlines;
 use crate::context::Context;
 use crate::effect::Effects;
+use crate::ids::Handle;
 use crate::outcome::Attempt;
 use crate::selection::Select;
-use crate::table::Handle;
-use crate::timers::Timer;
 
 /// Attempts that are remembered for each.
 pub(super) const MOST_ATTEMPTS: usize = 8;
@@ -126,25 +126,24 @@ impl Failures {
 impl Mdt {
     /// A request is given up that no mover has failed: an operator may want it tried again.
     pub fn given_up(&mut self, cx: &mut Context, handle: Handle, errno: i32, effects: &mut Effects) {
-        self.keep_failed(cx, handle, "", errno, Then::GiveUp, effects);
+        self.keep_failed(cx, Completion { handle, mover: "", status: errno }, Then::GiveUp, effects);
     }
 
     pub(super) fn keep_failed(
         &mut self,
         cx: &mut Context,
-        handle: Handle,
-        mover: &str,
-        errno: i32,
+        completion: Completion<'_>,
         then: Then,
         effects: &mut Effects,
     ) {
+        let Completion { handle, mover, status: errno } = completion;
         let target = cx.table.target(handle);
         let is_gone = errno == ENOENT && matches!(then, Then::Again | Then::Retry | Then::GiveUp);
         if errno == ECANCELED || is_gone || cx.config.dead_letters == 0 {
             return self.clear_failure(target, effects);
         }
         let request = cx.table.at(handle);
-        let truncated = cx.table.data(request.data).truncated;
+        let truncated = cx.table.data.at(request.data).truncated;
         let sent = Duration::from_millis(u64::from(request.waited_ms)).as_nanos() as i64;
         let attempt = Attempt {
             cookie: request.cookie,
@@ -192,7 +191,7 @@ impl Mdt {
     }
 
     /// It was their archive that failed: the MDT is asked for them again.
-    pub fn retry_given_up(&mut self, cx: &mut Context, targets: &[Target], effects: &mut Effects) {
+    pub fn retry_given_up(&mut self, cx: &Context, targets: &[Target], effects: &mut Effects) {
         let due = cx.now.mono + cx.config.retry_backoff;
         for target in targets {
             let given_up = |failure: &&mut Failure| failure.stage == Stage::Dead && !failure.truncated;
@@ -205,7 +204,7 @@ impl Mdt {
     }
 
     /// Submits a failed request to its MDT again without a delay.
-    pub(super) fn retry_now(&mut self, cx: &mut Context, target: Target, effects: &mut Effects) {
+    pub(super) fn retry_now(&mut self, cx: &Context, target: Target, effects: &mut Effects) {
         self.move_failure(cx, target, Stage::Waiting(cx.now.mono), effects);
         self.arm_retries(cx);
     }
@@ -224,7 +223,7 @@ impl Mdt {
     }
 
     /// The request that was taken for another attempt at this one was the failed one itself, and has ended now.
-    pub fn not_alive(&mut self, cx: &mut Context, target: Target, effects: &mut Effects) {
+    pub fn not_alive(&mut self, cx: &Context, target: Target, effects: &mut Effects) {
         let limit = cx.config.retry_limit;
         let Some(failure) = self.failed.all.get(&target).filter(|failure| failure.stage == Stage::Alive)
         else {
@@ -271,7 +270,7 @@ impl Mdt {
     }
 
     /// Takes up a record of an earlier run.
-    pub(super) fn recovered_failure(&mut self, cx: &mut Context, name: &str, value: &str) {
+    pub(super) fn recovered_failure(&mut self, cx: &Context, name: &str, value: &str) {
         match Failure::from_record(value, cx.now) {
             Ok((target, failure)) if Failure::record_name(&target) == name => {
                 if self.failed.all.len() < cx.config.dead_letters {
@@ -281,13 +280,18 @@ impl Mdt {
                 }
             }
             Ok(_) => tracing::error!(name, value, "a record on a failed request has another's name"),
-            Err(error) => tracing::error!(name, value, error, "cannot read a record on a failed request"),
+            Err(error) => tracing::error!(
+                name,
+                value,
+                error = error.to_string(),
+                "cannot read a record on a failed request"
+            ),
         }
     }
 
-    fn arm_retries(&mut self, cx: &mut Context) {
+    fn arm_retries(&mut self, cx: &Context) {
         let due = self.failed.due.next().filter(|_| self.failed.asking.len() < MOST_ASKED);
-        cx.timers.arm(Timer::Retry, due.map(|due| due.max(cx.now.mono)));
+        self.timers.arm(MdtTimer::Retry, due.map(|due| due.max(cx.now.mono)));
     }
 
     /// Asks the MDT for what is due.
@@ -316,11 +320,10 @@ impl Mdt {
     pub(super) fn retry_answered(
         &mut self,
         cx: &mut Context,
-        key: RequestKey,
-        number: u64,
-        errno: i32,
+        answer: Answer<i32>,
         effects: &mut Effects,
     ) -> bool {
+        let Answer { key, number, value: errno } = answer;
         // Others may ask for the same request meanwhile: each answer belongs to one question.
         let Some(target) = self.failed.asking.take_own(&key, number) else { return false };
         let Some(failure) = self.failed.all.get_mut(&target) else {
@@ -379,7 +382,7 @@ impl Mdt {
     }
 
     /// An operator wants failed requests to be forgotten. Returns how many.
-    pub fn forget_failed(&mut self, cx: &mut Context, select: &Select, effects: &mut Effects) -> u64 {
+    pub fn forget_failed(&mut self, cx: &Context, select: &Select, effects: &mut Effects) -> u64 {
         let targets = self.failed_selected(select);
         let count = targets.len() as u64;
         if *select == Select::default() {

@@ -4,20 +4,40 @@ use coordinatool_hsm_protocol::action::Kind;
 use coordinatool_hsm_protocol::errno::{ECANCELED, ENOENT};
 
 use super::lost_requests::{LostRequest, Stage};
-use super::missing_copies::is_restore_without_copy;
+use super::missing_copies::{CopySearch, is_restore_without_copy};
 use super::retries::Then;
 use super::{Decision, Mdt};
 use crate::context::Context;
 use crate::effect::Effects;
+use crate::ids::Handle;
 use crate::outcome::Blame;
-use crate::table::{
-    CLAIMED, ENDED_BEFORE, Handle, LOST_AT_MDT, RECOVERED, REDELIVERED, REJOINED, UNACKNOWLEDGED,
-};
+use crate::table::{CLAIMED, ENDED_BEFORE, LOST_AT_MDT, RECOVERED, REDELIVERED, REJOINED, UNACKNOWLEDGED};
 
 /// What operations end with that a restarting MDT has cut off: EIO, ENOTCONN, ESHUTDOWN. It evicts clients that do not
 /// recover in time, and always those on its own node that are mounted without `localrecov` (Lustre ptlrpc/client.c
 /// `ptlrpc_import_delay_req`).
 const CUT_OFF: [i32; 3] = [5, 107, 108];
+
+/// The result of one attempt at a request.
+#[derive(Debug, Clone, Copy)]
+pub struct Completion<'a> {
+    pub handle: Handle,
+    /// The mover's id; empty for a request that was given up without a mover.
+    pub mover: &'a str,
+    /// 0 or a positive errno.
+    pub status: i32,
+}
+
+/// Whether the MDT refused the end of a copytool that had succeeded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Acknowledgement {
+    /// The mover reported such a refusal.
+    Refused,
+    /// The mover uses our library, and would have reported a refusal.
+    NotRefused,
+    /// The mover cannot tell a refusal from an error of its copytool.
+    Unknown,
+}
 
 /// What becomes of a request that a mover has ended.
 pub enum AfterEnd {
@@ -36,12 +56,11 @@ impl Mdt {
     pub fn ended_by_mover(
         &mut self,
         cx: &mut Context,
-        handle: Handle,
-        mover: &str,
-        status: i32,
+        completion: Completion<'_>,
         blame: Blame,
         effects: &mut Effects,
     ) -> AfterEnd {
+        let Completion { handle, mover, status } = completion;
         if status == 0 {
             self.clear_failure(cx.table.target(handle), effects);
             return AfterEnd::Final;
@@ -56,7 +75,7 @@ impl Mdt {
         };
         // `look_for_copy` records such a failure once it is clear that the error did not come from the MDT.
         if !is_restore_without_copy(cx, handle, status) {
-            self.keep_failed(cx, handle, mover, status, then, effects);
+            self.keep_failed(cx, completion, then, effects);
         }
         if kind == Kind::Restore
             && let Some(lost) = self.unacknowledged_restore(cx, handle, status)
@@ -73,30 +92,29 @@ impl Mdt {
     }
 
     /// What is to be asked when a mover has ended an archive or a remove with an error that may be the MDT's own: ENOENT, one
-    /// of an MDT that restarts, or any after the MDT had forgotten the request. `told`: it was the MDT that refused the end of
-    /// a copytool that succeeded. `says`: the mover has our library, which tells of such refusals.
+    /// of an MDT that restarts, or any after the MDT had forgotten the request.
     pub fn unacknowledged_end(
         &mut self,
         cx: &Context,
         handle: Handle,
         status: i32,
-        told: bool,
-        says: bool,
+        acknowledgement: Acknowledgement,
     ) -> Option<LostRequest> {
         let request = cx.table.at(handle);
         let (key, kind, lost_at_mdt) = (request.key(), request.kind, request.has(LOST_AT_MDT));
-        let cut_off = CUT_OFF.contains(&status) && (told || !says);
+        let refused = acknowledgement == Acknowledgement::Refused;
+        let cut_off = CUT_OFF.contains(&status) && acknowledgement != Acknowledgement::NotRefused;
         // A copytool's own error never reaches an MDT that has forgotten the request.
         let unacknowledged =
             status == ENOENT || cut_off || (lost_at_mdt && ![0, ECANCELED].contains(&status));
         if kind == Kind::Restore || !unacknowledged || !self.can_look_into(cx) {
             return None;
         }
-        if told && status == ENOENT {
+        if refused && status == ENOENT {
             self.restart_checks.suspect_restart(cx.now.mono);
         }
         let again = self.lost.looked_into.again((key.fid, kind, cut_off), cx.now.mono);
-        if again && !lost_at_mdt && !told {
+        if again && !lost_at_mdt && !refused {
             return None;
         }
         tracing::info!(%key, status, lost_at_mdt, "ended with an error: has the MDT heard that?");
@@ -162,9 +180,9 @@ impl Mdt {
         let (mover, status) = self.reported_failure(handle);
         let item = cx.table.item(handle, true);
         tracing::warn!(key = %item.key(), status, "the MDT waits for a restore whose end it has refused twice: it is told an error");
-        self.record_end(cx, &item, status, effects);
-        self.look_for_copy(cx, handle, mover.as_slice(), status, effects);
-        self.end_at_lustre(cx, item, status, true, effects);
+        let recorded = self.record_end(cx, &item, status, effects);
+        self.look_for_copy(cx, CopySearch { handle, tried: mover.as_slice(), status }, effects);
+        self.end_at_lustre(item, status, recorded, effects);
         Decision::Failed(handle, status)
     }
 
@@ -182,7 +200,7 @@ impl Mdt {
             return Decision::Wait;
         }
         let (mover, status) = self.reported_failure(handle);
-        self.look_for_copy(cx, handle, mover.as_slice(), status, effects);
+        self.look_for_copy(cx, CopySearch { handle, tried: mover.as_slice(), status }, effects);
         Decision::Failed(handle, status)
     }
 }

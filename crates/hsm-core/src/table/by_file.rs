@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use coordinatool_hsm_protocol::index::{Index, Near};
 use lustreapi_sys::Fid;
 
-use super::request::Handle;
 use super::slab::RequestSlab;
+use crate::ids::{Handle, Id};
 
 /// The index.
 #[derive(Debug, Default)]
@@ -21,7 +21,7 @@ pub(super) struct ByFile {
 
 impl ByFile {
     fn first(&self, slab: &RequestSlab, fid: Fid) -> Option<Handle> {
-        self.first.find(fid.near(), |at| slab.at(at).fid == fid)
+        self.first.find(fid.near(), |at| slab.at(Handle::new(at)).fid == fid).map(Handle::new)
     }
 
     /// The request with this identity.
@@ -39,21 +39,21 @@ impl ByFile {
         if self.first(slab, request.fid).is_some() {
             self.others.insert((request.fid, request.cookie), handle);
         } else {
-            self.first.insert(request.fid.near(), handle);
+            self.first.insert(request.fid.near(), handle.raw());
         }
     }
 
     /// Removes a request that is there.
     pub(super) fn remove(&mut self, slab: &RequestSlab, handle: Handle) {
         let (fid, cookie) = (slab.at(handle).fid, slab.at(handle).cookie);
-        if !self.first.remove(fid.near(), handle) {
+        if !self.first.remove(fid.near(), handle.raw()) {
             self.others.remove(&(fid, cookie));
             return;
         }
         let next = self.others.range((fid, 0)..=(fid, u64::MAX)).next().map(|(&key, &next)| (key, next));
         if let Some((key, next)) = next {
             self.others.remove(&key);
-            self.first.insert(fid.near(), next);
+            self.first.insert(fid.near(), next.raw());
         }
     }
 
@@ -70,6 +70,7 @@ mod tests {
     use coordinatool_hsm_protocol::action::{Action, ActionItem, Kind};
 
     use super::*;
+    use crate::ids::ClassId;
     use crate::table::Table;
 
     fn item(oid: u32, cookie: u64) -> ActionItem {
@@ -83,8 +84,8 @@ mod tests {
         let mut known = Vec::new();
         for oid in 1..=50 {
             for cookie in 0..u64::from(oid % 4) {
-                let data = requests.intern(b"", false);
-                let handle = requests.add(&item(oid, cookie), Kind::Archive, Mono(0), 0, data);
+                let data = requests.data.intern(b"", false);
+                let handle = requests.add(&item(oid, cookie), Kind::Archive, Mono(0), ClassId::FIRST, data);
                 known.push((oid, handle));
             }
         }

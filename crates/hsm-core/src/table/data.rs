@@ -1,11 +1,11 @@
 //! The data of requests, interned: what follows from it is worked out once for all requests that carry it.
 
-use coordinatool_hsm_protocol::index::{Index, NIL, near};
+use coordinatool_hsm_protocol::index::{Index, near};
 use smallvec::SmallVec;
 
 use super::Table;
 use super::hints::without_nuls;
-use super::request::Handle;
+use crate::ids::{DataId, Handle, HostId, HostSetId, Id};
 
 /// Entries in one piece of memory.
 const CHUNK: usize = 4096;
@@ -19,10 +19,10 @@ pub enum Place {
     /// Any.
     #[default]
     Any,
-    /// The mover with this id (an index of hosts).
-    Host(u32),
-    /// The movers of a host mapping (an index of sets).
-    Set(u32),
+    /// The mover with this id .
+    Host(HostId),
+    /// The movers of a host mapping .
+    Set(HostSetId),
 }
 
 /// Data that at least one request carries.
@@ -38,22 +38,22 @@ pub struct Data {
     /// Where archives with this data go.
     pub place: Place,
     /// What movers see, when it is not `bytes`: interned.
-    pub sent: u32,
+    pub sent: DataId,
     /// What movers see without NULs at the end, the tag of a batch, when that is not `bytes`: interned.
-    pub label: u32,
+    pub label: DataId,
     /// The reporting file.
     pub report: u64,
 }
 
 /// All data.
 #[derive(Debug, Default)]
-pub(super) struct DataTable {
+pub struct DataTable {
     /// In chunks, so that none has to be moved when there are more.
     chunks: Vec<Vec<Data>>,
     /// Ids below this were given out at some time.
     capacity: usize,
     index: Index,
-    free: Vec<u32>,
+    free: Vec<DataId>,
 }
 
 /// Data that ends in a number comes in sequence as well.
@@ -65,22 +65,22 @@ fn hash_data(bytes: &[u8], truncated: bool) -> u64 {
 }
 
 impl DataTable {
-    pub(super) fn at(&self, id: u32) -> &Data {
-        &self.chunks[id as usize / CHUNK][id as usize % CHUNK]
+    pub fn at(&self, id: DataId) -> &Data {
+        &self.chunks[id.index() / CHUNK][id.index() % CHUNK]
     }
 
-    pub(super) fn at_mut(&mut self, id: u32) -> &mut Data {
-        &mut self.chunks[id as usize / CHUNK][id as usize % CHUNK]
+    pub(super) fn at_mut(&mut self, id: DataId) -> &mut Data {
+        &mut self.chunks[id.index() / CHUNK][id.index() % CHUNK]
     }
 
-    /// Takes a reference to the entry for these bytes.
-    pub(super) fn intern(&mut self, bytes: &[u8], truncated: bool) -> u32 {
+    /// Takes a reference to the entry for these bytes. [`Table::add`] hands it on to a request.
+    pub fn intern(&mut self, bytes: &[u8], truncated: bool) -> DataId {
         let hash = hash_data(bytes, truncated);
         let found = self.index.find(hash, |at| {
-            let data = self.at(at);
+            let data = self.at(DataId::new(at));
             data.truncated == truncated && *data.bytes == *bytes
         });
-        if let Some(id) = found {
+        if let Some(id) = found.map(DataId::new) {
             self.hold(id);
             return id;
         }
@@ -90,8 +90,8 @@ impl DataTable {
             refs: 1,
             planned: 0,
             place: Place::Any,
-            sent: NIL,
-            label: NIL,
+            sent: DataId::NONE,
+            label: DataId::NONE,
             report: NO_REPORT,
         };
         let id = match self.free.pop() {
@@ -100,8 +100,8 @@ impl DataTable {
                 id
             }
             None => {
-                let id = u32::try_from(self.capacity).unwrap_or(NIL);
-                assert!(id < NIL, "more than 4 billion different data");
+                let id = u32::try_from(self.capacity).map_or(DataId::NONE, DataId::new);
+                assert!(id.is_some(), "more than 4 billion different data");
                 if self.capacity.is_multiple_of(CHUNK) {
                     self.chunks.push(Vec::with_capacity(CHUNK));
                 }
@@ -110,17 +110,17 @@ impl DataTable {
                 id
             }
         };
-        self.index.insert(hash, id);
+        self.index.insert(hash, id.raw());
         id
     }
 
     /// Takes another reference.
-    pub(super) fn hold(&mut self, id: u32) {
+    pub fn hold(&mut self, id: DataId) {
         self.at_mut(id).refs += 1;
     }
 
     /// Gives a reference back.
-    pub(super) fn release(&mut self, id: u32) {
+    pub fn release(&mut self, id: DataId) {
         let data = self.at_mut(id);
         data.refs -= 1;
         if data.refs > 0 {
@@ -128,12 +128,12 @@ impl DataTable {
         }
         let (sent, label) = (data.sent, data.label);
         let hash = hash_data(&data.bytes, data.truncated);
-        self.index.remove(hash, id);
+        self.index.remove(hash, id.raw());
         self.at_mut(id).bytes = SmallVec::new();
         self.free.push(id);
         // Not deep: what an entry refers to refers to its own label at most.
         for other in [sent, label] {
-            if other != NIL {
+            if other.is_some() {
                 self.release(other);
             }
         }
@@ -146,47 +146,30 @@ impl DataTable {
 }
 
 impl Table {
-    pub fn data(&self, id: u32) -> &Data {
-        self.data.at(id)
-    }
-
     /// What movers see of a request's data.
     pub fn sent_data(&self, handle: Handle) -> &[u8] {
-        let data = self.data(self.at(handle).data);
-        if data.sent == NIL { &data.bytes } else { &self.data(data.sent).bytes }
+        let data = self.data.at(self.at(handle).data);
+        if data.sent.is_none() { &data.bytes } else { &self.data.at(data.sent).bytes }
     }
 
     /// The entry for what movers see of this data, without NULs at the end.
-    pub fn label(&self, id: u32) -> u32 {
-        let data = self.data(id);
-        if data.label == NIL { id } else { data.label }
+    pub fn label(&self, id: DataId) -> DataId {
+        let data = self.data.at(id);
+        if data.label.is_none() { id } else { data.label }
     }
 
-    /// Takes a reference to the entry for these bytes, which [`Self::add`] hands on to a request.
-    pub fn intern(&mut self, bytes: &[u8], truncated: bool) -> u32 {
-        self.data.intern(bytes, truncated)
-    }
-
-    pub fn hold_data(&mut self, id: u32) {
-        self.data.hold(id);
-    }
-
-    pub fn release_data(&mut self, id: u32) {
-        self.data.release(id);
-    }
-
-    pub fn set_report(&mut self, id: u32, report: u64) {
+    pub fn set_report(&mut self, id: DataId, report: u64) {
         self.data.at_mut(id).report = report;
     }
 
     /// Remembers what a configuration makes of this data: where it goes, and what movers see instead of it.
-    pub fn plan(&mut self, data: u32, version: u32, place: Place, sent: Option<Box<[u8]>>) {
-        let sent = sent.map_or(NIL, |sent| self.data.intern(&sent, false));
-        let seen = if sent == NIL { data } else { sent };
+    pub fn plan(&mut self, data: DataId, version: u32, place: Place, sent: Option<Box<[u8]>>) {
+        let sent = sent.map_or(DataId::NONE, |sent| self.data.intern(&sent, false));
+        let seen = if sent.is_none() { data } else { sent };
         let label = without_nuls(&self.data.at(seen).bytes);
         let label = if label.len() == self.data.at(seen).bytes.len() {
             // An entry never holds itself.
-            if sent != NIL {
+            if sent.is_some() {
                 self.data.hold(sent);
             }
             sent
@@ -201,7 +184,7 @@ impl Table {
         entry.sent = sent;
         entry.label = label;
         for id in old {
-            if id != NIL {
+            if id.is_some() {
                 self.data.release(id);
             }
         }

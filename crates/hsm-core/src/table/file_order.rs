@@ -3,14 +3,14 @@
 use std::ops::Bound;
 
 use coordinatool_hsm_protocol::action::Kind;
-use coordinatool_hsm_protocol::index::NIL;
 use lustreapi_sys::Fid;
 
 use super::Table;
-use super::request::{Handle, RELEASED, Request, State};
+use super::request::{RELEASED, Request, State};
+use crate::ids::{ClassId, Handle, Id};
 
 /// A request that waits for its file: (file, class, timestamp, request).
-pub type FileWait = (Fid, u32, i64, Handle);
+pub type FileWait = (Fid, ClassId, i64, Handle);
 
 impl Table {
     /// What runs for a file.
@@ -40,22 +40,24 @@ impl Table {
     }
 
     /// Lets the first request go that waits for a file and may, of this class or a later one. It is loose then.
-    pub fn release_next(&mut self, fid: Fid, mut class: u32) -> Option<Handle> {
+    pub fn release_next(&mut self, fid: Fid, mut class: ClassId) -> Option<Handle> {
         loop {
-            let &(_, of, _, handle) =
-                self.file_waits.range((fid, class, i64::MIN, 0)..=(fid, NIL, i64::MAX, NIL)).next()?;
+            let &(_, of, _, handle) = self
+                .file_waits
+                .range((fid, class, i64::MIN, Handle::FIRST)..=(fid, ClassId::NONE, i64::MAX, Handle::NONE))
+                .next()?;
             if self.next_of_file(fid, of).is_none() && !self.is_kept_by_file(fid, self.at(handle).kind) {
                 self.leave(handle);
                 self.released.insert((fid, of), handle);
                 self.set(handle, RELEASED, true);
                 return Some(handle);
             }
-            class = of + 1;
+            class = of.advanced(1);
         }
     }
 
     /// The request of a file and class that was let go, and keeps the others waiting.
-    pub fn next_of_file(&self, fid: Fid, class: u32) -> Option<Handle> {
+    pub fn next_of_file(&self, fid: Fid, class: ClassId) -> Option<Handle> {
         self.released.get(&(fid, class)).copied()
     }
 

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_hsm_protocol::action::Kind;
-use coordinatool_hsm_protocol::index::NIL;
 
 use super::Table;
-use super::request::{CLAIMED, Handle, RELEASED, State};
+use super::request::{CLAIMED, RELEASED, State};
 use super::slab::List;
+use crate::ids::{Handle, Id};
 
 impl Table {
     /// # Panics
@@ -29,13 +29,13 @@ impl Table {
 
     /// All requests.
     pub fn handles(&self) -> impl Iterator<Item = Handle> + '_ {
-        (0..self.slab.capacity()).filter(|&handle| self.at(handle).state != State::Free)
+        (0..self.slab.capacity()).map(Handle::new).filter(|&handle| self.at(handle).state != State::Free)
     }
 
     /// Goes along a list and checks its links.
     pub fn walk(&self, list: List, mut see: impl FnMut(Handle)) {
-        let (mut at, mut before, mut len) = (list.head, NIL, 0);
-        while at != NIL {
+        let (mut at, mut before, mut len) = (list.head, Handle::NONE, 0);
+        while at.is_some() {
             assert_eq!(self.at(at).prev, before, "list is linked both ways");
             see(at);
             len += 1;

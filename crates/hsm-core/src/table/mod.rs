@@ -1,18 +1,6 @@
-//! The requests, their data, and the one request that runs for a file.
+//! The requests, their data, and the rule that one request runs per file.
 //!
-//! Others may read a [`Request`]; only the table changes it. Classes and movers are mere numbers here.
-//!
-//! Its face:
-//! - the life of a request: `add`, `add_alias`, `set`, `set_class`, `enter`, `leave`, `start`, `stop`, `remove`
-//! - its data: `intern`, `hold_data`, `release_data`, `plan`, `set_report`
-//! - where it waits here: `wait_for_file`, `release_next`, `clear_released`, `let_settle`, `persist_later`,
-//!   `take_unpersisted`
-//! - lists and order: `link`, `unlink`, `bookmark`, `resume`, `next_sequence`
-//! - finding (reads): `find`, `find_alias`, `find_any`, `find_running`, `of_file`, `running_for`, `next_of_file`,
-//!   `file_waits_from`, `settling`, `list_from`
-//! - of one request (reads): `at`, `item`, `target`, `archive_id`, `flags`, `dfid`, `rare`, `due`, `cost`, `data`,
-//!   `sent_data`, `label`, `is_kept_by_file`
-//! - of all (reads): `len`, `capacity`, `sequence`, `has_unpersisted`, `count`, `handles`, `walk`, `check`
+//! Other parts may read a [`Request`]; only the table changes it. Classes and movers are only ids here.
 
 mod by_file;
 mod data;
@@ -28,14 +16,13 @@ use std::collections::BTreeSet;
 
 use by_file::ByFile;
 use coordinatool_hsm_protocol::action::{ActionItem, Target};
-use coordinatool_hsm_protocol::index::NIL;
 use data::DataTable;
 pub(super) use data::{NO_REPORT, Place};
 pub(super) use file_order::FileWait;
 pub(super) use hints::{Mapped, find_tag, fits_data, hint_value, map_hosts, report_name, without_nuls};
 use lustreapi_sys::Fid;
 pub(super) use request::{
-    ASSIGNED, CANCELLING, CLAIMED, ENDED_BEFORE, Handle, LISTED, LOST_AT_MDT, MOVED, RECOVERED, REDELIVERED,
+    ASSIGNED, CANCELLING, CLAIMED, ENDED_BEFORE, LISTED, LOST_AT_MDT, MOVED, RECOVERED, REDELIVERED,
     REJOINED, REPORTED, Request, STORED, State, UNACKNOWLEDGED,
 };
 use request::{Few, Rare};
@@ -46,6 +33,7 @@ pub(super) use walks::{Bookmark, Cursor};
 
 use crate::collections::SideTable;
 use crate::counters::Counters;
+use crate::ids::{ClassId, Handle};
 
 /// What a mover's buffer must hold for one item besides its data (C 0.4: `struct hsm_action_item` twice).
 pub const ITEM_BYTES: u64 = 144;
@@ -61,13 +49,13 @@ pub(super) struct Table {
     running: FxHashMap<Fid, Few>,
     rare: FxHashMap<Handle, Box<Rare>>,
     /// Archive id and `hal_flags`, which the requests of a class have in common.
-    headers: SideTable<(u32, u64)>,
-    data: DataTable,
+    headers: SideTable<ClassId, (u32, u64)>,
+    pub data: DataTable,
     /// What runs for each file.
     busy: FxHashMap<Fid, Few>,
     file_waits: BTreeSet<FileWait>,
     /// The request of each file and class that may go next.
-    released: FxHashMap<(Fid, u32), Handle>,
+    released: FxHashMap<(Fid, ClassId), Handle>,
     settling: List,
     /// Requests that the store could not take.
     unpersisted: BTreeSet<Handle>,
@@ -138,7 +126,7 @@ impl Table {
     }
 
     /// Moves a request that is in no queue to another class. Returns the old one.
-    pub fn set_class(&mut self, handle: Handle, class: u32) -> u32 {
+    pub fn set_class(&mut self, handle: Handle, class: ClassId) -> ClassId {
         let old = std::mem::replace(&mut self.slab.at_mut(handle).class, class);
         *self.headers.at_mut(class) = *self.headers.at(old);
         old
@@ -184,7 +172,7 @@ impl Table {
     /// A loose request waits until movers have had time to claim it.
     pub fn let_settle(&mut self, handle: Handle) {
         self.enter(handle, State::Settling);
-        self.slab.insert_before(&mut self.settling, NIL, handle);
+        self.slab.insert_before(&mut self.settling, Handle::NONE, handle);
     }
 
     pub fn settling(&self) -> List {

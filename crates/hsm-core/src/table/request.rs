@@ -5,10 +5,8 @@ use coordinatool_hsm_protocol::action::{ActionItem, Kind, RequestKey};
 use lustreapi_sys::Fid;
 use smallvec::SmallVec;
 
+use crate::ids::{ClassId, DataId, Handle, MoverId};
 use crate::selection::RequestState;
-
-/// A request's place in the slab.
-pub type Handle = u32;
 
 /// Requests of which there is one as a rule.
 pub type Few = SmallVec<[Handle; 4]>;
@@ -85,15 +83,15 @@ pub struct Request {
     pub queued: Mono,
     /// Sequence number of its entry into the list it is in.
     pub linked: u64,
-    pub class: u32,
+    pub class: ClassId,
     pub next: Handle,
     pub prev: Handle,
     /// From admission until it was sent to its mover, in milliseconds; for what runs.
     pub waited_ms: u32,
     /// Interned data.
-    pub data: u32,
+    pub data: DataId,
     /// The mover that runs it.
-    pub owner: u32,
+    pub owner: MoverId,
     /// Counts the uses of this entry.
     pub generation: u32,
     pub state: State,

@@ -2,13 +2,13 @@
 
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::{ActionItem, Kind, RequestKey};
-use coordinatool_hsm_protocol::index::NIL;
 use lustreapi_sys::Fid;
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 
 use super::Table;
-use super::request::{CLAIMED, Few, Handle, LOST_AT_MDT, RARE, REJOINED, Rare, Request, STORED, State};
+use super::request::{CLAIMED, Few, LOST_AT_MDT, RARE, REJOINED, Rare, Request, STORED, State};
+use crate::ids::{ClassId, DataId, Handle, MoverId};
 
 impl Table {
     pub fn at(&self, handle: Handle) -> &Request {
@@ -36,7 +36,7 @@ impl Table {
     }
 
     /// What `owner` runs under the names that it gives.
-    pub fn find_running(&self, cookie: u64, dfid: Fid, owner: u32) -> Option<Handle> {
+    pub fn find_running(&self, cookie: u64, dfid: Fid, owner: MoverId) -> Option<Handle> {
         let own = |handle: &Handle| {
             let request = self.at(*handle);
             request.state == State::Running && request.owner == owner
@@ -49,7 +49,7 @@ impl Table {
 
     /// What runs on `owner` under this FID or data FID, with a cookie of the same low half: C movers truncate
     /// cookies.
-    fn find_truncated(&self, cookie: u64, dfid: Fid, owner: u32) -> Option<Handle> {
+    fn find_truncated(&self, cookie: u64, dfid: Fid, owner: MoverId) -> Option<Handle> {
         let same = |handle: &Handle| {
             let request = self.at(*handle);
             request.owner == owner && request.cookie as u32 == cookie as u32
@@ -58,7 +58,14 @@ impl Table {
     }
 
     /// Adds a request that is not there; it is loose.
-    pub fn add(&mut self, item: &ActionItem, kind: Kind, queued: Mono, class: u32, data: u32) -> Handle {
+    pub fn add(
+        &mut self,
+        item: &ActionItem,
+        kind: Kind,
+        queued: Mono,
+        class: ClassId,
+        data: DataId,
+    ) -> Handle {
         let handle = self.slab.allocate();
         let ActionItem { cookie, fid, timestamp, .. } = *item;
         let request = self.slab.at_mut(handle);
@@ -133,7 +140,7 @@ impl Table {
     }
 
     /// A mover has it from now on.
-    pub fn start(&mut self, handle: Handle, owner: u32, now: Mono) {
+    pub fn start(&mut self, handle: Handle, owner: MoverId, now: Mono) {
         self.clear_released(handle);
         self.enter(handle, State::Running);
         for fid in self.other_fids(handle) {
@@ -152,7 +159,7 @@ impl Table {
             remove_from(&mut self.running, fid, handle);
         }
         let request = self.slab.at_mut(handle);
-        request.owner = NIL;
+        request.owner = MoverId::NONE;
         request.state = State::Loose;
         request.set(CLAIMED | REJOINED | LOST_AT_MDT, false);
         remove_from(&mut self.busy, request.fid, handle);
@@ -194,6 +201,7 @@ mod tests {
     use coordinatool_hsm_protocol::action::Action;
 
     use super::*;
+    use crate::ids::Id;
     use crate::table::slab::List;
 
     fn item(cookie: u64, oid: u32, dfid: u32) -> ActionItem {
@@ -206,25 +214,25 @@ mod tests {
         let fid = |oid| Fid::new(0x2_0000_0401, oid, 0);
         let mut requests = Table::default();
         let add = |requests: &mut Table, item: &ActionItem| {
-            let data = requests.intern(b"", false);
-            requests.add(item, Kind::Restore, Mono(0), 0, data)
+            let data = requests.data.intern(b"", false);
+            requests.add(item, Kind::Restore, Mono(0), ClassId::FIRST, data)
         };
         let plain = add(&mut requests, &item(0xf_692f_08f6, 1, 1));
         let moved = add(&mut requests, &item(7, 2, 20));
         assert_eq!(requests.find(RequestKey { cookie: 7, fid: fid(2) }), Some(moved));
         assert_eq!(requests.find(RequestKey { cookie: 7, fid: fid(20) }), None);
         assert_eq!(requests.find_any(7, fid(20)), Some(moved));
-        requests.start(plain, 3, Mono(0));
-        assert_eq!(requests.find_truncated(0x692f_08f6, fid(1), 3), Some(plain));
-        assert_eq!(requests.find_truncated(0x692f_08f6, fid(1), 4), None);
-        assert_eq!(requests.find_truncated(0x692f_08f7, fid(1), 3), None);
-        assert_eq!(requests.find_truncated(0x692f_08f6, fid(10), 3), None);
+        requests.start(plain, MoverId::new(3), Mono(0));
+        assert_eq!(requests.find_truncated(0x692f_08f6, fid(1), MoverId::new(3)), Some(plain));
+        assert_eq!(requests.find_truncated(0x692f_08f6, fid(1), MoverId::new(4)), None);
+        assert_eq!(requests.find_truncated(0x692f_08f7, fid(1), MoverId::new(3)), None);
+        assert_eq!(requests.find_truncated(0x692f_08f6, fid(10), MoverId::new(3)), None);
         requests.add_alias(plain, fid(10));
-        assert_eq!(requests.find_truncated(0xffff_ffff_692f_08f6, fid(10), 3), Some(plain));
+        assert_eq!(requests.find_truncated(0xffff_ffff_692f_08f6, fid(10), MoverId::new(3)), Some(plain));
         requests.stop(plain);
-        assert_eq!(requests.find_truncated(0x692f_08f6, fid(10), 3), None);
-        requests.start(moved, 3, Mono(0));
-        assert_eq!(requests.find_truncated(7, fid(20), 3), Some(moved));
+        assert_eq!(requests.find_truncated(0x692f_08f6, fid(10), MoverId::new(3)), None);
+        requests.start(moved, MoverId::new(3), Mono(0));
+        assert_eq!(requests.find_truncated(7, fid(20), MoverId::new(3)), Some(moved));
         requests.stop(moved);
         requests.remove(plain);
         requests.remove(moved);
@@ -238,19 +246,27 @@ mod tests {
     fn lists_keep_order_and_length() {
         let mut requests = Table::default();
         let handles: Vec<_> = (1..=4)
-            .map(|n| requests.add(&item(n, n as u32, n as u32), Kind::Restore, Mono(0), 0, 0))
+            .map(|n| {
+                requests.add(
+                    &item(n, n as u32, n as u32),
+                    Kind::Restore,
+                    Mono(0),
+                    ClassId::FIRST,
+                    DataId::FIRST,
+                )
+            })
             .collect();
         let mut list = List::default();
-        requests.link(&mut list, NIL, handles[1]);
-        requests.link(&mut list, NIL, handles[2]);
+        requests.link(&mut list, Handle::NONE, handles[1]);
+        requests.link(&mut list, Handle::NONE, handles[2]);
         requests.link(&mut list, handles[1], handles[0]);
-        requests.link(&mut list, NIL, handles[3]);
+        requests.link(&mut list, Handle::NONE, handles[3]);
         requests.slab.unlink(&mut list, handles[2]);
         requests.slab.insert_before(&mut list, handles[3], handles[2]);
         requests.slab.unlink(&mut list, handles[0]);
         requests.slab.insert_before(&mut list, handles[1], handles[0]);
         requests.slab.unlink(&mut list, handles[3]);
-        requests.slab.insert_before(&mut list, NIL, handles[3]);
+        requests.slab.insert_before(&mut list, Handle::NONE, handles[3]);
         let seen: Vec<_> = requests.list_from(list.head).collect();
         assert_eq!(seen, handles);
         assert_eq!((list.head, list.tail, list.len), (handles[0], handles[3], 4));

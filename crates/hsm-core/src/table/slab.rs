@@ -2,10 +2,10 @@
 
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::Kind;
-use coordinatool_hsm_protocol::index::NIL;
 use lustreapi_sys::Fid;
 
-use super::request::{Handle, Request, State};
+use super::request::{Request, State};
+use crate::ids::{ClassId, DataId, Handle, Id, MoverId};
 
 const CHUNK_BITS: u32 = 12;
 
@@ -21,13 +21,13 @@ pub struct List {
 
 impl Default for List {
     fn default() -> Self {
-        Self { head: NIL, tail: NIL, len: 0 }
+        Self { head: Handle::NONE, tail: Handle::NONE, len: 0 }
     }
 }
 
 impl List {
     pub fn is_empty(&self) -> bool {
-        self.head == NIL
+        self.head.is_none()
     }
 }
 
@@ -42,11 +42,11 @@ pub struct RequestSlab {
 
 impl RequestSlab {
     pub(super) fn at(&self, handle: Handle) -> &Request {
-        &self.chunks[(handle >> CHUNK_BITS) as usize][handle as usize & (CHUNK - 1)]
+        &self.chunks[handle.index() >> CHUNK_BITS][handle.index() & (CHUNK - 1)]
     }
 
     pub(super) fn at_mut(&mut self, handle: Handle) -> &mut Request {
-        &mut self.chunks[(handle >> CHUNK_BITS) as usize][handle as usize & (CHUNK - 1)]
+        &mut self.chunks[handle.index() >> CHUNK_BITS][handle.index() & (CHUNK - 1)]
     }
 
     pub(super) fn len(&self) -> u64 {
@@ -60,25 +60,25 @@ impl RequestSlab {
 
     pub(super) fn allocate(&mut self) -> Handle {
         if self.live == 0 && self.chunks.is_empty() {
-            self.free = NIL;
+            self.free = Handle::NONE;
         }
-        if self.free == NIL {
+        if self.free.is_none() {
             let base = self.capacity();
             let last = base + CHUNK as u32;
-            assert!(last < NIL, "more than 4 billion requests");
+            assert!(last < Handle::NONE.raw(), "more than 4 billion requests");
             let chunk: Vec<Request> = (base..last)
-                .map(|handle| Request {
+                .map(|index| Request {
                     cookie: 0,
                     fid: Fid::default(),
                     timestamp: 0,
                     queued: Mono(0),
                     linked: 0,
-                    class: NIL,
-                    next: if handle + 1 == last { NIL } else { handle + 1 },
-                    prev: NIL,
+                    class: ClassId::NONE,
+                    next: if index + 1 == last { Handle::NONE } else { Handle::new(index + 1) },
+                    prev: Handle::NONE,
                     waited_ms: 0,
-                    data: NIL,
-                    owner: NIL,
+                    data: DataId::NONE,
+                    owner: MoverId::NONE,
                     generation: 0,
                     state: State::Free,
                     kind: Kind::Archive,
@@ -87,7 +87,7 @@ impl RequestSlab {
                 .collect();
             let Ok(chunk) = chunk.try_into() else { unreachable!("it has as many as were put into it") };
             self.chunks.push(chunk);
-            self.free = base;
+            self.free = Handle::new(base);
         }
         let handle = self.free;
         self.free = self.at(handle).next;
@@ -106,18 +106,18 @@ impl RequestSlab {
         self.live -= 1;
     }
 
-    /// Puts an entry before another one of the list, `NIL` for the end.
+    /// Puts an entry before another one of the list, `NONE` for the end.
     pub(super) fn insert_before(&mut self, list: &mut List, at: Handle, handle: Handle) {
-        let prev = if at == NIL { list.tail } else { self.at(at).prev };
+        let prev = if at.is_none() { list.tail } else { self.at(at).prev };
         let request = self.at_mut(handle);
         request.prev = prev;
         request.next = at;
         match prev {
-            NIL => list.head = handle,
+            Handle::NONE => list.head = handle,
             prev => self.at_mut(prev).next = handle,
         }
         match at {
-            NIL => list.tail = handle,
+            Handle::NONE => list.tail = handle,
             at => self.at_mut(at).prev = handle,
         }
         list.len += 1;
@@ -126,11 +126,11 @@ impl RequestSlab {
     pub(super) fn unlink(&mut self, list: &mut List, handle: Handle) {
         let Request { prev, next, .. } = *self.at(handle);
         match prev {
-            NIL => list.head = next,
+            Handle::NONE => list.head = next,
             prev => self.at_mut(prev).next = next,
         }
         match next {
-            NIL => list.tail = prev,
+            Handle::NONE => list.tail = prev,
             next => self.at_mut(next).prev = prev,
         }
         list.len -= 1;

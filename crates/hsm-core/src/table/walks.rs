@@ -1,24 +1,24 @@
 //! Walks over requests that go on in slices while requests come and go.
 
-use coordinatool_hsm_protocol::index::NIL;
-
 use super::Table;
-use super::request::{BOOKMARKED, Handle, State};
+use super::request::{BOOKMARKED, State};
 use super::slab::List;
+use crate::ids::{Handle, Id};
 
 /// Where a walk over all requests stands. A request keeps its place from admission to its end, so a walk meets each at most
 /// once, and every one that is there all the time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Cursor(pub Handle);
+pub struct Cursor(pub u32);
 
 impl Cursor {
     /// The next request. Each place that is looked at, used or not, costs one of `left`.
     pub fn next(&mut self, table: &Table, left: &mut usize) -> Option<Handle> {
         while *left > 0 && self.0 < table.capacity() {
             *left -= 1;
+            let handle = Handle::new(self.0);
             self.0 += 1;
-            if table.at(self.0 - 1).state != State::Free {
-                return Some(self.0 - 1);
+            if table.at(handle).state != State::Free {
+                return Some(handle);
             }
         }
         None
@@ -36,7 +36,7 @@ impl Cursor {
 pub struct Bookmark(usize);
 
 impl Table {
-    /// Puts a request before another one of a list, `NIL` for the end.
+    /// Puts a request before another one of a list, `NONE` for the end.
     pub fn link(&mut self, list: &mut List, before: Handle, handle: Handle) {
         self.slab.insert_before(list, before, handle);
     }
@@ -46,9 +46,9 @@ impl Table {
         self.slab.unlink(list, handle);
     }
 
-    /// A request and those behind it in its list; nothing for `NIL`.
+    /// A request and those behind it in its list; nothing for `NONE`.
     pub fn list_from(&self, first: Handle) -> impl Iterator<Item = Handle> {
-        let some = |handle| (handle != NIL).then_some(handle);
+        let some = |handle: Handle| handle.is_some().then_some(handle);
         std::iter::successors(some(first), move |&at| some(self.at(at).next))
     }
 
@@ -62,9 +62,9 @@ impl Table {
         Bookmark(unused)
     }
 
-    /// Gives a bookmark back. Returns where it stands; `NIL` at the end of its list.
+    /// Gives a bookmark back. Returns where it stands; `NONE` at the end of its list.
     pub fn resume(&mut self, bookmark: Bookmark) -> Handle {
-        self.bookmarks[bookmark.0].take().unwrap_or(NIL)
+        self.bookmarks[bookmark.0].take().unwrap_or(Handle::NONE)
     }
 
     pub(super) fn move_bookmarks(&mut self, handle: Handle) {
@@ -76,7 +76,7 @@ impl Table {
         let next = request.next;
         for bookmark in self.bookmarks.iter_mut().flatten().filter(|at| **at == handle) {
             *bookmark = next;
-            if next != NIL {
+            if next.is_some() {
                 self.slab.at_mut(next).set(BOOKMARKED, true);
             }
         }

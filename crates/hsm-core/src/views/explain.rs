@@ -1,17 +1,16 @@
 //! Why a request is where it is: asked of the same state and by the same rules by which work is handed out.
 
-use coordinatool_base::time::Wall;
+use coordinatool_base::time::{Mono, Wall};
 use coordinatool_hsm_protocol::action::Kind;
-use coordinatool_hsm_protocol::index::NIL;
 use coordinatool_hsm_protocol::message::Lock;
 
 use super::Inspector;
 use super::reason::Reason;
 use super::requests::{Explanation, Find, Position};
-use crate::dispatch::{ClassKey, PENDING, TapeState};
-use crate::movers::Quarantine;
-use crate::table::{CANCELLING, Handle, Place, REDELIVERED, STORED, State};
-use crate::timers::Timer;
+use crate::dispatch::movers::{MoverTimer, Quarantine};
+use crate::dispatch::{ClassKey, DispatchTimer, TapeState};
+use crate::ids::{Handle, Id, MoverId, TagId, TapeId};
+use crate::table::{CANCELLING, Place, REDELIVERED, STORED, State};
 
 /// How many requests of a file, and movers or slots in a reason, are shown at most.
 const MOST: usize = 64;
@@ -43,7 +42,7 @@ impl Inspector<'_> {
         Explanation {
             request: self.request_view(handle),
             position,
-            tag: (tag != NIL).then(|| self.label(tag).into()),
+            tag: tag.is_some().then(|| self.label(tag).into()),
             reasons,
             cancel: request
                 .has(CANCELLING)
@@ -60,11 +59,11 @@ impl Inspector<'_> {
         let of = u64::from(list.len);
         let steps = |next: &dyn Fn(Handle) -> Handle| {
             let (mut at, mut steps) = (next(handle), 0);
-            while at != NIL && steps < COUNTED {
+            while at.is_some() && steps < COUNTED {
                 at = next(at);
                 steps += 1;
             }
-            (at == NIL).then_some(steps)
+            at.is_none().then_some(steps)
         };
         if let Some(ahead) = steps(&|at| self.cx.table.at(at).prev) {
             return Position { ahead, of, exact: true };
@@ -81,7 +80,7 @@ impl Inspector<'_> {
         Position { ahead: (ahead as u64).clamp(COUNTED.min(most), most), of, exact: false }
     }
 
-    fn name(&self, mover: u32) -> String {
+    fn name(&self, mover: MoverId) -> String {
         self.movers.at(mover).id.to_string()
     }
 
@@ -95,7 +94,7 @@ impl Inspector<'_> {
             reasons.push(Reason::Locked { quitting: self.cx.lock == Lock::LockedQuit });
         }
         if state == State::Settling {
-            let until = self.time_of(Timer::Settle).unwrap_or(self.cx.now.wall);
+            let until = self.wall_time(self.settle_until).unwrap_or(self.cx.now.wall);
             return reasons.push(Reason::Settling { until });
         }
         if state == State::Lost {
@@ -133,9 +132,10 @@ impl Inspector<'_> {
         Reason::Running { mover: entry.id.to_string(), since: Wall(request.timestamp.saturating_add(waited)) }
     }
 
-    fn away(&self, mover: u32) -> Reason {
+    fn away(&self, mover: MoverId) -> Reason {
         let entry = self.movers.at(mover);
-        let until = self.time_of(Timer::Grace(mover)).unwrap_or(self.cx.now.wall);
+        let until =
+            self.wall_time(self.movers.timers().at(&MoverTimer::Grace(mover))).unwrap_or(self.cx.now.wall);
         Reason::MoverAway { mover: entry.id.to_string(), since: entry.disconnected_at, until }
     }
 
@@ -167,18 +167,18 @@ impl Inspector<'_> {
 
     /// Why each mover that could take the request does not.
     fn why_no_mover(&self, handle: Handle, key: ClassKey, kind: Kind, reasons: &mut Vec<Reason>) {
-        let present = |mover: &u32| self.movers.at(*mover).is_present();
-        let by_place: Vec<u32> = match key.place {
+        let present = |mover: &MoverId| self.movers.at(*mover).is_present();
+        let by_place: Vec<MoverId> = match key.place {
             Place::Any => self.movers.connected_movers().filter(present).collect(),
             _ => self.movers.connected_of(self.dispatch.hosts_at(&key.place)).collect(),
         };
         if by_place.is_empty() {
             return reasons.push(self.nobody(key));
         }
-        let serving: Vec<u32> = by_place
+        let serving: Vec<MoverId> = by_place
             .iter()
             .copied()
-            .filter(|&mover| self.dispatch.serves_archive(self.movers.at(mover), key.archive_id))
+            .filter(|&mover| self.dispatch.serves_archive(mover, key.archive_id))
             .collect();
         if serving.is_empty() {
             match key.place {
@@ -192,7 +192,7 @@ impl Inspector<'_> {
             }
             return;
         }
-        let (kept, serving): (Vec<u32>, Vec<u32>) =
+        let (kept, serving): (Vec<MoverId>, Vec<MoverId>) =
             serving.into_iter().partition(|&mover| self.movers.is_kept_from(mover, kind, key.archive_id));
         if !kept.is_empty() {
             let mut all = self.roster.paused_archives(self.cx).into_iter();
@@ -203,13 +203,13 @@ impl Inspector<'_> {
         }
         let Some(serving) = self.why_tape(key, serving, reasons) else { return };
         let candidates = match key.tag {
-            NIL => serving,
+            TagId::NONE => serving,
             tag if self.queues.tags.at(tag).slots.is_empty() => {
                 return self.why_no_slot(&serving, reasons);
             }
             tag => self.queues.tags.at(tag).slots.keys().copied().filter(present).collect(),
         };
-        if candidates.is_empty() && key.tag == NIL {
+        if candidates.is_empty() && key.tag.is_none() {
             return;
         }
         if candidates.is_empty() {
@@ -232,11 +232,16 @@ impl Inspector<'_> {
     }
 
     /// What keeps the request's tape. Returns the movers that could take the request all the same; `None` for nobody.
-    fn why_tape(&self, key: ClassKey, serving: Vec<u32>, reasons: &mut Vec<Reason>) -> Option<Vec<u32>> {
-        if key.tape == NIL {
+    fn why_tape(
+        &self,
+        key: ClassKey,
+        serving: Vec<MoverId>,
+        reasons: &mut Vec<Reason>,
+    ) -> Option<Vec<MoverId>> {
+        if key.tape.is_none() {
             return Some(serving);
         }
-        if key.tape == PENDING {
+        if key.tape == TapeId::PENDING {
             reasons.push(Reason::Locating);
             return None;
         }
@@ -244,7 +249,7 @@ impl Inspector<'_> {
         let tape = entry.name.to_string();
         match entry.state {
             TapeState::Idle | TapeState::Gathering => {
-                let until = self.time_of(Timer::Tape(key.tape));
+                let until = self.wall_time(self.dispatch.timers().at(&DispatchTimer::Tape(key.tape)));
                 reasons.push(Reason::TapeGathers { tape, until });
                 None
             }
@@ -257,7 +262,7 @@ impl Inspector<'_> {
                 None
             }
             TapeState::Ready => {
-                let (free, busy): (Vec<u32>, Vec<u32>) =
+                let (free, busy): (Vec<MoverId>, Vec<MoverId>) =
                     serving.into_iter().partition(|&mover| self.dispatch.has_room_for_tape(self.cx, mover));
                 let busy = busy.into_iter().take(MOST);
                 reasons.extend(busy.map(|mover| Reason::TapesBusy { mover: self.name(mover) }));
@@ -271,11 +276,11 @@ impl Inspector<'_> {
             Place::Any => Reason::NoMover { archive_id: key.archive_id },
             Place::Host(host) => {
                 let entry = self.movers.host(host);
-                let since = (entry.mover != NIL).then(|| self.movers.at(entry.mover).disconnected_at);
+                let since = entry.mover.is_some().then(|| self.movers.at(entry.mover).disconnected_at);
                 Reason::HostAbsent { mover: entry.name.to_string(), since: since.filter(|at| at.0 > 0) }
             }
             Place::Set(set) => {
-                let hosts = self.queues.sets[set as usize].hosts.iter().take(MOST);
+                let hosts = self.queues.sets[set.index()].hosts.iter().take(MOST);
                 let movers = hosts.map(|&host| self.movers.host(host).name.to_string()).collect();
                 Reason::HostsAbsent { movers }
             }
@@ -283,14 +288,14 @@ impl Inspector<'_> {
     }
 
     /// Why this mover does not take a request, in the order in which that is decided; `None` if nothing keeps it.
-    fn obstacle(&self, mover: u32, key: ClassKey, kind: Kind, cost: u64) -> Option<Reason> {
+    fn obstacle(&self, mover: MoverId, key: ClassKey, kind: Kind, cost: u64) -> Option<Reason> {
         let entry = self.movers.at(mover);
         let name = || entry.id.to_string();
         if let Some(barred) = self.why_barred(mover) {
             return Some(barred);
         }
         let quarantine = self.movers.policy(mover).and_then(|policy| policy.quarantine);
-        if matches!(quarantine, Some(Quarantine::Trial(given)) if given != NIL) {
+        if matches!(quarantine, Some(Quarantine::Trial(given)) if given.is_some()) {
             return Some(Reason::OnTrial { mover: name() });
         }
         let Some(recv) = entry.recv else {
@@ -309,11 +314,11 @@ impl Inspector<'_> {
             });
         }
         let of_tag = self.queues.capacities.at(mover).running_of(key.tag);
-        if key.tag != NIL && of_tag >= self.dispatch.slot_limit(self.movers, mover) {
+        if key.tag.is_some() && of_tag >= self.dispatch.slot_limit(mover) {
             return Some(Reason::BatchFull {
                 mover: name(),
                 running: of_tag,
-                most: self.dispatch.slot_limit(self.movers, mover),
+                most: self.dispatch.slot_limit(mover),
             });
         }
         if recv.max_bytes < cost {
@@ -323,7 +328,7 @@ impl Inspector<'_> {
     }
 
     /// What keeps a mover from work for a long time.
-    fn why_barred(&self, mover: u32) -> Option<Reason> {
+    fn why_barred(&self, mover: MoverId) -> Option<Reason> {
         let policy = self.movers.policy(mover)?;
         match policy.quarantine {
             _ if policy.drained => Some(Reason::Draining { mover: self.name(mover) }),
@@ -334,18 +339,22 @@ impl Inspector<'_> {
         }
     }
 
-    /// When a timer is due, if it is set.
-    fn time_of(&self, timer: Timer) -> Option<Wall> {
-        self.cx.timers.at(&timer).map(|at| self.cx.now.wall_at(at))
+    fn wall_time(&self, deadline: Option<Mono>) -> Option<Wall> {
+        deadline.map(|at| self.cx.now.wall_at(at))
     }
 
     /// Who has the slots that a batch waits for.
-    fn why_no_slot(&self, serving: &[u32], reasons: &mut Vec<Reason>) {
+    fn why_no_slot(&self, serving: &[MoverId], reasons: &mut Vec<Reason>) {
         let before = reasons.len();
         for &mover in serving {
             reasons.extend(self.why_barred(mover));
-            for slot in
-                self.queues.capacities.at(mover).slots.iter().filter(|slot| slot.tag != NIL && !slot.lapsed)
+            for slot in self
+                .queues
+                .capacities
+                .at(mover)
+                .slots
+                .iter()
+                .filter(|slot| slot.tag.is_some() && !slot.lapsed)
             {
                 let tag = self.queues.tags.at(slot.tag);
                 let idle = tag.queued == 0 && tag.running == 0;

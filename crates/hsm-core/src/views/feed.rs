@@ -6,15 +6,13 @@ use std::sync::Arc;
 
 use coordinatool_base::time::Wall;
 use coordinatool_hsm_protocol::action::{Action, RequestKey};
-use coordinatool_hsm_protocol::index::NIL;
 
 use super::Views;
 use super::request_log::{log_admitted, log_sent};
 use crate::context::Context;
-pub use crate::movers::MoverChange;
-use crate::movers::Movers;
+pub use crate::dispatch::movers::MoverChange;
+use crate::ids::Handle;
 use crate::outcome::Outcome;
-use crate::table::Handle;
 
 /// What happened to a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,18 +87,17 @@ impl Views {
         self.feed.happened.drain(..)
     }
 
-    /// Something happened to a request.
+    /// Something happened to a request. `mover` runs it, or ran it last in this step.
     pub fn request_changed(
         &mut self,
         cx: &Context,
-        movers: &Movers,
         handle: Handle,
         mover: Option<&Arc<str>>,
         change: RequestChange,
     ) {
-        match change {
-            RequestChange::Admitted => log_admitted(cx, handle),
-            RequestChange::Sent => log_sent(cx, movers, handle),
+        match (change, mover) {
+            (RequestChange::Admitted, _) => log_admitted(cx, handle),
+            (RequestChange::Sent, Some(mover)) => log_sent(cx, handle, mover),
             _ => {}
         }
 
@@ -108,12 +105,11 @@ impl Views {
             return;
         }
         let request = cx.table.at(handle);
-        let owner = (request.owner != NIL).then(|| movers.at(request.owner).id.clone());
         let subject = Subject::Request {
             key: request.key(),
             action: request.kind.action(),
             archive_id: cx.table.archive_id(handle),
-            mover: mover.cloned().or(owner),
+            mover: mover.cloned(),
             change,
         };
         self.feed.happened.push(Happening { at: cx.now.wall, subject });

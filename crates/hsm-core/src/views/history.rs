@@ -7,7 +7,6 @@ use std::time::Duration;
 use coordinatool_base::time::Wall;
 use coordinatool_hsm_protocol::action::{Action, Kind};
 use coordinatool_hsm_protocol::errno::ENOENT;
-use coordinatool_hsm_protocol::index::NIL;
 use smallvec::SmallVec;
 
 use super::feed::RequestChange;
@@ -17,11 +16,11 @@ use super::requests::{Ended, HistoryQuery};
 use super::{Inspector, Views};
 use crate::collections::{PACE, Window, capped};
 use crate::context::Context;
+use crate::dispatch::movers::Movers;
 use crate::dispatch::{Dispatch, Owner};
+use crate::ids::Handle;
 use crate::mdt::MdtView;
-use crate::movers::Movers;
 use crate::outcome::Outcome;
-use crate::table::Handle;
 
 /// How much of a request's data is remembered.
 const MOST_DATA: usize = 128;
@@ -41,7 +40,7 @@ pub struct NextEnd {
 
 impl Default for NextEnd {
     fn default() -> Self {
-        Self { handle: NIL, ran: None, outcome: Outcome::Dropped, status: 0 }
+        Self { handle: Handle::NONE, ran: None, outcome: Outcome::Dropped, status: 0 }
     }
 }
 
@@ -130,25 +129,18 @@ impl Views {
     }
 
     /// A request is being forgotten.
-    pub fn ended(
-        &mut self,
-        cx: &mut Context,
-        movers: &Movers,
-        dispatch: &Dispatch,
-        mdt: MdtView<'_>,
-        handle: Handle,
-    ) {
+    pub fn ended(&mut self, cx: &Context, dispatch: &Dispatch, mdt: MdtView<'_>, handle: Handle) {
         self.report_ended(cx, handle);
         let next_end = std::mem::take(self.history.next_end_of(handle));
         log_ended(cx, handle, &next_end);
         let mover = next_end.ran.as_ref().map(|(mover, _)| mover);
         let change = RequestChange::Ended { outcome: next_end.outcome, status: next_end.status };
-        self.request_changed(cx, movers, handle, mover, change);
+        self.request_changed(cx, handle, mover, change);
         let request = cx.table.at(handle);
         let (key, kind) = (request.key(), request.kind);
         let (queued, waited_ms, data) = (Wall(request.timestamp), request.waited_ms, request.data);
         let archive_id = cx.table.archive_id(handle);
-        self.count_ended(cx, kind, archive_id, waited_ms, &next_end);
+        self.count_ended(cx, handle, &next_end);
         self.count_owner(cx, dispatch, handle, &next_end);
         if cx.config.history_size == 0 {
             self.history.ring.clear();
@@ -156,7 +148,7 @@ impl Views {
                 return;
             }
         }
-        let data = &cx.table.data(data).bytes;
+        let data = &cx.table.data.at(data).bytes;
         let sent = Duration::from_millis(u64::from(waited_ms));
         let ended = Ended {
             key,
@@ -185,8 +177,9 @@ impl Views {
         self.history.ring.push_back(ended);
     }
 
-    fn count_ended(&mut self, cx: &Context, kind: Kind, archive_id: u32, waited_ms: u32, next_end: &NextEnd) {
-        let at = self.history.flow_key(kind, archive_id);
+    fn count_ended(&mut self, cx: &Context, handle: Handle, next_end: &NextEnd) {
+        let request = cx.table.at(handle);
+        let at = self.history.flow_key(request.kind, cx.table.archive_id(handle));
         let good = (next_end.outcome, next_end.status) == (Outcome::Done, 0);
         self.history.paces.entry(at).or_default().add(PACE, cx.now.mono, good);
         let flow = self.history.flows.entry(at).or_default();
@@ -198,7 +191,7 @@ impl Views {
             (Outcome::Dropped, _) => flow.dropped += 1,
         }
         if let Some((_, ran)) = &next_end.ran {
-            flow.waited.add(Duration::from_millis(u64::from(waited_ms)));
+            flow.waited.add(Duration::from_millis(u64::from(request.waited_ms)));
             flow.ran.add(*ran);
         }
         if next_end.outcome == Outcome::Done && next_end.status != 0 {
@@ -209,7 +202,7 @@ impl Views {
 
     fn count_owner(&mut self, cx: &Context, dispatch: &Dispatch, handle: Handle, next_end: &NextEnd) {
         let share = dispatch.key_of(cx, handle).share;
-        if share == NIL || next_end.outcome != Outcome::Done {
+        if share.is_none() || next_end.outcome != Outcome::Done {
             return;
         }
         let (owners, owner) = (&mut self.history.owners, dispatch.view().owner(share));

@@ -1,13 +1,6 @@
-//! What operators and users are shown. It reads the other parts, and decides nothing.
+//! Data for operators and users: history, the event feed, reporting files and replies to `status`.
 //!
-//! Its face:
-//! - what happens: `admitted`, `started`, `stopped`, `set_outcome`, `set_unknown_at_mdt`, `ended`, `request_changed`,
-//!   `mover_changed`
-//! - who takes it: `watch`, `take_happened`, `record_ends`, `unrecorded`
-//! - reporting files: `report`, `due`, `report_slice`
-//! - answers to `status`: `start_status`, `resume_status`, `suspend_status`
-//!
-//! Questions are put to an `Inspector`.
+//! This part reads the other parts and makes no scheduling decision. Queries are methods of `Inspector`.
 
 mod explain;
 pub mod feed;
@@ -24,6 +17,7 @@ mod status;
 mod status_runs;
 pub(super) mod top;
 
+use coordinatool_base::time::Mono;
 use feed::Feed;
 use history::History;
 pub(super) use reporting::Line;
@@ -34,10 +28,12 @@ pub use top::TopWalk;
 
 pub use super::outcome::{Attempt, Outcome};
 pub use super::selection::{RequestState, RequestView, Select};
+use crate::collections::Deadlines;
 use crate::context::Context;
+use crate::dispatch::movers::{Movers, MoversView};
 use crate::dispatch::{Dispatch, QueuesView};
+use crate::ids::TagId;
 use crate::mdt::MdtView;
-use crate::movers::{Movers, MoversView};
 
 /// What is remembered only to be shown.
 #[derive(Debug, Default)]
@@ -46,6 +42,25 @@ pub(super) struct Views {
     feed: Feed,
     reports: Reports,
     status: StatusRuns,
+    timers: Deadlines<ViewTimer>,
+}
+
+/// The timers of the views.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum ViewTimer {
+    /// Progress is reported, and reporting files without requests are removed.
+    Report,
+}
+
+impl Views {
+    pub fn timers(&self) -> &Deadlines<ViewTimer> {
+        &self.timers
+    }
+
+    /// Removes a timer that has expired. [`Self::due`] follows.
+    pub fn disarm(&mut self, timer: ViewTimer) {
+        self.timers.clear(&timer);
+    }
 }
 
 /// All parts, lent for reading.
@@ -59,11 +74,13 @@ pub(super) struct Inspector<'a> {
     pub views: &'a Views,
     /// How many requests the store handed over so far, while it is being read.
     pub read_so_far: Option<u64>,
+    /// When recovered requests without a mover are released to their queues.
+    pub settle_until: Option<Mono>,
 }
 
 impl Inspector<'_> {
     /// What the requests of a batch have in common.
-    fn label(&self, tag: u32) -> &[u8] {
-        &self.cx.table.data(self.queues.tags.at(tag).key.label).bytes
+    fn label(&self, tag: TagId) -> &[u8] {
+        &self.cx.table.data.at(self.queues.tags.at(tag).key.label).bytes
     }
 }

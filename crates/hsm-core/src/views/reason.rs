@@ -6,7 +6,7 @@ use std::time::Duration;
 use coordinatool_base::time::Wall;
 use coordinatool_hsm_protocol::action::{Action, RequestKey};
 
-use crate::movers::PausedArchive;
+use crate::dispatch::movers::PausedArchive;
 
 /// What keeps a request where it is.
 #[derive(Debug, Clone, PartialEq, Eq)]

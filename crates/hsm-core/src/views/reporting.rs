@@ -3,17 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use coordinatool_hsm_protocol::action::Kind;
-use coordinatool_hsm_protocol::index::NIL;
 use lustreapi_sys::Fid;
 
+use super::ViewTimer;
 use super::Views;
 use crate::collections::Interned;
 use crate::context::Context;
 use crate::dispatch::Dispatch;
 use crate::effect::{Effect, Effects};
-use crate::movers::Movers;
-use crate::table::{Bookmark, Handle, NO_REPORT, Place, REPORTED, report_name};
-use crate::timers::Timer;
+use crate::ids::{ClassId, Handle, Id, MoverId, ReportId};
+use crate::table::{Bookmark, NO_REPORT, Place, REPORTED, report_name};
 
 /// What has happened to a request.
 #[derive(Debug, Clone, Copy)]
@@ -22,7 +21,7 @@ pub enum Line {
     /// It was placed in a queue: told if that is the queue of one mover.
     Assign,
     /// It goes to this mover: after `assign` for what any mover of a mapping could have taken.
-    Sent(u32),
+    Sent(MoverId),
     /// It has ended under this data FID, with this status.
     Done(Fid, i32),
     Cancel,
@@ -43,7 +42,7 @@ struct File {
 #[derive(Debug, Default)]
 struct Walk {
     /// Queues still to come: class and the name to give.
-    classes: VecDeque<(u32, String)>,
+    classes: VecDeque<(ClassId, String)>,
     name: String,
     at: Option<Bookmark>,
     position: u64,
@@ -56,9 +55,9 @@ struct Walk {
 /// All reporting files.
 #[derive(Debug, Default)]
 pub struct Reports {
-    files: Interned<String, File>,
+    files: Interned<ReportId, String, File>,
     /// Files that no request reports to.
-    ended: BTreeSet<u32>,
+    ended: BTreeSet<ReportId>,
     /// Files that some do.
     in_use: u64,
     serial: u32,
@@ -74,19 +73,19 @@ impl Reports {
                 File { name: name.to_owned(), serial: self.serial, ..File::default() },
             )
         });
-        u64::from(id) << 32 | u64::from(self.files.at(id).serial)
+        u64::from(id.raw()) << 32 | u64::from(self.files.at(id).serial)
     }
 
-    fn get(&mut self, report: u64) -> Option<(u32, &mut File)> {
+    fn get(&mut self, report: u64) -> Option<(ReportId, &mut File)> {
         if report == NO_REPORT {
             return None;
         }
-        let id = (report >> 32) as u32;
+        let id = ReportId::new((report >> 32) as u32);
         let file = self.files.at_mut(id);
         (file.serial == report as u32).then_some((id, file))
     }
 
-    fn forget(&mut self, id: u32) -> String {
+    fn forget(&mut self, id: ReportId) -> String {
         let file = std::mem::take(self.files.at_mut(id));
         self.files.remove(&file.name);
         self.ended.remove(&id);
@@ -101,9 +100,9 @@ impl Views {
             return;
         };
         let data = cx.table.at(handle).data;
-        let mut report = cx.table.data(data).report;
+        let mut report = cx.table.data.at(data).report;
         if self.reports.get(report).is_none() {
-            let known = cx.table.data(data);
+            let known = cx.table.data.at(data);
             let Some(name) = report_name(&known.bytes, prefix, known.truncated) else {
                 return;
             };
@@ -122,22 +121,22 @@ impl Views {
         self.arm_report(cx);
     }
 
-    fn arm_report(&mut self, cx: &mut Context) {
+    fn arm_report(&mut self, cx: &Context) {
         if !cx.config.reporting_interval.is_zero()
-            && !cx.timers.is_set(&Timer::Report)
+            && !self.timers.is_set(&ViewTimer::Report)
             && self.reports.walk.is_none()
         {
-            cx.timers.set(Timer::Report, cx.now.mono + cx.config.reporting_interval);
+            self.timers.set(ViewTimer::Report, cx.now.mono + cx.config.reporting_interval);
         }
     }
 
     /// A request has ended.
-    pub(super) fn report_ended(&mut self, cx: &mut Context, handle: Handle) {
+    pub(super) fn report_ended(&mut self, cx: &Context, handle: Handle) {
         let request = cx.table.at(handle);
         if !request.has(REPORTED) {
             return;
         }
-        let report = cx.table.data(request.data).report;
+        let report = cx.table.data.at(request.data).report;
         let Some((id, file)) = self.reports.get(report) else {
             return;
         };
@@ -159,7 +158,6 @@ impl Views {
     pub fn report(
         &mut self,
         cx: &Context,
-        movers: &Movers,
         dispatch: &Dispatch,
         handle: Handle,
         line: Line,
@@ -169,6 +167,7 @@ impl Views {
             return;
         }
         let dfid = cx.table.dfid(handle);
+        let movers = &dispatch.movers;
         let mut write = |line| self.write_report(cx, handle, line, effects);
         match (line, dispatch.key_of(cx, handle).place) {
             (Line::New, _) => write(format!("new {dfid}")),
@@ -186,13 +185,21 @@ impl Views {
     }
 
     fn write_report(&mut self, cx: &Context, handle: Handle, line: String, effects: &mut Effects) {
-        if let Some((_, file)) = self.reports.get(cx.table.data(cx.table.at(handle).data).report) {
+        if let Some((_, file)) = self.reports.get(cx.table.data.at(cx.table.at(handle).data).report) {
             effects.visible.push(Effect::Report { name: file.name.clone(), line });
         }
     }
 
+    /// Stops the periodic reports if the new configuration has no reporting files.
+    pub fn reconfigure(&mut self, cx: &Context) {
+        if cx.config.reporting_hint.is_none() {
+            self.timers.clear(&ViewTimer::Report);
+        }
+    }
+
     /// An interval is over: reports on the restores that wait and removes files without requests.
-    pub fn due(&mut self, cx: &Context, movers: &Movers, dispatch: &Dispatch, effects: &mut Effects) {
+    pub fn due(&mut self, cx: &Context, dispatch: &Dispatch, timer: ViewTimer, effects: &mut Effects) {
+        let ViewTimer::Report = timer;
         for id in self.reports.ended.clone() {
             let file = self.reports.files.at_mut(id);
             file.left -= 1;
@@ -209,7 +216,7 @@ impl Views {
                     continue;
                 }
                 let name = match place {
-                    Place::Host(host) => movers.host(host).name.to_string(),
+                    Place::Host(host) => dispatch.movers.host(host).name.to_string(),
                     Place::Any | Place::Set(_) => "global_queue".to_owned(),
                 };
                 *walk.totals.entry(name.clone()).or_insert(0) +=
@@ -231,9 +238,9 @@ impl Views {
         let Some(mut walk) = self.reports.walk.take() else {
             return;
         };
-        let mut at = walk.at.take().map_or(NIL, |bookmark| cx.table.resume(bookmark));
+        let mut at = walk.at.take().map_or(Handle::NONE, |bookmark| cx.table.resume(bookmark));
         while *left > 0 {
-            if at == NIL {
+            if at.is_none() {
                 let Some((class, name)) = walk.classes.pop_front() else {
                     if walk.found {
                         self.arm_report(cx);
@@ -266,7 +273,7 @@ impl Views {
                 self.write_report(cx, handle, line, effects);
             }
         }
-        walk.at = (at != NIL).then(|| cx.table.bookmark(at));
+        walk.at = at.is_some().then(|| cx.table.bookmark(at));
         self.reports.walk = Some(walk);
     }
 }

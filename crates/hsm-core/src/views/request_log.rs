@@ -3,8 +3,7 @@
 
 use super::history::NextEnd;
 use crate::context::Context;
-use crate::movers::Movers;
-use crate::table::Handle;
+use crate::ids::Handle;
 
 pub(super) fn log_admitted(cx: &Context, handle: Handle) {
     let request = cx.table.at(handle);
@@ -18,14 +17,14 @@ pub(super) fn log_admitted(cx: &Context, handle: Handle) {
 }
 
 /// It has just been given to its mover.
-pub(super) fn log_sent(cx: &Context, movers: &Movers, handle: Handle) {
+pub(super) fn log_sent(cx: &Context, handle: Handle, mover: &str) {
     let request = cx.table.at(handle);
     tracing::info!(
         fid = %request.fid,
         cookie = %format_args!("{:#x}", request.cookie),
         action = %request.kind.action(),
         archive_id = cx.table.archive_id(handle),
-        mover = %movers.at(request.owner).id,
+        %mover,
         waited_ms = cx.now.mono.0.saturating_sub(request.queued.0) / 1_000_000,
         "sent"
     );

@@ -1,18 +1,18 @@
 //! Which requests an order is about.
 
 use coordinatool_base::time::Wall;
-use coordinatool_hsm_protocol::index::NIL;
 
 use super::Inspector;
+use crate::ids::{Handle, MoverId};
 use crate::selection::{RequestView, Select};
-use crate::table::{Handle, Place, State, fits_data};
+use crate::table::{Place, State, fits_data};
 
 impl Inspector<'_> {
     /// The mover that runs the request, or that alone may have it.
     fn mover_of(&self, handle: Handle) -> Option<&str> {
         match (self.cx.table.at(handle).owner, self.dispatch.key_of(self.cx, handle).place) {
-            (NIL, Place::Host(host)) => Some(&self.movers.host(host).name),
-            (NIL, _) => None,
+            (MoverId::NONE, Place::Host(host)) => Some(&self.movers.host(host).name),
+            (MoverId::NONE, _) => None,
             (owner, _) => Some(&self.movers.at(owner).id),
         }
     }
@@ -30,7 +30,7 @@ impl Inspector<'_> {
             && select
                 .hint
                 .as_deref()
-                .is_none_or(|hint| fits_data(&self.cx.table.data(request.data).bytes, hint))
+                .is_none_or(|hint| fits_data(&self.cx.table.data.at(request.data).bytes, hint))
     }
 
     /// What an answer shows of a request.
@@ -42,7 +42,7 @@ impl Inspector<'_> {
             action: request.kind.action(),
             archive_id: class.archive_id,
             flags: class.flags,
-            data: self.cx.table.data(request.data).bytes[..].into(),
+            data: self.cx.table.data.at(request.data).bytes[..].into(),
             queued: Wall(request.timestamp),
             age: self.cx.now.mono.since(request.queued),
             state: request.state.view(),

@@ -8,19 +8,20 @@ use std::ops::Bound::{Excluded, Unbounded};
 use coordinatool_base::json::{ObjectWriter, push_string};
 use coordinatool_base::time::Now;
 use coordinatool_hsm_protocol::action::{KINDS, Kind};
-use coordinatool_hsm_protocol::index::NIL;
 use coordinatool_hsm_protocol::message::Lock;
 use lustreapi_sys::Fid;
 
 use super::Inspector;
 use super::status_runs::{StatusRun, Step};
-use crate::table::{Handle, Place};
+use crate::ids::{ClassId, Handle, HostSetId, Id, MoverId, TagId};
+use crate::table::Place;
 
 /// The most requests looked at in one slice, shown or not.
 const LOOK: usize = 8192;
 
 /// One part of an answer.
 struct Part<'a> {
+    now: Now,
     run: &'a mut StatusRun,
     out: &'a mut Vec<u8>,
     /// The length of `out` at which it ends, and how many more requests may be looked at.
@@ -52,22 +53,22 @@ impl Inspector<'_> {
     /// Appends about `limit` bytes of an answer.
     pub fn write_status(&self, now: Now, run: &mut StatusRun, limit: usize, out: &mut Vec<u8>) {
         let end = out.len().saturating_add(limit.max(1));
-        let mut part = Part { run, out, end, look: LOOK, then: Vec::new() };
+        let mut part = Part { now, run, out, end, look: LOOK, then: Vec::new() };
         while !part.is_full()
             && let Some(step) = part.run.steps.pop_front()
         {
-            self.status_step(now, &mut part, step);
+            self.status_step(&mut part, step);
             while let Some(next) = part.then.pop() {
                 part.run.steps.push_front(next);
             }
         }
     }
 
-    fn status_step(&self, now: Now, part: &mut Part<'_>, step: Step) {
+    fn status_step(&self, part: &mut Part<'_>, step: Step) {
         let (table, queues) = (&self.cx.table, &self.queues);
         // The record of a client that has left may be another's by now.
         let client = |mover, serial| Some(self.movers.at(mover)).filter(|entry| entry.serial == serial);
-        let list = |head| (head != NIL).then_some(Step::List(head));
+        let list = |head: Handle| head.is_some().then_some(Step::List(head));
         match step {
             Step::Text(text) => part.out.extend_from_slice(text.as_bytes()),
             Step::Header => self.status_header(part),
@@ -81,7 +82,7 @@ impl Inspector<'_> {
                     part.request(cancel.item.dfid, cancel.item.cookie, &cancel.item.data);
                 }
             }
-            Step::Slot(mover, serial, slot) => self.status_slot(now, part, mover, serial, slot),
+            Step::Slot(mover, serial, slot) => self.status_slot(part, mover, serial, slot),
             Step::ClientEnd(mover, serial) => {
                 part.out.push(b']');
                 let away = client(mover, serial).filter(|entry| !entry.is_connected());
@@ -108,10 +109,10 @@ impl Inspector<'_> {
             }
             Step::Class(class) => part.then.extend(list(queues.classes.at(class).list.head)),
             Step::Classes(place, kind, from) => {
-                let range = (place, kind as u8, from)..=(place, kind as u8, u32::MAX);
+                let range = (place, kind as u8, from)..=(place, kind as u8, ClassId::NONE);
                 if let Some(&(_, _, class)) = queues.shown.range(range).next() {
                     part.look -= 1;
-                    part.then.extend([Step::Class(class), Step::Classes(place, kind, class + 1)]);
+                    part.then.extend([Step::Class(class), Step::Classes(place, kind, class.advanced(1))]);
                 }
             }
             Step::Tag(tag) => {
@@ -204,8 +205,8 @@ impl Inspector<'_> {
                 then.push(Step::Array(key));
                 self.status_place(Place::Any, kind, then);
                 for (set, entry) in self.queues.sets.iter().enumerate() {
-                    if entry.shown_at == NIL && entry.moved <= run.up_to {
-                        self.status_place(Place::Set(set as u32), kind, then);
+                    if entry.shown_at.is_none() && entry.moved <= run.up_to {
+                        self.status_place(Place::Set(HostSetId::new(set as u32)), kind, then);
                     }
                 }
                 then.push(Step::WaitsForFile(kind, Unbounded));
@@ -220,14 +221,14 @@ impl Inspector<'_> {
 
     /// Everything that waits at a place without a slot.
     fn status_place(&self, place: Place, kind: Kind, then: &mut Vec<Step>) {
-        then.push(Step::Classes(place, kind, 0));
+        then.push(Step::Classes(place, kind, ClassId::FIRST));
         then.push(Step::OversizedAt(place, kind, Unbounded));
         if kind == Kind::Archive {
             then.push(Step::Tags(place, Unbounded));
         }
     }
 
-    fn status_client(&self, Part { run, then, out, .. }: &mut Part<'_>, mover: u32, serial: u64) {
+    fn status_client(&self, Part { run, then, out, .. }: &mut Part<'_>, mover: MoverId, serial: u64) {
         let entry = self.movers.at(mover);
         if entry.serial != serial {
             return;
@@ -251,10 +252,10 @@ impl Inspector<'_> {
             then.push(Step::EndArray);
             for (kind, key) in waiting_keys() {
                 then.push(Step::Array(key));
-                if entry.host != NIL {
+                if entry.host.is_some() {
                     self.status_place(Place::Host(entry.host), kind, then);
                     for &set in &self.queues.hosts.at(entry.host).sets {
-                        let of = &self.queues.sets[set as usize];
+                        let of = &self.queues.sets[set.index()];
                         if of.shown_at == entry.host && of.moved <= run.up_to {
                             self.status_place(Place::Set(set), kind, then);
                         }
@@ -273,27 +274,28 @@ impl Inspector<'_> {
         then.push(Step::ClientEnd(mover, serial));
     }
 
-    fn status_slot(&self, now: Now, part: &mut Part<'_>, mover: u32, serial: u64, slot: usize) {
+    fn status_slot(&self, part: &mut Part<'_>, mover: MoverId, serial: u64, slot: usize) {
         if slot > 0 {
             part.out.extend_from_slice(b", ");
         }
         let mut object = ObjectWriter::new(part.out, true);
         let (capacity, same) = (self.queues.capacities.at(mover), self.movers.at(mover).serial == serial);
-        let slot = capacity.slots.get(slot).filter(|slot| same && slot.tag != NIL);
+        let slot = capacity.slots.get(slot).filter(|slot| same && slot.tag.is_some());
         if let Some(slot) = slot {
             let label = self.label(slot.tag);
             if !label.is_empty() {
                 object.string("hint", until_nul(label));
             }
             object.int_or_nothing("current_count", capacity.running_of(slot.tag).into());
-            object.int_or_nothing("expire_idle_s", now.wall_at(slot.idle_at).seconds());
-            object.int_or_nothing("expire_max_s", slot.max_at.map_or(0, |max| now.wall_at(max).seconds()));
+            object.int_or_nothing("expire_idle_s", part.now.wall_at(slot.idle_at).seconds());
+            object
+                .int_or_nothing("expire_max_s", slot.max_at.map_or(0, |max| part.now.wall_at(max).seconds()));
         }
         if part.run.verbose {
             let key = if part.out.ends_with(b"{") { "\"waiting_archive\"" } else { ", \"waiting_archive\"" };
             part.then.push(Step::Array(key));
             // A tag with several slots is shown in the first.
-            let is_first = |tag: &u32| self.queues.tags.at(*tag).slots.keys().next() == Some(&mover);
+            let is_first = |tag: &TagId| self.queues.tags.at(*tag).slots.keys().next() == Some(&mover);
             part.then.extend(slot.map(|slot| slot.tag).filter(is_first).map(Step::Tag));
             part.then.push(Step::EndArray);
         }

@@ -10,7 +10,8 @@ use super::Views;
 use crate::context::Context;
 use crate::effect::{Effect, Effects};
 use crate::event::ConnId;
-use crate::table::{Bookmark, FileWait, Handle, Place};
+use crate::ids::{ClassId, Handle, MoverId, TagId};
+use crate::table::{Bookmark, FileWait, Place};
 
 /// From this level on every request is shown (C 0.4: `LLAPI_MSG_DEBUG`).
 const EVERY_REQUEST: i64 = 6;
@@ -21,25 +22,25 @@ pub(super) enum Step {
     Text(&'static str),
     Header,
     /// A client: mover and serial.
-    Client(u32, u64),
+    Client(MoverId, u64),
     /// The batch slots and what follows them.
-    ClientEnd(u32, u64),
-    Slot(u32, u64, usize),
-    Active(u32, u64),
-    Cancels(u32, u64),
+    ClientEnd(MoverId, u64),
+    Slot(MoverId, u64, usize),
+    Active(MoverId, u64),
+    Cancels(MoverId, u64),
     Array(&'static str),
     EndArray,
     /// The requests of a list, from this one on. Only ever the next step, where a bookmark can follow it.
     List(Handle),
-    Class(u32),
+    Class(ClassId),
     /// The classes of a place, from this one on.
-    Classes(Place, Kind, u32),
+    Classes(Place, Kind, ClassId),
     OversizedAt(Place, Kind, Bound<(u64, u64, Handle)>),
-    OversizedOf(u32, Bound<(u64, u64, Handle)>),
+    OversizedOf(TagId, Bound<(u64, u64, Handle)>),
     /// What is queued for a tag.
-    Tag(u32),
+    Tag(TagId),
     /// Tags of a place without a slot, after this one.
-    Tags(Place, Bound<(u64, u32)>),
+    Tags(Place, Bound<(u64, TagId)>),
     /// What waits for its file, after this one.
     WaitsForFile(Kind, Bound<FileWait>),
     Settling(Kind),

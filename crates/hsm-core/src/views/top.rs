@@ -7,15 +7,14 @@ use std::time::Duration;
 
 use coordinatool_base::time::Now;
 use coordinatool_hsm_protocol::action::Kind;
-use coordinatool_hsm_protocol::index::NIL;
 
 use super::Inspector;
 use super::mover_views::{Load, MoverView, OwnerLoad, TagLoad, Top};
 use crate::collections::{PACE, Window};
+use crate::dispatch::movers::{MoverTimer, Policy, Quarantine};
 use crate::dispatch::{Owner, TagKey};
-use crate::movers::{Policy, Quarantine};
-use crate::table::{Handle, Place};
-use crate::timers::Timer;
+use crate::ids::{ClassId, Handle, HostId, Id, MoverId, TagId};
+use crate::table::Place;
 
 /// Queues or batches looked at in one step.
 pub const LOOK: u32 = 4096;
@@ -31,9 +30,9 @@ fn rate(pace: Window, now: Now) -> f64 {
 #[derive(Debug)]
 enum Stage {
     /// The batches with the most work are found.
-    Tags(u32),
+    Tags(TagId),
     /// All queues, for the oldest of each and what each owner has.
-    Classes(u32),
+    Classes(ClassId),
     /// Those with the most are found among all owners.
     Owners,
     /// Movers that are connected (`true`), then those that are away, after this order.
@@ -50,11 +49,11 @@ pub struct TopWalk {
     most: usize,
     stage: Option<Stage>,
     /// (work, which) of the batches with the most.
-    picked: BTreeSet<(u64, Reverse<u32>)>,
+    picked: BTreeSet<(u64, Reverse<TagId>)>,
     with_work: usize,
-    tags: BTreeMap<u32, (TagKey, TagLoad)>,
+    tags: BTreeMap<TagId, (TagKey, TagLoad)>,
     oldest: BTreeMap<(Kind, u32), Option<Duration>>,
-    own: BTreeMap<u32, Option<Duration>>,
+    own: BTreeMap<HostId, Option<Duration>>,
     owners: BTreeMap<Owner, Load>,
     /// Those with the most work, by how much.
     first_owners: BTreeMap<(u64, Reverse<Owner>), Load>,
@@ -69,7 +68,7 @@ pub struct TopWalk {
 impl TopWalk {
     /// One that shows at most so many batches, and as many owners.
     pub fn new(most: usize) -> Self {
-        Self { most, stage: Some(Stage::Tags(0)), ..Self::default() }
+        Self { most, stage: Some(Stage::Tags(TagId::FIRST)), ..Self::default() }
     }
 
     fn pick_owners(&mut self) -> Stage {
@@ -93,7 +92,7 @@ impl TopWalk {
 
 impl Inspector<'_> {
     fn age(&self, handle: Handle, now: Now) -> Option<Duration> {
-        (handle != NIL).then(|| now.mono.since(self.cx.table.at(handle).queued))
+        handle.is_some().then(|| now.mono.since(self.cx.table.at(handle).queued))
     }
 
     pub fn top_step(&self, walk: &mut TopWalk, now: Now) -> bool {
@@ -115,10 +114,10 @@ impl Inspector<'_> {
         false
     }
 
-    fn walk_tags(&self, walk: &mut TopWalk, from: u32) -> Stage {
-        let end = self.queues.tags.capacity();
-        let stop = end.min(from.saturating_add(LOOK));
-        for id in from..stop {
+    fn walk_tags(&self, walk: &mut TopWalk, from: TagId) -> Stage {
+        let end = self.queues.tags.end();
+        let stop = end.min(from.advanced(LOOK));
+        for id in from.until(stop) {
             let entry = self.queues.tags.at(id);
             let work = entry.queued + entry.running;
             if work == 0 || !self.queues.tags.in_use(id) {
@@ -149,13 +148,13 @@ impl Inspector<'_> {
             };
             walk.tags.insert(id, (entry.key, load));
         }
-        Stage::Classes(0)
+        Stage::Classes(ClassId::FIRST)
     }
 
-    fn walk_classes(&self, walk: &mut TopWalk, from: u32, now: Now) -> Stage {
-        let end = self.queues.classes.capacity();
-        let stop = end.min(from.saturating_add(LOOK));
-        for id in (from..stop).filter(|&id| self.queues.classes.in_use(id)) {
+    fn walk_classes(&self, walk: &mut TopWalk, from: ClassId, now: Now) -> Stage {
+        let end = self.queues.classes.end();
+        let stop = end.min(from.advanced(LOOK));
+        for id in from.until(stop).filter(|&id| self.queues.classes.in_use(id)) {
             let class = self.queues.classes.at(id);
             let (key, age) = (class.key, self.age(class.list.head, now));
             let oldest = walk.oldest.entry((key.kind, key.archive_id)).or_default();
@@ -170,7 +169,7 @@ impl Inspector<'_> {
             {
                 load.oldest = age.max(load.oldest);
             }
-            if key.share != NIL {
+            if key.share.is_some() {
                 let owner = self.queues.owner(key.share);
                 if !walk.owners.contains_key(owner) {
                     walk.owners.insert(owner.clone(), Load::default());
@@ -260,15 +259,15 @@ impl Inspector<'_> {
         };
     }
 
-    fn mover_view(&self, mover: u32, now: Now) -> MoverView {
+    fn mover_view(&self, mover: MoverId, now: Now) -> MoverView {
         let entry = self.movers.at(mover);
         let policy = self.movers.policy(mover);
-        let grace = self.cx.timers.at(&Timer::Grace(mover)).unwrap_or(now.mono);
-        let slot = |tag: u32| (tag != NIL).then(|| self.label(tag).into());
+        let grace = self.movers.timers().at(&MoverTimer::Grace(mover)).unwrap_or(now.mono);
+        let slot = |tag: TagId| tag.is_some().then(|| self.label(tag).into());
         let held_back = policy.is_some_and(|policy| policy.drained || policy.quarantine.is_some());
         let view = MoverView {
             id: entry.id.to_string(),
-            anonymous: entry.host == NIL,
+            anonymous: entry.host.is_none(),
             is_mover: entry.is_mover,
             connected: entry.is_connected(),
             away: (!entry.is_connected()).then(|| (entry.disconnected_at, now.wall_at(grace))),
@@ -277,7 +276,7 @@ impl Inspector<'_> {
             running: entry.running,
             most: entry.recv.map_or([None; 3], |recv| [recv.max_restore, recv.max_remove, recv.max_archive]),
             done: entry.done,
-            own_queue: self.dispatch.own_queue(self.movers, mover),
+            own_queue: self.dispatch.own_queue(mover),
             cancels: entry.cancels.len() as u64,
             slots: self.queues.capacities.at(mover).slots.iter().map(|entry| slot(entry.tag)).collect(),
             limited: entry.allowance == Some(0) && !held_back,

@@ -5,12 +5,13 @@
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Wall};
-use coordinatool_hsm_protocol::index::NIL;
 
 use super::quarantine::Quarantine;
 use super::{MoverChange, Movers};
 use crate::context::Context;
 use crate::effect::Effects;
+use crate::ids::Handle;
+use crate::operator::OrderError;
 
 /// Kinds of records: `KIND/MOVER`.
 const DRAIN: &str = "drain";
@@ -53,7 +54,7 @@ impl Movers {
         }
     }
 
-    fn recovered_quarantine(&mut self, cx: &mut Context, record: &str, name: &str, value: &str) {
+    fn recovered_quarantine(&mut self, cx: &Context, record: &str, name: &str, value: &str) {
         let Some((until, times)) = from_record(value) else {
             tracing::error!(record, value, "cannot read a record on a quarantine");
             return;
@@ -70,7 +71,7 @@ impl Movers {
         let policy = self.policies.get_mut(name);
         policy.times = times;
         policy.quarantine =
-            Some(if left.is_zero() { Quarantine::Trial(NIL) } else { Quarantine::Until(until) });
+            Some(if left.is_zero() { Quarantine::Trial(Handle::NONE) } else { Quarantine::Until(until) });
         tracing::warn!(
             mover = name,
             seconds = left.as_secs(),
@@ -78,14 +79,14 @@ impl Movers {
         );
         self.policies.quarantined.insert(name.into());
         if !left.is_zero() {
-            self.wake_mover_at(cx, until, name);
+            self.wake_mover_at(until, name);
         }
         self.policies.review_at = Some(now + COMING_BACK);
-        self.wake_mover_at(cx, now + COMING_BACK, name);
+        self.wake_mover_at(now + COMING_BACK, name);
     }
 
     /// Takes up a record of an earlier run. Returns the mover, if it was about the policy for one.
-    pub fn recover_policy<'a>(&mut self, cx: &mut Context, record: &'a str, value: &str) -> Option<&'a str> {
+    pub fn recover_policy<'a>(&mut self, cx: &Context, record: &'a str, value: &str) -> Option<&'a str> {
         let (kind, name) = record.split_once('/').filter(|(_, name)| !name.is_empty())?;
         match kind {
             QUARANTINE => self.recovered_quarantine(cx, record, name, value),
@@ -119,31 +120,34 @@ impl Movers {
         name: &str,
         change: MoverChange,
         effects: &mut Effects,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, OrderError> {
         let policy = self.policies.get(name);
         let before = policy.map_or((false, None), |policy| (policy.drained, policy.most));
-        let (verb, kind, value, after) = match change {
-            MoverChange::Drained(on) => {
-                ("drained", DRAIN, on.then(|| format!("since={}", cx.now.wall.0)), (on, before.1))
-            }
+        let (if_anonymous, kind, value, after) = match change {
+            MoverChange::Drained(on) => (
+                OrderError::DrainAnonymous,
+                DRAIN,
+                on.then(|| format!("since={}", cx.now.wall.0)),
+                (on, before.1),
+            ),
             MoverChange::Limited(most) => {
-                ("limited", LIMIT, most.map(|most| format!("max={most}")), (before.0, most))
+                (OrderError::LimitAnonymous, LIMIT, most.map(|most| format!("max={most}")), (before.0, most))
             }
             MoverChange::Released if policy.is_some_and(|policy| policy.quarantine.is_some()) => {
                 self.end_quarantine(name);
                 return Ok(true);
             }
-            MoverChange::Released => return Err(format!("mover {name} is not in quarantine")),
+            MoverChange::Released => return Err(OrderError::NotQuarantined(name.to_owned())),
             _ => unreachable!("no operator orders {change:?}"),
         };
         if name.is_empty() {
-            return Err(format!("a mover without an id cannot be {verb}"));
+            return Err(if_anonymous);
         }
         if after == before {
             return Ok(false);
         }
         if value.is_some() && self.policies.named() >= MOST_NAMED {
-            return Err(format!("{MOST_NAMED} movers are drained or limited already"));
+            return Err(OrderError::TooManyPolicies(MOST_NAMED));
         }
         let policy = self.policies.get_mut(name);
         (policy.drained, policy.most) = after;
@@ -161,7 +165,7 @@ mod tests {
         let wall = |at: Mono| Wall(at.0 as i64 + 5);
         let until = to_record(Quarantine::Until(Mono(10)), 3, wall);
         assert_eq!((&*until, from_record(&until)), ("until=15 times=3", Some((Some(Wall(15)), 3))));
-        let trial = to_record(Quarantine::Trial(7), 1, wall);
+        let trial = to_record(Quarantine::Trial(Handle::FIRST), 1, wall);
         assert_eq!((&*trial, from_record(&trial)), ("trial times=1", Some((None, 1))));
         for wrong in ["", "until= times=1", "until=1", "trial", "trial times=x", "other times=1"] {
             assert_eq!(from_record(wrong), None, "{wrong}");

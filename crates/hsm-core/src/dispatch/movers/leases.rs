@@ -4,14 +4,12 @@ use std::time::Duration;
 
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::Kind;
-use coordinatool_hsm_protocol::index::NIL;
 use coordinatool_hsm_protocol::message::Reply;
 
-use super::Movers;
+use super::{Movers, Peer};
 use crate::context::Context;
 use crate::effect::Effects;
-use crate::event::ConnId;
-use crate::table::Handle;
+use crate::ids::{Handle, MoverId};
 
 /// Added to a lease before its work is given to others.
 const LEASE_MARGIN: Duration = Duration::from_secs(1);
@@ -21,7 +19,7 @@ const RECORD: &str = "movable";
 
 impl Movers {
     /// Grants or renews a lease. Returns it in milliseconds, 0 for movers that know none.
-    pub(super) fn grant_lease(&mut self, cx: &Context, mover: u32) -> u64 {
+    pub(super) fn grant_lease(&mut self, cx: &Context, mover: MoverId) -> u64 {
         if !self.entries.at(mover).features.lease {
             return 0;
         }
@@ -33,8 +31,7 @@ impl Movers {
     pub fn renew_lease(
         &mut self,
         cx: &Context,
-        conn: ConnId,
-        mover: u32,
+        Peer { conn, mover }: Peer,
         serial: u64,
         effects: &mut Effects,
     ) {
@@ -44,16 +41,16 @@ impl Movers {
 
     /// Whether what a mover runs is to be kept alive: while its lease holds, or it is connected and knows no leases, or it is
     /// away for less than its grace, since its work is given to others after that.
-    pub fn lives(&self, mover: u32, now: Mono) -> bool {
+    pub fn lives(&self, mover: MoverId, now: Mono) -> bool {
         let mover = self.entries.at(mover);
         !mover.is_connected() || mover.lease_until.is_none_or(|until| until > now)
     }
 
     /// A mover said who it is: whether what it runs may be given to others is remembered over restarts.
-    pub(super) fn record_movable(&mut self, cx: &Context, mover: u32, effects: &mut Effects) {
+    pub(super) fn record_movable(&mut self, cx: &Context, mover: MoverId, effects: &mut Effects) {
         let entry = self.entries.at(mover);
         if !cx.config.ask_lustre
-            || entry.host == NIL
+            || entry.host.is_none()
             || entry.features.lease == self.movable.contains(&entry.id)
         {
             return;
@@ -69,7 +66,7 @@ impl Movers {
     }
 
     /// A mover is forgotten, and with it what was recorded of it.
-    pub(super) fn forget_movable(&mut self, mover: u32, effects: &mut Effects) {
+    pub(super) fn forget_movable(&mut self, mover: MoverId, effects: &mut Effects) {
         let id = &self.entries.at(mover).id;
         if self.movable.remove(id) {
             effects.record(format!("{RECORD}/{id}"), None);

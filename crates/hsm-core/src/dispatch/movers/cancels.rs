@@ -6,7 +6,9 @@ use coordinatool_hsm_protocol::action::ActionItem;
 
 use super::Movers;
 use crate::context::Context;
-use crate::table::{CANCELLING, Handle, ITEM_BYTES};
+use crate::dispatch::Dispatch;
+use crate::ids::{Handle, MoverId};
+use crate::table::{CANCELLING, ITEM_BYTES};
 
 /// A cancel for a running request.
 #[derive(Debug)]
@@ -19,21 +21,12 @@ pub struct Cancel {
 }
 
 impl Movers {
-    /// A running request has a cancel from now on, which goes to its mover ahead of everything else.
-    pub fn cancel(&mut self, cx: &mut Context, handle: Handle, mut item: ActionItem, by_operator: bool) {
-        item.timestamp = cx.next_timestamp();
-        cx.table.set(handle, CANCELLING, true);
-        self.cancels.insert(handle, Cancel { item, sent: false, by_operator });
-        cx.counts.pending_cancel += 1;
-        self.entries.at_mut(cx.table.at(handle).owner).cancels.push_back(handle);
-    }
-
     pub fn cancel_of(&self, handle: Handle) -> Option<&Cancel> {
         self.cancels.get(&handle)
     }
 
     /// A mover came back and still runs a request whose cancel it was sent: it is sent again.
-    pub(super) fn resend_cancel(&mut self, cx: &mut Context, handle: Handle, mover: u32) {
+    pub(super) fn resend_cancel(&mut self, cx: &mut Context, handle: Handle, mover: MoverId) {
         if let Some(cancel) = self.cancels.get_mut(&handle)
             && cancel.sent
         {
@@ -56,7 +49,12 @@ impl Movers {
     }
 
     /// Cancels for one answer: of one archive id and flags, as many as fit into the buffer.
-    pub(super) fn take_cancels(&mut self, cx: &mut Context, mover: u32, max_bytes: u64) -> Vec<ActionItem> {
+    pub(super) fn take_cancels(
+        &mut self,
+        cx: &mut Context,
+        mover: MoverId,
+        max_bytes: u64,
+    ) -> Vec<ActionItem> {
         let (mut items, mut used): (Vec<ActionItem>, u64) = (Vec::new(), 0);
         let mut waiting = std::mem::take(&mut self.entries.at_mut(mover).cancels);
         let mut others = VecDeque::new();
@@ -87,5 +85,18 @@ impl Movers {
         others.append(&mut waiting);
         self.entries.at_mut(mover).cancels = others;
         items
+    }
+}
+
+impl Dispatch {
+    /// A running request has a cancel from now on, which goes to its mover ahead of everything else.
+    pub fn cancel(&mut self, cx: &mut Context, handle: Handle, mut item: ActionItem, by_operator: bool) {
+        item.timestamp = cx.next_timestamp();
+        cx.table.set(handle, CANCELLING, true);
+        self.movers.cancels.insert(handle, Cancel { item, sent: false, by_operator });
+        cx.counts.pending_cancel += 1;
+        let mover = cx.table.at(handle).owner;
+        self.movers.entries.at_mut(mover).cancels.push_back(handle);
+        self.wake_mover(mover);
     }
 }

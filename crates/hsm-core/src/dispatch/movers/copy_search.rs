@@ -1,12 +1,13 @@
 //! Which mover looks next for a copy that others did not find, and when a mover that misses copies is put into quarantine.
 
 use coordinatool_hsm_protocol::action::Target;
-use coordinatool_hsm_protocol::index::NIL;
 
 use super::Movers;
 use super::quarantine::Quarantine;
 use super::registry::MoverChange;
 use crate::context::Context;
+use crate::dispatch::Dispatch;
+use crate::ids::MoverId;
 use crate::outcome::UntriedMover;
 
 /// How many copies a mover may miss in a row if `quarantine_errors` is not set. One miss can be a stale cache on its host.
@@ -23,22 +24,22 @@ pub struct CopyMisses {
 impl Movers {
     /// Whether a mover has requested work of this kind and archive, and is not among `tried`. An anonymous mover has no queue of
     /// its own, so a request cannot be directed to it.
-    fn is_untried(&self, mover: u32, (_, kind, archive_id): Target, tried: &[String]) -> bool {
+    fn is_untried(&self, mover: MoverId, (_, kind, archive_id): Target, tried: &[String]) -> bool {
         let entry = self.entries.at(mover);
         let Some(recv) = entry.recv else { return false };
         let max = [recv.max_restore, recv.max_remove, recv.max_archive][kind.at()];
-        entry.host != NIL
+        entry.host.is_some()
             && max != Some(0)
             && entry.serves(archive_id)
             && !tried.iter().any(|name| **name == *entry.id)
     }
 
-    fn accepts_requests(&self, mover: u32) -> bool {
+    fn accepts_requests(&self, mover: MoverId) -> bool {
         !self.is_barred(mover) && self.policy(mover).is_none_or(|policy| policy.most != Some(0))
     }
 
     /// The mover that should look for the copy next: preferably one that has missed no copy lately, and then the least loaded.
-    pub fn next_for_copy(&self, target: Target, tried: &[String]) -> Option<u32> {
+    pub(in crate::dispatch) fn next_for_copy(&self, target: Target, tried: &[String]) -> Option<MoverId> {
         let misses_copies = |mover| self.policy(mover).is_some_and(|policy| policy.copy_misses.reported > 0);
         self.connected_movers()
             .filter(|&mover| self.is_untried(mover, target, tried) && self.accepts_requests(mover))
@@ -56,18 +57,15 @@ impl Movers {
             UntriedMover::NoneLeft
         }
     }
+}
 
-    /// Another mover has found a copy that `mover` reported as missing. `needed`: requests wait for `mover` alone.
+impl Dispatch {
+    /// Another mover has found a copy that `mover` reported as missing.
     ///
     /// The quarantine covers all actions: a mover whose archive is not mounted would write new copies to its local disk.
-    pub fn blame_for_missed_copy(
-        &mut self,
-        cx: &mut Context,
-        mover: u32,
-        needed: bool,
-    ) -> Option<MoverChange> {
-        let name = self.entries.at(mover).id.clone();
-        let policy = self.policies.get_mut(&name);
+    pub fn blame_for_missed_copy(&mut self, cx: &mut Context, mover: MoverId) -> Option<MoverChange> {
+        let name = self.movers.entries.at(mover).id.clone();
+        let policy = self.movers.policies.get_mut(&name);
         let misses = &mut policy.copy_misses;
         // The report is older than the mover's last success or its release from quarantine.
         if misses.disproved >= misses.reported {
@@ -83,6 +81,6 @@ impl Movers {
         };
         tracing::warn!(mover = %name, "mover missed a copy that another mover found: check that the archive is mounted on its host");
         let too_many = misses.disproved >= max_misses;
-        (too_many && !needed && self.can_spare(mover)).then(|| self.begin_quarantine(cx, &name))
+        (too_many && self.can_spare(mover)).then(|| self.movers.begin_quarantine(cx, &name))
     }
 }

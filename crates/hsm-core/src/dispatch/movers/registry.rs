@@ -4,16 +4,17 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use coordinatool_base::time::{Mono, Wall};
-use coordinatool_hsm_protocol::index::NIL;
 use coordinatool_hsm_protocol::message::{Features, Recv};
 
+use super::MoverTimer;
 use super::Movers;
 use super::slow_start::SlowStart;
 use crate::collections::Window;
 use crate::context::Context;
+use crate::dispatch::Dispatch;
 use crate::event::ConnId;
-use crate::table::{Handle, List};
-use crate::timers::Timer;
+use crate::ids::{Handle, HostId, MoverId};
+use crate::table::List;
 
 /// A peer, or a mover that is not connected.
 #[derive(Debug, Default)]
@@ -25,8 +26,8 @@ pub struct Mover {
     /// Order among the connected or among the disconnected ones.
     pub order: u64,
     pub(super) conn: Option<ConnId>,
-    /// Its name, `NIL` for anonymous peers.
-    pub host: u32,
+    /// Its name, `NONE` for anonymous peers.
+    pub host: HostId,
     pub(super) said_ehlo: bool,
     /// It identified itself or asked for work.
     pub is_mover: bool,
@@ -107,28 +108,17 @@ pub enum MoverChange {
 }
 
 impl Movers {
-    /// A peer has come.
-    pub fn connect(&mut self, cx: &mut Context, conn: ConnId, peer: String) -> u32 {
-        let order = cx.table.next_sequence();
-        let mover =
-            Mover { id: peer.into(), serial: order, order, conn: Some(conn), host: NIL, ..Mover::default() };
-        let mover = self.entries.insert(mover);
-        self.connected.insert(order, mover);
-        self.conns.insert(conn, mover);
-        mover
-    }
-
     pub fn peer_named(&mut self, conn: ConnId, peer: String) {
         if let Some(&mover) = self.conns.get(&conn) {
             let entry = self.entries.at_mut(mover);
-            if entry.host == NIL {
+            if entry.host.is_none() {
                 entry.id = peer.into();
             }
         }
     }
 
     /// A record for a host that is not there but has work.
-    pub fn add_absent(&mut self, cx: &mut Context, host: u32) -> u32 {
+    pub(in crate::dispatch) fn add_absent(&mut self, cx: &mut Context, host: HostId) -> MoverId {
         let order = cx.table.next_sequence();
         let mover = Mover {
             id: (*self.host(host).name).into(),
@@ -143,13 +133,32 @@ impl Movers {
         let mover = self.entries.insert(mover);
         self.disconnected.insert(order, mover);
         self.hosts.at_mut(host).mover = mover;
-        cx.timers.set(Timer::Grace(mover), cx.now.mono + cx.config.client_grace);
+        self.timers.set(MoverTimer::Grace(mover), cx.now.mono + cx.config.client_grace);
         tracing::info!(mover = %self.entries.at(mover).id, "waiting for this mover");
         mover
     }
 
-    pub(super) fn remove(&mut self, mover: u32) {
+    pub(super) fn remove(&mut self, mover: MoverId) {
         *self.entries.at_mut(mover) = Mover::default();
         self.entries.remove(mover);
+    }
+}
+
+impl Dispatch {
+    /// A peer has come.
+    pub fn connect(&mut self, cx: &mut Context, conn: ConnId, peer: String) {
+        let order = cx.table.next_sequence();
+        let mover = Mover {
+            id: peer.into(),
+            serial: order,
+            order,
+            conn: Some(conn),
+            host: HostId::NONE,
+            ..Mover::default()
+        };
+        let mover = self.movers.entries.insert(mover);
+        self.movers.connected.insert(order, mover);
+        self.movers.conns.insert(conn, mover);
+        self.mover_added(cx, mover);
     }
 }

@@ -10,19 +10,18 @@ use std::ops::Bound;
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::{Kind, Target};
 use coordinatool_hsm_protocol::errno::ECANCELED;
-use coordinatool_hsm_protocol::index::NIL;
 use hashbrown::HashMap;
 use hashbrown::hash_map::EntryRef;
 use rustc_hash::FxBuildHasher;
 
+use super::MoverTimer;
 use super::copy_search::CopyMisses;
 use super::quarantine::Quarantine;
-use super::{Movers, PolicyDue};
+use super::{MoverDue, Movers};
 use crate::bucket::Bucket;
 use crate::collections::{Deadlines, Window, capped};
 use crate::context::Context;
-use crate::table::Handle;
-use crate::timers::Timer;
+use crate::ids::{Handle, MoverId};
 
 /// What is known of a mover by its name, also while it is away.
 #[derive(Debug, Default)]
@@ -119,18 +118,18 @@ impl Policies {
 }
 
 impl Movers {
-    pub fn policy(&self, mover: u32) -> Option<&Policy> {
+    pub fn policy(&self, mover: MoverId) -> Option<&Policy> {
         self.policies.get(&self.entries.at(mover).id)
     }
 
     /// Whether a mover is kept from work for a long time, so that batches should not wait for it either.
-    pub fn is_barred(&self, mover: u32) -> bool {
+    pub(in crate::dispatch) fn is_barred(&self, mover: MoverId) -> bool {
         self.policy(mover)
             .is_some_and(|policy| policy.drained || matches!(policy.quarantine, Some(Quarantine::Until(_))))
     }
 
     /// How many more requests a mover may be given; `None` for any number.
-    fn allowance(&self, cx: &Context, mover: u32) -> Option<u32> {
+    fn allowance(&self, cx: &Context, mover: MoverId) -> Option<u32> {
         let entry = self.entries.at(mover);
         let limit = cx.config.limits.of_mover(&entry.id);
         let policy = self.policies.get(&entry.id);
@@ -144,7 +143,7 @@ impl Movers {
             match policy.quarantine {
                 _ if policy.drained => at_most(0),
                 Some(Quarantine::Until(_)) => at_most(0),
-                Some(Quarantine::Trial(given)) => at_most(u32::from(given == NIL)),
+                Some(Quarantine::Trial(given)) => at_most(u32::from(given.is_none())),
                 None => {}
             }
         }
@@ -167,30 +166,36 @@ impl Movers {
     }
 
     /// When the rate of a mover lets it have one more, if that is what it waits for.
-    pub fn mover_opens(&self, cx: &Context, mover: u32) -> Option<Mono> {
+    pub fn mover_opens(&self, cx: &Context, mover: MoverId) -> Option<Mono> {
         let rate = cx.config.limits.of_mover(&self.entries.at(mover).id)?.rate?;
         let bucket = self.policy(mover).map_or_else(Bucket::default, |policy| policy.bucket);
         (bucket.room(rate, cx.now.mono) == 0).then(|| bucket.open_at(rate))
     }
 
     /// Works out anew what a mover may be given.
-    pub fn refresh_allowance(&mut self, cx: &mut Context, mover: u32) {
+    pub(in crate::dispatch) fn refresh_allowance(&mut self, cx: &Context, mover: MoverId) {
         let allowance = self.allowance(cx, mover);
         self.entries.at_mut(mover).allowance = allowance;
         if allowance == Some(0)
             && let Some(at) = self.mover_opens(cx, mover)
         {
-            self.wake_mover_at(cx, at, &self.entries.at(mover).id.clone());
+            self.wake_mover_at(at, &self.entries.at(mover).id.clone());
         }
     }
 
     /// Whether no limit, order or quarantine is about this mover, so that what it runs does not matter.
-    fn is_free(&self, cx: &Context, mover: u32) -> bool {
+    fn is_free(&self, cx: &Context, mover: MoverId) -> bool {
         self.entries.at(mover).allowance.is_none() && !cx.config.limits.any()
     }
 
     /// A request is being sent to a mover.
-    pub fn charge_mover(&mut self, cx: &mut Context, handle: Handle, mover: u32, bytes: u64) {
+    pub(in crate::dispatch) fn charge_mover(
+        &mut self,
+        cx: &Context,
+        handle: Handle,
+        mover: MoverId,
+        bytes: u64,
+    ) {
         if self.is_free(cx, mover) {
             return;
         }
@@ -204,12 +209,18 @@ impl Movers {
                 policy.bucket.take(rate, now);
             }
         }
-        self.move_trial(&name, NIL, handle);
+        self.move_trial(&name, Handle::NONE, handle);
         self.refresh_allowance(cx, mover);
     }
 
     /// A request has stopped on a mover.
-    pub fn discharge_mover(&mut self, cx: &mut Context, handle: Handle, mover: u32, bytes: u64) {
+    pub(in crate::dispatch) fn discharge_mover(
+        &mut self,
+        cx: &Context,
+        handle: Handle,
+        mover: MoverId,
+        bytes: u64,
+    ) {
         if bytes == 0 && self.is_free(cx, mover) {
             return;
         }
@@ -219,26 +230,26 @@ impl Movers {
             policy.bytes = policy.bytes.saturating_sub(bytes);
         }
         // If nothing was decided by it, another is to decide.
-        self.move_trial(&name, handle, NIL);
+        self.move_trial(&name, handle, Handle::NONE);
         self.refresh_allowance(cx, mover);
     }
 
     /// A mover is looked at again then.
-    pub(super) fn wake_mover_at(&mut self, cx: &mut Context, at: Mono, name: &str) {
+    pub(super) fn wake_mover_at(&mut self, at: Mono, name: &str) {
         self.policies.wakes.set((name.into(), at), at);
-        cx.timers.arm(Timer::Policy, self.policies.wakes.next());
+        self.timers.arm(MoverTimer::Policy, self.policies.wakes.next());
     }
 
     /// The next mover whose time has come, and what that has changed besides its allowance.
-    pub(super) fn policy_due(&mut self, cx: &mut Context) -> Option<PolicyDue> {
+    pub(super) fn policy_due(&mut self, cx: &Context) -> Option<MoverDue> {
         let due = self.policies.wakes.pop(cx.now.mono);
-        cx.timers.arm(Timer::Policy, self.policies.wakes.next());
+        self.timers.arm(MoverTimer::Policy, self.policies.wakes.next());
         let Some((name, _)) = due else {
-            return self.policies.review_at.take_if(|at| *at <= cx.now.mono).map(|_| PolicyDue::Quarantines);
+            return self.policies.review_at.take_if(|at| *at <= cx.now.mono).map(|_| MoverDue::Quarantines);
         };
         self.widen_archive_window(cx, &name);
         let change = self.quarantine_over(cx, &name);
-        Some(PolicyDue::Of(name, change))
+        Some(MoverDue::Policy(name, change))
     }
 
     /// A mover is forgotten: what is known of it as well, unless that was somebody's decision or still matters.

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::Kind;
-use coordinatool_hsm_protocol::index::NIL;
 
 use super::Movers;
 use crate::context::Context;
+use crate::ids::MoverId;
 
 /// How many ARCHIVEs a mover may run at first.
 const INITIAL_WINDOW: u32 = 16;
@@ -37,7 +37,7 @@ impl SlowStart {
 
 impl Movers {
     /// A mover has been given an ARCHIVE.
-    pub(super) fn archive_started(&mut self, cx: &mut Context, mover: u32) {
+    pub(super) fn archive_started(&mut self, cx: &Context, mover: MoverId) {
         let now = cx.now.mono;
         let entry = self.entries.at_mut(mover);
         let running = entry.running[Kind::Archive.at()];
@@ -47,14 +47,14 @@ impl Movers {
             let is_unproven = state.last_success.is_none_or(|at| now.since(at) > SUCCESS_LIFETIME);
             let pauses = cx.config.ask_lustre && !cx.config.archive_pause.is_zero();
             // The timer that widens the window finds the mover by its name.
-            let is_named = entry.host != NIL;
+            let is_named = entry.host.is_some();
             state.window = (is_unlimited && is_unproven && pauses && is_named).then_some(INITIAL_WINDOW);
             state.grows_at = None;
         }
         if state.window.is_some_and(|window| running >= window) && state.grows_at.is_none() {
             state.grows_at = Some(now + GROWTH_INTERVAL);
             let name = entry.id.clone();
-            self.wake_mover_at(cx, now + GROWTH_INTERVAL, &name);
+            self.wake_mover_at(now + GROWTH_INTERVAL, &name);
         }
     }
 

@@ -1,24 +1,6 @@
-//! Movers: their sessions, leases and absence, what they run, and what they may be given.
+//! Movers: their sessions, leases and absence, the requests that they run, and how many more they may receive.
 //!
-//! It knows no queue and no MDT: where a mover may be given more or less from now on, that is returned. Others may read a
-//! [`Mover`]; it is changed only here.
-//!
-//! Its face:
-//! - a peer comes: `connect`, `peer_named`, `ehlo`, `ehlo_bad_archive_id`, `answer_early`, `relink_active`, `welcome`,
-//!   `renew_lease`
-//! - it asks and works: `recv`, `stop_waiting`, `keep_waiting`, `started`, `try_archive`, `cancel`, `drop_cancel`,
-//!   `said_done`, `count_done`, `stopped`
-//! - it goes: `disconnect`, `begin_grace`, `successor`, `retire`, `next_retired`, `renew_grace`, `forget`
-//! - what it may be given: `order`, `resume`, `judge_mover`, `judge_archive`, `release_if_needed`, `review_pauses_later`
-//! - copies that it did not find: `next_for_copy`, `untried_for_copy`, `blame_for_missed_copy`
-//! - what it may be given, for dispatch: `refresh_allowance`, `charge_mover`, `discharge_mover`, `review_pauses`
-//! - names: `name_hosts`, `intern_host`, `pin_located`, `add_absent`
-//! - time and the store: `due`, `persist`, `recover`, `recover_policy`
-//! - who is there (reads): `at`, `host`, `of_connection`, `mover_named`, `connected_of`, `connected_movers`, `everyone`,
-//!   `is_introduced`, `lives`
-//! - rules (reads): `policy`, `is_barred`, `mover_opens`, `quarantined`, `is_kept_from`, `kept_from`, `is_closed`,
-//!   `leaves_batches`, `may_be_bound`, `cancel_of`, `check`
-//! - what is only shown: `view`
+//! [`Movers`] has no access to the queues. Operations that change both are methods of [`super::Dispatch`].
 
 mod absence;
 mod cancels;
@@ -37,74 +19,99 @@ mod slow_start;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub(super) use absence::Retired;
+pub(crate) use absence::Retired;
 use cancels::Cancel;
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::Kind;
-use coordinatool_hsm_protocol::index::NIL;
 use coordinatool_hsm_protocol::message::Ehlo;
 use hosts::Host;
-pub(super) use paused_archives::ArchiveHealth;
+pub(crate) use paused_archives::ArchiveHealth;
 pub use paused_archives::PausedArchive;
 use paused_archives::Pauses;
 use policy::Policies;
-pub(super) use policy::Policy;
-pub(super) use quarantine::Quarantine;
+pub(crate) use policy::Policy;
+pub(crate) use quarantine::Quarantine;
 use refused::Refused;
 pub use refused::RefusedMover;
-pub(super) use registry::Mover;
+pub(crate) use registry::Mover;
 pub use registry::MoverChange;
 use rustc_hash::FxHashMap;
-pub(super) use sessions::{Answer, Hello, SMALLEST_BUFFER};
+pub(super) use sessions::SMALLEST_BUFFER;
+pub(crate) use sessions::{Answer, Hello, Peer};
 
-use crate::collections::{Interned, PACE, Slab};
+use crate::collections::{Deadlines, Interned, PACE, Slab};
 use crate::context::Context;
 use crate::effect::Effects;
 use crate::event::ConnId;
-use crate::table::{Handle, State};
-use crate::timers::Timer;
+use crate::ids::{Handle, HostId, MoverId};
+use crate::table::State;
 
 /// All peers and movers.
 #[derive(Debug, Default)]
-pub(super) struct Movers {
-    entries: Slab<Mover>,
+pub(crate) struct Movers {
+    entries: Slab<MoverId, Mover>,
     /// Connections, by the order in which they came.
-    connected: BTreeMap<u64, u32>,
+    connected: BTreeMap<u64, MoverId>,
     /// Movers that are away, by the order in which they left.
-    disconnected: BTreeMap<u64, u32>,
-    conns: FxHashMap<ConnId, u32>,
-    hosts: Interned<Box<str>, Host>,
+    disconnected: BTreeMap<u64, MoverId>,
+    conns: FxHashMap<ConnId, MoverId>,
+    hosts: Interned<HostId, Box<str>, Host>,
     /// Second connections that claim the name of a host, their `ehlo`, and when the probe of the first connection ends.
-    claims: BTreeMap<u32, (ConnId, Ehlo, Mono)>,
+    claims: BTreeMap<HostId, (ConnId, Ehlo, Mono)>,
     refused: Refused,
     /// Movers with our library, by name: what they run may be given to others.
     movable: BTreeSet<Arc<str>>,
     /// Movers with requests that go back to the queue, slice by slice.
-    retiring: BTreeSet<u32>,
+    retiring: BTreeSet<MoverId>,
     cancels: FxHashMap<Handle, Cancel>,
     policies: Policies,
     pauses: Pauses,
+    timers: Deadlines<MoverTimer>,
 }
 
 /// What is only shown of the movers, lent for reading.
-pub(super) struct MoversView<'a> {
+pub(crate) struct MoversView<'a> {
     /// By the order in which they came.
-    pub connected: &'a BTreeMap<u64, u32>,
+    pub connected: &'a BTreeMap<u64, MoverId>,
     /// By the order in which they left.
-    pub absent: &'a BTreeMap<u64, u32>,
+    pub absent: &'a BTreeMap<u64, MoverId>,
     pub policies: &'a Policies,
     movers: &'a Movers,
 }
 
-/// What time has changed of what movers may be given.
-pub(super) enum PolicyDue {
+/// The result of a [`MoverTimer`] that concerns other parts.
+pub(crate) enum MoverDue {
     /// The allowance of the mover of this name, and perhaps more.
-    Of(Box<str>, Option<MoverChange>),
-    /// Movers have had their time to come back after a restart: those in quarantine may be needed. This comes last.
+    Policy(Box<str>, Option<MoverChange>),
+    /// Movers have had their time to come back after a restart: those in quarantine may be needed. Ends the timer.
     Quarantines,
+    /// The requests of this disconnected mover go to other movers. Ends the timer.
+    GraceEnded(MoverId),
+}
+
+/// The timers of the movers. Timers with equal deadlines fire in the order of the variants.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum MoverTimer {
+    /// The grace period of a disconnected mover is over.
+    Grace(MoverId),
+    /// The probe of a connection whose name a second connection claims is over.
+    Probe(HostId),
+    /// A mover's rate limit, slow start or quarantine may admit more requests.
+    Policy,
+    /// A paused archive is tried again.
+    Archives,
 }
 
 impl Movers {
+    pub fn timers(&self) -> &Deadlines<MoverTimer> {
+        &self.timers
+    }
+
+    /// Removes a timer that has expired. [`Self::due`] follows.
+    pub fn disarm(&mut self, timer: MoverTimer) {
+        self.timers.clear(&timer);
+    }
+
     pub fn view(&self) -> MoversView<'_> {
         MoversView {
             connected: &self.connected,
@@ -114,27 +121,27 @@ impl Movers {
         }
     }
 
-    pub fn at(&self, mover: u32) -> &Mover {
+    pub fn at(&self, mover: MoverId) -> &Mover {
         self.entries.at(mover)
     }
 
-    pub fn of_connection(&self, conn: ConnId) -> Option<u32> {
-        self.conns.get(&conn).copied()
+    pub fn peer(&self, conn: ConnId) -> Option<Peer> {
+        self.conns.get(&conn).map(|&mover| Peer { conn, mover })
     }
 
-    pub fn connected_movers(&self) -> impl Iterator<Item = u32> {
+    pub fn connected_movers(&self) -> impl Iterator<Item = MoverId> {
         self.connected.values().copied()
     }
 
     /// All records: connected ones, then the others.
-    pub fn everyone(&self) -> Vec<u32> {
+    pub(super) fn everyone(&self) -> Vec<MoverId> {
         self.connected.values().chain(self.disconnected.values()).copied().collect()
     }
 
     /// A mover has a request from now on.
-    pub fn started(&mut self, cx: &mut Context, handle: Handle, mover: u32) {
+    pub(super) fn started(&mut self, cx: &mut Context, handle: Handle, mover: MoverId) {
         let entry = self.entries.at_mut(mover);
-        cx.table.link(&mut entry.active, NIL, handle);
+        cx.table.link(&mut entry.active, Handle::NONE, handle);
         let kind = cx.table.at(handle).kind;
         entry.running[kind.at()] += 1;
         if kind == Kind::Archive {
@@ -143,17 +150,17 @@ impl Movers {
     }
 
     /// It has the request no longer.
-    pub fn stopped(&mut self, cx: &mut Context, handle: Handle, mover: u32) {
+    pub(super) fn stopped(&mut self, cx: &mut Context, handle: Handle, mover: MoverId) {
         let entry = self.entries.at_mut(mover);
         cx.table.unlink(&mut entry.active, handle);
         entry.running[cx.table.at(handle).kind.at()] -= 1;
-        self.abort_try(cx, handle);
+        self.abort_try(handle);
     }
 
     /// It has sent a `done`, whatever comes of that: a cancel is too late.
-    pub fn said_done(&mut self, cx: &mut Context, handle: Handle, mover: u32, good: bool) {
+    pub fn said_done(&mut self, cx: &mut Context, handle: Handle, good: bool) {
         self.drop_cancel(cx, handle);
-        let entry = self.entries.at_mut(mover);
+        let entry = self.entries.at_mut(cx.table.at(handle).owner);
         entry.pace.add(PACE, cx.now.mono, good);
         if good && cx.table.at(handle).kind == Kind::Archive {
             entry.slow_start.succeeded(cx.now.mono);
@@ -161,24 +168,24 @@ impl Movers {
     }
 
     /// It has ended a request that was not cancelled.
-    pub fn count_done(&mut self, cx: &mut Context, mover: u32, kind: Kind) {
+    pub fn count_done(&mut self, cx: &mut Context, mover: MoverId, kind: Kind) {
         cx.counts.done[kind.at()] += 1;
         self.entries.at_mut(mover).done[kind.at()] += 1;
     }
 
-    /// Does what is due; to be called until it returns `None`.
-    pub fn due(&mut self, cx: &mut Context, timer: Timer, effects: &mut Effects) -> Option<PolicyDue> {
+    /// Does what is due; to be called until it returns `None` or a result that ends the timer.
+    pub fn due(&mut self, cx: &mut Context, timer: MoverTimer, effects: &mut Effects) -> Option<MoverDue> {
         match timer {
-            Timer::Probe(host) => self.probe_ended(cx, host, effects),
-            Timer::Archives => self.pauses_due(cx),
-            Timer::Policy => return self.policy_due(cx),
-            _ => unreachable!("{timer:?} is another part's"),
+            MoverTimer::Grace(mover) => return Some(MoverDue::GraceEnded(mover)),
+            MoverTimer::Probe(host) => self.probe_ended(cx, host, effects),
+            MoverTimer::Archives => self.pauses_due(cx),
+            MoverTimer::Policy => return self.policy_due(cx),
         }
         None
     }
 
     /// Takes up a record of an earlier run that is no policy. Returns whether it was one of this part.
-    pub fn recover(&mut self, cx: &mut Context, name: &str, value: &str) -> bool {
+    pub fn recover(&mut self, cx: &Context, name: &str, value: &str) -> bool {
         self.recovered_pause(cx, name, value) || self.recovered_movable(name)
     }
 
@@ -190,7 +197,7 @@ impl Movers {
 
     /// # Panics
     /// When an invariant is broken.
-    pub fn check(&self, cx: &Context) {
+    pub(super) fn check(&self, cx: &Context) {
         let mut active = BTreeSet::new();
         for mover in self.everyone() {
             let entry = self.entries.at(mover);
@@ -206,7 +213,7 @@ impl Movers {
                 Some(conn) => assert_eq!(self.conns.get(&conn), Some(&mover)),
                 None => assert!(entry.waiting.is_none(), "who is away does not wait"),
             }
-            if entry.host != NIL {
+            if entry.host.is_some() {
                 assert_eq!(self.hosts.at(entry.host).mover, mover);
             }
             for handle in &entry.cancels {

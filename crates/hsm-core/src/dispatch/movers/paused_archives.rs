@@ -15,16 +15,17 @@ use std::time::Duration;
 use coordinatool_base::time::{Mono, Wall};
 use coordinatool_hsm_protocol::action::{Kind, Target};
 use coordinatool_hsm_protocol::errno::{EBUSY, ECANCELED, ENOENT, ENOSYS};
-use coordinatool_hsm_protocol::index::NIL;
 use serde::{Deserialize, Serialize};
 
-use super::registry::Mover;
+use super::MoverTimer;
 use super::{Movers, MoversView};
 use crate::context::Context;
+use crate::dispatch::Dispatch;
+use crate::dispatch::capacity::AvailableMovers;
 use crate::effect::Effects;
+use crate::ids::{Handle, MoverId};
+use crate::operator::OrderError;
 use crate::outcome::Blame;
-use crate::table::Handle;
-use crate::timers::Timer;
 
 /// EROFS, ENOSPC, EDQUOT: whatever the file is.
 const FULL: [i32; 3] = [30, 28, 122];
@@ -148,7 +149,7 @@ pub enum ArchiveHealth {
     /// The mover cannot write there: these requests failed for that as well.
     Failed(Vec<Target>),
     /// It takes requests again, also from these movers.
-    Back(Vec<u32>),
+    Back(Vec<MoverId>),
 }
 
 impl Movers {
@@ -170,7 +171,7 @@ impl Movers {
             self.pauses.suspects.remove(&(name, archive_id));
             if later {
                 tracing::info!(archive_id, "the archive takes requests again");
-                return ArchiveHealth::Back(self.end_pause(cx, archive_id));
+                return ArchiveHealth::Back(self.end_pause(archive_id));
             }
             return ArchiveHealth::Unchanged(Blame::No);
         }
@@ -180,10 +181,10 @@ impl Movers {
         }
         if tried && let Some(pause) = self.pauses.of.get_mut(&archive_id) {
             pause.times = pause.times.saturating_add(1);
-            pause.trial = NIL;
+            pause.trial = Handle::NONE;
             pause.errno = errno;
             pause.close(cx.now.mono, cx.config.archive_pause);
-            self.pause_changed(cx, archive_id);
+            self.pause_changed(archive_id);
         }
         match (FULL.contains(&errno), PERHAPS.contains(&errno)) {
             (false, false) => return ArchiveHealth::Unchanged(Blame::No),
@@ -208,41 +209,33 @@ impl Movers {
             "the mover cannot write to this archive: it gets one request at a time, after a while"
         );
         let (began, now) = (cx.table.sequence(), cx.now);
-        let new = || Pause { since: now.wall, trial: NIL, ..Pause::default() };
+        let new = || Pause { since: now.wall, trial: Handle::NONE, ..Pause::default() };
         let pause = self.pauses.of.entry(archive_id).or_insert_with(new);
         pause.errno = errno;
         pause.began = began;
         pause.movers.insert(mover, Failed { tried: began, may: false });
         pause.close(now.mono, cx.config.archive_pause);
         cx.counts.archive_pauses += 1;
-        self.pause_changed(cx, archive_id);
+        self.pause_changed(archive_id);
     }
 
     /// Returns the connected movers that it was about.
-    fn end_pause(&mut self, cx: &mut Context, archive_id: u32) -> Vec<u32> {
+    fn end_pause(&mut self, archive_id: u32) -> Vec<MoverId> {
         let Some(pause) = self.pauses.of.remove(&archive_id) else { return Vec::new() };
-        self.pause_changed(cx, archive_id);
+        self.pause_changed(archive_id);
         self.connected_movers()
             .filter(|&mover| pause.movers.contains_key(&*self.entries.at(mover).id))
             .collect()
     }
 
-    /// An operator has an archive tried at once. Returns the movers that may write again, or why not.
-    pub fn resume(&mut self, cx: &mut Context, archive_id: u32) -> Result<Vec<u32>, String> {
-        if !self.pauses.of.contains_key(&archive_id) {
-            return Err(format!("archive {archive_id} is not paused"));
-        }
-        Ok(self.end_pause(cx, archive_id))
-    }
-
-    fn pause_changed(&mut self, cx: &mut Context, archive_id: u32) {
+    fn pause_changed(&mut self, archive_id: u32) {
         self.pauses.changed.insert(archive_id);
         self.pauses.review = true;
-        cx.timers.arm(Timer::Archives, self.pauses.of.values().filter_map(|pause| pause.due).min());
+        self.timers.arm(MoverTimer::Archives, self.pauses.of.values().filter_map(|pause| pause.due).min());
     }
 
     /// Looks at who can write, if that may have changed. Returns the connected movers that have failed.
-    pub fn review_pauses(&mut self, serves: impl Fn(&Mover, u32) -> bool) -> Option<Vec<u32>> {
+    pub(in crate::dispatch) fn review_pauses(&mut self, available: &AvailableMovers) -> Option<Vec<MoverId>> {
         if !std::mem::take(&mut self.pauses.review) || self.pauses.of.is_empty() {
             return None;
         }
@@ -252,7 +245,7 @@ impl Movers {
                 let entry = self.entries.at(mover);
                 entry.is_mover
                     && !pause.movers.contains_key(&*entry.id)
-                    && serves(entry, archive_id)
+                    && available.is_served_by(entry, archive_id)
                     && !self.is_barred(mover)
             });
         }
@@ -262,36 +255,36 @@ impl Movers {
     }
 
     /// Who may write, or who is there, has changed.
-    pub fn review_pauses_later(&mut self) {
+    pub(in crate::dispatch) fn review_pauses_later(&mut self) {
         self.pauses.review = true;
     }
 
     /// Whether a mover gets no requests of this kind for an archive, since it could not write there.
-    pub fn is_kept_from(&self, mover: u32, kind: Kind, archive_id: u32) -> bool {
+    pub fn is_kept_from(&self, mover: MoverId, kind: Kind, archive_id: u32) -> bool {
         kind == Kind::Archive
             && self.pauses.of.get(&archive_id).is_some_and(|pause| pause.keeps(&self.entries.at(mover).id))
     }
 
     /// Archives that a mover gets nothing for, since it could not write there.
-    pub fn kept_from(&self, mover: u32) -> Vec<u32> {
+    pub(in crate::dispatch) fn kept_from(&self, mover: MoverId) -> Vec<u32> {
         let name = &*self.entries.at(mover).id;
         self.pauses.of.iter().filter(|(_, pause)| pause.keeps(name)).map(|(&id, _)| id).collect()
     }
 
     /// Whether no mover may be given an ARCHIVE for this archive now.
-    pub fn is_closed(&self, kind: Kind, archive_id: u32) -> bool {
+    pub(in crate::dispatch) fn is_closed(&self, kind: Kind, archive_id: u32) -> bool {
         let closed = |pause: &Pause| !pause.others && pause.is_closed();
         kind == Kind::Archive && self.pauses.of.get(&archive_id).is_some_and(closed)
     }
 
     /// Whether batches for this archive should not wait for a mover: it cannot write there, and others can.
-    pub fn leaves_batches(&self, mover: u32, archive_id: u32) -> bool {
+    pub(in crate::dispatch) fn leaves_batches(&self, mover: MoverId, archive_id: u32) -> bool {
         self.is_kept_from(mover, Kind::Archive, archive_id)
             && self.pauses.of.get(&archive_id).is_some_and(|pause| pause.others)
     }
 
     /// A mover was given a request: if it could not write there before, this one decides.
-    pub fn try_archive(&mut self, cx: &mut Context, handle: Handle, mover: u32) {
+    pub fn try_archive(&mut self, cx: &Context, handle: Handle, mover: MoverId) {
         if self.pauses.of.is_empty() || cx.table.at(handle).kind != Kind::Archive {
             return;
         }
@@ -304,21 +297,21 @@ impl Movers {
         pause.trial = handle;
         // A copy may take long: others are tried meanwhile.
         pause.close(now, first);
-        self.pause_changed(cx, archive_id);
+        self.pause_changed(archive_id);
     }
 
     /// A request has left its mover. If it was to show whether the archive takes anything, another one is.
-    pub(super) fn abort_try(&mut self, cx: &mut Context, handle: Handle) {
+    pub(super) fn abort_try(&mut self, handle: Handle) {
         let tried = self.pauses.of.iter_mut().find(|(_, pause)| pause.trial == handle);
         if let Some((&archive_id, pause)) = tried {
-            pause.trial = NIL;
+            pause.trial = Handle::NONE;
             pause.open();
-            self.pause_changed(cx, archive_id);
+            self.pause_changed(archive_id);
         }
     }
 
     /// A mover has come: what kept it from writing may have been mended.
-    pub(super) fn may_write_again(&mut self, mover: u32) {
+    pub(super) fn may_write_again(&mut self, mover: MoverId) {
         let name = &*self.entries.at(mover).id;
         for pause in self.pauses.of.values_mut() {
             if let Some(failed) = pause.movers.get_mut(name) {
@@ -334,7 +327,7 @@ impl Movers {
     }
 
     /// Pauses whose time has come.
-    pub(super) fn pauses_due(&mut self, cx: &mut Context) {
+    pub(super) fn pauses_due(&mut self, cx: &Context) {
         let now = cx.now.mono;
         let here: BTreeSet<&str> =
             self.connected.values().map(|&mover| &*self.entries.at(mover).id).collect();
@@ -349,9 +342,9 @@ impl Movers {
         for (archive_id, is_over) in due {
             if is_over {
                 tracing::info!(archive_id, "the movers that could not write to this archive are gone");
-                self.end_pause(cx, archive_id);
+                self.end_pause(archive_id);
             } else {
-                self.pause_changed(cx, archive_id);
+                self.pause_changed(archive_id);
             }
         }
     }
@@ -375,7 +368,7 @@ impl Movers {
     }
 
     /// A record of an earlier run. Returns whether it was about a paused archive.
-    pub(super) fn recovered_pause(&mut self, cx: &mut Context, name: &str, value: &str) -> bool {
+    pub(super) fn recovered_pause(&mut self, cx: &Context, name: &str, value: &str) -> bool {
         let Some(archive_id) = name.strip_prefix(RECORD).and_then(|id| id.parse().ok()) else {
             return false;
         };
@@ -400,12 +393,12 @@ impl Movers {
             began: 0,
             times: record.times,
             due: Some(cx.now.mono + left),
-            trial: NIL,
+            trial: Handle::NONE,
             movers: record.movers.into_iter().map(|mover| (mover.into(), Failed::default())).collect(),
             others: false,
         };
         self.pauses.of.insert(archive_id, pause);
-        self.pause_changed(cx, archive_id);
+        self.pause_changed(archive_id);
         true
     }
 }
@@ -421,5 +414,17 @@ impl MoversView<'_> {
             whole: !pause.others,
         };
         self.movers.pauses.of.iter().map(view).collect()
+    }
+}
+
+impl Dispatch {
+    /// An operator has an archive tried at once.
+    pub fn resume(&mut self, cx: &mut Context, archive_id: u32) -> Result<(), OrderError> {
+        if !self.movers.pauses.of.contains_key(&archive_id) {
+            return Err(OrderError::NotPaused(archive_id));
+        }
+        let movers = self.movers.end_pause(archive_id);
+        self.capacities_changed(cx, movers);
+        Ok(())
     }
 }

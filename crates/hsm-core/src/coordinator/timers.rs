@@ -1,0 +1,166 @@
+//! Merges the timers of all parts into one sequence.
+//!
+//! Each part keeps its own timers in a private field, so no part can set or receive the timers of another.
+
+use coordinatool_base::time::Mono;
+
+use super::Coordinator;
+use crate::dispatch::DispatchTimer;
+use crate::dispatch::movers::MoverTimer;
+use crate::effect::Effects;
+use crate::mdt::MdtTimer;
+use crate::views::ViewTimer;
+
+/// The number of expired timers that one event handles. The next event handles the rest.
+const MAX_TIMERS_PER_EVENT: usize = 4096;
+
+/// The coordinator's own timers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum CoordinatorTimer {
+    /// Movers have had enough time to claim recovered requests.
+    Settle,
+}
+
+/// A timer of any part.
+#[derive(Debug, Clone, Copy)]
+enum Timer {
+    /// Work that was cut into slices continues.
+    Slice,
+    Coordinator(CoordinatorTimer),
+    Movers(MoverTimer),
+    Dispatch(DispatchTimer),
+    Mdt(MdtTimer),
+    Views(ViewTimer),
+}
+
+impl Timer {
+    /// Of timers with equal deadlines, the lowest rank fires first. The ranks of one part must ascend in the order of its
+    /// enum, because only the first timer of each part is compared.
+    fn rank(self) -> u8 {
+        match self {
+            Self::Slice => 0,
+            Self::Movers(MoverTimer::Grace(_)) => 1,
+            Self::Movers(MoverTimer::Probe(_)) => 2,
+            Self::Dispatch(DispatchTimer::Slot(..)) => 3,
+            Self::Coordinator(CoordinatorTimer::Settle) => 4,
+            Self::Views(ViewTimer::Report) => 5,
+            Self::Mdt(MdtTimer::PendingEnd) => 6,
+            Self::Mdt(MdtTimer::Checks) => 7,
+            Self::Mdt(MdtTimer::Bound) => 8,
+            Self::Mdt(MdtTimer::KeepAlive) => 9,
+            Self::Mdt(MdtTimer::LostRequest) => 10,
+            Self::Dispatch(DispatchTimer::NoEligibleMover) => 11,
+            Self::Mdt(MdtTimer::Retry) => 12,
+            Self::Movers(MoverTimer::Policy) => 13,
+            Self::Dispatch(DispatchTimer::Limits) => 14,
+            Self::Movers(MoverTimer::Archives) => 15,
+            Self::Dispatch(DispatchTimer::Tape(_)) => 16,
+            Self::Dispatch(DispatchTimer::Locations) => 17,
+        }
+    }
+}
+
+impl Coordinator {
+    /// The earliest deadline of all parts. This runs for every event, so it does not compare ranks.
+    pub(super) fn first_deadline(&self) -> Option<Mono> {
+        let deadlines = [
+            self.cx.next_slice(),
+            self.timers.next(),
+            self.dispatch.movers.timers().next(),
+            self.dispatch.timers().next(),
+            self.mdt.timers().next(),
+            self.views.timers().next(),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// The timer that fires next, if it has expired.
+    fn first_expired(&self) -> Option<Timer> {
+        let timers = [
+            self.cx.next_slice().map(|at| (at, Timer::Slice)),
+            self.timers.first().map(|(at, timer)| (at, Timer::Coordinator(timer))),
+            self.dispatch.movers.timers().first().map(|(at, timer)| (at, Timer::Movers(timer))),
+            self.dispatch.timers().first().map(|(at, timer)| (at, Timer::Dispatch(timer))),
+            self.mdt.timers().first().map(|(at, timer)| (at, Timer::Mdt(timer))),
+            self.views.timers().first().map(|(at, timer)| (at, Timer::Views(timer))),
+        ];
+        let (at, timer) = timers.into_iter().flatten().min_by_key(|&(at, timer)| (at, timer.rank()))?;
+        (at <= self.cx.now.mono).then_some(timer)
+    }
+
+    /// Hands each expired timer to its part.
+    pub(super) fn expire(&mut self, effects: &mut Effects) {
+        for _ in 0..MAX_TIMERS_PER_EVENT {
+            let Some(timer) = self.first_expired() else { return };
+            match timer {
+                Timer::Slice => self.cx.begin_slice(),
+                Timer::Coordinator(timer @ CoordinatorTimer::Settle) => {
+                    self.timers.clear(&timer);
+                    self.settle(effects);
+                }
+                Timer::Movers(timer) => {
+                    self.dispatch.movers.disarm(timer);
+                    self.movers_due(timer, effects);
+                }
+                Timer::Dispatch(timer) => {
+                    self.dispatch.disarm(timer);
+                    self.dispatch_due(timer, effects);
+                }
+                Timer::Mdt(timer) => {
+                    self.mdt.disarm(timer);
+                    self.mdt_due(timer, effects);
+                }
+                Timer::Views(timer) => {
+                    self.views.disarm(timer);
+                    self.views.due(&self.cx, &self.dispatch, timer, effects);
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::{HostId, Id, MoverId, TapeId};
+
+    #[test]
+    fn the_ranks_of_a_part_ascend_in_the_order_of_its_enum() {
+        fn check<T: Ord + Copy, const N: usize>(mut timers: [T; N], wrap: fn(T) -> Timer) {
+            timers.sort_unstable();
+            let ranks = timers.map(|timer| wrap(timer).rank());
+            assert!(ranks.is_sorted_by(|a, b| a < b), "{:?} have the ranks {ranks:?}", timers.map(wrap));
+        }
+        let mover = MoverId::new(0);
+        check(
+            [
+                MoverTimer::Grace(mover),
+                MoverTimer::Probe(HostId::new(0)),
+                MoverTimer::Policy,
+                MoverTimer::Archives,
+            ],
+            Timer::Movers,
+        );
+        check(
+            [
+                DispatchTimer::Slot(mover, 0),
+                DispatchTimer::NoEligibleMover,
+                DispatchTimer::Limits,
+                DispatchTimer::Tape(TapeId::new(1)),
+                DispatchTimer::Locations,
+            ],
+            Timer::Dispatch,
+        );
+        check(
+            [
+                MdtTimer::PendingEnd,
+                MdtTimer::Checks,
+                MdtTimer::Bound,
+                MdtTimer::KeepAlive,
+                MdtTimer::LostRequest,
+                MdtTimer::Retry,
+            ],
+            Timer::Mdt,
+        );
+    }
+}

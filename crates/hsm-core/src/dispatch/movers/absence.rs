@@ -1,0 +1,119 @@
+//! Movers that are gone: how long their work stays theirs, and how it goes back to the queue.
+
+use coordinatool_base::time::Mono;
+
+use super::MoverTimer;
+use super::Movers;
+use super::sessions::Hello;
+use crate::context::Context;
+use crate::dispatch::Dispatch;
+use crate::effect::Effects;
+use crate::event::ConnId;
+use crate::ids::{Handle, MoverId};
+
+/// What comes next of movers that are gone, or came back without their requests.
+pub enum Retired {
+    /// This request is taken from its mover.
+    Request(Handle),
+    /// This mover is away, and has nothing left.
+    Mover(MoverId),
+}
+
+impl Movers {
+    /// What a mover runs stays its own for a while. `false` if there is no such time.
+    pub fn begin_grace(&mut self, cx: &Context, mover: MoverId) -> bool {
+        let entry = self.entries.at(mover);
+        let mut until = entry.lease_until.unwrap_or(Mono(0));
+        if entry.host.is_some() {
+            tracing::info!(mover = %entry.id, "mover disconnected");
+            until = until.max(cx.now.mono + cx.config.client_grace);
+        } else if entry.active.is_empty() || until <= cx.now.mono {
+            return false;
+        }
+        self.timers.set(MoverTimer::Grace(mover), until);
+        true
+    }
+
+    /// A mover that is away is waited for once more.
+    pub fn renew_grace(&mut self, cx: &Context, mover: MoverId) {
+        self.entries.at_mut(mover).disconnected_at = cx.now.wall;
+        self.timers.set(MoverTimer::Grace(mover), cx.now.mono + cx.config.client_grace);
+    }
+
+    /// The second connection that claimed the name of a mover which is gone now takes its place.
+    pub fn successor(&mut self, cx: &Context, mover: MoverId, effects: &mut Effects) -> Option<Hello> {
+        let host = self.entries.at(mover).host;
+        let (conn, ehlo, _) = self.claims.remove(&host)?;
+        self.timers.clear(&MoverTimer::Probe(host));
+        let hello = self.adopt(self.peer(conn)?, host, ehlo);
+        self.record_movable(cx, hello.peer.mover, effects);
+        Some(hello)
+    }
+
+    /// What came to a mover up to this sequence number is to be taken from it. `false` if it runs nothing.
+    pub fn retire(&mut self, mover: MoverId, up_to: u64) -> bool {
+        let entry = self.entries.at_mut(mover);
+        if entry.active.is_empty() {
+            return false;
+        }
+        entry.retire_up_to = up_to;
+        self.retiring.insert(mover);
+        true
+    }
+
+    pub fn next_retired(&mut self, cx: &Context) -> Option<Retired> {
+        loop {
+            let mover = *self.retiring.first()?;
+            let entry = self.entries.at(mover);
+            let head = entry.active.head;
+            if head.is_some() && cx.table.at(head).linked <= entry.retire_up_to {
+                return Some(Retired::Request(head));
+            }
+            self.retiring.remove(&mover);
+            if !entry.is_connected() && head.is_none() && !self.timers.is_set(&MoverTimer::Grace(mover)) {
+                return Some(Retired::Mover(mover));
+            }
+        }
+    }
+}
+
+impl Dispatch {
+    /// A connection is gone. Returns whose it was; [`Movers::begin_grace`] follows.
+    pub fn disconnect(&mut self, cx: &mut Context, conn: ConnId) -> Option<MoverId> {
+        let mover = self.movers.conns.remove(&conn)?;
+        if let Some((&host, _)) = self.movers.claims.iter().find(|(_, claim)| claim.0 == conn) {
+            self.movers.claims.remove(&host);
+            self.movers.timers.clear(&MoverTimer::Probe(host));
+        }
+        let left = cx.table.next_sequence();
+        let entry = self.movers.entries.at_mut(mover);
+        let order = entry.order;
+        entry.conn = None;
+        entry.waiting = None;
+        entry.order = left;
+        entry.disconnected_at = cx.now.wall;
+        self.movers.connected.remove(&order);
+        self.movers.disconnected.insert(left, mover);
+        self.review_tapes_of(mover);
+        self.refresh_mover(cx, mover);
+        Some(mover)
+    }
+
+    /// Forgets a mover that is away and has nothing left, and its name if nothing is queued for that name.
+    pub fn forget_mover(&mut self, mover: MoverId, effects: &mut Effects) {
+        self.movers.timers.clear(&MoverTimer::Grace(mover));
+        self.movers.forget_movable(mover, effects);
+        let entry = self.movers.entries.at(mover);
+        let (id, host) = (entry.id.clone(), entry.host);
+        self.movers.disconnected.remove(&entry.order);
+        self.movers.forget_policy(&id);
+        self.movers.forget_suspect(&id);
+        self.movers.remove(mover);
+        if host.is_some() {
+            self.movers.hosts.at_mut(host).mover = MoverId::NONE;
+            if self.hosts.at(host).is_unused() {
+                self.movers.forget_host(host);
+            }
+        }
+    }
+}

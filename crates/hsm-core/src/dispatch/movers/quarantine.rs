@@ -1,0 +1,174 @@
+//! Movers that fail too often get nothing for a while, then one request on trial.
+//!
+//! A mover goes into quarantine when it has had `quarantine_errors` errors within `quarantine_window_ms` and more errors
+//! than successes, and only while others can do everything that it does. Errors that say more about the file than about the
+//! mover do not count, nor do those of an archive to which it cannot write ([`super::paused_archives`]). A missing copy
+//! counts once another mover has found it ([`super::copy_search`]).
+
+use std::time::Duration;
+
+use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::action::Kind;
+use coordinatool_hsm_protocol::errno::{EBUSY, ECANCELED, ENOENT, ENOSYS, NO_COPY};
+
+use super::Movers;
+use super::copy_search::CopyMisses;
+use super::policy::Policy;
+use super::registry::MoverChange;
+use crate::context::Context;
+use crate::dispatch::Dispatch;
+use crate::ids::{Handle, MoverId};
+use crate::outcome::Blame;
+
+/// A quarantine becomes twice as long each time that the trial fails, up to so many times as long.
+const LONGEST: u32 = 16;
+
+/// Why a mover gets nothing, or next to nothing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Quarantine {
+    /// It gets nothing until then.
+    Until(Mono),
+    /// It gets one request, and this one decides (`NONE` while it has not got it).
+    Trial(Handle),
+}
+
+impl Movers {
+    pub(super) fn begin_quarantine(&mut self, cx: &mut Context, name: &str) -> MoverChange {
+        let policy = self.policies.get_mut(name);
+        let factor = 1u32.checked_shl(policy.times).unwrap_or(LONGEST).min(LONGEST);
+        policy.times = policy.times.saturating_add(1);
+        let time = cx.config.quarantine.time.saturating_mul(factor);
+        let until = cx.now.mono + time;
+        policy.quarantine = Some(Quarantine::Until(until));
+        cx.counts.quarantines += 1;
+        tracing::error!(mover = name, seconds = time.as_secs(), "the mover fails too often: it gets nothing");
+        self.policies.quarantined.insert(name.into());
+        self.policies.changed.insert(name.into());
+        self.wake_mover_at(until, name);
+        MoverChange::Quarantined(cx.now.wall_at(until))
+    }
+
+    /// The longest time for which a mover may be in quarantine.
+    pub(super) fn longest_quarantine(&self, cx: &Context) -> Duration {
+        cx.config.quarantine.time.saturating_mul(LONGEST)
+    }
+
+    pub(super) fn end_quarantine(&mut self, name: &str) {
+        let policy = self.policies.get_mut(name);
+        policy.quarantine = None;
+        policy.times = 0;
+        policy.copy_misses = CopyMisses::default();
+        policy.window = Default::default();
+        self.policies.quarantined.remove(name);
+        self.policies.changed.insert(name.into());
+    }
+
+    /// The time of a quarantine is over: the next request is a trial.
+    pub(super) fn quarantine_over(&mut self, cx: &Context, name: &str) -> Option<MoverChange> {
+        let now = cx.now.mono;
+        let over = |policy: &Policy| matches!(policy.quarantine, Some(Quarantine::Until(at)) if at <= now);
+        self.policies.get(name).filter(|policy| over(policy))?;
+        tracing::info!(mover = name, "the mover is tried again");
+        self.policies.changed.insert(name.into());
+        let policy = self.policies.get_mut(name);
+        policy.quarantine = Some(Quarantine::Trial(Handle::NONE));
+        policy.copy_misses = CopyMisses::default();
+        Some(MoverChange::Trial)
+    }
+
+    /// The request that decides a trial is `new` if it was `old`. `NONE`: the mover is still to be given one.
+    pub(super) fn move_trial(&mut self, name: &str, old: Handle, new: Handle) {
+        if self.policies.get(name).is_some_and(|policy| policy.quarantine == Some(Quarantine::Trial(old))) {
+            self.policies.get_mut(name).quarantine = Some(Quarantine::Trial(new));
+        }
+    }
+
+    /// Connected movers that are in quarantine.
+    pub fn quarantined(&self) -> Vec<MoverId> {
+        let known = self.policies.quarantined.iter().filter_map(|name| self.mover_named(name));
+        known.filter(|&mover| self.entries.at(mover).is_connected()).collect()
+    }
+}
+
+impl Dispatch {
+    /// A mover has finished a request that nobody cancelled.
+    pub fn judge_mover(
+        &mut self,
+        cx: &mut Context,
+        handle: Handle,
+        errno: i32,
+        blame: Blame,
+    ) -> Option<MoverChange> {
+        let mover = cx.table.at(handle).owner;
+        let size = self.size_of(cx, handle);
+        let policy = self.movers.policies.get_mut(&self.movers.entries.at(mover).id);
+        policy.count(cx.table.target(handle), errno, size);
+        if cx.table.at(handle).kind != Kind::Archive {
+            if NO_COPY.contains(&errno) {
+                policy.copy_misses.reported = policy.copy_misses.reported.saturating_add(1);
+                return None;
+            }
+            if errno == 0 {
+                policy.copy_misses = CopyMisses::default();
+            }
+        }
+        // EBUSY: the file changed while it was archived.
+        if blame == Blame::Yes || [ECANCELED, ENOENT, ENOSYS, EBUSY].contains(&errno) {
+            return None;
+        }
+        let (length, now) = (cx.config.quarantine.window, cx.now.mono);
+        policy.window.add(length, now, errno == 0);
+        if errno == 0 && policy.quarantine.is_none() {
+            return None;
+        }
+        let name = self.movers.entries.at(mover).id.clone();
+        if policy.quarantine == Some(Quarantine::Trial(handle)) {
+            if errno == 0 {
+                tracing::info!(mover = %name, "the mover has worked again: its quarantine is over");
+                self.movers.end_quarantine(&name);
+                return Some(MoverChange::Released);
+            }
+            return Some(self.movers.begin_quarantine(cx, &name));
+        }
+        if errno == 0 || policy.quarantine.is_some() || cx.config.quarantine.errors == 0 {
+            return None;
+        }
+        let (errors, successes) = policy.window.counts(length, now);
+        let fails = errors >= cx.config.quarantine.errors && errors > successes;
+        (fails && self.can_spare(mover)).then(|| self.movers.begin_quarantine(cx, &name))
+    }
+
+    /// Whether other movers can do all the work of this one, and no request is queued for it alone.
+    pub(super) fn can_spare(&self, mover: MoverId) -> bool {
+        let entry = self.movers.entries.at(mover);
+        if entry.host.is_none() || self.own_queue(mover) > 0 {
+            return false;
+        }
+        let healthy = |&other: &MoverId| {
+            other != mover
+                && self.movers.entries.at(other).is_mover
+                && self
+                    .movers
+                    .policy(other)
+                    .is_none_or(|policy| !policy.drained && policy.quarantine.is_none())
+        };
+        let others =
+            || self.movers.connected_movers().filter(healthy).map(|other| self.movers.entries.at(other));
+        if entry.archive_ids.is_empty() {
+            others().any(|other| other.archive_ids.is_empty())
+        } else {
+            entry.archive_ids.iter().all(|&id| others().any(|other| other.serves(id)))
+        }
+    }
+
+    /// Ends the quarantine of a mover whose work nobody else can do. Returns whether it did.
+    pub fn release_if_needed(&mut self, mover: MoverId) -> bool {
+        let needed = !self.can_spare(mover);
+        if needed {
+            let name = self.movers.entries.at(mover).id.clone();
+            tracing::warn!(mover = %name, "no other mover is left that could do its work: its quarantine is over");
+            self.movers.end_quarantine(&name);
+        }
+        needed
+    }
+}

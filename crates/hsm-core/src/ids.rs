@@ -1,0 +1,91 @@
+//! The ids of the entries of the coordinator's tables.
+//!
+//! An id is an index that is reused after its entry was removed. Ids never leave the crate and are never stored. Each kind has
+//! a value `NONE` in place of an `Option`, which would double the size of an id in every request and every class key.
+
+use coordinatool_hsm_protocol::index::NIL;
+
+/// An index into one table.
+pub trait Id: Copy + Ord {
+    fn new(raw: u32) -> Self;
+
+    fn raw(self) -> u32;
+
+    fn index(self) -> usize {
+        self.raw() as usize
+    }
+
+    /// The id `count` places later.
+    fn advanced(self, count: u32) -> Self {
+        Self::new(self.raw().saturating_add(count))
+    }
+
+    /// The ids from this one up to `end`, which is excluded.
+    fn until(self, end: Self) -> impl Iterator<Item = Self> {
+        (self.raw()..end.raw()).map(Self::new)
+    }
+}
+
+macro_rules! ids {
+    ($($(#[$doc:meta])* $name:ident,)*) => {$(
+        $(#[$doc])*
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+        pub struct $name(u32);
+
+        #[allow(dead_code, reason = "not every kind of id needs every item")]
+        impl $name {
+            /// The lowest id. It is also the default.
+            pub const FIRST: Self = Self(0);
+            /// Refers to no entry. It sorts after all other ids.
+            pub const NONE: Self = Self(NIL);
+
+            pub fn is_none(self) -> bool {
+                self == Self::NONE
+            }
+
+            pub fn is_some(self) -> bool {
+                self != Self::NONE
+            }
+        }
+
+        impl Id for $name {
+            fn new(raw: u32) -> Self {
+                Self(raw)
+            }
+
+            fn raw(self) -> u32 {
+                self.0
+            }
+        }
+    )*};
+}
+
+ids! {
+    /// A request.
+    Handle,
+    /// The interned data of requests.
+    DataId,
+    /// A connected peer, or a disconnected mover.
+    MoverId,
+    /// A name under which a mover is, was or may be connected.
+    HostId,
+    /// The set of hosts that a host mapping names.
+    HostSetId,
+    /// A class: the requests that every scheduling decision treats alike.
+    ClassId,
+    /// The tag of a batch.
+    TagId,
+    /// The share of one user, group, project, job or hint value.
+    ShareId,
+    /// A tape or other medium that the locator named.
+    TapeId,
+    /// A reporting file.
+    ReportId,
+}
+
+impl TapeId {
+    /// The tape of requests that the locator has not located yet.
+    pub const PENDING: Self = Self::FIRST;
+    /// The tape of a request that was located under an older configuration.
+    pub const LAPSED: Self = Self(NIL - 1);
+}
