@@ -13,8 +13,30 @@ use super::lease::Lease;
 use super::link::{Link, State};
 use crate::action::{Action, ActionItem, RequestKey};
 use crate::message::{Ehlo, Features};
-use crate::wire::client::{Failure, ReceivedList, ServerMessage};
-use crate::wire::{Decoder, Limits, client};
+use crate::wire::client::{Failure, ReceivedList, ReplyError, ServerMessage};
+use crate::wire::{DecodeError, Decoder, Limits, client};
+
+/// Why the mover closes its connection to the server.
+#[derive(Debug, thiserror::Error)]
+enum SessionError {
+    #[error(transparent)]
+    Decode(DecodeError),
+    #[error(transparent)]
+    Reply(ReplyError),
+    #[error("the server refuses us: {0}")]
+    EhloRefused(Failure),
+    #[error("the server gives no work: {0}")]
+    RecvRefused(Failure),
+    #[error("the server does not prolong the lease: {0}")]
+    LeaseRefused(Failure),
+    #[error("the server sends work that was not asked for")]
+    UnrequestedWork,
+    #[error("the server sends work for file system {received}, not {expected}")]
+    WrongFileSystem { received: String, expected: String },
+    /// Holds the name of the command.
+    #[error("unexpected answer to {0} from the server")]
+    UnexpectedReply(&'static str),
+}
 
 /// One mover's side of the protocol.
 #[derive(Debug)]
@@ -209,12 +231,12 @@ impl Shim {
         loop {
             let message = match self.decoder.next_object() {
                 Ok(None) => return,
-                Ok(Some(object)) => client::parse_reply(object).map_err(|error| error.to_string()),
-                Err(error) => Err(error.to_string()),
+                Ok(Some(object)) => client::parse_reply(object).map_err(SessionError::Reply),
+                Err(error) => Err(SessionError::Decode(error)),
             };
-            if let Err(reason) = message.and_then(|message| self.message(now, message, effects)) {
+            if let Err(error) = message.and_then(|message| self.message(now, message, effects)) {
                 effects.push(Effect::Close { conn });
-                self.drop_connection(now, &reason, effects);
+                self.drop_connection(now, &error.to_string(), effects);
                 return;
             }
         }
@@ -226,7 +248,7 @@ impl Shim {
         now: Mono,
         message: ServerMessage,
         effects: &mut Vec<Effect>,
-    ) -> Result<(), String> {
+    ) -> Result<(), SessionError> {
         match (self.link.state, message) {
             (State::Handshake { conn, sent, .. }, ServerMessage::Ehlo(Ok(reply))) => {
                 log(effects, Level::Info, "the server knows us".to_owned());
@@ -242,30 +264,31 @@ impl Shim {
                 State::Handshake { .. },
                 ServerMessage::Ehlo(Err(failure)) | ServerMessage::Done(Err(failure)),
             ) => {
-                return Err(format!("the server refuses us: {failure}"));
+                return Err(SessionError::EhloRefused(failure));
             }
             (State::Ready { .. }, ServerMessage::Recv(Ok(list))) => {
                 if !self.asked {
                     // Whoever sends lists unasked could fill our memory with them.
-                    return Err("the server sends work that was not asked for".to_owned());
+                    return Err(SessionError::UnrequestedWork);
                 }
                 if *list.fsname != *self.config.fsname {
-                    let ReceivedList { fsname, .. } = list;
-                    let ours = &self.config.fsname;
-                    return Err(format!("the server sends work for file system {fsname}, not {ours}"));
+                    return Err(SessionError::WrongFileSystem {
+                        received: list.fsname.to_string(),
+                        expected: self.config.fsname.clone(),
+                    });
                 }
                 self.asked = false;
                 self.arrived(list, effects);
             }
             (State::Ready { .. }, ServerMessage::Recv(Err(failure))) => {
-                return Err(format!("the server gives no work: {failure}"));
+                return Err(SessionError::RecvRefused(failure));
             }
             (State::Ready { .. }, ServerMessage::Done(outcome)) => self.acknowledged(outcome, effects),
             (State::Ready { .. }, ServerMessage::Lease(Ok(reply))) => {
                 self.lease.renewed(reply.serial, Duration::from_millis(reply.lease_ms));
             }
             (State::Ready { .. }, ServerMessage::Lease(Err(failure))) => {
-                return Err(format!("the server does not prolong the lease: {failure}"));
+                return Err(SessionError::LeaseRefused(failure));
             }
             (_, message) => return Err(unexpected(&message)),
         }
@@ -456,7 +479,7 @@ fn log(effects: &mut Vec<Effect>, level: Level, text: String) {
     effects.push(Effect::Log { level, text });
 }
 
-fn unexpected(message: &ServerMessage) -> String {
+fn unexpected(message: &ServerMessage) -> SessionError {
     let name = match message {
         ServerMessage::Ehlo(_) => "ehlo",
         ServerMessage::Recv(_) => "recv",
@@ -466,5 +489,5 @@ fn unexpected(message: &ServerMessage) -> String {
         ServerMessage::Status(_) => "status",
         ServerMessage::Lease(_) => "lease",
     };
-    format!("unexpected answer to {name} from the server")
+    SessionError::UnexpectedReply(name)
 }
