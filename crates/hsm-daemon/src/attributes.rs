@@ -5,14 +5,12 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::os::fd::AsFd;
 use std::time::Duration;
 
 use coordinatool_hsm_core::{Attributes, Wanted};
 use coordinatool_hsm_protocol::action::RequestKey;
 use coordinatool_lustre::link::CurrentMount;
 use coordinatool_lustre::mount::by_fid;
-use coordinatool_lustre::sys;
 use lustreapi_sys::Fid;
 use rustix::fs::AtFlags;
 
@@ -88,7 +86,7 @@ fn attributes_of(mount: &CurrentMount, key: RequestKey, wanted: Wanted) -> io::R
         gid: stat.st_gid,
         size: u64::try_from(stat.st_size).unwrap_or(0),
         job: if wanted.job { job_of(&mount.path().join(&path)) } else { None },
-        project: if wanted.project { sys::project_of(mount.open_file(key.fid)?.as_fd())? } else { 0 },
+        project: if wanted.project { mount.project_of(key.fid)? } else { 0 },
     })
 }
 

@@ -3,12 +3,11 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use lustreapi_sys::Fid;
-use lustreapi_sys::abi::{HS_DIRTY, HS_RELEASED, HSS_SETMASK, HUA_NONE, hsm_state_set, hsm_user_item};
-use lustreapi_sys::ioctl::HSM_STATE_SET;
+use lustreapi_sys::abi::{HS_DIRTY, HS_RELEASED, HUA_NONE, hsm_user_item};
 use lustreapi_sys::request::{MAX_LEN, UserRequest};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, SeekFrom, StatxFlags, fstat, seek, statx};
 use rustix::io::Errno;
@@ -149,15 +148,7 @@ pub fn under_way(path: &Path) -> Result<Option<u64>, LookError> {
 /// Marks the archive copy of a file as outdated, as `lfs hsm_set --dirty` does. The file's owner and root may do this.
 pub fn mark_dirty(path: &Path) -> io::Result<()> {
     let file = open_for_ioctl(path, OFlags::empty())?;
-    let mut change = hsm_state_set {
-        hss_valid: HSS_SETMASK,
-        hss_archive_id: 0,
-        hss_setmask: HS_DIRTY.into(),
-        hss_clearmask: 0,
-    };
-    // SAFETY: `file` is open, and `change` is the structure that this request reads.
-    let result = unsafe { libc::ioctl(file.as_raw_fd(), HSM_STATE_SET as libc::Ioctl, &raw mut change) };
-    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+    sys::set_flags(file.as_fd(), HS_DIRTY)
 }
 
 /// How many files one request may have with so many bytes of data: [`MAX_LEN`]. `None` if the data alone is too long.
@@ -246,6 +237,16 @@ mod tests {
         assert_eq!(text(dir.path()), "is a directory");
         assert_eq!(text(&dir.path().join("none")), "No such file or directory");
         assert_eq!(text(Path::new("/dev/null")), "is not a regular file");
+    }
+
+    #[test]
+    fn marking_a_file_dirty_returns_the_error_of_the_open_or_the_ioctl() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("file");
+        let errno = || mark_dirty(&file).unwrap_err().raw_os_error();
+        assert_eq!(errno(), Some(libc::ENOENT));
+        std::fs::write(&file, "").unwrap();
+        assert!(matches!(errno(), Some(libc::ENOTTY | libc::EINVAL | libc::ENOSYS | libc::EOPNOTSUPP)));
     }
 
     #[test]

@@ -364,21 +364,13 @@ impl Keeper {
             if self.control.state() != RUN {
                 return None;
             }
-            let old = self.mount.get();
-            // Before it is closed.
-            if let Err(error) = old.unregister() {
-                tracing::debug!("the old registration: {error}");
-            }
-            let opened = Mount::open(old.path(), Some(old.fsname()));
-            match opened.and_then(|mount| self.register(&mount, None).map(|pipe| (mount, pipe))) {
-                Ok((mount, pipe)) => {
-                    self.mount.replace(mount);
+            match self.reopen_and_register() {
+                Ok(pipe) => {
                     tracing::warn!("Registered lustre copytool again");
                     return Some(pipe);
                 }
                 Err(error) => {
                     let text = error.to_string();
-                    self.mount.health().note_unregistered(Some(text.clone()));
                     if text != said {
                         tracing::warn!("{text}; trying again");
                         said = text;
@@ -387,6 +379,20 @@ impl Keeper {
             }
             backoff = (backoff * 2).min(LAST_BACKOFF);
         }
+    }
+
+    /// Opens the mount point again and registers through it. An error is recorded in the mount's health by the step that fails.
+    fn reopen_and_register(&self) -> Result<Pipe, MountError> {
+        let old = self.mount.get();
+        // Before it is closed.
+        if let Err(error) = old.unregister() {
+            tracing::debug!("the old registration: {error}");
+        }
+        let mount = Mount::open(old.path(), Some(old.fsname()))
+            .inspect_err(|error| self.mount.health().note_unregistered(Some(error.to_string())))?;
+        let pipe = self.register(&mount, None)?;
+        self.mount.replace(mount);
+        Ok(pipe)
     }
 
     /// Replaces the mount's registration. The old pipe and the new one are both read meanwhile, so that the two ioctls can
@@ -455,6 +461,23 @@ mod tests {
     use rustix::pipe::{PipeFlags, pipe_with};
 
     use super::*;
+
+    #[test]
+    fn a_failure_to_open_and_a_failure_to_register_are_both_recorded() {
+        let dir = tempfile::tempdir().unwrap();
+        let mount = CurrentMount::new(Mount::for_tests(dir.path()));
+        let control = Arc::new(Control::new().unwrap());
+        let keeper = Keeper { mount, archive_ids: Vec::new(), control, tell: Arc::new(drop) };
+        let recorded = || keeper.mount.health().unregistered.clone().unwrap().error;
+
+        let error = keeper.reopen_and_register().err().unwrap();
+        assert!(matches!(error, MountError::NotLustre { .. }), "{error}");
+        assert_eq!(recorded(), Some(error.to_string()));
+
+        let error = keeper.register(&keeper.mount.get(), None).err().unwrap();
+        assert!(matches!(error, MountError::Register { .. }), "{error}");
+        assert_eq!(recorded(), Some(error.to_string()));
+    }
 
     /// The kernel may have something to say while an MDT keeps a call waiting.
     #[test]

@@ -6,6 +6,8 @@
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
 //! stable names.
 
+#![deny(unsafe_code)]
+
 pub mod active_requests;
 mod call;
 pub mod calls;
@@ -22,11 +24,13 @@ pub mod listing;
 mod mdt_queue;
 mod mdt_router;
 pub mod mount;
+mod mountinfo;
 pub mod path;
 mod pipe;
 mod registration_check;
 mod released;
-pub mod sys;
+#[allow(unsafe_code, reason = "the ioctls")]
+mod sys;
 pub mod tunables;
 
 /// The directory in the root of the file system where running daemons keep their claims.

@@ -7,14 +7,17 @@ use std::path::{Path, PathBuf};
 use coordinatool_hsm_protocol::action::Action;
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HPS_WAITING, HUA_ARCHIVE, HUA_REMOVE, HUA_RESTORE};
-use rustix::fs::{AtFlags, FileType, Mode, OFlags, StatxFlags};
+use rustix::fs::{AtFlags, FileType, FsWord, Mode, OFlags, StatxFlags};
 use rustix::io::Errno;
 use rustix::pipe::PipeFlags;
 
+use super::mountinfo::{self, ClientMount};
 use super::sys;
 
 /// The pipe is made this large, so that the kernel blocks as late as possible.
 const PIPE_SIZE: usize = 1 << 20;
+/// The `f_type` of a Lustre client mount (`LL_SUPER_MAGIC` in lustre_user.h).
+const LUSTRE_SUPER_MAGIC: FsWord = 0x0bd0_0bd0;
 
 /// A mount point that is known to be a Lustre's.
 #[derive(Debug)]
@@ -22,6 +25,7 @@ pub struct Mount {
     path: PathBuf,
     fsname: String,
     root: OwnedFd,
+    coherent_flock: bool,
 }
 
 /// Path of a file below the mount point, by its FID.
@@ -102,8 +106,11 @@ impl Mount {
         let open = |source: io::Error| MountError::Open { path: path.to_owned(), source };
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let root = rustix::fs::open(path, flags, Mode::empty()).map_err(|errno| open(errno.into()))?;
-        let found = match mounted_name(path) {
-            Some(name) => name,
+        let listed = mountinfo::client_mount_of(path);
+        let fs_type = || rustix::fs::fstatfs(&root).ok().map(|about| about.f_type);
+        let coherent_flock = is_flock_coherent(listed.as_ref(), fs_type);
+        let found = match listed {
+            Some(mount) => mount.fsname,
             None => {
                 let source = |source| MountError::NotLustre { path: path.to_owned(), source };
                 let device = sys::metadata_device(root.as_fd()).map_err(source)?;
@@ -118,14 +125,14 @@ impl Mount {
         {
             return Err(MountError::OtherName { path: path.to_owned(), found, told: told.to_owned() });
         }
-        Ok(Self { path: path.to_owned(), fsname: found, root })
+        Ok(Self { path: path.to_owned(), fsname: found, root, coherent_flock })
     }
 
     /// Any directory as if it were one.
     #[cfg(test)]
     pub(super) fn for_tests(path: &Path) -> Self {
         let root = std::fs::File::open(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-        Self { path: path.to_owned(), fsname: "lus".into(), root: root.into() }
+        Self { path: path.to_owned(), fsname: "lus".into(), root: root.into(), coherent_flock: true }
     }
 
     /// The mount whose root an earlier run had open, if that is still what is mounted at the same place.
@@ -197,6 +204,11 @@ impl Mount {
         Ok(Some((action, current.hca_state != HPS_WAITING)))
     }
 
+    /// The project id of a regular file. Fails like [`Self::open_file`].
+    pub fn project_of(&self, fid: Fid) -> io::Result<u32> {
+        sys::project_of(self.open_file(fid)?.as_fd())
+    }
+
     /// Index of the MDT that has a file, or would have it: it follows from the sequence of its FID. Waits while no MDT can say so.
     pub fn mdt_of(&self, fid: Fid) -> io::Result<u32> {
         sys::mdt_index(self.root(), fid)
@@ -218,11 +230,9 @@ impl Mount {
         Err(last)
     }
 
-    /// Whether other clients see the `flock` locks of this mount. That needs the mount option `flock`, which is the default
-    /// from Lustre 2.13 on; `localflock` makes locks succeed without the MDT being told.
+    /// Whether other clients see the `flock` locks of this mount.
     pub(super) fn has_coherent_flock(&self) -> bool {
-        // The embedded Lustre is a local directory, in which locks work.
-        mounted(&self.path).is_none_or(|mount| mount.coherent_flock)
+        self.coherent_flock
     }
 
     /// A pipe for the kernel's messages, whose read end does not block: that and the write end.
@@ -268,53 +278,20 @@ pub fn end_registration(root: OwnedFd) {
 
 /// Name of the Lustre file system that `path` is in, according to the kernel's list of mounts.
 pub fn mounted_name(path: &Path) -> Option<String> {
-    mounted(path).map(|mount| mount.fsname)
+    mountinfo::client_mount_of(path).map(|mount| mount.fsname)
 }
 
-/// A Lustre client mount as `/proc/self/mountinfo` lists it.
-struct Mounted {
-    fsname: String,
-    coherent_flock: bool,
-}
-
-fn mounted(path: &Path) -> Option<Mounted> {
-    let path = std::fs::canonicalize(path).ok()?;
-    let list = std::fs::read("/proc/self/mountinfo").ok()?;
-    find_in_mountinfo(&list, &path)
-}
-
-/// Finds the innermost mount that `path` is in, if that is a Lustre.
-fn find_in_mountinfo(list: &[u8], path: &Path) -> Option<Mounted> {
-    use std::os::unix::ffi::OsStringExt;
-    let mut best: Option<(usize, Option<Mounted>)> = None;
-    for line in list.split(|byte| *byte == b'\n') {
-        let mut fields = line.split(|byte| *byte == b' ');
-        let Some(point) = fields.by_ref().nth(4) else { continue };
-        let point = PathBuf::from(std::ffi::OsString::from_vec(unescape(point)));
-        if !path.starts_with(&point) {
-            continue;
-        }
-        // Optional fields end with a lone `-`; then come the type and the source.
-        let mut rest = fields.skip_while(|field| *field != b"-").skip(1);
-        let (Some(kind), Some(source)) = (rest.next(), rest.next()) else { continue };
-        let depth = point.components().count();
-        // Of several mounts on one point, the last one is on top.
-        if best.as_ref().is_none_or(|(known, _)| depth >= *known) {
-            let name = if kind == b"lustre" { name_of_source(&unescape(source)) } else { None };
-            let options = rest.next().unwrap_or_default();
-            let coherent_flock = options.split(|byte| *byte == b',').any(|option| option == b"flock");
-            best = Some((depth, name.map(|fsname| Mounted { fsname, coherent_flock })));
-        }
+/// Whether other clients see the `flock` locks of a mount. `listed` is its line in the kernel's mount table, and `fs_type`
+/// calls `fstatfs`, which on Lustre waits for the servers.
+///
+/// A Lustre mount needs the option `flock`, which is the default from Lustre 2.13 on; `localflock` makes locks succeed without
+/// the MDT being told. The embedded Lustre is a directory of a local file system, in which locks work. If the options of a
+/// real Lustre are unknown, for example without `/proc`, its locks are not trusted.
+fn is_flock_coherent(listed: Option<&ClientMount>, fs_type: impl FnOnce() -> Option<FsWord>) -> bool {
+    match listed {
+        Some(mount) => mount.coherent_flock,
+        None => fs_type().is_some_and(|fs_type| fs_type != LUSTRE_SUPER_MAGIC),
     }
-    best?.1
-}
-
-/// `testfs0` of `10.0.0.1@tcp:10.0.0.2@tcp:/testfs0/sub`.
-fn name_of_source(source: &[u8]) -> Option<String> {
-    let source = std::str::from_utf8(source).ok()?;
-    let (_, path) = source.rsplit_once(":/")?;
-    let name = path.split('/').next()?;
-    (!name.is_empty()).then(|| name.to_owned())
 }
 
 /// `testfs0` of `testfs0-clilmv-ffff8800deadbeef`. The name itself may hold dashes.
@@ -323,67 +300,34 @@ fn name_of_device(device: &str) -> Option<String> {
     (!name.is_empty()).then(|| name.to_owned())
 }
 
-/// Undoes the octal escapes of mountinfo (`\040` for a blank).
-fn unescape(field: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(field.len());
-    let mut rest = field;
-    while let Some((first, tail)) = rest.split_first() {
-        let digits = tail.get(..3).filter(|digits| digits.iter().all(|d| (b'0'..=b'7').contains(d)));
-        match (first, digits) {
-            (b'\\', Some(digits)) => {
-                let value = digits.iter().fold(0u32, |value, digit| value * 8 + u32::from(digit - b'0'));
-                out.push(value as u8);
-                rest = &tail[3..];
-            }
-            _ => {
-                out.push(*first);
-                rest = tail;
-            }
-        }
-    }
-    out
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const MOUNTS: &[u8] = b"22 1 8:1 / / rw,relatime - ext4 /dev/sda1 rw\n\
-        40 22 0:35 / /mnt/lustre rw shared:5 - lustre 10.0.2.15@tcp:/testfs0 rw,checksum\n\
-        41 22 0:36 /sub /mnt/with\\040blank rw - lustre mgs1@o2ib:mgs2@o2ib:/fs-2/sub rw\n\
-        42 40 0:37 / /mnt/lustre/inner rw master:1 shared:2 - tmpfs tmpfs rw\n\
-        43 22 0:38 / /mnt/over rw - lustre m@tcp:/old rw\n44 43 0:39 / /mnt/over rw - lustre m@tcp:/new rw\n";
-
     #[test]
-    fn the_name_comes_from_the_innermost_mount() {
-        let cases = [
-            ("/mnt/lustre", Some("testfs0")),
-            ("/mnt/lustre/dir", Some("testfs0")),
-            ("/mnt/lustre/inner", None),
-            ("/mnt/lustre2", None),
-            ("/mnt/with blank", Some("fs-2")),
-            ("/mnt/over", Some("new")),
-            ("/", None),
-        ];
-        for (path, want) in cases {
-            let found = find_in_mountinfo(MOUNTS, Path::new(path)).map(|mount| mount.fsname);
-            assert_eq!(found.as_deref(), want, "{path}");
+    fn locks_of_an_unlisted_mount_are_trusted_only_on_a_local_file_system() {
+        const EXT4_SUPER_MAGIC: FsWord = 0xef53;
+        assert!(is_flock_coherent(None, || Some(EXT4_SUPER_MAGIC)));
+        assert!(!is_flock_coherent(None, || Some(LUSTRE_SUPER_MAGIC)));
+        assert!(!is_flock_coherent(None, || None));
+        for coherent_flock in [false, true] {
+            let listed = ClientMount { fsname: "fs".into(), is_subdirectory: false, coherent_flock };
+            assert_eq!(is_flock_coherent(Some(&listed), || Some(LUSTRE_SUPER_MAGIC)), coherent_flock);
         }
     }
 
-    /// Lustre 2.12 prints no option at all for `noflock`.
     #[test]
-    fn only_the_option_flock_gives_locks_across_clients() {
-        for (options, want) in [
-            ("rw,checksum,flock,lruresize", true),
-            ("rw,localflock", false),
-            ("rw,noflock", false),
-            ("rw", false),
-        ] {
-            let list = format!("40 22 0:35 / /mnt/lustre rw - lustre m@tcp:/fs {options}\n");
-            let mount = find_in_mountinfo(list.as_bytes(), Path::new("/mnt/lustre")).unwrap();
-            assert_eq!(mount.coherent_flock, want, "{options}");
-        }
+    fn the_project_is_read_from_the_file_with_the_fid() {
+        let dir = tempfile::tempdir().unwrap();
+        let by_fid = dir.path().join(".lustre/fid");
+        std::fs::create_dir_all(&by_fid).unwrap();
+        std::fs::write(by_fid.join("0x400:0x1:0x0"), "x").unwrap();
+        let mount = Mount::for_tests(dir.path());
+        let project =
+            |oid| mount.project_of(Fid::new(0x400, oid, 0)).map_err(|error| error.raw_os_error().unwrap());
+        // Not every local file system has projects.
+        assert!(matches!(project(1), Ok(0) | Err(libc::ENOTTY | libc::EOPNOTSUPP)), "{:?}", project(1));
+        assert_eq!(project(2), Err(libc::ENOENT));
     }
 
     #[test]

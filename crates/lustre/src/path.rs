@@ -11,7 +11,7 @@ use rustix::io::Errno;
 
 use super::file::open_for_ioctl;
 use super::mount::Mount;
-use super::sys;
+use super::{mountinfo, sys};
 
 /// Below the root of a file system: has an entry for each FID, though it cannot be listed.
 const BY_FID: &str = ".lustre/fid";
@@ -89,8 +89,7 @@ pub enum ByFidError {
 ///
 /// The same FID usually exists in every file system, so the working directory does not decide between several.
 pub fn by_fid_directory(fsname: Option<&str>) -> Result<PathBuf, ByFidError> {
-    let table = std::fs::read("/proc/self/mounts").unwrap_or_default();
-    let mut mounts = client_mounts(&String::from_utf8_lossy(&table));
+    let mut mounts = mountinfo::client_mount_points();
     // The embedded Lustre is not in the kernel's table.
     if let Ok(current) = std::env::current_dir()
         && let Some(root) = current.ancestors().filter(|above| above.join(BY_FID).is_dir()).last()
@@ -104,22 +103,6 @@ pub fn by_fid_directory(fsname: Option<&str>) -> Result<PathBuf, ByFidError> {
         Err(Errno::ACCESS | Errno::PERM) => Err(ByFidError::Forbidden(directory)),
         Err(_) => Err(ByFidError::Unavailable(directory)),
     }
-}
-
-/// A mount point for each Lustre file system in `/proc/self/mounts`. A mount of the root wins over one of a subdirectory.
-fn client_mounts(table: &str) -> BTreeMap<String, PathBuf> {
-    let mut mounts = BTreeMap::new();
-    for line in table.lines() {
-        let fields: Vec<&str> = line.split(' ').collect();
-        let [source, point, "lustre", ..] = fields[..] else { continue };
-        // The targets of a server have the same type, but a device as their source.
-        let Some((_, path)) = source.rsplit_once(":/") else { continue };
-        let (name, subdirectory) = path.split_once('/').unwrap_or((path, ""));
-        if subdirectory.is_empty() || !mounts.contains_key(name) {
-            mounts.insert(name.to_owned(), PathBuf::from(point.replace("\\040", " ")));
-        }
-    }
-    mounts
 }
 
 fn select_mount(mut mounts: BTreeMap<String, PathBuf>, fsname: Option<&str>) -> Result<PathBuf, ByFidError> {
@@ -136,17 +119,16 @@ mod tests {
 
     #[test]
     fn a_fid_needs_one_file_system() {
-        let scratch = "/dev/sdb /mnt/mdt lustre ro 0 0\n\
-            10.0.0.1@tcp:10.0.0.2@tcp:/scratch /mnt/my\\040scratch lustre rw 0 0\n\
-            10.0.0.1@tcp:/scratch/project /project lustre rw 0 0\n\
-            nfs:/home /home nfs rw 0 0\n";
-        let both = format!("{scratch}10.0.1.1@o2ib:/store /store lustre rw 0 0\n");
-        let select = |table: &str, name| select_mount(client_mounts(table), name);
-        assert_eq!(select(scratch, None), Ok("/mnt/my scratch".into()));
-        assert_eq!(select(&both, Some("store")), Ok("/store".into()));
+        let select = |mounted: &[&str], name| {
+            let mounts = mounted.iter().map(|&fsname| (fsname.to_owned(), Path::new("/mnt").join(fsname)));
+            select_mount(mounts.collect(), name)
+        };
+        let both = ["scratch", "store"];
+        assert_eq!(select(&["scratch"], None), Ok("/mnt/scratch".into()));
+        assert_eq!(select(&both, Some("store")), Ok("/mnt/store".into()));
         assert_eq!(select(&both, None), Err(ByFidError::Ambiguous(vec!["scratch".into(), "store".into()])));
         assert_eq!(select(&both, Some("home")), Err(ByFidError::UnknownName("home".into())));
-        assert_eq!(select("", None), Err(ByFidError::NotMounted));
+        assert_eq!(select(&[], None), Err(ByFidError::NotMounted));
     }
 
     #[test]

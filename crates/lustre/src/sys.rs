@@ -5,7 +5,9 @@
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
-use lustreapi_sys::abi::{self, hsm_copy, hsm_current_action, hsm_progress, hsm_user_state, lu_fid};
+use lustreapi_sys::abi::{
+    self, hsm_copy, hsm_current_action, hsm_progress, hsm_state_set, hsm_user_state, lu_fid,
+};
 use lustreapi_sys::{Fid, ioctl};
 
 /// Longest name of a device, its NUL included (`MAX_OBD_NAME`).
@@ -69,6 +71,17 @@ pub(super) fn state_get(file: BorrowedFd<'_>) -> io::Result<hsm_user_state> {
     let mut state = hsm_user_state::default();
     call(file, ioctl::HSM_STATE_GET, std::ptr::from_mut(&mut state))?;
     Ok(state)
+}
+
+/// Sets HSM flags (`HS_*`) of an open file.
+pub(super) fn set_flags(file: BorrowedFd<'_>, flags: u32) -> io::Result<()> {
+    let mut change = hsm_state_set {
+        hss_valid: abi::HSS_SETMASK,
+        hss_archive_id: 0,
+        hss_setmask: flags.into(),
+        hss_clearmask: 0,
+    };
+    call(file, ioctl::HSM_STATE_SET, std::ptr::from_mut(&mut change)).map(|_| ())
 }
 
 /// What the MDT's log has to do for an open file.
@@ -201,7 +214,7 @@ const _: () = assert!(size_of::<Fsxattr>() == 28);
 const FSGETXATTR: u64 = 0x801c_581f;
 
 /// The project of an open file.
-pub fn project_of(file: BorrowedFd<'_>) -> io::Result<u32> {
+pub(super) fn project_of(file: BorrowedFd<'_>) -> io::Result<u32> {
     let mut attributes = Fsxattr::default();
     call(file, FSGETXATTR, std::ptr::from_mut(&mut attributes))?;
     Ok(attributes.project)

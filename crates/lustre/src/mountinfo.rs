@@ -1,0 +1,153 @@
+//! Lustre client mounts in the kernel's mount table, `/proc/self/mountinfo` (proc(5)).
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+use std::path::{Path, PathBuf};
+
+const MOUNTINFO: &str = "/proc/self/mountinfo";
+
+/// A Lustre client mount.
+pub(super) struct ClientMount {
+    pub fsname: String,
+    /// Whether only a subdirectory of the file system is mounted.
+    pub is_subdirectory: bool,
+    /// Whether it has the mount option `flock`.
+    pub coherent_flock: bool,
+}
+
+/// The Lustre client mount that contains `path`. `None` also if the table cannot be read.
+pub(super) fn client_mount_of(path: &Path) -> Option<ClientMount> {
+    let path = std::fs::canonicalize(path).ok()?;
+    innermost(&std::fs::read(MOUNTINFO).ok()?, &path)
+}
+
+/// A mount point for each mounted Lustre file system, by its name. Empty if the table cannot be read.
+pub(super) fn client_mount_points() -> BTreeMap<String, PathBuf> {
+    mount_points(&std::fs::read(MOUNTINFO).unwrap_or_default())
+}
+
+/// The innermost mount that contains `path`, if that is a Lustre client mount.
+fn innermost(table: &[u8], path: &Path) -> Option<ClientMount> {
+    let containing = mounts(table).filter(|(point, _)| path.starts_with(point));
+    // Of several mounts on one point the last is on top, and `max_by_key` returns the last maximum.
+    containing.max_by_key(|(point, _)| point.components().count())?.1
+}
+
+/// A mount of the root of a file system is preferred to a mount of a subdirectory.
+fn mount_points(table: &[u8]) -> BTreeMap<String, PathBuf> {
+    let mut points = BTreeMap::new();
+    for (point, client) in mounts(table) {
+        if let Some(client) = client
+            && (!client.is_subdirectory || !points.contains_key(&client.fsname))
+        {
+            points.insert(client.fsname, point);
+        }
+    }
+    points
+}
+
+/// Each mount point in the table, with the details of those that are Lustre client mounts.
+fn mounts(table: &[u8]) -> impl Iterator<Item = (PathBuf, Option<ClientMount>)> {
+    table.split(|byte| *byte == b'\n').filter_map(|line| {
+        let mut fields = line.split(|byte| *byte == b' ');
+        let point = PathBuf::from(OsString::from_vec(unescape(fields.nth(4)?)));
+        // The optional fields end with a lone `-`.
+        let mut rest = fields.skip_while(|field| *field != b"-").skip(1);
+        let fs_type = rest.next()?;
+        let source = rest.next()?;
+        let options = rest.next().unwrap_or_default();
+        let client = if fs_type == b"lustre" { parse_client(&unescape(source), options) } else { None };
+        Some((point, client))
+    })
+}
+
+/// Parses a source such as `10.0.0.1@tcp:10.0.0.2@tcp:/testfs0/sub`. The targets of a server have the same file system type,
+/// but a device as their source, and give `None`.
+fn parse_client(source: &[u8], options: &[u8]) -> Option<ClientMount> {
+    let source = String::from_utf8_lossy(source);
+    let (_, path) = source.rsplit_once(":/")?;
+    let (fsname, subdirectory) = path.split_once('/').unwrap_or((path, ""));
+    (!fsname.is_empty()).then(|| ClientMount {
+        fsname: fsname.to_owned(),
+        is_subdirectory: !subdirectory.is_empty(),
+        coherent_flock: options.split(|byte| *byte == b',').any(|option| option == b"flock"),
+    })
+}
+
+/// Undoes the octal escapes of mountinfo (`\040` for a blank).
+fn unescape(field: &[u8]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(field.len());
+    let mut rest = field;
+    while let Some((first, tail)) = rest.split_first() {
+        let digits = tail.get(..3).filter(|digits| digits.iter().all(|d| (b'0'..=b'7').contains(d)));
+        match (first, digits) {
+            (b'\\', Some(digits)) => {
+                let value = digits.iter().fold(0u32, |value, digit| value * 8 + u32::from(digit - b'0'));
+                out.push(value as u8);
+                rest = &tail[3..];
+            }
+            _ => {
+                out.push(*first);
+                rest = tail;
+            }
+        }
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MOUNTS: &[u8] = b"22 1 8:1 / / rw,relatime - ext4 /dev/sda1 rw\n\
+        40 22 0:35 / /mnt/lustre rw shared:5 - lustre 10.0.2.15@tcp:/testfs0 rw,checksum\n\
+        41 22 0:36 /sub /mnt/with\\040blank rw - lustre mgs1@o2ib:mgs2@o2ib:/fs-2/sub rw\n\
+        42 40 0:37 / /mnt/lustre/inner rw master:1 shared:2 - tmpfs tmpfs rw\n\
+        43 22 0:38 / /mnt/over rw - lustre m@tcp:/old rw\n44 43 0:39 / /mnt/over rw - lustre m@tcp:/new rw\n";
+
+    #[test]
+    fn the_name_comes_from_the_innermost_mount() {
+        let cases = [
+            ("/mnt/lustre", Some("testfs0")),
+            ("/mnt/lustre/dir", Some("testfs0")),
+            ("/mnt/lustre/inner", None),
+            ("/mnt/lustre2", None),
+            ("/mnt/with blank", Some("fs-2")),
+            ("/mnt/over", Some("new")),
+            ("/", None),
+        ];
+        for (path, want) in cases {
+            let found = innermost(MOUNTS, Path::new(path)).map(|mount| mount.fsname);
+            assert_eq!(found.as_deref(), want, "{path}");
+        }
+    }
+
+    /// Lustre 2.12 prints no option at all for `noflock`.
+    #[test]
+    fn only_the_option_flock_gives_locks_across_clients() {
+        for (options, want) in [
+            ("rw,checksum,flock,lruresize", true),
+            ("rw,localflock", false),
+            ("rw,noflock", false),
+            ("rw", false),
+        ] {
+            let list = format!("40 22 0:35 / /mnt/lustre rw - lustre m@tcp:/fs {options}\n");
+            let mount = innermost(list.as_bytes(), Path::new("/mnt/lustre")).unwrap();
+            assert_eq!(mount.coherent_flock, want, "{options}");
+        }
+    }
+
+    #[test]
+    fn each_file_system_has_one_mount_point_with_all_escapes_decoded() {
+        let table = b"30 22 0:30 / /mnt/mdt ro - lustre /dev/sdb ro\n\
+            31 22 0:31 / /early rw - lustre 10.0.0.1@tcp:/scratch/early rw\n\
+            32 22 0:32 / /mnt/a\\040b\\011c\\134d rw - lustre 10.0.0.1@tcp:10.0.0.2@tcp:/scratch rw\n\
+            33 22 0:33 / /project rw - lustre 10.0.0.1@tcp:/scratch/project rw\n\
+            34 22 0:34 / /home rw - nfs nfs:/home rw\n\
+            35 22 0:35 / /store rw - lustre 10.0.1.1@o2ib:/store/sub rw\n";
+        let expected = [("scratch".into(), "/mnt/a b\tc\\d".into()), ("store".into(), "/store".into())];
+        assert_eq!(mount_points(table), BTreeMap::from(expected));
+        assert!(mount_points(b"").is_empty());
+    }
+}
