@@ -11,9 +11,7 @@ pub trait Id: Copy + Ord {
 
     fn raw(self) -> u32;
 
-    fn index(self) -> usize {
-        self.raw() as usize
-    }
+    fn index(self) -> usize;
 
     /// The id `count` places later.
     fn advanced(self, count: u32) -> Self {
@@ -26,6 +24,7 @@ pub trait Id: Copy + Ord {
     }
 }
 
+// `inline(always)` also applies to unoptimized builds, in which tests and simulations call these methods most often.
 macro_rules! ids {
     ($($(#[$doc:meta])* $name:ident,)*) => {$(
         $(#[$doc])*
@@ -39,12 +38,14 @@ macro_rules! ids {
             /// Refers to no entry. It sorts after all other ids.
             pub const NONE: Self = Self(NIL);
 
+            #[inline(always)]
             pub fn is_none(self) -> bool {
-                self == Self::NONE
+                self.0 == NIL
             }
 
+            #[inline(always)]
             pub fn is_some(self) -> bool {
-                self != Self::NONE
+                self.0 != NIL
             }
         }
 
@@ -55,6 +56,11 @@ macro_rules! ids {
 
             fn raw(self) -> u32 {
                 self.0
+            }
+
+            #[inline(always)]
+            fn index(self) -> usize {
+                self.0 as usize
             }
         }
     )*};
