@@ -7,9 +7,10 @@ use coordinatool_ha_model::protocol::Action;
 use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::status::Phase;
 
-use super::hosts::Stage;
-use super::knowledge::SubjectId;
 use super::machine::Engine;
+use super::parts::fencing::PowerKind;
+use super::parts::hosts::Stage;
+use super::parts::resources::SubjectId;
 
 impl Engine {
     /// Checks the engine's own invariants. A failure is a bug of the engine, never of what it is told.
@@ -28,7 +29,7 @@ impl Engine {
     /// What is one thing is ordered to start on one host at most, and that one is a recorded candidate.
     fn check_starts(&self) {
         let mut starting: BTreeMap<(&Identity, Option<SubjectId>), &HostId> = BTreeMap::new();
-        for (id, subject) in &self.subjects {
+        for (id, subject) in self.resources.iter() {
             for (host, known) in &subject.on {
                 if !matches!(known.pending, Some((_, Action::Start))) {
                     continue;
@@ -51,19 +52,22 @@ impl Engine {
 
     /// Each order without a result is known in both places, and was given on a connection that stands.
     fn check_orders(&self) {
-        for (id, given) in &self.orders {
-            let known = self.subjects.get(&given.subject).and_then(|subject| subject.on.get(&given.host));
+        for (id, given) in self.operations.orders() {
+            let known = self.resources.known_on(given.subject, &given.host);
             if let Some(known) = known {
                 assert_eq!(known.pending.map(|(id, _)| id), Some(*id), "an order that nobody waits for");
             }
-            let up = self.hosts.get(&given.host).is_some_and(|host| host.is_up());
+            let up = self.hosts.is_up(&given.host);
             assert!(up, "an order waits for a result of {}, which is not connected", given.host);
         }
-        for subject in self.subjects.values() {
+        for subject in self.resources.values() {
             for (host, known) in &subject.on {
                 if let Some((id, _)) = known.pending {
                     let name = &subject.spec.id;
-                    assert!(self.orders.contains_key(&id), "{name} on {host} waits for an unknown order");
+                    assert!(
+                        self.operations.orders().contains_key(&id),
+                        "{name} on {host} waits for an unknown order"
+                    );
                 }
             }
         }
@@ -71,9 +75,13 @@ impl Engine {
 
     /// Connections are known in both places; what counts as off is not connected, and is woken up for.
     fn check_hosts(&self) {
-        for (id, host) in &self.hosts {
+        for (id, host) in self.hosts.iter() {
             if let Some((link, stage)) = host.link {
-                assert_eq!(self.links.get(&link), Some(id), "a connection of {id} that leads elsewhere");
+                assert_eq!(
+                    self.hosts.links().get(&link),
+                    Some(id),
+                    "a connection of {id} that leads elsewhere"
+                );
                 if stage == Stage::Up {
                     assert!(host.agent.is_some(), "{id} is sealed, but never introduced itself");
                     assert!(host.off.is_none(), "{id} counts as off and is connected");
@@ -81,7 +89,8 @@ impl Engine {
             }
         }
         assert!(
-            self.links
+            self.hosts
+                .links()
                 .iter()
                 .all(|(link, host)| { self.hosts.get(host).is_some_and(|host| host.link() == Some(*link)) }),
             "a connection without a host"
@@ -90,8 +99,15 @@ impl Engine {
 
     /// Nothing changes a host's power without an intent that a successor would find.
     fn check_power(&self) {
-        for (host, run) in &self.power {
-            let Some(id) = run.intent() else { continue };
+        for (host, run) in self.fencing.runs() {
+            let Some(id) = run.attempt().intent else {
+                assert!(
+                    matches!(run.kind(), PowerKind::Look | PowerKind::WaitOut),
+                    "{:?} without an intent",
+                    run.kind()
+                );
+                continue;
+            };
             let open = self.state.fences.get(host).into_iter().flatten();
             assert!(
                 open.clone().any(|attempt| attempt.id == id && attempt.result.is_none()),
@@ -106,7 +122,7 @@ impl Engine {
         if !self.groups.values().any(|group| down(group.phase)) {
             return;
         }
-        let alerts = self.alerts(self.clock);
+        let alerts = self.view().alerts(self.leadership.clock());
         for (id, group) in self.groups.iter().filter(|(_, group)| down(group.phase)) {
             let alert = alerts.iter().find(|alert| alert.object == id.as_str());
             assert!(
@@ -124,6 +140,6 @@ impl Engine {
     /// When they differ.
     pub fn check_records(&self, stored: &mut coordinatool_ha_model::state::State, records: &[Record]) {
         records.iter().for_each(|record| stored.apply(record));
-        assert_eq!(*stored, self.state, "the engine's state differs from its records");
+        assert_eq!(*stored, *self.state, "the engine's state differs from its records");
     }
 }

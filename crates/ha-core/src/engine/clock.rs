@@ -25,7 +25,7 @@ impl Engine {
 
     /// To be called before anything is done with an event.
     pub(super) fn notice_clock_step(&mut self, now: Now) {
-        let expected = self.clock.wall_at(now.mono);
+        let expected = self.leadership.clock().wall_at(now.mono);
         if Duration::from_nanos(now.wall.0.abs_diff(expected.0)) > TOLERANCE {
             self.record_clock(now, expected);
         }
@@ -34,14 +34,15 @@ impl Engine {
     pub(super) fn keep_time(&mut self, now: Now) {
         self.timers.set(Timer::Clock, now.mono + RECORDED_EVERY);
         let then = Now { wall: self.state.clock.map_or(now.wall, Wall), ..now };
-        let mut failures = self.state.failures.keys().flat_map(|id| self.counting_failures(then, id));
+        let view = self.view();
+        let mut failures = self.state.failures.keys().flat_map(|id| view.counting_failures(then, id));
         let fencings = || match self.config.settings.fence_attempts {
             FenceAttempts::OnceUntilReset => false,
             FenceAttempts::Within { window, .. } => {
-                self.state.fences.keys().any(|host| self.fencings_within(then, host, window) > 0)
+                self.state.fences.keys().any(|host| self.view().fencings_within(then, host, window) > 0)
             }
         };
-        let is_awaited = !self.maintenance_ends.is_empty()
+        let is_awaited = self.commands.next_maintenance_end().is_some()
             || failures.any(|failure| failure.recovery == Recovery::Soft)
             || fencings();
         drop(failures);
@@ -51,7 +52,7 @@ impl Engine {
     }
 
     fn record_clock(&mut self, now: Now, expected: Wall) {
-        self.clock = now;
-        self.record(Record::Clock { at: now.wall.0, shift: now.wall.0.saturating_sub(expected.0) });
+        self.leadership.clock_recorded(now);
+        self.state.record(Record::Clock { at: now.wall.0, shift: now.wall.0.saturating_sub(expected.0) });
     }
 }

@@ -9,14 +9,16 @@ use coordinatool_ha_model::state::State;
 
 use super::event::{LostState, Start};
 use super::machine::Engine;
+use super::view::View;
 
-impl Engine {
+impl View<'_> {
     pub(super) fn consequences_of_reload(&self, now: Now, new: &Config) -> Vec<String> {
         let mut consequences = Vec::new();
         if new.settings.etcd != self.config.settings.etcd {
             consequences.push("what is said of etcd holds for each manager from its next start".to_owned());
         }
-        let after = self.scratch_with(now, new);
+        let scratch = self.scratch_with(now, new);
+        let after = scratch.view();
         for group in self.config.groups.values() {
             consequences.extend(self.consequences_of_removal(group, &after));
         }
@@ -34,7 +36,7 @@ impl Engine {
     }
 
     /// An engine with this engine's knowledge and operator decisions, right after a reload. Its effects are never carried out.
-    fn scratch_with(&self, now: Now, config: &Config) -> Self {
+    fn scratch_with(&self, now: Now, config: &Config) -> Engine {
         let state = State {
             candidates: self.state.candidates.clone(),
             storage_scopes: self.state.storage_scopes.clone(),
@@ -48,27 +50,22 @@ impl Engine {
         };
         let start = Start {
             config: config.clone(),
-            manage: self.manage_by_default,
+            manage: self.leadership.manages_by_default(),
             state,
             lost: LostState::No,
-            new_manager: self.manager,
-            run: self.run,
+            new_manager: self.leadership.manager(),
+            run: self.leadership.run(),
         };
-        let mut scratch = Self {
-            superseded: self.superseded,
-            subjects: self.subjects.clone(),
-            by_name: self.by_name.clone(),
-            by_identity: self.by_identity.clone(),
-            unique: self.unique.clone(),
-            next_subject: self.next_subject,
-            ..Self::idle(now, start)
-        };
+        let mut scratch = Engine::idle(now, start, self.resources.clone());
+        if let Some(epoch) = self.leadership.superseded() {
+            scratch.leadership.supersede(epoch);
+        }
         scratch.take_configuration(now);
         scratch
     }
 
     /// The effect on those members of a running group that no resource of the new configuration replaces.
-    fn consequences_of_removal(&self, group: &Group, after: &Self) -> Option<String> {
+    fn consequences_of_removal(&self, group: &Group, after: &View<'_>) -> Option<String> {
         let id = &group.id;
         let host = self.location(group)?;
         let is_removed = !after.config.groups.contains_key(id);
@@ -83,23 +80,24 @@ impl Engine {
                 .is_some_and(|resource| after.config.groups.contains_key(&resource.group))
         };
         let is_forgotten = |member: &&ResourceId| {
-            let subject = self.subject_of(member).into_iter();
+            let subject = self.resources.subject_of(member).into_iter();
             subject
-                .flat_map(|(subject, _)| after.same_resource(subject))
+                .flat_map(|(subject, _)| after.resources.same_resource(subject))
                 .all(|(_, other)| !is_in_a_group(&other.spec.id))
         };
         let forgotten: Vec<&ResourceId> = group.members.iter().filter(is_forgotten).collect();
         if is_removed && forgotten.len() == group.members.len() {
             return Some(format!("{id} is forgotten; it goes on running on {host}"));
         }
-        let runs = |member: &&ResourceId| self.known(member, &host).is_some_and(|known| known.is_here());
+        let runs =
+            |member: &&ResourceId| self.resources.known(member, &host).is_some_and(|known| known.is_here());
         let names: Vec<&str> = forgotten.into_iter().filter(runs).map(ResourceId::as_str).collect();
         (!names.is_empty())
             .then(|| format!("no longer managed, and left running on {host}: {}", names.join(", ")))
     }
 
     /// The effect on a group of the new configuration.
-    fn consequences_for_group(&self, group: &Group, after: &Self) -> Vec<String> {
+    fn consequences_for_group(&self, group: &Group, after: &View<'_>) -> Vec<String> {
         let id = &group.id;
         let old = self.config.groups.get(id);
         let is_managed = after.acts() && after.is_managed(id);
@@ -161,8 +159,9 @@ impl Engine {
 
     /// The name under which a resource of the configuration is active on a host, if that is not its own.
     fn active_under_other_name(&self, resource: &ResourceId, host: &HostId) -> Option<&ResourceId> {
-        let (subject, _) = self.subject_of(resource)?;
+        let (subject, _) = self.resources.subject_of(resource)?;
         let active = self
+            .resources
             .same_resource(subject)
             .filter(|(_, other)| other.on.get(host).is_some_and(|known| known.is_here()));
         active.map(|(_, other)| &other.spec.id).find(|name| *name != resource)

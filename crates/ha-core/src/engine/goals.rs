@@ -4,21 +4,19 @@ use std::time::Duration;
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::command::{Goal, Progress};
-use coordinatool_ha_model::config::Group;
 use coordinatool_ha_model::ids::{CommandId, GroupId, HostId, ResourceId};
 use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::state::record::GroupFlags;
 use coordinatool_ha_model::status::Phase;
 
-use super::fences::PowerKind;
 use super::machine::Engine;
+use super::parts::fencing::{PowerKind, PowerOutcome};
 use super::timers::Timer;
 
 impl Engine {
     /// Looks how far each command is.
     pub(super) fn follow_goals(&mut self, now: Now) {
-        let goals: Vec<(CommandId, Goal)> = self.goals.iter().map(|(id, goal)| (*id, goal.clone())).collect();
-        for (id, goal) in goals {
+        for (id, goal) in self.commands.goals().clone() {
             match self.progress(now, &goal) {
                 Some(progress) => self.set_progress(id, progress),
                 None => continue,
@@ -28,16 +26,16 @@ impl Engine {
 
     pub(super) fn set_progress(&mut self, id: CommandId, progress: Progress) {
         let Some(command) = self.state.commands.get(&id) else {
-            self.goals.remove(&id);
+            self.commands.stop_following(id);
             return;
         };
         if command.progress != progress {
             let (what, by, reason, at) =
                 (command.what.clone(), command.by.clone(), command.reason.clone(), command.at);
-            self.record(Record::Command { id, what, by, reason, at, progress: progress.clone() });
+            self.state.record(Record::Command { id, what, by, reason, at, progress: progress.clone() });
         }
         if !matches!(progress, Progress::Running { .. }) {
-            self.goals.remove(&id);
+            self.commands.stop_following(id);
         }
     }
 
@@ -58,7 +56,7 @@ impl Engine {
                 for id in groups {
                     let Some(group) = self.config.groups.get(id).cloned() else { return gone(id.as_str()) };
                     let phase = self.groups.get(id).map(|entry| entry.phase);
-                    let location = self.location(&group);
+                    let location = self.view().location(&group);
                     if location.as_ref() == Some(host)
                         && matches!(phase, Some(Phase::Running | Phase::Partial))
                     {
@@ -70,7 +68,7 @@ impl Engine {
                         let reason = format!("{id}: another command or a failure came in between");
                         return Some(Progress::Failed { reason });
                     }
-                    if let Err(why) = self.can_run_on(now, &group, host)
+                    if let Err(why) = self.view().can_run_on(now, &group, host)
                         && location.as_ref() != Some(host)
                     {
                         self.forget_destination(id, host);
@@ -78,9 +76,11 @@ impl Engine {
                     }
                     if matches!(phase, Some(Phase::Failed | Phase::Frozen)) {
                         self.forget_destination(id, host);
-                        return Some(Progress::Failed { reason: format!("{id}: {}", self.waits_of(id)) });
+                        return Some(Progress::Failed {
+                            reason: format!("{id}: {}", self.view().waits_of(id)),
+                        });
                     }
-                    waiting.push(self.doing(id));
+                    waiting.push(self.view().doing(id));
                 }
                 if waiting.is_empty() {
                     done("done")
@@ -92,27 +92,27 @@ impl Engine {
                 if !self.state.hosts.get(host).is_some_and(|flags| flags.deactivated) {
                     return Some(Progress::Failed { reason: format!("{host} was activated meanwhile") });
                 }
-                if !self.hosts.get(host).is_some_and(|host| host.is_up()) {
+                if !self.hosts.is_up(host) {
                     return done("done; the host is not connected");
                 }
                 let there: Vec<GroupId> = self
                     .config
                     .groups
                     .values()
-                    .filter(|group| group.clone_of.is_none() || self.is_told_to_leave(host))
-                    .filter(|group| self.is_managed(&group.id) && self.may_be_on(group, host))
+                    .filter(|group| group.clone_of.is_none() || self.view().is_told_to_leave(host))
+                    .filter(|group| self.view().is_managed(&group.id) && self.view().may_be_on(group, host))
                     .map(|group| group.id.clone())
                     .collect();
                 let moving = self.config.groups.values().filter(|group| {
-                    self.is_managed(&group.id)
+                    self.view().is_managed(&group.id)
                         && group.clone_of.is_none()
                         && group.hosts().any(|other| other == host)
                         && self.groups.get(&group.id).is_some_and(|entry| {
                             matches!(entry.phase, Phase::Planned | Phase::Starting | Phase::Stopping)
                         })
                 });
-                let mut doing: Vec<String> = moving.map(|group| self.doing(&group.id)).collect();
-                doing.extend(there.iter().map(|id| self.doing(id)));
+                let mut doing: Vec<String> = moving.map(|group| self.view().doing(&group.id)).collect();
+                doing.extend(there.iter().map(|id| self.view().doing(id)));
                 doing.dedup();
                 if there.is_empty() && doing.is_empty() {
                     done("done")
@@ -122,11 +122,11 @@ impl Engine {
             }
             Goal::Up { group, resource } => {
                 let Some(entry) = self.config.groups.get(group).cloned() else { return gone(group.as_str()) };
-                let location = self.location(&entry);
+                let location = self.view().location(&entry);
                 let runs = |name: &ResourceId| {
-                    location
-                        .as_ref()
-                        .is_some_and(|host| self.known(name, host).is_some_and(|known| known.is_running()))
+                    location.as_ref().is_some_and(|host| {
+                        self.resources.known(name, host).is_some_and(|known| known.is_running())
+                    })
                 };
                 let phase = self.groups.get(group).map(|entry| entry.phase);
                 let whole = *resource == entry.root;
@@ -137,29 +137,32 @@ impl Engine {
                     return done("it runs");
                 }
                 if matches!(phase, Some(Phase::Failed | Phase::Frozen)) {
-                    return Some(Progress::Failed { reason: format!("{group}: {}", self.waits_of(group)) });
+                    return Some(Progress::Failed {
+                        reason: format!("{group}: {}", self.view().waits_of(group)),
+                    });
                 }
-                if !self.is_managed(group) {
+                if !self.view().is_managed(group) {
                     return Some(Progress::Failed { reason: format!("{group} is not managed") });
                 }
-                Some(Progress::Running { doing: self.doing(group) })
+                Some(Progress::Running { doing: self.view().doing(group) })
             }
             Goal::Down { group, resource } => {
-                let Some((id, subject)) = self.subject_of(resource) else { return gone(resource.as_str()) };
+                let Some((id, subject)) = self.resources.subject_of(resource) else {
+                    return gone(resource.as_str());
+                };
                 let hosts: Vec<HostId> = subject.on.keys().cloned().collect();
                 let running = subject.on.values().any(|known| !known.is_stopped() && known.may_be_active());
-                let children = hosts.iter().all(|host| {
-                    self.children_are_down(resource, host)
-                        || !self.hosts.get(host).is_some_and(|host| host.is_up())
-                });
+                let children = hosts
+                    .iter()
+                    .all(|host| self.view().children_are_down(resource, host) || !self.hosts.is_up(host));
                 // While it is being started, the last look still says stopped. And it may run as it was defined before.
                 let mut definitions =
-                    self.same_resource(id).filter(|(other, entry)| **other == id || !entry.current);
+                    self.resources.same_resource(id).filter(|(other, entry)| **other == id || !entry.current);
                 let here = definitions.any(|(_, entry)| !entry.here().is_empty());
                 if !running && !here && children {
                     return done("it is stopped");
                 }
-                if !self.is_managed(group) {
+                if !self.view().is_managed(group) {
                     return Some(Progress::Failed { reason: format!("{group} is not managed") });
                 }
                 // The rest of the group may go on running: its phase says nothing of this resource.
@@ -169,21 +172,11 @@ impl Engine {
                     Some(Phase::Starting | Phase::Running | Phase::Partial) if part => {
                         format!("{resource} is stopping")
                     }
-                    _ => self.doing(group),
+                    _ => self.view().doing(group),
                 };
                 Some(Progress::Running { doing })
             }
         }
-    }
-
-    /// Whether something of a group is on a host for all that is known: a stop that failed, or was not looked after yet, has
-    /// not emptied it.
-    fn may_be_on(&self, group: &Group, host: &HostId) -> bool {
-        group
-            .members
-            .iter()
-            .filter_map(|member| self.known(member, host))
-            .any(|known| known.is_here() || (!known.is_stopped() && known.may_be_active()))
     }
 
     /// A group has reached the host that an operator chose, or cannot.
@@ -193,29 +186,8 @@ impl Engine {
             return;
         };
         let flags = GroupFlags { wanted_on: None, ..flags.clone() };
-        self.record(Record::GroupFlags { group: group.clone(), flags });
-        self.touched.insert(group.clone());
-    }
-
-    pub(super) fn waits_of(&self, group: &GroupId) -> String {
-        self.groups.get(group).map(|entry| entry.waits_for.join("; ")).unwrap_or_default()
-    }
-
-    pub(super) fn doing(&self, group: &GroupId) -> String {
-        let Some(entry) = self.groups.get(group) else { return format!("{group} is gone") };
-        let phase = match entry.phase {
-            Phase::Unknown => "is being looked for",
-            Phase::Stopped => "is stopped",
-            Phase::Planned => "waits for proofs",
-            Phase::Starting => "is starting",
-            Phase::Running => "runs",
-            Phase::Partial => "runs in part",
-            Phase::Stopping => "is stopping",
-            Phase::Failed => "has failed",
-            Phase::Frozen => "is frozen",
-        };
-        let waits = entry.waits_for.join("; ");
-        if waits.is_empty() { format!("{group} {phase}") } else { format!("{group} {phase} ({waits})") }
+        self.state.record(Record::GroupFlags { group: group.clone(), flags });
+        self.groups.touch(group.clone());
     }
 
     /// A change of power that a command asked for is over.
@@ -225,19 +197,21 @@ impl Engine {
         host: &HostId,
         command: CommandId,
         kind: PowerKind,
-        said: &str,
+        said: &PowerOutcome,
     ) {
         let reached = match kind {
-            PowerKind::Fence { .. } => said == "off",
-            PowerKind::On => said == "on",
-            PowerKind::Look | PowerKind::WaitOut | PowerKind::Unfence => said == "on" || said == "off",
+            PowerKind::Fence { .. } => *said == PowerOutcome::Off,
+            PowerKind::On => *said == PowerOutcome::On,
+            PowerKind::Look | PowerKind::WaitOut | PowerKind::Unfence => {
+                matches!(said, PowerOutcome::On | PowerOutcome::Off)
+            }
         };
-        if reached && self.checks.get(host).is_some_and(|check| !check.wrong.is_empty()) {
+        if reached && self.fencing.check(host).is_some_and(|check| !check.wrong.is_empty()) {
             // What did not work seems to be mended: the alert shall not stay until the next round.
             self.timers.by(Timer::Devices(host.clone()), now.mono + Duration::from_secs(1));
         }
         let progress = if reached {
-            Progress::Done { result: said.to_owned() }
+            Progress::Done { result: said.to_string() }
         } else if matches!(kind, PowerKind::Fence { .. }) {
             Progress::Failed {
                 reason: format!("Fence operation failed. The host is not powered off. ({host}: {said})"),

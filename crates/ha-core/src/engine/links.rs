@@ -8,11 +8,12 @@ use coordinatool_ha_model::protocol::{
     Action, FromAgent, Hello, Seal, ToAgent, Unfinished, VERSION, Welcome,
 };
 use coordinatool_ha_model::state::Record;
+use coordinatool_ha_model::status::HostState;
 
 use super::event::{ConnectError, Effect};
-use super::hosts::{AgentFacts, Stage};
 use super::machine::Engine;
 use super::monitors::spread;
+use super::parts::hosts::{HostEntry, Rejection, Stage};
 use super::timers::Timer;
 
 /// How long a connection may take to be made, at most.
@@ -25,14 +26,16 @@ const FARTHEST_EPOCH: u64 = 1 << 32;
 impl Engine {
     /// Dials a host soon; the more often it failed, the later.
     pub(super) fn schedule_dial(&mut self, now: Now, id: &HostId, at_once: bool) {
-        let Some(host) = self.hosts.get_mut(id) else { return };
+        if !self.hosts.contains_key(id) {
+            return;
+        }
         let pause = if at_once {
-            host.redials = 0;
+            self.hosts.reset_redials(id);
             // Not all hosts in the same moment.
             spread(id.as_str(), FIRST_REDIAL)
         } else {
-            host.redials = host.redials.saturating_add(1);
-            let pause = (FIRST_REDIAL * 2_u32.saturating_pow(host.redials.min(8))).min(LAST_REDIAL);
+            let redials = self.hosts.count_redial(id);
+            let pause = (FIRST_REDIAL * 2_u32.saturating_pow(redials.min(8))).min(LAST_REDIAL);
             pause + spread(id.as_str(), pause / 4)
         };
         self.timers.set(Timer::Dial(id.clone()), now.mono + pause);
@@ -40,30 +43,19 @@ impl Engine {
 
     pub(super) fn dial(&mut self, now: Now, id: &HostId) {
         let detection = self.config.settings.detection_time;
-        let Some(host) = self.hosts.get_mut(id) else { return };
-        if host.link.is_some() {
-            return;
-        }
-        let link = LinkId(self.next_link);
-        self.next_link += 1;
-        host.link = Some((link, Stage::Dialling));
-        host.dialled = now.mono;
+        let Some((link, host)) = self.hosts.begin_dialling(id, now.mono) else { return };
         let (address, port) = (host.address.clone(), host.port);
-        self.links.insert(link, id.clone());
         let timeout = CONNECT.min(detection);
         self.effect(Effect::Connect { link, host: id.clone(), address, port, timeout });
         self.judge_host(now, id);
     }
 
     pub(super) fn connected(&mut self, now: Now, link: LinkId) {
-        let Some(id) = self.links.get(&link).cloned() else { return };
+        let Some(id) = self.hosts.links().get(&link).cloned() else { return };
         self.kernel_answered(now, &id);
-        self.heard_of_departed(now, &id, true);
+        self.notice_reboot(now, &id);
         let hello = self.hello(&id);
-        if let Some(host) = self.hosts.get_mut(&id) {
-            host.link = Some((link, Stage::Greeting));
-            host.dialled = now.mono;
-        }
+        self.hosts.begin_greeting(&id, link, now.mono);
         // Who accepts a connection need not be able to say anything.
         self.judge_host(now, &id);
         self.effect(Effect::Send { link, message: ToAgent::Hello(hello) });
@@ -76,27 +68,24 @@ impl Engine {
             version: VERSION,
             cluster: settings.cluster.clone(),
             host: host.clone(),
-            manager: self.manager,
-            run: self.run,
+            manager: self.leadership.manager(),
+            run: self.leadership.run(),
             heartbeat_ms: millis(settings.heartbeat_interval),
             fresh_ms: millis(settings.fresh_time),
-            lease_ms: self.lease(host).map(millis),
+            lease_ms: self.view().lease(host).map(millis),
         }
     }
 
     pub(super) fn connect_failed(&mut self, now: Now, link: LinkId, error: &ConnectError) {
-        let Some(id) = self.links.remove(&link) else { return };
-        if let Some(host) = self.hosts.get_mut(&id) {
-            host.link = None;
-        }
+        let Some(id) = self.hosts.dialling_failed(link) else { return };
         self.note_no_connection(now, &id, error);
         self.schedule_dial(now, &id, false);
         self.judge_host(now, &id);
     }
 
     pub(super) fn disconnected(&mut self, now: Now, link: LinkId, error: &ConnectError) {
-        let Some(id) = self.links.get(&link).cloned() else { return };
-        let quick = self.hosts.get(&id).is_some_and(|host| host.is_up());
+        let Some(id) = self.hosts.links().get(&link).cloned() else { return };
+        let quick = self.hosts.is_up(&id);
         self.drop_link(now, &id, false);
         if let ConnectError::Untrusted(_) = error {
             self.note_no_connection(now, &id, error);
@@ -108,44 +97,24 @@ impl Engine {
 
     /// Somebody answered at a host's address. Who was dialled after its devices had said "off" is not off.
     fn kernel_answered(&mut self, now: Now, id: &HostId) {
-        let later =
-            |host: &super::hosts::HostEntry| host.off.as_ref().is_some_and(|off| host.dialled > off.read);
+        let later = |host: &HostEntry| host.off.as_ref().is_some_and(|off| host.dialled > off.read);
         if self.hosts.get(id).is_some_and(later) {
             self.seen_on(now, id, "but somebody answers at its address");
         }
     }
 
     fn note_no_connection(&mut self, now: Now, id: &HostId, error: &ConnectError) {
-        if matches!(error, ConnectError::Refused(_) | ConnectError::Untrusted(_)) {
-            self.kernel_answered(now, id);
-        }
-        let Some(host) = self.hosts.get_mut(id) else { return };
-        host.unanswered = matches!(error, ConnectError::TimedOut | ConnectError::Unreachable(_));
-        let unanswered = host.unanswered;
-        if unanswered || matches!(error, ConnectError::Refused(_) | ConnectError::Untrusted(_)) {
-            self.heard_of_departed(now, id, !unanswered);
-        }
-        let Some(host) = self.hosts.get_mut(id) else { return };
         match error {
-            ConnectError::Refused(_) => {
-                host.refused = None;
-                host.refused_since.get_or_insert(now.mono);
+            ConnectError::Refused(_) | ConnectError::Untrusted(_) => {
+                self.kernel_answered(now, id);
+                self.notice_reboot(now, id);
             }
             ConnectError::TimedOut | ConnectError::Unreachable(_) => {
-                host.refused = None;
-                host.refused_since = None;
+                self.hosts.departed_kernel_fell_silent(id)
             }
-            ConnectError::Untrusted(why) => {
-                host.refused = Some(format!("its agent cannot be trusted: {why}"))
-            }
-            // Our own trouble is no evidence of anything.
-            ConnectError::Local(why) => {
-                if let Some(sign) = host.last_sign {
-                    host.last_sign = Some(sign.max(now.mono - self.config.settings.detection_time / 2));
-                }
-                host.detail = format!("cannot dial: {why}");
-            }
+            ConnectError::Local(_) => {}
         }
+        self.hosts.note_connect_error(id, error, now.mono, &self.config.settings);
     }
 
     /// Gives a connection up from this side.
@@ -153,27 +122,20 @@ impl Engine {
         if self.hosts.get(id).is_none_or(|host| host.link.is_none()) {
             return;
         }
-        if let Some(host) = self.hosts.get_mut(id) {
-            host.detail = why.to_owned();
-        }
+        self.hosts.explain(id, why.to_owned());
         self.drop_link(now, id, true);
         self.schedule_dial(now, id, true);
     }
 
     /// All that a connection stood for ends with it: proofs, orders under way, knowledge.
     fn drop_link(&mut self, now: Now, id: &HostId, close: bool) {
-        let Some(host) = self.hosts.get_mut(id) else { return };
-        let Some((link, _)) = host.link.take() else { return };
-        host.heartbeat = 0;
-        if let Some(check) = self.checks.get_mut(id) {
-            check.off.clear();
-        }
-        self.links.remove(&link);
+        let Some(link) = self.hosts.drop_link(id) else { return };
+        self.fencing.clear_suspicions(id);
         if close {
             self.effect(Effect::Close { link });
         }
         self.forget_knowledge(now, id);
-        self.touch_groups_of(id);
+        self.groups.touch_host(id);
     }
 
     /// Nothing is known any more of what runs on a host.
@@ -181,18 +143,13 @@ impl Engine {
         self.eligibility.forget_host(id);
         self.give_up_queries(id);
         self.forget_steps_on(now, id);
-        self.orders.retain(|_, order| order.host != *id);
-        self.unfinished.remove(id);
-        for subject in self.subjects.values_mut() {
-            if let Some(known) = subject.on.get_mut(id) {
-                known.forget(now.wall);
-            }
-        }
+        self.operations.abandon_orders(id);
+        self.resources.forget_host(id, now.wall);
     }
 
     /// What an agent says.
     pub(super) fn received(&mut self, now: Now, link: LinkId, message: FromAgent) {
-        let Some(id) = self.links.get(&link).cloned() else { return };
+        let Some(id) = self.hosts.links().get(&link).cloned() else { return };
         let Some(stage) = self.hosts.get(&id).and_then(|host| host.link).map(|(_, stage)| stage) else {
             return;
         };
@@ -207,24 +164,20 @@ impl Engine {
                 self.sealed(now, &id, link, unfinished);
             }
             (_, FromAgent::Heartbeat { number }) => {
-                if let Some(host) = self.hosts.get_mut(&id) {
-                    host.heartbeat = number;
-                    host.last_acknowledged = Some(now.mono);
-                }
+                self.hosts.heartbeat_received(&id, number, now.mono);
                 self.sign_of_life(now, &id);
-                if self.lease(&id).is_some() {
+                if self.view().lease(&id).is_some() {
                     self.effect(Effect::Send { link, message: ToAgent::Acknowledge { number } });
                 }
                 let settled = self.hosts.get(&id).is_some_and(|host| {
-                    host.state == coordinatool_ha_model::status::HostState::Connected
-                        && self.timers.is_set(&Timer::Host(id.clone()))
+                    host.state == HostState::Connected && self.timers.is_set(&Timer::Host(id.clone()))
                 });
                 if !settled {
                     self.judge_host(now, &id);
                 }
             }
-            (Stage::Up, FromAgent::Armed) if !self.departing.contains(&id) => {
-                self.record_watchdog(&id, self.watchdog(&id))
+            (Stage::Up, FromAgent::Armed) if !self.hosts.departing().contains(&id) => {
+                self.record_watchdog(&id, self.view().watchdog(&id))
             }
             (Stage::Up, FromAgent::Leaving) => self.host_leaves(now, &id),
             (Stage::Up, FromAgent::Left) => self.host_left(now, &id),
@@ -255,87 +208,57 @@ impl Engine {
     fn welcomed(&mut self, now: Now, id: &HostId, link: LinkId, welcome: Welcome) {
         if welcome.host != *id {
             let why = format!("the agent at this address is that of host {}", welcome.host);
-            return self.refuse_host(now, id, why);
+            return self.refuse_host(now, id, Rejection::Unusable(why));
         }
         if welcome.sealed.0 > self.state.epoch.0.saturating_add(FARTHEST_EPOCH) {
             let why = format!("its agent claims epoch {}, which no manager has reached", welcome.sealed);
-            return self.refuse_host(now, id, why);
+            return self.refuse_host(now, id, Rejection::Unusable(why));
         }
-        let other = welcome.obeys.is_some_and(|manager| manager != self.manager);
-        if other && self.hosts.get(id).is_some_and(|host| host.seen) && !self.takeover.contains(id) {
+        let other = welcome.obeys.is_some_and(|manager| manager != self.leadership.manager());
+        if other && self.hosts.get(id).is_some_and(|host| host.seen) && !self.leadership.is_taking_over(id) {
             // It obeyed this one before: somebody confirmed that the other replaces it.
             self.superseded_by(now, id, welcome.sealed);
         }
         self.compare_batches(now, id, &welcome);
         if welcome.sealed >= self.state.epoch
-            && welcome.sealed_by != Some(self.run)
+            && welcome.sealed_by != Some(self.leadership.run())
             && !self.raise_epoch(now, id, &welcome)
         {
             return;
         }
         self.back_from_the_dead(now, id, &welcome);
         self.host_returns(id);
-        let lease = self.lease(id);
-        let Some(host) = self.hosts.get_mut(id) else { return };
-        let same_boot = host.agent.as_ref().is_some_and(|agent| agent.boot == welcome.boot);
-        // A lease that is not wanted any more is over with the seal; of two, the longer one counts.
+        let lease = self.view().lease(id);
         let stored = self.state.watchdogs.get(id).map(|armed| armed.lease);
-        host.lease = lease.map(|new| host.lease.filter(|_| same_boot).or(stored).unwrap_or(new).max(new));
-        host.agent = Some(AgentFacts {
-            boot: welcome.boot,
-            run: welcome.agent,
-            program: welcome.program,
-            version: welcome.version,
-            isolation: welcome.isolation,
-            system_uuid: welcome.system_uuid,
-            watchdog: welcome.watchdog_ms.map(Duration::from_millis),
-        });
-        host.refused = None;
-        // It lives: no lease that ended before proves anything any more.
-        host.last_acknowledged = None;
-        host.link = Some((link, Stage::Sealing));
+        self.hosts.renew_lease(id, &welcome.boot, lease, stored);
+        self.hosts.begin_sealing(id, link, welcome.into());
         self.sign_of_life(now, id);
-        if self.state.watchdogs.get(id) != self.watchdog(id).as_ref() {
+        if self.state.watchdogs.get(id) != self.view().watchdog(id).as_ref() {
             self.record_watchdog(id, None);
         }
-        let seal = Seal { epoch: self.state.epoch, takeover: self.takeover.contains(id) };
+        let seal = Seal { epoch: self.state.epoch, takeover: self.leadership.is_taking_over(id) };
         self.effect(Effect::Send { link, message: ToAgent::Seal(seal) });
     }
 
-    pub(super) fn refuse_host(&mut self, now: Now, id: &HostId, why: String) {
+    pub(super) fn refuse_host(&mut self, now: Now, id: &HostId, rejection: Rejection) {
         self.drop_link(now, id, true);
         self.schedule_dial(now, id, false);
-        if let Some(host) = self.hosts.get_mut(id) {
-            host.refused = Some(why);
-            // Somebody answers there, so the host is not silent.
-            host.last_sign = Some(now.mono);
-            host.lost_at = None;
-        }
+        self.hosts.reject(id, rejection, now.mono);
         self.judge_host(now, id);
-        self.touch_groups_of(id);
+        self.groups.touch_host(id);
     }
 
     fn sealed(&mut self, now: Now, id: &HostId, link: LinkId, unfinished: Vec<Unfinished>) {
         let lost = self.hosts.values().any(|host| host.lost_at.is_some() && host.off.is_none());
-        if lost && self.outside_blast_radius(now).is_some() {
-            self.cut_off_at = Some(now.mono);
+        if lost && self.view().outside_blast_radius(now).is_some() {
+            self.hosts.note_cut_off(now.mono);
         }
-        let Some(host) = self.hosts.get_mut(id) else { return };
-        host.link = Some((link, Stage::Up));
-        // What its devices said before it came back.
-        host.power = host.power.take().filter(|(said, _)| said != "off");
-        host.redials = 0;
-        host.seen = true;
-        host.lost_at = None;
-        host.booting = None;
-        host.resumed = false;
-        host.refused_since = None;
-        host.last_sign = Some(now.mono);
-        if self.takeover.remove(id) && self.takeover.is_empty() {
-            self.touch_all();
+        self.hosts.sealed(id, link, now.mono);
+        if self.leadership.take_over_host(id) {
+            self.groups.touch_all();
         }
         if !self.state.seen.contains(id) {
-            self.record(Record::HostSeen { host: id.clone() });
+            self.state.record(Record::HostSeen { host: id.clone() });
         }
         self.host_joined(now, id);
         self.spare(now, id);
@@ -351,7 +274,7 @@ impl Engine {
         self.unfence_if_needed(now, id);
         self.identify_machine(id);
         let subjects: Vec<_> = self
-            .subjects
+            .resources
             .iter()
             .filter(|(_, subject)| subject.on.contains_key(id))
             .map(|(subject, _)| *subject)
@@ -359,40 +282,29 @@ impl Engine {
         for subject in subjects {
             self.look(now, subject, id);
         }
-        self.touch_groups_of(id);
+        self.groups.touch_host(id);
     }
 
     /// A host that counted as off, or was confirmed to be, talks again.
     fn back_from_the_dead(&mut self, now: Now, id: &HostId, welcome: &Welcome) {
-        let Some(host) = self.hosts.get_mut(id) else { return };
-        let same_boot = host.agent.as_ref().is_some_and(|agent| agent.boot == welcome.boot);
-        if host.agent.as_ref().is_some_and(|agent| agent.boot != welcome.boot) {
-            // What could not be stopped, or did not end, is gone with the boot that it was in.
-            host.must_fence = None;
-        }
-        // Its kernel may have answered before its agent, as after a boot: only now it is known which boot that was.
-        let answered = host.counted_as_off.take();
-        if let Some(how) = host.off.take().map(|off| off.how).or(answered) {
-            if same_boot {
-                let text = format!("it counted as off ({how}), but it was never rebooted");
+        if let Some(refuted) = self.hosts.boot_reported(id, &welcome.boot) {
+            if refuted.same_boot {
+                let text = format!("it counted as off ({}), but it was never rebooted", refuted.evidence);
                 self.distrust(now, id, text);
             }
-            self.touch_groups_of(id);
+            self.groups.touch_host(id);
         }
         self.heard_again(id);
     }
 
     /// The host is out of the configuration and nothing can be active on it.
     pub(super) fn forget_host(&mut self, id: &HostId) {
-        if let Some(host) = self.hosts.remove(id)
-            && let Some((link, _)) = host.link
-        {
-            self.links.remove(&link);
+        if let Some(link) = self.hosts.remove(id) {
             self.effect(Effect::Close { link });
         }
         self.give_up_queries(id);
-        self.orders.retain(|_, order| order.host != *id);
-        self.unfinished.remove(id);
+        self.operations.abandon_orders(id);
+        self.resources.host_removed(id);
         for timer in [
             Timer::Dial(id.clone()),
             Timer::Host(id.clone()),

@@ -1,129 +1,44 @@
 //! The engine itself: what it keeps, and how events find their way.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use coordinatool_base::time::{Mono, Now};
-use coordinatool_ha_model::command::Goal;
 use coordinatool_ha_model::config::Config;
 use coordinatool_ha_model::fencing::DeviceAnswer;
-use coordinatool_ha_model::ids::{
-    CallId, CommandId, Epoch, GroupId, HostId, Identity, LinkId, ManagerId, ManagerRun, OrderId, ResourceId,
-    StorageName,
-};
+use coordinatool_ha_model::ids::{CallId, Epoch, HostId};
 use coordinatool_ha_model::state::{Event as HistoryEvent, Record, State};
-use rustc_hash::FxHashMap;
 
-use super::commands::Covered;
-use super::devices::DeviceCheck;
-use super::eligibility::Eligibility;
-use super::event::{Effect, Effects, Event, LostState, Start};
-use super::fences::{Need, PowerRun};
-use super::groups::GroupEntry;
-use super::hosts::HostEntry;
-use super::interrupted_moves::InterruptedMoves;
-use super::jobs::JobsEntry;
-use super::knowledge::{Subject, SubjectId};
-use super::orders::Given;
-use super::queries::Asked;
-use super::service_nodes::ServiceNodesEntry;
-use super::succession::Succession;
+use super::event::{Effect, Effects, Event, Start};
+use super::jobs::Jobs;
+use super::parts::commands::Commands;
+use super::parts::eligibility::Eligibility;
+use super::parts::fencing::{Caller, Fencing};
+use super::parts::groups::Groups;
+use super::parts::hosts::Hosts;
+use super::parts::leadership::Leadership;
+use super::parts::operations::Operations;
+use super::parts::resources::Resources;
+use super::parts::service_nodes::Nids;
+use super::parts::stored::Stored;
 use super::timers::{Timer, Timers};
+use super::view::View;
 
 /// Decides what is started, stopped, moved and fenced.
 #[derive(Debug)]
 pub struct Engine {
     pub(super) config: Config,
-    pub(super) manage: bool,
-    pub(super) manage_by_default: bool,
-    pub(super) state: State,
-    pub(super) lost: LostState,
-    pub(super) manager: ManagerId,
-    pub(super) run: ManagerRun,
-    /// Another manager leads: with this epoch.
-    pub(super) superseded: Option<Epoch>,
-    /// Hosts whose agents obey others until they are sealed once more: an operator confirmed that this manager replaces
-    /// these. Once only, lest two managers take over from each other for ever.
-    pub(super) takeover: BTreeSet<HostId>,
-    pub(super) begun: Mono,
-    /// When this run began, for people.
-    pub(super) begun_at: i64,
-    /// When the wall clock was last recorded.
-    pub(super) clock: Now,
-    pub(super) succession: Succession,
+    pub(super) state: Stored,
+    pub(super) leadership: Leadership,
+    pub(super) hosts: Hosts,
+    pub(super) resources: Resources,
+    pub(super) operations: Operations,
+    pub(super) fencing: Fencing,
+    pub(super) groups: Groups,
     pub(super) eligibility: Eligibility,
-    /// See [`super::processes`].
-    pub(super) retired: Vec<SubjectId>,
-    pub(super) hosts: BTreeMap<HostId, HostEntry>,
-    pub(super) links: BTreeMap<LinkId, HostId>,
-    pub(super) subjects: BTreeMap<SubjectId, Subject>,
-    pub(super) current: FxHashMap<ResourceId, SubjectId>,
-    pub(super) by_name: FxHashMap<ResourceId, BTreeSet<SubjectId>>,
-    pub(super) by_identity: FxHashMap<Identity, BTreeSet<SubjectId>>,
-    /// Storage names that the configuration uses for different devices on different hosts.
-    pub(super) reused_names: BTreeSet<StorageName>,
-    /// The parameters that each kind calls unique, as far as agents have told.
-    pub(super) unique: BTreeMap<String, BTreeSet<Vec<String>>>,
-    pub(super) groups: BTreeMap<GroupId, GroupEntry>,
-    pub(super) groups_of: BTreeMap<HostId, BTreeSet<GroupId>>,
-    pub(super) orders: BTreeMap<OrderId, Given>,
-    pub(super) queries: BTreeMap<OrderId, Asked>,
-    /// Every operation that some resource on a host counts as unfinished, so that it need not be looked for among all of
-    /// them each time that an order is done. May name some that no resource counts any more.
-    pub(super) unfinished: BTreeMap<HostId, BTreeSet<OrderId>>,
-    pub(super) power: BTreeMap<HostId, PowerRun>,
-    pub(super) calls: BTreeMap<CallId, Caller>,
-    /// Which fence agents have something to undo when a host joins.
-    pub(super) unfencing_needs: BTreeMap<String, Need>,
-    /// Fenced hosts that are powered on again when nothing needs them to be off.
-    pub(super) to_power_on: BTreeSet<HostId>,
-    pub(super) checks: BTreeMap<HostId, DeviceCheck>,
-    /// Hosts that their devices have called on in this run, so that they can tell the difference.
-    pub(super) called_on: BTreeSet<HostId>,
-    pub(super) goals: BTreeMap<CommandId, Goal>,
-    pub(super) jobs: JobsEntry,
-    pub(super) service_nodes: ServiceNodesEntry,
-    /// Moves that an earlier run of the manager began.
-    pub(super) interrupted_moves: InterruptedMoves,
-    /// When so many hosts were gone last that nothing was fenced.
-    pub(super) cut_off_at: Option<Mono>,
-    /// When a resource that failed on a host may be tried there again.
-    pub(super) retries: BTreeMap<(ResourceId, HostId), Mono>,
-    /// When each maintenance ends: as stored (wall clock), and by the clock that nobody sets.
-    pub(super) maintenance_ends: BTreeMap<Covered, (i64, Mono)>,
+    pub(super) nids: Nids,
+    pub(super) commands: Commands,
+    pub(super) jobs: Jobs,
     pub(super) timers: Timers,
-    /// Groups that something happened to. Only these are looked at: with a thousand hosts a look at all groups after each of
-    /// many losses takes longer than `detection_time`, and healthy hosts would count as lost while their heartbeats wait.
-    pub(super) touched: BTreeSet<GroupId>,
-    /// Hosts that are being shut down, or were.
-    pub(super) departing: BTreeSet<HostId>,
-    /// Groups that wait for something else to run first.
-    pub(super) held_back: BTreeSet<GroupId>,
-    /// What goes out with this call. Its records are applied to the state already.
-    pub(super) out: Effects,
-    pub(super) next_link: u64,
-    pub(super) next_order: u64,
-    pub(super) next_call: u64,
-    pub(super) next_subject: u32,
-    pub(super) next_power: u64,
-}
-
-/// Who waits for a fence agent.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Caller {
-    /// The change of a host's power, and which one.
-    Power(HostId, u64),
-    /// A check whether the device works: level and device.
-    Check(HostId, usize, usize),
-    /// Which machine is behind it: level and device.
-    Identify(HostId, usize, usize),
-}
-
-impl Caller {
-    fn host(&self) -> &HostId {
-        match self {
-            Self::Power(host, _) | Self::Check(host, ..) | Self::Identify(host, ..) => host,
-        }
-    }
+    /// The effects of the current event.
+    effects: Vec<Effect>,
 }
 
 impl Engine {
@@ -131,20 +46,20 @@ impl Engine {
     pub fn new(now: Now, start: Start, effects: &mut Effects) -> Self {
         let new_manager = start.new_manager;
         let epoch = Epoch(start.state.epoch.0.saturating_add(1));
-        let mut engine = Self::idle(now, start);
+        let mut engine = Self::idle(now, start, Resources::default());
         engine.detach_copy(new_manager);
         engine.begin_epoch(epoch);
         engine.resume_clock(now);
-        let mode = if engine.manage { "manages" } else { "observes" };
+        let mode = if engine.leadership.manages() { "manages" } else { "observes" };
         engine.note(now, "manager_started", "cluster", None, Some(format!("epoch {epoch}, {mode}")));
-        engine.take_groups(now);
+        engine.groups.configure(&engine.config, now);
         engine.identify_candidates();
         engine.take_configuration(now);
         engine.begin_succession(now);
         engine.recover_intents(now);
         engine.end_interrupted_commands();
         engine.resume_jobs(now);
-        engine.resume_moves();
+        engine.commands.resume_moves(&engine.state);
         engine.schedule_maintenance(now);
         engine.settle(now);
         engine.hand_out(effects);
@@ -152,60 +67,38 @@ impl Engine {
     }
 
     /// An engine that has not yet read its configuration or state, and has no effects.
-    pub(super) fn idle(now: Now, start: Start) -> Self {
-        let manager = start.state.manager.unwrap_or(start.new_manager);
+    pub(super) fn idle(now: Now, start: Start, resources: Resources) -> Self {
         Self {
-            manage: start.config.settings.manage.unwrap_or(start.manage),
-            manage_by_default: start.manage,
+            leadership: Leadership::new(now, &start),
             config: start.config,
-            state: start.state,
-            lost: start.lost,
-            manager,
-            run: start.run,
-            superseded: None,
-            takeover: BTreeSet::new(),
-            begun: now.mono,
-            begun_at: now.wall.0,
-            clock: now,
-            succession: Succession::default(),
+            state: Stored::new(start.state),
+            hosts: Hosts::default(),
+            resources,
+            operations: Operations::default(),
+            fencing: Fencing::default(),
+            groups: Groups::default(),
             eligibility: Eligibility::default(),
-            retired: Vec::new(),
-            hosts: BTreeMap::new(),
-            links: BTreeMap::new(),
-            subjects: BTreeMap::new(),
-            current: FxHashMap::default(),
-            by_name: FxHashMap::default(),
-            by_identity: FxHashMap::default(),
-            reused_names: BTreeSet::new(),
-            unique: BTreeMap::new(),
-            groups: BTreeMap::new(),
-            groups_of: BTreeMap::new(),
-            orders: BTreeMap::new(),
-            queries: BTreeMap::new(),
-            unfinished: BTreeMap::new(),
-            power: BTreeMap::new(),
-            calls: BTreeMap::new(),
-            unfencing_needs: BTreeMap::new(),
-            to_power_on: BTreeSet::new(),
-            checks: BTreeMap::new(),
-            called_on: BTreeSet::new(),
-            goals: BTreeMap::new(),
-            jobs: JobsEntry::default(),
-            service_nodes: ServiceNodesEntry::default(),
-            interrupted_moves: BTreeMap::new(),
-            cut_off_at: None,
-            retries: BTreeMap::new(),
-            maintenance_ends: BTreeMap::new(),
+            nids: Nids::default(),
+            commands: Commands::default(),
+            jobs: Jobs::default(),
             timers: Timers::default(),
-            touched: BTreeSet::new(),
-            departing: BTreeSet::new(),
-            held_back: BTreeSet::new(),
-            out: Effects::default(),
-            next_link: 1,
-            next_order: 1,
-            next_call: 1,
-            next_subject: 1,
-            next_power: 0,
+            effects: Vec::new(),
+        }
+    }
+
+    pub(super) fn view(&self) -> View<'_> {
+        View {
+            config: &self.config,
+            state: &self.state,
+            leadership: &self.leadership,
+            hosts: &self.hosts,
+            resources: &self.resources,
+            fencing: &self.fencing,
+            groups: &self.groups,
+            eligibility: &self.eligibility,
+            nids: &self.nids,
+            commands: &self.commands,
+            jobs: &self.jobs,
         }
     }
 
@@ -255,17 +148,16 @@ impl Engine {
                 self.believe_silence(now, &host, false);
                 self.judge_host(now, &host);
                 self.unfence_if_needed(now, &host);
-                let groups = self.groups_of.get(&host).into_iter().flatten();
-                self.touched
-                    .extend(groups.filter(|group| !self.is_steady(group)).cloned().collect::<Vec<_>>());
+                self.groups.touch_unsteady(&host);
             }
             Timer::Monitor(subject, host) => self.monitor_due(now, subject, &host),
-            Timer::Group(group) => {
-                self.touched.insert(group);
-            }
+            Timer::Group(group) => self.groups.touch(group),
             Timer::Power(host) => self.drive_power(now, &host, None),
             Timer::Devices(host) => self.check_devices(now, &host),
-            Timer::Takeover => self.touch_all(),
+            Timer::Takeover => {
+                self.leadership.time_out_takeover();
+                self.groups.touch_all();
+            }
             Timer::Succession => self.end_succession(),
             Timer::Jobs => self.follow_jobs(now),
             Timer::ServiceNodes => self.poll_service_nodes(now),
@@ -275,21 +167,11 @@ impl Engine {
     }
 
     fn device_answered(&mut self, now: Now, call: CallId, answer: DeviceAnswer) {
-        let Some(caller) = self.calls.remove(&call) else { return };
-        let answer = match answer {
-            DeviceAnswer::On => {
-                self.called_on.insert(caller.host().clone());
-                DeviceAnswer::On
-            }
-            DeviceAnswer::OffWithoutWord if self.called_on.contains(caller.host()) => DeviceAnswer::Off,
-            other => other,
-        };
+        let Some((caller, answer)) = self.fencing.end_call(call, answer) else { return };
         match caller {
             Caller::Power(host, number) => self.power_answered(now, &host, number, answer),
-            Caller::Check(host, level, device) => self.device_checked(now, &host, (level, device), &answer),
-            Caller::Identify(host, level, device) => {
-                self.machine_identified(now, &host, (level, device), &answer)
-            }
+            Caller::Check(host, slot) => self.device_checked(now, &host, slot, &answer),
+            Caller::Identify(host, slot) => self.machine_identified(now, &host, slot, &answer),
         }
     }
 
@@ -297,7 +179,7 @@ impl Engine {
     fn settle(&mut self, now: Now) {
         // A group that is looked at may touch others (a host of theirs is fenced for it), hardly ever itself again.
         for _ in 0..8 {
-            let touched = std::mem::take(&mut self.touched);
+            let touched = self.groups.take_touched();
             if touched.is_empty() {
                 break;
             }
@@ -313,7 +195,7 @@ impl Engine {
     }
 
     fn hand_out(&mut self, effects: &mut Effects) {
-        let out = std::mem::take(&mut self.out);
+        let out = Effects { records: self.state.take_records(), effects: std::mem::take(&mut self.effects) };
         if *effects == Effects::default() {
             *effects = out;
         } else {
@@ -323,13 +205,7 @@ impl Engine {
     }
 
     pub(super) fn effect(&mut self, effect: Effect) {
-        self.out.effects.push(effect);
-    }
-
-    /// Changes the durable state.
-    pub(super) fn record(&mut self, record: Record) {
-        self.state.apply(&record);
-        self.out.records.push(record);
+        self.effects.push(effect);
     }
 
     /// Adds to the history what the manager did or saw.
@@ -354,7 +230,7 @@ impl Engine {
         by: &str,
         comment: Option<String>,
     ) {
-        self.record(Record::Event(HistoryEvent {
+        self.state.record(Record::Event(HistoryEvent {
             at: now.wall.0,
             event: event.to_owned(),
             object: object.to_owned(),
@@ -364,25 +240,10 @@ impl Engine {
         }));
     }
 
-    pub(super) fn touch_groups_of(&mut self, host: &HostId) {
-        if let Some(groups) = self.groups_of.get(host) {
-            self.touched.extend(groups.iter().cloned());
-        }
-    }
-
     /// Groups with a host that is out of reach: how it goes with one such host may decide what is done about the others.
     pub(super) fn touch_groups_of_the_lost(&mut self) {
-        let lost = self.hosts.iter().filter(|(_, host)| !host.is_up());
-        let groups = lost.filter_map(|(id, _)| self.groups_of.get(id)).flatten();
-        self.touched.extend(groups.cloned());
-    }
-
-    pub(super) fn touch_all(&mut self) {
-        self.touched.extend(self.groups.keys().cloned());
-    }
-
-    /// Whether anything may be started, stopped or fenced without being told to.
-    pub(super) fn acts(&self) -> bool {
-        self.manage && self.superseded.is_none() && self.state.went_back.is_none()
+        for (id, _) in self.hosts.iter().filter(|(_, host)| !host.is_up()) {
+            self.groups.touch_host(id);
+        }
     }
 }

@@ -1,15 +1,23 @@
-//! The manager's engine: a pure machine that keeps each group running on exactly one host.
+//! The manager's engine: a pure state machine that keeps each group running on exactly one host.
 //!
-//! It is level-triggered: every event only updates what is known, and each group that this concerns is then looked at as a
-//! whole (`groups`, `steps`) to find the next orders. There are no scripts that could be left half done, and nothing is forgotten.
-//! Whether a resource may be started is decided in one place, `proofs`.
+//! The code has three layers, and each uses only the layers listed before it:
+//!
+//! | layer | contents | can change |
+//! |---|---|---|
+//! | `parts/` | the state, and every transition of it | only its own part |
+//! | `view/` | decisions and reports: the start rule, the fencing policy, liveness, placement, status, alerts | nothing |
+//! | all other modules | event handlers on [`Engine`] | the state through transitions; timers; effects |
+//!
+//! The engine is level-triggered. An event updates the state and marks the groups that it concerns. Each marked group is then
+//! reconciled as a whole (`groups`, `steps`) to find its next orders, so no sequence of steps can be left half done.
+//!
+//! To audit safety, read `view/proofs.rs` and `view/fence_policy.rs`, then the transitions that feed them:
+//! `parts/resources/observations.rs` and `parts/hosts/power.rs`.
 
-mod alerts;
 mod candidates;
 mod check;
 mod clock;
 mod clones;
-mod colocation;
 mod commands;
 pub mod commit_gate;
 mod consequences;
@@ -18,36 +26,31 @@ mod devices;
 mod eligibility;
 mod epochs;
 pub mod event;
-mod failover;
 mod failures;
 mod fences;
-mod file_systems;
 mod floating;
 mod goals;
 mod groups;
 mod hosts;
 mod interrupted_moves;
 mod jobs;
-mod knowledge;
-mod leases;
 mod links;
 mod machine;
 mod monitors;
 mod orders;
+mod parts;
 mod pauses;
-mod placement;
 mod predecessors;
 mod processes;
-mod proofs;
 mod queries;
 mod reload;
+mod reports;
 mod same_storage;
 mod service_nodes;
-mod status;
 mod steps;
 mod succession;
 mod timers;
-mod unique;
+mod view;
 
 #[cfg(test)]
 mod tests;

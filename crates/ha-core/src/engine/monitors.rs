@@ -5,11 +5,10 @@ use std::time::Duration;
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
 use coordinatool_ha_model::protocol::{Action, Finished};
-use coordinatool_ha_model::status::Phase;
 
-use super::knowledge::{KnownState, SubjectId};
 use super::machine::Engine;
-use super::orders::Given;
+use super::parts::operations::Given;
+use super::parts::resources::SubjectId;
 use super::timers::Timer;
 
 /// A managed resource that runs is looked for on its other hosts this many times less often.
@@ -47,9 +46,8 @@ impl Engine {
     /// Looks at a resource on a host now, unless an order on it is under way already.
     pub(super) fn look(&mut self, now: Now, subject: SubjectId, host: &HostId) {
         let busy = self
-            .subjects
-            .get(&subject)
-            .and_then(|subject| subject.on.get(host))
+            .resources
+            .known_on(subject, host)
             .is_none_or(|known| known.pending.is_some() || !known.unfinished.is_empty());
         if !busy {
             self.order(now, subject, host, Action::Probe);
@@ -59,7 +57,7 @@ impl Engine {
 
     /// Looks again at whatever has this name.
     pub(super) fn look_again(&mut self, now: Now, host: &HostId, resource: &ResourceId) {
-        let subjects: Vec<SubjectId> = self.by_name.get(resource).into_iter().flatten().copied().collect();
+        let subjects: Vec<SubjectId> = self.resources.named(resource).collect();
         for subject in subjects {
             self.look(now, subject, host);
         }
@@ -69,10 +67,10 @@ impl Engine {
         if self.is_overdue(now, subject, host) {
             self.lose_link(now, host, "an order has no result");
         }
-        let Some(entry) = self.subjects.get(&subject) else { return };
+        let Some(entry) = self.resources.get(&subject) else { return };
         let Some(known) = entry.on.get(host) else { return };
         // An agent that was restarted while it started a resource learns by a probe that what is left is the resource.
-        if known.pending.is_none() && self.hosts.get(host).is_some_and(|host| host.is_up()) {
+        if known.pending.is_none() && self.hosts.is_up(host) {
             let action = match self.config.resources.get(&entry.spec.id) {
                 Some(resource) if entry.current && known.is_running() && known.is_quiet() => {
                     Action::Monitor {
@@ -87,45 +85,34 @@ impl Engine {
         self.schedule_look(now, subject, host);
     }
 
-    /// Whether all of a group runs, and nothing is waited for. It is looked at as a whole with each monitor of its root only.
-    pub(super) fn is_steady(&self, group: &GroupId) -> bool {
-        self.groups
-            .get(group)
-            .is_some_and(|entry| entry.phase == Phase::Running && entry.waits_for.is_empty())
-    }
-
     /// Takes the result of a monitor if it changes nothing but its time, as nearly all do. The next is scheduled already.
     pub(super) fn is_as_before(&mut self, now: Now, given: &Given, finished: &Finished) -> bool {
         let is_well = matches!(given.action, Action::Monitor { .. })
             && finished.outcome.succeeded()
             && !finished.unfinished;
-        let is_alone = self.by_name.get(&finished.resource).is_some_and(|named| named.len() == 1);
-        let Some(group) =
-            self.group_of(given.subject).filter(|group| is_well && is_alone && self.is_steady(group))
+        let is_alone = self.resources.named(&finished.resource).count() == 1;
+        let Some(group) = self
+            .view()
+            .group_of(given.subject)
+            .filter(|group| is_well && is_alone && self.groups.is_steady(group))
         else {
             return false;
         };
-        let known = self.subjects.get_mut(&given.subject).and_then(|subject| subject.on.get_mut(&given.host));
-        let Some(known) = known.filter(|known| {
-            known.state == KnownState::Running { degraded: false }
-                && known.unfinished.is_empty()
-                && known.advised_interval_ms == finished.advised_interval_ms
-        }) else {
+        if !self.resources.confirm_running(given, finished, now.mono) {
             return false;
-        };
-        (known.pending, known.asked, known.told) = (None, given.at, now.mono);
+        }
         if group.as_str() == finished.resource.as_str() {
-            self.touched.insert(group);
+            self.groups.touch(group);
         }
         true
     }
 
     /// Other definitions of the same name had to wait for this one: whose time has come is next.
     pub(super) fn look_at_namesakes(&mut self, now: Now, subject: SubjectId, host: &HostId) {
-        let Some(name) = self.subjects.get(&subject).map(|subject| &subject.spec.id) else { return };
-        let named = self.by_name.get(name).into_iter().flatten().copied();
+        let Some(name) = self.resources.get(&subject).map(|subject| &subject.spec.id) else { return };
+        let named = self.resources.named(name);
         let due = |other: &SubjectId| {
-            let known = self.subjects.get(other).and_then(|entry| entry.on.get(host));
+            let known = self.resources.known_on(*other, host);
             *other != subject
                 && known.is_some_and(|known| now.mono.since(known.told) >= self.interval(*other, host))
         };
@@ -138,21 +125,21 @@ impl Engine {
     /// The interval at which it is looked at there.
     fn interval(&self, subject: SubjectId, host: &HostId) -> Duration {
         let settings = &self.config.settings;
-        let Some(entry) = self.subjects.get(&subject) else { return settings.monitor_interval };
+        let Some(entry) = self.resources.get(&subject) else { return settings.monitor_interval };
         let resource = self.config.resources.get(&entry.spec.id).filter(|_| entry.current);
         let advised =
             entry.on.get(host).and_then(|known| known.advised_interval_ms).map(Duration::from_millis);
         let own = resource.and_then(|resource| resource.monitor_interval).or(advised);
         let interval = own.unwrap_or(settings.monitor_interval).max(Duration::from_millis(10));
         let elsewhere = entry.on.iter().any(|(other, known)| known.is_here() && other != host);
-        let managed = || self.group_of(subject).is_some_and(|group| self.is_managed(&group));
-        if elsewhere && managed() && self.acts() { interval * ELSEWHERE } else { interval }
+        let managed = || self.view().group_of(subject).is_some_and(|group| self.view().is_managed(&group));
+        if elsewhere && managed() && self.view().acts() { interval * ELSEWHERE } else { interval }
     }
 
     /// Sets the time of the next look: at its group's own place in the cycle, within one interval. A group is looked at as a
     /// whole, so that a child is not restarted on a parent that has failed as well.
     pub(super) fn schedule_look(&mut self, now: Now, subject: SubjectId, host: &HostId) {
-        let Some(entry) = self.subjects.get(&subject) else { return };
+        let Some(entry) = self.resources.get(&subject) else { return };
         let resource = self.config.resources.get(&entry.spec.id);
         let name = resource.map_or(entry.spec.id.as_str(), |resource| resource.group.as_str());
         let interval = self.interval(subject, host);
@@ -169,19 +156,17 @@ impl Engine {
         }
     }
 
-    pub(super) fn group_of(&self, subject: SubjectId) -> Option<GroupId> {
-        let entry = self.subjects.get(&subject)?;
-        self.config.resources.get(&entry.spec.id).map(|resource| resource.group.clone())
-    }
-
     pub(super) fn touch_subject(&mut self, subject: SubjectId) {
-        if let Some(group) = self.group_of(subject) {
-            self.touched.insert(group);
+        if let Some(group) = self.view().group_of(subject) {
+            self.groups.touch(group);
         }
         // Another definition of the same device may wait for this one.
-        let groups: Vec<GroupId> =
-            self.same_resource(subject).filter_map(|(other, _)| self.group_of(*other)).collect();
-        self.touched.extend(groups);
+        let groups: Vec<GroupId> = self
+            .resources
+            .same_resource(subject)
+            .filter_map(|(other, _)| self.view().group_of(*other))
+            .collect();
+        groups.into_iter().for_each(|group| self.groups.touch(group));
     }
 }
 

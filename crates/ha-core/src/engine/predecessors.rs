@@ -30,26 +30,26 @@ impl Engine {
         pass.waits
             .push(format!("{member} starts after {before}, which does not run yet, or in {seconds:.0} s"));
         self.timers.by(Timer::Group(group.id.clone()), until);
-        self.held_back.insert(group.id.clone());
+        self.groups.hold_back(group.id.clone());
         true
     }
 
     /// Until when a resource that does not run is waited for. `None`: it runs, or nobody will start it.
     fn comes_until(&self, now: Now, resource: &ResourceId) -> Option<Mono> {
-        let (_, subject) = self.subject_of(resource)?;
+        let (_, subject) = self.resources.subject_of(resource)?;
         if subject.on.values().any(|known| known.is_running()) {
             return None;
         }
         let group = self.config.groups.get(&self.config.resources.get(resource)?.group)?;
-        let stopped = self.is_stopped_by_operator(group);
-        if stopped || !self.is_managed(&group.id) || self.is_to_be_down(resource) {
+        let stopped = self.view().is_stopped_by_operator(group);
+        if stopped || !self.view().is_managed(&group.id) || self.view().is_to_be_down(resource) {
             return None;
         }
         let entry = self.groups.get(&group.id).filter(|entry| entry.phase != Phase::Frozen)?;
         let mut at = Some(resource);
         while let Some(name) = at {
             // What failed everywhere is tried again, but nobody knows when it will start.
-            if self.has_failed_everywhere(now, group, name) {
+            if self.view().has_failed_everywhere(now, group, name) {
                 return None;
             }
             at = self.config.resources.get(name)?.parent.as_ref();

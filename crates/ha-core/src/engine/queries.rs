@@ -1,59 +1,30 @@
 //! Questions to agents, which change nothing.
 
-use coordinatool_base::time::{Mono, Now};
+use coordinatool_base::time::Now;
 use coordinatool_ha_model::command::{Denied, DeniedKind};
 use coordinatool_ha_model::ids::{HostId, OrderId, ReplyToken};
 use coordinatool_ha_model::jobs::task::Query;
 use coordinatool_ha_model::ocf::Outcome;
-use coordinatool_ha_model::protocol::{Finished, Operation, RUNS_TASKS, Refusal};
+use coordinatool_ha_model::protocol::{Finished, Operation, Refusal};
 
 use super::event::Effect;
-use super::jobs::Topic;
 use super::machine::Engine;
-use super::service_nodes::Source;
-
-/// A query without an answer.
-#[derive(Debug)]
-pub(super) struct Asked {
-    host: HostId,
-    asker: Asker,
-}
-
-/// Who waits for an answer.
-#[derive(Debug)]
-pub(super) enum Asker {
-    Operator(ReplyToken),
-    /// What they have asked, and when.
-    Jobs(Topic, Mono),
-    ServiceNodes(Source),
-}
+use super::parts::operations::Asker;
 
 impl Engine {
-    /// Why a host cannot be given a task now.
-    pub(super) fn takes_no_tasks(&self, id: &HostId) -> Option<String> {
-        let Some(host) = self.hosts.get(id) else { return Some(format!("there is no host {id}")) };
-        match host.agent.as_ref().filter(|_| host.is_up()) {
-            None => Some(format!("{id} is not connected ({})", host.detail)),
-            Some(agent) if agent.version < RUNS_TASKS => {
-                Some(format!("the agent of {id} is too old for this: upgrade and restart it"))
-            }
-            Some(_) => None,
-        }
-    }
-
     pub(super) fn pass_on(&mut self, token: ReplyToken, host: &HostId, query: &Query) {
-        if let Some(message) = self.takes_no_tasks(host) {
+        if let Some(message) = self.view().takes_no_tasks(host) {
             let kind =
                 if self.hosts.contains_key(host) { DeniedKind::Conflict } else { DeniedKind::NotFound };
             return self.effect(Effect::Answer { token, answer: Err(Denied { kind, message }) });
         }
-        let name = format!("query {}-{}", self.state.epoch, self.next_order);
+        let name = format!("query {}-{}", self.state.epoch, self.operations.next_number());
         self.ask(host, query.operation(name.into()), Asker::Operator(token));
     }
 
     pub(super) fn ask(&mut self, host: &HostId, query: Operation, asker: Asker) {
         if let Some(order) = self.send_order(host, query) {
-            self.queries.insert(order, Asked { host: host.clone(), asker });
+            self.operations.query_sent(order, host.clone(), asker);
         }
     }
 
@@ -68,16 +39,15 @@ impl Engine {
     }
 
     pub(super) fn give_up_queries(&mut self, host: &HostId) {
-        let lost = self.queries.iter().filter(|(_, asked)| asked.host == *host);
-        for order in lost.map(|(order, _)| *order).collect::<Vec<_>>() {
-            if let Some(Asked { asker: Asker::Operator(token), .. }) = self.queries.remove(&order) {
+        for asker in self.operations.abandon_queries(host) {
+            if let Asker::Operator(token) = asker {
                 self.pass_back(token, Err(format!("{host}: the connection was lost")));
             }
         }
     }
 
     fn end_query(&mut self, now: Now, order: OrderId, answer: Result<String, String>) {
-        let Some(Asked { host, asker }) = self.queries.remove(&order) else { return };
+        let Some((host, asker)) = self.operations.end_query(order) else { return };
         let answer = answer.map_err(|why| format!("{host}: {why}"));
         match asker {
             Asker::Operator(token) => self.pass_back(token, answer),

@@ -1,12 +1,11 @@
 //! Another configuration takes effect.
 
-use coordinatool_base::time::{Mono, Now};
+use coordinatool_base::time::Now;
 use coordinatool_ha_model::config::{Config, FenceLevel};
 use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::protocol::Hello;
 
-use super::groups::GroupEntry;
-use super::machine::{Caller, Engine};
+use super::machine::Engine;
 
 impl Engine {
     pub(super) fn reload(&mut self, now: Now, mut config: Config) {
@@ -18,7 +17,7 @@ impl Engine {
             .iter()
             .map(|(id, host)| (id.clone(), host.config.clone().map(|config| config.fencing.clone())))
             .collect();
-        self.manage = config.settings.manage.unwrap_or(self.manage_by_default);
+        self.leadership.configure(&config.settings);
         for (id, old) in &self.config.groups {
             if config.groups.get(id).is_none_or(|new| new.rules.test != old.rules.test) {
                 self.eligibility.forget_group(id);
@@ -26,9 +25,9 @@ impl Engine {
         }
         self.config = config;
         self.record_configuration();
-        self.take_groups(now);
+        self.groups.configure(&self.config, now);
         // A fence agent may have been replaced with the configuration.
-        self.unfencing_needs.retain(|_, need| *need == super::fences::Need::Asking);
+        self.fencing.forget_agent_needs();
         self.take_configuration(now);
         for (id, hello) in before {
             if self.hosts.contains_key(&id) && self.hello(&id) != hello {
@@ -44,35 +43,14 @@ impl Engine {
 
     /// What other devices said of a host proves nothing.
     fn devices_changed(&mut self, id: &HostId, before: Option<Vec<FenceLevel>>) {
-        let Some(host) = self.hosts.get_mut(id) else { return };
+        let Some(host) = self.hosts.get(id) else { return };
         if host.config.as_ref().map(|config| &config.fencing) == before.as_ref() {
             return;
         }
-        if let Some(off) = host.off.as_mut().filter(|off| !off.stands) {
-            off.read = Mono(0);
-        }
-        host.unfenced = None;
-        host.unfencing_failed = None;
-        host.power_read = None;
-        host.ask_power_at = None;
-        let up = host.is_up();
-        self.checks.remove(id);
-        self.called_on.remove(id);
-        // Answers that are still to come are those of the old devices.
-        self.calls.retain(
-            |_, caller| !matches!(caller, Caller::Check(host, ..) | Caller::Identify(host, ..) if host == id),
-        );
-        if up {
+        self.hosts.fence_devices_replaced(id);
+        self.fencing.devices_replaced(id);
+        if self.hosts.is_up(id) {
             self.identify_machine(id);
-        }
-    }
-
-    /// Keeps what is remembered of groups in line with the configuration.
-    pub(super) fn take_groups(&mut self, now: Now) {
-        let config = &self.config;
-        self.groups.retain(|id, _| config.groups.contains_key(id));
-        for id in config.groups.keys() {
-            self.groups.entry(id.clone()).or_insert_with(|| GroupEntry::new(now));
         }
     }
 }

@@ -12,8 +12,8 @@ use coordinatool_ha_model::ids::{HostId, StorageName};
 use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::state::record::StorageScopes;
 
-use super::knowledge::{Subject, SubjectId};
 use super::machine::Engine;
+use super::parts::resources::{Subject, SubjectId};
 
 /// A definition that uses a storage name.
 struct User<'a> {
@@ -31,17 +31,16 @@ struct Users<'a> {
 }
 
 impl Engine {
-    /// Finds the names that the configuration reuses. Must run before its candidates are recorded: until now a name without scopes
+    /// Stores a scope for each name that the configuration newly reuses. Must run before its candidates are recorded: until now a name without scopes
     /// meant one device on all of its recorded hosts.
-    pub(super) fn find_reused_storage_names(&mut self) {
-        self.reused_names = self.config.reused_storage_names();
-        if self.reused_names.is_empty() {
+    pub(super) fn record_scopes_of_reused_names(&mut self) {
+        if self.resources.reused_names().is_empty() {
             return;
         }
         let mut recorded: BTreeMap<StorageName, BTreeSet<HostId>> = BTreeMap::new();
         for (host, candidate) in self.state.candidates.values().flatten() {
             if let Some(storage) = StorageName::of(&candidate.spec)
-                && self.reused_names.contains(&storage)
+                && self.resources.reused_names().contains(&storage)
                 && !self.state.storage_scopes.contains_key(&storage)
             {
                 recorded.entry(storage).or_default().insert(host.clone());
@@ -49,7 +48,7 @@ impl Engine {
         }
         for (storage, hosts) in recorded {
             let scopes = hosts.iter().map(|host| (host.clone(), hosts.clone())).collect();
-            self.record(Record::StorageScopes { storage, scopes });
+            self.state.record(Record::StorageScopes { storage, scopes });
         }
     }
 
@@ -61,8 +60,8 @@ impl Engine {
         let no_scopes = StorageScopes::new();
         for (storage, users) in self.users_of_storage() {
             let stored = self.state.storage_scopes.get(storage);
-            let needs_scopes =
-                self.reused_names.contains(storage) || (stored.is_some() && !users.removed.is_empty());
+            let needs_scopes = self.resources.reused_names().contains(storage)
+                || (stored.is_some() && !users.removed.is_empty());
             let mut scopes = StorageScopes::new();
             if needs_scopes {
                 scoped.extend(users.configured.iter().chain(&users.removed).map(|user| user.id));
@@ -81,26 +80,18 @@ impl Engine {
             }
         }
         for record in records {
-            self.record(record);
+            self.state.record(record);
         }
-        for (id, subject) in &mut self.subjects {
-            subject.scoped = scoped.contains(id);
-            subject.same_storage.clear();
-        }
-        for (id, other) in links.into_iter().flat_map(|(one, other)| [(one, other), (other, one)]) {
-            if let Some(subject) = self.subjects.get_mut(&id) {
-                subject.same_storage.insert(other);
-            }
-        }
+        self.resources.link_storage(&scoped, links);
     }
 
     /// The users of each name that is reused, has scopes, or belongs to a removed definition. Most clusters have no such name.
     fn users_of_storage(&self) -> BTreeMap<&StorageName, Users<'_>> {
-        let removed = self.subjects.values().filter(|subject| !subject.current);
+        let removed = self.resources.values().filter(|subject| !subject.current);
         let names = removed.filter_map(|subject| subject.storage.as_ref());
-        let names = names.chain(&self.reused_names).chain(self.state.storage_scopes.keys());
+        let names = names.chain(self.resources.reused_names()).chain(self.state.storage_scopes.keys());
         let mut all: BTreeMap<_, _> = names.map(|name| (name, Users::default())).collect();
-        for (id, subject) in &self.subjects {
+        for (id, subject) in self.resources.iter() {
             let Some(users) = subject.storage.as_ref().and_then(|name| all.get_mut(name)) else { continue };
             match self.config.resources.get(&subject.spec.id).filter(|_| subject.current) {
                 Some(resource) => users.configured.push(User {

@@ -2,23 +2,21 @@
 //!
 //! The NIDs of targets are stored, because they are needed most when the MGS is down. The NIDs of hosts are read again by each run.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinatool_base::time::{Mono, Now};
+use coordinatool_base::time::Now;
 use coordinatool_ha_model::config::Group;
 use coordinatool_ha_model::file_system::device::Survey;
-use coordinatool_ha_model::file_system::service_nodes::ServiceNodes;
 use coordinatool_ha_model::file_system::{FileSystem, Role, llog};
-use coordinatool_ha_model::ids::{GroupId, HostId};
+use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::jobs::task::{Change, OfflineWork, Printed, Query};
 use coordinatool_ha_model::state::Record;
-use coordinatool_ha_model::status::{Alert, AlertKind};
 
 use super::machine::Engine;
-use super::placement::{NAMED, Obstacle};
-use super::queries::Asker;
+use super::parts::operations::Asker;
+use super::parts::service_nodes::{Exclusions, Source};
 use super::timers::Timer;
 
 /// How often NIDs are read again. This notices changes that were made by hand; the start of a target triggers a reading at once.
@@ -26,46 +24,9 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 /// Events within this time lead to one round of queries.
 const BATCH_DELAY: Duration = Duration::from_millis(100);
 
-/// Where NIDs are read.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Source {
-    /// `lctl list_nids` on a host.
-    Host(HostId),
-    /// The client log of this file system, on its MGS.
-    ClientLog(String),
-    /// The MGS NIDs with which MDT0000 of this file system is mounted. No log lists the NIDs of a separate MGT.
-    MountOptions(String),
-}
-
-/// The engine's knowledge of service nodes beside the stored state.
-#[derive(Debug, Default)]
-pub(super) struct ServiceNodesEntry {
-    host_nids: BTreeMap<HostId, Vec<String>>,
-    /// When each source was queried last. A source without an entry is due.
-    queried: BTreeMap<Source, Mono>,
-    /// NIDs have changed since `excluded` was computed.
-    is_outdated: bool,
-    /// Hosts that a group is not started on, each with a target that would be unreachable there.
-    excluded: BTreeMap<GroupId, BTreeMap<HostId, String>>,
-}
-
 impl Engine {
-    /// The NIDs of targets and hosts, as far as they were read.
-    pub fn service_nodes(&self) -> ServiceNodes {
-        ServiceNodes {
-            targets: self.state.service_nodes.clone(),
-            hosts: self.service_nodes.host_nids.clone(),
-        }
-    }
-
     fn checks_service_nodes(&self) -> bool {
         self.config.settings.check_service_nodes && !self.config.file_systems.is_empty()
-    }
-
-    /// Why a group must not be started on a host, if clients would not find one of its targets there.
-    pub(super) fn is_no_service_node(&self, group: &Group, host: &HostId) -> Option<Obstacle> {
-        let target = self.service_nodes.excluded.get(&group.id)?.get(host)?;
-        Some(Obstacle::Other(format!("clients do not look for {target} on {host}")))
     }
 
     /// Adapts to a new configuration.
@@ -78,15 +39,14 @@ impl Engine {
         for target in gone {
             self.store_service_nodes(now, target, Vec::new());
         }
-        self.service_nodes.host_nids.retain(|host, _| self.config.hosts.contains_key(host));
-        self.service_nodes.queried.clear();
+        self.nids.configure(&self.config);
         self.exclude_hosts();
         self.schedule_service_nodes(now);
     }
 
     /// A host has connected, and may have booted with other NIDs.
     pub(super) fn reread_nids_of(&mut self, now: Now, host: &HostId) {
-        self.service_nodes.queried.remove(&Source::Host(host.clone()));
+        self.nids.make_due(&Source::Host(host.clone()));
         self.schedule_service_nodes(now);
     }
 
@@ -98,8 +58,8 @@ impl Engine {
         let names: Vec<String> =
             self.config.file_systems.values().filter(has_member).map(|system| system.name.clone()).collect();
         for name in names {
-            self.service_nodes.queried.remove(&Source::ClientLog(name.clone()));
-            self.service_nodes.queried.remove(&Source::MountOptions(name));
+            self.nids.make_due(&Source::ClientLog(name.clone()));
+            self.nids.make_due(&Source::MountOptions(name));
             self.reread_nids_of(now, host);
         }
     }
@@ -125,15 +85,15 @@ impl Engine {
         if !self.checks_service_nodes() {
             return;
         }
-        if self.service_nodes.is_outdated {
+        if self.nids.is_outdated() {
             self.exclude_hosts();
         }
         for (source, host, query) in self.service_node_queries() {
-            let last = self.service_nodes.queried.get(&source);
-            if last.is_none_or(|last| now.mono.since(*last) >= REFRESH_INTERVAL)
-                && self.takes_no_tasks(&host).is_none()
+            let last = self.nids.last_queried(&source);
+            if last.is_none_or(|last| now.mono.since(last) >= REFRESH_INTERVAL)
+                && self.view().takes_no_tasks(&host).is_none()
             {
-                self.service_nodes.queried.insert(source.clone(), now.mono);
+                self.nids.query_sent(source.clone(), now.mono);
                 // An agent runs one operation of each name at a time, so queries that hang do not pile up.
                 let name = format!("query NIDs {source:?}").into();
                 self.ask(&host, query.operation(name), Asker::ServiceNodes(source));
@@ -188,9 +148,7 @@ impl Engine {
             Source::Host(host) => {
                 let nids: Vec<String> =
                     output().unwrap_or_default().split_whitespace().map(str::to_owned).collect();
-                if !nids.is_empty() && self.service_nodes.host_nids.get(&host) != Some(&nids) {
-                    self.service_nodes.host_nids.insert(host, nids);
-                    self.service_nodes.is_outdated = true;
+                if self.nids.host_answered(host, nids) {
                     self.schedule_service_nodes(now);
                 }
             }
@@ -220,15 +178,15 @@ impl Engine {
         // The loopback NID names no host.
         nids.retain(|nid| nid != "0@lo");
         if self.state.service_nodes.get(&target).map_or(&[][..], Vec::as_slice) != nids {
-            self.record(Record::ServiceNodes { target, nids });
-            self.service_nodes.is_outdated = true;
+            self.state.record(Record::ServiceNodes { target, nids });
+            self.nids.target_nids_changed();
             self.schedule_service_nodes(now);
         }
     }
 
     fn exclude_hosts(&mut self) {
-        let nodes = self.service_nodes();
-        let mut excluded: BTreeMap<GroupId, BTreeMap<HostId, String>> = BTreeMap::new();
+        let nodes = self.view().service_nodes();
+        let mut excluded = Exclusions::new();
         for system in self.config.file_systems.values() {
             // Clients may list more NIDs of a separate MGT than MDT0000 does, so these only lead to alerts.
             for target in system.targets.iter().filter(|target| target.role != Role::Mgt) {
@@ -245,49 +203,8 @@ impl Engine {
         excluded.retain(|id, hosts| {
             self.config.groups.get(id).is_some_and(|group| hosts.len() < group.hosts().count())
         });
-        self.service_nodes.is_outdated = false;
-        if excluded != self.service_nodes.excluded {
-            self.service_nodes.excluded = excluded;
-            self.touch_all();
+        if self.nids.exclude(excluded) {
+            self.groups.touch_all();
         }
-    }
-
-    /// A critical alert for each target that runs where clients do not look for it, and a warning for each host that is configured
-    /// for targets of a file system in vain.
-    pub(super) fn service_node_alerts(&self) -> Vec<Alert> {
-        let nodes = self.service_nodes();
-        let mut alerts = Vec::new();
-        for (name, system) in &self.config.file_systems {
-            let alert = |kind, object: &str, text: String| {
-                Alert::new(kind, object, text, self.begun_at)
-                    .with_command(format!("coordinatool-client fs nids {name}"))
-            };
-            let mut idle: BTreeMap<&HostId, Vec<&str>> = BTreeMap::new();
-            for target in &system.targets {
-                for host in nodes.unreachable_hosts(&self.config, system, target) {
-                    if self.target_location(target) != Some(host) {
-                        idle.entry(host).or_default().push(&target.name);
-                        continue;
-                    }
-                    let nids =
-                        nodes.targets.get(&target.name).map(|nids| nids.join(", ")).unwrap_or_default();
-                    let text = format!(
-                        "it runs on {host}, which is not one of its service nodes: clients look for it only at {nids}; move it, or register the NIDs of {host}"
-                    );
-                    alerts.push(alert(AlertKind::TargetUnreachable, &target.name, text));
-                }
-            }
-            for (host, targets) in idle {
-                let mut names = targets.iter().take(NAMED).copied().collect::<Vec<_>>().join(", ");
-                if targets.len() > NAMED {
-                    names.push_str(&format!(" and {} more", targets.len() - NAMED));
-                }
-                let text = format!(
-                    "it is not a service node of {names}, so clients would not find them after a failover to it; remove it from their hosts, or register its NIDs"
-                );
-                alerts.push(alert(AlertKind::NotServiceNode, host.as_str(), text));
-            }
-        }
-        alerts
     }
 }

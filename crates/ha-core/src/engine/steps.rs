@@ -9,10 +9,11 @@ use coordinatool_ha_model::ids::{HostId, ResourceId};
 use coordinatool_ha_model::protocol::Action;
 use coordinatool_ha_model::status::Phase;
 
-use super::knowledge::SubjectId;
 use super::machine::Engine;
-use super::proofs::Missing;
+use super::parts::resources::{KnownState, SubjectId};
 use super::timers::Timer;
+use super::view::placement::{Obstacle, in_words};
+use super::view::proofs::Missing;
 
 /// One look at a group.
 pub(super) struct Pass<'a> {
@@ -38,18 +39,18 @@ impl Engine {
     /// The group is on one host: keep it complete there, or take it off.
     pub(super) fn steps_at(&mut self, pass: &mut Pass<'_>, location: &HostId) -> Phase {
         let Pass { now, group, .. } = *pass;
-        self.plan_on(&group.id, Some(location));
+        self.groups.plan_on(&group.id, Some(location));
         self.float_to(now, group, Some(location));
-        if let Some(old) = self.retired_of(group.id.as_str(), location) {
+        if let Some(old) = self.view().retired_of(group.id.as_str(), location) {
             pass.waits.push(format!("{} is stopped first", old.spec.id));
             return Phase::Stopping;
         }
         if group.rules.is_stopped() || self.state.groups.get(&group.id).is_some_and(|flags| flags.stopped) {
-            self.forget_place(&group.id);
+            self.groups.forget_place(&group.id);
             return self.stop_all(pass, location);
         }
         let goes_down = self.hosts.get(location).is_some_and(|host| host.departure.is_some());
-        if goes_down || self.is_told_to_leave(location) {
+        if goes_down || self.view().is_told_to_leave(location) {
             pass.waits.push(format!(
                 "{location} {}",
                 if goes_down { "is being shut down" } else { "leaves the cluster" }
@@ -59,15 +60,17 @@ impl Engine {
             }
             return self.stop_all(pass, location);
         }
-        if let Some(at) = self.returns_at(group).filter(|_| group.auto_failback && group.home != *location) {
+        if let Some(at) =
+            self.view().returns_at(group).filter(|_| group.auto_failback && group.home != *location)
+        {
             self.timers.by(Timer::Group(group.id.clone()), at.max(now.mono + WORTH_TELLING));
         }
         self.watch_health(now, group, location);
         let is_on_its_way = self.groups.get(&group.id).is_some_and(|entry| entry.phase == Phase::Stopping);
-        match self.wants_to_leave(now, group, location) {
+        match self.view().wants_to_leave(now, group, location) {
             Some(Ok(destination)) if !is_on_its_way && !self.passes_test(now, group, &destination) => {}
             Some(Ok(destination)) => {
-                self.forget_place(&group.id);
+                self.groups.forget_place(&group.id);
                 pass.waits.push(format!("moves to {destination}"));
                 return self.stop_all(pass, location);
             }
@@ -82,20 +85,20 @@ impl Engine {
         let Pass { now, group, .. } = *pass;
         let (mut complete, mut failed, mut held, mut doubt) = (true, false, false, false);
         for member in &group.members {
-            let Some((_, entry)) = self.subject_of(member) else { continue };
+            let Some((_, entry)) = self.resources.subject_of(member) else { continue };
             let Some(known) = entry.on.get(host) else { continue };
             let (running, broken) = (known.is_running(), entry.is_broken_on(host));
             if known.is_changing() {
                 complete = false;
-                if self.has_failed_everywhere(now, group, member) {
+                if self.view().has_failed_everywhere(now, group, member) {
                     failed = true;
                     self.pauses(pass, member, host);
                 }
                 continue;
             }
-            if self.is_to_be_down(member) {
+            if self.view().is_to_be_down(member) {
                 held = true;
-                if !self.children_are_down(member, host) || !self.stop_one(pass, member, host) {
+                if !self.view().children_are_down(member, host) || !self.stop_one(pass, member, host) {
                     complete = false;
                 }
                 continue;
@@ -104,7 +107,7 @@ impl Engine {
                 continue;
             }
             complete = false;
-            if let Some(until) = self.given_up_until(now, member) {
+            if let Some(until) = self.view().given_up_until(now, member) {
                 failed = true;
                 self.timers.by(Timer::Group(group.id.clone()), until);
                 if broken {
@@ -115,7 +118,7 @@ impl Engine {
                 ));
                 continue;
             }
-            failed |= self.has_failed_everywhere(now, group, member);
+            failed |= self.view().has_failed_everywhere(now, group, member);
             if self.pauses(pass, member, host) {
                 continue;
             }
@@ -124,9 +127,10 @@ impl Engine {
                 continue;
             }
             let parent = self.config.resources.get(member).and_then(|resource| resource.parent.clone());
-            let ready = self.ancestors_run(member, host);
+            let ready = self.view().ancestors_run(member, host);
             let coming = parent.as_ref().is_some_and(|parent| {
-                self.known(parent, host)
+                self.resources
+                    .known(parent, host)
                     .is_some_and(|known| matches!(known.pending, Some((_, Action::Start))))
             });
             if ready && !self.awaits_predecessor(pass, member) {
@@ -145,14 +149,6 @@ impl Engine {
             (false, true) => Phase::Failed,
             (false, false) => Phase::Starting,
         }
-    }
-
-    /// Whether all that a resource depends on runs. Its parent alone may be about to be stopped for a failure further up.
-    fn ancestors_run(&self, member: &ResourceId, host: &HostId) -> bool {
-        let parent = |of: &&ResourceId| self.config.resources.get(*of)?.parent.as_ref();
-        std::iter::successors(parent(&member), parent).all(|above| {
-            self.known(above, host).is_some_and(|known| known.is_running() && !known.is_changing())
-        })
     }
 
     /// An active resource reports an error: it is stopped, after what depends on it, and started again.
@@ -187,7 +183,7 @@ impl Engine {
         }
         let mut down = true;
         for member in order.iter().rev() {
-            if self.children_are_down(member, host) {
+            if self.view().children_are_down(member, host) {
                 down &= self.stop_one(pass, member, host);
             } else {
                 down = false;
@@ -198,9 +194,10 @@ impl Engine {
 
     /// Stops one resource. True when it is proven stopped.
     fn stop_one(&mut self, pass: &mut Pass<'_>, member: &ResourceId, host: &HostId) -> bool {
-        let Some((current, _)) = self.subject_of(member) else { return true };
+        let Some((current, _)) = self.resources.subject_of(member) else { return true };
         // What runs may have been started by an older definition: one after the other.
         let mut all: Vec<SubjectId> = self
+            .resources
             .same_resource(current)
             .filter(|(id, other)| other.on.contains_key(host) && (**id == current || !other.current))
             .map(|(id, _)| *id)
@@ -218,7 +215,7 @@ impl Engine {
         host: &HostId,
     ) -> bool {
         let Pass { now, group, .. } = *pass;
-        let Some(known) = self.subjects.get(&subject).and_then(|entry| entry.on.get(host)) else {
+        let Some(known) = self.resources.known_on(subject, host) else {
             return true;
         };
         if !known.is_quiet() {
@@ -228,7 +225,7 @@ impl Engine {
         if known.is_stopped() {
             return true;
         }
-        if matches!(known.state, super::knowledge::KnownState::Unknown) {
+        if matches!(known.state, KnownState::Unknown) {
             self.look(now, subject, host);
             return false;
         }
@@ -255,35 +252,11 @@ impl Engine {
         false
     }
 
-    pub(super) fn children_are_down(&self, member: &ResourceId, host: &HostId) -> bool {
-        self.config.resources.get(member).is_none_or(|resource| {
-            let children = resource.children.iter().filter_map(|child| self.subject_of(child));
-            children
-                .flat_map(|(child, _)| {
-                    self.same_resource(child).filter(move |(id, other)| **id == child || !other.current)
-                })
-                .filter_map(|(_, definition)| definition.on.get(host))
-                .all(|known| known.is_stopped() && known.is_quiet())
-        })
-    }
-
-    /// The operator wants it stopped, or something that it depends on.
-    pub(super) fn is_to_be_down(&self, member: &ResourceId) -> bool {
-        let mut at = Some(member.clone());
-        while let Some(name) = at {
-            if self.state.stopped.contains(&name) {
-                return true;
-            }
-            at = self.config.resources.get(&name).and_then(|resource| resource.parent.clone());
-        }
-        false
-    }
-
     /// The group runs nowhere for all that is known: choose a host, look everywhere, start.
     pub(super) fn steps_from_nowhere(&mut self, pass: &mut Pass<'_>) -> Phase {
         let Pass { now, group, .. } = *pass;
         let destination = self.destination(pass);
-        self.plan_on(&group.id, destination.as_ref().ok());
+        self.groups.plan_on(&group.id, destination.as_ref().ok());
         self.float_to(now, group, destination.as_ref().ok());
         destination.map_or_else(|phase| phase, |host| self.start_at(pass, &host))
     }
@@ -291,10 +264,10 @@ impl Engine {
     /// Where a group is to be started, or else its phase.
     fn destination(&mut self, pass: &mut Pass<'_>) -> Result<HostId, Phase> {
         let Pass { now, group, .. } = *pass;
-        if self.is_stopped_by_operator(group) || self.is_too_early_to_float(group) {
-            return Err(self.phase_of_unmanaged(group, None));
+        if self.view().is_stopped_by_operator(group) || self.view().is_too_early_to_float(group) {
+            return Err(self.view().phase_of_unmanaged(group, None));
         }
-        if let Some(until) = self.given_up_until(now, &group.root) {
+        if let Some(until) = self.view().given_up_until(now, &group.root) {
             self.timers.by(Timer::Group(group.id.clone()), until);
             let root = &group.root;
             pass.waits.push(format!(
@@ -302,28 +275,28 @@ impl Engine {
             ));
             return Err(Phase::Failed);
         }
-        if let Some(phase) = self.phase_without_host(group) {
+        if let Some(phase) = self.view().phase_without_host(group) {
             return Err(phase);
         }
         if self.awaits_return(now, group, pass.waits) {
             return Err(Phase::Planned);
         }
-        match self.choose_any(now, group) {
+        match self.view().choose_any(now, group) {
             Ok(destination) => Ok(destination),
-            Err(reasons)
-                if group.hosts().any(|host| reasons.first() == self.is_being_let_in(host).as_ref()) =>
-            {
-                pass.waits.extend(reasons);
-                let unknown = self.phase_of_unmanaged(group, None);
+            Err(obstacles) if matches!(*obstacles, [Obstacle::AwaitsUnfencing(_)]) => {
+                pass.waits.extend(in_words(&obstacles));
+                let unknown = self.view().phase_of_unmanaged(group, None);
                 Err(if unknown == Phase::Unknown { Phase::Unknown } else { Phase::Planned })
             }
-            Err(reasons) => {
-                let mut obstacles = group.hosts().filter_map(|host| self.can_run_on(now, group, host).err());
+            Err(obstacles) => {
+                let reasons = in_words(&obstacles);
+                let mut obstacles =
+                    group.hosts().filter_map(|host| self.view().can_run_on(now, group, host).err());
                 let command = obstacles.find_map(|obstacle| obstacle.command());
                 let command = command.map_or_else(String::new, |command| format!("; {command}"));
                 pass.waits.push(format!("no host can run it: {}{command}", reasons.join(", ")));
                 // Looking is never wrong: it may turn out to run somewhere.
-                Err(self.phase_of_unmanaged(group, None))
+                Err(self.view().phase_of_unmanaged(group, None))
             }
         }
     }
@@ -339,11 +312,11 @@ impl Engine {
             return Phase::Frozen;
         }
         if proofs != Proofs::Complete {
-            let unknown = self.phase_of_unmanaged(group, None);
+            let unknown = self.view().phase_of_unmanaged(group, None);
             return if unknown == Phase::Unknown { Phase::Unknown } else { Phase::Planned };
         }
         let root = group.root.clone();
-        let failed = self.has_failed_everywhere(now, group, &root);
+        let failed = self.view().has_failed_everywhere(now, group, &root);
         if self.pauses(pass, &root, destination) {
             return if failed { Phase::Failed } else { Phase::Planned };
         }
@@ -364,12 +337,12 @@ impl Engine {
     fn start(&mut self, pass: &mut Pass<'_>, member: &ResourceId, host: &HostId) -> Proofs {
         let Pass { now, group, .. } = *pass;
         let proofs = self.gather_proofs(pass, member, host);
-        let shared = self.is_shared(group);
+        let shared = self.view().is_shared(group);
         if proofs == Proofs::Complete
-            && let Some((subject, _)) = self.subject_of(member)
+            && let Some((subject, _)) = self.resources.subject_of(member)
         {
-            if let Some(entry) = self.groups.get_mut(&group.id).filter(|_| shared) {
-                entry.place = Some(host.clone());
+            if shared {
+                self.groups.settle_on(&group.id, host.clone());
             }
             if self.order(now, subject, host, Action::Start) && group.rules.floats {
                 self.drop_other_candidates(subject, host);
@@ -381,11 +354,9 @@ impl Engine {
     /// Sees to every proof that a start still needs.
     fn gather_proofs(&mut self, pass: &mut Pass<'_>, member: &ResourceId, target: &HostId) -> Proofs {
         let Pass { now, group, .. } = *pass;
-        let Some((subject, _)) = self.subject_of(member) else { return Proofs::Missing };
-        if let Some(entry) = self.subjects.get_mut(&subject) {
-            entry.wanted_since.get_or_insert(now.mono);
-        }
-        let missing = self.missing_for_start(subject, target, now.mono);
+        let Some((subject, _)) = self.resources.subject_of(member) else { return Proofs::Missing };
+        self.resources.request_proofs(subject, now.mono);
+        let missing = self.view().missing_for_start(subject, target, now.mono);
         let looks = missing.iter().any(|missing| matches!(missing, Missing::Probe(..) | Missing::Busy(..)));
         let mut proofs = if missing.is_empty() { Proofs::Complete } else { Proofs::Missing };
         for missing in &missing {
@@ -403,7 +374,7 @@ impl Engine {
                     self.stop_tree(pass, member, host);
                 }
                 Missing::Active(host, subject) => {
-                    let Some(entry) = self.subjects.get(subject) else { continue };
+                    let Some(entry) = self.resources.get(subject) else { continue };
                     let Some(known) = entry.on.get(host) else { continue };
                     let (name, comment) = (&entry.spec.id, known.comment.as_deref().unwrap_or(""));
                     proofs = Proofs::InDoubt;
@@ -427,12 +398,12 @@ impl Engine {
     /// Something is under way: it is waited for, but not for ever.
     fn watch_unfinished(&mut self, pass: &mut Pass<'_>, subject: SubjectId, host: &HostId) {
         let Pass { now, group, .. } = *pass;
-        let Some(entry) = self.subjects.get(&subject) else { return };
+        let Some(entry) = self.resources.get(&subject) else { return };
         let Some(known) = entry.on.get(host) else { return };
         let name = entry.spec.id.clone();
         let Some(until) = known.unfinished.values().min().copied() else {
             // An order without a result: the next look of its monitor notices when that takes too long.
-            let given = known.pending.and_then(|(order, _)| self.orders.get(&order));
+            let given = known.pending.and_then(|(order, _)| self.operations.orders().get(&order));
             if given.is_some_and(|given| now.mono.since(given.at) >= WORTH_TELLING) {
                 pass.waits.push(format!("an operation on {name} goes on on {host}"));
             }

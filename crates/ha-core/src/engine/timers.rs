@@ -6,7 +6,7 @@ use coordinatool_base::time::Mono;
 use coordinatool_ha_model::ids::{GroupId, HostId};
 use rustc_hash::FxHashMap;
 
-use super::knowledge::SubjectId;
+use super::parts::resources::SubjectId;
 
 /// A reason to wake up. Each has one deadline at most.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -25,9 +25,9 @@ pub(super) enum Timer {
     Devices(HostId),
     /// A maintenance ends.
     Maintenance,
-    /// Hosts have had their time to tell what they run, after a takeover.
+    /// A takeover stops waiting for hosts that have not been sealed.
     Takeover,
-    /// The same after the beginning of this run.
+    /// A new run stops waiting for hosts that have not been sealed.
     Succession,
     /// Record the time, if something waits for it.
     Clock,

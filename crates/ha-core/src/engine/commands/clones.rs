@@ -1,8 +1,13 @@
 //! A command that names a clone is given to each of its instances.
 
-use super::*;
+use coordinatool_base::time::Now;
+use coordinatool_ha_model::command::{Command, Denied, Goal};
+use coordinatool_ha_model::ids::GroupId;
 
-impl Engine {
+use super::{Plan, Then};
+use crate::engine::view::View;
+
+impl View<'_> {
     /// `None`: the command names no clone.
     pub(super) fn plan_for_clone(&self, now: Now, command: &Command) -> Option<Result<Plan, Denied>> {
         let (name, for_instance): (&str, fn(GroupId) -> Command) = match command {

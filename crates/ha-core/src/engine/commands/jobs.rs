@@ -2,23 +2,30 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coordinatool_ha_model::jobs::job::{JobGoal, Place};
+use coordinatool_base::time::Now;
+use coordinatool_ha_model::command::{Command, Denied, Progress};
+use coordinatool_ha_model::config::Config;
+use coordinatool_ha_model::ids::CommandId;
+use coordinatool_ha_model::jobs::job::{Job, JobGoal, Place};
 use coordinatool_ha_model::jobs::order::{JobOrder, Steering};
 use coordinatool_ha_model::jobs::plan;
 use coordinatool_ha_model::jobs::status::Control;
-use coordinatool_ha_model::jobs::task::{Change, OfflineWork};
-use coordinatool_ha_model::state::JobRecord;
+use coordinatool_ha_model::jobs::task::{Change, OfflineWork, Secrets};
+use coordinatool_ha_model::state::{JobRecord, Record};
 
-use super::*;
+use super::{Plan, Then};
+use crate::engine::machine::Engine;
+use crate::engine::view::View;
+use crate::engine::view::management::{conflict, not_found};
 
-impl Engine {
+impl View<'_> {
     pub(super) fn plan_jobs(
         &self,
         now: Now,
         order: JobOrder,
         config: Option<Box<Config>>,
     ) -> Result<Plan, Denied> {
-        self.acting()?;
+        self.require_acting()?;
         let planned = plan::plan(&order, config.as_deref().unwrap_or(&self.config), &self.state)?;
         self.check_conflicts(planned.jobs.iter(), None)?;
         if let Some(config) = &config {
@@ -34,12 +41,6 @@ impl Engine {
             then: Then::Jobs { jobs: planned.jobs, secrets, config },
             ..Plan::new(planned.event, planned.object)
         })
-    }
-
-    pub(super) fn begin_jobs(&mut self, now: Now, command: CommandId, jobs: Vec<Job>, secrets: Secrets) {
-        self.goals.remove(&command);
-        self.record_job(JobRecord::Planned { command, jobs });
-        self.open_jobs(now, command, Some(secrets));
     }
 
     /// Two commands at work on one object would undo each other's steps.
@@ -83,7 +84,7 @@ impl Engine {
     }
 
     pub(super) fn plan_steering(&self, command: CommandId, steering: Steering) -> Result<Plan, Denied> {
-        self.acting()?;
+        self.require_acting()?;
         let Some(given) = self.state.commands.get(&command) else {
             return not_found(format!("There is no command {command}, or it ended long ago."));
         };
@@ -145,5 +146,13 @@ impl Engine {
             then: Then::Retry(command),
             ..Plan::new("retry", format!("command {command}"))
         })
+    }
+}
+
+impl Engine {
+    pub(super) fn begin_jobs(&mut self, now: Now, command: CommandId, jobs: Vec<Job>, secrets: Secrets) {
+        self.commands.stop_following(command);
+        self.record_job(JobRecord::Planned { command, jobs });
+        self.open_jobs(now, command, Some(secrets));
     }
 }

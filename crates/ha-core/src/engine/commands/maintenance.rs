@@ -1,24 +1,19 @@
 //! Maintenance: something is left alone for a time, then looked at anew.
 
-use super::*;
+use std::time::Duration;
 
-/// What a maintenance covers.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::engine) enum Covered {
-    Cluster,
-    Host(HostId),
-    Group(GroupId),
-}
+use coordinatool_base::time::Now;
+use coordinatool_ha_model::command::{Denied, Goal};
+use coordinatool_ha_model::ids::GroupId;
+use coordinatool_ha_model::state::Record;
+use coordinatool_ha_model::state::record::{GroupFlags, HostFlags};
 
-impl std::fmt::Display for Covered {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Cluster => f.write_str("cluster"),
-            Self::Host(host) => f.write_str(host.as_str()),
-            Self::Group(group) => f.write_str(group.as_str()),
-        }
-    }
-}
+use super::{Plan, Then};
+use crate::engine::machine::Engine;
+use crate::engine::parts::commands::Covered;
+use crate::engine::timers::Timer;
+use crate::engine::view::View;
+use crate::engine::view::management::not_found;
 
 /// A time as operators write it: `1h30m`.
 fn in_words(time: Duration) -> String {
@@ -29,14 +24,14 @@ fn in_words(time: Duration) -> String {
     if text.is_empty() { "less than a second".to_owned() } else { text }
 }
 
-impl Engine {
+impl View<'_> {
     pub(super) fn plan_maintenance(
         &self,
         now: Now,
         target: Option<String>,
         time: Duration,
     ) -> Result<Plan, Denied> {
-        self.acting()?;
+        self.require_acting()?;
         let covered = match &target {
             None => Covered::Cluster,
             Some(name) => {
@@ -90,7 +85,7 @@ impl Engine {
     fn groups_covered(&self, covered: &Covered) -> Vec<GroupId> {
         match covered {
             Covered::Cluster => self.config.groups.keys().cloned().collect(),
-            Covered::Host(host) => self.groups_of.get(host).into_iter().flatten().cloned().collect(),
+            Covered::Host(host) => self.groups.of_host(host).cloned().collect(),
             Covered::Group(group) => vec![group.clone()],
         }
     }
@@ -110,43 +105,29 @@ impl Engine {
         let cluster = self.state.maintenance_until.map(|until| (Covered::Cluster, until));
         cluster.into_iter().chain(hosts).chain(groups).collect()
     }
+}
 
+impl Engine {
     /// A maintenance is over by itself: what it covered is looked at anew.
     pub(in crate::engine) fn end_maintenance(&mut self, now: Now) {
-        let ended: Vec<Covered> = self
-            .maintenance_ends
-            .iter()
-            .filter(|(_, (_, at))| *at <= now.mono)
-            .map(|(covered, _)| covered.clone())
-            .collect();
-        for covered in ended {
-            let record = self.maintenance_record(&covered, None);
-            self.record(record);
+        for covered in self.commands.ended_maintenances(now.mono) {
+            let record = self.view().maintenance_record(&covered, None);
+            self.state.record(record);
             self.note(now, "maintenance_over", &covered.to_string(), None, None);
-            for group in self.groups_covered(&covered) {
+            for group in self.view().groups_covered(&covered) {
                 self.look_anew(now, &group);
             }
         }
-        self.touch_all();
+        self.groups.touch_all();
         self.schedule_maintenance(now);
     }
 
     /// Sets the alarm for the next end. The wall clock is asked once, when a maintenance begins or the manager starts:
     /// whoever sets it later does not end one early.
     pub(in crate::engine) fn schedule_maintenance(&mut self, now: Now) {
-        let maintained = self.maintained();
-        let mut ends = std::mem::take(&mut self.maintenance_ends);
-        for (covered, until) in maintained {
-            let at = match ends.remove(&covered) {
-                Some((same, at)) if same == until => at,
-                _ => {
-                    let rest = u64::try_from(until.saturating_sub(now.wall.0)).unwrap_or(0);
-                    now.mono + Duration::from_nanos(rest)
-                }
-            };
-            self.maintenance_ends.insert(covered, (until, at));
-        }
-        match self.maintenance_ends.values().map(|(_, at)| *at).min() {
+        let maintained = self.view().maintained();
+        self.commands.schedule_maintenances(maintained, now);
+        match self.commands.next_maintenance_end() {
             Some(first) => self.timers.set(Timer::Maintenance, first.max(now.mono + MOMENT)),
             None => self.timers.cancel(&Timer::Maintenance),
         }

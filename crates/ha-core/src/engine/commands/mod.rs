@@ -7,35 +7,20 @@ mod moves;
 mod power;
 mod resources;
 
-use std::time::Duration;
-
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::command::{
-    Accepted, Command, Denied, DeniedKind, Goal, PowerCommand, Progress, Request,
-};
+use coordinatool_ha_model::command::{Accepted, Command, Denied, Goal, Progress, Request};
 use coordinatool_ha_model::config::{Config, Group};
-use coordinatool_ha_model::ids::{CommandId, FenceId, GroupId, HostId, ResourceId};
+use coordinatool_ha_model::ids::{CommandId, GroupId, HostId, ResourceId};
 use coordinatool_ha_model::jobs::job::Job;
 use coordinatool_ha_model::jobs::task::Secrets;
 use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::state::record::{GroupFlags, HostFlags};
-pub(super) use maintenance::Covered;
 
 use super::event::Effect;
-use super::fences::PowerKind;
-use super::hosts::OffProof;
 use super::machine::Engine;
-use super::timers::Timer;
-
-const OBSERVES: &str = "The specified command can only be used when running in managed mode.";
-
-fn conflict<T>(message: impl Into<String>) -> Result<T, Denied> {
-    Err(Denied { kind: DeniedKind::Conflict, message: message.into() })
-}
-
-fn not_found<T>(message: impl Into<String>) -> Result<T, Denied> {
-    Err(Denied { kind: DeniedKind::NotFound, message: message.into() })
-}
+use super::parts::fencing::{PowerKind, PowerRequest};
+use super::view::View;
+use super::view::management::{conflict, not_found};
 
 /// A command that was checked: what it changes at once, and what it then waits for.
 struct Plan {
@@ -82,7 +67,7 @@ enum Then {
 impl Engine {
     pub(in crate::engine) fn requested(&mut self, now: Now, request: Request) {
         let Request { token, command, by, reason, dry_run } = request;
-        let answer = match self.plan(now, command) {
+        let answer = match self.view().plan(now, command) {
             Err(denied) => Err(denied),
             Ok(plan) if dry_run => Ok(Accepted { command: None, consequences: plan.consequences }),
             Ok(plan) => {
@@ -98,9 +83,9 @@ impl Engine {
         let id = CommandId(self.state.last_command.0 + 1);
         self.note_by(now, plan.event, &plan.object, None, &by, reason.clone());
         for record in plan.records {
-            self.record(record);
+            self.state.record(record);
         }
-        self.record(Record::Command {
+        self.state.record(Record::Command {
             id,
             what: plan.what,
             by: by.clone(),
@@ -108,16 +93,16 @@ impl Engine {
             at: now.wall.0,
             progress: Progress::Running { doing: "begins".to_owned() },
         });
-        if self.uses_etcd() && !matches!(plan.goal, Goal::Instant | Goal::Power(_)) {
-            self.record(Record::Goal { id, goal: plan.goal.clone() });
+        if self.view().uses_etcd() && !matches!(plan.goal, Goal::Instant | Goal::Power(_)) {
+            self.state.record(Record::Goal { id, goal: plan.goal.clone() });
         }
-        self.goals.insert(id, plan.goal);
+        self.commands.follow(id, plan.goal);
         match plan.then {
             Then::Nothing => {}
             Then::LookAnew(groups) => groups.iter().for_each(|group| self.look_anew(now, group)),
             Then::Power(host, kind) => {
                 let why = reason.unwrap_or_else(|| "asked for".to_owned());
-                self.begin_power(now, &host, kind, &by, &why, Some(id));
+                self.begin_power(now, &host, PowerRequest { kind, by, why, command: Some(id) });
             }
             Then::ConfirmOff(host) => self.confirm_off(now, &host, &by),
             Then::ClearFailures(resources) => {
@@ -125,29 +110,8 @@ impl Engine {
                     self.clear_failures(now, resource);
                 }
             }
-            Then::ClearHost(host) => {
-                if let Some(host) = self.hosts.get_mut(&host) {
-                    host.distrust = None;
-                    host.must_fence = None;
-                    host.unfencing_failed = None;
-                }
-            }
-            Then::Takeover => {
-                self.superseded = None;
-                self.timers
-                    .set(super::timers::Timer::Takeover, now.mono + 2 * self.config.settings.detection_time);
-                let hosts: Vec<HostId> = self.hosts.keys().cloned().collect();
-                self.takeover = hosts.iter().cloned().collect();
-                for host in hosts {
-                    if !self.hosts.get(&host).is_some_and(|host| host.is_up()) {
-                        self.lose_link(now, &host, "takeover");
-                        self.schedule_dial(now, &host, true);
-                    } else {
-                        self.takeover.remove(&host);
-                    }
-                }
-                self.unfence_all(now);
-            }
+            Then::ClearHost(host) => self.hosts.reset(&host),
+            Then::Takeover => self.take_over(now),
             Then::Reload(config) => self.reload(now, *config),
             Then::Jobs { jobs, secrets, config } => {
                 if let Some(config) = config {
@@ -158,11 +122,13 @@ impl Engine {
             Then::Retry(command) => self.open_jobs(now, command, None),
         }
         self.touch_jobs(now);
-        self.touch_all();
+        self.groups.touch_all();
         self.schedule_maintenance(now);
         id
     }
+}
 
+impl View<'_> {
     fn group(&self, id: &GroupId) -> Result<&Group, Denied> {
         match self.config.groups.get(id) {
             Some(group) => Ok(group),
@@ -178,64 +144,8 @@ impl Engine {
         }
     }
 
-    fn host(&self, id: &HostId) -> Result<(), Denied> {
-        if self.config.hosts.contains_key(id) { Ok(()) } else { not_found(format!("Host '{id}' not found.")) }
-    }
-
-    fn acting(&self) -> Result<(), Denied> {
-        if let Some(epoch) = self.superseded {
-            return conflict(format!(
-                "Another manager has taken over (epoch {epoch}); this one only observes."
-            ));
-        }
-        if self.state.went_back.is_some() {
-            return conflict(
-                "etcd went back: look at the status, then confirm with `coordinatool-client ha takeover`.",
-            );
-        }
-        if self.manage { Ok(()) } else { conflict(OBSERVES) }
-    }
-
-    fn group_flags(&self, group: &GroupId) -> GroupFlags {
-        self.state.groups.get(group).cloned().unwrap_or_default()
-    }
-
-    fn host_flags(&self, host: &HostId) -> HostFlags {
-        self.state.hosts.get(host).cloned().unwrap_or_default()
-    }
-
     fn located(&self, group: &Group) -> String {
         self.location(group).map_or_else(|| "nowhere".to_owned(), |host| host.to_string())
-    }
-
-    /// The other hosts of the groups that a host has a part in.
-    fn partners(&self, host: &HostId) -> Vec<HostId> {
-        let mut partners: Vec<HostId> = self
-            .config
-            .groups
-            .values()
-            .filter(|group| group.hosts().any(|other| other == host))
-            .flat_map(|group| group.hosts().filter(|other| *other != host).cloned())
-            .collect();
-        partners.sort();
-        partners.dedup();
-        partners
-    }
-
-    fn is_active(&self, host: &HostId) -> bool {
-        !self.state.hosts.get(host).is_some_and(|flags| flags.deactivated)
-    }
-
-    /// Groups that are on a host, by all that is known; not clones, which never leave it.
-    pub(in crate::engine) fn groups_on(&self, host: &HostId) -> Vec<GroupId> {
-        let here = |group: &Group| {
-            group.members.iter().any(|member| {
-                self.known(member, host)
-                    .is_some_and(|known| known.is_here() || known.is_failed() || known.last_active)
-            })
-        };
-        let groups = self.config.groups.values().filter(|group| group.clone_of.is_none());
-        groups.filter(|group| here(group)).map(|group| group.id.clone()).collect()
     }
 
     fn plan(&self, now: Now, command: Command) -> Result<Plan, Denied> {
@@ -244,7 +154,7 @@ impl Engine {
         }
         match command {
             Command::Manage { group } => {
-                self.acting()?;
+                self.require_acting()?;
                 self.group(&group)?;
                 let flags = GroupFlags { unmanaged: false, ..self.group_flags(&group) };
                 Ok(Plan {
@@ -257,7 +167,7 @@ impl Engine {
                 })
             }
             Command::Unmanage { group } => {
-                self.acting()?;
+                self.require_acting()?;
                 self.group(&group)?;
                 let flags = GroupFlags { unmanaged: true, ..self.group_flags(&group) };
                 Ok(Plan {
@@ -269,8 +179,8 @@ impl Engine {
                 })
             }
             Command::Activate { host } => {
-                self.acting()?;
-                self.host(&host)?;
+                self.require_acting()?;
+                self.require_host(&host)?;
                 let flags = HostFlags { deactivated: false, left: false, ..self.host_flags(&host) };
                 Ok(Plan {
                     consequences: vec![format!("{host} may run groups again; none is moved for that")],
@@ -290,8 +200,8 @@ impl Engine {
             Command::Maintenance { target, time } => self.plan_maintenance(now, target, time),
             Command::Fence { host, force } => self.plan_fence(&host, force),
             Command::Reset { host } => {
-                self.acting()?;
-                self.host(&host)?;
+                self.require_acting()?;
+                self.require_host(&host)?;
                 let distrusted = self
                     .hosts
                     .get(&host)

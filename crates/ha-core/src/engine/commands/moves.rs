@@ -2,14 +2,22 @@
 
 use std::sync::Arc;
 
+use coordinatool_base::time::Now;
+use coordinatool_ha_model::command::{Denied, DeniedKind, Goal};
+use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::ids::{GroupId, HostId};
+use coordinatool_ha_model::state::Record;
+use coordinatool_ha_model::state::record::{GroupFlags, HostFlags};
 use coordinatool_ha_model::status::Phase;
 
-use super::*;
+use super::{Plan, Then};
+use crate::engine::view::View;
+use crate::engine::view::management::conflict;
 
-impl Engine {
+impl View<'_> {
     pub(super) fn plan_deactivate(&self, now: Now, host: HostId, force: bool) -> Result<Plan, Denied> {
-        self.acting()?;
-        self.host(&host)?;
+        self.require_acting()?;
+        self.require_host(&host)?;
         let partners = self.partners(&host);
         if !force && !partners.is_empty() && partners.iter().all(|partner| !self.is_active(partner)) {
             return conflict(format!(
@@ -60,8 +68,8 @@ impl Engine {
     }
 
     pub(super) fn plan_leave(&self, now: Now, host: HostId) -> Result<Plan, Denied> {
-        self.acting()?;
-        self.host(&host)?;
+        self.require_acting()?;
+        self.require_host(&host)?;
         let fate = |group: &Arc<Group>| match (
             &group.id,
             &group.rules.together_with,
@@ -87,7 +95,7 @@ impl Engine {
 
     /// Groups that have to leave their host, or run nowhere, and would be started on this one.
     fn groups_bound_for<'a>(&'a self, now: Now, host: &'a HostId) -> impl Iterator<Item = &'a Group> {
-        let groups = self.groups_of.get(host).into_iter().flatten();
+        let groups = self.groups.of_host(host);
         groups.filter_map(|id| self.config.groups.get(id)).map(AsRef::as_ref).filter(move |group| {
             self.is_managed(&group.id)
                 && group.clone_of.is_none()
@@ -106,13 +114,9 @@ impl Engine {
         frozen.then(|| format!("{id} is frozen: {}", self.waits_of(id)))
     }
 
-    pub(in crate::engine) fn is_stopped_by_operator(&self, group: &Group) -> bool {
-        self.group_flags(&group.id).stopped || self.is_to_be_down(&group.root) || group.rules.is_stopped()
-    }
-
     pub(super) fn plan_failback(&self, now: Now, host: HostId) -> Result<Plan, Denied> {
-        self.acting()?;
-        self.host(&host)?;
+        self.require_acting()?;
+        self.require_host(&host)?;
         let refuse = |why: &str| conflict(format!("Could not perform failback onto '{host}': {why}"));
         if self.partners(&host).is_empty() {
             return Err(Denied {
@@ -123,7 +127,7 @@ impl Engine {
         if !self.is_active(&host) {
             return refuse("Host is deactivated. Please activate it before running resources on it.");
         }
-        if !self.hosts.get(&host).is_some_and(|host| host.is_up()) {
+        if !self.hosts.is_up(&host) {
             return refuse("Host is not connected.");
         }
         let mut records = Vec::new();
@@ -159,7 +163,7 @@ impl Engine {
     }
 
     pub(super) fn plan_move(&self, now: Now, id: &GroupId, to: Option<HostId>) -> Result<Plan, Denied> {
-        self.acting()?;
+        self.require_acting()?;
         let group = self.group(id)?;
         if group.clone_of.is_some() {
             return conflict(format!("Could not move '{id}': an instance of a clone stays on its host."));
@@ -173,7 +177,7 @@ impl Engine {
         let location = self.location(group);
         let to = match to {
             Some(to) => {
-                self.host(&to)?;
+                self.require_host(&to)?;
                 if !group.hosts().any(|host| *host == to) {
                     let hosts: Vec<&str> = group.hosts().map(HostId::as_str).collect();
                     return conflict(format!(

@@ -1,14 +1,23 @@
 //! Commands about single resources and groups: start, stop, clear.
 
-use super::*;
+use coordinatool_base::time::Now;
+use coordinatool_ha_model::command::{Denied, Goal};
+use coordinatool_ha_model::ids::{GroupId, ResourceId};
+use coordinatool_ha_model::state::Record;
+use coordinatool_ha_model::state::record::GroupFlags;
 
-impl Engine {
+use super::{Plan, Then};
+use crate::engine::machine::Engine;
+use crate::engine::view::View;
+use crate::engine::view::management::{conflict, not_found};
+
+impl View<'_> {
     /// Nothing is started or stopped behind the back of who took a group over.
     fn in_charge(&self, verb: &str, target: &str, group: &GroupId) -> Result<(), Denied> {
         if self.is_managed(group) {
             return Ok(());
         }
-        if self.is_held(group) {
+        if self.groups.is_held(group) {
             return conflict(format!(
                 "Could not {verb} '{target}': {group} is not in service yet, or a job is at work on its device."
             ));
@@ -21,7 +30,7 @@ impl Engine {
     }
 
     pub(super) fn plan_start(&self, target: &str) -> Result<Plan, Denied> {
-        self.acting()?;
+        self.require_acting()?;
         let Some(resource) = self.config.resources.get(target) else {
             return not_found(format!("There is no group or resource '{target}'."));
         };
@@ -67,7 +76,7 @@ impl Engine {
     }
 
     pub(super) fn plan_stop(&self, target: &str) -> Result<Plan, Denied> {
-        self.acting()?;
+        self.require_acting()?;
         let Some(resource) = self.config.resources.get(target) else {
             return not_found(format!("There is no group or resource '{target}'."));
         };
@@ -126,24 +135,16 @@ impl Engine {
             ..Plan::new("clear", object)
         })
     }
+}
 
+impl Engine {
     /// All that is known of a group is void; look at it everywhere before anything is done.
     pub(super) fn look_anew(&mut self, now: Now, id: &GroupId) {
         let Some(group) = self.config.groups.get(id).cloned() else { return };
         for member in &group.members {
-            let Some(subject) = self.current.get(member).copied() else { continue };
-            let hosts: Vec<HostId> = match self.subjects.get_mut(&subject) {
-                Some(entry) => {
-                    entry.wanted_since = Some(now.mono);
-                    for known in entry.on.values_mut().filter(|known| known.pending.is_none()) {
-                        known.state = crate::engine::knowledge::KnownState::Unknown;
-                        known.since = now.wall;
-                    }
-                    entry.on.keys().cloned().collect()
-                }
-                None => continue,
-            };
-            for host in hosts {
+            let Some((subject, _)) = self.resources.subject_of(member) else { continue };
+            self.resources.invalidate(subject, now);
+            for host in self.resources.candidates(subject) {
                 self.look(now, subject, &host);
             }
         }

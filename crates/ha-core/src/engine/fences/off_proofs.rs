@@ -1,132 +1,135 @@
 //! When it is believed that a host is off, and when not any more.
 
-use super::*;
+use std::time::Duration;
+
+use coordinatool_base::time::Now;
+use coordinatool_ha_model::ids::{CommandId, HostId};
+use coordinatool_ha_model::state::Record;
+
+use crate::engine::machine::Engine;
+use crate::engine::parts::fencing::{PowerKind, PowerOutcome, PowerRequest};
+use crate::engine::parts::hosts::{OffEvidence, Stage};
+use crate::engine::timers::Timer;
 
 /// A device that did not answer is asked again after this time.
 const ASK_AGAIN: Duration = Duration::from_secs(5);
-/// How long a host that was switched on may take until its agent is heard.
-const BOOT: Duration = Duration::from_secs(600);
+
+/// The consequence of a report that a host is off.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum OffReport {
+    /// The host's devices are distrusted, or the host was removed.
+    Ignored,
+    /// The host is still connected, and must fall silent first.
+    AwaitsSilence,
+    Accepted,
+}
 
 impl Engine {
-    /// A host's devices say that it is off. While it is still connected, it must fall silent first: then true, and `command`
-    /// ends with that.
+    /// A host's devices report it as off. If it must fall silent first, `command` ends with that wait.
     pub(super) fn take_off_proof(
         &mut self,
         now: Now,
         host: &HostId,
-        how: &'static str,
         command: Option<CommandId>,
-    ) -> bool {
-        let heartbeat = self.config.settings.heartbeat_interval;
-        let Some(entry) = self.hosts.get_mut(host) else { return false };
-        if entry.distrust.is_some() {
-            return false;
+    ) -> OffReport {
+        let Some(entry) = self.hosts.get(host).filter(|entry| entry.distrust.is_none()) else {
+            return OffReport::Ignored;
+        };
+        if entry.link.is_some_and(|(_, stage)| stage != Stage::Dialling) {
+            let until =
+                self.hosts.await_silence(host, command, now.mono, self.config.settings.heartbeat_interval);
+            self.timers.by(Timer::Host(host.clone()), until);
+            return OffReport::AwaitsSilence;
         }
-        if entry.link.is_some_and(|(_, stage)| stage != crate::engine::hosts::Stage::Dialling) {
-            let silence = Silence {
-                told: now.mono,
-                tolerate_until: now.mono + heartbeat,
-                until: now.mono + heartbeat * 3,
-                command: command.or(entry.silence.and_then(|silence| silence.command)),
-            };
-            entry.silence = Some(silence);
-            self.timers.by(Timer::Host(host.clone()), silence.until);
-            return true;
-        }
-        entry.off = Some(OffProof { read: now.mono, stands: false, how });
+        self.hosts.prove_off(host, OffEvidence::FenceDevice, now.mono);
         self.host_is_off(now, host);
-        false
+        OffReport::Accepted
     }
 
     /// A host that shall be off has fallen silent: for long enough, or its connection broke.
     pub(in crate::engine) fn believe_silence(&mut self, now: Now, host: &HostId, broken: bool) {
-        let Some(entry) = self.hosts.get_mut(host) else { return };
-        let Some(silence) = entry.silence else { return };
+        let Some(silence) = self.hosts.get(host).and_then(|entry| entry.silence) else { return };
         if !broken && now.mono < silence.until {
             self.timers.by(Timer::Host(host.clone()), silence.until);
             return;
         }
-        entry.silence = None;
+        self.hosts.stop_awaiting_silence(host);
         self.lose_link(now, host, "powered off");
-        if let Some(entry) = self.hosts.get_mut(host) {
-            entry.off = Some(OffProof { read: silence.told, stands: false, how: "its fence device says so" });
-        }
+        self.hosts.prove_off(host, OffEvidence::FenceDevice, silence.told);
         self.host_is_off(now, host);
         if let Some(command) = silence.command {
-            self.power_command_over(now, host, command, PowerKind::Fence { automatic: false }, "off");
+            self.power_command_over(
+                now,
+                host,
+                command,
+                PowerKind::Fence { automatic: false },
+                &PowerOutcome::Off,
+            );
         }
     }
 
     /// A host that shall be off was heard all the same.
     pub(in crate::engine) fn silence_broken(&mut self, now: Now, host: &HostId) {
-        let Some(entry) = self.hosts.get_mut(host) else { return };
-        let Some(silence) = entry.silence.take() else { return };
+        let Some(silence) = self.hosts.stop_awaiting_silence(host) else { return };
         let text = "a fence device said that it is off, and its agent was heard after that";
         self.distrust(now, host, text.to_owned());
         if let Some(command) = silence.command {
-            self.power_command_over(now, host, command, PowerKind::Fence { automatic: false }, text);
+            self.power_command_over(
+                now,
+                host,
+                command,
+                PowerKind::Fence { automatic: false },
+                &PowerOutcome::Aborted(text.to_owned()),
+            );
         }
     }
 
     pub(in crate::engine) fn host_is_off(&mut self, now: Now, host: &HostId) {
-        if let Some(entry) = self.hosts.get_mut(host) {
-            entry.must_fence = None;
-            entry.lost_at.get_or_insert(now.mono);
-            entry.refused_since = None;
-            entry.refused = None;
-            entry.booting = None;
-        }
+        self.hosts.powered_off(host, now.mono);
         self.forget_knowledge(now, host);
-        for subject in self.subjects.values_mut() {
-            if let Some(known) = subject.on.get_mut(host) {
-                known.last_active = false;
-            }
-        }
+        self.resources.host_powered_off(host);
         self.judge_host(now, host);
-        self.touch_groups_of(host);
+        self.groups.touch_host(host);
     }
 
     /// An off-proof is too old, or it is not known whether a host is off: its devices are asked.
     pub(in crate::engine) fn read_power(&mut self, now: Now, host: &HostId) {
         let Some(entry) = self.hosts.get(host) else { return };
-        if self.power.contains_key(host) {
+        if self.fencing.runs().contains_key(host) {
             return;
         }
         if let Some(again) = entry.ask_power_at.filter(|again| now.mono < *again) {
             self.timers.by(Timer::Host(host.clone()), again);
             return;
         }
-        self.begin_power(now, host, PowerKind::Look, "manager", "a fresh proof is needed", None);
+        self.begin_power(now, host, PowerRequest::by_manager(PowerKind::Look, "a fresh proof is needed"));
     }
 
     pub(super) fn ask_again_later(&mut self, now: Now, host: &HostId) {
-        if let Some(entry) = self.hosts.get_mut(host) {
-            entry.ask_power_at = Some(now.mono + ASK_AGAIN);
+        if self.hosts.contains_key(host) {
+            self.hosts.defer_power_query(host, now.mono + ASK_AGAIN);
             self.timers.by(Timer::Host(host.clone()), now.mono + ASK_AGAIN);
         }
     }
 
     /// Its devices, or its own kernel, say that a host is on which counted as off.
     pub(in crate::engine) fn seen_on(&mut self, now: Now, host: &HostId, what: &str) {
-        let Some(entry) = self.hosts.get_mut(host) else { return };
+        let Some(entry) = self.hosts.get(host) else { return };
         let Some(off) = &entry.off else { return };
-        let text = format!("it counted as off ({}), {what}", off.how);
+        let text = format!("it counted as off ({}), {what}", off.evidence);
         self.note(now, "power", host.as_str(), None, Some(text));
         self.no_longer_off(now, host);
     }
 
     /// No proof that a host is off holds any more; it has time to boot before it counts as lost.
     pub(super) fn no_longer_off(&mut self, now: Now, host: &HostId) {
-        let Some(entry) = self.hosts.get_mut(host) else { return };
-        entry.counted_as_off = entry.off.take().map(|off| off.how).or(entry.counted_as_off);
-        entry.silence = None;
-        if !entry.is_up() {
-            entry.lost_at = None;
-            entry.booting = Some(now.mono + BOOT);
+        if !self.hosts.contains_key(host) {
+            return;
         }
+        self.hosts.revoke_off_proof(host, now.mono);
         self.heard_again(host);
         self.judge_host(now, host);
-        self.touch_groups_of(host);
+        self.groups.touch_host(host);
     }
 
     /// What an operator answered for does not hold any more.
@@ -137,7 +140,7 @@ impl Engine {
             .get(host)
             .is_some_and(|all| all.iter().any(|attempt| attempt.action == "confirm"));
         if confirmed {
-            self.record(Record::Alive { host: host.clone() });
+            self.state.record(Record::Alive { host: host.clone() });
         }
     }
 }

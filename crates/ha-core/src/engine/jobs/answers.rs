@@ -12,11 +12,11 @@ use coordinatool_ha_model::jobs::task::{Printed, Query};
 
 use super::Halt;
 use crate::engine::machine::Engine;
-use crate::engine::queries::Asker;
+use crate::engine::parts::operations::Asker;
 
 /// What a host is asked about.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::engine) enum Topic {
+pub enum Topic {
     Survey,
     /// The device with this serial.
     Device(String),
@@ -45,12 +45,22 @@ struct Entry {
 pub(super) struct Answers {
     hosts: BTreeMap<HostId, BTreeMap<Topic, Entry>>,
     /// When the last survey of each host was asked for that it has answered, on whatever connection.
-    pub(super) surveyed: BTreeMap<HostId, Mono>,
+    surveyed: BTreeMap<HostId, Mono>,
     /// The hosts that have told of each serial.
-    pub(super) seen_by: BTreeMap<String, BTreeSet<HostId>>,
+    seen_by: BTreeMap<String, BTreeSet<HostId>>,
 }
 
 impl Answers {
+    /// Whether a host has answered a survey that was requested at `since` or later.
+    pub(super) fn was_surveyed(&self, host: &HostId, since: Mono) -> bool {
+        self.surveyed.get(host).is_some_and(|asked| *asked >= since)
+    }
+
+    /// The hosts that have reported a device with this serial.
+    pub(super) fn hosts_seeing(&self, serial: &str) -> BTreeSet<HostId> {
+        self.seen_by.get(serial).cloned().unwrap_or_default()
+    }
+
     /// What a host has said on a connection that is gone proves nothing.
     pub(super) fn outdate(&mut self, host: &HostId) {
         self.hosts.remove(host);
@@ -123,7 +133,7 @@ impl Engine {
         query: &Query,
         fresh: Fresh,
     ) -> Result<Option<Answer>, Halt> {
-        if let Some(why) = self.takes_no_tasks(host) {
+        if let Some(why) = self.view().takes_no_tasks(host) {
             return Err(Halt::Waits(why));
         }
         let pause = self.config.settings.heartbeat_interval;

@@ -15,9 +15,9 @@ use coordinatool_ha_model::status::Phase;
 
 use super::answers::Fresh;
 use super::{Halt, Look};
-use crate::engine::fences::PowerKind;
-use crate::engine::knowledge::Known;
 use crate::engine::machine::Engine;
+use crate::engine::parts::fencing::{PowerKind, PowerRequest};
+use crate::engine::parts::resources::Known;
 
 /// So long a server may take before it tells its agent that it goes down.
 const POWER_OFF_TIME: Duration = Duration::from_secs(300);
@@ -56,9 +56,11 @@ impl Engine {
         if let Some(Target { name, .. }) = self.new_target_of(group) {
             return Err(Halt::Fails(format!("{name} is not in service")));
         }
-        match self.is_managed(group) {
+        match self.view().is_managed(group) {
             true => Ok(()),
-            false if self.is_held(group) => Err(Halt::Waits("an operation on its device goes on".to_owned())),
+            false if self.groups.is_held(group) => {
+                Err(Halt::Waits("an operation on its device goes on".to_owned()))
+            }
             false => Err(Halt::Waits(format!("{group} is not managed, or in maintenance"))),
         }
     }
@@ -68,7 +70,7 @@ impl Engine {
         let group = self.group_for_job(resource)?;
         let flags = self.state.groups.get(&group).cloned().unwrap_or_default();
         let is_root = resource.as_str() == group.as_str();
-        if stopped == (flags.stopped || self.is_to_be_down(resource))
+        if stopped == (flags.stopped || self.view().is_to_be_down(resource))
             && (!is_root || flags.stopped == stopped)
         {
             return Ok(false);
@@ -81,25 +83,25 @@ impl Engine {
             }
             (false, true) => vec![Record::ResourceStopped { resource: resource.clone(), stopped }],
             (false, false) => {
-                self.records_to_start(resource).map_err(|denied| Halt::Fails(denied.message))?
+                self.view().records_to_start(resource).map_err(|denied| Halt::Fails(denied.message))?
             }
         };
-        records.into_iter().for_each(|record| self.record(record));
-        self.touched.insert(group);
+        records.into_iter().for_each(|record| self.state.record(record));
+        self.groups.touch(group);
         Ok(true)
     }
 
     pub(super) fn await_running(&self, resource: &ResourceId) -> Result<(), Halt> {
         let group = self.group_for_job(resource)?;
-        if self.resource_location(resource).is_some() {
+        if self.resources.running_on(resource).is_some() {
             return Ok(());
         }
         self.await_managed(&group)?;
         let phase = self.groups.get(&group).map(|entry| entry.phase);
-        if matches!(phase, Some(Phase::Failed | Phase::Frozen)) && !self.touched.contains(&group) {
-            return Err(Halt::Fails(self.doing(&group)));
+        if matches!(phase, Some(Phase::Failed | Phase::Frozen)) && !self.groups.is_touched(&group) {
+            return Err(Halt::Fails(self.view().doing(&group)));
         }
-        Err(Halt::Waits(self.doing(&group)))
+        Err(Halt::Waits(self.view().doing(&group)))
     }
 
     /// A host that is out of reach is not waited for if this run has seen the resource stopped there.
@@ -112,13 +114,17 @@ impl Engine {
             Some(host) => host.off.is_some() || (host.seen && !known.may_be_active()),
             None => true,
         };
-        let definitions = self.subject_of(resource).into_iter().flat_map(|(id, _)| self.same_resource(id));
+        let definitions = self
+            .resources
+            .subject_of(resource)
+            .into_iter()
+            .flat_map(|(id, _)| self.resources.same_resource(id));
         let left =
             definitions.flat_map(|(_, subject)| &subject.on).find(|(host, known)| !is_down(host, known));
         let Some(host) = left.map(|(host, _)| host.clone()) else { return Ok(()) };
         self.await_managed(&group)?;
-        if self.hosts.get(&host).is_some_and(|host| host.is_up()) {
-            return Err(Halt::Waits(self.doing(&group)));
+        if self.hosts.is_up(&host) {
+            return Err(Halt::Waits(self.view().doing(&group)));
         }
         self.ask_whether_off(look.now, &host);
         Err(Halt::Waits(format!(
@@ -133,7 +139,7 @@ impl Engine {
             return Err(Halt::Waits("the cluster is in maintenance".to_owned()));
         }
         // A step needs no service node: it may be the one that registers this host's NIDs.
-        self.is_available(group, host).map_err(|obstacle| Halt::Waits(obstacle.to_string()))
+        self.view().is_available(group, host).map_err(|obstacle| Halt::Waits(obstacle.to_string()))
     }
 
     /// All changes but those of plugins do no harm if they are made twice, so one whose end was lost is made again.
@@ -153,13 +159,13 @@ impl Engine {
         let host = match place {
             Place::Host(host) => host.clone(),
             Place::Beside(resource) => {
-                let host = self.resource_location(resource).cloned();
+                let host = self.resources.running_on(resource).cloned();
                 host.ok_or_else(|| Halt::Waits(format!("{resource} does not run")))?
             }
             Place::InPlaceOf(resource) => {
                 let group = self.group_for_job(resource)?;
                 let is_stopped = self.state.groups.get(&group).is_some_and(|flags| flags.stopped);
-                if !is_stopped && !self.is_to_be_down(resource) {
+                if !is_stopped && !self.view().is_to_be_down(resource) {
                     return Err(Halt::Fails(format!("{resource} was started meanwhile")));
                 }
                 let group = self.config.groups.get(&group).cloned();
@@ -197,7 +203,7 @@ impl Engine {
             return self.prove_off(look.now, id, look.since).map_err(waits);
         }
         let is_told =
-            host.departure.is_some() || self.jobs.unfinished.values().any(|change| change.host == *id);
+            host.departure.is_some() || self.operations.changes().values().any(|change| change.host == *id);
         match look.ends.last() {
             Some(end) if !end.outcome.succeeded() && end.outcome != Outcome::Lost => {
                 return Err(Halt::Fails(end.to_string()));
@@ -220,15 +226,15 @@ impl Engine {
         if !host.can_be_fenced() {
             return Err(Halt::Waits("it has no fence device: switch it on by hand".to_owned()));
         }
-        if self.power.get(id).is_some_and(|run| run.kind != PowerKind::Look) {
+        if self.fencing.runs().get(id).is_some_and(|run| run.kind() != PowerKind::Look) {
             return Err(Halt::Waits("its power is being changed".to_owned()));
         }
-        let (boots, said) = (host.booting.is_some(), host.power.as_ref().map(|(said, _)| said.clone()));
+        let (boots, said) = (host.booting.is_some(), host.power.as_ref().map(|(said, _)| said.to_string()));
         let open = self.jobs.open.get(&look.command).and_then(|open| open.jobs.get(&look.index));
         if !open.is_some_and(|job| job.switched_on) {
             look.may_act()?;
             self.with_open_job(look.command, look.index, |job| job.switched_on = true);
-            self.begin_power(look.now, id, PowerKind::On, "manager", "the site starts", None);
+            self.begin_power(look.now, id, PowerRequest::by_manager(PowerKind::On, "the site starts"));
         } else if !boots {
             let said = said.unwrap_or_else(|| "nothing".to_owned());
             return Err(Halt::Fails(format!("it has not come up, and its fence devices say {said}")));

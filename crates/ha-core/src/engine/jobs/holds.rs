@@ -9,21 +9,17 @@ use coordinatool_ha_model::ids::{GroupId, HostId};
 use coordinatool_ha_model::jobs::{plan, task};
 use coordinatool_ha_model::state::JobRecord;
 
-use crate::engine::knowledge::Subject;
 use crate::engine::machine::Engine;
+use crate::engine::parts::resources::Subject;
 use crate::engine::timers::Timer;
 
 impl Engine {
-    pub(in crate::engine) fn is_held(&self, group: &GroupId) -> bool {
-        self.jobs.held.contains(group)
-    }
-
     fn targets(&self) -> impl Iterator<Item = &Target> {
         self.config.file_systems.values().flat_map(|system| &system.targets)
     }
 
     pub(super) fn new_target_of(&self, group: &GroupId) -> Option<&Target> {
-        let members = &self.config.groups.get(group).filter(|_| self.is_held(group))?.members;
+        let members = &self.config.groups.get(group).filter(|_| self.groups.is_held(group))?.members;
         self.targets().find(|target| members.contains(&target.resource) && plan::is_new(target, &self.state))
     }
 
@@ -41,7 +37,7 @@ impl Engine {
 
     /// Finds out anew which groups are held.
     pub(super) fn hold_groups(&mut self, now: Now) {
-        let changed: BTreeSet<_> = self.jobs.unfinished.values().map(|change| &change.name).collect();
+        let changed: BTreeSet<_> = self.operations.changes().values().map(|change| &change.name).collect();
         let is_changed = |serial: &String| changed.contains(&task::operation_on(serial));
         let held = self
             .targets()
@@ -50,40 +46,39 @@ impl Engine {
             })
             .filter_map(|target| Some(self.config.resources.get(&target.resource)?.group.clone()));
         let held: BTreeSet<GroupId> = held.chain(self.groups_on_changed_devices()).collect();
-        let before = std::mem::replace(&mut self.jobs.held, held);
-        for group in before.symmetric_difference(&self.jobs.held).cloned().collect::<Vec<_>>() {
+        for group in self.groups.hold_for_jobs(held) {
             self.renew_proofs(now, &group);
-            self.touched.insert(group);
+            self.groups.touch(group);
         }
     }
 
     /// Whether a change to the device of a resource is unfinished on a host. The host then stays a candidate of the resource.
     pub(in crate::engine) fn is_being_changed(&self, subject: &Subject, host: &HostId) -> bool {
-        let mut changes = self.jobs.unfinished.values();
+        let mut changes = self.operations.changes().values();
         subject.storage.is_some()
             && changes.any(|change| change.host == *host && change.storage == subject.storage)
     }
 
     /// Groups with a resource that uses, or replaces one that used, the device path of an unfinished change.
     fn groups_on_changed_devices(&self) -> BTreeSet<GroupId> {
-        if self.jobs.unfinished.is_empty() {
+        if self.operations.changes().is_empty() {
             return BTreeSet::new();
         }
         let changed = self
-            .subjects
+            .resources
             .iter()
             .filter(|(_, subject)| subject.on.keys().any(|host| self.is_being_changed(subject, host)));
-        let same = changed.flat_map(|(id, _)| self.same_resource(*id));
-        same.filter_map(|(id, _)| self.group_of(*id)).collect()
+        let same = changed.flat_map(|(id, _)| self.resources.same_resource(*id));
+        same.filter_map(|(id, _)| self.view().group_of(*id)).collect()
     }
 
     /// What was seen of a group before a job had it is no proof for a start.
     fn renew_proofs(&mut self, now: Now, group: &GroupId) {
         let members = self.config.groups.get(group).into_iter().flat_map(|group| &group.members);
-        for subject in members.filter_map(|member| self.current.get(member)).copied().collect::<Vec<_>>() {
-            let Some(entry) = self.subjects.get_mut(&subject) else { continue };
-            entry.wanted_since = None;
-            for host in entry.on.keys().cloned().collect::<Vec<HostId>>() {
+        let subjects = members.filter_map(|member| self.resources.subject_of(member)).map(|(id, _)| id);
+        for subject in subjects.collect::<Vec<_>>() {
+            self.resources.discard_proofs(subject);
+            for host in self.resources.candidates(subject) {
                 self.timers.by(Timer::Monitor(subject, host), now.mono);
             }
         }

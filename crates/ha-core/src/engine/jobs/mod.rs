@@ -11,12 +11,12 @@ mod proofs;
 mod status;
 mod steps;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_model::command::Progress;
-use coordinatool_ha_model::ids::{CommandId, GroupId, HostId, OrderId, ResourceId, StorageName};
+use coordinatool_ha_model::ids::CommandId;
 use coordinatool_ha_model::jobs::job::{Fact, Job, JobGoal};
 use coordinatool_ha_model::jobs::order::ParameterChange;
 use coordinatool_ha_model::jobs::status::{Control, StepEnd};
@@ -24,9 +24,10 @@ use coordinatool_ha_model::jobs::task::Secrets;
 use coordinatool_ha_model::state::{JobRecord, Record};
 
 use self::answers::Answers;
-pub(super) use self::answers::Topic;
 use super::machine::Engine;
 use super::timers::Timer;
+
+pub use self::answers::Topic;
 
 /// Jobs are looked at so long after something has happened to them, once for all that happens meanwhile; and as much
 /// later for each hundred of them, lest a large command keep the manager from its hosts.
@@ -34,24 +35,10 @@ const GATHER: Duration = Duration::from_millis(20);
 
 /// What is remembered of jobs beside the stored state.
 #[derive(Debug, Default)]
-pub(super) struct JobsEntry {
+pub struct Jobs {
     /// Commands that go on.
     open: BTreeMap<CommandId, OpenCommand>,
-    /// Changes whose processes are not all gone, on hosts that are connected, whoever ordered them.
-    unfinished: BTreeMap<OrderId, UnfinishedChange>,
     answers: Answers,
-    /// See [`holds`].
-    held: BTreeSet<GroupId>,
-}
-
-/// A change whose processes are not all gone.
-#[derive(Debug)]
-struct UnfinishedChange {
-    host: HostId,
-    /// The name of the operation. It holds the serial of the device, if the change has one.
-    name: ResourceId,
-    /// The device by its path, which still identifies the target after a reload has dropped or changed its serial.
-    storage: Option<StorageName>,
 }
 
 #[derive(Debug)]
@@ -138,13 +125,6 @@ impl Engine {
         }
     }
 
-    /// The object of each job that is left of a command that goes on.
-    pub(super) fn objects_at_work(&self) -> impl Iterator<Item = (&str, CommandId)> {
-        let open = self.jobs.open.keys().filter_map(|id| Some((*id, self.state.jobs.get(id)?)));
-        let left = open.flat_map(|(id, all)| all.jobs.iter().map(move |job| (job, id)));
-        left.filter(|(job, _)| job.end.is_none()).map(|(job, id)| (job.object.as_str(), id))
-    }
-
     /// Looks at every job that may go on.
     pub(super) fn follow_jobs(&mut self, now: Now) {
         for id in self.jobs.open.keys().copied().collect::<Vec<_>>() {
@@ -182,7 +162,7 @@ impl Engine {
                 Err(Halt::Waits(detail)) => self.with_open_job(id, index, |job| job.detail = detail),
             }
         }
-        self.progress_of_jobs(id)
+        self.view().progress_of_jobs(id)
     }
 
     fn follow_job(&mut self, now: Now, command: CommandId, index: usize) -> Result<(), Halt> {
@@ -191,10 +171,11 @@ impl Engine {
         // A host that is shut down need not tell how that has ended.
         if let Some(step) = self.step_under_way(job).filter(|_| job.goal != JobGoal::Off) {
             let doing = format!("on {}: {}", step.host, step.what);
-            let away = self.takes_no_tasks(&step.host).map(|why| format!("; {why}")).unwrap_or_default();
+            let away =
+                self.view().takes_no_tasks(&step.host).map(|why| format!("; {why}")).unwrap_or_default();
             return Err(Halt::Waits(doing + &away));
         }
-        if !self.acts() {
+        if !self.view().acts() {
             return Err(Halt::Waits("this manager only observes".to_owned()));
         }
         let counted = job.steps.iter().filter(|step| step.number > all.retried_after);
@@ -240,7 +221,7 @@ impl Engine {
     }
 
     pub(super) fn record_job(&mut self, record: JobRecord) {
-        self.record(Record::Job(record));
+        self.state.record(Record::Job(record));
     }
 }
 

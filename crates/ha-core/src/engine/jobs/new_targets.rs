@@ -80,8 +80,10 @@ impl Engine {
 
     /// Waits until what a first mount has left mounted is stopped.
     fn unmount(&mut self, look: &Look, target: &Target, home: &HostId) -> Result<(), Halt> {
-        let mounted =
-            self.subject_of(&target.resource).filter(|_| self.target_location(target) == Some(home));
+        let mounted = self
+            .resources
+            .subject_of(&target.resource)
+            .filter(|_| self.target_location(target) == Some(home));
         let Some((subject, _)) = mounted else { return Ok(()) };
         look.may_act()?;
         self.may_host(&target.resource, home)?;
@@ -118,7 +120,7 @@ impl Engine {
     }
 
     fn connected_partners<'a>(&self, target: &'a Target) -> Vec<&'a HostId> {
-        let is_up = |host: &&HostId| self.hosts.get(*host).is_some_and(|host| host.is_up());
+        let is_up = |host: &&HostId| self.hosts.is_up(host);
         target.hosts.iter().skip(1).filter(is_up).collect()
     }
 
@@ -147,7 +149,9 @@ impl Engine {
         let mut before = first.chain([&system.mgs]).filter(|other| other.rank() < target.rank());
         let Some(awaited) = before.rfind(|other| self.serves(other).is_none()) else { return Ok(()) };
         let name = &awaited.name;
-        if plan::is_new(awaited, &self.state) && !self.objects_at_work().any(|(object, _)| object == name) {
+        if plan::is_new(awaited, &self.state)
+            && !self.view().objects_at_work().any(|(object, _)| object == name)
+        {
             return Err(Halt::Fails(format!("it is formatted, but {name} is not in service")));
         }
         Err(Halt::Waits(format!("it is formatted, and is mounted when {name} runs")))
@@ -180,9 +184,9 @@ impl Engine {
         let host = self.target_location(target).and_then(|host| self.hosts.get(host));
         let phase = self.groups.get(&group.id).map(|entry| entry.phase);
         host.is_none_or(|host| host.state != HostState::Connected)
-            && self.is_managed(&group.id)
-            && !self.is_stopped_by_operator(group)
-            && !self.is_to_be_down(&target.resource)
+            && self.view().is_managed(&group.id)
+            && !self.view().is_stopped_by_operator(group)
+            && !self.view().is_to_be_down(&target.resource)
             && !matches!(phase, Some(Phase::Failed | Phase::Frozen))
     }
 

@@ -2,7 +2,6 @@
 //! may see the device, under whatever name. That host says that it does not use it, or is off. A host may see every device until
 //! it has said which it sees.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
@@ -11,9 +10,9 @@ use coordinatool_ha_model::protocol::Action;
 
 use super::answers::Fresh;
 use super::{Halt, Look};
-use crate::engine::knowledge::Subject;
 use crate::engine::machine::Engine;
-use crate::engine::proofs::Missing;
+use crate::engine::parts::resources::Subject;
+use crate::engine::view::proofs::{Missing, OffProofState, ProofWindow};
 
 /// Hosts that are connected are asked again after this time which devices they see.
 const SURVEY_AGE: Duration = Duration::from_secs(60);
@@ -35,9 +34,12 @@ impl Engine {
         self.may_order_step(look, host)?;
         let mut halts: Vec<Halt> = self.await_surveys(look).err().into_iter().collect();
         halts.extend(self.prove_stopped(look, resource, host).err());
-        let mut others: BTreeSet<HostId> = self.jobs.answers.seen_by.get(serial).cloned().unwrap_or_default();
+        let mut others = self.jobs.answers.hosts_seeing(serial);
         others.extend(
-            self.subject_of(resource).into_iter().flat_map(|(_, subject)| subject.on.keys().cloned()),
+            self.resources
+                .subject_of(resource)
+                .into_iter()
+                .flat_map(|(_, subject)| subject.on.keys().cloned()),
         );
         others.retain(|other| other != host && self.hosts.contains_key(other));
         halts.extend(others.iter().filter_map(|other| self.prove_unused_on(look, serial, other).err()));
@@ -45,7 +47,7 @@ impl Engine {
     }
 
     fn prove_unused_on(&mut self, look: &Look, serial: &str, host: &HostId) -> Result<(), Halt> {
-        if !self.hosts.get(host).is_some_and(|host| host.is_up()) {
+        if !self.hosts.is_up(host) {
             return self.prove_off(look.now, host, look.since);
         }
         let survey =
@@ -60,10 +62,10 @@ impl Engine {
     }
 
     pub(super) fn prove_off(&mut self, now: Now, id: &HostId, since: Mono) -> Result<(), Halt> {
-        match self.hosts.get(id).and_then(|host| self.missing_off_proof(id, host, since, now.mono)) {
-            Some(None) => return Ok(()),
-            Some(Some(_)) => self.read_power(now, id),
-            None => self.ask_whether_off(now, id),
+        match self.view().off_proof(id, ProofWindow { since, now: now.mono }) {
+            OffProofState::Valid => return Ok(()),
+            OffProofState::Stale => self.read_power(now, id),
+            OffProofState::Absent => self.ask_whether_off(now, id),
         }
         Err(Halt::Waits(format!("{id} may use its device: it is not connected, nor known to be off")))
     }
@@ -79,7 +81,7 @@ impl Engine {
         for (host, is_up) in
             self.hosts.iter().map(|(id, host)| (id.clone(), host.is_up())).collect::<Vec<_>>()
         {
-            let surveyed = self.jobs.answers.surveyed.get(&host).is_some_and(|asked| *asked >= since);
+            let surveyed = self.jobs.answers.was_surveyed(&host, since);
             if is_up {
                 halts.extend(self.survey(now, &host, Fresh { since, age: SURVEY_AGE }).err());
             } else if !surveyed {
@@ -96,14 +98,11 @@ impl Engine {
     /// The proofs of a start, gathered without fencing.
     fn prove_stopped(&mut self, look: &Look, resource: &ResourceId, target: &HostId) -> Result<(), Halt> {
         let now = look.now;
-        let Some((subject, _)) = self.subject_of(resource) else {
+        let Some((subject, _)) = self.resources.subject_of(resource) else {
             return Err(Halt::Fails(format!("{resource} is not in the configuration any more")));
         };
-        let before = self.subjects.get_mut(&subject).and_then(|entry| entry.wanted_since.replace(look.since));
-        let missing = self.missing_for_start(subject, target, now.mono);
-        if let Some(entry) = self.subjects.get_mut(&subject) {
-            entry.wanted_since = before;
-        }
+        let missing =
+            self.view().missing_proofs(subject, target, ProofWindow { since: look.since, now: now.mono });
         let mut halts = Vec::new();
         for missing in missing {
             let looked_for = |host: &HostId| Halt::Waits(format!("{resource} is looked for on {host}"));
@@ -117,7 +116,7 @@ impl Engine {
                     // It may have been started by an older definition.
                     let has_died =
                         |entry: &Subject| entry.on.get(&host).is_some_and(|known| known.has_died());
-                    let dead = self.same_resource(subject).find(|(_, entry)| has_died(entry));
+                    let dead = self.resources.same_resource(subject).find(|(_, entry)| has_died(entry));
                     self.order(now, dead.map_or(subject, |(id, _)| *id), &host, Action::Stop);
                     Some(looked_for(&host))
                 }
@@ -128,7 +127,7 @@ impl Engine {
                     Some(Halt::Waits(format!("{host} has not told this manager what it runs")))
                 }
                 Missing::Active(host, subject) => {
-                    let known = self.subjects.get(&subject).and_then(|entry| entry.on.get(&host));
+                    let known = self.resources.known_on(subject, &host);
                     let said = known.and_then(|known| known.comment.as_deref()).unwrap_or("it runs");
                     Some(Halt::Waits(format!("{resource} may be active on {host}: {said}")))
                 }

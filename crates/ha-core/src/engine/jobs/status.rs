@@ -1,18 +1,21 @@
 //! Jobs as they are now, for people and programs.
 
-use std::collections::BTreeMap;
-
 use coordinatool_ha_model::command::Progress;
 use coordinatool_ha_model::ids::CommandId;
 use coordinatool_ha_model::jobs::job::Job;
-use coordinatool_ha_model::jobs::plan;
 use coordinatool_ha_model::jobs::status::{Control, JobState, JobStatus, JobsStatus};
-use coordinatool_ha_model::status::{Alert, AlertKind};
 
 use super::present_stage;
-use crate::engine::machine::Engine;
+use crate::engine::view::View;
 
-impl Engine {
+impl View<'_> {
+    /// The object of each job that is left of a command that goes on.
+    pub fn objects_at_work(&self) -> impl Iterator<Item = (&str, CommandId)> {
+        let open = self.jobs.open.keys().filter_map(|id| Some((*id, self.state.jobs.get(id)?)));
+        let left = open.flat_map(|(id, all)| all.jobs.iter().map(move |job| (job, id)));
+        left.filter(|(job, _)| job.end.is_none()).map(|(job, id)| (job.object.as_str(), id))
+    }
+
     /// A command with its jobs and their steps, as long as it is remembered.
     pub fn jobs_status(&self, id: CommandId) -> Option<JobsStatus> {
         let all = self.state.jobs.get(&id);
@@ -65,26 +68,5 @@ impl Engine {
             doing = format!("{doing}; {}: {detail}", job.object);
         }
         Progress::Running { doing }
-    }
-
-    /// Targets that nothing keeps running, and that no command is about to make.
-    pub(in crate::engine) fn new_target_alerts(&self) -> Vec<Alert> {
-        let at_work: BTreeMap<_, _> = self.objects_at_work().collect();
-        let mut alerts = Vec::new();
-        for system in self.config.file_systems.values() {
-            let new: Vec<_> =
-                system.targets.iter().filter(|target| plan::is_new(target, &self.state)).collect();
-            let mut left = new.iter().filter(|target| !at_work.contains_key(target.name.as_str()));
-            let Some(first) = left.next() else { continue };
-            let which = match left.count() {
-                0 => format!("{} is", first.name),
-                more => format!("{} and {more} more targets are", first.name),
-            };
-            let verb = if new.iter().any(|target| target.rank() < 2) { "create" } else { "extend" };
-            let text = format!("{which} not in service: neither started nor failed over");
-            let alert = Alert::new(AlertKind::TargetNotInService, &system.name, text, self.begun_at);
-            alerts.push(alert.with_command(format!("coordinatool-client fs {verb} {}", system.name)));
-        }
-        alerts
     }
 }

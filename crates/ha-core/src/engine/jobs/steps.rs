@@ -11,9 +11,10 @@ use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::{Finished, Refusal, ToAgent, Unfinished};
 use coordinatool_ha_model::state::JobRecord;
 
-use super::{Halt, Look, UnfinishedChange};
+use super::{Halt, Look};
 use crate::engine::event::Effect;
 use crate::engine::machine::Engine;
+use crate::engine::parts::operations::UnfinishedChange;
 
 /// So many steps run on one host at a time: it has targets to serve as well.
 const AT_ONCE: usize = 8;
@@ -34,9 +35,8 @@ impl Engine {
         self.record_job(JobRecord::Step { command: look.command, job: look.index, step });
         self.forget_rewritten_nids(look.now, change);
         self.with_open_job(look.command, look.index, |job| job.quiet_since = None);
-        self.jobs
-            .unfinished
-            .insert(order, UnfinishedChange { host: host.clone(), name, storage: storage_of(change) });
+        self.operations
+            .change_begun(order, UnfinishedChange { host: host.clone(), name, storage: storage_of(change) });
         self.hold_groups(look.now);
         Err(doing)
     }
@@ -44,10 +44,10 @@ impl Engine {
     /// Whether a step may be ordered now, whatever it is. Asked before proofs are gathered, too.
     pub(super) fn may_order_step(&self, look: &Look, host: &HostId) -> Result<(), Halt> {
         look.may_act()?;
-        if let Some(why) = self.takes_no_tasks(host) {
+        if let Some(why) = self.view().takes_no_tasks(host) {
             return Err(Halt::Waits(why));
         }
-        if self.jobs.unfinished.values().filter(|change| change.host == *host).count() >= AT_ONCE {
+        if self.operations.changes().values().filter(|change| change.host == *host).count() >= AT_ONCE {
             return Err(Halt::Waits(format!("{host} runs {AT_ONCE} steps already")));
         }
         let again = look.since + self.config.settings.heartbeat_interval;
@@ -61,13 +61,15 @@ impl Engine {
 
     /// The last step of a job, while its end is not known or processes of it are left.
     pub(super) fn step_under_way<'a>(&self, job: &'a Job) -> Option<&'a Step> {
-        job.steps.last().filter(|step| step.end.is_none() || self.jobs.unfinished.contains_key(&step.order))
+        job.steps
+            .last()
+            .filter(|step| step.end.is_none() || self.operations.changes().contains_key(&step.order))
     }
 
     /// Waits while anybody's change to a device is unfinished.
     pub(super) fn await_device(&mut self, look: &Look, serial: &str) -> Result<(), Halt> {
         let name = task::operation_on(serial);
-        let Some(change) = self.jobs.unfinished.values().find(|change| change.name == name) else {
+        let Some(change) = self.operations.changes().values().find(|change| change.name == name) else {
             return Ok(());
         };
         let host = change.host.clone();
@@ -80,8 +82,7 @@ impl Engine {
         self.end_step(now, end.order, end.outcome, end.reason);
         self.effect(Effect::Send { link, message: ToAgent::Forget { orders: vec![end.order] } });
         if end.unfinished {
-            let change = UnfinishedChange { host: host.clone(), name: end.resource, storage: None };
-            self.jobs.unfinished.entry(end.order).or_insert(change);
+            self.operations.change_left_processes(end.order, host.clone(), end.resource);
             self.hold_groups(now);
         } else {
             self.step_emptied(now, end.order);
@@ -90,14 +91,14 @@ impl Engine {
 
     /// No process of an operation is left.
     pub(in crate::engine) fn step_emptied(&mut self, now: Now, order: OrderId) {
-        if self.jobs.unfinished.remove(&order).is_some() {
+        if self.operations.end_change(order) {
             self.hold_groups(now);
         }
         self.touch_jobs(now);
     }
 
     pub(in crate::engine) fn step_refused(&mut self, now: Now, order: OrderId, why: &Refusal) {
-        if !self.jobs.unfinished.contains_key(&order) {
+        if !self.operations.changes().contains_key(&order) {
             return;
         }
         match why {
@@ -115,16 +116,14 @@ impl Engine {
             left.resource.parameters.get(task::TASK).and_then(|text| serde_json::from_str(text).ok());
         let storage = change.as_ref().and_then(storage_of);
         let name = left.resource.id.clone();
-        self.jobs.unfinished.insert(left.order, UnfinishedChange { host: host.clone(), name, storage });
+        self.operations.change_begun(left.order, UnfinishedChange { host: host.clone(), name, storage });
         self.hold_groups(now);
     }
 
     /// What goes on on a host is not known any more. Until it is sealed again or off, it lacks a proof for everything.
     pub(in crate::engine) fn forget_steps_on(&mut self, now: Now, host: &HostId) {
         self.jobs.answers.outdate(host);
-        let before = self.jobs.unfinished.len();
-        self.jobs.unfinished.retain(|_, change| change.host != *host);
-        if self.jobs.unfinished.len() < before {
+        if self.operations.abandon_changes(host) {
             self.hold_groups(now);
         }
         self.touch_jobs(now);
@@ -158,7 +157,7 @@ impl Engine {
     pub(super) fn close_lost_steps(&mut self, now: Now, command: CommandId) {
         let jobs = self.state.jobs.get(&command).into_iter().flat_map(|all| all.jobs.iter().enumerate());
         let open = jobs.filter_map(|(index, job)| Some((index, job.open_step()?)));
-        let open = open.filter(|(_, step)| !self.jobs.unfinished.contains_key(&step.order));
+        let open = open.filter(|(_, step)| !self.operations.changes().contains_key(&step.order));
         for (index, id) in open.map(|(index, step)| (index, step.host.clone())).collect::<Vec<_>>() {
             match self.hosts.get(&id) {
                 None => self.lose_step(now, command, index, "its host is not in the configuration any more"),
@@ -176,7 +175,7 @@ impl Engine {
         let jobs = self.state.jobs.get(&command).into_iter().flat_map(|all| &all.jobs);
         let left: Vec<Step> = jobs.filter_map(|job| self.step_under_way(job)).cloned().collect();
         for step in &left {
-            let host = self.hosts.get(&step.host).filter(|host| host.is_up() && self.acts());
+            let host = self.hosts.get(&step.host).filter(|host| host.is_up() && self.view().acts());
             if let Some(link) = host.and_then(|host| host.link()) {
                 self.effect(Effect::Send { link, message: ToAgent::Abandon { order: step.order } });
             }

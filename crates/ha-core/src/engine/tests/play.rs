@@ -334,7 +334,7 @@ impl Play {
                 answers.into_iter().map(|message| Event::Received { link, message }).collect()
             }
             Effect::CallDevice { call, host: id, action, .. } => {
-                let regular = action == DeviceAction::Status && !self.engine.power.contains_key(&id);
+                let regular = action == DeviceAction::Status && !self.engine.fencing.runs().contains_key(&id);
                 let quiet = action == DeviceAction::Monitor
                     || regular
                     || action == DeviceAction::Unfence && !self.unfencing.contains_key(&id);

@@ -3,17 +3,17 @@
 use coordinatool_ha_model::config::Group;
 use coordinatool_ha_model::ids::{GroupId, HostId};
 
-use super::knowledge::{Known, KnownState};
-use super::machine::Engine;
+use super::View;
 use super::placement::Obstacle;
+use crate::engine::parts::resources::{Known, KnownState};
 
-impl Engine {
+impl View<'_> {
     fn location_of(&self, group: &GroupId) -> Option<HostId> {
         self.location(self.config.groups.get(group)?)
     }
 
     /// Whether other groups let a group start on a host.
-    pub(super) fn fits_beside_others(&self, group: &Group, host: &HostId) -> Result<(), Obstacle> {
+    pub fn fits_beside_others(&self, group: &Group, host: &HostId) -> Result<(), Obstacle> {
         if let Some(leader) = &group.rules.together_with {
             match self.location_of(leader) {
                 Some(there) if there == *host => {}
@@ -25,7 +25,7 @@ impl Engine {
         }
         for other in group.rules.apart_from.iter().filter_map(|id| self.config.groups.get(id)) {
             let planned = self.groups.get(&other.id).and_then(|entry| entry.planned.as_ref());
-            let known = || other.members.iter().filter_map(|member| self.known(member, host));
+            let known = || other.members.iter().filter_map(|member| self.resources.known(member, host));
             if planned == Some(host) || known().any(Known::may_be_active) {
                 return Err(Obstacle::Other(format!("{} is on {host}", other.id)));
             }
@@ -37,7 +37,7 @@ impl Engine {
     }
 
     /// Why a group should leave its host for the sake of others. Of two that must part, the later in the file goes.
-    pub(super) fn misplaced(&self, group: &Group, location: &HostId) -> Option<String> {
+    pub fn misplaced(&self, group: &Group, location: &HostId) -> Option<String> {
         if let Some(leader) = &group.rules.together_with {
             return self
                 .location_of(leader)

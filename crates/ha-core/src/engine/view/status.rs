@@ -3,16 +3,18 @@
 use std::collections::BTreeMap;
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::ids::{CommandId, HostId, ResourceId};
+use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::ids::{CommandId, GroupId, HostId, ResourceId};
 use coordinatool_ha_model::protocol::Action;
 use coordinatool_ha_model::status::{
-    CommandStatus, GroupStatus, HostStatus, InitStatus, PowerStatus, ResourceStatus, Seen, SeenState, Status,
+    CommandStatus, GroupStatus, HostStatus, InitStatus, Phase, PowerStatus, ResourceStatus, Seen, SeenState,
+    Status,
 };
 
-use super::knowledge::{Known, KnownState};
-use super::machine::Engine;
+use super::View;
+use crate::engine::parts::resources::{Known, KnownState};
 
-impl Engine {
+impl View<'_> {
     /// Everything as it is now.
     pub fn status(&self, now: Now) -> Status {
         let mut hosts: Vec<(usize, HostStatus)> =
@@ -33,9 +35,9 @@ impl Engine {
         alerts.sort();
         Status {
             cluster: self.config.settings.cluster.clone(),
-            managed: self.manage,
+            managed: self.leadership.manages(),
             epoch: self.state.epoch,
-            superseded: self.superseded.is_some(),
+            superseded: self.leadership.superseded().is_some(),
             maintenance_until: self.state.maintenance_until,
             hosts: hosts.into_iter().map(|(_, host)| host).collect(),
             groups: groups.into_iter().map(|(_, group)| group).collect(),
@@ -62,6 +64,27 @@ impl Engine {
             at: command.at,
             progress: command.progress.clone(),
         })
+    }
+
+    pub fn waits_of(&self, group: &GroupId) -> String {
+        self.groups.get(group).map(|entry| entry.waits_for.join("; ")).unwrap_or_default()
+    }
+
+    pub fn doing(&self, group: &GroupId) -> String {
+        let Some(entry) = self.groups.get(group) else { return format!("{group} is gone") };
+        let phase = match entry.phase {
+            Phase::Unknown => "is being looked for",
+            Phase::Stopped => "is stopped",
+            Phase::Planned => "waits for proofs",
+            Phase::Starting => "is starting",
+            Phase::Running => "runs",
+            Phase::Partial => "runs in part",
+            Phase::Stopping => "is stopping",
+            Phase::Failed => "has failed",
+            Phase::Frozen => "is frozen",
+        };
+        let waits = entry.waits_for.join("; ");
+        if waits.is_empty() { format!("{group} {phase}") } else { format!("{group} {phase} ({waits})") }
     }
 
     fn host_status(&self, id: &HostId) -> Option<(usize, HostStatus)> {
@@ -102,7 +125,7 @@ impl Engine {
                 since: host.since.0,
                 active: !flags.is_some_and(|flags| flags.deactivated),
                 fenced: self.is_fenced(id),
-                power: host.power.as_ref().map(|(said, at)| PowerStatus { said: said.clone(), at: at.0 }),
+                power: host.power.as_ref().map(|(said, at)| PowerStatus { said: said.to_string(), at: at.0 }),
                 maintenance_until: flags.and_then(|flags| flags.maintenance_until),
                 agent_version: host.agent.as_ref().map(|agent| agent.program.clone()),
                 isolation: host.agent.as_ref().map(|agent| agent.isolation),
@@ -113,7 +136,7 @@ impl Engine {
         ))
     }
 
-    fn group_status(&self, now: Now, group: &coordinatool_ha_model::config::Group) -> GroupStatus {
+    fn group_status(&self, now: Now, group: &Group) -> GroupStatus {
         let entry = self.groups.get(&group.id);
         let flags = self.state.groups.get(&group.id);
         let mut depths: BTreeMap<&ResourceId, usize> = BTreeMap::new();
@@ -123,7 +146,7 @@ impl Engine {
             let depth =
                 resource.parent.as_ref().and_then(|parent| depths.get(parent)).map_or(0, |depth| depth + 1);
             depths.insert(member, depth);
-            let on = self.subject_of(member).map(|(_, subject)| {
+            let on = self.resources.subject_of(member).map(|(_, subject)| {
                 subject.on.iter().map(|(host, known)| (host.clone(), self.seen(host, known))).collect()
             });
             resources.push(ResourceStatus {
@@ -149,7 +172,7 @@ impl Engine {
             id: group.id.clone(),
             init,
             managed: !flags.is_some_and(|flags| flags.unmanaged),
-            phase: entry.map_or(coordinatool_ha_model::status::Phase::Unknown, |entry| entry.phase),
+            phase: entry.map_or(Phase::Unknown, |entry| entry.phase),
             waits_for: entry.map(|entry| entry.waits_for.clone()).unwrap_or_default(),
             home: home.clone(),
             failover: group.hosts().filter(|host| *host != home).cloned().collect(),

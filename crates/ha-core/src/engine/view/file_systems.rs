@@ -2,12 +2,11 @@
 
 use coordinatool_ha_model::file_system::status::{FileSystemStatus, TargetState, TargetStatus};
 use coordinatool_ha_model::file_system::{FileSystem, Target};
-use coordinatool_ha_model::ids::{HostId, ResourceId};
 use coordinatool_ha_model::jobs::plan;
 
-use super::machine::Engine;
+use super::View;
 
-impl Engine {
+impl View<'_> {
     /// A file system, of the configuration in force or of one that was only read.
     pub fn file_system_status(&self, system: &FileSystem) -> FileSystemStatus {
         FileSystemStatus {
@@ -20,21 +19,11 @@ impl Engine {
         }
     }
 
-    /// Where a target is mounted.
-    pub fn target_location(&self, target: &Target) -> Option<&HostId> {
-        self.resource_location(&target.resource)
-    }
-
-    pub(super) fn resource_location(&self, resource: &ResourceId) -> Option<&HostId> {
-        let (_, subject) = self.subject_of(resource)?;
-        subject.on.iter().find(|(_, known)| known.is_running() && !known.is_changing()).map(|(host, _)| host)
-    }
-
     fn target_status(&self, system: &FileSystem, target: &Target) -> TargetStatus {
-        let location = self.target_location(target).cloned();
+        let location = self.resources.running_on(&target.resource).cloned();
         let mut changes = self.state.parameters.get(&system.name).into_iter().flatten();
         let limit = changes.rfind(|change| change.setting.name == plan::create_limit(target));
-        let is_stopped = self.subject_of(&target.resource).is_some_and(|(_, subject)| {
+        let is_stopped = self.resources.subject_of(&target.resource).is_some_and(|(_, subject)| {
             subject.on.iter().all(|(host, known)| self.is_down(host, known) || known.left_stopped)
         });
         let state = match location {

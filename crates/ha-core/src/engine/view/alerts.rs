@@ -1,17 +1,21 @@
 //! What needs an operator: derived from what is, so an alert is there exactly as long as its cause.
 
+use std::collections::BTreeMap;
+
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::config::FenceAttempts;
 use coordinatool_ha_model::ids::{GroupId, HostId};
+use coordinatool_ha_model::jobs::plan;
 use coordinatool_ha_model::protocol::Isolation;
 use coordinatool_ha_model::status::{Alert, AlertKind, HostState, Phase};
 
-use super::event::LostState;
-use super::hosts::{HostEntry, MustFence};
-use super::machine::Engine;
+use super::View;
+use crate::engine::event::LostState;
+use crate::engine::parts::commands::InterruptedMove;
+use crate::engine::parts::hosts::{HostEntry, MustFence};
 
-impl Engine {
-    pub(super) fn alerts(&self, now: Now) -> Vec<Alert> {
+impl View<'_> {
+    pub fn alerts(&self, now: Now) -> Vec<Alert> {
         let mut alerts = self.cluster_alerts();
         for (id, host) in self.hosts.iter() {
             alerts.extend(self.liveness_alert(id, host));
@@ -24,10 +28,10 @@ impl Engine {
     }
 
     fn cluster_alerts(&self) -> Vec<Alert> {
-        let alert = |kind, text: String| Alert::new(kind, "cluster", text, self.begun_at);
+        let alert = |kind, text: String| Alert::new(kind, "cluster", text, self.leadership.begun_at());
         let takeover = || "coordinatool-client ha takeover".to_owned();
         let mut alerts = Vec::new();
-        if let Some(epoch) = self.superseded {
+        if let Some(epoch) = self.leadership.superseded() {
             let text = format!(
                 "another manager has taken over (epoch {epoch}): this one only observes; one of the two must be stopped"
             );
@@ -44,7 +48,7 @@ impl Engine {
             let command = "coordinatool-client ha etcd attach".to_owned();
             alerts.push(alert(AlertKind::EtcdDetached, text).with_command(command));
         }
-        if let LostState::Damaged(how) = &self.lost {
+        if let LostState::Damaged(how) = self.leadership.lost_state() {
             let text = format!("a part of the stored state was damaged: {how}");
             alerts.push(alert(AlertKind::StateDamaged, text));
         }
@@ -53,7 +57,7 @@ impl Engine {
 
     fn liveness_alert(&self, id: &HostId, host: &HostEntry) -> Option<Alert> {
         let (kind, text, command) = match host.state {
-            HostState::Refused if host.detail.contains("obeys another manager") => {
+            HostState::Refused if host.has_other_manager => {
                 let command = "coordinatool-client ha takeover".to_owned();
                 (AlertKind::HostHasOtherManager, host.detail.clone(), Some(command))
             }
@@ -87,7 +91,7 @@ impl Engine {
             alerts.push(alert(AlertKind::HostMustBeFenced, text).with_command(command("fence") + force));
         }
         // While an attempt is running, the alerts of the host's groups report it.
-        if self.is_fenced(id) && !self.power.get(id).is_some_and(|change| change.is_fence()) {
+        if self.is_fenced(id) && !self.fencing.runs().get(id).is_some_and(|change| change.is_fence()) {
             let mut attempts = self.state.fences.get(id).into_iter().flatten();
             let (kind, what, remedy) = if !host.is_up() && self.last_fencing_failed(id).is_some() {
                 (AlertKind::FencingFailed, "fencing it failed", "confirm-off")
@@ -103,7 +107,7 @@ impl Engine {
             let text = format!("its fence devices do not let it in, so nothing is started there: {why}");
             alerts.push(alert(AlertKind::UnfencingFailed, text));
         }
-        for wrong in self.checks.get(id).into_iter().flat_map(|check| check.wrong.values()) {
+        for wrong in self.fencing.check(id).into_iter().flat_map(|check| check.wrong.values()) {
             alerts.push(
                 alert(AlertKind::FenceDeviceFailing, wrong.clone()).with_command(command("power status")),
             );
@@ -115,7 +119,7 @@ impl Engine {
     fn setup_alerts(&self, id: &HostId, host: &HostEntry) -> Vec<Alert> {
         let alert = |kind, text: &str| Alert::new(kind, id.as_str(), text, host.since.0);
         let mut alerts = Vec::new();
-        if host.config.is_some() && !host.can_be_fenced() && self.manage {
+        if host.config.is_some() && !host.can_be_fenced() && self.leadership.manages() {
             alerts
                 .push(alert(AlertKind::NoFenceDevice, "it has no fence device: its groups cannot fail over"));
         }
@@ -147,12 +151,49 @@ impl Engine {
             let command = clear.or_else(|| group.waits_for.iter().find_map(|text| command_in(text)));
             alerts.push(Alert::new(kind, id.as_str(), text, group.since).with_command(command));
         }
-        for (id, host, why, since) in self.given_up_moves() {
+        for (id, interrupted) in self.commands.interrupted_moves() {
+            let InterruptedMove::GivenUp { destination: host, why, since } = interrupted else { continue };
             let text = format!(
                 "its move to {host}, which a restart of the manager interrupted, was given up: {why}"
             );
             let command = format!("coordinatool-client ha move {id} --to {host}");
-            alerts.push(Alert::new(AlertKind::MoveAbandoned, id.as_str(), text, since).with_command(command));
+            alerts
+                .push(Alert::new(AlertKind::MoveAbandoned, id.as_str(), text, *since).with_command(command));
+        }
+        alerts
+    }
+
+    /// One alert for each resource that the configuration has under an earlier name as well.
+    pub fn alias_alerts(&self) -> impl Iterator<Item = Alert> {
+        self.resources.iter().filter(|(_, subject)| subject.current).filter_map(|(id, subject)| {
+            let mut aliases = subject.aliases.range(..id).filter_map(|alias| self.resources.get(alias));
+            let (kind, other) = (&subject.spec.kind, &aliases.find(|alias| alias.current)?.spec.id);
+            let text = format!(
+                "it is the same as {other} by the parameters that {kind} calls unique, so only one is started: correct the configuration"
+            );
+            let alert = Alert::new(AlertKind::DuplicateResource, subject.spec.id.as_str(), text, self.leadership.begun_at());
+            Some(alert.with_command("coordinatool-client ha reload".to_owned()))
+        })
+    }
+
+    /// Targets that nothing keeps running, and that no command is about to make.
+    pub fn new_target_alerts(&self) -> Vec<Alert> {
+        let at_work: BTreeMap<_, _> = self.objects_at_work().collect();
+        let mut alerts = Vec::new();
+        for system in self.config.file_systems.values() {
+            let new: Vec<_> =
+                system.targets.iter().filter(|target| plan::is_new(target, &self.state)).collect();
+            let mut left = new.iter().filter(|target| !at_work.contains_key(target.name.as_str()));
+            let Some(first) = left.next() else { continue };
+            let which = match left.count() {
+                0 => format!("{} is", first.name),
+                more => format!("{} and {more} more targets are", first.name),
+            };
+            let verb = if new.iter().any(|target| target.rank() < 2) { "create" } else { "extend" };
+            let text = format!("{which} not in service: neither started nor failed over");
+            let alert =
+                Alert::new(AlertKind::TargetNotInService, &system.name, text, self.leadership.begun_at());
+            alerts.push(alert.with_command(format!("coordinatool-client fs {verb} {}", system.name)));
         }
         alerts
     }
@@ -173,7 +214,7 @@ impl Engine {
 
     /// What gets the groups of a lost host on, unless that is under way.
     fn advice_on_lost(&self, id: &HostId) -> Option<String> {
-        if self.power.contains_key(id) {
+        if self.fencing.runs().contains_key(id) {
             return None;
         }
         let host = self.hosts.get(id)?;

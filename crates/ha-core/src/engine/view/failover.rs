@@ -6,15 +6,15 @@ use coordinatool_base::time::Now;
 use coordinatool_ha_model::ids::{GroupId, HostId};
 use coordinatool_ha_model::status::{Alert, AlertKind, Phase};
 
-use super::machine::Engine;
+use super::View;
 use super::placement::Obstacle;
 
 /// So many groups are named in one alert.
 const NAMED: usize = 8;
 
-impl Engine {
+impl View<'_> {
     /// One alert for all groups of a host that have the same reason.
-    pub(super) fn without_failover(&self, now: Now) -> Vec<Alert> {
+    pub fn without_failover(&self, now: Now) -> Vec<Alert> {
         let mut found: BTreeMap<(HostId, Vec<Obstacle>), Vec<&GroupId>> = BTreeMap::new();
         for group in self
             .config
@@ -41,7 +41,7 @@ impl Engine {
             }
             let why: Vec<String> = obstacles.iter().take(NAMED).map(ToString::to_string).collect();
             let text = format!("nowhere to fail over to for {}: {}", names.join(", "), why.join(", "));
-            let since = self.hosts.get(&host).map_or(self.begun_at, |host| host.since.0);
+            let since = self.hosts.get(&host).map_or(self.leadership.begun_at(), |host| host.since.0);
             Alert::new(AlertKind::NoFailoverHost, host.as_str(), text, since)
                 .with_command(obstacles.iter().find_map(Obstacle::command))
         };

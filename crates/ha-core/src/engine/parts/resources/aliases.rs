@@ -6,23 +6,19 @@
 use std::collections::BTreeMap;
 
 use coordinatool_ha_model::config::Resource;
-use coordinatool_ha_model::status::{Alert, AlertKind};
 
-use super::knowledge::{Subject, SubjectId};
-use super::machine::Engine;
+use super::{Resources, Subject, SubjectId};
 
-impl Engine {
-    /// The agent of a resource calls these parameters unique. Servers may have several versions of it: each of them counts.
-    pub(super) fn learn_unique(&mut self, subject: SubjectId, names: &[String]) {
-        let Some(entry) = self.subjects.get(&subject).filter(|_| !names.is_empty()) else { return };
-        if self.unique.entry(entry.spec.kind.clone()).or_default().insert(names.to_vec()) {
-            self.index_groups();
-            self.touch_all();
-        }
+impl Resources {
+    /// Records the parameters that a resource's agent marks as unique. Returns true if they are new. Servers may have different
+    /// versions of the agent, and each version counts.
+    pub fn learn_unique(&mut self, subject: SubjectId, names: &[String]) -> bool {
+        let Some(entry) = self.subjects.get(&subject).filter(|_| !names.is_empty()) else { return false };
+        self.unique.entry(entry.spec.kind.clone()).or_default().insert(names.to_vec())
     }
 
     /// Brings [`Subject::aliases`] up to date.
-    pub(super) fn find_aliases(&mut self) {
+    pub fn find_aliases(&mut self) {
         let mut alike: BTreeMap<_, Vec<(SubjectId, &Subject)>> = BTreeMap::new();
         for (id, subject) in self.subjects.iter().filter(|(_, subject)| Resource::is_unnamed(&subject.spec)) {
             for names in self.unique.get(&subject.spec.kind).into_iter().flatten() {
@@ -46,19 +42,6 @@ impl Engine {
                 subject.aliases.insert(alias);
             }
         }
-    }
-
-    /// One alert for each resource that the configuration has under an earlier name as well.
-    pub(super) fn alias_alerts(&self) -> impl Iterator<Item = Alert> {
-        self.subjects.iter().filter(|(_, subject)| subject.current).filter_map(|(id, subject)| {
-            let mut aliases = subject.aliases.range(..id).filter_map(|alias| self.subjects.get(alias));
-            let (kind, other) = (&subject.spec.kind, &aliases.find(|alias| alias.current)?.spec.id);
-            let text = format!(
-                "it is the same as {other} by the parameters that {kind} calls unique, so only one is started: correct the configuration"
-            );
-            let alert = Alert::new(AlertKind::DuplicateResource, subject.spec.id.as_str(), text, self.begun_at);
-            Some(alert.with_command("coordinatool-client ha reload".to_owned()))
-        })
     }
 }
 

@@ -4,33 +4,30 @@ use std::time::Duration;
 
 use coordinatool_base::time::Mono;
 use coordinatool_ha_model::ids::HostId;
-use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::state::record::Watchdog;
 
-use super::hosts::Stage;
-use super::machine::Engine;
+use super::View;
+use crate::engine::parts::hosts::Stage;
 
-impl Engine {
+impl View<'_> {
     /// How long an agent shall let its host live without an acknowledgement.
-    pub(super) fn lease(&self, host: &HostId) -> Option<Duration> {
-        self.config.hosts.get(host).and_then(|host| host.self_protection).filter(|_| self.manage)
+    pub fn lease(&self, host: &HostId) -> Option<Duration> {
+        self.config
+            .hosts
+            .get(host)
+            .and_then(|host| host.self_protection)
+            .filter(|_| self.leadership.manages())
     }
 
     /// The times of a host's watchdog, by what its agent was told and has said.
-    pub(super) fn watchdog(&self, id: &HostId) -> Option<Watchdog> {
+    pub fn watchdog(&self, id: &HostId) -> Option<Watchdog> {
         let host = self.hosts.get(id)?;
         Some(Watchdog { lease: host.lease?, timeout: host.agent.as_ref()?.watchdog? })
     }
 
-    pub(super) fn record_watchdog(&mut self, host: &HostId, armed: Option<Watchdog>) {
-        if self.state.watchdogs.get(host) != armed.as_ref() {
-            self.record(Record::Watchdog { host: host.clone(), armed });
-        }
-    }
-
     /// Whether a lease of a host that its own watchdog guards is over for sure, by the inequality of the design:
     /// (L + 2W)(1 + 2 rho) + margin since the last acknowledgement.
-    pub(super) fn watchdog_fired(&self, id: &HostId) -> Option<Mono> {
+    pub fn watchdog_fired(&self, id: &HostId) -> Option<Mono> {
         const MARGIN: Duration = Duration::from_secs(1);
         let host = self.hosts.get(id)?;
         // With etcd an acknowledgement may never have gone out: only what the agent has confirmed counts.
@@ -40,7 +37,7 @@ impl Engine {
             return None;
         }
         // A predecessor has acknowledged no heartbeat that was sent after this run began.
-        let last = if host.last_sign.is_none() { self.begun } else { host.last_acknowledged? };
+        let last = if host.last_sign.is_none() { self.leadership.begun() } else { host.last_acknowledged? };
         // rho: clocks of servers drift by less than 500 ppm against each other.
         let bound = (lease + watchdog * 2).mul_f64(1.001);
         Some(last + bound + MARGIN)

@@ -4,17 +4,17 @@ use std::fmt;
 
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_model::config::Group;
-use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
+use coordinatool_ha_model::ids::{HostId, ResourceId};
 use coordinatool_ha_model::status::HostState;
 
-use super::machine::Engine;
+use super::View;
 
 /// So many obstacles are told.
-pub(super) const NAMED: usize = 8;
+pub const NAMED: usize = 8;
 
 /// Why a group cannot be started on a host.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Obstacle {
+pub enum Obstacle {
     Deactivated(HostId),
     Maintenance(HostId),
     /// It could be switched on.
@@ -25,27 +25,34 @@ pub(super) enum Obstacle {
         why: &'static str,
         host: HostId,
     },
-    /// It is over in a moment, as when its fence devices are about to let it in.
+    /// Its fence devices are about to unfence it.
+    AwaitsUnfencing(HostId),
+    /// Another group is being probed there.
     Passing(String),
     /// What has an alert of its own, or needs no command.
     Other(String),
 }
 
 impl Obstacle {
+    /// Whether it ends in a moment, so that a group should not go elsewhere because of it.
+    fn is_brief(&self) -> bool {
+        matches!(self, Self::AwaitsUnfencing(_) | Self::Passing(_))
+    }
+
     /// The command that takes it away.
-    pub(super) fn command(&self) -> Option<String> {
+    pub fn command(&self) -> Option<String> {
         let command = match self {
             Self::Deactivated(host) => format!("activate {host}"),
             Self::Maintenance(host) => format!("maintenance {host} --end"),
             Self::Off(host, _) => format!("power on {host}"),
             Self::Failed { member, .. } => format!("clear {member}"),
-            Self::Passing(_) | Self::Other(_) => return None,
+            Self::AwaitsUnfencing(_) | Self::Passing(_) | Self::Other(_) => return None,
         };
         Some(format!("coordinatool-client ha {command}"))
     }
 }
 
-fn in_words(obstacles: &[Obstacle]) -> Vec<String> {
+pub fn in_words(obstacles: &[Obstacle]) -> Vec<String> {
     obstacles
         .iter()
         .map(ToString::to_string)
@@ -59,33 +66,15 @@ impl fmt::Display for Obstacle {
             Self::Deactivated(host) => write!(f, "{host} is deactivated"),
             Self::Maintenance(host) => write!(f, "{host} is in maintenance"),
             Self::Failed { member, why, host } => write!(f, "{member} {why} on {host}"),
+            Self::AwaitsUnfencing(host) => write!(f, "{host}: its fence devices have not let it in yet"),
             Self::Off(_, text) | Self::Passing(text) | Self::Other(text) => f.write_str(text),
         }
     }
 }
 
-impl Engine {
-    /// Whether a group may be acted upon. Unmanaged beats everything; maintenance is unmanaged for a time.
-    pub(super) fn is_managed(&self, group: &GroupId) -> bool {
-        let flags = self.state.groups.get(group);
-        if flags.is_some_and(|flags| flags.unmanaged || flags.maintenance_until.is_some()) {
-            return false;
-        }
-        if self.state.maintenance_until.is_some() || self.is_held(group) {
-            return false;
-        }
-        let Some(group) = self.config.groups.get(group) else { return false };
-        // Mostly none is, and then it does not matter where the group is, which is costly to find out.
-        if self.state.hosts.values().all(|flags| flags.maintenance_until.is_none()) {
-            return true;
-        }
-        let in_maintenance =
-            |host: &HostId| self.state.hosts.get(host).is_some_and(|flags| flags.maintenance_until.is_some());
-        !self.whereabouts(group).keys().any(in_maintenance)
-    }
-
+impl View<'_> {
     /// Whether a group can be started on a host where nothing of it failed too often, or why not.
-    pub(super) fn can_run_on(&self, now: Now, group: &Group, id: &HostId) -> Result<(), Obstacle> {
+    pub fn can_run_on(&self, now: Now, group: &Group, id: &HostId) -> Result<(), Obstacle> {
         self.can_take(group, id)?;
         for member in group.members.iter().filter(|member| self.is_wanted(now, group, member)) {
             if let Some(why) = self.is_exhausted(now, member, id) {
@@ -96,12 +85,12 @@ impl Engine {
     }
 
     /// Whether a group can be started on a host, whatever failed there. Clones run on deactivated hosts as well.
-    pub(super) fn can_take(&self, group: &Group, id: &HostId) -> Result<(), Obstacle> {
+    pub fn can_take(&self, group: &Group, id: &HostId) -> Result<(), Obstacle> {
         self.is_no_service_node(group, id).map_or_else(|| self.is_available(group, id), Err)
     }
 
     /// As [`Self::can_take`], whether or not clients would find the group's targets on the host.
-    pub(super) fn is_available(&self, group: &Group, id: &HostId) -> Result<(), Obstacle> {
+    pub fn is_available(&self, group: &Group, id: &HostId) -> Result<(), Obstacle> {
         let Some(host) = self.hosts.get(id) else { return Err(Obstacle::Other(format!("{id} is unknown"))) };
         let flags = self.state.hosts.get(id);
         if flags.is_some_and(|flags| flags.deactivated && (group.clone_of.is_none() || flags.left)) {
@@ -121,8 +110,8 @@ impl Engine {
             let off = host.state == HostState::Off && host.can_be_fenced();
             return Err(if off { Obstacle::Off(id.clone(), text) } else { Obstacle::Other(text) });
         }
-        if let Some(why) = self.is_being_let_in(id) {
-            return Err(Obstacle::Passing(why));
+        if self.is_being_let_in(id) {
+            return Err(Obstacle::AwaitsUnfencing(id.clone()));
         }
         if let Some(why) = self.is_not_let_in(id).or_else(|| self.fails_test(group, id)) {
             return Err(Obstacle::Other(why));
@@ -135,11 +124,6 @@ impl Engine {
             .failure(&group.id, host)
             .filter(|_| group.rules.test.is_some())
             .map(|why| format!("its test fails on {host} ({why})"))
-    }
-
-    /// Whether an operator wants nothing at all to run on a host.
-    pub(super) fn is_told_to_leave(&self, host: &HostId) -> bool {
-        self.state.hosts.get(host).is_some_and(|flags| flags.left)
     }
 
     /// Whether a member is to run at all: what an operator stopped, or what runs nowhere, does not decide where the rest goes.
@@ -167,12 +151,7 @@ impl Engine {
     }
 
     /// The best host for a group on which nothing of it failed too often, or why none will do.
-    pub(super) fn choose(
-        &self,
-        now: Now,
-        group: &Group,
-        not: Option<&HostId>,
-    ) -> Result<HostId, Vec<String>> {
+    pub fn choose(&self, now: Now, group: &Group, not: Option<&HostId>) -> Result<HostId, Vec<String>> {
         self.best_host(now, group, not).map_err(|obstacles| in_words(&obstacles))
     }
 
@@ -181,8 +160,7 @@ impl Engine {
         for host in self.preferred(group).filter(|host| Some(*host) != not) {
             match self.can_run_on(now, group, host) {
                 Ok(()) => return Ok(host.clone()),
-                // A moment later it can, and a group should not go elsewhere for that.
-                Err(soon @ Obstacle::Passing(_)) => return Err(vec![soon]),
+                Err(soon) if soon.is_brief() => return Err(vec![soon]),
                 Err(obstacle) if obstacles.len() >= NAMED || obstacles.contains(&obstacle) => {}
                 Err(obstacle) => obstacles.push(obstacle),
             }
@@ -191,25 +169,25 @@ impl Engine {
     }
 
     /// The best host for a group that runs nowhere: one where it failed is the last resort, and better than none.
-    pub(super) fn choose_any(&self, now: Now, group: &Group) -> Result<HostId, Vec<String>> {
+    pub fn choose_any(&self, now: Now, group: &Group) -> Result<HostId, Vec<Obstacle>> {
         self.best_host(now, group, None).or_else(|obstacles| {
             let failures = |host: &&HostId| -> usize {
                 group.members.iter().map(|member| self.failures_on(now, member, host)).sum()
             };
-            let soon = matches!(*obstacles, [Obstacle::Passing(_)]);
+            let soon = obstacles.iter().any(Obstacle::is_brief);
             let left = self.preferred(group).filter(|host| !soon && self.can_take(group, host).is_ok());
-            left.min_by_key(failures).cloned().ok_or_else(|| in_words(&obstacles))
+            left.min_by_key(failures).cloned().ok_or(obstacles)
         })
     }
 
     /// When a group with `auto_failback` may return to its home, if that stays well.
-    pub(super) fn returns_at(&self, group: &Group) -> Option<Mono> {
+    pub fn returns_at(&self, group: &Group) -> Option<Mono> {
         let since = self.healthy_since(group, &group.home)?;
         Some(since + self.config.settings.failback_after)
     }
 
     /// Whether a group shall leave the host it is on: where to, or why it must but cannot.
-    pub(super) fn wants_to_leave(
+    pub fn wants_to_leave(
         &self,
         now: Now,
         group: &Group,
@@ -230,7 +208,7 @@ impl Engine {
             .members
             .iter()
             // What runs well is not moved for what was.
-            .filter(|member| !self.known(member, location).is_some_and(|known| known.is_running()))
+            .filter(|member| !self.resources.known(member, location).is_some_and(|known| known.is_running()))
             .filter(|member| self.is_wanted(now, group, member))
             .find_map(|member| self.is_exhausted(now, member, location).map(|why| (member, why)));
         let stranger = !group.hosts().any(|host| host == location);

@@ -1,0 +1,121 @@
+//! Operator commands that are still in progress: their goals, interrupted moves, and the ends of maintenances.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use coordinatool_base::time::{Mono, Now, Wall};
+use coordinatool_ha_model::command::Goal;
+use coordinatool_ha_model::ids::{CommandId, GroupId, HostId};
+use coordinatool_ha_model::state::State;
+use coordinatool_ha_model::state::record::GroupFlags;
+
+/// What a maintenance covers.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Covered {
+    Cluster,
+    Host(HostId),
+    Group(GroupId),
+}
+
+impl std::fmt::Display for Covered {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Cluster => f.write_str("cluster"),
+            Self::Host(host) => f.write_str(host.as_str()),
+            Self::Group(group) => f.write_str(group.as_str()),
+        }
+    }
+}
+
+/// A move that an earlier run of the manager began. No command follows it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum InterruptedMove {
+    Open(HostId),
+    GivenUp {
+        destination: HostId,
+        why: String,
+        /// Wall-clock time.
+        since: i64,
+    },
+}
+
+/// The end of a maintenance on both clocks.
+#[derive(Debug, Clone, Copy)]
+struct MaintenanceEnd {
+    stored: i64,
+    at: Mono,
+}
+
+#[derive(Debug, Default)]
+pub struct Commands {
+    goals: BTreeMap<CommandId, Goal>,
+    interrupted_moves: BTreeMap<GroupId, InterruptedMove>,
+    maintenance_ends: BTreeMap<Covered, MaintenanceEnd>,
+}
+
+/// Queries.
+impl Commands {
+    pub fn goals(&self) -> &BTreeMap<CommandId, Goal> {
+        &self.goals
+    }
+
+    pub fn interrupted_moves(&self) -> &BTreeMap<GroupId, InterruptedMove> {
+        &self.interrupted_moves
+    }
+
+    pub fn next_maintenance_end(&self) -> Option<Mono> {
+        self.maintenance_ends.values().map(|end| end.at).min()
+    }
+
+    pub fn ended_maintenances(&self, now: Mono) -> Vec<Covered> {
+        self.maintenance_ends
+            .iter()
+            .filter(|(_, end)| end.at <= now)
+            .map(|(covered, _)| covered.clone())
+            .collect()
+    }
+}
+
+/// Transitions.
+impl Commands {
+    pub fn follow(&mut self, command: CommandId, goal: Goal) {
+        self.goals.insert(command, goal);
+    }
+
+    pub fn stop_following(&mut self, command: CommandId) {
+        self.goals.remove(&command);
+    }
+
+    /// Takes up the goals that an earlier run has stored.
+    pub fn resume_goals(&mut self, state: &State) {
+        self.goals.extend(state.goals.clone());
+    }
+
+    /// Takes up the moves that an earlier run has stored.
+    pub fn resume_moves(&mut self, state: &State) {
+        let open = |(id, flags): (&GroupId, &GroupFlags)| {
+            Some((id.clone(), InterruptedMove::Open(flags.wanted_on.clone()?)))
+        };
+        self.interrupted_moves = state.groups.iter().filter_map(open).collect();
+    }
+
+    pub fn give_up_move(&mut self, group: GroupId, destination: HostId, why: String, now: Wall) {
+        self.interrupted_moves.insert(group, InterruptedMove::GivenUp { destination, why, since: now.0 });
+    }
+
+    pub fn forget_move(&mut self, group: &GroupId) {
+        self.interrupted_moves.remove(group);
+    }
+
+    /// Replaces the maintenances. Each stored end is converted to the monotonic clock only once, so that setting the wall
+    /// clock does not end a maintenance early.
+    pub fn schedule_maintenances(&mut self, maintained: Vec<(Covered, i64)>, now: Now) {
+        let before = std::mem::take(&mut self.maintenance_ends);
+        for (covered, stored) in maintained {
+            let unchanged = before.get(&covered).filter(|end| end.stored == stored);
+            let rest = Duration::from_nanos(u64::try_from(stored.saturating_sub(now.wall.0)).unwrap_or(0));
+            let at = unchanged.map_or_else(|| now.mono + rest, |end| end.at);
+            self.maintenance_ends.insert(covered, MaintenanceEnd { stored, at });
+        }
+    }
+}

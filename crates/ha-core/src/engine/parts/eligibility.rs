@@ -1,0 +1,79 @@
+//! The results of each group's `test` on each host.
+
+use std::collections::BTreeMap;
+
+use coordinatool_base::time::Mono;
+use coordinatool_ha_model::ids::{GroupId, HostId, OrderId};
+
+/// Test results, and the tests that are running.
+#[derive(Debug, Default)]
+pub struct Eligibility {
+    results: BTreeMap<GroupId, BTreeMap<HostId, TestResult>>,
+    running: BTreeMap<OrderId, (GroupId, HostId)>,
+}
+
+#[derive(Debug)]
+pub struct TestResult {
+    pub at: Mono,
+    pub failure: Option<String>,
+    /// The group has run on the host since, so the next start needs a new test.
+    pub used: bool,
+}
+
+/// Queries.
+impl Eligibility {
+    pub fn result(&self, group: &GroupId, host: &HostId) -> Option<&TestResult> {
+        self.results.get(group)?.get(host)
+    }
+
+    pub fn results(&self, group: &GroupId) -> impl Iterator<Item = (&HostId, &TestResult)> {
+        self.results.get(group).into_iter().flatten()
+    }
+
+    /// Why the test of a group last failed on a host.
+    pub fn failure(&self, group: &GroupId, host: &HostId) -> Option<&String> {
+        self.result(group, host)?.failure.as_ref()
+    }
+
+    pub fn failures(&self, group: &GroupId) -> BTreeMap<HostId, String> {
+        self.results(group)
+            .filter_map(|(host, result)| Some((host.clone(), result.failure.clone()?)))
+            .collect()
+    }
+
+    /// The group and host of an order, if it is a running test.
+    pub fn test_of(&self, order: OrderId) -> Option<&(GroupId, HostId)> {
+        self.running.get(&order)
+    }
+
+    pub fn is_running(&self, group: &GroupId, host: &HostId) -> bool {
+        self.running.values().any(|running| (&running.0, &running.1) == (group, host))
+    }
+}
+
+/// Transitions.
+impl Eligibility {
+    pub fn test_begun(&mut self, order: OrderId, group: GroupId, host: HostId) {
+        self.running.insert(order, (group, host));
+    }
+
+    pub fn test_ended(&mut self, order: OrderId, failure: Option<String>, now: Mono) {
+        let Some((group, host)) = self.running.remove(&order) else { return };
+        self.results.entry(group).or_default().insert(host, TestResult { at: now, failure, used: false });
+    }
+
+    /// The group runs on a host, which uses up the test result there.
+    pub fn use_result(&mut self, group: &GroupId, host: &HostId, now: Mono) {
+        let results = self.results.entry(group.clone()).or_default();
+        results.entry(host.clone()).or_insert(TestResult { at: now, failure: None, used: true }).used = true;
+    }
+
+    pub fn forget_group(&mut self, group: &GroupId) {
+        self.results.remove(group);
+    }
+
+    pub fn forget_host(&mut self, host: &HostId) {
+        self.running.retain(|_, (_, on)| on != host);
+        self.results.values_mut().for_each(|hosts| drop(hosts.remove(host)));
+    }
+}

@@ -1,0 +1,65 @@
+//! The results of the regular checks of fence devices.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use coordinatool_base::time::Mono;
+use coordinatool_ha_model::ids::HostId;
+
+use super::Fencing;
+
+/// The position of a device in a host's fencing configuration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct DeviceSlot {
+    pub level: usize,
+    pub device: usize,
+}
+
+/// The check results of one host.
+#[derive(Debug, Default)]
+pub struct DeviceCheck {
+    /// The problem of each failing device, for operators.
+    pub wrong: BTreeMap<DeviceSlot, String>,
+    /// When each device reported the host as off although it was connected.
+    pub off: BTreeMap<DeviceSlot, Mono>,
+}
+
+impl Fencing {
+    /// Stores the result of a check. Returns true if the device has started or stopped failing.
+    pub fn device_checked(&mut self, host: &HostId, slot: DeviceSlot, problem: Option<String>) -> bool {
+        let check = self.checks.entry(host.clone()).or_default();
+        check.off.remove(&slot);
+        match problem {
+            Some(problem) => check.wrong.insert(slot, problem).is_none(),
+            None => check.wrong.remove(&slot).is_some(),
+        }
+    }
+
+    /// A check has reported a connected host as off.
+    pub fn suspect_device(&mut self, host: &HostId, slot: DeviceSlot, now: Mono) {
+        self.checks.entry(host.clone()).or_default().off.insert(slot, now);
+    }
+
+    /// A message of the host has arrived. Removes and returns the devices that it proves wrong.
+    ///
+    /// A message that arrives within `tolerance` of a report may have been sent before it, and proves nothing.
+    pub fn refute_devices(&mut self, host: &HostId, now: Mono, tolerance: Duration) -> BTreeSet<DeviceSlot> {
+        match self.checks.get_mut(host) {
+            Some(check) if check.off.values().all(|told| now > *told + tolerance) => {
+                std::mem::take(&mut check.off).into_keys().collect()
+            }
+            _ => BTreeSet::new(),
+        }
+    }
+
+    /// The connection has ended, so devices that reported the host as off may be right.
+    pub fn clear_suspicions(&mut self, host: &HostId) {
+        if let Some(check) = self.checks.get_mut(host) {
+            check.off.clear();
+        }
+    }
+
+    pub fn stop_checking(&mut self, host: &HostId) {
+        self.checks.remove(host);
+    }
+}

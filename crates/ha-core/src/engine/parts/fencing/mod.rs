@@ -1,0 +1,124 @@
+//! Power runs, calls of fence agents, and the results of device checks.
+
+mod checks;
+mod run;
+mod unfencing;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coordinatool_base::time::Mono;
+use coordinatool_ha_model::fencing::DeviceAnswer;
+use coordinatool_ha_model::ids::{CallId, HostId};
+
+use self::unfencing::Need;
+
+pub use checks::{DeviceCheck, DeviceSlot};
+pub use run::{Attempt, Course, PowerKind, PowerOutcome, PowerRequest, PowerRun, PowerStep, RunConditions};
+pub use unfencing::Unfencing;
+
+/// The receiver of a fence agent's answer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Caller {
+    Power(HostId, RunNumber),
+    /// A check that the device works.
+    Check(HostId, DeviceSlot),
+    /// A query for the machine behind the device.
+    Identify(HostId, DeviceSlot),
+}
+
+impl Caller {
+    fn host(&self) -> &HostId {
+        match self {
+            Self::Power(host, _) | Self::Check(host, _) | Self::Identify(host, _) => host,
+        }
+    }
+}
+
+/// Identifies a power run, so that a late answer to a replaced run is ignored.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct RunNumber(u64);
+
+/// Everything that is in progress on fence devices.
+#[derive(Debug, Default)]
+pub struct Fencing {
+    /// At most one run for each host.
+    runs: BTreeMap<HostId, PowerRun>,
+    last_run: RunNumber,
+    calls: BTreeMap<CallId, Caller>,
+    last_call: u64,
+    /// By the name of the fence agent.
+    unfencing_needs: BTreeMap<String, Need>,
+    to_power_on: BTreeSet<HostId>,
+    checks: BTreeMap<HostId, DeviceCheck>,
+    /// Hosts that their devices have reported as on in this run. Such devices can distinguish on from off.
+    reported_on: BTreeSet<HostId>,
+}
+
+/// Queries.
+impl Fencing {
+    pub fn runs(&self) -> &BTreeMap<HostId, PowerRun> {
+        &self.runs
+    }
+
+    pub fn check(&self, host: &HostId) -> Option<&DeviceCheck> {
+        self.checks.get(host)
+    }
+
+    /// Fenced hosts that are powered on again once no group needs them to be off.
+    pub fn to_power_on(&self) -> &BTreeSet<HostId> {
+        &self.to_power_on
+    }
+}
+
+/// Transitions.
+impl Fencing {
+    pub fn begin_call(&mut self, caller: Caller) -> CallId {
+        self.last_call += 1;
+        let call = CallId(self.last_call);
+        self.calls.insert(call, caller);
+        call
+    }
+
+    /// Returns the receiver of an answer, and the answer to act on. `None` if the call was cancelled.
+    pub fn end_call(&mut self, call: CallId, answer: DeviceAnswer) -> Option<(Caller, DeviceAnswer)> {
+        let caller = self.calls.remove(&call)?;
+        let answer = match answer {
+            DeviceAnswer::On => {
+                self.reported_on.insert(caller.host().clone());
+                DeviceAnswer::On
+            }
+            DeviceAnswer::OffWithoutWord if self.reported_on.contains(caller.host()) => DeviceAnswer::Off,
+            other => other,
+        };
+        Some((caller, answer))
+    }
+
+    /// Forgets the calls of a run, and returns them so that their fence agents can be killed.
+    pub fn cancel_calls(&mut self, host: &HostId, run: &PowerRun) -> Vec<CallId> {
+        let caller = Caller::Power(host.clone(), run.number());
+        let calls = self.calls.iter().filter(|(_, other)| **other == caller).map(|(call, _)| *call).collect();
+        self.calls.retain(|_, other| *other != caller);
+        calls
+    }
+
+    /// The configuration has other devices for the host, so checks of the old ones no longer count.
+    pub fn devices_replaced(&mut self, host: &HostId) {
+        self.checks.remove(host);
+        self.reported_on.remove(host);
+        self.calls.retain(|_, caller| matches!(caller, Caller::Power(..)) || caller.host() != host);
+    }
+
+    pub fn schedule_power_on(&mut self, host: HostId) {
+        self.to_power_on.insert(host);
+    }
+
+    pub fn unschedule_power_on(&mut self, host: &HostId) {
+        self.to_power_on.remove(host);
+    }
+
+    /// The manager stood still until `now`, so messages that it reads next may be old.
+    pub fn manager_paused(&mut self, now: Mono) {
+        self.runs.values_mut().for_each(|run| run.manager_paused(now));
+        self.checks.values_mut().flat_map(|check| check.off.values_mut()).for_each(|told| *told = now);
+    }
+}

@@ -1,0 +1,328 @@
+//! A power run: one fencing, power-on, power query or unfencing of one host, with its retries.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinatool_base::time::Mono;
+use coordinatool_ha_model::config::{FenceDevice, FenceLevel};
+use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, Goal, Step, Verdict};
+use coordinatool_ha_model::ids::{CallId, CommandId, FenceId, HostId};
+
+use super::{Caller, Fencing, RunNumber, Unfencing};
+use crate::power_change::PowerChange;
+
+/// The purpose of a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PowerKind {
+    /// Power off, so that the host's groups may run elsewhere.
+    Fence {
+        automatic: bool,
+    },
+    On,
+    /// Only query the power state.
+    Look,
+    /// Wait until the calls of an earlier manager have expired, then query the power state.
+    WaitOut,
+    /// Undo the fencing of a host that joins again.
+    Unfence,
+}
+
+/// How a run ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PowerOutcome {
+    On,
+    Off,
+    /// The devices gave no usable answer.
+    Unknown(String),
+    /// The run was cancelled, or its result was refuted.
+    Aborted(String),
+}
+
+impl From<&Verdict> for PowerOutcome {
+    fn from(verdict: &Verdict) -> Self {
+        match verdict {
+            Verdict::Off { .. } => Self::Off,
+            Verdict::On => Self::On,
+            Verdict::Failed(why) => Self::Unknown(why.clone()),
+        }
+    }
+}
+
+impl fmt::Display for PowerOutcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::On => f.write_str("on"),
+            Self::Off => f.write_str("off"),
+            Self::Unknown(why) => write!(f, "unknown: {why}"),
+            Self::Aborted(why) => f.write_str(why),
+        }
+    }
+}
+
+/// The reason for a run.
+#[derive(Debug, Clone)]
+pub struct PowerRequest {
+    pub kind: PowerKind,
+    /// The operator, or `manager`.
+    pub by: String,
+    pub why: String,
+    /// The command that ends with this run.
+    pub command: Option<CommandId>,
+}
+
+impl PowerRequest {
+    pub fn by_manager(kind: PowerKind, why: &str) -> Self {
+        Self { kind, by: "manager".to_owned(), why: why.to_owned(), command: None }
+    }
+}
+
+/// One attempt of a run.
+#[derive(Debug)]
+pub struct Attempt {
+    pub course: Course,
+    /// The stored intent. Every attempt that switches something has one.
+    pub intent: Option<FenceId>,
+    /// The other hosts that were connected when the attempt began. A fencing must not have hit any of them.
+    pub bystanders: BTreeSet<HostId>,
+}
+
+/// The procedure that an attempt is following.
+#[derive(Debug)]
+pub enum Course {
+    Change(PowerChange),
+    Unfence(Unfencing),
+    /// The devices reported the host as off at `since`. That counts only after each of the `unheard` hosts has sent a message.
+    Verify {
+        since: Mono,
+        unheard: BTreeSet<HostId>,
+    },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Activity {
+    Ready,
+    AwaitingDevice,
+    PausedUntil(Mono),
+}
+
+/// The next action for a run.
+#[derive(Debug)]
+pub enum PowerStep {
+    Call(Arc<FenceDevice>, DeviceAction),
+    WaitUntil(Mono),
+    /// Check the progress of [`Course::Verify`].
+    Verify,
+    UnfencingOver,
+    Over(Verdict),
+}
+
+/// A run in progress. Its fields are private, because a run leaves [`Fencing`] by value and can return to it.
+#[derive(Debug)]
+pub struct PowerRun {
+    number: RunNumber,
+    request: PowerRequest,
+    attempt: Attempt,
+    activity: Activity,
+    /// When this attempt first switched a device off.
+    switched_at: Option<Mono>,
+    retries: usize,
+    /// Why the previous attempt failed.
+    last_failure: String,
+}
+
+impl PowerRun {
+    pub fn number(&self) -> RunNumber {
+        self.number
+    }
+
+    pub fn kind(&self) -> PowerKind {
+        self.request.kind
+    }
+
+    pub fn request(&self) -> &PowerRequest {
+        &self.request
+    }
+
+    pub fn attempt(&self) -> &Attempt {
+        &self.attempt
+    }
+
+    pub fn switched_at(&self) -> Option<Mono> {
+        self.switched_at
+    }
+
+    pub fn retries(&self) -> usize {
+        self.retries
+    }
+
+    pub fn last_failure(&self) -> &str {
+        &self.last_failure
+    }
+
+    pub fn is_fence(&self) -> bool {
+        matches!(self.kind(), PowerKind::Fence { .. } | PowerKind::WaitOut)
+    }
+
+    /// Whether this is an automatic fencing that has failed and waits for its next attempt.
+    pub fn awaits_retry(&self) -> bool {
+        self.kind() == (PowerKind::Fence { automatic: true })
+            && matches!(self.activity, Activity::PausedUntil(_))
+    }
+
+    pub fn is_verifying(&self) -> bool {
+        matches!(self.attempt.course, Course::Verify { .. })
+    }
+
+    /// Whether the run can give the host access to storage.
+    pub fn lets_in(&self) -> bool {
+        matches!(self.kind(), PowerKind::On | PowerKind::Unfence)
+    }
+
+    pub(super) fn manager_paused(&mut self, now: Mono) {
+        if let Course::Verify { since, .. } = &mut self.attempt.course {
+            *since = now.max(*since);
+        }
+    }
+}
+
+/// The conditions under which a run continues.
+#[derive(Debug)]
+pub struct RunConditions {
+    /// The host's trusted fence levels.
+    pub levels: Vec<FenceLevel>,
+    /// Whether the manager may still switch anything.
+    pub acts: bool,
+}
+
+impl Fencing {
+    /// Starts a run. Its first step is taken at `not_before`, if given.
+    pub fn begin_run(
+        &mut self,
+        host: HostId,
+        request: PowerRequest,
+        attempt: Attempt,
+        not_before: Option<Mono>,
+    ) {
+        self.last_run.0 += 1;
+        let run = PowerRun {
+            number: self.last_run,
+            request,
+            attempt,
+            activity: not_before.map_or(Activity::Ready, Activity::PausedUntil),
+            switched_at: None,
+            retries: 0,
+            last_failure: String::new(),
+        };
+        self.runs.insert(host, run);
+    }
+
+    /// Takes a device's answer, if there is one, and returns the next action. `None` if there is nothing to do yet.
+    pub fn advance(
+        &mut self,
+        host: &HostId,
+        mut answer: Option<DeviceAnswer>,
+        conditions: RunConditions,
+        now: Mono,
+    ) -> Option<PowerStep> {
+        let run = self.runs.get_mut(host)?;
+        match run.activity {
+            Activity::AwaitingDevice if answer.is_none() => return None,
+            Activity::PausedUntil(until) if now < until => return Some(PowerStep::WaitUntil(until)),
+            _ => run.activity = Activity::Ready,
+        }
+        let switches = run.attempt.intent.is_some();
+        let fail = |why: &str| Some(PowerStep::Over(Verdict::Failed(why.to_owned())));
+        if switches && !conditions.acts {
+            return fail("this manager does not act any more");
+        }
+        let change = match &mut run.attempt.course {
+            Course::Change(change) => change,
+            Course::Verify { .. } => return Some(PowerStep::Verify),
+            Course::Unfence(unfencing) => {
+                let next = unfencing.step(answer, &mut self.unfencing_needs);
+                return Some(next.map_or(PowerStep::UnfencingOver, |device| {
+                    PowerStep::Call(device, DeviceAction::Unfence)
+                }));
+            }
+        };
+        if change.levels() != conditions.levels {
+            // Answers of the old devices are no evidence about the new plugs.
+            if switches {
+                return fail("its fence devices were changed meanwhile");
+            }
+            *change = PowerChange::new(conditions.levels, Goal::Status);
+            answer = None;
+        }
+        Some(match change.step(now, answer) {
+            Step::Call { level, device, action } => {
+                PowerStep::Call(change.called_device(level, device)?.clone(), action)
+            }
+            Step::Wait(until) => PowerStep::WaitUntil(until.max(now + Duration::from_millis(1))),
+            Step::Over(verdict) => PowerStep::Over(verdict),
+        })
+    }
+
+    /// Registers the call for a [`PowerStep::Call`]. Returns its id and the intent that covers it.
+    pub fn begin_run_call(
+        &mut self,
+        host: &HostId,
+        action: DeviceAction,
+        now: Mono,
+    ) -> Option<(CallId, Option<FenceId>)> {
+        let run = self.runs.get_mut(host)?;
+        let intent = run.attempt.intent;
+        assert!(
+            intent.is_some() || action == DeviceAction::Status,
+            "power is never changed without a recorded intent"
+        );
+        run.activity = Activity::AwaitingDevice;
+        if action == DeviceAction::Off {
+            run.switched_at.get_or_insert(now);
+        }
+        let caller = Caller::Power(host.clone(), run.number);
+        Some((self.begin_call(caller), intent))
+    }
+
+    /// Removes a run. A fencing can continue through [`Self::retry`] or [`Self::verify`].
+    pub fn end_run(&mut self, host: &HostId) -> Option<PowerRun> {
+        self.runs.remove(host)
+    }
+
+    /// Continues a failed fencing with a new attempt that starts `at` a later time.
+    pub fn retry(&mut self, host: HostId, failed: PowerRun, why: String, attempt: Attempt, at: Mono) {
+        let run = PowerRun {
+            attempt,
+            activity: Activity::PausedUntil(at),
+            switched_at: None,
+            retries: failed.retries + 1,
+            last_failure: why,
+            ..failed
+        };
+        self.runs.insert(host, run);
+    }
+
+    /// Continues a fencing whose devices report success, until each of the `unheard` hosts has sent a message.
+    pub fn verify(&mut self, host: HostId, mut run: PowerRun, unheard: BTreeSet<HostId>, now: Mono) {
+        run.attempt.course = Course::Verify { since: now, unheard };
+        self.runs.insert(host, run);
+    }
+
+    /// A message of `heard` has arrived. Returns the hosts whose verification this completes.
+    ///
+    /// A message that arrives within `tolerance` of the power-off may have been sent before it, and does not count.
+    pub fn bystander_heard(&mut self, heard: &HostId, now: Mono, tolerance: Duration) -> Vec<HostId> {
+        let mut complete = Vec::new();
+        for (host, run) in &mut self.runs {
+            if let Course::Verify { since, unheard } = &mut run.attempt.course
+                && now >= *since + tolerance
+                && unheard.remove(heard)
+                && unheard.is_empty()
+            {
+                complete.push(host.clone());
+            }
+        }
+        complete
+    }
+}

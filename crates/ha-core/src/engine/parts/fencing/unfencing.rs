@@ -1,0 +1,106 @@
+//! The progress of an unfencing, and which fence agents need one.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use coordinatool_ha_model::config::{FenceDevice, FenceLevel};
+use coordinatool_ha_model::fencing::DeviceAnswer;
+use coordinatool_ha_model::ids::BootId;
+
+use super::Fencing;
+
+/// Whether a fence agent must unfence a host that joins. Its metadata are queried only once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Need {
+    /// The first call is running.
+    Asking,
+    Yes,
+    No,
+}
+
+/// Calls the devices of a host one after the other.
+#[derive(Debug, Clone)]
+pub struct Unfencing {
+    levels: Vec<FenceLevel>,
+    boot: Option<BootId>,
+    devices: Vec<Arc<FenceDevice>>,
+    next: usize,
+    failed: Vec<String>,
+}
+
+impl Unfencing {
+    pub fn new(levels: Vec<FenceLevel>, boot: Option<BootId>, devices: Vec<Arc<FenceDevice>>) -> Self {
+        Self { levels, boot, devices, next: 0, failed: Vec::new() }
+    }
+
+    /// The errors of all devices that failed.
+    pub fn failure(&self) -> Option<String> {
+        (!self.failed.is_empty()).then(|| self.failed.join("; "))
+    }
+
+    /// The boot that was unfenced, unless the host's devices have changed since this unfencing began.
+    pub fn unfenced_boot(&self, levels: &[FenceLevel]) -> Option<BootId> {
+        self.boot.clone().filter(|_| self.levels == levels)
+    }
+
+    /// Takes the answer of the previous device, and returns the next device to call.
+    pub(super) fn step(
+        &mut self,
+        answer: Option<DeviceAnswer>,
+        needs: &mut BTreeMap<String, Need>,
+    ) -> Option<Arc<FenceDevice>> {
+        if let Some(answer) = answer
+            && let Some(device) = self.next.checked_sub(1).and_then(|last| self.devices.get(last))
+        {
+            let need = if answer == DeviceAnswer::Unsupported { Need::No } else { Need::Yes };
+            needs.insert(device.agent.clone(), need);
+            match answer {
+                DeviceAnswer::Unsupported | DeviceAnswer::Done => {}
+                DeviceAnswer::Failed(why) => self.failed.push(format!("{}: {why}", device.name)),
+                _ => self.failed.push(format!("{} does not answer", device.name)),
+            }
+        }
+        let device = self.devices.get(self.next)?.clone();
+        self.next += 1;
+        Some(device)
+    }
+}
+
+impl Fencing {
+    /// The devices whose agents need unfencing, or have not been asked yet.
+    pub fn devices_to_unfence(&self, levels: &[FenceLevel]) -> Vec<Arc<FenceDevice>> {
+        let devices = levels.iter().flat_map(|level| &level.devices);
+        devices.filter(|device| self.need_of(device) != Some(Need::No)).cloned().collect()
+    }
+
+    /// Whether any device of an unfencing had something to undo.
+    pub fn was_needed(&self, unfencing: &Unfencing) -> bool {
+        unfencing.devices.iter().any(|device| self.need_of(device) == Some(Need::Yes))
+    }
+
+    /// Reserves the first call of each fence agent. Returns false if another host's unfencing is already making one, since its
+    /// answer may make this unfencing unnecessary.
+    pub fn reserve_agents(&mut self, devices: &[Arc<FenceDevice>]) -> bool {
+        if devices.iter().any(|device| self.need_of(device) == Some(Need::Asking)) {
+            return false;
+        }
+        for device in devices {
+            self.unfencing_needs.entry(device.agent.clone()).or_insert(Need::Asking);
+        }
+        true
+    }
+
+    /// An unfencing was aborted, so its reserved calls will not be answered.
+    pub fn release_agents(&mut self) {
+        self.unfencing_needs.retain(|_, need| *need != Need::Asking);
+    }
+
+    /// Fence agents may have been replaced, so each must be asked again.
+    pub fn forget_agent_needs(&mut self) {
+        self.unfencing_needs.retain(|_, need| *need == Need::Asking);
+    }
+
+    fn need_of(&self, device: &FenceDevice) -> Option<Need> {
+        self.unfencing_needs.get(&device.agent).copied()
+    }
+}

@@ -1,0 +1,235 @@
+//! The phase and placement of each group, and the queue of groups to reconcile.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
+
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::config::{Config, Group};
+use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
+use coordinatool_ha_model::status::Phase;
+
+use super::resources::Resources;
+
+/// What the engine remembers of a group beside its durable flags.
+#[derive(Debug)]
+pub struct GroupEntry {
+    pub phase: Phase,
+    /// What it waits for, in words.
+    pub waits_for: Vec<String>,
+    /// Where it ran last and is to go on: the first choice after a failure of all of it.
+    pub place: Option<HostId>,
+    /// Where it is, or is about to be started.
+    pub planned: Option<HostId>,
+    /// Since when it does not run as a whole.
+    pub down_since: Mono,
+    /// Of an instance of a clone: since when all of it runs that is meant to.
+    pub up_since: Option<Mono>,
+    /// Of an instance of a clone: since when it is meant to run, and does not.
+    pub wanted_since: Option<Mono>,
+    /// Since when it is in this phase, and waits or does not.
+    pub since: i64,
+}
+
+impl GroupEntry {
+    fn new(now: Now) -> Self {
+        Self {
+            phase: Phase::Unknown,
+            waits_for: Vec::new(),
+            place: None,
+            planned: None,
+            down_since: now.mono,
+            up_since: None,
+            wanted_since: None,
+            since: now.wall.0,
+        }
+    }
+}
+
+/// All configured groups. Dereferences to their map for reading.
+#[derive(Debug, Default)]
+pub struct Groups {
+    entries: BTreeMap<GroupId, GroupEntry>,
+    by_host: BTreeMap<HostId, BTreeSet<GroupId>>,
+    /// Groups to reconcile. With a thousand hosts, reconciling all groups after each of many losses would take longer than
+    /// `detection_time`, and healthy hosts would count as lost while their heartbeats wait.
+    touched: BTreeSet<GroupId>,
+    /// Groups that wait for another group to start or stop.
+    held_back: BTreeSet<GroupId>,
+    held_by_jobs: BTreeSet<GroupId>,
+    /// When a resource that failed on a host may be started there again.
+    retries: BTreeMap<(ResourceId, HostId), Mono>,
+}
+
+impl Deref for Groups {
+    type Target = BTreeMap<GroupId, GroupEntry>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.entries
+    }
+}
+
+/// Queries.
+impl Groups {
+    /// The groups that have a host as a candidate.
+    pub fn of_host(&self, host: &HostId) -> impl Iterator<Item = &GroupId> + use<'_> {
+        self.by_host.get(host).into_iter().flatten()
+    }
+
+    /// Whether a group runs completely and waits for nothing. Then only the monitors of its root cause a reconciliation.
+    pub fn is_steady(&self, group: &GroupId) -> bool {
+        self.entries
+            .get(group)
+            .is_some_and(|entry| entry.phase == Phase::Running && entry.waits_for.is_empty())
+    }
+
+    pub fn is_touched(&self, group: &GroupId) -> bool {
+        self.touched.contains(group)
+    }
+
+    /// Whether a group is left to jobs, because its target is not in service or a change to its device is unfinished.
+    pub fn is_held(&self, group: &GroupId) -> bool {
+        self.held_by_jobs.contains(group)
+    }
+
+    pub fn retry_at(&self, resource: &ResourceId, host: &HostId) -> Option<Mono> {
+        self.retries.get(&(resource.clone(), host.clone())).copied()
+    }
+}
+
+/// The queue of groups to reconcile.
+impl Groups {
+    pub fn touch(&mut self, group: GroupId) {
+        self.touched.insert(group);
+    }
+
+    pub fn touch_host(&mut self, host: &HostId) {
+        self.touched.extend(self.by_host.get(host).into_iter().flatten().cloned());
+    }
+
+    /// Touches the groups of a host that are not steady.
+    pub fn touch_unsteady(&mut self, host: &HostId) {
+        let unsteady: Vec<GroupId> =
+            self.of_host(host).filter(|group| !self.is_steady(group)).cloned().collect();
+        self.touched.extend(unsteady);
+    }
+
+    pub fn touch_all(&mut self) {
+        self.touched.extend(self.entries.keys().cloned());
+    }
+
+    pub fn take_touched(&mut self) -> BTreeSet<GroupId> {
+        std::mem::take(&mut self.touched)
+    }
+
+    /// Defers a group until the next [`Self::touch_held_back`].
+    pub fn hold_back(&mut self, group: GroupId) {
+        self.held_back.insert(group);
+    }
+
+    pub fn touch_held_back(&mut self) {
+        self.touched.append(&mut self.held_back);
+    }
+}
+
+/// Transitions.
+impl Groups {
+    /// Adds and removes groups to match the configuration.
+    pub fn configure(&mut self, config: &Config, now: Now) {
+        self.entries.retain(|id, _| config.groups.contains_key(id));
+        for id in config.groups.keys() {
+            self.entries.entry(id.clone()).or_insert_with(|| GroupEntry::new(now));
+        }
+    }
+
+    /// Rebuilds [`Self::of_host`] from the candidates of all definitions of each configured resource.
+    pub fn index_hosts(&mut self, config: &Config, resources: &Resources) {
+        self.by_host.clear();
+        for (name, resource) in &config.resources {
+            let Some((id, _)) = resources.subject_of(name) else { continue };
+            for host in resources.same_resource(id).flat_map(|(_, subject)| subject.on.keys()) {
+                self.add_host(&resource.group, host);
+            }
+        }
+    }
+
+    pub fn add_host(&mut self, group: &GroupId, host: &HostId) {
+        self.by_host.entry(host.clone()).or_default().insert(group.clone());
+    }
+
+    /// Stores the result of a reconciliation, and returns the previous phase.
+    pub fn reconciled(
+        &mut self,
+        group: &GroupId,
+        phase: Phase,
+        waits_for: Vec<String>,
+        now: Now,
+    ) -> Option<Phase> {
+        let entry = self.entries.get_mut(group)?;
+        let was = std::mem::replace(&mut entry.phase, phase);
+        if was != phase || entry.waits_for.is_empty() != waits_for.is_empty() {
+            entry.since = now.wall.0;
+        }
+        entry.waits_for = waits_for;
+        if was != phase {
+            if was == Phase::Running {
+                entry.down_since = now.mono;
+            }
+            self.touch_held_back();
+        }
+        Some(was)
+    }
+
+    pub fn plan_on(&mut self, group: &GroupId, host: Option<&HostId>) {
+        let Some(entry) = self.entries.get_mut(group) else { return };
+        entry.planned = host.cloned();
+    }
+
+    /// Makes a host the first choice for restarting a group.
+    pub fn settle_on(&mut self, group: &GroupId, host: HostId) {
+        let Some(entry) = self.entries.get_mut(group) else { return };
+        entry.place = Some(host);
+    }
+
+    /// The group no longer prefers the host where it last ran.
+    pub fn forget_place(&mut self, group: &GroupId) {
+        let Some(entry) = self.entries.get_mut(group) else { return };
+        entry.place = None;
+    }
+
+    /// Updates the times of a clone instance. Returns true if it has come up or gone down.
+    pub fn track_instance(&mut self, instance: &GroupId, is_up: bool, should_run: bool, now: Mono) -> bool {
+        let Some(entry) = self.entries.get_mut(instance) else { return false };
+        // Time for which an operator stopped the instance does not count as downtime.
+        entry.wanted_since = (should_run && !is_up).then(|| entry.wanted_since.unwrap_or(now));
+        let has_changed = entry.up_since.is_some() != is_up;
+        if has_changed {
+            entry.up_since = is_up.then_some(now);
+        }
+        has_changed
+    }
+
+    /// Replaces the set of groups that are left to jobs. Returns the groups that have entered or left it.
+    pub fn hold_for_jobs(&mut self, held: BTreeSet<GroupId>) -> Vec<GroupId> {
+        let before = std::mem::replace(&mut self.held_by_jobs, held);
+        before.symmetric_difference(&self.held_by_jobs).cloned().collect()
+    }
+
+    pub fn delay_retry(&mut self, resource: ResourceId, host: HostId, until: Mono) {
+        self.retries.insert((resource, host), until);
+    }
+
+    pub fn forget_retry_delays(&mut self, resource: &ResourceId) {
+        self.retries.retain(|(name, _), _| name != resource);
+    }
+
+    /// Ends the retry delays of all instances of the same clone, and touches those instances.
+    pub fn retry_siblings(&mut self, instance: &Group, config: &Config, now: Mono) {
+        for ((resource, _), at) in self.retries.iter_mut().filter(|(_, at)| **at > now) {
+            let group = config.resources.get(resource).and_then(|one| config.groups.get(&one.group));
+            if let Some(sibling) = group.filter(|group| group.clone_of == instance.clone_of) {
+                *at = now;
+                self.touched.insert(sibling.id.clone());
+            }
+        }
+    }
+}

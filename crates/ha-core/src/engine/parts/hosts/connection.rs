@@ -1,0 +1,170 @@
+//! Transitions of the connection to an agent: dialling, greeting, sealing, up.
+
+use std::time::Duration;
+
+use coordinatool_base::time::Mono;
+use coordinatool_ha_model::config::Settings;
+use coordinatool_ha_model::ids::{BootId, HostId, LinkId};
+
+use super::{AgentFacts, HostEntry, Hosts, OffEvidence, Rejection, Stage};
+use crate::engine::event::ConnectError;
+use crate::engine::parts::fencing::PowerOutcome;
+
+/// The agent of a host that counted as off has answered.
+#[derive(Debug, Clone, Copy)]
+pub struct RefutedOffProof {
+    pub evidence: OffEvidence,
+    /// The host has not rebooted, so the evidence was false.
+    pub same_boot: bool,
+}
+
+impl Hosts {
+    pub fn reset_redials(&mut self, id: &HostId) {
+        let Some(host) = self.entries.get_mut(id) else { return };
+        host.redials = 0;
+    }
+
+    /// Counts a failed connection, and returns how many have failed in a row.
+    pub fn count_redial(&mut self, id: &HostId) -> u32 {
+        let Some(host) = self.entries.get_mut(id) else { return 0 };
+        host.redials = host.redials.saturating_add(1);
+        host.redials
+    }
+
+    /// Opens a link, unless the host has one.
+    pub fn begin_dialling(&mut self, id: &HostId, now: Mono) -> Option<(LinkId, &HostEntry)> {
+        let host = self.entries.get_mut(id).filter(|host| host.link.is_none())?;
+        self.last_link += 1;
+        let link = LinkId(self.last_link);
+        host.link = Some((link, Stage::Dialling));
+        host.dialled = now;
+        self.links.insert(link, id.clone());
+        Some((link, host))
+    }
+
+    pub fn begin_greeting(&mut self, id: &HostId, link: LinkId, now: Mono) {
+        let Some(host) = self.entries.get_mut(id) else { return };
+        host.link = Some((link, Stage::Greeting));
+        host.dialled = now;
+    }
+
+    /// Removes a link that was never established, and returns its host.
+    pub fn dialling_failed(&mut self, link: LinkId) -> Option<HostId> {
+        let id = self.links.remove(&link)?;
+        if let Some(host) = self.entries.get_mut(&id) {
+            host.link = None;
+        }
+        Some(id)
+    }
+
+    /// Records what a connection error shows about the host.
+    pub fn note_connect_error(&mut self, id: &HostId, error: &ConnectError, now: Mono, settings: &Settings) {
+        let Some(host) = self.entries.get_mut(id) else { return };
+        host.unanswered = matches!(error, ConnectError::TimedOut | ConnectError::Unreachable(_));
+        match error {
+            ConnectError::Refused(_) => {
+                host.rejection = None;
+                host.refused_since.get_or_insert(now);
+            }
+            ConnectError::TimedOut | ConnectError::Unreachable(_) => {
+                host.rejection = None;
+                host.refused_since = None;
+            }
+            ConnectError::Untrusted(why) => {
+                host.rejection = Some(Rejection::Unusable(format!("its agent cannot be trusted: {why}")));
+            }
+            // A problem of the manager's own machine is no evidence about the host.
+            ConnectError::Local(why) => {
+                host.last_sign = host.last_sign.map(|sign| sign.max(now - settings.detection_time / 2));
+                self.explain(id, format!("cannot dial: {why}"));
+            }
+        }
+    }
+
+    /// Replaces the detail that operators see, until the next assessment.
+    pub fn explain(&mut self, id: &HostId, detail: String) {
+        let Some(host) = self.entries.get_mut(id) else { return };
+        host.detail = detail;
+        host.has_other_manager = false;
+    }
+
+    pub fn drop_link(&mut self, id: &HostId) -> Option<LinkId> {
+        let host = self.entries.get_mut(id)?;
+        let (link, _) = host.link.take()?;
+        host.heartbeat = 0;
+        self.links.remove(&link);
+        Some(link)
+    }
+
+    /// The agent answers, but cannot be used. Such a host is not silent, so it is not lost.
+    pub fn reject(&mut self, id: &HostId, rejection: Rejection, now: Mono) {
+        let Some(host) = self.entries.get_mut(id) else { return };
+        host.rejection = Some(rejection);
+        host.last_sign = Some(now);
+        host.lost_at = None;
+    }
+
+    /// The agent has named its boot, which ends any off-proof. Must precede [`Self::begin_sealing`].
+    pub fn boot_reported(&mut self, id: &HostId, boot: &BootId) -> Option<RefutedOffProof> {
+        let host = self.entries.get_mut(id)?;
+        let same_boot = host.is_in_boot(boot);
+        if host.agent.is_some() && !same_boot {
+            // A resource that could not be stopped has ended with the previous boot.
+            host.must_fence = None;
+        }
+        // The kernel may have answered before the agent. Only now is it known which boot that was.
+        let revoked = host.counted_as_off.take();
+        let evidence = host.off.take().map(|off| off.evidence).or(revoked)?;
+        Some(RefutedOffProof { evidence, same_boot })
+    }
+
+    /// Sets the lease that the host's watchdog may be using. Must precede [`Self::begin_sealing`].
+    ///
+    /// A lease that is no longer configured ends with the seal. Of two leases, the longer one counts.
+    pub fn renew_lease(
+        &mut self,
+        id: &HostId,
+        boot: &BootId,
+        configured: Option<Duration>,
+        stored: Option<Duration>,
+    ) {
+        let Some(host) = self.entries.get_mut(id) else { return };
+        let previous = host.lease.filter(|_| host.is_in_boot(boot)).or(stored);
+        host.lease = configured.map(|new| previous.unwrap_or(new).max(new));
+    }
+
+    pub fn begin_sealing(&mut self, id: &HostId, link: LinkId, agent: AgentFacts) {
+        let Some(host) = self.entries.get_mut(id) else { return };
+        host.agent = Some(agent);
+        host.rejection = None;
+        // The host is alive, so a lease that expired earlier proves nothing.
+        host.last_acknowledged = None;
+        host.link = Some((link, Stage::Sealing));
+    }
+
+    pub fn sealed(&mut self, id: &HostId, link: LinkId, now: Mono) {
+        let Some(host) = self.entries.get_mut(id) else { return };
+        host.link = Some((link, Stage::Up));
+        host.power.take_if(|(outcome, _)| *outcome == PowerOutcome::Off);
+        host.redials = 0;
+        host.seen = true;
+        host.lost_at = None;
+        host.booting = None;
+        host.resumed = false;
+        host.refused_since = None;
+        host.last_sign = Some(now);
+    }
+
+    pub fn heartbeat_received(&mut self, id: &HostId, number: u64, now: Mono) {
+        let Some(host) = self.entries.get_mut(id) else { return };
+        host.heartbeat = number;
+        host.last_acknowledged = Some(now);
+    }
+
+    /// A message of the agent has arrived.
+    pub fn heard(&mut self, id: &HostId, now: Mono) {
+        let Some(host) = self.entries.get_mut(id) else { return };
+        host.last_sign = Some(now);
+        host.refused_since = None;
+    }
+}

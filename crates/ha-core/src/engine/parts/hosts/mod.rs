@@ -1,0 +1,140 @@
+//! The state of each host: its connection, its liveness, and the proof that it is off.
+//!
+//! The transitions are grouped by their cause: [`connection`], [`power`] and [`shutdown`].
+
+mod connection;
+mod entry;
+mod liveness;
+mod power;
+mod shutdown;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::config::{Host, Settings};
+use coordinatool_ha_model::ids::{HostId, LinkId};
+use coordinatool_ha_model::state::record::CandidateHost;
+
+pub use entry::{AgentFacts, HostEntry, MustFence, OffEvidence, OffProof, Rejection, Silence, Stage};
+pub use liveness::Liveness;
+pub use shutdown::{Departure, DepartureStage};
+
+/// How long a host that was switched on, or that reboots, may take until its agent answers.
+const BOOT_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// All hosts that are configured or are still candidates of a resource. Dereferences to their map for reading.
+#[derive(Debug, Default)]
+pub struct Hosts {
+    entries: BTreeMap<HostId, HostEntry>,
+    links: BTreeMap<LinkId, HostId>,
+    last_link: u64,
+    departing: BTreeSet<HostId>,
+    cut_off_at: Option<Mono>,
+}
+
+/// The effect of a configuration on one host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Configured {
+    Added,
+    AddressChanged,
+    SameAddress,
+}
+
+impl Deref for Hosts {
+    type Target = BTreeMap<HostId, HostEntry>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.entries
+    }
+}
+
+/// Queries.
+impl Hosts {
+    /// Whether a host exists and is sealed on a live connection.
+    pub fn is_up(&self, id: &HostId) -> bool {
+        self.entries.get(id).is_some_and(HostEntry::is_up)
+    }
+
+    /// The host of each open connection.
+    pub fn links(&self) -> &BTreeMap<LinkId, HostId> {
+        &self.links
+    }
+
+    /// Hosts that are shutting down or have shut down.
+    pub fn departing(&self) -> &BTreeSet<HostId> {
+        &self.departing
+    }
+
+    /// The last time at which too many hosts were lost to fence any of them.
+    pub fn cut_off_at(&self) -> Option<Mono> {
+        self.cut_off_at
+    }
+}
+
+/// Transitions of the set of hosts.
+impl Hosts {
+    /// Marks all hosts as removed from the configuration. [`Self::configure`] then restores those that remain.
+    pub fn begin_reconfiguration(&mut self) {
+        for host in self.entries.values_mut() {
+            host.config = None;
+        }
+    }
+
+    pub fn configure(&mut self, host: &Arc<Host>, now: Now) -> Configured {
+        let Some(entry) = self.entries.get_mut(&host.id) else {
+            let entry = HostEntry::new(Some(host.clone()), host.address.clone(), host.port, now);
+            self.entries.insert(host.id.clone(), entry);
+            return Configured::Added;
+        };
+        let moved = entry.address != host.address || entry.port != host.port;
+        entry.address.clone_from(&host.address);
+        entry.port = host.port;
+        entry.config = Some(host.clone());
+        if moved { Configured::AddressChanged } else { Configured::SameAddress }
+    }
+
+    /// Adds a host that is not configured but may still run a resource. Returns false if the host exists.
+    pub fn add_former(&mut self, id: &HostId, candidate: &CandidateHost, now: Now) -> bool {
+        if self.entries.contains_key(id) {
+            return false;
+        }
+        self.entries.insert(id.clone(), HostEntry::new(None, candidate.address.clone(), candidate.port, now));
+        true
+    }
+
+    /// Removes a host and returns its connection, which the caller must close.
+    pub fn remove(&mut self, id: &HostId) -> Option<LinkId> {
+        let link = self.entries.remove(id)?.link()?;
+        self.links.remove(&link);
+        Some(link)
+    }
+
+    /// Too many hosts are lost at this moment, so the manager itself may be cut off.
+    pub fn note_cut_off(&mut self, now: Mono) {
+        self.cut_off_at = Some(now);
+    }
+
+    /// The manager stood still for `length`. That time does not count as silence of any host.
+    pub fn manager_paused(&mut self, now: Mono, length: Duration, settings: &Settings) {
+        for host in self.entries.values_mut() {
+            for time in [&mut host.refused_since, &mut host.lost_at, &mut host.booting].into_iter().flatten()
+            {
+                *time += length;
+            }
+            // Heartbeats may be waiting to be read.
+            if let Some(sign) = &mut host.last_sign {
+                *sign = (*sign).max(now - settings.detection_time / 2);
+            }
+            if let Some(silence) = &mut host.silence {
+                silence.tolerate_until = now + settings.heartbeat_interval;
+                silence.until = now + settings.heartbeat_interval * 3;
+            }
+        }
+        if let Some(at) = &mut self.cut_off_at {
+            *at += length;
+        }
+    }
+}

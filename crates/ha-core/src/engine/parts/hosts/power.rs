@@ -1,0 +1,165 @@
+//! Transitions that fence devices and operators cause: off-proofs, distrust, required fencing and unfencing.
+
+use std::time::Duration;
+
+use coordinatool_base::time::{Mono, Now, Wall};
+use coordinatool_ha_model::ids::{BootId, CommandId, HostId};
+
+use super::{BOOT_TIMEOUT, Hosts, MustFence, OffEvidence, OffProof, Silence};
+use crate::engine::parts::fencing::PowerOutcome;
+use crate::engine::parts::resources::SubjectId;
+
+/// Off-proofs. [`Hosts::boot_reported`] also ends one.
+impl Hosts {
+    /// Creates an off-proof. No other transition does.
+    pub fn prove_off(&mut self, id: &HostId, evidence: OffEvidence, read: Mono) {
+        let Some(host) = self.entries.get_mut(id) else { return };
+        host.off = Some(OffProof { read, evidence });
+    }
+
+    /// Forgets the conditions that end when a host loses power.
+    pub fn powered_off(&mut self, id: &HostId, now: Mono) {
+        let Some(host) = self.entries.get_mut(id) else { return };
+        host.must_fence = None;
+        host.lost_at.get_or_insert(now);
+        host.refused_since = None;
+        host.rejection = None;
+        host.booting = None;
+    }
+
+    /// The host is on, or is being switched on. It gets time to boot before it counts as lost.
+    pub fn revoke_off_proof(&mut self, id: &HostId, now: Mono) {
+        let Some(host) = self.entries.get_mut(id) else { return };
+        host.counted_as_off = host.off.take().map(|off| off.evidence).or(host.counted_as_off);
+        host.silence = None;
+        if !host.is_up() {
+            host.lost_at = None;
+            host.booting = Some(now + BOOT_TIMEOUT);
+        }
+    }
+
+    /// Removes an off-proof that no fence device would be asked to confirm. Returns true if there was one.
+    pub fn revoke_standing_off_proof(&mut self, id: &HostId) -> bool {
+        self.entries.get_mut(id).and_then(|host| host.off.take_if(|off| off.stands())).is_some()
+    }
+
+    /// The devices report a connected host as off. It must fall silent before that is a proof. Returns the deadline.
+    pub fn await_silence(
+        &mut self,
+        id: &HostId,
+        command: Option<CommandId>,
+        now: Mono,
+        heartbeat: Duration,
+    ) -> Mono {
+        let until = now + heartbeat * 3;
+        if let Some(host) = self.entries.get_mut(id) {
+            let command = command.or(host.silence.and_then(|silence| silence.command));
+            host.silence = Some(Silence { told: now, tolerate_until: now + heartbeat, until, command });
+        }
+        until
+    }
+
+    pub fn stop_awaiting_silence(&mut self, id: &HostId) -> Option<Silence> {
+        self.entries.get_mut(id)?.silence.take()
+    }
+}
+
+/// Reports of fence devices.
+impl Hosts {
+    pub fn power_run_ended(&mut self, id: &HostId, outcome: PowerOutcome, now: Now) {
+        let Some(host) = self.entries.get_mut(id) else { return };
+        host.power = Some((outcome, now.wall));
+        host.power_read = Some(now.mono);
+    }
+
+    /// A regular device check reported the host as on.
+    pub fn checked_as_on(&mut self, id: &HostId, now: Wall) {
+        let Some(host) = self.entries.get_mut(id) else { return };
+        host.power = Some((PowerOutcome::On, now));
+    }
+
+    pub fn defer_power_query(&mut self, id: &HostId, until: Mono) {
+        let Some(host) = self.entries.get_mut(id) else { return };
+        host.ask_power_at = Some(until);
+    }
+
+    pub fn power_on_failed(&mut self, id: &HostId, now: Mono) {
+        let Some(host) = self.entries.get_mut(id) else { return };
+        host.booting = None;
+        if !host.is_up() {
+            host.lost_at.get_or_insert(now);
+        }
+    }
+
+    /// Stops trusting the host's fence devices. Returns false if they were already distrusted for this reason.
+    pub fn distrust(&mut self, id: &HostId, why: &str) -> bool {
+        let Some(host) = self.entries.get_mut(id) else { return false };
+        host.distrust.replace(why.to_owned()).as_deref() != Some(why)
+    }
+
+    /// The configuration has other devices for the host, so reports of the old ones prove nothing.
+    pub fn fence_devices_replaced(&mut self, id: &HostId) {
+        let Some(host) = self.entries.get_mut(id) else { return };
+        if let Some(off) = host.off.as_mut().filter(|off| !off.stands()) {
+            off.read = Mono(0);
+        }
+        host.unfenced = None;
+        host.unfencing_failed = None;
+        host.power_read = None;
+        host.ask_power_at = None;
+    }
+
+    /// An operator ran `ha reset`.
+    pub fn reset(&mut self, id: &HostId) {
+        let Some(host) = self.entries.get_mut(id) else { return };
+        host.distrust = None;
+        host.must_fence = None;
+        host.unfencing_failed = None;
+    }
+}
+
+/// The need for fencing and unfencing.
+impl Hosts {
+    /// Returns false if fencing was already required; the first cause is kept.
+    pub fn require_fencing(&mut self, id: &HostId, cause: MustFence) -> bool {
+        let Some(host) = self.entries.get_mut(id).filter(|host| host.must_fence.is_none()) else {
+            return false;
+        };
+        host.must_fence = Some(cause);
+        true
+    }
+
+    /// Lifts the requirement if `subject` caused it, and returns that cause.
+    pub fn lift_required_fencing(&mut self, id: &HostId, subject: SubjectId) -> Option<MustFence> {
+        self.entries.get_mut(id)?.must_fence.take_if(|cause| cause.subject == subject)
+    }
+
+    /// An earlier run began to fence this host and did not finish. Unless it is connected, this run may repeat the attempt.
+    pub fn resume_fencing(&mut self, id: &HostId) {
+        let Some(host) = self.entries.get_mut(id).filter(|host| !host.is_up()) else { return };
+        host.resumed = true;
+    }
+
+    pub fn fencing_begun(&mut self, id: &HostId) {
+        let Some(host) = self.entries.get_mut(id) else { return };
+        host.resumed = false;
+    }
+
+    /// The host was fenced, so it must be unfenced before it runs resources again.
+    pub fn require_unfencing(&mut self, id: &HostId) {
+        let Some(host) = self.entries.get_mut(id) else { return };
+        host.unfenced = None;
+    }
+
+    /// `boot` is the boot that may now run resources; `None` if the result does not apply to the current devices.
+    pub fn unfencing_succeeded(&mut self, id: &HostId, boot: Option<BootId>) {
+        let Some(host) = self.entries.get_mut(id) else { return };
+        host.unfenced = boot;
+        host.unfencing_failed = None;
+    }
+
+    pub fn unfencing_failed(&mut self, id: &HostId, why: String, retry_at: Mono) {
+        let Some(host) = self.entries.get_mut(id) else { return };
+        host.unfencing_failed = Some((why, retry_at));
+    }
+}

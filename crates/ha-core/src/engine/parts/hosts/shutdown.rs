@@ -1,0 +1,83 @@
+//! Transitions of an orderly shutdown.
+
+use coordinatool_base::time::Mono;
+use coordinatool_ha_model::ids::HostId;
+
+use super::{BOOT_TIMEOUT, Hosts};
+
+/// The progress of a host's shutdown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Departure {
+    /// When its agent announced the shutdown.
+    pub since: Mono,
+    pub stage: DepartureStage,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DepartureStage {
+    /// Its groups are being stopped.
+    Leaving,
+    /// The manager has allowed the agent to exit.
+    Released,
+    /// The agent has promised to start nothing more.
+    Left,
+    /// It has left and its kernel is silent, so the next answer comes from another boot.
+    Silent,
+}
+
+impl Departure {
+    pub fn has_left(&self) -> bool {
+        matches!(self.stage, DepartureStage::Left | DepartureStage::Silent)
+    }
+}
+
+impl Hosts {
+    pub fn begin_departure(&mut self, id: &HostId, now: Mono) {
+        let Some(host) = self.entries.get_mut(id) else { return };
+        host.departure = Some(Departure { since: now, stage: DepartureStage::Leaving });
+        self.departing.insert(id.clone());
+    }
+
+    pub fn release(&mut self, id: &HostId) {
+        self.advance_departure(id, DepartureStage::Leaving, DepartureStage::Released);
+    }
+
+    /// The agent confirms that it leaves. Returns when the shutdown began, or `None` if the host was not released.
+    pub fn complete_departure(&mut self, id: &HostId) -> Option<Mono> {
+        self.advance_departure(id, DepartureStage::Released, DepartureStage::Left)
+    }
+
+    pub fn departed_kernel_fell_silent(&mut self, id: &HostId) {
+        self.advance_departure(id, DepartureStage::Left, DepartureStage::Silent);
+    }
+
+    /// Returns true if the answer shows that a host which was shut down is booting.
+    pub fn departed_kernel_answered(&mut self, id: &HostId, now: Mono) -> bool {
+        let Some(host) = self.entries.get_mut(id) else { return false };
+        let boots = host.departure.is_some_and(|departure| departure.stage == DepartureStage::Silent);
+        if boots {
+            host.booting = Some(now + BOOT_TIMEOUT);
+        }
+        boots
+    }
+
+    /// The host is back. Returns false if it had not been shutting down.
+    pub fn end_departure(&mut self, id: &HostId) -> bool {
+        let had_departed = self.entries.get_mut(id).and_then(|host| host.departure.take()).is_some();
+        if had_departed {
+            self.departing.remove(id);
+        }
+        had_departed
+    }
+
+    pub fn forget_departures_of_removed_hosts(&mut self) {
+        self.departing.retain(|id| self.entries.contains_key(id));
+    }
+
+    fn advance_departure(&mut self, id: &HostId, from: DepartureStage, to: DepartureStage) -> Option<Mono> {
+        let departure =
+            self.entries.get_mut(id)?.departure.as_mut().filter(|departure| departure.stage == from)?;
+        departure.stage = to;
+        Some(departure.since)
+    }
+}

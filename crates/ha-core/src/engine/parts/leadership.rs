@@ -1,0 +1,222 @@
+//! This manager's identity, its authority to act, and the hosts that it must hear from before it starts a resource.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::config::Settings;
+use coordinatool_ha_model::ids::{BootId, Epoch, HostId, ManagerId, ManagerRun};
+
+use crate::engine::event::{LostState, Start};
+
+/// The progress of `ha takeover`.
+///
+/// The hosts in a takeover are sealed with the takeover flag exactly once. Otherwise two managers could take over from each
+/// other forever.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Takeover {
+    Inactive,
+    /// These hosts have not reported what the other manager started there, so every start is blocked.
+    BlockingStarts(BTreeSet<HostId>),
+    /// These hosts did not answer in time. Starts proceed, because one dead host must not keep all groups down.
+    TimedOut(BTreeSet<HostId>),
+}
+
+/// The facts of this run of the manager.
+#[derive(Debug)]
+pub struct Leadership {
+    manager: ManagerId,
+    run: ManagerRun,
+    manage: bool,
+    manage_by_default: bool,
+    lost: LostState,
+    /// The epoch of another manager that has taken over.
+    superseded: Option<Epoch>,
+    takeover: Takeover,
+    begun: Mono,
+    begun_at: i64,
+    clock: Now,
+    /// Hosts that have not yet reported their resources and their last batch. Cleared after one detection time.
+    unheard: BTreeSet<HostId>,
+    /// Hosts that ran under the previous manager and have not been reached yet, with their boot ids.
+    expected: BTreeMap<HostId, BootId>,
+    /// One expected host was found in the same boot. So the site kept its power, and the others are lost rather than booting.
+    site_stayed_up: bool,
+}
+
+/// Queries.
+impl Leadership {
+    pub fn manager(&self) -> ManagerId {
+        self.manager
+    }
+
+    pub fn run(&self) -> ManagerRun {
+        self.run
+    }
+
+    /// False in observe mode.
+    pub fn manages(&self) -> bool {
+        self.manage
+    }
+
+    /// The mode that applies if the configuration sets none.
+    pub fn manages_by_default(&self) -> bool {
+        self.manage_by_default
+    }
+
+    pub fn lost_state(&self) -> &LostState {
+        &self.lost
+    }
+
+    /// The epoch of another manager that has taken over.
+    pub fn superseded(&self) -> Option<Epoch> {
+        self.superseded
+    }
+
+    /// The start of this run, moved forward by the length of each pause of the manager.
+    pub fn begun(&self) -> Mono {
+        self.begun
+    }
+
+    /// The start of this run by the wall clock, for display.
+    pub fn begun_at(&self) -> i64 {
+        self.begun_at
+    }
+
+    /// When the wall clock was last recorded.
+    pub fn clock(&self) -> Now {
+        self.clock
+    }
+
+    /// Whether the next seal of a host may replace another manager.
+    pub fn is_taking_over(&self, host: &HostId) -> bool {
+        match &self.takeover {
+            Takeover::Inactive => false,
+            Takeover::BlockingStarts(hosts) | Takeover::TimedOut(hosts) => hosts.contains(host),
+        }
+    }
+
+    /// The first host whose seal a takeover still waits for.
+    pub fn awaited_by_takeover(&self) -> Option<&HostId> {
+        match &self.takeover {
+            Takeover::BlockingStarts(hosts) => hosts.first(),
+            Takeover::Inactive | Takeover::TimedOut(_) => None,
+        }
+    }
+
+    /// The first host that has not been sealed since this run began, during the first detection time.
+    pub fn awaited_by_succession(&self) -> Option<&HostId> {
+        self.unheard.first()
+    }
+
+    /// Whether a host that has not been reached gets no time to boot, because the site kept its power.
+    pub fn must_answer(&self, host: &HostId) -> bool {
+        self.site_stayed_up && self.expected.contains_key(host)
+    }
+
+    pub fn site_stayed_up(&self) -> bool {
+        self.site_stayed_up
+    }
+}
+
+/// Transitions.
+impl Leadership {
+    pub fn new(now: Now, start: &Start) -> Self {
+        Self {
+            manager: start.state.manager.unwrap_or(start.new_manager),
+            run: start.run,
+            manage: start.config.settings.manage.unwrap_or(start.manage),
+            manage_by_default: start.manage,
+            lost: start.lost.clone(),
+            superseded: None,
+            takeover: Takeover::Inactive,
+            begun: now.mono,
+            begun_at: now.wall.0,
+            clock: now,
+            unheard: BTreeSet::new(),
+            expected: BTreeMap::new(),
+            site_stayed_up: false,
+        }
+    }
+
+    /// Continues from a copy of etcd's state as a different manager.
+    pub fn detach(&mut self, identity: ManagerId) {
+        self.manager = identity;
+        self.lost = LostState::Absent;
+    }
+
+    pub fn configure(&mut self, settings: &Settings) {
+        self.manage = settings.manage.unwrap_or(self.manage_by_default);
+    }
+
+    /// Stops acting because another manager leads, and ends any takeover. Returns false if that was already known.
+    pub fn supersede(&mut self, epoch: Epoch) -> bool {
+        self.takeover = Takeover::Inactive;
+        let is_new = self.superseded.is_none();
+        self.superseded.get_or_insert(epoch);
+        is_new
+    }
+
+    /// An operator confirmed that this manager replaces any other on the `unsealed` hosts.
+    pub fn begin_takeover(&mut self, unsealed: BTreeSet<HostId>) {
+        self.superseded = None;
+        self.takeover =
+            if unsealed.is_empty() { Takeover::Inactive } else { Takeover::BlockingStarts(unsealed) };
+    }
+
+    pub fn time_out_takeover(&mut self) {
+        if let Takeover::BlockingStarts(hosts) = &mut self.takeover {
+            self.takeover = Takeover::TimedOut(std::mem::take(hosts));
+        }
+    }
+
+    /// Removes a sealed host from the takeover. Returns true if that completes the takeover.
+    pub fn take_over_host(&mut self, host: &HostId) -> bool {
+        let (Takeover::BlockingStarts(hosts) | Takeover::TimedOut(hosts)) = &mut self.takeover else {
+            return false;
+        };
+        let is_complete = hosts.remove(host) && hosts.is_empty();
+        if is_complete {
+            self.takeover = Takeover::Inactive;
+        }
+        is_complete
+    }
+
+    pub fn begin_succession(&mut self, hosts: BTreeSet<HostId>, expected: BTreeMap<HostId, BootId>) {
+        self.unheard = hosts;
+        self.expected = expected;
+    }
+
+    pub fn time_out_succession(&mut self) {
+        self.unheard.clear();
+    }
+
+    /// Removes a sealed host from the succession. Returns true if it was the last one awaited.
+    pub fn hear_from(&mut self, host: &HostId) -> bool {
+        self.unheard.remove(host) && self.unheard.is_empty()
+    }
+
+    /// Compares the boot of a sealed host with its boot under the previous manager. Returns the hosts that are still expected,
+    /// unless an earlier host has already shown that the site stayed up.
+    pub fn compare_boot(&mut self, host: &HostId, boot: &BootId) -> BTreeMap<HostId, BootId> {
+        let before = self.expected.remove(host);
+        if self.site_stayed_up {
+            return BTreeMap::new();
+        }
+        self.site_stayed_up = before.as_ref() == Some(boot);
+        self.expected.clone()
+    }
+
+    /// etcd went back, so its list of running hosts is unreliable.
+    pub fn forget_expected_hosts(&mut self) {
+        self.expected.clear();
+    }
+
+    pub fn clock_recorded(&mut self, now: Now) {
+        self.clock = now;
+    }
+
+    pub fn manager_paused(&mut self, length: Duration) {
+        self.begun += length;
+    }
+}

@@ -1,0 +1,131 @@
+//! Operations that were sent to agents and have not ended: resource orders, queries and the changes of jobs.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use coordinatool_base::time::Mono;
+use coordinatool_ha_model::ids::{Epoch, HostId, ManagerRun, OrderId, ReplyToken, ResourceId, StorageName};
+use coordinatool_ha_model::protocol::Action;
+
+use super::resources::SubjectId;
+use super::service_nodes::Source;
+use crate::engine::jobs::Topic;
+
+/// An order on a resource that has no result yet.
+#[derive(Debug, Clone)]
+pub struct Given {
+    pub host: HostId,
+    pub subject: SubjectId,
+    pub action: Action,
+    pub at: Mono,
+}
+
+/// The receiver of a query's answer.
+#[derive(Debug)]
+pub enum Asker {
+    Operator(ReplyToken),
+    /// The topic of the query, and when it was sent.
+    Jobs(Topic, Mono),
+    ServiceNodes(Source),
+}
+
+/// A job step that may still have processes.
+#[derive(Debug)]
+pub struct UnfinishedChange {
+    pub host: HostId,
+    /// The name of the operation. It holds the serial of the device, if the change has one.
+    pub name: ResourceId,
+    /// The device by its path, which still identifies the target after a reload has dropped or changed its serial.
+    pub storage: Option<StorageName>,
+}
+
+/// All operations on connected hosts. Those of a host are forgotten when its connection ends.
+#[derive(Debug, Default)]
+pub struct Operations {
+    last_number: u64,
+    orders: BTreeMap<OrderId, Given>,
+    queries: BTreeMap<OrderId, (HostId, Asker)>,
+    changes: BTreeMap<OrderId, UnfinishedChange>,
+}
+
+/// Queries.
+impl Operations {
+    pub fn orders(&self) -> &BTreeMap<OrderId, Given> {
+        &self.orders
+    }
+
+    /// Unfinished changes, including those that another manager ordered.
+    pub fn changes(&self) -> &BTreeMap<OrderId, UnfinishedChange> {
+        &self.changes
+    }
+
+    /// The number that the next operation will get.
+    pub fn next_number(&self) -> u64 {
+        self.last_number + 1
+    }
+}
+
+/// Transitions.
+impl Operations {
+    pub fn allocate_id(&mut self, epoch: Epoch, run: ManagerRun) -> OrderId {
+        self.last_number += 1;
+        OrderId { epoch, run, number: self.last_number }
+    }
+
+    pub fn order_sent(&mut self, id: OrderId, given: Given) {
+        self.orders.insert(id, given);
+    }
+
+    /// Removes an order. Returns it only if it was sent to the host that reports its end.
+    pub fn end_order(&mut self, id: OrderId, host: &HostId) -> Option<Given> {
+        self.orders.remove(&id).filter(|given| given.host == *host)
+    }
+
+    pub fn abandon_orders(&mut self, host: &HostId) {
+        self.orders.retain(|_, given| given.host != *host);
+    }
+
+    pub fn query_sent(&mut self, id: OrderId, host: HostId, asker: Asker) {
+        self.queries.insert(id, (host, asker));
+    }
+
+    pub fn end_query(&mut self, id: OrderId) -> Option<(HostId, Asker)> {
+        self.queries.remove(&id)
+    }
+
+    /// Removes the queries to a host, and returns their receivers in the order of sending.
+    pub fn abandon_queries(&mut self, host: &HostId) -> Vec<Asker> {
+        let lost = self.queries.iter().filter(|(_, (asked, _))| asked == host);
+        let lost: Vec<OrderId> = lost.map(|(id, _)| *id).collect();
+        lost.iter().filter_map(|id| self.queries.remove(id)).map(|(_, asker)| asker).collect()
+    }
+
+    /// A change was sent, or an agent that is being sealed has reported one.
+    pub fn change_begun(&mut self, id: OrderId, change: UnfinishedChange) {
+        self.changes.insert(id, change);
+    }
+
+    /// A change has ended but left processes. An existing entry is kept, because it names the device.
+    pub fn change_left_processes(&mut self, id: OrderId, host: HostId, name: ResourceId) {
+        self.changes.entry(id).or_insert(UnfinishedChange { host, name, storage: None });
+    }
+
+    /// The last process of a change is gone. Returns false if the change was not known.
+    pub fn end_change(&mut self, id: OrderId) -> bool {
+        self.changes.remove(&id).is_some()
+    }
+
+    /// Returns true if the host had unfinished changes.
+    pub fn abandon_changes(&mut self, host: &HostId) -> bool {
+        let before = self.changes.len();
+        self.changes.retain(|_, change| change.host != *host);
+        self.changes.len() < before
+    }
+
+    /// The manager stood still for `length`, which does not count towards the timeouts of orders.
+    pub fn manager_paused(&mut self, length: Duration) {
+        for given in self.orders.values_mut() {
+            given.at += length;
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! The health of hosts, as shown by the clones that a group prefers.
+
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::ids::{GroupId, HostId};
+use coordinatool_ha_model::status::Phase;
+
+use super::View;
+use super::placement::Obstacle;
+
+impl View<'_> {
+    /// Whether a group is an instance of a clone.
+    pub fn is_instance(&self, group: &GroupId) -> bool {
+        self.config.groups.get(group).is_some_and(|group| group.clone_of.is_some())
+    }
+
+    /// An instance that an operator stopped or took over says nothing of its host.
+    pub fn instance_counts(&self, instance: &Group) -> bool {
+        self.acts() && self.is_managed(&instance.id) && !self.is_stopped_by_operator(instance)
+    }
+
+    /// Instances on a host of the clones that a group prefers.
+    fn preferred_on<'a>(&'a self, group: &'a Group, host: &'a HostId) -> impl Iterator<Item = &'a Group> {
+        let instances = group.prefers.iter().filter_map(|clone| self.config.groups.get(&clone.on(host)));
+        instances.map(AsRef::as_ref).filter(|instance| self.instance_counts(instance))
+    }
+
+    /// The one of them that has been down the longest while its host was well, and since when.
+    pub fn down_on<'a>(&'a self, now: Now, group: &'a Group, host: &'a HostId) -> Option<(Mono, &'a Group)> {
+        let well = self.hosts.get(host)?.well_since?;
+        let down = self.preferred_on(group, host).filter_map(|instance| {
+            let entry = self.groups.get(&instance.id).filter(|entry| entry.up_since.is_none())?;
+            Some((entry.wanted_since.unwrap_or(now.mono).max(well), instance))
+        });
+        down.min_by_key(|(since, _)| *since)
+    }
+
+    /// Since when a host has been connected, with all that a group prefers running there.
+    pub fn healthy_since(&self, group: &Group, host: &HostId) -> Option<Mono> {
+        let well = self.hosts.get(host)?.well_since?;
+        self.preferred_on(group, host)
+            .try_fold(well, |since, instance| Some(since.max(self.groups.get(&instance.id)?.up_since?)))
+    }
+
+    /// What a group prefers has been down on a host for `leave_after`.
+    pub fn unhealthy(&self, now: Now, group: &Group, host: &HostId) -> Option<Obstacle> {
+        let (since, instance) = self.down_on(now, group, host)?;
+        (now.mono >= since + self.config.settings.leave_after).then(|| Obstacle::Failed {
+            member: instance.root.clone(),
+            why: "does not run",
+            host: host.clone(),
+        })
+    }
+
+    /// Where a group goes whose host is unhealthy: to one that has been healthy for as long.
+    pub fn healthier_host(&self, now: Now, group: &Group, location: &HostId) -> Option<HostId> {
+        self.unhealthy(now, group, location)?;
+        let (down, _) = self.down_on(now, group, location)?;
+        // A look from before the trouble does not tell that the other host is spared.
+        let is_spared = |host: &HostId| {
+            let members = self.preferred_on(group, host).flat_map(|instance| &instance.members);
+            let mut known = members.filter_map(|member| self.resources.known(member, host));
+            known.all(|known| !known.is_running() || (known.asked >= down && known.doubts == 0))
+        };
+        let host = self.choose(now, group, Some(location)).ok()?;
+        let settled = self.healthy_since(group, &host)? + self.config.settings.leave_after;
+        (now.mono >= settled && is_spared(&host)).then_some(host)
+    }
+
+    /// The phase of an instance whose host is away. That is the host's trouble, and no alert of its own.
+    pub fn phase_without_host(&self, instance: &Group) -> Option<Phase> {
+        instance.clone_of.as_ref()?;
+        self.can_take(instance, &instance.home).is_err().then(|| self.phase_of_unmanaged(instance, None))
+    }
+}

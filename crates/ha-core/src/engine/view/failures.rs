@@ -1,0 +1,84 @@
+//! Which failures of a resource still count, and where they rule out another start.
+
+use std::time::Duration;
+
+use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::ids::{HostId, ResourceId};
+use coordinatool_ha_model::ocf::Recovery;
+use coordinatool_ha_model::status::Failure;
+
+use super::View;
+
+impl View<'_> {
+    /// Whether a resource stays stopped, since it failed too often.
+    pub fn is_given_up(&self, now: Now, resource: &ResourceId) -> bool {
+        self.given_up_until(now, resource).is_some()
+    }
+
+    /// Failures of a resource that still count.
+    pub fn counting_failures(&self, now: Now, resource: &ResourceId) -> impl Iterator<Item = &Failure> {
+        let window =
+            self.config.resources.get(resource).map(|resource| resource.failures.window).unwrap_or_default();
+        let window = i64::try_from(window.as_nanos()).unwrap_or(i64::MAX);
+        self.state.failures.get(resource).into_iter().flatten().filter(move |failure| {
+            failure.recovery != Recovery::Soft || now.wall.0.saturating_sub(failure.counts_from()) < window
+        })
+    }
+
+    /// Why a resource is not tried on a host any more, if so.
+    pub fn is_exhausted(&self, now: Now, resource: &ResourceId, host: &HostId) -> Option<&'static str> {
+        let policy = self.config.resources.get(resource)?.failures;
+        let mut soft = 0;
+        // That it could not be stopped says nothing about where it can run.
+        for failure in self.counting_failures(now, resource).filter(|failure| failure.action != "stop") {
+            match failure.recovery {
+                Recovery::Fatal => return Some("is configured wrongly"),
+                Recovery::Hard if failure.host == *host => return Some("cannot run"),
+                Recovery::Soft if failure.host == *host => soft += 1,
+                _ => {}
+            }
+        }
+        (soft > policy.retries).then_some("failed too often")
+    }
+
+    /// How many failures of a resource on a host still count.
+    pub fn failures_on(&self, now: Now, resource: &ResourceId, host: &HostId) -> usize {
+        self.counting_failures(now, resource).filter(|failure| failure.host == *host).count()
+    }
+
+    /// Whether a resource has failed too often on every host of its group. It is tried all the same.
+    pub fn has_failed_everywhere(&self, now: Now, group: &Group, resource: &ResourceId) -> bool {
+        self.state.failures.contains_key(resource)
+            && group.hosts().all(|host| self.is_exhausted(now, resource, host).is_some())
+    }
+
+    /// A resource stays stopped until an operator clears it, or until this time, when its oldest failure does not count any
+    /// more: since its configuration is wrong, or sets a `threshold`.
+    pub fn given_up_until(&self, now: Now, resource: &ResourceId) -> Option<Mono> {
+        let policy = self.config.resources.get(resource)?.failures;
+        let (mut total, mut oldest) = (0, None::<i64>);
+        for failure in self.counting_failures(now, resource).filter(|failure| failure.action != "stop") {
+            if failure.recovery == Recovery::Fatal {
+                return Some(Mono::MAX);
+            }
+            total += 1;
+            if failure.recovery == Recovery::Soft {
+                oldest =
+                    Some(oldest.map_or(failure.counts_from(), |oldest| oldest.min(failure.counts_from())));
+            }
+        }
+        if policy.threshold.is_none_or(|threshold| total < threshold) {
+            return None;
+        }
+        Some(oldest.map_or(Mono::MAX, |oldest| {
+            let age = Duration::from_nanos(u64::try_from(now.wall.0.saturating_sub(oldest)).unwrap_or(0));
+            now.mono + policy.window.saturating_sub(age) + Duration::from_millis(1)
+        }))
+    }
+
+    /// Whether what failed of a group is tried again without an operator.
+    pub fn is_tried_again(&self, now: Now, group: &Group) -> bool {
+        !group.members.iter().any(|member| self.is_given_up(now, member))
+    }
+}

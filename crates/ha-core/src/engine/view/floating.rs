@@ -1,0 +1,42 @@
+//! Placement of groups that may run on any of many hosts.
+
+use std::collections::BTreeMap;
+
+use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::ids::HostId;
+
+use super::View;
+use crate::engine::parts::resources::{KnownState, SubjectId};
+
+impl View<'_> {
+    /// Its hosts, those with the fewest other groups first.
+    pub fn by_load<'a>(&self, group: &'a Group) -> Vec<&'a HostId> {
+        let mut load: BTreeMap<&HostId, usize> = BTreeMap::new();
+        let others = self.groups.iter().filter(|(id, _)| **id != group.id && !self.is_instance(id));
+        others
+            .filter_map(|(_, entry)| entry.planned.as_ref())
+            .for_each(|host| *load.entry(host).or_default() += 1);
+        let mut hosts: Vec<&HostId> = group.hosts().collect();
+        hosts.sort_by_cached_key(|host| load.get(host));
+        hosts
+    }
+
+    /// Whether no host is chosen yet for a group that floats: the first that answers must not get all of them, and a group
+    /// that is being looked for where it was most likely runs there.
+    pub fn is_too_early_to_float(&self, group: &Group) -> bool {
+        let is_looked_for = || {
+            let subjects = group.members.iter().filter_map(|member| self.resources.subject_of(member));
+            let mut known = subjects.flat_map(|(_, subject)| subject.on.values());
+            self.groups.get(&group.id).is_some_and(|entry| entry.planned.is_none())
+                && known.any(|known| known.state == KnownState::Unknown && known.pending.is_some())
+        };
+        group.rules.floats && (self.leadership.awaited_by_succession().is_some() || is_looked_for())
+    }
+
+    /// Whether a resource floats, and was not seen running on a host.
+    pub fn is_only_chosen(&self, subject: SubjectId, host: &HostId) -> bool {
+        let group = self.group_of(subject).and_then(|group| self.config.groups.get(&group));
+        let known = self.resources.known_on(subject, host);
+        group.is_some_and(|group| group.rules.floats) && known.is_some_and(|known| !known.unstopped)
+    }
+}

@@ -1,0 +1,143 @@
+//! Decides whether a host is connected, suspect, lost or off.
+
+use std::time::Duration;
+
+use coordinatool_base::time::Mono;
+use coordinatool_ha_model::config::Settings;
+use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::protocol::RUNS_TASKS;
+
+use super::View;
+use crate::engine::parts::fencing::PowerRun;
+use crate::engine::parts::hosts::{HostEntry, Liveness};
+
+/// How long this run waits for a host that only an earlier run has seen, before it counts as lost. The manager and the host
+/// may have been started together, and servers boot slowly.
+const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// The liveness of a host, and when it can next change without an event.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Assessment {
+    pub liveness: Liveness,
+    pub recheck_at: Option<Mono>,
+}
+
+/// How long a host may stay unreached before its silence counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum FirstContact {
+    /// This run has sealed the host, or must treat it as if it had.
+    NotAwaited,
+    /// Only an earlier run has seen the host.
+    AwaitedUntil(Mono),
+    /// No manager has ever seen the host, so it is never fenced automatically.
+    AwaitedForever,
+}
+
+impl View<'_> {
+    /// How long a sealed host has been silent, once that has reached the detection time.
+    pub fn heartbeat_timeout(&self, id: &HostId, now: Mono) -> Option<Duration> {
+        let host = self.hosts.get(id).filter(|host| host.is_up())?;
+        let silent = now.since(host.last_sign.unwrap_or(now));
+        (silent >= self.config.settings.detection_time).then_some(silent)
+    }
+
+    /// Assesses a host. A connection with a [`Self::heartbeat_timeout`] must be dropped first.
+    pub fn assess(&self, id: &HostId, now: Mono) -> Option<Assessment> {
+        let host = self.hosts.get(id)?;
+        let is_being_fenced = self.fencing.runs().get(id).is_some_and(PowerRun::is_fence);
+        if host.is_up() {
+            return Some(self.assess_connected(host, is_being_fenced, now));
+        }
+        Some(match lasting_liveness(host, is_being_fenced) {
+            Some(liveness) => Assessment { liveness, recheck_at: None },
+            None => self.assess_unreachable(id, host, now),
+        })
+    }
+
+    fn assess_connected(&self, host: &HostEntry, is_being_fenced: bool, now: Mono) -> Assessment {
+        let settings = &self.config.settings;
+        let sign = host.last_sign.unwrap_or(now);
+        let late_after = sign + settings.heartbeat_interval * 3;
+        let timeout = sign + settings.detection_time;
+        let is_late = now > late_after;
+        let liveness = match host.departure {
+            _ if is_being_fenced => Liveness::BeingFenced,
+            _ if is_late => Liveness::HeartbeatsLate,
+            Some(_) => Liveness::ShuttingDown,
+            None => Liveness::Connected,
+        };
+        let recheck_at = if is_late { timeout } else { timeout.min(late_after + Duration::from_millis(1)) };
+        Assessment { liveness, recheck_at: Some(recheck_at) }
+    }
+
+    /// Assesses a host that is neither connected nor in a lasting state, so that only time decides when it is lost.
+    fn assess_unreachable(&self, id: &HostId, host: &HostEntry, now: Mono) -> Assessment {
+        let until = |liveness, at| Assessment { liveness, recheck_at: Some(at) };
+        if let Some(deadline) = host.booting.filter(|deadline| now < *deadline) {
+            return until(Liveness::Booting, deadline);
+        }
+        let not_reached = Liveness::NotReached { kernel_answers: host.refused_since.is_some() };
+        match self.first_contact(id, host) {
+            FirstContact::AwaitedForever => return Assessment { liveness: not_reached, recheck_at: None },
+            FirstContact::AwaitedUntil(deadline) if now < deadline => return until(not_reached, deadline),
+            FirstContact::AwaitedUntil(_) | FirstContact::NotAwaited => {}
+        }
+        let Settings { detection_time, agent_grace, heartbeat_interval, .. } = self.config.settings;
+        let sign = host.last_sign.unwrap_or(self.leadership.begun());
+        let (deadline, waiting, expired) = match host.refused_since {
+            Some(since) => (
+                (since + agent_grace).max(sign + detection_time.min(agent_grace)),
+                Liveness::AgentDown,
+                Liveness::GraceExpired(agent_grace),
+            ),
+            None => {
+                (sign + detection_time, Liveness::Disconnected, Liveness::DetectionExpired(now.since(sign)))
+            }
+        };
+        if now < deadline {
+            return until(waiting, deadline);
+        }
+        // Other hosts may be lost at the same moment, so the decision to fence comes one heartbeat later.
+        until(expired, now + heartbeat_interval + Duration::from_millis(1))
+    }
+
+    fn first_contact(&self, id: &HostId, host: &HostEntry) -> FirstContact {
+        let must_answer = self.config.settings.startup_fencing || self.leadership.must_answer(id);
+        if host.seen || host.resumed || must_answer {
+            FirstContact::NotAwaited
+        } else if self.state.seen.contains(id) {
+            FirstContact::AwaitedUntil(self.leadership.begun() + FIRST_CONTACT_TIMEOUT)
+        } else {
+            FirstContact::AwaitedForever
+        }
+    }
+
+    /// Why a host cannot be given a task now.
+    pub fn takes_no_tasks(&self, id: &HostId) -> Option<String> {
+        let Some(host) = self.hosts.get(id) else { return Some(format!("there is no host {id}")) };
+        match host.agent.as_ref().filter(|_| host.is_up()) {
+            None => Some(format!("{id} is not connected ({})", host.detail)),
+            Some(agent) if agent.version < RUNS_TASKS => {
+                Some(format!("the agent of {id} is too old for this: upgrade and restart it"))
+            }
+            Some(_) => None,
+        }
+    }
+}
+
+/// The state of a disconnected host that only an event can end. The cases are in order of precedence.
+fn lasting_liveness(host: &HostEntry, is_being_fenced: bool) -> Option<Liveness> {
+    if let Some(off) = &host.off {
+        return Some(Liveness::ProvenOff(off.evidence));
+    }
+    if host.has_left() {
+        return Some(Liveness::ShutDown);
+    }
+    if is_being_fenced {
+        return Some(Liveness::BeingFenced);
+    }
+    if let Some(rejection) = &host.rejection {
+        return Some(Liveness::Rejected(rejection.clone()));
+    }
+    host.lost_at.map(|_| Liveness::StillLost)
+}

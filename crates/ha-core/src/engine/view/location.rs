@@ -1,0 +1,170 @@
+//! Where groups run, according to the last reports of their hosts.
+
+use std::collections::BTreeMap;
+
+use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
+use coordinatool_ha_model::status::Phase;
+use coordinatool_ha_model::storage;
+
+use super::View;
+use crate::engine::parts::resources::Known;
+
+/// Where members of a group are for sure.
+#[derive(Debug, Clone, Copy)]
+pub enum Place<'a> {
+    Nowhere,
+    On(&'a HostId),
+    Several,
+}
+
+impl View<'_> {
+    /// Where members of a group are for sure.
+    pub fn whereabouts(&self, group: &Group) -> BTreeMap<HostId, Vec<ResourceId>> {
+        let mut here: BTreeMap<HostId, Vec<ResourceId>> = BTreeMap::new();
+        for member in &group.members {
+            let Some((subject, _)) = self.resources.subject_of(member) else { continue };
+            for (_, entry) in self.resources.same_resource(subject) {
+                for host in entry.here() {
+                    let members = here.entry(host.clone()).or_default();
+                    if members.last() != Some(member) {
+                        members.push(member.clone());
+                    }
+                }
+            }
+        }
+        here
+    }
+
+    /// Whether a group is on one host.
+    pub fn place(&self, group: &Group) -> Place<'_> {
+        if self.is_shared(group) {
+            return self.place_of_shared(group);
+        }
+        let mut place = Place::Nowhere;
+        for member in &group.members {
+            let Some((subject, _)) = self.resources.subject_of(member) else { continue };
+            for (_, entry) in self.resources.same_resource(subject) {
+                for (host, _) in entry.on.iter().filter(|(_, known)| known.is_here()) {
+                    match place {
+                        Place::Nowhere => place = Place::On(host),
+                        Place::On(other) if other == host => {}
+                        Place::On(_) | Place::Several => return Place::Several,
+                    }
+                }
+            }
+        }
+        place
+    }
+
+    /// Whether a group is nothing but file systems of other machines, which others may have mounted as well.
+    pub fn is_shared(&self, group: &Group) -> bool {
+        let mut members = group.members.iter().filter_map(|member| self.config.resources.get(member));
+        members.all(|resource| storage::is_remote(&resource.spec))
+    }
+
+    /// That it is mounted somewhere else means nothing, as long as its own host may have it.
+    fn place_of_shared(&self, group: &Group) -> Place<'_> {
+        let own = self.groups.get(&group.id).and_then(|entry| entry.place.as_ref());
+        let home_is_up = self.hosts.is_up(&group.home);
+        let others = group.failover.iter().filter(|_| !home_is_up || group.rules.floats);
+        let is_here = |host: &&HostId| {
+            let known =
+                |member: &ResourceId| self.resources.known(member, host).is_some_and(|known| known.is_here());
+            group.members.iter().any(known)
+        };
+        let found = own.into_iter().chain([&group.home]).chain(others).find(is_here);
+        found
+            .and_then(|host| self.hosts.get_key_value(host))
+            .map_or(Place::Nowhere, |(host, _)| Place::On(host))
+    }
+
+    /// Where a group is, if that is one host.
+    pub fn location(&self, group: &Group) -> Option<HostId> {
+        match self.place(group) {
+            Place::On(host) => Some(host.clone()),
+            Place::Nowhere | Place::Several => None,
+        }
+    }
+
+    /// It runs nowhere, but one host reports an error for it, or it has died there: there it must be stopped and started
+    /// again.
+    pub fn location_in_error(&self, group: &Group) -> Option<HostId> {
+        let subjects = group.members.iter().filter_map(|member| self.resources.subject_of(member));
+        let mut failed =
+            subjects.flat_map(|(_, subject)| subject.on.keys().filter(|host| subject.is_broken_on(host)));
+        let first = failed.next()?;
+        failed.all(|other| other == first).then(|| first.clone())
+    }
+
+    pub fn phase_of_unmanaged(&self, group: &Group, location: Option<&HostId>) -> Phase {
+        let known = |member: &ResourceId, host: &HostId| self.resources.known(member, host);
+        match location {
+            Some(location) => {
+                let all = group
+                    .members
+                    .iter()
+                    .all(|member| known(member, location).is_some_and(|known| known.is_running()));
+                if all { Phase::Running } else { Phase::Partial }
+            }
+            None => {
+                let stopped = group
+                    .members
+                    .iter()
+                    .filter_map(|member| self.resources.subject_of(member))
+                    .all(|(_, subject)| subject.on.iter().all(|(host, known)| self.is_down(host, known)));
+                if stopped { Phase::Stopped } else { Phase::Unknown }
+            }
+        }
+    }
+
+    /// For all that is known, it is not active there.
+    pub fn is_down(&self, host: &HostId, known: &Known) -> bool {
+        known.does_not_run() || self.hosts.get(host).is_some_and(|host| host.off.is_some())
+    }
+
+    /// Groups that are on a host, by all that is known; not clones, which never leave it.
+    pub fn groups_on(&self, host: &HostId) -> Vec<GroupId> {
+        let here = |group: &Group| {
+            group.members.iter().any(|member| {
+                self.resources
+                    .known(member, host)
+                    .is_some_and(|known| known.is_here() || known.is_failed() || known.last_active)
+            })
+        };
+        let groups = self.config.groups.values().filter(|group| group.clone_of.is_none());
+        groups.filter(|group| here(group)).map(|group| group.id.clone()).collect()
+    }
+
+    /// Whether something of a group is on a host for all that is known: a stop that failed, or was not looked after yet, has
+    /// not emptied it.
+    pub fn may_be_on(&self, group: &Group, host: &HostId) -> bool {
+        group
+            .members
+            .iter()
+            .filter_map(|member| self.resources.known(member, host))
+            .any(|known| known.is_here() || (!known.is_stopped() && known.may_be_active()))
+    }
+
+    /// Whether all that a resource depends on runs. Its parent alone may be about to be stopped for a failure further up.
+    pub fn ancestors_run(&self, member: &ResourceId, host: &HostId) -> bool {
+        let parent = |of: &&ResourceId| self.config.resources.get(*of)?.parent.as_ref();
+        std::iter::successors(parent(&member), parent).all(|above| {
+            self.resources.known(above, host).is_some_and(|known| known.is_running() && !known.is_changing())
+        })
+    }
+
+    pub fn children_are_down(&self, member: &ResourceId, host: &HostId) -> bool {
+        self.config.resources.get(member).is_none_or(|resource| {
+            let children = resource.children.iter().filter_map(|child| self.resources.subject_of(child));
+            children
+                .flat_map(|(child, _)| {
+                    self.resources
+                        .same_resource(child)
+                        .filter(move |(id, other)| **id == child || !other.current)
+                })
+                .filter_map(|(_, definition)| definition.on.get(host))
+                .all(|known| known.is_stopped() && known.is_quiet())
+        })
+    }
+}

@@ -1,0 +1,137 @@
+//! Which groups and hosts the manager may act on, according to its mode and to the decisions of operators.
+
+use coordinatool_ha_model::command::{Denied, DeniedKind};
+use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
+use coordinatool_ha_model::state::record::{GroupFlags, HostFlags};
+
+use super::View;
+use crate::engine::parts::resources::SubjectId;
+
+const OBSERVES: &str = "The specified command can only be used when running in managed mode.";
+
+pub fn conflict<T>(message: impl Into<String>) -> Result<T, Denied> {
+    Err(Denied { kind: DeniedKind::Conflict, message: message.into() })
+}
+
+pub fn not_found<T>(message: impl Into<String>) -> Result<T, Denied> {
+    Err(Denied { kind: DeniedKind::NotFound, message: message.into() })
+}
+
+impl View<'_> {
+    /// Whether anything may be started, stopped or fenced without being told to.
+    pub fn acts(&self) -> bool {
+        self.leadership.manages() && self.leadership.superseded().is_none() && self.state.went_back.is_none()
+    }
+
+    pub fn require_acting(&self) -> Result<(), Denied> {
+        if let Some(epoch) = self.leadership.superseded() {
+            return conflict(format!(
+                "Another manager has taken over (epoch {epoch}); this one only observes."
+            ));
+        }
+        if self.state.went_back.is_some() {
+            return conflict(
+                "etcd went back: look at the status, then confirm with `coordinatool-client ha takeover`.",
+            );
+        }
+        if self.leadership.manages() { Ok(()) } else { conflict(OBSERVES) }
+    }
+
+    pub fn require_host(&self, id: &HostId) -> Result<(), Denied> {
+        if self.config.hosts.contains_key(id) { Ok(()) } else { not_found(format!("Host '{id}' not found.")) }
+    }
+
+    pub fn group_flags(&self, group: &GroupId) -> GroupFlags {
+        self.state.groups.get(group).cloned().unwrap_or_default()
+    }
+
+    pub fn host_flags(&self, host: &HostId) -> HostFlags {
+        self.state.hosts.get(host).cloned().unwrap_or_default()
+    }
+
+    /// The other hosts of the groups that a host has a part in.
+    pub fn partners(&self, host: &HostId) -> Vec<HostId> {
+        let mut partners: Vec<HostId> = self
+            .config
+            .groups
+            .values()
+            .filter(|group| group.hosts().any(|other| other == host))
+            .flat_map(|group| group.hosts().filter(|other| *other != host).cloned())
+            .collect();
+        partners.sort();
+        partners.dedup();
+        partners
+    }
+
+    pub fn is_active(&self, host: &HostId) -> bool {
+        !self.state.hosts.get(host).is_some_and(|flags| flags.deactivated)
+    }
+
+    pub fn uses_etcd(&self) -> bool {
+        self.config.settings.etcd.is_some()
+    }
+
+    /// Whether a group may be acted upon. Unmanaged beats everything; maintenance is unmanaged for a time.
+    pub fn is_managed(&self, group: &GroupId) -> bool {
+        let flags = self.state.groups.get(group);
+        if flags.is_some_and(|flags| flags.unmanaged || flags.maintenance_until.is_some()) {
+            return false;
+        }
+        if self.state.maintenance_until.is_some() || self.groups.is_held(group) {
+            return false;
+        }
+        let Some(group) = self.config.groups.get(group) else { return false };
+        // Mostly none is, and then it does not matter where the group is, which is costly to find out.
+        if self.state.hosts.values().all(|flags| flags.maintenance_until.is_none()) {
+            return true;
+        }
+        let in_maintenance =
+            |host: &HostId| self.state.hosts.get(host).is_some_and(|flags| flags.maintenance_until.is_some());
+        !self.whereabouts(group).keys().any(in_maintenance)
+    }
+
+    /// Whether an operator wants nothing at all to run on a host.
+    pub fn is_told_to_leave(&self, host: &HostId) -> bool {
+        self.state.hosts.get(host).is_some_and(|flags| flags.left)
+    }
+
+    /// Whether the manager keeps this definition running.
+    pub fn is_subject_managed(&self, subject: SubjectId) -> bool {
+        let current = self.resources.get(&subject).is_some_and(|subject| subject.current);
+        current && self.acts() && self.group_of(subject).is_some_and(|group| self.is_managed(&group))
+    }
+
+    /// A resource that stops running in a managed group has failed, unless its host is being shut down: the service manager
+    /// unmounts what it finds.
+    pub fn should_run(&self, subject: SubjectId, host: &HostId) -> bool {
+        let leaves = self.hosts.get(host).is_some_and(|host| host.departure.is_some());
+        !leaves && self.is_subject_managed(subject)
+    }
+
+    /// The operator wants it stopped, or something that it depends on.
+    pub fn is_to_be_down(&self, member: &ResourceId) -> bool {
+        let mut at = Some(member.clone());
+        while let Some(name) = at {
+            if self.state.stopped.contains(&name) {
+                return true;
+            }
+            at = self.config.resources.get(&name).and_then(|resource| resource.parent.clone());
+        }
+        false
+    }
+
+    pub fn is_stopped_by_operator(&self, group: &Group) -> bool {
+        self.group_flags(&group.id).stopped || self.is_to_be_down(&group.root) || group.rules.is_stopped()
+    }
+
+    pub fn in_maintenance(&self, host: &HostId) -> bool {
+        self.state.maintenance_until.is_some()
+            || self.state.hosts.get(host).is_some_and(|flags| flags.maintenance_until.is_some())
+    }
+
+    pub fn group_of(&self, subject: SubjectId) -> Option<GroupId> {
+        let entry = self.resources.get(&subject)?;
+        self.config.resources.get(&entry.spec.id).map(|resource| resource.group.clone())
+    }
+}

@@ -1,0 +1,51 @@
+//! Decisions and reports, as functions of a read-only view of the engine.
+//!
+//! A [`View`] has no timers and no effects, so no function here can change anything. The two rules that protect data are
+//! [`proofs`], which decides whether a resource may start, and [`fence_policy`], which decides whether a host may be fenced.
+
+mod alerts;
+mod clones;
+mod colocation;
+mod failover;
+mod failures;
+pub mod fence_policy;
+mod file_systems;
+mod floating;
+mod leases;
+pub mod liveness;
+pub mod location;
+pub mod management;
+pub mod placement;
+mod processes;
+pub mod proofs;
+mod service_nodes;
+mod status;
+
+use coordinatool_ha_model::config::Config;
+use coordinatool_ha_model::state::State;
+
+use super::jobs::Jobs;
+use super::parts::commands::Commands;
+use super::parts::eligibility::Eligibility;
+use super::parts::fencing::Fencing;
+use super::parts::groups::Groups;
+use super::parts::hosts::Hosts;
+use super::parts::leadership::Leadership;
+use super::parts::resources::Resources;
+use super::parts::service_nodes::Nids;
+
+/// Shared references to the configuration and to the parts that decisions and reports read.
+#[derive(Debug, Clone, Copy)]
+pub struct View<'a> {
+    pub config: &'a Config,
+    pub state: &'a State,
+    pub leadership: &'a Leadership,
+    pub hosts: &'a Hosts,
+    pub resources: &'a Resources,
+    pub fencing: &'a Fencing,
+    pub groups: &'a Groups,
+    pub eligibility: &'a Eligibility,
+    pub nids: &'a Nids,
+    pub commands: &'a Commands,
+    pub jobs: &'a Jobs,
+}

@@ -1,0 +1,28 @@
+//! Processes that are no longer configured, and may still run.
+
+use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::process::group_of;
+
+use super::View;
+use crate::engine::parts::resources::Subject;
+
+impl View<'_> {
+    /// Those that are not known to be stopped on a host.
+    fn retired_on(&self, host: &HostId) -> impl Iterator<Item = &Subject> {
+        let all = self.resources.retired_processes().map(|(_, subject)| subject);
+        all.filter(move |subject| {
+            subject.on.get(host).is_some_and(|known| !known.is_stopped() || !known.is_quiet())
+        })
+    }
+
+    /// The first of a group's.
+    pub fn retired_of(&self, group: &str, host: &HostId) -> Option<&Subject> {
+        self.retired_on(host)
+            .find(|subject| group_of(&subject.spec) == Some(group) && !subject.is_process_root())
+    }
+
+    /// An agent knows a process by its name: it would take the old one for the new.
+    pub fn has_retired_namesake(&self, subject: &Subject, host: &HostId) -> bool {
+        subject.current && self.retired_on(host).any(|other| other.spec.id == subject.spec.id)
+    }
+}
