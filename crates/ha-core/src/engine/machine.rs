@@ -7,12 +7,13 @@ use coordinatool_ha_model::ids::{CallId, Epoch, HostId};
 use coordinatool_ha_model::state::{Event as HistoryEvent, Record, State};
 
 use super::event::{Effect, Effects, Event, Start};
-use super::jobs::Jobs;
+use super::parts::answers::Answers;
 use super::parts::commands::Commands;
 use super::parts::eligibility::Eligibility;
 use super::parts::fencing::{Caller, Fencing};
 use super::parts::groups::Groups;
 use super::parts::hosts::Hosts;
+use super::parts::jobs::Jobs;
 use super::parts::leadership::Leadership;
 use super::parts::operations::Operations;
 use super::parts::resources::Resources;
@@ -36,6 +37,7 @@ pub struct Engine {
     pub(super) nids: Nids,
     pub(super) commands: Commands,
     pub(super) jobs: Jobs,
+    pub(super) answers: Answers,
     pub(super) timers: Timers,
     /// The effects of the current event.
     effects: Vec<Effect>,
@@ -81,6 +83,7 @@ impl Engine {
             nids: Nids::default(),
             commands: Commands::default(),
             jobs: Jobs::default(),
+            answers: Answers::default(),
             timers: Timers::default(),
             effects: Vec::new(),
         }

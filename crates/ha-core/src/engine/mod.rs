@@ -5,8 +5,8 @@
 //! | layer | contents | can change |
 //! |---|---|---|
 //! | `parts/` | the state, and every transition of it | only its own part |
-//! | `view/` | decisions and reports: the start rule, the fencing policy, liveness, placement, status, alerts | nothing |
-//! | all other modules | event handlers on [`Engine`] | the state through transitions; timers; effects |
+//! | `view/` | decisions and reports: start rule, fencing policy, liveness, placement, status, alerts | nothing |
+//! | all other modules | event handlers on [`Engine`]; `commands/` first plans each command on the view | the state through transitions; timers; effects |
 //!
 //! The engine is level-triggered. An event updates the state and marks the groups that it concerns. Each marked group is then
 //! reconciled as a whole (`groups`, `steps`) to find its next orders, so no sequence of steps can be left half done.

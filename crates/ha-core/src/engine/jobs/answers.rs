@@ -1,6 +1,5 @@
 //! What jobs have asked agents, and what these have said.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,76 +9,10 @@ use coordinatool_ha_model::file_system::format::{Condition, Format};
 use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::jobs::task::{Printed, Query};
 
-use super::Halt;
 use crate::engine::machine::Engine;
+use crate::engine::parts::answers::{Answer, Fresh, Topic};
+use crate::engine::parts::jobs::Halt;
 use crate::engine::parts::operations::Asker;
-
-/// What a host is asked about.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Topic {
-    Survey,
-    /// The device with this serial.
-    Device(String),
-    /// What `lctl` prints with these arguments.
-    Lctl(Vec<String>),
-}
-
-#[derive(Debug, Clone)]
-enum Answer {
-    Survey(Arc<Survey>),
-    Condition(Condition),
-    Printed(Arc<Printed>),
-    Failed(String),
-}
-
-#[derive(Debug, Default)]
-struct Entry {
-    /// When the query was given that has no answer yet.
-    pending: Option<Mono>,
-    /// The last answer, with when it was asked for and when it came.
-    told: Option<(Answer, Mono, Mono)>,
-}
-
-/// All answers, while a command goes on.
-#[derive(Debug, Default)]
-pub(super) struct Answers {
-    hosts: BTreeMap<HostId, BTreeMap<Topic, Entry>>,
-    /// When the last survey of each host was asked for that it has answered, on whatever connection.
-    surveyed: BTreeMap<HostId, Mono>,
-    /// The hosts that have told of each serial.
-    seen_by: BTreeMap<String, BTreeSet<HostId>>,
-}
-
-impl Answers {
-    /// Whether a host has answered a survey that was requested at `since` or later.
-    pub(super) fn was_surveyed(&self, host: &HostId, since: Mono) -> bool {
-        self.surveyed.get(host).is_some_and(|asked| *asked >= since)
-    }
-
-    /// The hosts that have reported a device with this serial.
-    pub(super) fn hosts_seeing(&self, serial: &str) -> BTreeSet<HostId> {
-        self.seen_by.get(serial).cloned().unwrap_or_default()
-    }
-
-    /// What a host has said on a connection that is gone proves nothing.
-    pub(super) fn outdate(&mut self, host: &HostId) {
-        self.hosts.remove(host);
-    }
-
-    /// Other targets may be wanted on the devices.
-    pub(super) fn forget_conditions(&mut self) {
-        self.hosts.values_mut().for_each(|all| all.retain(|topic, _| !matches!(topic, Topic::Device(_))));
-    }
-}
-
-/// Which answers will do.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Fresh {
-    /// They were asked for since then.
-    pub(super) since: Mono,
-    /// They are no older than this.
-    pub(super) age: Duration,
-}
 
 impl Engine {
     pub(super) fn survey(&mut self, now: Now, host: &HostId, fresh: Fresh) -> Result<Arc<Survey>, Halt> {
@@ -136,23 +69,18 @@ impl Engine {
         if let Some(why) = self.view().takes_no_tasks(host) {
             return Err(Halt::Waits(why));
         }
+        if let Some(answer) = self.answers.usable(host, &topic, fresh, now.mono) {
+            return Ok(Some(answer.clone()));
+        }
+        let failure = self.answers.failure(host, &topic);
         let pause = self.config.settings.heartbeat_interval;
-        let entry =
-            self.jobs.answers.hosts.entry(host.clone()).or_default().entry(topic.clone()).or_default();
-        let (failure, asks) = match &entry.told {
-            Some((Answer::Failed(why), _, told)) => (Some(why.clone()), now.mono.since(*told) >= pause),
-            Some((answer, asked, told)) if *asked >= fresh.since && now.mono.since(*told) <= fresh.age => {
-                return Ok(Some(answer.clone()));
-            }
-            _ => (None, true),
-        };
-        if asks && entry.pending.is_none() {
-            entry.pending = Some(now.mono);
+        let is_due = failure.as_ref().is_none_or(|(_, told)| now.mono.since(*told) >= pause);
+        if is_due && self.answers.begin_query(host, &topic, now.mono) {
             // One that hangs keeps the agent from beginning another of its name.
             let name = format!("query {topic:?}").into();
             self.ask(host, query.operation(name), Asker::Jobs(topic, now.mono));
         }
-        failure.map_or(Ok(None), |why| Err(Halt::Waits(why)))
+        failure.map_or(Ok(None), |(why, _)| Err(Halt::Waits(why)))
     }
 
     /// A query of jobs has ended.
@@ -163,9 +91,6 @@ impl Engine {
         (topic, asked): (Topic, Mono),
         said: Result<String, String>,
     ) {
-        let answers = &mut self.jobs.answers;
-        let entry = answers.hosts.get_mut(host).and_then(|all| all.get_mut(&topic));
-        let Some(entry) = entry.filter(|entry| entry.pending == Some(asked)) else { return };
         let read = |text: String| match &topic {
             Topic::Survey => serde_json::from_str(&text).map(Answer::Survey),
             Topic::Device(_) => serde_json::from_str(&text).map(Answer::Condition),
@@ -179,13 +104,8 @@ impl Engine {
             Ok(Err(error)) => Answer::Failed(format!("the answer of {host}: {error}")),
             Err(why) => Answer::Failed(why),
         };
-        if let Answer::Survey(survey) = &answer {
-            answers.surveyed.insert(host.clone(), asked);
-            for serial in survey.devices.iter().filter_map(|device| device.serial.clone()) {
-                answers.seen_by.entry(serial).or_default().insert(host.clone());
-            }
+        if self.answers.end_query(host, (topic, asked), answer, now.mono) {
+            self.touch_jobs(now);
         }
-        *entry = Entry { pending: None, told: Some((answer, asked, now.mono)) };
-        self.touch_jobs(now);
     }
 }

@@ -13,10 +13,11 @@ use coordinatool_ha_model::state::record::GroupFlags;
 use coordinatool_ha_model::state::{JobRecord, Record};
 use coordinatool_ha_model::status::Phase;
 
-use super::answers::Fresh;
-use super::{Halt, Look};
+use super::Look;
 use crate::engine::machine::Engine;
+use crate::engine::parts::answers::Fresh;
 use crate::engine::parts::fencing::{PowerKind, PowerRequest};
+use crate::engine::parts::jobs::Halt;
 use crate::engine::parts::resources::Known;
 
 /// So long a server may take before it tells its agent that it goes down.
@@ -153,7 +154,7 @@ impl Engine {
             }
             _ => {}
         }
-        if is_plugin && self.jobs.open.get(&look.command).is_none_or(|open| open.secrets.is_none()) {
+        if is_plugin && self.jobs.get(&look.command).is_none_or(|open| open.secrets.is_none()) {
             return Err(Halt::Fails("the manager was restarted before it began".to_owned()));
         }
         let host = match place {
@@ -230,10 +231,10 @@ impl Engine {
             return Err(Halt::Waits("its power is being changed".to_owned()));
         }
         let (boots, said) = (host.booting.is_some(), host.power.as_ref().map(|(said, _)| said.to_string()));
-        let open = self.jobs.open.get(&look.command).and_then(|open| open.jobs.get(&look.index));
+        let open = self.jobs.get(&look.command).and_then(|open| open.jobs.get(&look.index));
         if !open.is_some_and(|job| job.switched_on) {
             look.may_act()?;
-            self.with_open_job(look.command, look.index, |job| job.switched_on = true);
+            self.jobs.power_on_begun(look.command, look.index);
             self.begin_power(look.now, id, PowerRequest::by_manager(PowerKind::On, "the site starts"));
         } else if !boots {
             let said = said.unwrap_or_else(|| "nothing".to_owned());

@@ -30,7 +30,7 @@ impl Engine {
         for target in stored.filter(|name| !names.contains(name)).cloned().collect::<BTreeSet<_>>() {
             self.record_job(JobRecord::Forgotten { target });
         }
-        self.jobs.answers.forget_conditions();
+        self.answers.forget_conditions();
         self.hold_groups(now);
         self.touch_jobs(now);
     }

@@ -8,10 +8,9 @@ mod goals;
 mod holds;
 mod new_targets;
 mod proofs;
-mod status;
+
 mod steps;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
@@ -23,46 +22,14 @@ use coordinatool_ha_model::jobs::status::{Control, StepEnd};
 use coordinatool_ha_model::jobs::task::Secrets;
 use coordinatool_ha_model::state::{JobRecord, Record};
 
-use self::answers::Answers;
 use super::machine::Engine;
+use super::parts::jobs::Halt;
 use super::timers::Timer;
-
-pub use self::answers::Topic;
+use super::view::jobs::present_stage;
 
 /// Jobs are looked at so long after something has happened to them, once for all that happens meanwhile; and as much
 /// later for each hundred of them, lest a large command keep the manager from its hosts.
 const GATHER: Duration = Duration::from_millis(20);
-
-/// What is remembered of jobs beside the stored state.
-#[derive(Debug, Default)]
-pub struct Jobs {
-    /// Commands that go on.
-    open: BTreeMap<CommandId, OpenCommand>,
-    answers: Answers,
-}
-
-#[derive(Debug)]
-struct OpenCommand {
-    /// When this run took it up.
-    begun: Mono,
-    /// `None`: an earlier run had them, if there were any.
-    secrets: Option<Secrets>,
-    jobs: BTreeMap<usize, OpenJob>,
-    /// What [`Engine::await_surveys`] has come to at this look.
-    surveys: Option<Result<(), Halt>>,
-    /// The same of [`Engine::await_failovers`].
-    failovers: Option<Result<(), Halt>>,
-}
-
-#[derive(Debug, Default)]
-struct OpenJob {
-    /// Since when none of its steps is under way: only what was asked later counts.
-    quiet_since: Option<Mono>,
-    /// Its host was told to come on.
-    switched_on: bool,
-    /// What it does or waits for.
-    detail: String,
-}
 
 /// One look at a job.
 #[derive(Debug)]
@@ -71,20 +38,11 @@ struct Look {
     command: CommandId,
     index: usize,
     object: String,
-    /// See [`OpenJob::quiet_since`].
+    /// See `OpenJob::quiet_since`.
     since: Mono,
     /// How its steps since the last retry have ended, oldest first.
     ends: Vec<StepEnd>,
     is_paused: bool,
-}
-
-/// Why a job is not done.
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Halt {
-    /// What it does or waits for.
-    Waits(String),
-    /// It does not go on before a retry: why.
-    Fails(String),
 }
 
 impl Look {
@@ -110,32 +68,29 @@ impl Engine {
 
     /// Follows the jobs of a command, with nothing known of them.
     pub(super) fn open_jobs(&mut self, now: Now, id: CommandId, secrets: Option<Secrets>) {
-        self.jobs.open.insert(
-            id,
-            OpenCommand { begun: now.mono, secrets, jobs: BTreeMap::new(), surveys: None, failovers: None },
-        );
+        self.jobs.open(id, secrets, now.mono);
         self.touch_jobs(now);
     }
 
     /// Something has happened that jobs may wait for.
     pub(super) fn touch_jobs(&mut self, now: Now) {
-        if !self.jobs.open.is_empty() {
-            let jobs: usize = self.jobs.open.values().map(|open| open.jobs.len()).sum();
+        if !self.jobs.is_empty() {
+            let jobs: usize = self.jobs.values().map(|open| open.jobs.len()).sum();
             self.timers.by(Timer::Jobs, now.mono + GATHER.saturating_mul(1 + jobs as u32 / 100));
         }
     }
 
     /// Looks at every job that may go on.
     pub(super) fn follow_jobs(&mut self, now: Now) {
-        for id in self.jobs.open.keys().copied().collect::<Vec<_>>() {
+        for id in self.jobs.keys().copied().collect::<Vec<_>>() {
             let progress = self.follow_command(now, id);
             if !matches!(progress, Progress::Running { .. }) {
-                self.jobs.open.remove(&id);
+                self.jobs.close(id);
             }
             self.set_progress(id, progress);
         }
-        if self.jobs.open.is_empty() {
-            self.jobs.answers = Answers::default();
+        if self.jobs.is_empty() {
+            self.answers.forget_all();
         } else {
             self.timers.by(Timer::Jobs, now.mono + self.config.settings.heartbeat_interval);
         }
@@ -143,9 +98,7 @@ impl Engine {
 
     fn follow_command(&mut self, now: Now, id: CommandId) -> Progress {
         self.close_lost_steps(now, id);
-        if let Some(open) = self.jobs.open.get_mut(&id) {
-            (open.surveys, open.failovers) = (None, None);
-        }
+        self.jobs.begin_pass(id);
         let Some(all) = self.state.jobs.get(&id) else {
             return Progress::Failed { reason: "its jobs are lost".to_owned() };
         };
@@ -159,7 +112,7 @@ impl Engine {
             match self.follow_job(now, id, index) {
                 Ok(()) => self.end_job(now, id, index, None),
                 Err(Halt::Fails(why)) => self.end_job(now, id, index, Some(why)),
-                Err(Halt::Waits(detail)) => self.with_open_job(id, index, |job| job.detail = detail),
+                Err(Halt::Waits(detail)) => self.jobs.explain(id, index, detail),
             }
         }
         self.view().progress_of_jobs(id)
@@ -179,24 +132,18 @@ impl Engine {
             return Err(Halt::Waits("this manager only observes".to_owned()));
         }
         let counted = job.steps.iter().filter(|step| step.number > all.retried_after);
-        let mut look = Look {
+        let look = Look {
             now,
             command,
             index,
             object: job.object.clone(),
-            since: now.mono,
+            since: self.jobs.request_proofs(command, index, now.mono),
             ends: counted.filter_map(|step| step.end.clone()).collect(),
             is_paused: all.control == Control::Paused,
         };
         let goal = job.goal.clone();
-        self.with_open_job(command, index, |job| look.since = *job.quiet_since.get_or_insert(now.mono));
-        self.pursue(&look, &goal)
-    }
 
-    fn with_open_job(&mut self, command: CommandId, index: usize, change: impl FnOnce(&mut OpenJob)) {
-        if let Some(open) = self.jobs.open.get_mut(&command) {
-            change(open.jobs.entry(index).or_default());
-        }
+        self.pursue(&look, &goal)
     }
 
     fn end_job(&mut self, now: Now, command: CommandId, index: usize, failure: Option<String>) {
@@ -223,9 +170,4 @@ impl Engine {
     pub(super) fn record_job(&mut self, record: JobRecord) {
         self.state.record(Record::Job(record));
     }
-}
-
-/// The lowest stage with a job that is not done.
-fn present_stage(jobs: &[Job]) -> Option<u32> {
-    jobs.iter().find(|job| !job.is_done()).map(|job| job.stage)
 }

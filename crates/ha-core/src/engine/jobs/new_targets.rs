@@ -17,9 +17,10 @@ use coordinatool_ha_model::protocol::Action;
 use coordinatool_ha_model::state::JobRecord;
 use coordinatool_ha_model::status::{HostState, Phase};
 
-use super::answers::Fresh;
-use super::{Halt, Look};
+use super::Look;
 use crate::engine::machine::Engine;
+use crate::engine::parts::answers::Fresh;
+use crate::engine::parts::jobs::Halt;
 
 /// A step may be killed, and a first mount may fail because the MGS fails over at that moment: the job fails with so many.
 const TRIES: usize = 3;
@@ -161,7 +162,7 @@ impl Engine {
     /// (`mgs_revoke_lock` in `lustre/mgs/mgs_handler.c`), and waits minutes for a dead one. A server starts one target at a time
     /// (`server_start_lock` in `lustre/target/tgt_mount.c`), so a failover would wait as long.
     fn await_failovers(&mut self, look: &Look, system: &FileSystem) -> Result<(), Halt> {
-        if let Some(known) = self.jobs.open.get(&look.command).and_then(|open| open.failovers.clone()) {
+        if let Some(known) = self.jobs.get(&look.command).and_then(|open| open.failovers.clone()) {
             return known;
         }
         let sharing = self.config.file_systems.values().filter(|other| other.mgs.name == system.mgs.name);
@@ -169,9 +170,7 @@ impl Engine {
         let found = awaited.map_or(Ok(()), |target| {
             Err(Halt::Waits(format!("it is formatted, and is mounted when {} runs again", target.name)))
         });
-        if let Some(open) = self.jobs.open.get_mut(&look.command) {
-            open.failovers = Some(found.clone());
-        }
+        self.jobs.failovers_checked(look.command, found.clone());
         found
     }
 

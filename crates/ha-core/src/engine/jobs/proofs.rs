@@ -8,9 +8,10 @@ use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_model::ids::{HostId, ResourceId};
 use coordinatool_ha_model::protocol::Action;
 
-use super::answers::Fresh;
-use super::{Halt, Look};
+use super::Look;
 use crate::engine::machine::Engine;
+use crate::engine::parts::answers::Fresh;
+use crate::engine::parts::jobs::Halt;
 use crate::engine::parts::resources::Subject;
 use crate::engine::view::proofs::{Missing, OffProofState, ProofWindow};
 
@@ -34,7 +35,7 @@ impl Engine {
         self.may_order_step(look, host)?;
         let mut halts: Vec<Halt> = self.await_surveys(look).err().into_iter().collect();
         halts.extend(self.prove_stopped(look, resource, host).err());
-        let mut others = self.jobs.answers.hosts_seeing(serial);
+        let mut others = self.answers.hosts_seeing(serial);
         others.extend(
             self.resources
                 .subject_of(resource)
@@ -72,7 +73,7 @@ impl Engine {
 
     /// Waits until every host has said since the command began which devices it sees, or is off. Once for all jobs of a look.
     fn await_surveys(&mut self, look: &Look) -> Result<(), Halt> {
-        let Some(open) = self.jobs.open.get(&look.command) else { return Ok(()) };
+        let Some(open) = self.jobs.get(&look.command) else { return Ok(()) };
         if let Some(known) = &open.surveys {
             return known.clone();
         }
@@ -81,7 +82,7 @@ impl Engine {
         for (host, is_up) in
             self.hosts.iter().map(|(id, host)| (id.clone(), host.is_up())).collect::<Vec<_>>()
         {
-            let surveyed = self.jobs.answers.was_surveyed(&host, since);
+            let surveyed = self.answers.was_surveyed(&host, since);
             if is_up {
                 halts.extend(self.survey(now, &host, Fresh { since, age: SURVEY_AGE }).err());
             } else if !surveyed {
@@ -89,9 +90,7 @@ impl Engine {
             }
         }
         let found = first(halts);
-        if let Some(open) = self.jobs.open.get_mut(&look.command) {
-            open.surveys = Some(found.clone());
-        }
+        self.jobs.surveys_checked(look.command, found.clone());
         found
     }
 

@@ -11,9 +11,10 @@ use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::{Finished, Refusal, ToAgent, Unfinished};
 use coordinatool_ha_model::state::JobRecord;
 
-use super::{Halt, Look};
+use super::Look;
 use crate::engine::event::Effect;
 use crate::engine::machine::Engine;
+use crate::engine::parts::jobs::Halt;
 use crate::engine::parts::operations::UnfinishedChange;
 
 /// So many steps run on one host at a time: it has targets to serve as well.
@@ -23,7 +24,7 @@ impl Engine {
     /// Orders the next step of a job, which then waits for it. It is recorded first, so that a successor knows its result.
     pub(super) fn order_step(&mut self, look: &Look, host: &HostId, change: &Change) -> Result<(), Halt> {
         self.may_order_step(look, host)?;
-        let secrets = self.jobs.open.get(&look.command).and_then(|open| open.secrets.as_ref());
+        let secrets = self.jobs.get(&look.command).and_then(|open| open.secrets.as_ref());
         let name = format!("job {}-{}", look.command, look.index);
         let operation = change.operation(&name, secrets.unwrap_or(&Secrets::new()));
         let name = operation.resource.id.clone();
@@ -34,7 +35,7 @@ impl Engine {
         let step = Step { number, what, host: host.clone(), order, began: look.now.wall.0, end: None };
         self.record_job(JobRecord::Step { command: look.command, job: look.index, step });
         self.forget_rewritten_nids(look.now, change);
-        self.with_open_job(look.command, look.index, |job| job.quiet_since = None);
+        self.jobs.discard_proofs(look.command, look.index);
         self.operations
             .change_begun(order, UnfinishedChange { host: host.clone(), name, storage: storage_of(change) });
         self.hold_groups(look.now);
@@ -73,7 +74,7 @@ impl Engine {
             return Ok(());
         };
         let host = change.host.clone();
-        self.with_open_job(look.command, look.index, |job| job.quiet_since = None);
+        self.jobs.discard_proofs(look.command, look.index);
         Err(Halt::Waits(format!("an earlier operation on its device goes on on {host}")))
     }
 
@@ -122,7 +123,7 @@ impl Engine {
 
     /// What goes on on a host is not known any more. Until it is sealed again or off, it lacks a proof for everything.
     pub(in crate::engine) fn forget_steps_on(&mut self, now: Now, host: &HostId) {
-        self.jobs.answers.outdate(host);
+        self.answers.outdate(host);
         if self.operations.abandon_changes(host) {
             self.hold_groups(now);
         }

@@ -6,11 +6,13 @@
 //!
 //! A part changes only itself. It sets no timers, sends nothing and calls no other part.
 
+pub mod answers;
 pub mod commands;
 pub mod eligibility;
 pub mod fencing;
 pub mod groups;
 pub mod hosts;
+pub mod jobs;
 pub mod leadership;
 pub mod operations;
 pub mod resources;

@@ -7,9 +7,9 @@ use coordinatool_base::time::Mono;
 use coordinatool_ha_model::ids::{Epoch, HostId, ManagerRun, OrderId, ReplyToken, ResourceId, StorageName};
 use coordinatool_ha_model::protocol::Action;
 
+use super::answers::Topic;
 use super::resources::SubjectId;
 use super::service_nodes::Source;
-use crate::engine::jobs::Topic;
 
 /// An order on a resource that has no result yet.
 #[derive(Debug, Clone)]

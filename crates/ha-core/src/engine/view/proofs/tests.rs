@@ -13,12 +13,12 @@ use coordinatool_ha_model::state::State;
 
 use super::Missing;
 use crate::engine::event::{LostState, Start};
-use crate::engine::jobs::Jobs;
 use crate::engine::parts::commands::Commands;
 use crate::engine::parts::eligibility::Eligibility;
 use crate::engine::parts::fencing::Fencing;
 use crate::engine::parts::groups::Groups;
 use crate::engine::parts::hosts::{Hosts, OffEvidence};
+use crate::engine::parts::jobs::Jobs;
 use crate::engine::parts::leadership::Leadership;
 use crate::engine::parts::operations::Given;
 use crate::engine::parts::resources::{KnownState, Observation, Resources, SubjectId};

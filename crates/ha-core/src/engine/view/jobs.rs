@@ -5,13 +5,12 @@ use coordinatool_ha_model::ids::CommandId;
 use coordinatool_ha_model::jobs::job::Job;
 use coordinatool_ha_model::jobs::status::{Control, JobState, JobStatus, JobsStatus};
 
-use super::present_stage;
-use crate::engine::view::View;
+use super::View;
 
 impl View<'_> {
     /// The object of each job that is left of a command that goes on.
     pub fn objects_at_work(&self) -> impl Iterator<Item = (&str, CommandId)> {
-        let open = self.jobs.open.keys().filter_map(|id| Some((*id, self.state.jobs.get(id)?)));
+        let open = self.jobs.keys().filter_map(|id| Some((*id, self.state.jobs.get(id)?)));
         let left = open.flat_map(|(id, all)| all.jobs.iter().map(move |job| (job, id)));
         left.filter(|(job, _)| job.end.is_none()).map(|(job, id)| (job.object.as_str(), id))
     }
@@ -37,11 +36,11 @@ impl View<'_> {
     }
 
     fn detail(&self, id: CommandId, index: usize) -> Option<&str> {
-        Some(&self.jobs.open.get(&id)?.jobs.get(&index)?.detail)
+        Some(&self.jobs.get(&id)?.jobs.get(&index)?.detail)
     }
 
     /// A command has failed when a job has, and no other of that stage goes on.
-    pub(super) fn progress_of_jobs(&self, id: CommandId) -> Progress {
+    pub fn progress_of_jobs(&self, id: CommandId) -> Progress {
         let (jobs, control) =
             self.state.jobs.get(&id).map(|all| (&all.jobs[..], all.control)).unwrap_or_default();
         let Some(stage) = present_stage(jobs) else { return Progress::Done { result: "done".to_owned() } };
@@ -69,4 +68,9 @@ impl View<'_> {
         }
         Progress::Running { doing }
     }
+}
+
+/// The lowest stage with a job that is not done.
+pub fn present_stage(jobs: &[Job]) -> Option<u32> {
+    jobs.iter().find(|job| !job.is_done()).map(|job| job.stage)
 }

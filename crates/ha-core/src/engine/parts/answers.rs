@@ -1,0 +1,126 @@
+//! The answers of agents to the queries of jobs. The proofs that a device is unused are derived from them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinatool_base::time::Mono;
+use coordinatool_ha_model::file_system::device::Survey;
+use coordinatool_ha_model::file_system::format::Condition;
+use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::jobs::task::Printed;
+
+/// What a host is asked about.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Topic {
+    Survey,
+    /// The device with this serial.
+    Device(String),
+    /// What `lctl` prints with these arguments.
+    Lctl(Vec<String>),
+}
+
+#[derive(Debug, Clone)]
+pub enum Answer {
+    Survey(Arc<Survey>),
+    Condition(Condition),
+    Printed(Arc<Printed>),
+    Failed(String),
+}
+
+/// Which answers will do.
+#[derive(Debug, Clone, Copy)]
+pub struct Fresh {
+    /// They were asked for since then.
+    pub since: Mono,
+    /// They are no older than this.
+    pub age: Duration,
+}
+
+#[derive(Debug, Default)]
+struct Entry {
+    /// When the query was given that has no answer yet.
+    pending: Option<Mono>,
+    /// The last answer, with when it was asked for and when it came.
+    told: Option<(Answer, Mono, Mono)>,
+}
+
+/// All answers, while a command goes on.
+#[derive(Debug, Default)]
+pub struct Answers {
+    hosts: BTreeMap<HostId, BTreeMap<Topic, Entry>>,
+    /// When the last survey of each host was asked for that it has answered, on whatever connection.
+    surveyed: BTreeMap<HostId, Mono>,
+    /// The hosts that have told of each serial.
+    seen_by: BTreeMap<String, BTreeSet<HostId>>,
+}
+
+impl Answers {
+    /// Whether a host has answered a survey that was requested at `since` or later.
+    pub fn was_surveyed(&self, host: &HostId, since: Mono) -> bool {
+        self.surveyed.get(host).is_some_and(|asked| *asked >= since)
+    }
+
+    /// The hosts that have reported a device with this serial.
+    pub fn hosts_seeing(&self, serial: &str) -> BTreeSet<HostId> {
+        self.seen_by.get(serial).cloned().unwrap_or_default()
+    }
+
+    /// What a host has said on a connection that is gone proves nothing.
+    pub fn outdate(&mut self, host: &HostId) {
+        self.hosts.remove(host);
+    }
+
+    /// Other targets may be wanted on the devices.
+    pub fn forget_conditions(&mut self) {
+        self.hosts.values_mut().for_each(|all| all.retain(|topic, _| !matches!(topic, Topic::Device(_))));
+    }
+
+    /// No command with jobs is left.
+    pub fn forget_all(&mut self) {
+        *self = Self::default();
+    }
+
+    /// The last answer of a host, if it succeeded and is fresh enough.
+    pub fn usable(&self, host: &HostId, topic: &Topic, fresh: Fresh, now: Mono) -> Option<&Answer> {
+        let (answer, asked, told) = self.hosts.get(host)?.get(topic)?.told.as_ref()?;
+        let is_fresh = *asked >= fresh.since && now.since(*told) <= fresh.age;
+        (is_fresh && !matches!(answer, Answer::Failed(_))).then_some(answer)
+    }
+
+    /// Why and when the last query failed, if it did.
+    pub fn failure(&self, host: &HostId, topic: &Topic) -> Option<(String, Mono)> {
+        match &self.hosts.get(host)?.get(topic)?.told {
+            Some((Answer::Failed(why), _, told)) => Some((why.clone(), *told)),
+            _ => None,
+        }
+    }
+
+    /// Registers a query. Returns false if one is already pending for this topic.
+    pub fn begin_query(&mut self, host: &HostId, topic: &Topic, now: Mono) -> bool {
+        let entry = self.hosts.entry(host.clone()).or_default().entry(topic.clone()).or_default();
+        let is_new = entry.pending.is_none();
+        entry.pending.get_or_insert(now);
+        is_new
+    }
+
+    /// Stores the answer to the query that was sent at `asked`. Returns false if that query is no longer pending.
+    pub fn end_query(
+        &mut self,
+        host: &HostId,
+        (topic, asked): (Topic, Mono),
+        answer: Answer,
+        now: Mono,
+    ) -> bool {
+        let entry = self.hosts.get_mut(host).and_then(|all| all.get_mut(&topic));
+        let Some(entry) = entry.filter(|entry| entry.pending == Some(asked)) else { return false };
+        if let Answer::Survey(survey) = &answer {
+            self.surveyed.insert(host.clone(), asked);
+            for serial in survey.devices.iter().filter_map(|device| device.serial.clone()) {
+                self.seen_by.entry(serial).or_default().insert(host.clone());
+            }
+        }
+        *entry = Entry { pending: None, told: Some((answer, asked, now)) };
+        true
+    }
+}

@@ -1,0 +1,108 @@
+//! The progress of jobs that is not stored.
+
+use std::collections::BTreeMap;
+use std::ops::Deref;
+
+use coordinatool_base::time::Mono;
+use coordinatool_ha_model::ids::CommandId;
+use coordinatool_ha_model::jobs::task::Secrets;
+
+#[derive(Debug)]
+pub struct OpenCommand {
+    /// When this run took it up.
+    pub begun: Mono,
+    /// `None`: an earlier run had them, if there were any.
+    pub secrets: Option<Secrets>,
+    pub jobs: BTreeMap<usize, OpenJob>,
+    /// Whether all hosts have reported their devices, once that was checked in the current pass.
+    pub surveys: Option<Result<(), Halt>>,
+    /// Whether all failovers have ended, once that was checked in the current pass.
+    pub failovers: Option<Result<(), Halt>>,
+}
+
+#[derive(Debug, Default)]
+pub struct OpenJob {
+    /// Since when none of its steps is under way: only what was asked later counts.
+    pub quiet_since: Option<Mono>,
+    /// Its host was told to come on.
+    pub switched_on: bool,
+    /// What it does or waits for.
+    pub detail: String,
+}
+
+/// Why a job is not done.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Halt {
+    /// What it does or waits for.
+    Waits(String),
+    /// It does not go on before a retry: why.
+    Fails(String),
+}
+
+/// The commands whose jobs are being followed. Dereferences to their map for reading.
+#[derive(Debug, Default)]
+pub struct Jobs {
+    open: BTreeMap<CommandId, OpenCommand>,
+}
+
+impl Deref for Jobs {
+    type Target = BTreeMap<CommandId, OpenCommand>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.open
+    }
+}
+
+impl Jobs {
+    /// Starts to follow a command, and discards any earlier progress of it.
+    pub fn open(&mut self, command: CommandId, secrets: Option<Secrets>, now: Mono) {
+        let open = OpenCommand { begun: now, secrets, jobs: BTreeMap::new(), surveys: None, failovers: None };
+        self.open.insert(command, open);
+    }
+
+    pub fn close(&mut self, command: CommandId) {
+        self.open.remove(&command);
+    }
+
+    /// Begins a pass over the jobs of a command. The checks that they share must be made again.
+    pub fn begin_pass(&mut self, command: CommandId) {
+        let Some(open) = self.open.get_mut(&command) else { return };
+        open.surveys = None;
+        open.failovers = None;
+    }
+
+    pub fn surveys_checked(&mut self, command: CommandId, result: Result<(), Halt>) {
+        let Some(open) = self.open.get_mut(&command) else { return };
+        open.surveys = Some(result);
+    }
+
+    pub fn failovers_checked(&mut self, command: CommandId, result: Result<(), Halt>) {
+        let Some(open) = self.open.get_mut(&command) else { return };
+        open.failovers = Some(result);
+    }
+
+    /// No step of a job is running. Returns since when that has been so, which is the start of its proof window.
+    pub fn request_proofs(&mut self, command: CommandId, index: usize, now: Mono) -> Mono {
+        self.job_mut(command, index).map_or(now, |job| *job.quiet_since.get_or_insert(now))
+    }
+
+    /// A step may be changing the job's device, so earlier answers no longer count.
+    pub fn discard_proofs(&mut self, command: CommandId, index: usize) {
+        let Some(job) = self.job_mut(command, index) else { return };
+        job.quiet_since = None;
+    }
+
+    pub fn power_on_begun(&mut self, command: CommandId, index: usize) {
+        let Some(job) = self.job_mut(command, index) else { return };
+        job.switched_on = true;
+    }
+
+    pub fn explain(&mut self, command: CommandId, index: usize, detail: String) {
+        let Some(job) = self.job_mut(command, index) else { return };
+        job.detail = detail;
+    }
+
+    fn job_mut(&mut self, command: CommandId, index: usize) -> Option<&mut OpenJob> {
+        Some(self.open.get_mut(&command)?.jobs.entry(index).or_default())
+    }
+}
