@@ -4,7 +4,6 @@
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::process::{Process, TEST_VARIABLE};
 use crate::testbed::Testbed;
@@ -27,7 +26,6 @@ impl FarNetwork {
 
     /// The same for the test with this directory.
     pub fn start_in(directory: &Path, log: &Path) -> Result<Self, String> {
-        static NEXT: AtomicU32 = AtomicU32::new(0);
         if !rustix::process::geteuid().is_root() {
             return Err("needs root, to make a network namespace".to_owned());
         }
@@ -47,16 +45,11 @@ impl FarNetwork {
             return Err(format!("no network namespace can be made: {}", holder.log()));
         }
         // Addresses of 198.18.0.0/15, meant for tests.
-        let number = (std::process::id().wrapping_mul(8) + NEXT.fetch_add(1, Ordering::Relaxed)) % (1 << 15);
+        let number = add_link(holder.id())?;
         let first = u32::from(Ipv4Addr::new(198, 18, 0, 0)) + number * 4;
         let (near, far) = (Ipv4Addr::from(first + 1), Ipv4Addr::from(first + 2));
         let network = Self { interface: format!("ct{number}"), near, far, holder };
-        let pid = network.holder.id().to_string();
         let peer = format!("{}p", network.interface);
-        run(
-            "ip",
-            &["link", "add", &network.interface, "type", "veth", "peer", "name", &peer, "netns", &pid],
-        )?;
         run("ip", &["address", "add", &format!("{near}/30"), "dev", &network.interface])?;
         run("ip", &["link", "set", &network.interface, "up"])?;
         network.run_far(&["ip", "address", "add", &format!("{far}/30"), "dev", &peer])?;
@@ -118,6 +111,28 @@ impl Drop for FarNetwork {
         // The interfaces go with the namespace; the near one may linger until then.
         let _ = Command::new("ip").args(["link", "delete", &self.interface]).stderr(Stdio::null()).status();
     }
+}
+
+/// Creates the interface `ctNUMBER`, whose peer is in the network namespace of a process, and returns the number.
+///
+/// The kernel rejects a name that exists, so no other test can have the same number or the addresses derived from it.
+fn add_link(pid: u32) -> Result<u32, String> {
+    /// 198.18.0.0/15 has this many networks of four addresses.
+    const NETWORKS: u32 = 1 << 15;
+    const ATTEMPTS: u32 = 16;
+    let mut last_error = String::new();
+    for number in (pid..pid + ATTEMPTS).map(|number| number % NETWORKS) {
+        let name = format!("ct{number}");
+        let peer = format!("{name}p");
+        match run(
+            "ip",
+            &["link", "add", &name, "type", "veth", "peer", "name", &peer, "netns", &pid.to_string()],
+        ) {
+            Ok(()) => return Ok(number),
+            Err(error) => last_error = error,
+        }
+    }
+    Err(last_error)
 }
 
 fn run(program: &str, arguments: &[&str]) -> Result<(), String> {

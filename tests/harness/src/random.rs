@@ -25,12 +25,14 @@ impl Random {
     }
 }
 
-/// The seed that an environment variable gives, or else one of this process. Printed, so that a run can be repeated.
+/// The seed in an environment variable, or else in `COORDINATOOL_TEST_SEED`, or else the process id. It is printed, so that
+/// a run can be repeated.
 ///
 /// # Panics
 /// When the variable is no number.
 pub fn seed(variable: &str) -> u64 {
-    let given = std::env::var(variable).ok().map(|text| text.parse().expect("a seed is a number"));
+    let given = std::env::var(variable).or_else(|_| std::env::var("COORDINATOOL_TEST_SEED"));
+    let given = given.ok().map(|text| text.parse().expect("a seed is a number"));
     let seed = given.unwrap_or_else(|| u64::from(std::process::id()));
     println!("{variable}={seed}");
     seed

@@ -351,7 +351,7 @@ impl Drop for Testbed {
 
 /// A loopback address of its own in 127.0.0.0/8 for each test, so that ports are never contended for. It is ours as long as
 /// the socket lives, which nobody talks to: the daemon binds the TCP port of the same number.
-fn reserve_address() -> (SocketAddr, UdpSocket) {
+pub(crate) fn reserve_address() -> (SocketAddr, UdpSocket) {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     const PORT: u16 = 5123;
     for _ in 0..10_000 {

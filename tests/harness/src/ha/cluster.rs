@@ -5,7 +5,6 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use super::agents::{PORT, end_agents_of, write};
@@ -26,6 +25,8 @@ use crate::wait::{patience, poll};
 pub struct Cluster {
     shape: Shape,
     address: String,
+    /// Keeps other tests away from `address`.
+    _address_reservation: std::net::UdpSocket,
     programs: Programs,
     pub(super) agents: BTreeMap<String, Process>,
     pub(super) managers: BTreeMap<String, Process>,
@@ -47,9 +48,11 @@ impl Cluster {
         for kind in ["active", "busy", "control", "power", "says", "boot", "dark"] {
             directory.subdirectory(kind);
         }
+        let (address, reservation) = crate::testbed::reserve_address();
         let mut cluster = Self {
             shape,
-            address: own_address(),
+            address: address.ip().to_string(),
+            _address_reservation: reservation,
             programs: Programs::find_ha(),
             agents: BTreeMap::new(),
             managers: BTreeMap::new(),
@@ -341,14 +344,6 @@ fn describe(status: &Status) -> String {
         text += &format!("  {command:?}\n");
     }
     text
-}
-
-/// A loopback address that only this cluster uses, so that no port is ever taken: 127.P.P.N.
-fn own_address() -> String {
-    static NEXT: AtomicU8 = AtomicU8::new(0);
-    let [_, _, high, low] = std::process::id().to_be_bytes();
-    let number = NEXT.fetch_add(1, Ordering::Relaxed);
-    format!("127.{high}.{low}.{}", number % 254 + 1)
 }
 
 impl Drop for Cluster {
