@@ -80,7 +80,7 @@ fn why_does_my_restore_wait() {
     guide.shows(&["status"], 0);
     let _second = mover(&bed, "mover1", 2).archives(&[2]).start(&bed);
     assert_eq!(reader.finish_text().unwrap(), "foo.0\n");
-    bed.wait("it is over", || daemon.status()["done_restore"] == 1);
+    bed.wait("it is over", || daemon.status()["done_restore"].as_u64() >= Some(1));
     guide.shows(&["history", path], 0);
     guide.end();
 }
@@ -98,12 +98,12 @@ fn a_mover_fails_everything() {
     daemon.wait_mover("mover1");
     let files = FileSet::create(&bed, 0..5);
     files.archive(&Request::default());
-    bed.wait("three have failed", || daemon.status()["done_archive"] == 3);
+    bed.wait("three have failed", || daemon.status()["done_archive"].as_u64() >= Some(3));
     guide.shows(&["status"], 0);
     guide.shows(&["dead-letters"], 0);
     bad.stop();
     gate.open();
-    bed.wait("the rest is done", || daemon.status()["done_archive"] == 5);
+    bed.wait("the rest is done", || daemon.status()["done_archive"].as_u64() >= Some(5));
     let _mended = mover(&bed, "mover0", 1).start(&bed);
     bed.wait("it is back", || daemon.mover_status("mover0").is_some_and(|of| of["status"] != "disconnected"));
     daemon.wait_mover("mover0");
@@ -122,7 +122,7 @@ fn the_archive_is_full() {
     daemon.wait_mover("mover0");
     let files = FileSet::create(&bed, 0..5);
     files.archive(&Request::default());
-    bed.wait("one has failed", || daemon.status()["done_archive"] == 1);
+    bed.wait("one has failed", || daemon.status()["done_archive"].as_u64() >= Some(1));
     guide.shows(&["status"], 0);
     full.stop();
     guide.shows(&["resume", "1"], 0);

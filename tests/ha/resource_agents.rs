@@ -247,7 +247,7 @@ esac
     cluster.wait_phase(&["pool"], "running");
     fs::write(scratch.join("pool"), "FAULTED\n").unwrap();
     let log = || fs::read_to_string(scratch.join("log")).unwrap_or_default();
-    cluster.wait_until("it is imported again", |_| log().matches("import").count() == 2);
+    cluster.wait_until("it is imported again", |_| log().matches("import").count() >= 2);
     assert_eq!(log(), "import\nexport\nimport\n");
     let status = cluster.wait_phase(&["pool"], "running");
     let failure = &status.resource("pool").failures[0];

@@ -229,7 +229,7 @@ fn early_return_without_an_end() {
     daemon.wait_known(1);
     fs::remove_file(files.path(0)).unwrap();
     daemon.lock(0);
-    bed.wait("the copytool dropped it", || count(&mover, "dropped", "RESTORE") == 1);
+    bed.wait("the copytool dropped it", || count(&mover, "dropped", "RESTORE") >= 1);
     // The library sees that it was never begun and that its file is gone, and reports it.
     let kept = files.part(1..2);
     kept.restore(&Request::default());

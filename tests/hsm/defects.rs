@@ -537,11 +537,11 @@ fn cancels_of_queued_requests_are_counted_and_reported() {
         bed.lustre().ledger().iter().filter(|entry| entry.action == "CANCEL" && entry.has_ended()).count()
             == 3
     });
-    bed.wait("they are counted", || daemon.status()["done_cancel"] == 3);
+    bed.wait("they are counted", || daemon.status()["done_cancel"].as_u64() >= Some(3));
     let status = daemon.status();
     assert_eq!(
-        (&status["pending_archive"], &status["pending_cancel"]),
-        (&json!(1), &Value::Null),
+        (&status["done_cancel"], &status["pending_archive"], &status["pending_cancel"]),
+        (&json!(3), &json!(1), &Value::Null),
         "{status}"
     );
     assert_eq!(status["done_archive"], Value::Null, "{status}");

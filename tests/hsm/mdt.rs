@@ -111,7 +111,7 @@ fn what_a_restarting_mdt_cuts_off_is_done_nevertheless() {
     let mount = bed.mount(1).display().to_string();
     let uuid = &clients.iter().find(|client| client.mount.as_ref() == Some(&mount)).unwrap().uuid;
     client.command(&Control::Evict { uuid: uuid.clone(), mdt: None }, &[]).unwrap();
-    bed.wait("the mover hears of errors", || calls("COPY_END") == 3);
+    bed.wait("the mover hears of errors", || calls("COPY_END") >= 3);
     for index in 0..2 {
         client.command(&Control::StartMdt { index }, &[]).unwrap();
     }

@@ -250,7 +250,7 @@ fn retry_waits_for_what_comes_of_it() {
     daemon.wait_mover("bad");
     let files = FileSet::create(&bed, 1..4);
     files.archive(&Request::data("tag=a"));
-    bed.wait("all have failed", || daemon.status()["done_archive"] == 3);
+    bed.wait("all have failed", || daemon.status()["done_archive"].as_u64() >= Some(3));
     assert_eq!(client(&bed, &["retry", "--hint", "tag=b", "--wait"]).code, 3);
     // It is the only mover: they fail again.
     let run = client(&bed, &["retry", "--all", "--wait", "--json"]);

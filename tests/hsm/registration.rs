@@ -85,7 +85,7 @@ fn a_copytool_that_leaves_takes_the_registration_along_once() {
         stray.kill();
         if !released {
             let again = || daemon.log().matches("Registered lustre copytool again").count();
-            bed.wait("it registers again", || again() == 1 && bed.lustre().agents() == bed.mdts());
+            bed.wait("it registers again", || again() >= 1 && bed.lustre().agents() == bed.mdts());
             served(&bed, 1, 1);
             assert_eq!(again(), 1, "{}", daemon.log());
         }

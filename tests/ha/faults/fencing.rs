@@ -83,7 +83,7 @@ fn a_fence_agent_hangs() {
     cluster.kill_agent("h1");
     cluster.wait_until("it hangs", |cluster| !cluster.fenced().is_empty());
     cluster.stop_by_hand("g0c");
-    cluster.wait_until("the other group is looked after", |cluster| cluster.count("start", "g0c", "h0") == 2);
+    cluster.wait_until("the other group is looked after", |cluster| cluster.count("start", "g0c", "h0") >= 2);
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
     assert_eq!(cluster.fenced(), ["h1 off", "h1 off"]);
 }

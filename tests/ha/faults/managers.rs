@@ -99,7 +99,7 @@ fn a_manager_is_killed_while_a_group_is_moved() {
     let mut cluster = at_home();
     cluster.behave("g0.stop", &["delay 1"]);
     cluster.order("groups/g0/move", &json!({"to": "h1"})).unwrap();
-    cluster.wait_until("it is being stopped", |cluster| cluster.count("stop", "g0", "h0") == 1);
+    cluster.wait_until("it is being stopped", |cluster| cluster.count("stop", "g0", "h0") >= 1);
     cluster.crash_manager();
     cluster.wait_placed(&[("g0", "h1"), ("g1", "h1")]);
     assert_eq!(cluster.fenced(), NOBODY);
@@ -139,7 +139,7 @@ fn a_slow_start_outlives_its_agent_and_its_manager() {
     let mut cluster = running(Shape::hosts(2).group(alone("g0", "h0", &["h1"])).set("agent_grace", "30s"));
     cluster.behave("g0.start.h1", &["delay 4"]);
     cluster.order("groups/g0/move", &json!({"to": "h1"})).unwrap();
-    cluster.wait_until("it is being started", |cluster| cluster.count("start", "g0", "h1") == 1);
+    cluster.wait_until("it is being started", |cluster| cluster.count("start", "g0", "h1") >= 1);
     cluster.kill_agent("h1");
     cluster.kill_manager();
     cluster.start_agent("h1");

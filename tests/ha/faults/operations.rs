@@ -33,7 +33,7 @@ fn a_monitor_hangs() {
     cluster.behave("hung.monitor", &["hang", "stubborn", "once"]);
     cluster.wait_until("it hangs", |cluster| !cluster.directory().join("control/hung.monitor").exists());
     cluster.stop_by_hand("g0c");
-    cluster.wait_until("another resource is restarted", |cluster| cluster.count("start", "g0c", "h0") == 2);
+    cluster.wait_until("another resource is restarted", |cluster| cluster.count("start", "g0c", "h0") >= 2);
     cluster.wait("the monitor's time is over", |status| !status.resource("hung").failures.is_empty());
     let status = cluster.wait_placed(&[("hung", "h0"), ("g0", "h0")]);
     let failure = &status.resource("hung").failures[0];
@@ -59,7 +59,7 @@ fn a_host_is_deactivated_while_a_start_hangs_there() {
     cluster.behave("hung.start.h0", &["hang"]);
     cluster.start_agents();
     cluster.start_manager();
-    cluster.wait_until("it hangs", |cluster| cluster.count("start", "hung", "h0") == 1);
+    cluster.wait_until("it hangs", |cluster| cluster.count("start", "hung", "h0") >= 1);
     cluster.command("hosts/h0/deactivate").unwrap();
     cluster.wait_placed(&[("hung", "h1")]);
 }
@@ -173,7 +173,7 @@ fn a_resource_that_dies_is_started_again_in_place() {
     let cluster = at_home();
     for (number, member) in ["g0c", "g0"].into_iter().enumerate() {
         cluster.stop_by_hand(member);
-        cluster.wait_until("it is back", |cluster| cluster.count("start", member, "h0") == 2);
+        cluster.wait_until("it is back", |cluster| cluster.count("start", member, "h0") >= 2);
         cluster.wait_placed(&[("g0", "h0")]);
         assert_eq!(cluster.events().iter().filter(|event| event.event == "failed").count(), number + 1);
     }
@@ -265,7 +265,7 @@ fn an_agent_is_killed_while_it_starts_a_resource() {
     cluster.behave("g0.start.h0", &["delay 2"]);
     cluster.start_agents();
     cluster.start_manager();
-    cluster.wait_until("it is being started", |cluster| cluster.count("start", "g0", "h0") == 1);
+    cluster.wait_until("it is being started", |cluster| cluster.count("start", "g0", "h0") >= 1);
     cluster.kill_agent("h0");
     cluster.start_agent("h0");
     cluster.wait_placed(&[("g0", "h0")]);

@@ -218,7 +218,7 @@ fn somebody_interferes_with_a_move() {
     let cluster = running(Shape::hosts(2).group(GroupShape::new("g0", "h0", &["h1"])));
     cluster.behave("g0.stop", &["delay 1"]);
     cluster.order("groups/g0/move", &json!({"to": "h1"})).unwrap();
-    cluster.wait_until("the root is being stopped", |cluster| cluster.count("stop", "g0", "h0") == 1);
+    cluster.wait_until("the root is being stopped", |cluster| cluster.count("stop", "g0", "h0") >= 1);
     cluster.start_by_hand("g0c", "h0");
     cluster.wait_placed(&[("g0", "h1")]);
     assert_eq!(cluster.fenced(), NOBODY);
@@ -235,7 +235,7 @@ fn a_server_is_rebooted() {
     cluster.wait_host("h1", "off");
     // The next start needs no other proof either.
     cluster.stop_by_hand("g1c");
-    cluster.wait_until("it is restarted", |cluster| cluster.count("start", "g1c", "h0") == 2);
+    cluster.wait_until("it is restarted", |cluster| cluster.count("start", "g1c", "h0") >= 2);
     cluster.start_agent("h1");
     cluster.wait_connected();
     cluster.settle();

@@ -84,7 +84,7 @@ fn two_slots(bed: &Testbed, settings: &Settings, numbers: &[usize]) {
     for (part, tag) in parts.iter().zip(TAGS).take(2) {
         part.archive(&Request::data(tag));
     }
-    bed.wait("the first two tags have begun", || begun_tags(&movers).len() == 2);
+    bed.wait("the first two tags have begun", || begun_tags(&movers).len() >= 2);
 
     // Three more wait, however long the slots are held.
     for (part, tag) in parts.iter().zip(TAGS).skip(2) {
@@ -99,7 +99,7 @@ fn two_slots(bed: &Testbed, settings: &Settings, numbers: &[usize]) {
     // The first tag's only request ends: once its slot has expired one more tag gets it, and only one.
     gate.open_for(TAGS[0]);
     parts[0].wait_archived();
-    bed.wait("another tag has begun", || begun_tags(&movers).len() == 3);
+    bed.wait("another tag has begun", || begun_tags(&movers).len() >= 3);
     std::thread::sleep(LONGER_THAN_IDLE);
     all_wait_for_work();
     assert_eq!(begun_tags(&movers).len(), 3, "exactly one more tag");
