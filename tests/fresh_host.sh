@@ -24,6 +24,7 @@ if [[ ! -d $debian ]]; then
 		(cd "$cache" && apt-get -qq download debootstrap && dpkg-deb -x debootstrap_*.deb .)
 		export DEBOOTSTRAP_DIR=$cache/usr/share/debootstrap PATH=$PATH:$cache/usr/sbin
 	fi
+	# shellcheck disable=SC2016 # These are apt's placeholders.
 	mirror=$(apt-get indextargets --format '$(CODENAME) $(REPO_URI)' | sed -n 's/^bookworm //p' | head -n 1)
 	rm -rf "$debian.part"
 	unshare --mount debootstrap --variant=minbase --include=systemd-sysv,rpm,curl,redis-tools bookworm "$debian.part" ${mirror:+"$mirror"} >"$cache/debootstrap.log" ||
@@ -117,6 +118,7 @@ echo "Starting the host ..."
 mkdir "$cgroup"
 export -f start
 export root cgroup
+# shellcheck disable=SC2016 # The inner shell expands it.
 unshare --mount --uts --ipc --net --pid --fork --kill-child bash -euc \
 	'echo 0 >"$cgroup/cgroup.procs"; exec unshare --cgroup bash -euc start' </dev/null &>"$cache/start.log" &
 child() { boot=$(pgrep -P $!) && [[ $(readlink "/proc/$boot/exe") == */systemd ]]; }

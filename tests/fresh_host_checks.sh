@@ -88,11 +88,11 @@ within 60 runs
 sleeper=$(cat /run/sleeper.pid)
 systemctl restart coordinatool-agent coordinatool-ha
 within 60 runs
-kill -0 "$sleeper" && [[ $(cat /run/sleeper.pid) == "$sleeper" ]] || fail "a restart of the agent touched what runs"
+{ kill -0 "$sleeper" && [[ $(cat /run/sleeper.pid) == "$sleeper" ]]; } || fail "a restart of the agent touched what runs"
 said() { journalctl -q -o cat -t job@fresh-host | grep ' nobody$'; }
 within 30 said
 read -r job _ < <(said)
-kill -0 "$job" && systemctl -q is-active gateway || fail "a unit and a command do not run on"
+{ kill -0 "$job" && systemctl -q is-active gateway; } || fail "a unit and a command do not run on"
 coordinatool-client ha stop unit >/dev/null
 within 30 test ! -e "/proc/$job"
 ! systemctl -q is-active gateway || fail "the unit was not stopped"
@@ -158,13 +158,14 @@ kept() { # HOW PACKAGE CONTENT
 }
 # (echo puts the files for the patterns.)
 for how in "dpkg deb/coordinatool_*.deb old.deb" "rpm rpm/coordinatool-[0-9]*.rpm old.rpm"; do
+	# shellcheck disable=SC2086,SC2116 # Expands the patterns.
 	read -r how ours old <<<"$(echo $how)"
 	"${how}_install" "$ours"
 	grep -qx 'plain_role mover' $conf || fail "$how: a first installation lets anybody lock"
 	"${how}_remove"
-	"${how}_install" $old
+	"${how}_install" "$old"
 	kept "$how" "$ours" '#plain_role admin'
-	"${how}_install" $old
+	"${how}_install" "$old"
 	echo 'host hsm1' >$conf
 	kept "$how" "$ours" 'host hsm1'
 	echo 'port 5124' >$conf # without a package
@@ -181,7 +182,7 @@ export PREFIX=/usr/local
 ../tree/packaging/install.sh --from built/usr/bin
 systemctl start $daemon
 [[ $(readlink "/proc/$(systemctl show -P MainPID $daemon)/exe") == /usr/local/bin/coordinatool ]] || fail "the unit starts another program"
-LD_PRELOAD=libcoordinatool_client.so grep -q /usr/local/.*libcoordinatool_client /proc/self/maps || fail "the loader does not find the library"
+LD_PRELOAD=libcoordinatool_client.so grep -q '/usr/local/.*libcoordinatool_client' /proc/self/maps || fail "the loader does not find the library"
 ! ../tree/packaging/install.sh --uninstall || fail "what runs was taken away"
 systemctl stop $daemon
 ../tree/packaging/install.sh --uninstall

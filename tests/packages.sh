@@ -56,7 +56,7 @@ for kind in "${kinds[@]}"; do
 	COORDINATOOL_CONF=$root/usr/share/coordinatool/coordinatool.conf "$root/usr/bin/coordinatool" --lustre none --fsname testfs0 --check-config \
 		>/dev/null || fail "the sample configuration is refused"
 	library=$(find "$root/usr" -name libcoordinatool_client.so)
-	[[ -n $library ]] && LD_PRELOAD=$library /bin/true || fail "the movers' library cannot be loaded"
+	{ [[ -n $library ]] && LD_PRELOAD=$library /bin/true; } || fail "the movers' library cannot be loaded"
 
 	for program in "$root"/usr/bin/* "$library"; do
 		sections=$(readelf -S "$program")

@@ -70,6 +70,7 @@ show fid2path "$ioctl" path "$mount" "$missing"
 show "MDT index" "$ioctl" mdt "$mount" "$missing"
 show "open by FID" "$ioctl" open "$mount/.lustre/fid/$missing"
 for command in hsm_state hsm_action hsm_archive hsm_restore hsm_release hsm_remove path2fid "hsm_set --dirty"; do
+    # shellcheck disable=SC2086 # $command includes its options.
     show "lfs $command" lfs $command deleted
 done
 show "lfs fid2path" lfs fid2path "$mount" "$missing"
