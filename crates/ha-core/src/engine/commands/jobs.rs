@@ -26,7 +26,7 @@ impl View<'_> {
         config: Option<Box<Config>>,
     ) -> Result<Plan, Denied> {
         self.require_acting()?;
-        let planned = plan::plan(&order, config.as_deref().unwrap_or(&self.config), &self.state)?;
+        let planned = plan::plan(&order, config.as_deref().unwrap_or(self.config), self.state)?;
         self.check_conflicts(planned.jobs.iter(), None)?;
         if let Some(config) = &config {
             self.plan(now, Command::Reload { config: config.clone() })?;

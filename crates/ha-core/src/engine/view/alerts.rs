@@ -182,7 +182,7 @@ impl View<'_> {
         let mut alerts = Vec::new();
         for system in self.config.file_systems.values() {
             let new: Vec<_> =
-                system.targets.iter().filter(|target| plan::is_new(target, &self.state)).collect();
+                system.targets.iter().filter(|target| plan::is_new(target, self.state)).collect();
             let mut left = new.iter().filter(|target| !at_work.contains_key(target.name.as_str()));
             let Some(first) = left.next() else { continue };
             let which = match left.count() {

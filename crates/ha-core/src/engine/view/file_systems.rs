@@ -27,7 +27,7 @@ impl View<'_> {
             subject.on.iter().all(|(host, known)| self.is_down(host, known) || known.left_stopped)
         });
         let state = match location {
-            _ if plan::is_new(target, &self.state) => TargetState::New,
+            _ if plan::is_new(target, self.state) => TargetState::New,
             _ if self.state.retired.contains(&target.name) => TargetState::Retired,
             Some(_) if limit.is_some_and(|change| change.setting.value.as_deref() == Some("0")) => {
                 TargetState::Retiring

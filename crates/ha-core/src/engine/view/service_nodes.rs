@@ -34,7 +34,7 @@ impl View<'_> {
             };
             let mut idle: BTreeMap<&HostId, Vec<&str>> = BTreeMap::new();
             for target in &system.targets {
-                for host in nodes.unreachable_hosts(&self.config, system, target) {
+                for host in nodes.unreachable_hosts(self.config, system, target) {
                     if self.resources.running_on(&target.resource) != Some(host) {
                         idle.entry(host).or_default().push(&target.name);
                         continue;
