@@ -16,6 +16,8 @@ mod machine;
 mod manager;
 #[path = "ha/scale.rs"]
 mod scale;
+#[path = "ha/sockets.rs"]
+mod sockets;
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};

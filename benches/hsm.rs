@@ -149,10 +149,6 @@ fn main() -> ExitCode {
         }
         println!();
     }
-    if !options.quick {
-        println!("{}", table::HEAD);
-        bench.lines().iter().for_each(|line| println!("{}", line.markdown()));
-    }
     if let Some(document) = &options.document
         && let Err(error) = document::put_into(document, &machine, bench.lines())
     {

@@ -28,8 +28,6 @@ struct Case {
     targets: usize,
     /// What each start takes.
     start: Duration,
-    halo: &'static str,
-    aim: &'static str,
 }
 
 const NO_TIME: Duration = Duration::ZERO;
@@ -48,8 +46,6 @@ pub fn declared_dead(runs: usize, quick: bool) -> (Vec<Figure>, Vec<String>) {
         settings: &[NO_GRACE, HALO_CYCLE],
         targets: 1,
         start: NO_TIME,
-        halo: "2.62 (0.52-4.12)",
-        aim: "< HALO",
     }];
     if !quick {
         cases.push(Case {
@@ -60,13 +56,11 @@ pub fn declared_dead(runs: usize, quick: bool) -> (Vec<Figure>, Vec<String>) {
         cases.push(Case {
             name: "host off, agent gone, 0.5 s cycle",
             settings: &[NO_GRACE, HALO_TEST_CYCLE],
-            halo: "0.31 (0.12-0.49)",
             ..case(&cases[0])
         });
         cases.push(Case {
             name: "host off, agent gone, 0.5 s cycle, heartbeat 0.1 s",
             settings: &[NO_GRACE, HALO_TEST_CYCLE, SHORT_HEARTBEAT],
-            halo: "0.31 (0.12-0.49)",
             ..case(&cases[0])
         });
     }
@@ -81,8 +75,6 @@ pub fn with_grace(runs: usize) -> (Vec<Figure>, Vec<String>) {
         settings: &[],
         targets: 1,
         start: NO_TIME,
-        halo: "never",
-        aim: "-",
     };
     measure(&[case], runs)
 }
@@ -95,8 +87,6 @@ pub fn silent(runs: usize) -> (Vec<Figure>, Vec<String>) {
         settings: &[],
         targets: 1,
         start: NO_TIME,
-        halo: "never",
-        aim: "15",
     };
     measure(&[case], runs)
 }
@@ -109,8 +99,6 @@ pub fn parallel_starts(runs: usize, quick: bool) -> (Vec<Figure>, Vec<String>) {
         settings: &[NO_GRACE, HALO_TEST_CYCLE, SHORT_HEARTBEAT],
         targets: 8,
         start: Duration::from_secs(1),
-        halo: "9.9",
-        aim: "2.2",
     }];
     if !quick {
         cases.push(Case {
@@ -162,7 +150,7 @@ fn measure(cases: &[Case], runs: usize) -> (Vec<Figure>, Vec<String>) {
             let runs: Vec<Duration> = all.iter().map(of).collect();
             Figure::seconds(format!("{}{what}", case.name), &runs)
         };
-        figures.push(figure("", &|took| took.noticed + took.started).against(case.halo, case.aim));
+        figures.push(figure("", &|took| took.noticed + took.started));
         figures.push(figure(": until the first start", &|took| took.noticed));
         figures.push(figure(": from there until all runs", &|took| took.started));
     }

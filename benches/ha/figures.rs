@@ -9,26 +9,17 @@ pub struct Figure {
     name: String,
     unit: &'static str,
     runs: Vec<f64>,
-    /// What HALO a0fa0b9 takes, and what we aim at, as it is shown.
-    against: Option<(&'static str, &'static str)>,
 }
 
 impl Figure {
     /// Runs in a unit.
     pub fn new(name: impl Into<String>, unit: &'static str, runs: Vec<f64>) -> Self {
-        Self { name: name.into(), unit, runs, against: None }
+        Self { name: name.into(), unit, runs }
     }
 
     /// Runs in seconds.
     pub fn seconds(name: impl Into<String>, runs: &[Duration]) -> Self {
         Self::new(name, "s", runs.iter().map(Duration::as_secs_f64).collect())
-    }
-
-    /// What HALO takes, and the aim.
-    #[must_use]
-    pub fn against(mut self, halo: &'static str, aim: &'static str) -> Self {
-        self.against = Some((halo, aim));
-        self
     }
 
     fn median(&self) -> f64 {
@@ -58,11 +49,7 @@ impl fmt::Display for Figure {
         let runs: Vec<String> = self.runs.iter().copied().map(number).collect();
         let Self { name, unit, .. } = self;
         write!(f, "{name:<58} {:>7} {unit:<4}", number(self.median()))?;
-        write!(f, " ({} to {}; {} runs: {})", number(least), number(most), runs.len(), runs.join(" "))?;
-        if let Some((halo, aim)) = self.against {
-            write!(f, "  [HALO: {halo}; aim: {aim}]")?;
-        }
-        Ok(())
+        write!(f, " ({} to {}; {} runs: {})", number(least), number(most), runs.len(), runs.join(" "))
     }
 }
 

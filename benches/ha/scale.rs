@@ -14,6 +14,7 @@ use crate::dark::Dark;
 use crate::figures::{Figure, Spread};
 use crate::fleet::{Fleet, name};
 use crate::manager::{Manager, RESOURCES, Settings, endpoint_of_fleet};
+use crate::sockets;
 
 /// How large, and how long.
 #[derive(Debug, Clone, Copy)]
@@ -80,36 +81,28 @@ pub fn measure(scale: Scale<'_>) -> (Vec<Figure>, Vec<String>) {
     let figure = |name: &str, unit, of: &dyn Fn(&Run) -> f64| {
         Figure::new(format!("{agents} agents, {label}: {name}"), unit, all.iter().map(of).collect())
     };
-    let full = agents == 1000 && !tls;
-    let against = |figure: Figure, halo: &'static str, aim: &'static str| {
-        if full { figure.against(halo, aim) } else { figure }
-    };
+    let exchange_us = sockets::cpu_per_exchange(agents).as_secs_f64() * 1e6;
+    // Each monitor and each heartbeat is one message in each direction.
+    let sockets_percent = |run: &Run| (run.looks_per_second + run.beats_per_second) * exchange_us / 1e4;
     let mut figures = vec![
-        against(figure("all started after", "s", &|run| run.started.as_secs_f64()), "10.8", "-"),
-        against(figure("looks per second", "1/s", &|run| run.looks_per_second), "694", "all"),
+        figure("all started after", "s", &|run| run.started.as_secs_f64()),
+        figure("looks per second", "1/s", &|run| run.looks_per_second),
         figure("heartbeats per second", "1/s", &|run| run.beats_per_second),
-        against(figure("CPU of the manager", "%", &|run| run.cpu_percent), "4.8", "-"),
-        against(figure("CPU per look, heartbeats included", "us", &|run| run.us_per_look), "70", "50"),
-        against(figure("memory", "MiB", &|run| run.memory), "60", "60"),
+        figure("CPU of the manager", "%", &|run| run.cpu_percent),
+        figure("CPU of the same messages on bare sockets", "%", &sockets_percent),
+        figure("CPU per look, heartbeats included", "us", &|run| run.us_per_look),
+        figure("memory", "MiB", &|run| run.memory),
         figure("memory at its height", "MiB", &|run| run.memory_peak),
-        against(figure("open files", "", &|run| run.files), "1011", "-"),
-        against(figure("GET status", "ms", &|run| run.status_ms), "38", "38"),
+        figure("open files", "", &|run| run.files),
+        figure("GET status", "ms", &|run| run.status_ms),
         figure("GET status, slowest", "ms", &|run| run.status_slowest_ms),
-        against(figure("size of the status", "KiB", &|run| run.status_kib), "1085", "-"),
+        figure("size of the status", "KiB", &|run| run.status_kib),
         figure("fullest part of the cycle over the mean", "", &|run| run.peak),
-        against(
-            figure("one host lost: all runs again after", "s", &|run| run.one_lost.as_secs_f64()),
-            "3.75",
-            "-",
-        ),
-        against(
-            figure("a tenth lost: all runs again after", "s", &|run| run.tenth_lost.as_secs_f64()),
-            "5.54",
-            "-",
-        ),
+        figure("one host lost: all runs again after", "s", &|run| run.one_lost.as_secs_f64()),
+        figure("a tenth lost: all runs again after", "s", &|run| run.tenth_lost.as_secs_f64()),
     ];
     if scale.etcd {
-        figures.push(against(figure("memory of a standby", "MiB", &|run| run.standby_memory.0), "-", "10"));
+        figures.push(figure("memory of a standby", "MiB", &|run| run.standby_memory.0));
         figures.push(figure("of that its own, not cached files", "MiB", &|run| run.standby_memory.1));
     }
     (figures, wrong)

@@ -15,7 +15,7 @@ use crate::load::{self, mover};
 use crate::machine::Watched;
 use crate::messages::{self, FSNAME, Reader, ten_bytes};
 use crate::server::{Core, Server, Store};
-use crate::table::{Aim, Line, median};
+use crate::table::{Line, median};
 
 /// What a mover waits while somebody reads a status with every request.
 pub fn status(bench: &mut Bench) -> Result<(), String> {
@@ -45,12 +45,11 @@ pub fn status(bench: &mut Bench) -> Result<(), String> {
         bytes.push(length as f64 / 1e6);
     }
     let requests = bench.requests;
-    bench.add(Line::new(format!("verbose status with {requests} requests"), "s", took).c("2.1 s"));
+    bench.add(Line::new(format!("verbose status with {requests} requests"), "s", took));
     bench.add(Line::new("verbose status: length", "MB", bytes));
     bench.add(Line::new("a mover's round trip without a status, 99.9 %", "ms", alone));
     bench.add(Line::new("a mover's round trip during verbose status, 99.9 %", "ms", beside));
-    let line = Line::new("a mover's round trip during verbose status, longest", "ms", longest);
-    bench.add(line.aim(Aim::AtMost(3.0)).c("2100 ms"));
+    bench.add(Line::new("a mover's round trip during verbose status, longest", "ms", longest));
     Ok(())
 }
 
@@ -139,12 +138,13 @@ pub fn list(bench: &mut Bench) -> Result<(), String> {
         }
     }
     let growth = median(&memory) / median(&small);
-    let line = Line::new(format!("coordinatool-client -Q, {lines} lines"), "/s", rates);
-    bench.add(line.aim(Aim::AtLeast(1e6)));
+    bench.add(Line::new(format!("coordinatool-client -Q, {lines} lines"), "/s", rates));
     bench.add(Line::new("coordinatool-client -Q: its memory", "MiB", memory));
-    let line =
-        Line::new("coordinatool-client -Q: its memory, of that for a 100th of the lines", "", vec![growth]);
-    bench.add(line.aim(Aim::AtMost(1.1)));
+    bench.add(Line::new(
+        "coordinatool-client -Q: its memory, of that for a 100th of the lines",
+        "",
+        vec![growth],
+    ));
     Ok(())
 }
 

@@ -7,7 +7,7 @@ use crate::bench::{Bench, Cpu, rate};
 use crate::load::{self, Habit};
 use crate::messages::ten_bytes;
 use crate::server::Store;
-use crate::table::{Aim, Line};
+use crate::table::Line;
 
 /// One way of draining.
 struct Case {
@@ -15,27 +15,20 @@ struct Case {
     habit: Habit,
     /// Requests, at most.
     most: u32,
-    c: &'static str,
 }
 
 const SINGLE: Case = Case {
     name: "drain, 64 movers, one done + one recv per write",
     habit: Habit { movers: 64, most: 16, dones: 1 },
     most: 200_000,
-    c: "22k/s as shipped, 59k/s CPU limit",
 };
 const MANY: Case = Case {
     name: "drain, 64 movers, 16 dones per write",
     habit: Habit { movers: 64, most: 16, dones: 16 },
     most: 500_000,
-    c: "-",
 };
-const ONE_MOVER: Case = Case {
-    name: "drain, 1 mover",
-    habit: Habit { movers: 1, most: 16, dones: 1 },
-    most: 50_000,
-    c: "362/s as shipped, 38k/s CPU limit",
-};
+const ONE_MOVER: Case =
+    Case { name: "drain, 1 mover", habit: Habit { movers: 1, most: 16, dones: 1 }, most: 50_000 };
 
 /// Each end in a write of its own, as the C library sends them.
 pub fn single(bench: &mut Bench) -> Result<(), String> {
@@ -96,22 +89,11 @@ fn measure_with(bench: &mut Bench, case: &Case, store: Store) -> Result<(), Stri
         }
     }
     let name = format!("{}, {}", case.name, store.name());
-    let sixteen = habit.dones > 1;
-    let line = Line::new(name.clone(), "/s", rates);
-    bench.add(match store {
-        Store::None if sixteen => line.aim(Aim::AtLeast(600e3)).c(case.c),
-        Store::None => line.c(case.c),
-        _ => line,
-    });
+    bench.add(Line::new(name.clone(), "/s", rates));
     let against = if store == Store::Redis { "bare redis" } else { "the sockets' ceiling" };
     if !bare.is_empty() {
         bench.add(Line::new(format!("{name}: {against}"), "/s", bare));
-        let aim = match store {
-            Store::None if !sixteen => Aim::AtLeast(0.6),
-            Store::Redis if sixteen => Aim::AtLeast(0.9),
-            _ => Aim::None,
-        };
-        bench.add(Line::new(format!("{name}, of {against}"), "", shares).aim(aim));
+        bench.add(Line::new(format!("{name}, of {against}"), "", shares));
     }
     bench.add(Line::new(format!("{name}: CPU of the daemon for each"), "us", cpu));
     Ok(())

@@ -14,7 +14,7 @@ use crate::load::mover;
 use crate::messages::{self, Reader};
 use crate::server::Server;
 use crate::site::{BareCopytool, Site, now};
-use crate::table::{Aim, Line};
+use crate::table::Line;
 
 /// One archive after the other, with no store: an MDT that hands out one at a time sends the next as soon as one has ended.
 /// Once to a copytool that does nothing, once through the daemon to a mover. The difference is what the daemon adds.
@@ -46,8 +46,8 @@ pub fn latency(bench: &mut Bench) -> Result<(), String> {
     bench.add(Line::new(format!("{from}: an idle mover, no store, p50"), "us", p50));
     bench.add(Line::new(format!("{from}: an idle mover, no store, p99"), "us", p99));
     let added = "from an event of Lustre to an idle mover (the difference of the two)";
-    bench.add(Line::new(format!("{added}, of 1.5 echoes, p50"), "", of_p50).c("43 ms").aim(Aim::AtMost(1.0)));
-    bench.add(Line::new(format!("{added}, of 5 echoes, p99"), "", of_p99).aim(Aim::AtMost(1.0)));
+    bench.add(Line::new(format!("{added}, of 1.5 echoes, p50"), "", of_p50));
+    bench.add(Line::new(format!("{added}, of 5 echoes, p99"), "", of_p99));
     Ok(())
 }
 

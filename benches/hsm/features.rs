@@ -7,7 +7,7 @@ use harness::known;
 use crate::bench::{Bench, Cpu, rate};
 use crate::load::{self, Habit};
 use crate::server::Store;
-use crate::table::{Aim, Line};
+use crate::table::Line;
 
 /// What one pass takes: CPU of the daemon for queueing and draining in microseconds for each request, and times.
 struct Pass {
@@ -56,10 +56,10 @@ pub fn batching(bench: &mut Bench) -> Result<(), String> {
     let name = format!("batching, 4 slots x {tags} tags, {movers} movers, {requests} requests");
     bench.add(Line::new(format!("{name}: CPU for each"), "us", cpu));
     bench.add(Line::new("the same without batching: CPU for each", "us", plain));
-    bench.add(Line::new("batching, CPU of that without", "", more).aim(Aim::AtMost(1.1)));
-    bench.add(Line::new(format!("{name}: time"), "s", wall).c("never"));
+    bench.add(Line::new("batching, CPU of that without", "", more));
+    bench.add(Line::new(format!("{name}: time"), "s", wall));
     let what = format!("batching, time of {rounds} x 1 s idle + 1.2 x the work");
-    bench.add(Line::new(what, "", of_wall).aim(Aim::AtMost(1.0)));
+    bench.add(Line::new(what, "", of_wall));
     Ok(())
 }
 
@@ -68,7 +68,7 @@ pub fn mappings(bench: &mut Bench) -> Result<(), String> {
     let requests = bench.requests.min(200_000);
     let habit = Habit { movers: 64, most: 16, dones: 1 };
     let tag = |number: u32| format!("tag=n{:03}", number % 64);
-    for (lines, shown) in [(64, "-30 %"), (512, "")] {
+    for lines in [64, 512] {
         if bench.quick && lines > 64 {
             continue;
         }
@@ -86,8 +86,7 @@ pub fn mappings(bench: &mut Bench) -> Result<(), String> {
         let name = format!("{lines} host mapping lines");
         bench.add(Line::new(format!("{name}: CPU for each"), "us", cpu));
         bench.add(Line::new("the same without: CPU for each", "us", plain));
-        let line = Line::new(format!("{name}, CPU of that without"), "", more).c(shown);
-        bench.add(if lines == 64 { line.aim(Aim::AtMost(1.05)) } else { line });
+        bench.add(Line::new(format!("{name}, CPU of that without"), "", more));
         bench.add(Line::new(format!("{name}: queueing"), "/s", rates));
     }
     Ok(())

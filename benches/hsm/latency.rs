@@ -9,7 +9,7 @@ use crate::bench::Bench;
 use crate::load::mover;
 use crate::messages::{self, Reader, ten_bytes};
 use crate::server::Store;
-use crate::table::{Aim, Line};
+use crate::table::Line;
 
 /// With each store.
 pub fn measure(bench: &mut Bench) -> Result<(), String> {
@@ -55,12 +55,12 @@ pub fn measure(bench: &mut Bench) -> Result<(), String> {
     }
     for (store, [p50, p99, of_p50, of_p99]) in lines {
         let store = store.name();
-        bench.add(Line::new(format!("from queue to an idle mover, {store}, p50"), "us", p50).c("never"));
-        bench.add(Line::new(format!("from queue to an idle mover, {store}, p99"), "us", p99).c("never"));
+        bench.add(Line::new(format!("from queue to an idle mover, {store}, p50"), "us", p50));
+        bench.add(Line::new(format!("from queue to an idle mover, {store}, p99"), "us", p99));
         let against = "of 1.5 echoes and what the store waits for, p50";
-        bench.add(Line::new(format!("the same, {store}, {against}"), "", of_p50).aim(Aim::AtMost(1.0)));
+        bench.add(Line::new(format!("the same, {store}, {against}"), "", of_p50));
         let against = "of 5 echoes and what the store waits for, p99";
-        bench.add(Line::new(format!("the same, {store}, {against}"), "", of_p99).aim(Aim::AtMost(0.7)));
+        bench.add(Line::new(format!("the same, {store}, {against}"), "", of_p99));
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use crate::bench::{Bench, Cpu, rate};
 use crate::load;
 use crate::messages::ten_bytes;
 use crate::server::Store;
-use crate::table::{Aim, Line};
+use crate::table::Line;
 
 /// All stores.
 pub fn measure(bench: &mut Bench) -> Result<(), String> {
@@ -41,18 +41,12 @@ fn measure_with(bench: &mut Bench, store: Store) -> Result<(), String> {
         }
     }
     let name = store.name();
-    let line = Line::new(format!("queue, {name}"), "/s", rates);
-    bench.add(match store {
-        Store::None => line.aim(Aim::AtLeast(1.1e6)).c("101k/s"),
-        Store::Embedded => line.aim(Aim::AtLeast(850e3)),
-        Store::Redis => line.c("71k/s"),
-    });
+    bench.add(Line::new(format!("queue, {name}"), "/s", rates));
     if store == Store::Redis {
         bench.add(Line::new("queue, bare redis", "/s", bare));
-        bench.add(Line::new("queue, redis, of bare redis", "", shares).aim(Aim::AtLeast(0.9)));
+        bench.add(Line::new("queue, redis, of bare redis", "", shares));
     }
     bench.add(Line::new(format!("queue, {name}: CPU of the daemon for each"), "us", cpu));
-    let memory = Line::new(format!("memory for each queued request, {name}"), "B", memory);
-    bench.add(memory.aim(Aim::AtMost(200.0)).c("2912 B"));
+    bench.add(Line::new(format!("memory for each queued request, {name}"), "B", memory));
     Ok(())
 }

@@ -7,7 +7,7 @@ use harness::{Peer, json, known};
 use crate::bench::{Bench, Cpu};
 use crate::messages::ten_bytes;
 use crate::server::Store;
-use crate::table::{Aim, Line};
+use crate::table::Line;
 use crate::{baselines, load};
 
 /// Stores that outlive the daemon.
@@ -47,11 +47,10 @@ pub fn measure(bench: &mut Bench) -> Result<(), String> {
             }
         }
         let name = store.name();
-        let line = Line::new(format!("restart until all are known, {name}"), "s", all).c("28-36 s");
-        bench.add(if store == Store::Embedded { line.aim(Aim::AtMost(1.0)) } else { line });
+        bench.add(Line::new(format!("restart until all are known, {name}"), "s", all));
         if store == Store::Redis {
             bench.add(Line::new("restart, bare HSCAN", "s", scans));
-            bench.add(Line::new("restart, redis, of bare HSCAN", "", shares).aim(Aim::AtMost(1.2)));
+            bench.add(Line::new("restart, redis, of bare HSCAN", "", shares));
         }
         bench.add(Line::new(format!("restart, {name}: CPU of the daemon for each request"), "us", cpu));
         bench.add(Line::new(format!("restart until a mover is accepted, {name}"), "s", accepted));

@@ -4,7 +4,7 @@ use crate::bench::{Bench, Cpu, rate};
 use crate::load::{self, Habit};
 use crate::messages::ten_bytes;
 use crate::server::Store;
-use crate::table::{Aim, Line};
+use crate::table::Line;
 
 /// Ten times as many requests as in other rows, of which the first are drained.
 pub fn requests(bench: &mut Bench) -> Result<(), String> {
@@ -19,10 +19,7 @@ pub fn requests(bench: &mut Bench) -> Result<(), String> {
     let cpu = Cpu::of(server.watched());
     let took = load::drain_some(server.address(), requests, drained, habit)?.wall;
     let name = format!("{requests} requests");
-    let height =
-        Line::new(format!("{name}: memory of the daemon at its height"), "GB", vec![memory.1 / 953.7]);
-    let height = height.c("29 GB");
-    bench.add(if bench.quick { height } else { height.aim(Aim::AtMost(2.0)) });
+    bench.add(Line::new(format!("{name}: memory of the daemon at its height"), "GB", vec![memory.1 / 953.7]));
     let each = (memory.0 - before) * 1_048_576.0 / f64::from(requests);
     bench.add(Line::new(format!("{name}: memory for each"), "B", vec![each]));
     bench.add(Line::new(format!("{name}: queue, no store"), "/s", vec![rate(requests, wall)]));

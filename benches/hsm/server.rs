@@ -1,12 +1,14 @@
-//! The daemon and the redis that are measured, each on a core of its own where there are four.
+//! The daemon and the redis that are measured, and the cores that they run on.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use harness::{Peer, Process, TestDirectory, Value, json, patience, poll};
+use rustix::thread::{CpuSet, sched_getaffinity};
 
 use crate::machine::Watched;
 use crate::messages::FSNAME;
@@ -45,14 +47,20 @@ pub enum Core {
     Redis,
 }
 
+/// The cores that the benchmark may use. They are read once, before [`keep_to_load_cores`] narrows this process's affinity.
+static CORES: LazyLock<Vec<String>> = LazyLock::new(|| {
+    let allowed = sched_getaffinity(None).expect("the process's own affinity can be read");
+    (0..CpuSet::MAX_CPU).filter(|core| allowed.is_set(*core)).map(|core| core.to_string()).collect()
+});
+
 impl Core {
-    /// As `taskset` takes it; `None` where there are too few.
+    /// The list for `taskset`. The daemon has the first core; the load generator and redis share the second, so that results
+    /// do not depend on how many more cores the machine has. `None` on a single core.
     fn list(self) -> Option<&'static str> {
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        (cores >= 4).then_some(match self {
-            Self::Server => "0",
-            Self::Load => "1,2",
-            Self::Redis => "3",
+        let [first, second, ..] = CORES.as_slice() else { return None };
+        Some(match self {
+            Self::Server => first,
+            Self::Load | Self::Redis => second,
         })
     }
 
