@@ -8,6 +8,10 @@ case " $* " in *" --help "* | *" -h "*) sed -n '2,/^set/{/^set/d;s/^# //;p}' "te
 build() {
 	local missing=() options=() roles=$1
 	shift
+	# shellcheck disable=SC2034 # Used by the script that sources this file.
+	programs=${CARGO_TARGET_DIR:-target}/debug
+	# CI has built the whole workspace for the tests already.
+	[[ -z ${COORDINATOOL_TEST_BUILT:-} ]] || return 0
 	command -v cargo >/dev/null || missing+=("a Rust toolchain (cargo, from https://rustup.rs)")
 	command -v cc >/dev/null || missing+=("a C compiler (cc, on most systems from the package gcc)")
 	if ((${#missing[@]})); then
@@ -23,8 +27,6 @@ build() {
 	[[ -t 2 ]] || options+=(--quiet)
 	# rustc's allocator, jemalloc, is faster with huge pages.
 	MALLOC_CONF=thp:always,metadata_thp:always cargo build --no-default-features --features "$roles" -p coordinatool -p harness "${options[@]}" --lib "${@/#/--bin=}"
-	# shellcheck disable=SC2034 # Used by who sources this.
-	programs=${CARGO_TARGET_DIR:-target}/debug
 }
 
 # For a quick build: nobody debugs a demo, or builds it again and again.
