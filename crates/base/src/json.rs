@@ -41,6 +41,7 @@ pub fn push_string(out: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 /// Appends an integer in decimal.
+#[inline]
 pub fn push_int(out: &mut Vec<u8>, value: i64) {
     if let digit @ 0..=9 = value {
         return out.push(b'0' + digit as u8);
@@ -70,17 +71,20 @@ pub struct ObjectWriter<'a> {
 
 impl<'a> ObjectWriter<'a> {
     /// Opens an object: `spaced` writes `", "` and `": "` as on the wire, otherwise `","` and `":"` as in stores.
+    #[inline]
     pub fn new(out: &'a mut Vec<u8>, spaced: bool) -> Self {
         out.push(b'{');
         Self { out, spaced, empty: true }
     }
 
     /// Goes on with an object that has members already.
+    #[inline]
     pub fn inside(out: &'a mut Vec<u8>, spaced: bool) -> Self {
         Self { out, spaced, empty: false }
     }
 
     /// Starts a member and returns where its value goes.
+    #[inline]
     pub fn key(&mut self, key: &str) -> &mut Vec<u8> {
         self.separate();
         // All keys of ours need no escape.
@@ -91,6 +95,7 @@ impl<'a> ObjectWriter<'a> {
     }
 
     /// Appends a separator unless nothing was written yet.
+    #[inline]
     pub fn separate(&mut self) -> &mut Vec<u8> {
         if !self.empty {
             self.out.extend_from_slice(if self.spaced { b", " } else { b"," });
@@ -100,33 +105,39 @@ impl<'a> ObjectWriter<'a> {
     }
 
     /// A string member.
+    #[inline]
     pub fn string(&mut self, key: &str, value: &[u8]) -> &mut Self {
         push_string(self.key(key), value);
         self
     }
 
     /// An integer member.
+    #[inline]
     pub fn int(&mut self, key: &str, value: i64) -> &mut Self {
         push_int(self.key(key), value);
         self
     }
 
     /// A u64 as C packs it: as a signed integer.
+    #[inline]
     pub fn wide(&mut self, key: &str, value: u64) -> &mut Self {
         self.int(key, value as i64)
     }
 
     /// A string member that is left out when empty.
+    #[inline]
     pub fn string_or_nothing(&mut self, key: &str, value: &[u8]) -> &mut Self {
         if value.is_empty() { self } else { self.string(key, value) }
     }
 
     /// An integer member that is left out when zero.
+    #[inline]
     pub fn int_or_nothing(&mut self, key: &str, value: i64) -> &mut Self {
         if value == 0 { self } else { self.int(key, value) }
     }
 
     /// Closes the object.
+    #[inline]
     pub fn end(&mut self) {
         self.out.push(b'}');
     }

@@ -35,12 +35,14 @@ impl Mono {
     pub const MAX: Mono = Mono(u64::MAX);
 
     /// Time since `earlier`, zero if that is later.
+    #[inline]
     pub fn since(self, earlier: Mono) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 }
 
 /// The earlier of two deadlines, each of which may be missing.
+#[inline]
 pub fn earlier(one: Option<Mono>, other: Option<Mono>) -> Option<Mono> {
     match (one, other) {
         (Some(one), Some(other)) => Some(one.min(other)),
@@ -48,6 +50,7 @@ pub fn earlier(one: Option<Mono>, other: Option<Mono>) -> Option<Mono> {
     }
 }
 
+#[inline]
 fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
@@ -55,12 +58,14 @@ fn nanos(duration: Duration) -> u64 {
 impl Add<Duration> for Mono {
     type Output = Mono;
 
+    #[inline]
     fn add(self, duration: Duration) -> Mono {
         Mono(self.0.saturating_add(nanos(duration)))
     }
 }
 
 impl AddAssign<Duration> for Mono {
+    #[inline]
     fn add_assign(&mut self, duration: Duration) {
         *self = *self + duration;
     }
@@ -69,6 +74,7 @@ impl AddAssign<Duration> for Mono {
 impl Sub<Duration> for Mono {
     type Output = Mono;
 
+    #[inline]
     fn sub(self, duration: Duration) -> Mono {
         Mono(self.0.saturating_sub(nanos(duration)))
     }
@@ -76,6 +82,7 @@ impl Sub<Duration> for Mono {
 
 impl Wall {
     /// Whole seconds since the epoch.
+    #[inline]
     pub fn seconds(self) -> i64 {
         self.0.div_euclid(1_000_000_000)
     }

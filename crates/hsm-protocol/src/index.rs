@@ -18,6 +18,7 @@ pub const NIL: u32 = u32::MAX;
 const SHARDS: usize = 256;
 
 /// A hash of which all bits are good.
+#[inline]
 pub(super) fn hash_of(value: impl Hash) -> u64 {
     let mut hasher = FxHasher::default();
     value.hash(&mut hasher);
@@ -35,6 +36,7 @@ pub trait Near {
 }
 
 /// A hash for an entry in a run of up to 16 that lie side by side.
+#[inline]
 pub fn near(run: impl Hash, number: u8) -> u64 {
     let number = u64::from(number & 15);
     // Also where hashes that share a place are told apart at first look.
@@ -42,6 +44,7 @@ pub fn near(run: impl Hash, number: u8) -> u64 {
 }
 
 impl Near for Fid {
+    #[inline]
     fn near(&self) -> u64 {
         near((self.seq, self.oid >> 4, self.ver), self.oid as u8)
     }
@@ -49,6 +52,7 @@ impl Near for Fid {
 
 /// A key that starts with a file is placed beside the other keys of that file.
 impl<A, B> Near for (Fid, A, B) {
+    #[inline]
     fn near(&self) -> u64 {
         self.0.near()
     }
@@ -56,6 +60,7 @@ impl<A, B> Near for (Fid, A, B) {
 
 impl Near for RequestKey {
     /// Cookies count on as well. Requests of one file are anywhere.
+    #[inline]
     fn near(&self) -> u64 {
         let Fid { seq, oid, ver } = self.fid;
         near((seq, oid >> 4, ver, self.cookie.wrapping_sub(u64::from(oid))), oid as u8)
@@ -75,6 +80,7 @@ impl Slot {
     }
 
     /// The hash by which it lies in its shard, which needs the lowest bits for the place and the highest for a first look.
+    #[inline]
     fn place(&self) -> u64 {
         u64::from(self.hash) << 32 | u64::from(self.hash)
     }
@@ -98,6 +104,7 @@ impl Index {
         Self { shards: vec![HashTable::new(); SHARDS] }
     }
 
+    #[inline]
     fn shard(hash: u64) -> usize {
         (hash >> 40) as usize % SHARDS
     }
@@ -111,12 +118,14 @@ impl Index {
     }
 
     /// Adds an entry that is not there yet.
+    #[inline]
     pub fn insert(&mut self, hash: u64, handle: u32) {
         let slot = Slot::new(handle, hash);
         self.shards[Self::shard(hash)].insert_unique(slot.place(), slot, Slot::place);
     }
 
     /// Removes an entry. Returns whether it was there.
+    #[inline]
     pub fn remove(&mut self, hash: u64, handle: u32) -> bool {
         let slot = Slot::new(handle, hash);
         let found = self.shards[Self::shard(hash)].find_entry(slot.place(), |other| other.handle == handle);

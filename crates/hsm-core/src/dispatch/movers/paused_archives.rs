@@ -351,6 +351,10 @@ impl Movers {
 
     /// Records what has become of pauses in this step.
     pub(super) fn record_pauses(&mut self, cx: &Context, effects: &mut Effects) {
+        // This runs for every event, and iterating over even an empty set costs a measurable time.
+        if self.pauses.changed.is_empty() {
+            return;
+        }
         for archive_id in std::mem::take(&mut self.pauses.changed) {
             let record = |pause: &Pause| Record {
                 version: 1,

@@ -46,6 +46,10 @@ fn from_record(value: &str) -> Option<(Option<Wall>, u32)> {
 impl Movers {
     /// Records what has become of quarantines in this step.
     pub(super) fn record_quarantines(&mut self, cx: &Context, effects: &mut Effects) {
+        // This runs for every event, and iterating over even an empty set costs a measurable time.
+        if self.policies.changed.is_empty() {
+            return;
+        }
         for name in std::mem::take(&mut self.policies.changed) {
             let policy = self.policies.get(&name);
             let wall = |at| cx.now.wall_at(at);

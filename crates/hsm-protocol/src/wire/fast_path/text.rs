@@ -28,14 +28,15 @@ impl<'a> Text<'a> {
         (self.0 == literal.as_bytes()).then_some(())
     }
 
-    /// Just this, and an integer.
-    #[inline]
+    /// This label, followed by an integer. Always inlined, so that the label is compared as a constant and not by `memcmp`.
+    #[inline(always)]
     pub(super) fn number(&mut self, label: &str) -> Option<Number> {
         self.literal(label)?;
         self.int().map(Number::Signed)
     }
 
     /// A signed integer of 64 bits, written as JSON wants it.
+    #[inline(never)]
     fn int(&mut self) -> Option<i64> {
         // All of them fit into 64 bits without a sign.
         const MOST_DIGITS: usize = 19;
