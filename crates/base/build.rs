@@ -1,4 +1,5 @@
 //! Finds the commit that is being built, for `--version`.
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "only the library must be pure")]
 
 use std::path::Path;
 use std::process::Command;

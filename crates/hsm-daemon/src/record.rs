@@ -236,7 +236,7 @@ impl Files {
         let open = match self.open.take().filter(|open| fits(open.size, open.begun) && open.is_there()) {
             Some(open) => open,
             None => {
-                let files = record::files(&self.settings.directory, Some(&self.fsname))?;
+                let files = list_files(&self.settings.directory, Some(&self.fsname))?;
                 let last = files.last().filter(|last| last.packed.is_none());
                 let size = |path: &Path| std::fs::symlink_metadata(path).map_or(u64::MAX, |file| file.len());
                 match last.filter(|last| fits(size(&last.path), last.begun)) {
@@ -267,6 +267,12 @@ impl Files {
             }
         }
     }
+}
+
+/// The record's files in a directory, the oldest first.
+fn list_files(directory: &Path, fsname: Option<&str>) -> io::Result<Vec<record::RecordFile>> {
+    let paths: io::Result<Vec<_>> = std::fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect();
+    Ok(record::select(paths?, fsname))
 }
 
 #[cfg(test)]
@@ -313,7 +319,7 @@ mod tests {
     }
 
     fn read(settings: &Settings) -> Vec<(String, String)> {
-        let files = record::files(&settings.directory, None).unwrap().into_iter();
+        let files = list_files(&settings.directory, None).unwrap().into_iter();
         files
             .map(|file| {
                 let name = file.path.file_name().unwrap().to_str().unwrap().to_owned();

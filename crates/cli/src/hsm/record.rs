@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use coordinatool_cli_common::console::{complain, print};
 use coordinatool_cli_common::table::columns;
 use coordinatool_cli_common::text::{duration, now};
-use coordinatool_hsm_core::ops::record::{LOST, RecordFile, files};
+use coordinatool_hsm_core::ops::record::{LOST, RecordFile, select};
 use coordinatool_hsm_core::ops::{Ended, FidText};
 use jiff::Timestamp;
 use jiff::civil::{Date, DateTime};
@@ -148,7 +148,7 @@ pub fn history(place: &Place, options: &HistoryOptions) -> Run {
         fid: fid.map(|fid| (fid, Finder::new(fid.to_string().as_bytes()).into_owned())),
         user: options.user.as_deref().map(user).transpose()?,
     };
-    let all = files(&directory, place.fs.as_deref()).map_err(|error| {
+    let all = list_files(&directory, place.fs.as_deref()).map_err(|error| {
         Stop::Failed(format!("cannot read the record in {}: {error}", directory.display()))
     })?;
     let json = options.plain.json;
@@ -239,6 +239,12 @@ fn show(found: &Found, directory: &Path, all: &[RecordFile], json: bool) {
         format!(", since {}", coordinatool_cli_common::text::moment(first.begun))
     });
     print(&format!("({} of {} recorded in {}{since})\n", found.last.len(), found.count, directory.display()));
+}
+
+/// The record's files in a directory, the oldest first.
+fn list_files(directory: &Path, fsname: Option<&str>) -> io::Result<Vec<RecordFile>> {
+    let paths: io::Result<Vec<_>> = std::fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect();
+    Ok(select(paths?, fsname))
 }
 
 #[cfg(test)]

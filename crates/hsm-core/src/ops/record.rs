@@ -3,8 +3,7 @@
 //! A file is called `testfs-20261223T002100.jsonl` after its file system and the moment (UTC) in which it was begun. Who packs
 //! old ones leaves that in front: `testfs-20261223T002100.jsonl.gz`.
 
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;
@@ -49,17 +48,13 @@ fn parse(path: PathBuf) -> Option<RecordFile> {
     Some(RecordFile { path, fsname, begun, packed })
 }
 
-/// The record's files in a directory, the oldest first; those of one file system, if it is told.
-///
-/// # Errors
-/// When the directory cannot be read.
-pub fn files(directory: &Path, fsname: Option<&str>) -> io::Result<Vec<RecordFile>> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(directory)? {
-        found.extend(parse(entry?.path()).filter(|file| fsname.is_none_or(|name| name == file.fsname)));
-    }
+/// Selects the record's files among the entries of a directory, the oldest first. With `fsname`, only that file system's.
+pub fn select(paths: impl IntoIterator<Item = PathBuf>, fsname: Option<&str>) -> Vec<RecordFile> {
+    let files = paths.into_iter().filter_map(parse);
+    let mut found: Vec<RecordFile> =
+        files.filter(|file| fsname.is_none_or(|name| name == file.fsname)).collect();
     found.sort_by(|one, other| (one.begun, &one.path).cmp(&(other.begun, &other.path)));
-    Ok(found)
+    found
 }
 
 #[cfg(test)]
@@ -68,21 +63,19 @@ mod tests {
 
     #[test]
     fn files_are_found_by_their_names() {
-        let dir = tempfile::tempdir().unwrap();
         let begun = 1_797_985_260_000_000_000;
         assert_eq!(name("my-fs", begun), "my-fs-20261223T002100.jsonl");
-        for name in [
+        let paths = [
             &*name("my-fs", begun),
             &*name("lus", begun + 1_000_000_000),
             "lus-20261223T002000.jsonl.gz",
             "lus-20261223T002000.jsonl~",
             "lus.jsonl",
             "notes.txt",
-        ] {
-            std::fs::write(dir.path().join(name), "").unwrap();
-        }
+        ]
+        .map(|name| PathBuf::from("/var/log").join(name));
         let of = |fsname| -> Vec<(String, i64, Option<String>)> {
-            let files = files(dir.path(), fsname).unwrap();
+            let files = select(paths.clone(), fsname);
             files
                 .into_iter()
                 .map(|file| (file.fsname, (file.begun - begun) / 1_000_000_000, file.packed))
