@@ -5,8 +5,8 @@
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::process::Command;
 
-use harness::Peer;
 use harness::standalone::{EHLO, Setup, item, item_of, oids};
+use harness::{Peer, patience, poll};
 use socket2::{Domain, Socket, Type};
 
 const INSIDE: &str = "TEST_IN_OWN_NETWORK";
@@ -102,8 +102,12 @@ fn hosts_that_vanish_in_the_middle_disturb_nobody() {
     }
     assert_eq!(honest.work(r#", "max_archive": 5"#)["hsm_action_list"]["list"].as_array().unwrap().len(), 5);
     // One of them comes back, by another way.
-    let mut back = daemon.peer();
-    assert_eq!(back.ask_text(r#"{"command": "ehlo", "id": "m1", "archive_ids": [3]}"#), EHLO);
+    // Under load, the probe of its old connection can end before the kernel gives up. It then retries, as movers do.
+    let back = poll(patience(), || {
+        let mut peer = daemon.peer();
+        (peer.ask_text(r#"{"command": "ehlo", "id": "m1", "archive_ids": [3]}"#) == EHLO).then_some(peer)
+    });
+    let mut back = back.expect("the daemon accepts the mover again");
     assert!(!oids(&back.work("")).is_empty());
     assert_eq!(daemon.log().matches("panicked").count(), 0);
 }
