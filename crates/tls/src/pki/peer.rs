@@ -46,7 +46,6 @@ pub struct Facts {
 #[cfg(not(feature = "read-certificates"))]
 impl Facts {
     /// Always fails: this build cannot parse certificates.
-    /// Always fails: this build cannot parse certificates.
     pub fn of(_certificate: &[u8]) -> Result<Self, String> {
         Err("this is the demo's build, which reads no certificates: take that of `cargo build`".to_owned())
     }
