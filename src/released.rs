@@ -509,8 +509,8 @@ pub mod ops {
         pub use coordinatool_hsm_core::ops::record::{LOST, RecordFile, name};
         /// The record's files in a directory, the oldest first. Defined here because the core performs no I/O.
         pub fn files(directory: &std::path::Path, fsname: Option<&str>) -> std::io::Result<Vec<RecordFile>> {
-            let paths: std::io::Result<Vec<_>> = directory.read_dir()?.map(|entry| Ok(entry?.path())).collect();
-            Ok(coordinatool_hsm_core::ops::record::select(paths?, fsname))
+            let paths = coordinatool_system::files::entries(directory)?;
+            Ok(coordinatool_hsm_core::ops::record::select(paths, fsname))
         }
     }
 }

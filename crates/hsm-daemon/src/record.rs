@@ -14,6 +14,7 @@ use std::time::{Duration, Instant, SystemTime};
 use coordinatool_base::time::Wall;
 use coordinatool_hsm_core::ops::{Ended, record};
 use coordinatool_hsm_core::views;
+use coordinatool_system::files::entries;
 use parking_lot::Mutex;
 
 /// Ends that may wait to be written: some seconds of a disk that does not answer while requests end as fast as they can.
@@ -236,7 +237,7 @@ impl Files {
         let open = match self.open.take().filter(|open| fits(open.size, open.begun) && open.is_there()) {
             Some(open) => open,
             None => {
-                let files = list_files(&self.settings.directory, Some(&self.fsname))?;
+                let files = record::select(entries(&self.settings.directory)?, Some(&self.fsname));
                 let last = files.last().filter(|last| last.packed.is_none());
                 let size = |path: &Path| std::fs::symlink_metadata(path).map_or(u64::MAX, |file| file.len());
                 match last.filter(|last| fits(size(&last.path), last.begun)) {
@@ -267,12 +268,6 @@ impl Files {
             }
         }
     }
-}
-
-/// The record's files in a directory, the oldest first.
-fn list_files(directory: &Path, fsname: Option<&str>) -> io::Result<Vec<record::RecordFile>> {
-    let paths: io::Result<Vec<_>> = std::fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect();
-    Ok(record::select(paths?, fsname))
 }
 
 #[cfg(test)]
@@ -319,7 +314,7 @@ mod tests {
     }
 
     fn read(settings: &Settings) -> Vec<(String, String)> {
-        let files = list_files(&settings.directory, None).unwrap().into_iter();
+        let files = record::select(entries(&settings.directory).unwrap(), None).into_iter();
         files
             .map(|file| {
                 let name = file.path.file_name().unwrap().to_str().unwrap().to_owned();

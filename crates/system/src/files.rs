@@ -3,9 +3,14 @@
 use std::fs::{DirBuilder, File};
 use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustix::fs::{FlockOperation, flock};
+
+/// The paths of a directory's entries, in no particular order.
+pub fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    directory.read_dir()?.map(|entry| Ok(entry?.path())).collect()
+}
 
 /// Locks a directory, which is made for its owner alone if it is missing. The lock is held as long as the file is open.
 ///

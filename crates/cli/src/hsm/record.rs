@@ -148,9 +148,11 @@ pub fn history(place: &Place, options: &HistoryOptions) -> Run {
         fid: fid.map(|fid| (fid, Finder::new(fid.to_string().as_bytes()).into_owned())),
         user: options.user.as_deref().map(user).transpose()?,
     };
-    let all = list_files(&directory, place.fs.as_deref()).map_err(|error| {
-        Stop::Failed(format!("cannot read the record in {}: {error}", directory.display()))
-    })?;
+    let all = coordinatool_system::files::entries(&directory)
+        .map(|paths| select(paths, place.fs.as_deref()))
+        .map_err(|error| {
+            Stop::Failed(format!("cannot read the record in {}: {error}", directory.display()))
+        })?;
     let json = options.plain.json;
     // Programs want all of it.
     let most = options.limit.unwrap_or(if json { usize::MAX } else { USUAL });
@@ -239,12 +241,6 @@ fn show(found: &Found, directory: &Path, all: &[RecordFile], json: bool) {
         format!(", since {}", coordinatool_cli_common::text::moment(first.begun))
     });
     print(&format!("({} of {} recorded in {}{since})\n", found.last.len(), found.count, directory.display()));
-}
-
-/// The record's files in a directory, the oldest first.
-fn list_files(directory: &Path, fsname: Option<&str>) -> io::Result<Vec<RecordFile>> {
-    let paths: io::Result<Vec<_>> = std::fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect();
-    Ok(select(paths?, fsname))
 }
 
 #[cfg(test)]
