@@ -20,7 +20,7 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "../puppet/hsm.h"
+#include "../../puppet/hsm.h"
 int llapi_hsm_action_get_fd(const struct hcp *);
 int llapi_get_mdt_index_by_fid(int, const struct fid *, int *);
 
