@@ -123,6 +123,10 @@ impl Site {
 
 /// Builds what the embedded Lustre consists of, as this program was built. The daemon was built with this program.
 fn build() -> Result<(), String> {
+    // CI has built the whole workspace. A smaller selection would compile the dependencies again with other features.
+    if std::env::var_os("COORDINATOOL_TEST_BUILT").is_some() {
+        return Ok(());
+    }
     let own = std::env::current_exe().map_err(|error| error.to_string())?;
     // <profile>/deps/<this program>
     let directory = own.ancestors().nth(2).and_then(Path::file_name).ok_or("this program is in no build")?;
