@@ -1,7 +1,7 @@
 //! `coordinatool-client ha`, and `halo` with HALO's own syntax and output.
 //!
 //! [`options`] (and [`halo`]) say what there is to ask for, [`api`] speaks with the manager, [`act`] hands commands in and waits for
-//! them ([`asking`] first where much is at stake), [`status`] and [`events`] show. [`ca`], [`validate`], [`discover`] and [`import`] need no manager.
+//! them ([`confirmation`] first where much is at stake), [`status`] and [`events`] show. [`ca`], [`validate`], [`discover`] and [`import`] need no manager.
 //!
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
 //! stable names.

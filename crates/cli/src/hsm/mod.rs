@@ -1,7 +1,7 @@
 //! The subcommands of `coordinatool-client` about requests: `explain`, `cancel`, `top` and the like.
 //!
-//! They ask the daemon's API ([`place`] says where) and nothing else. [`selection`] turns words into what the API takes,
-//! [`questions`] and [`live`] show, [`act`] does. What the C client has is not here: options without a subcommand.
+//! They ask the daemon's API ([`which_daemon`] says where) and nothing else. [`selection`] turns words into what the API takes,
+//! [`questions`] and [`live`] show, [`orders`] does. What the C client has is not here: options without a subcommand.
 
 pub mod events;
 pub mod live;
