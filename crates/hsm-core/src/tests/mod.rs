@@ -63,7 +63,6 @@ pub(super) const SECOND: u64 = 1_000_000_000;
 
 /// A coordinator with a clock, and all that it asked for.
 pub(super) struct Session {
-    events: u32,
     pub(super) core: Coordinator,
     pub(super) now: Now,
     pub(super) store: Vec<StoreOp>,
@@ -137,8 +136,7 @@ pub(super) const fn limits(archive: u32, restore: u32, remove: u32) -> Recv {
 impl Session {
     pub(super) fn new(config: HsmConfig) -> Self {
         let now = Now { mono: Mono(100_000 * SECOND), wall: Wall(1_795_217_766_551_745_936) };
-        let core = Coordinator::new(config, 1, now);
-        Self { events: 0, core, now, store: Vec::new(), visible: Vec::new(), asks: 0 }
+        Self { core: Coordinator::new(config, 1, now), now, store: Vec::new(), visible: Vec::new(), asks: 0 }
     }
 
     /// With mover m0 at connection 1.
@@ -172,12 +170,7 @@ impl Session {
     pub(super) fn event(&mut self, event: Event) -> Vec<Effect> {
         let mut effects = Effects::default();
         self.core.handle(self.now, event, &mut effects);
-        // The check takes twenty times as long as an event, so long sessions check a sample: each of the first 128 events, and
-        // 64 more for each doubling. The property tests check after every event.
-        self.events += 1;
-        if self.events.is_multiple_of(1 << (self.events / 64).max(1).ilog2()) {
-            self.core.check();
-        }
+        self.core.check();
         self.store.extend(effects.store);
         self.visible.extend(effects.visible.clone());
         effects.visible
