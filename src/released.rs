@@ -4,7 +4,6 @@
 //! interface. When an item moves or is renamed, change only its source path here.
 
 // These modules only arrange names; the items carry the documentation.
-#![allow(missing_docs)]
 
 #[cfg(feature = "agent")]
 pub mod agent {

@@ -5,6 +5,8 @@
 //! request numbers, [`kuc`] the frames that the kernel writes into a copytool's pipe and [`hal`] the action lists inside
 //! them. [`Fid`] is the file identifier as Rust code wants to hold it.
 
+#![warn(missing_docs)]
+
 pub mod abi;
 pub mod fid;
 pub mod hal;

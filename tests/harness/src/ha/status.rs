@@ -6,7 +6,6 @@ use serde::Deserialize;
 
 /// Everything at one moment.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[allow(missing_docs)]
 pub struct Status {
     pub managed: bool,
     pub epoch: u64,
@@ -21,7 +20,6 @@ pub struct Status {
 
 /// One of several managers.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[allow(missing_docs)]
 pub struct Manager {
     pub host: String,
     pub address: Option<String>,
@@ -30,7 +28,6 @@ pub struct Manager {
 
 /// A host.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[allow(missing_docs)]
 pub struct Host {
     pub id: String,
     /// `unseen`, `connected`, `suspect`, `agent_down`, `lost`, `fencing`, `off` or `refused`.
@@ -42,7 +39,6 @@ pub struct Host {
 
 /// A group.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[allow(missing_docs)]
 pub struct Group {
     pub id: String,
     pub managed: bool,
@@ -57,7 +53,6 @@ pub struct Group {
 
 /// A resource.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[allow(missing_docs)]
 pub struct Resource {
     pub id: String,
     pub on: BTreeMap<String, Seen>,
@@ -66,7 +61,6 @@ pub struct Resource {
 
 /// What is known of a resource on a host.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[allow(missing_docs)]
 pub struct Seen {
     /// `running`, `degraded`, `starting`, `stopping`, `stopped`, `error` or `unknown`.
     pub state: String,
@@ -75,7 +69,6 @@ pub struct Seen {
 
 /// A failure of a resource.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[allow(missing_docs)]
 pub struct Failure {
     pub host: String,
     pub action: String,
@@ -84,7 +77,6 @@ pub struct Failure {
 
 /// Something that needs an operator.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[allow(missing_docs)]
 pub struct Alert {
     pub severity: String,
     pub object: String,
@@ -94,7 +86,6 @@ pub struct Alert {
 
 /// A command of an operator.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[allow(missing_docs)]
 pub struct Command {
     pub id: u64,
     pub what: String,
@@ -104,7 +95,6 @@ pub struct Command {
 
 /// Something that happened.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[allow(missing_docs)]
 pub struct Event {
     pub event: String,
     pub object: String,
