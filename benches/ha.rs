@@ -61,7 +61,8 @@ fn main() -> ExitCode {
     println!("{}\n", machine::describe());
     let wanted = |name: &str| options.names.is_empty() || options.names.iter().any(|one| one == name);
     let begun = Instant::now();
-    let (mut figures, mut wrong) = (Vec::new(), Vec::new());
+    let mut figures = Vec::new();
+    let mut wrong = Vec::new();
     let mut part = |name: &str, measure: &dyn Fn() -> (Vec<figures::Figure>, Vec<String>)| {
         if !wanted(name) {
             return;

@@ -137,7 +137,8 @@ struct Took {
 }
 
 fn measure(cases: &[Case], runs: usize) -> (Vec<Figure>, Vec<String>) {
-    let (mut figures, mut wrong) = (Vec::new(), Vec::new());
+    let mut figures = Vec::new();
+    let mut wrong = Vec::new();
     for case in cases {
         let mut all = Vec::new();
         for number in 0..runs {

@@ -137,7 +137,8 @@ fn configuration(directory: &Path, fleet: &Fleet, settings: &Settings) -> String
     }
     add(format_args!("resource_groups:"));
     for number in 0..fleet.addresses.len() {
-        let (home, partner) = (name(number), name(number ^ 1));
+        let home = name(number);
+        let partner = name(number ^ 1);
         add(format_args!("- root: pool{number:04}\n  home_host: {home}\n  failover_hosts: [{partner}]"));
     }
     text

@@ -60,7 +60,8 @@ struct Run {
 /// All runs, and what is wrong with them.
 pub fn measure(scale: Scale<'_>) -> (Vec<Figure>, Vec<String>) {
     let Scale { agents, tls, runs, .. } = scale;
-    let (mut all, mut wrong) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut wrong = Vec::new();
     for number in 1..=runs {
         println!("  run {number} of {runs}, load {}", crate::machine::load());
         match run(scale) {
@@ -197,8 +198,10 @@ fn steady(
     let seen = &fleet.seen;
     let starts = seen.starts.load(Relaxed);
     seen.watch_arrivals();
-    let (looks, beats) = (seen.looks.load(Relaxed), seen.heartbeats.load(Relaxed));
-    let (begun, cpu) = (Instant::now(), manager.watched().cpu());
+    let looks = seen.looks.load(Relaxed);
+    let beats = seen.heartbeats.load(Relaxed);
+    let begun = Instant::now();
+    let cpu = manager.watched().cpu();
     std::thread::sleep(time);
     let cpu = manager.watched().cpu().saturating_sub(cpu).as_secs_f64();
     let looks = (seen.looks.load(Relaxed) - looks) as f64;

@@ -19,7 +19,11 @@ use crate::table::{Line, median};
 
 /// What a mover waits while somebody reads a status with every request.
 pub fn status(bench: &mut Bench) -> Result<(), String> {
-    let (mut alone, mut beside, mut longest, mut took, mut bytes) = (vec![], vec![], vec![], vec![], vec![]);
+    let mut alone = vec![];
+    let mut beside = vec![];
+    let mut longest = vec![];
+    let mut took = vec![];
+    let mut bytes = vec![];
     for _ in 0..bench.runs {
         let server = bench.server(Store::None, "");
         let requests = bench.requests;
@@ -38,7 +42,8 @@ pub fn status(bench: &mut Bench) -> Result<(), String> {
             let waits = worker.exchange_until(|count| count >= most || ended.load(Ordering::Relaxed));
             (waits, reading.join().expect("it says what is wrong"))
         });
-        let (waits, (time, length)) = (waits?, read?);
+        let waits = waits?;
+        let (time, length) = read?;
         beside.push(millis(waits[waits.len() * 999 / 1000]));
         longest.push(millis(waits[waits.len() - 1]));
         took.push(time.as_secs_f64());
@@ -66,7 +71,9 @@ fn read_status(address: SocketAddr) -> Result<(Duration, usize), String> {
     stream.write_all(&question).map_err(|error| error.to_string())?;
     // Nothing more is asked, so that the daemon closes the connection when all is sent.
     stream.shutdown(std::net::Shutdown::Write).map_err(|error| error.to_string())?;
-    let (mut buffer, mut length, mut last) = (vec![0; 1 << 20], 0, 0);
+    let mut buffer = vec![0; 1 << 20];
+    let mut length = 0;
+    let mut last = 0;
     loop {
         match stream.read(&mut buffer) {
             Ok(0) => break,
@@ -94,7 +101,9 @@ impl Worker {
 
     /// Ends its request and asks for another, again and again. How long each took, sorted.
     fn exchange_until(&mut self, enough: impl Fn(usize) -> bool) -> Result<Vec<Duration>, String> {
-        let (mut out, mut buffer, mut took) = (Vec::new(), vec![0; 64 << 10], Vec::new());
+        let mut out = Vec::new();
+        let mut buffer = vec![0; 64 << 10];
+        let mut took = Vec::new();
         loop {
             out.clear();
             let mut due = usize::from(!self.held.is_empty());
@@ -123,7 +132,9 @@ impl Worker {
 /// `coordinatool-client -Q`: how fast it is, and whether its memory depends on how long the list is.
 pub fn list(bench: &mut Bench) -> Result<(), String> {
     let lines = bench.requests;
-    let (mut rates, mut memory, mut small) = (vec![], vec![], vec![]);
+    let mut rates = vec![];
+    let mut memory = vec![];
+    let mut small = vec![];
     let list = write_list(bench, lines);
     let short = write_list(bench, lines / 100);
     for _ in 0..bench.runs {

@@ -39,7 +39,8 @@ impl Raw {
 
     /// As for messages of a drain in which each write has so many `done`s and one `recv`.
     pub fn drain(directory: &TestDirectory, dones: u32) -> Self {
-        let (mut request, mut answer) = (Vec::new(), Vec::new());
+        let mut request = Vec::new();
+        let mut answer = Vec::new();
         let mut items = Vec::new();
         for number in 0..dones {
             messages::done(number, &mut request);

@@ -57,7 +57,10 @@ fn measure_with(bench: &mut Bench, case: &Case, store: Store) -> Result<(), Stri
     let slow = store != Store::None && case.habit.movers == 1;
     let requests = bench.requests.min(case.most).min(if slow { 3000 } else { u32::MAX });
     let habit = case.habit;
-    let (mut rates, mut cpu, mut bare, mut shares) = (vec![], vec![], vec![], vec![]);
+    let mut rates = vec![];
+    let mut cpu = vec![];
+    let mut bare = vec![];
+    let mut shares = vec![];
     for _ in 0..bench.runs {
         let server = bench.server(store, "");
         load::queue(server.address(), requests, ten_bytes)?;

@@ -76,8 +76,11 @@ fn to_a_mover(bench: &mut Bench, count: u32) -> Result<Vec<Duration>, String> {
     let mut sender = TcpStream::connect(server.address()).map_err(said)?;
     sender.set_nodelay(true).map_err(said)?;
     let mut mover = mover(server.address(), "mover0");
-    let (mut reader, mut numbers, mut buffer) = (Reader::new(), Vec::new(), vec![0; 64 << 10]);
-    let (mut out, mut took) = (Vec::new(), Vec::new());
+    let mut reader = Reader::new();
+    let mut numbers = Vec::new();
+    let mut buffer = vec![0; 64 << 10];
+    let mut out = Vec::new();
+    let mut took = Vec::new();
     let (ask, asked) = channel::<u32>();
     let (tell, told) = channel();
     messages::recv(16, &mut out);

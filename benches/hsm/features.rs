@@ -41,7 +41,11 @@ pub fn batching(bench: &mut Bench) -> Result<(), String> {
     let slots = 4 * movers as u32;
     let rounds = u32::div_ceil(tags, slots);
     let tag = |number: u32| format!("tag={:06}", number % tags);
-    let (mut cpu, mut plain, mut more, mut wall, mut of_wall) = (vec![], vec![], vec![], vec![], vec![]);
+    let mut cpu = vec![];
+    let mut plain = vec![];
+    let mut more = vec![];
+    let mut wall = vec![];
+    let mut of_wall = vec![];
     for _ in 0..bench.runs {
         let without = pass(bench, "", requests, habit, tag)?;
         let config = "batch_archives_slices_sec 1 30\nbatch_archives_slots_per_client 4\n";
@@ -74,7 +78,10 @@ pub fn mappings(bench: &mut Bench) -> Result<(), String> {
         }
         let config: String =
             (0..lines).map(|n| format!("archive_on_hosts tag=n{n:03} mover{}\n", n % 64)).collect();
-        let (mut cpu, mut plain, mut more, mut rates) = (vec![], vec![], vec![], vec![]);
+        let mut cpu = vec![];
+        let mut plain = vec![];
+        let mut more = vec![];
+        let mut rates = vec![];
         for _ in 0..bench.runs {
             let without = pass(bench, "", requests, habit, tag)?;
             let with = pass(bench, &config, requests, habit, tag)?;

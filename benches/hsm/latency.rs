@@ -81,8 +81,11 @@ fn from_queue(address: SocketAddr, count: usize) -> Result<Vec<Duration>, String
     let mut sender = TcpStream::connect(address).map_err(|error| error.to_string())?;
     sender.set_nodelay(true).map_err(|error| error.to_string())?;
     let mut mover = mover(address, "mover0");
-    let (mut reader, mut numbers, mut buffer) = (Reader::new(), Vec::new(), vec![0; 64 << 10]);
-    let (mut out, mut took) = (Vec::new(), Vec::new());
+    let mut reader = Reader::new();
+    let mut numbers = Vec::new();
+    let mut buffer = vec![0; 64 << 10];
+    let mut out = Vec::new();
+    let mut took = Vec::new();
     let queued = b"{\"command\": \"queue\", \"enqueued\": 1}";
     for number in 0..u32::try_from(count).unwrap_or(u32::MAX) {
         out.clear();

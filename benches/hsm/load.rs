@@ -76,7 +76,8 @@ fn work(address: SocketAddr, requests: u32, ends: u32, habit: Habit) -> Result<(
     let begun = std::thread::scope(|scope| {
         let running: Vec<_> = (0..threads)
             .map(|thread| {
-                let (shared, ready) = (&shared, &ready);
+                let shared = &shared;
+                let ready = &ready;
                 scope.spawn(move || {
                     let mine: Vec<usize> = (thread..habit.movers).step_by(threads).collect();
                     let mut crew = Crew::connect(address, &mine, habit);
@@ -245,7 +246,8 @@ pub fn queue(
     std::thread::scope(|scope| {
         let running: Vec<_> = (0..SENDERS)
             .map(|sender| {
-                let (ready, data) = (&ready, &data);
+                let ready = &ready;
+                let data = &data;
                 scope.spawn(move || {
                     let mut stream = TcpStream::connect(address).map_err(|error| error.to_string())?;
                     stream.set_nodelay(true).map_err(|error| error.to_string())?;

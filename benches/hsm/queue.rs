@@ -19,7 +19,11 @@ pub fn measure(bench: &mut Bench) -> Result<(), String> {
 
 fn measure_with(bench: &mut Bench, store: Store) -> Result<(), String> {
     let requests = bench.requests;
-    let (mut rates, mut cpu, mut memory, mut bare, mut shares) = (vec![], vec![], vec![], vec![], vec![]);
+    let mut rates = vec![];
+    let mut cpu = vec![];
+    let mut memory = vec![];
+    let mut bare = vec![];
+    let mut shares = vec![];
     for _ in 0..bench.runs {
         if store == Store::Redis {
             let took = baselines::redis(bench.redis(), requests, Operations::Queue);

@@ -14,8 +14,11 @@ use crate::{baselines, load};
 pub fn measure(bench: &mut Bench) -> Result<(), String> {
     for store in bench.stores().into_iter().filter(|store| *store != Store::None) {
         let requests = bench.requests;
-        let (mut all, mut accepted, mut cpu, mut scans, mut shares) =
-            (vec![], vec![], vec![], vec![], vec![]);
+        let mut all = vec![];
+        let mut accepted = vec![];
+        let mut cpu = vec![];
+        let mut scans = vec![];
+        let mut shares = vec![];
         for _ in 0..bench.runs {
             let mut server = bench.server(store, "");
             load::queue(server.address(), requests, ten_bytes)?;

@@ -8,11 +8,13 @@ use crate::table::Line;
 
 /// Ten times as many requests as in other rows, of which the first are drained.
 pub fn requests(bench: &mut Bench) -> Result<(), String> {
-    let (requests, drained) = (bench.requests.saturating_mul(10), bench.requests / 2);
+    let requests = bench.requests.saturating_mul(10);
+    let drained = bench.requests / 2;
     let habit = Habit { movers: 64, most: 16, dones: 16 };
     // Once: it takes long, and other rows show the spread.
     let server = bench.server(Store::None, "");
-    let (before, cpu) = (server.watched().memory().0, Cpu::of(server.watched()));
+    let before = server.watched().memory().0;
+    let cpu = Cpu::of(server.watched());
     let wall = load::queue(server.address(), requests, ten_bytes)?;
     let queue_cpu = cpu.each(requests);
     let memory = server.watched().memory();
@@ -35,7 +37,9 @@ pub fn movers(bench: &mut Bench) -> Result<(), String> {
     let requests = bench.requests.min(100_000);
     let counts: &[usize] = if bench.quick { &[8, 128] } else { &[16, 256, 4096, 10_000] };
     for &movers in counts {
-        let (mut rates, mut cpu, mut memory) = (vec![], vec![], vec![]);
+        let mut rates = vec![];
+        let mut cpu = vec![];
+        let mut memory = vec![];
         for _ in 0..bench.runs.min(2) {
             let server = bench.server(Store::None, "");
             load::queue(server.address(), requests, ten_bytes)?;

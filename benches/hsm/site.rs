@@ -84,7 +84,8 @@ impl Site {
     pub fn archive_all(&self) -> Result<(), String> {
         let client = self.lustre.client();
         (0..self.files).try_for_each(|number| {
-            let (fid, data) = (messages::fid(number), ten_bytes(number));
+            let fid = messages::fid(number);
+            let data = ten_bytes(number);
             let asked = client.request_fids(Ask::Archive as u32, 1, 0, &[fid], data.as_bytes());
             asked.map_err(|error| error.to_string())
         })
@@ -189,7 +190,8 @@ pub fn be_copytool(mount: &Path) -> Result<(), String> {
     // The registration ends with the descriptor of the mount.
     let mount = Mount::open(mount, None).map_err(|error| error.to_string())?;
     let pipe = mount.register(&[]).map_err(|error| error.to_string())?;
-    let (mut pending, mut buffer) = (Vec::new(), vec![0; 64 << 10]);
+    let mut pending = Vec::new();
+    let mut buffer = vec![0; 64 << 10];
     loop {
         let mut ready = [PollFd::new(&pipe, PollFlags::IN)];
         rustix::event::poll(&mut ready, None).map_err(|error| error.to_string())?;

@@ -65,7 +65,8 @@ pub fn to_agent(data: &[u8]) {
         AgentEvent::Connected { link },
     ];
     events.extend(messages(data).into_iter().map(|message| AgentEvent::Received { link, message }));
-    let (mut stored, mut sealed) = (0, false);
+    let mut stored = 0;
+    let mut sealed = false;
     for (step, event) in events.into_iter().enumerate() {
         let mut waiting = vec![event];
         while let Some(event) = waiting.pop() {

@@ -117,7 +117,9 @@ fn counting_server() -> &'static (String, Mutex<Receiver<u64>>) {
 
 /// Takes the messages of one connection: each is one that the daemon understands completely.
 fn count_items(mut stream: TcpStream) -> u64 {
-    let (mut decoder, mut buffer, mut all) = (Decoder::new(Limits::default()), [0; 16 << 10], 0);
+    let mut decoder = Decoder::new(Limits::default());
+    let mut buffer = [0; 16 << 10];
+    let mut all = 0;
     while let Ok(count @ 1..) = stream.read(&mut buffer) {
         decoder.push(&buffer[..count]);
         while let Some(object) = decoder.next_object().unwrap() {

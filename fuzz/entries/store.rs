@@ -58,7 +58,8 @@ pub fn redis_value(data: &[u8]) {
     use coordinatool_hsm_store::redis::values::{Place, item_text, place_of, read_item, read_mover};
 
     let cut = data.iter().position(|byte| *byte == b'\n').unwrap_or(data.len());
-    let (field, text) = (&data[..cut], data.get(cut + 1..).unwrap_or_default());
+    let field = &data[..cut];
+    let text = data.get(cut + 1..).unwrap_or_default();
     if let Ok(mover) = read_mover(text) {
         assert!(!mover.is_empty() && mover.len() <= 1024);
     }

@@ -439,7 +439,9 @@ impl Engine {
         match attempt {
             Ok(fd) => {
                 handle.fds().socket.set(fd);
-                let (connecting, channel, watching_room) = (true, None, true);
+                let connecting = true;
+                let channel = None;
+                let watching_room = true;
                 self.socket = Some(Socket { conn, fd, connecting, secure, channel, watching_room, unnamed });
             }
             Err(error) => self.feed(Event::Disconnected { conn, reason: &error.to_string() }),

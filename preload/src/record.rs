@@ -95,7 +95,8 @@ impl Record {
         let status = take(&mut rest).map(i32::from_ne_bytes)?;
         let pid = take(&mut rest).map(i32::from_ne_bytes)?;
         let flags = take(&mut rest).map(u32::from_ne_bytes)?;
-        let (cancel, unheard) = (flags & 1 != 0, flags & 2 != 0);
+        let cancel = flags & 1 != 0;
+        let unheard = flags & 2 != 0;
         Some(Self { kind, key: RequestKey { cookie, fid }, dfid, status, unheard, cancel, pid })
     }
 }

@@ -257,7 +257,8 @@ fn who_is_asked_back_must_answer() {
 
 #[test]
 fn a_question_stays_out_of_the_json_and_ctrl_c_ends_it() {
-    let (manager, (_keyboard, theirs)) = (obedient(), terminal());
+    let manager = obedient();
+    let (_keyboard, theirs) = terminal();
     let client = manager.ha_command(&["fs", "create", "fs", "--json"]);
     // A shell has what it runs in the background ignore the signal, and these tests may run so.
     let mut command = program("env");

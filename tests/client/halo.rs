@@ -154,7 +154,8 @@ fn refusals_are_in_halos_words() {
         (&["events", "clear"], 500, "the disk is full", "Could not clear events: the disk is full"),
     ];
     for (arguments, code, reason, wanted) in cases {
-        let (code, reason) = (*code, (*reason).to_owned());
+        let code = *code;
+        let reason = (*reason).to_owned();
         let manager = Manager::start(move |_, _| refused(code, &[&reason]));
         let ran = manager.halo(arguments);
         assert_eq!(

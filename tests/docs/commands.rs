@@ -86,7 +86,8 @@ fn is_mentioned_rightly(words: &[String]) -> Result<(), String> {
 
 #[test]
 fn commands_are_understood() {
-    let (mut wrong, mut checked) = (String::new(), 0);
+    let mut wrong = String::new();
+    let mut checked = 0;
     let mut check = |page: &Page, line: usize, text: &str| {
         for words in pieces(text).filter_map(ours).filter(|words| !words.iter().any(|word| word == "...")) {
             checked += 1;
@@ -98,7 +99,8 @@ fn commands_are_understood() {
     for page in Page::all() {
         for block in page.blocks() {
             // What continues on the next line is one command.
-            let (mut begun, mut text) = (0, String::new());
+            let mut begun = 0;
+            let mut text = String::new();
             for (number, line) in (block.line + 1..).zip(&block.lines) {
                 if text.is_empty() {
                     begun = number;

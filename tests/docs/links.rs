@@ -26,7 +26,8 @@ fn plain(path: &Path) -> PathBuf {
 #[test]
 fn links_lead_somewhere() {
     let pages = Page::all();
-    let (mut wrong, mut links) = (String::new(), 0);
+    let mut wrong = String::new();
+    let mut links = 0;
     for page in &pages {
         for (number, line) in page.prose() {
             for target in targets(&line).filter(|target| !target.contains("://")) {

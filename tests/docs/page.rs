@@ -60,7 +60,8 @@ impl Page {
 
     /// Its lines outside of blocks, with their numbers, and the blocks.
     fn parts(&self) -> (Vec<(usize, &str)>, Vec<Block<'_>>) {
-        let (mut prose, mut blocks) = (Vec::new(), Vec::<Block<'_>>::new());
+        let mut prose = Vec::new();
+        let mut blocks = Vec::<Block<'_>>::new();
         // The block that is open, with the indentation of its fence.
         let mut open: Option<(usize, Block<'_>)> = None;
         let mut follows = false;

@@ -44,7 +44,8 @@ fn shape() -> Shape {
 
 /// One thing happens.
 fn happen(cluster: &mut Cluster, dice: &mut Dice, manager: &mut bool) -> String {
-    let (host, group) = (dice.one_of(&HOSTS), dice.one_of(&GROUPS));
+    let host = dice.one_of(&HOSTS);
+    let group = dice.one_of(&GROUPS);
     let member = if dice.roll(2) == 0 { group.to_owned() } else { format!("{group}c") };
     let what = dice.roll(22);
     match what {

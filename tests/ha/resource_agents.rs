@@ -30,7 +30,8 @@ fn group(kind: &str, root: &str, home: &str, failover: &[&str]) -> GroupShape {
 #[test]
 fn two_dummies_do_not_collide() {
     assert_installed("Dummy");
-    let (one, two) = (unique("one"), unique("two"));
+    let one = unique("one");
+    let two = unique("two");
     let dummy = |name: &str| {
         let mut dummy = group("Dummy", name, "h0", &[]);
         // It means nothing, but no two resources may be the same thing.
@@ -73,7 +74,8 @@ fn an_export_of_another_machine_is_mounted_on_both_hosts() {
 #[test]
 fn a_slow_start_delays_nobody() {
     assert_installed("Delay");
-    let (slow, quick) = (unique("slow"), unique("quick"));
+    let slow = unique("slow");
+    let quick = unique("quick");
     let mut delayed = group("Delay", &slow, "h0", &[]);
     for (name, value) in [("startdelay", "2"), ("stopdelay", "0"), ("mondelay", "0")] {
         delayed.parameters.insert(name.to_owned(), value.to_owned());

@@ -357,7 +357,8 @@ fn doing_what_explain_says_serves_everything() {
         peer.send(RECV);
         assert!(movers.insert(id.to_owned(), peer).is_none(), "{id} is there already");
     };
-    let (mut served, mut reasons) = (BTreeSet::new(), BTreeSet::new());
+    let mut served = BTreeSet::new();
+    let mut reasons = BTreeSet::new();
     // The last request of the first file that has any.
     let next = || {
         (1..=5).find_map(|oid| {
@@ -433,7 +434,8 @@ fn the_log_tells_a_requests_life() {
 fn ask_as(path: std::path::PathBuf, uid: u32, gid: u32, method: &'static str, what: &'static str) -> Answer {
     let asks = move || {
         use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
-        let (gid, uid) = (rustix::fs::Gid::from_raw(gid), rustix::fs::Uid::from_raw(uid));
+        let gid = rustix::fs::Gid::from_raw(gid);
+        let uid = rustix::fs::Uid::from_raw(uid);
         set_thread_groups(&[]).unwrap();
         set_thread_res_gid(gid, gid, gid).unwrap();
         set_thread_res_uid(uid, uid, uid).unwrap();
@@ -453,7 +455,8 @@ fn who_may_only_look_reads() {
     let daemon = Setup::conf("api_group 54321\napi_read_group 54322\n").start();
     std::fs::set_permissions(daemon.dir(), std::fs::Permissions::from_mode(0o755)).unwrap();
     let code = |gid, method, what| ask_as(socket(&daemon), 54000, gid, method, what).code;
-    let (status, lock) = ("/api/v1/hsm/status", "/api/v1/hsm/lock");
+    let status = "/api/v1/hsm/status";
+    let lock = "/api/v1/hsm/lock";
     assert_eq!((code(54321, "GET", status), code(54321, "POST", lock)), (200, 200));
     assert_eq!(good(&daemon, status)["lock"], "locked");
     post(&daemon, lock, &json!({"lock": "unlocked"}));

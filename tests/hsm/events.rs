@@ -108,7 +108,8 @@ fn a_slow_follower_is_told_that_it_missed_something() {
     }
     let mut mover = daemon.mover("m1");
     assert_eq!(oids(&mover.work(r#", "max_archive": 1"#)), [1], "others are served");
-    let (mut seen, mut last) = (0, Value::Null);
+    let mut seen = 0;
+    let mut last = Value::Null;
     while let Some(event) = slow.next() {
         (seen, last) = (seen + 1, event);
     }

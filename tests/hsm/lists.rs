@@ -27,7 +27,8 @@ fn a_list_brings_back_only_what_its_mdt_still_has() {
     let mut daemon = Daemon::start(&bed, &Settings::new().line("request_timeout_sec 2").line("settle_ms 0"));
     let _mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
     let files = FileSet::create(&bed, 0..6);
-    let (archived, new) = (files.part(0..4), files.part(4..6));
+    let archived = files.part(0..4);
+    let new = files.part(4..6);
     archived.archive(&Request::archive(1));
     archived.wait_archived();
     archived.wait_ended();

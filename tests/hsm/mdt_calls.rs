@@ -153,7 +153,8 @@ fn a_keepalive_tells_what_the_mdt_knows() {
     let mut side = Side::start(&bed);
     let files = FileSet::create(&bed, 0..2);
     files.archive(&Request::data("tag=a"));
-    let (first, second) = (side.item(), side.item());
+    let first = side.item();
+    let second = side.item();
     assert_eq!((side.keep_alive(first.key()), side.keep_alive(second.key())), (0, 0));
     let unknown = RequestKey { cookie: first.cookie + 1000, ..first.key() };
     assert_eq!(side.keep_alive(unknown), libc::ENOENT);
@@ -182,7 +183,8 @@ fn a_keepalive_begins_the_timeout_anew() {
     let mut side = Side::start(&bed);
     let files = FileSet::create(&bed, 0..2);
     files.archive(&Request::default());
-    let (kept, left) = (side.item(), side.item());
+    let kept = side.item();
+    let left = side.item();
     wait_started(&bed);
     bed.lustre().client().command(&Control::Advance { seconds: 6000 }, &[]).unwrap();
     assert_eq!(side.keep_alive(kept.key()), 0);

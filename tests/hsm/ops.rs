@@ -64,7 +64,8 @@ fn explain_says_what_a_file_waits_for_and_how_it_ended() {
     let files = FileSet::create(&bed, 1..3);
     files.archive(&Request { archive_id: Some(2), data: b"tag=a".to_vec() });
     daemon.wait_known(2);
-    let (path, fid) = (files.path(1), files.fids()[0].clone());
+    let path = files.path(1);
+    let fid = files.fids()[0].clone();
     let said = good(&bed, &["explain", text(&path)]);
     assert!(said.contains("ARCHIVE for archive 2") && said.contains("queued"), "{said}");
     assert!(said.contains("no connected mover serves archive 2"), "{said}");

@@ -138,7 +138,9 @@ fn other_daemon(bed: &Testbed, lines: &str) -> Process {
     let directory = bed.directory().join("other");
     std::fs::create_dir_all(&directory).unwrap();
     let configuration = directory.join("coordinatool.conf");
-    let (host, port, directory) = (bed.address().ip(), bed.address().port() + 1, directory.display());
+    let host = bed.address().ip();
+    let port = bed.address().port() + 1;
+    let directory = directory.display();
     let text = format!(
         "host {host}\nport {port}\nstore embedded\nstate_dir {directory}/state\napi_socket {directory}/api.sock\n\
          local_socket {directory}/mover.sock\n{lines}\n"

@@ -277,7 +277,9 @@ fn what_an_operator_cancels_while_it_waits_is_no_success() {
     let mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
     daemon.wait_mover("agent_1");
     let files = FileSet::create(&bed, 0..3);
-    let (restored, removed, new) = (files.part(0..1), files.part(1..2), files.part(2..3));
+    let restored = files.part(0..1);
+    let removed = files.part(1..2);
+    let new = files.part(2..3);
     archived(&files.part(0..2));
     restored.release();
     daemon.lock(1);

@@ -70,7 +70,8 @@ fn movers_with_tls_and_without_work_side_by_side() {
     assert_eq!(c.receive(), json!({"command": "ehlo"}), "the bytes that C knows");
 
     let files = FileSet::create(&bed, 0..30);
-    let (first, second) = (files.part(0..20), files.part(20..30));
+    let first = files.part(0..20);
+    let second = files.part(20..30);
     first.archive(&Request::archive(1));
     second.archive(&Request::archive(2));
     files.wait_archived();

@@ -190,7 +190,8 @@ fn a_lost_copy_is_archived_again() {
     let _daemon = Daemon::start(&bed, &Settings::new());
     let mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
     let files = released(&bed, 2);
-    let (present, gone) = (list(&[files.path(0)], "\n"), list(&[files.path(1)], "\n"));
+    let present = list(&[files.path(0)], "\n");
+    let gone = list(&[files.path(1)], "\n");
     assert_eq!(client(&bed, &["restore", "--wait", "-"], &present).0, 0);
     files.wait_ended();
     for copy in fs::read_dir(mover.archive()).unwrap() {

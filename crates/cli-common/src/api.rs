@@ -241,7 +241,8 @@ impl Api {
     ) -> Result<Response<Incoming>, ApiError> {
         let kind = body.map(|_| "application/json");
         let body = body.map_or_else(Full::default, |body| Full::new(Bytes::from(body.to_string())));
-        let (until, mut waits) = (Instant::now() + TAKEOVER, false);
+        let until = Instant::now() + TAKEOVER;
+        let mut waits = false;
         loop {
             let mut answer = self.send_body(method.clone(), path, kind, body.clone()).await;
             let leader = answer.as_ref().ok().and_then(|answer| self.redirected(answer));

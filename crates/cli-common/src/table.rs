@@ -27,7 +27,8 @@ fn wrapped(text: &str, first: usize, columns: usize) -> Vec<String> {
     let words = text.trim_start_matches(' ');
     // Blanks in front are an indentation.
     let mut lines = vec![text[..text.len() - words.len()].to_owned()];
-    let (mut begun, mut room) = (false, first);
+    let mut begun = false;
+    let mut room = first;
     for word in words.split(' ') {
         let more = word.chars().count();
         match lines.last_mut() {

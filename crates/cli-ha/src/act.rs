@@ -129,7 +129,8 @@ pub(super) async fn carry_out_for(
     let mut pending: VecDeque<(&str, CommandId)> = VecDeque::new();
     let mut reporter = reporter(acting.json, orders.len() > 1);
     let work = async {
-        let (mut good, mut misread) = (true, false);
+        let mut good = true;
+        let mut misread = false;
         for order in orders {
             let full = order.clone().with_some("reason", acting.reason.clone());
             match full.with_some("dry_run", acting.dry_run.then_some(true)).post::<Accepted>(api).await {

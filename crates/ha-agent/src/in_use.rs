@@ -29,7 +29,8 @@ pub async fn in_use(root: &Root, resource: &ResourceSpec) -> Option<String> {
 
 /// The mount of a resource's device, whatever it is called there.
 pub async fn mounted(root: &Root, resource: &ResourceSpec) -> Option<Mount> {
-    let (root, device) = (root.clone(), storage::device(resource)?.to_owned());
+    let root = root.clone();
+    let device = storage::device(resource)?.to_owned();
     let find = move || find_mount(&root.mountinfo().ok()?, &device, |path| root.device_number(path));
     // The file system of the devices may hang; heartbeats must not.
     tokio::task::spawn_blocking(find).await.ok()?

@@ -78,7 +78,8 @@ impl Intents {
     pub fn start(mut self, inputs: UnboundedSender<Event>) -> io::Result<mpsc::Sender<IntentRecord>> {
         let (sender, receiver) = mpsc::channel::<IntentRecord>();
         std::thread::Builder::new().name("intents".to_owned()).spawn(move || {
-            let (mut count, path) = (0, self.file.path().to_owned());
+            let mut count = 0;
+            let path = self.file.path().to_owned();
             let mut report = |more: usize, result: io::Result<()>| {
                 count += more as u64;
                 let error = result.err().map(|error| format!("{}: {error}", path.display()));
@@ -167,7 +168,9 @@ mod tests {
     }
 
     fn seal(epoch: u64) -> IntentRecord {
-        let (epoch, manager, run) = (Epoch(epoch), ManagerId(1), ManagerRun(1));
+        let epoch = Epoch(epoch);
+        let manager = ManagerId(1);
+        let run = ManagerRun(1);
         IntentRecord::Sealed { epoch, manager, run, cluster: "c".into(), batch: None }
     }
 

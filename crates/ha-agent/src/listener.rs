@@ -101,7 +101,9 @@ async fn accept(
         if let Err(error) = notice_the_end(&stream) {
             tracing::debug!(%from, "no keepalives: {error}");
         }
-        let (endpoint, links, inputs) = (endpoint.clone(), Rc::clone(&links), inputs.clone());
+        let endpoint = endpoint.clone();
+        let links = Rc::clone(&links);
+        let inputs = inputs.clone();
         tokio::task::spawn_local(async move {
             let stream = prove(endpoint, stream, from).await;
             drop((stranger, source));

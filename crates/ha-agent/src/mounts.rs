@@ -21,9 +21,12 @@ impl Mount {
     pub fn parse(line: &str) -> Option<Self> {
         let (mount, source) = line.split_once(" - ")?;
         let mut mount = mount.split(' ').skip(2);
-        let (device, _root, point) = (mount.next()?, mount.next()?, mount.next()?);
+        let device = mount.next()?;
+        let _root = mount.next()?;
+        let point = mount.next()?;
         let mut rest = source.split(' ');
-        let (kind, source) = (rest.next()?, rest.next()?);
+        let kind = rest.next()?;
+        let source = rest.next()?;
         Some(Self {
             source: unescape(source),
             point: unescape(point),

@@ -87,7 +87,8 @@ mod tests {
         root.await_device("/dev/late", Duration::MAX);
 
         fs::write(root.path("/proc/uptime"), "12.50 9.00\n").unwrap();
-        let (began, limit) = (Instant::now(), Duration::from_millis(150));
+        let began = Instant::now();
+        let limit = Duration::from_millis(150);
         root.await_device("/dev/late", limit);
         assert!(began.elapsed() >= limit);
         fs::write(root.path("/dev/late"), "").unwrap();

@@ -118,7 +118,8 @@ impl Runner {
             self.main_processes.forget(order);
         }
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let (took_ms, advised_interval_ms) = (millis(start.elapsed()), advised.map(millis));
+        let took_ms = millis(start.elapsed());
+        let advised_interval_ms = advised.map(millis);
         if operation.action.changes() && !outcome.succeeded() {
             tracing::warn!("{:?} of {} failed: {outcome}: {reason}", operation.action, operation.resource.id);
         }
@@ -129,7 +130,8 @@ impl Runner {
     }
 
     async fn prepare(&self, operation: &Operation) -> Result<(Script, Duration, Option<Duration>), String> {
-        let (root, resource) = (self.ocf_root.clone(), operation.resource.clone());
+        let root = self.ocf_root.clone();
+        let resource = operation.resource.clone();
         let starts_on = (operation.action == Action::Start).then(|| self.places.root.clone());
         let find = move || {
             starts_on.map_or(Ok(()), |machine| prepare_target(&machine, &resource))?;
@@ -263,7 +265,8 @@ async fn as_the_kernel_calls_it(places: &Places, operation: &Operation) -> Optio
     let mut called = operation.clone();
     called.resource.parameters.insert("target".to_owned(), mount.source);
     // What a killed step has left mounted is found, and so is stopped. For a monitor it is not the target at work.
-    let (places, point) = (places.clone(), mount.point.clone());
+    let places = places.clone();
+    let point = mount.point.clone();
     if matches!(operation.action, Action::Probe | Action::Stop)
         && tokio::task::spawn_blocking(move || task::has_left_mounted(&places, &point)).await.unwrap_or(false)
     {

@@ -62,7 +62,8 @@ pub struct Outputs {
 impl Shell {
     /// Around a machine that learns first what was before it.
     pub fn new(agent: Agent, outputs: Outputs, records: Vec<IntentRecord>, alive: Vec<OrderId>) -> Self {
-        let (links, lost) = (HashMap::new(), Vec::new());
+        let links = HashMap::new();
+        let lost = Vec::new();
         let clock = Clock::new();
         let mut shell = Self { agent, clock, links, lost, out: outputs, over: false };
         shell.handle(Event::Recovered { records, alive });
@@ -141,7 +142,8 @@ impl Shell {
             Effect::Send { link, message } => self.send(link, &message),
             Effect::Close { link } => self.close(link),
             Effect::Run { order, operation } => {
-                let (runner, events) = (Rc::clone(&self.out.runner), self.out.events.clone());
+                let runner = Rc::clone(&self.out.runner);
+                let events = self.out.events.clone();
                 // It counts as begun from now on.
                 runner.expect(order);
                 tokio::task::spawn_local(async move {

@@ -87,7 +87,8 @@ mod tests {
     #[test]
     fn leftovers_are_passed_over_and_what_cannot_be_read_is_not() {
         let dir = tempfile::tempdir().unwrap();
-        let (config, hosts) = (dir.path().join("ha.yaml"), "hosts: [{hostname: a}]");
+        let config = dir.path().join("ha.yaml");
+        let hosts = "hosts: [{hostname: a}]";
         assert!(load(hosts, &config).is_ok());
         std::fs::create_dir(directory(&config)).unwrap();
         for name in ["fs.yaml", "fs.yaml~", ".#fs.yaml", "#fs.yaml#", "fs.yaml.rpmsave", "fs.yml"] {

@@ -72,7 +72,8 @@ async fn call_without_limit(
 ) -> DeviceAnswer {
     let prepared = {
         // Files may hang; the caller's thread must not.
-        let (path, device) = (path.clone(), device.clone());
+        let path = path.clone();
+        let device = device.clone();
         tokio::task::spawn_blocking(move || {
             Ok::<_, String>((path.find(&device.agent)?, Values::read(&device)?))
         })

@@ -180,7 +180,8 @@ impl Manager {
         patience: Duration,
     ) -> Vec<(HostId, Result<T, Denied>)> {
         let ask = |host: HostId| {
-            let (manager, query) = (self.clone(), query.clone());
+            let manager = self.clone();
+            let query = query.clone();
             tokio::spawn(async move {
                 let answer = tokio::time::timeout(patience, manager.query(&host, query)).await;
                 let late = |_| {

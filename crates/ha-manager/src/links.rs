@@ -131,7 +131,8 @@ async fn connect(call: &Call, endpoint: Option<Endpoint>) -> Result<Box<dyn Stre
     let mut failed = ConnectError::Local(format!("{} has no address", call.address));
     let mut attempts = JoinSet::new();
     for (place, address) in (0..).zip(addresses) {
-        let (call, endpoint) = (call.clone(), endpoint.clone());
+        let call = call.clone();
+        let endpoint = endpoint.clone();
         attempts.spawn_local(async move {
             tokio::time::sleep(NEXT_ADDRESS * place).await;
             let attempt = connect_to(address, &call, endpoint);

@@ -133,7 +133,8 @@ impl Process<'_> {
     async fn with_etcd(&self, Outline { cluster, etcd, copy }: Outline) -> Result<End, Failure> {
         let mut client = Client::new(&cluster, &etcd)?;
         let mut file = CopyFile::open(&self.options.state_dir).map_err(failed)?;
-        let (endpoint, listeners) = (endpoint(self.options)?, Listeners::bind(self.options)?);
+        let endpoint = endpoint(self.options)?;
+        let listeners = Listeners::bind(self.options)?;
         let me = listeners.member(self.run, self.options);
         let mut standby = Standby::new(me.clone(), etcd.lease, copy);
         let lease = etcd.lease;
@@ -181,7 +182,8 @@ impl Process<'_> {
 
     /// All tasks of `work` have ended when this has, and with them all calls of fence agents.
     async fn until_stopped(&self, work: impl Future<Output = Result<End, Failure>>) -> Result<End, Failure> {
-        let (stop, tasks) = (service::stop().map_err(failed)?, LocalSet::new());
+        let stop = service::stop().map_err(failed)?;
+        let tasks = LocalSet::new();
         tokio::select! {
             end = tasks.run_until(work) => end,
             signal = stop => Ok(End::Signal(signal)),
@@ -227,7 +229,8 @@ impl Process<'_> {
         coordinatool_system::stay_in_memory();
         let switch = start.config.source.is_some().then(|| self.switch.clone());
         let detaches = switch.as_ref().is_some_and(EtcdSwitch::is_detached) && !start.state.detached;
-        let (agents, clock) = (AgentPath::from_environment(), self.clock);
+        let agents = AgentPath::from_environment();
+        let clock = self.clock;
         let (run, manager) = shell::start(shell::Parts { start, endpoint, agents, store, clock, reports });
         listeners
             .sockets()

@@ -266,7 +266,8 @@ impl Shell {
                 self.links.remove(&link);
             }
             Effect::CallDevice { call, host, device, action, timeout } => {
-                let (agents, events) = (Rc::clone(&self.agents), self.events.clone());
+                let agents = Rc::clone(&self.agents);
+                let events = self.events.clone();
                 let checks = matches!(action, DeviceAction::Monitor | DeviceAction::Identify);
                 let latest = match &self.store {
                     Store::Etcd(etcd) => self.clock.instant(etcd.leader.leads_until()),

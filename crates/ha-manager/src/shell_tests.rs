@@ -31,7 +31,8 @@ fn call(call: u64, timeout: u64) -> Effect {
         delay: Duration::ZERO,
         attempts: 1,
     };
-    let (device, timeout) = (Arc::new(device), Duration::from_secs(timeout));
+    let device = Arc::new(device);
+    let timeout = Duration::from_secs(timeout);
     Effect::CallDevice { call: CallId(call), host: "h".into(), device, action: DeviceAction::Off, timeout }
 }
 
@@ -50,7 +51,8 @@ fn order(link: u64) -> Effect {
 /// A shell whose disk never answers, and what it tells its engine.
 fn shell() -> (Shell, mpsc::Receiver<Event>) {
     let config = config::load(CONFIG, "test").unwrap().config;
-    let (state, lost) = (State::default(), LostState::Absent);
+    let state = State::default();
+    let lost = LostState::Absent;
     let start = Start { config, manage: true, state, lost, new_manager: ManagerId(1), run: ManagerRun(1) };
     let (journal, received) = threads::channel();
     std::mem::forget(received);
@@ -80,7 +82,8 @@ async fn what_was_decided_long_ago_is_not_done() {
     let work = async {
         let (mut shell, mut told) = shell();
         let connect = |link| {
-            let (host, address) = ("h".into(), "127.0.0.1".to_owned());
+            let host = "h".into();
+            let address = "127.0.0.1".to_owned();
             Effect::Connect { link: LinkId(link), host, address, port: 1, timeout: Duration::from_secs(60) }
         };
         // The first has waited for a minute, the second for no time.

@@ -65,7 +65,8 @@ mod tests {
             let start = Mono(1_000_000_000_000);
             let mut bucket = Bucket::default();
             assert_eq!(bucket.room(rate, start), burst, "{rate:?}");
-            let (mut now, mut gone) = (start, 0u64);
+            let mut now = start;
+            let mut gone = 0u64;
             while gone < 2000 {
                 while bucket.room(rate, now) > 0 {
                     bucket.take(rate, now);

@@ -93,7 +93,8 @@ fn facts(settings: &Settings) -> Vec<(&'static str, String)> {
         let most = batch.max.map_or("for as long as there is work".to_owned(), |max| {
             format!("for {} if others wait", span(max))
         });
-        let (slots, idle) = (batch.slots, span(batch.idle));
+        let slots = batch.slots;
+        let idle = span(batch.idle);
         let plural = if slots == 1 { "" } else { "s" };
         let text = format!("{slots} slot{plural} for each mover, kept {idle} without work, {most}");
         facts.push(("batches", text));

@@ -88,7 +88,9 @@ impl Store for FakeStore {
             if let StoreOp::Put(item) = op
                 && Some(item.cookie) == disk.poison
             {
-                let (store, key, reason) = ("fake".into(), item.key(), "poison".into());
+                let store = "fake".into();
+                let key = item.key();
+                let reason = "poison".into();
                 return Err(StoreError::Unstorable { store, key, reason });
             }
         }

@@ -86,8 +86,11 @@ impl Inherited {
     }
 
     fn of(found: impl IntoIterator<Item = (String, OwnedFd)>, root: &str) -> Self {
-        let (mut listeners, mut pipes, mut roots) = (VecDeque::new(), Vec::new(), Vec::new());
-        let (mut others, mut old_roots) = (Vec::new(), Vec::new());
+        let mut listeners = VecDeque::new();
+        let mut pipes = Vec::new();
+        let mut roots = Vec::new();
+        let mut others = Vec::new();
+        let mut old_roots = Vec::new();
         for (name, fd) in found {
             // Agents, scripts and fence agents must not get them.
             if rustix::io::fcntl_setfd(&fd, FdFlags::CLOEXEC).is_err() {
@@ -204,7 +207,8 @@ mod tests {
     #[test]
     fn only_a_whole_registration_is_taken_over() {
         type Given<'a> = &'a [(&'a str, fn() -> OwnedFd)];
-        let (one, two) = (root_name(&[1]), root_name(&[2]));
+        let one = root_name(&[1]);
+        let two = root_name(&[2]);
         let cases: [(Given<'_>, usize, bool); 8] = [
             (&[(LISTENER, socket), (&one, root), (PIPE, pipe)], 1, true),
             (&[(PIPE, pipe), (&one, root)], 0, true),

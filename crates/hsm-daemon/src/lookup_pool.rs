@@ -127,8 +127,10 @@ impl<O: Oracle> Pool<O> {
 
     /// Begins to ask. Never blocks for the oracle.
     pub fn ask(&self, questions: Vec<O::Question>) {
-        let (sizes, now) = (&self.shared.sizes, Instant::now());
-        let (mut known, mut unknown) = (Vec::new(), Vec::new());
+        let sizes = &self.shared.sizes;
+        let now = Instant::now();
+        let mut known = Vec::new();
+        let mut unknown = Vec::new();
         let mut state = self.shared.state.lock();
         for question in questions {
             let key = O::key(&question);
@@ -239,7 +241,8 @@ mod tests {
         patience: Patience,
         lifetime: Duration,
     ) -> (Pool<Numbers>, Receiver<Found<u32>>, Receiver<usize>) {
-        let ((found, finds), (asked, asks)) = (mpsc::channel(), mpsc::channel());
+        let (found, finds) = mpsc::channel();
+        let (asked, asks) = mpsc::channel();
         let sizes = Sizes { name: "numbers", threads: 1, batch: 2, patience, remembered: (10, lifetime) };
         (
             Pool::start(Numbers { asked }, sizes, move |answers| found.send(answers).unwrap()).unwrap(),

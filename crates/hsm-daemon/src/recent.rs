@@ -49,7 +49,8 @@ mod tests {
 
     #[test]
     fn answers_age_and_the_oldest_go_first() {
-        let (fid, start) = (|oid| lustreapi_sys::Fid::new(1, oid, 0), Instant::now());
+        let fid = |oid| lustreapi_sys::Fid::new(1, oid, 0);
+        let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let mut recent = Recent::new(2, Duration::from_secs(10));
         recent.add(fid(1), "a", at(0));

@@ -189,7 +189,8 @@ pub fn read(
     take: &mut dyn FnMut(Event) -> bool,
 ) -> Result<(), StoreError> {
     let adopt = embedded.filter(|directory| EmbeddedStore::is_at(directory));
-    let (mut wanted, mut kept) = (true, Vec::new());
+    let mut wanted = true;
+    let mut kept = Vec::new();
     let found = store.recover_in_parts(&mut |requests, suspect| {
         if adopt.is_some() {
             kept.extend(requests);
@@ -240,7 +241,8 @@ fn adopt_embedded(
         let known: BTreeSet<_> = requests.iter().map(|(item, _)| item.key()).collect();
         let known_notes: BTreeSet<_> = notes.iter().map(|(name, _)| name.clone()).collect();
         tracing::warn!("{}: {} requests go to {}", embedded.describe(), left.len(), store.describe());
-        let (mut put, mut remove) = (Vec::new(), Vec::new());
+        let mut put = Vec::new();
+        let mut remove = Vec::new();
         for (item, mover) in left {
             let key = item.key();
             remove.push(StoreOp::Remove { key });

@@ -96,7 +96,8 @@ pub async fn guard(ConnectInfo(caller): ConnectInfo<Caller>, request: Request, n
         Some(_) => "may only look",
         None => "is in no group that may use this socket",
     };
-    let (method, path) = (request.method(), request.uri().path());
+    let method = request.method();
+    let path = request.uri().path();
     tracing::warn!(%caller, %method, path, "refused: the caller {why}");
     refuse(request, format!("{caller} {why}")).await
 }
@@ -121,7 +122,9 @@ mod tests {
 
     #[test]
     fn groups_say_what_their_members_may() {
-        let (admin, reader, other) = (Gid::from_raw(10), Gid::from_raw(11), Gid::from_raw(12));
+        let admin = Gid::from_raw(10);
+        let reader = Gid::from_raw(11);
+        let other = Gid::from_raw(12);
         let groups = Groups { admin: Some(admin), read_only: Some(reader) };
         assert_eq!(access(true, &[other], groups), Some(Access::Admin), "whoever runs the daemon");
         assert_eq!(access(false, &[other, admin, reader], groups), Some(Access::Admin));

@@ -83,8 +83,10 @@ impl Listener {
         let mut clients = clients(socket);
         loop {
             let (stream, from, slot) = clients.accept().await;
-            let (router, rules, endpoint, warnings) =
-                (router.clone(), rules.clone(), self.endpoint.clone(), warnings.clone());
+            let router = router.clone();
+            let rules = rules.clone();
+            let endpoint = self.endpoint.clone();
+            let warnings = warnings.clone();
             tokio::task::spawn_local(async move {
                 let _ = stream.set_nodelay(true);
                 let shaken = tokio::time::timeout(HANDSHAKE, endpoint.accept_any_role(stream)).await;

@@ -103,7 +103,8 @@ impl Copytool {
 
     /// The next list, copied. Only one thread may call this.
     pub fn recv(&self) -> io::Result<Vec<u8>> {
-        let (mut list, mut size) = (ptr::null_mut(), 0);
+        let mut list = ptr::null_mut();
+        let mut size = 0;
         // SAFETY: the handle is registered; the list has `size` bytes until the next call.
         unsafe {
             check(llapi_hsm_copytool_recv(self.0, &mut list, &mut size))?;

@@ -138,7 +138,8 @@ impl Workers {
         let (sender, receiver) = channel();
         let receiver = Arc::new(Mutex::new(receiver));
         for _ in 0..context.options.threads {
-            let (context, receiver) = (Arc::clone(context), Arc::clone(&receiver));
+            let context = Arc::clone(context);
+            let receiver = Arc::clone(&receiver);
             std::thread::Builder::new().spawn(move || {
                 while let Some(item) = next(&receiver) {
                     work::process(&context, &item);

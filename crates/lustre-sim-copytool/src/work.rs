@@ -224,7 +224,8 @@ fn copy(context: &Context, item: &Item, action: &Action, from: &mut File, to: &m
     from.seek(SeekFrom::Start(at))?;
     to.seek(SeekFrom::Start(at))?;
     let start = Instant::now();
-    let (first, mut reported) = (at, at);
+    let first = at;
+    let mut reported = at;
     let mut buffer = vec![0; options.chunk as usize];
     while at < end {
         let want = usize::try_from(end - at).unwrap_or(usize::MAX).min(buffer.len());

@@ -53,8 +53,8 @@ impl Parts {
 
     /// Maps a zeroed handle whose pointers are in place, or NULL.
     unsafe fn map(&self, mnt: &CStr) -> *mut hsm_copytool_private {
-        let (protection, flags) =
-            (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS);
+        let protection = libc::PROT_READ | libc::PROT_WRITE;
+        let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
         // SAFETY: a new mapping; all parts lie within it.
         unsafe {
             let base = libc::mmap(ptr::null_mut(), self.len, protection, flags, -1, 0);

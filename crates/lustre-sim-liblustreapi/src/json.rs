@@ -178,7 +178,9 @@ mod tests {
     #[test]
     fn lists_are_written_last_item_first_on_one_line() {
         let mut list = std::ptr::null_mut();
-        let (number, big, real) = (-5 as c_int, u64::MAX, 1.5f64);
+        let number = -5 as c_int;
+        let big = u64::MAX;
+        let real = 1.5f64;
         let mut buffer = [0u8; 256];
         // SAFETY: the list is made here; values have the types that are named; the stream writes into the buffer.
         unsafe {

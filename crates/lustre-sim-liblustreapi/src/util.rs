@@ -28,7 +28,8 @@ pub unsafe extern "C" fn llapi_parse_size(
         }
         let mut end: *mut c_char = std::ptr::null_mut();
         let whole = libc::strtoull(text, &mut end, 0);
-        let (mut part, mut scale) = (0u64, 1u64);
+        let mut part = 0u64;
+        let mut scale = 1u64;
         if *end as u8 == b'.' {
             let start = end.add(1);
             part = libc::strtoull(start, &mut end, 10);
@@ -176,7 +177,8 @@ mod tests {
         ];
         for (text, spec, want) in cases {
             let c = CString::new(text).unwrap();
-            let (mut size, mut units) = (0, 0);
+            let mut size = 0;
+            let mut units = 0;
             // SAFETY: a C string and two locals.
             let rc = unsafe { llapi_parse_size(c.as_ptr(), &mut size, &mut units, spec) };
             assert_eq!((rc == 0).then_some((size, units)), want, "{text}");

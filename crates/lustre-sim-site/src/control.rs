@@ -107,7 +107,8 @@ pub fn run() -> Result {
 }
 
 fn add_host(site: &mut Site, name: &str, nids: Vec<String>) -> io::Result<()> {
-    let (root, program) = (site.root(name), std::env::current_exe()?);
+    let root = site.root(name);
+    let program = std::env::current_exe()?;
     for below in ["bin", "dev/disk/by-id", "sys/block", "proc/self", "run", "mnt"] {
         fs::create_dir_all(root.join(below))?;
     }
@@ -121,7 +122,8 @@ fn add_host(site: &mut Site, name: &str, nids: Vec<String>) -> io::Result<()> {
 
 /// What the kernel and udev show of a SCSI disk.
 fn attach(site: &mut Site, host: &str, name: &str, serial: &str) -> io::Result<()> {
-    let (root, sectors) = (site.root(host), site.size(serial)? * 2);
+    let root = site.root(host);
+    let sectors = site.size(serial)? * 2;
     let devices = &mut site.machine(host).devices;
     devices.insert(name.to_owned(), serial.to_owned());
     let block = root.join("sys/block").join(name);

@@ -26,8 +26,8 @@ impl Host {
         let own = Path::new(called).parent().filter(|_| called.contains('/')).map(Path::to_owned);
         let host = own.into_iter().chain(std::env::split_paths(&path)).find_map(|bin| {
             let root = bin.canonicalize().ok()?.parent()?.to_owned();
-            let (name, directory) =
-                (root.file_name()?.to_str()?.to_owned(), root.ancestors().nth(2)?.to_owned());
+            let name = root.file_name()?.to_str()?.to_owned();
+            let directory = root.ancestors().nth(2)?.to_owned();
             directory.join(STATE).exists().then_some(Self { name, root, directory })
         });
         host.ok_or_else(|| Exit::new(70, format!("{called}: no SITE/hosts/HOST/bin is in PATH")))

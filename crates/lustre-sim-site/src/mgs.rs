@@ -53,7 +53,8 @@ impl Mgs {
     /// A target starts on a host with these NIDs. Whether the logs were written for it: `mgs_target_reg` in
     /// `lustre/mgs/mgs_handler.c`.
     pub fn register(&mut self, data: &Mountdata, nids: &[String]) -> Result<bool, Errno> {
-        let (name, partners) = (data.name(), data.nodes("failover.node"));
+        let name = data.name();
+        let partners = data.nodes("failover.node");
         let mut writeconf = data.has(WRITECONF);
         if !data.has(VIRGIN | WRITECONF | UPDATE) {
             if self.logs.contains_key(&client_log(&data.fsname)) {
@@ -113,9 +114,11 @@ impl Mgs {
 
     /// Tells clients and MDTs of a new target.
     fn announce(&mut self, data: &Mountdata, nodes: Vec<String>) {
-        let (target, client) = (data.name(), client_log(&data.fsname));
+        let target = data.name();
+        let client = client_log(&data.fsname);
         if !self.logs.contains_key(&client) {
-            let (lov, lmv) = (format!("{}-clilov", data.fsname), format!("{}-clilmv", data.fsname));
+            let lov = format!("{}-clilov", data.fsname);
+            let lmv = format!("{}-clilmv", data.fsname);
             self.add(&client, set_up(&lov, "lov"));
             self.add(&client, set_up(&lmv, "lmv"));
             self.add(
@@ -206,7 +209,8 @@ impl Mgs {
         const START: u8 = 0x1;
         const END: u8 = 0x2;
         const SKIP: u8 = 0x4;
-        let (mut printed, mut index) = (Vec::new(), 0);
+        let mut printed = Vec::new();
+        let mut index = 0;
         for section in self.logs.get(log).into_iter().flatten() {
             let records = match &section.entry {
                 Entry::Setup(records) => records.clone(),

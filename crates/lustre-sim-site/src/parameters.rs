@@ -228,7 +228,8 @@ impl Parameter {
 impl Site {
     /// KiB and inodes. An empty target uses some of both, and each object takes 1 MiB.
     pub fn usage(&self, serial: &str) -> io::Result<(Usage, Usage)> {
-        let (size, objects) = (self.size(serial)?, self.disk(serial)?.objects.len() as u64);
+        let size = self.size(serial)?;
+        let objects = self.disk(serial)?.objects.len() as u64;
         let space = Usage { total: size / 10 * 9, used: 1548 + 1024 * objects };
         Ok((space, Usage { total: size / 16, used: 369 + objects }))
     }

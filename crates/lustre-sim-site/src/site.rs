@@ -71,7 +71,8 @@ impl Site {
         replace(&self.directory.join(STATE), &serde_json::to_string(&self.hosts)?)?;
         let mut lines = String::from("1 0 254:0 / / rw,relatime - ext4 /dev/root rw\n");
         for Mount { number, point, source, options, serial, .. } in self.mounts(host) {
-            let (id, point) = (number + 100, point.replace('\\', "\\134").replace(' ', "\\040"));
+            let id = number + 100;
+            let point = point.replace('\\', "\\134").replace(' ', "\\040");
             let mode = if serial.is_some() { "ro" } else { "rw" };
             lines += &format!("{id} 1 0:{id} / {point} {mode} - lustre {source} {mode},{options}\n");
         }

@@ -299,7 +299,8 @@ impl Client {
     }
 
     fn set(&self, pattern: &str, value: &str, permanent: bool) -> Result<(), ClientError> {
-        let (pattern, value) = (pattern.to_owned(), value.to_owned());
+        let pattern = pattern.to_owned();
+        let value = value.to_owned();
         self.command(&Command::SetParam { pattern, value, permanent }, &[]).map(drop)
     }
 

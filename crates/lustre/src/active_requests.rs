@@ -171,7 +171,8 @@ impl<'a> Words<'a> {
                 continue;
             }
             any = true;
-            let (key, value) = (&rest[..end], &rest[end + 1..]);
+            let key = &rest[..end];
+            let value = &rest[end + 1..];
             let length = value.strip_prefix('[').and_then(|inside| inside.find(']')).map(|close| close + 2);
             let length = length.unwrap_or_else(|| value.find([' ', '\t']).unwrap_or(value.len()));
             if let Some(index) = KEYS.iter().position(|known| *known == key)

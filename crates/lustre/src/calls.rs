@@ -33,7 +33,8 @@ impl Calls {
     /// needed.
     pub fn start(mount: CurrentMount, tell: Tell) -> io::Result<Self> {
         let make: Make = {
-            let (mount, tell) = (mount.clone(), Arc::clone(&tell));
+            let mount = mount.clone();
+            let tell = Arc::clone(&tell);
             Arc::new(move |call: &Call| {
                 let answer = call.make(&mount.get());
                 if let FromLustre::Answered(LustreAnswer::KeptAlive { errno: libc::ENOENT, .. }) = answer {

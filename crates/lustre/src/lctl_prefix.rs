@@ -36,7 +36,8 @@ impl<'a> Parameter<'a> {
     fn find(line: &'a str) -> Option<(&'a str, Self, &'a str)> {
         let is_name = |c: char| c.is_ascii_alphanumeric() || "_-".contains(c);
         line.match_indices("mdt").find_map(|(at, _)| {
-            let (before, rest) = (&line[..at], line[at + 3..].strip_prefix(['.', '/'])?);
+            let before = &line[..at];
+            let rest = line[at + 3..].strip_prefix(['.', '/'])?;
             let (mdt, rest) = rest.split_once(['.', '/'])?;
             if before.ends_with(char::is_alphanumeric) || mdt.is_empty() || !mdt.chars().all(is_name) {
                 return None;

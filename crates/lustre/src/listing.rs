@@ -43,7 +43,8 @@ pub struct Summary {
 impl Reader {
     /// Of the MDTs of this file system.
     pub fn new(fsname: &str) -> Self {
-        let (summary, lines) = (Summary::default(), Lines::default());
+        let summary = Summary::default();
+        let lines = Lines::default();
         Self { fsname: fsname.to_owned(), lines, rest: Vec::new(), skipping: false, summary }
     }
 
@@ -51,7 +52,8 @@ impl Reader {
     pub fn push(&mut self, bytes: &[u8], records: &mut Vec<Record>) {
         let mut rest = bytes;
         while let Some(end) = memchr::memchr(b'\n', rest) {
-            let (line, tail) = (&rest[..end], &rest[end + 1..]);
+            let line = &rest[..end];
+            let tail = &rest[end + 1..];
             rest = tail;
             if self.skipping {
                 self.skipping = false;
@@ -125,7 +127,8 @@ mod tests {
     use super::*;
 
     fn read(text: &str, part: usize) -> (Vec<Record>, Summary, bool) {
-        let (mut listing, mut records) = (Reader::new("lus"), Vec::new());
+        let mut listing = Reader::new("lus");
+        let mut records = Vec::new();
         for bytes in text.as_bytes().chunks(part) {
             listing.push(bytes, &mut records);
         }

@@ -68,7 +68,8 @@ impl MdtQueue {
             [("mdt", END_THREADS, Kind::End), ("mdt-ask", QUESTION_THREADS, Kind::Question)]
         {
             for _ in 0..count {
-                let (shared, make) = (Arc::clone(&mdt_queue.0), Arc::clone(make));
+                let shared = Arc::clone(&mdt_queue.0);
+                let make = Arc::clone(make);
                 // Those that were started end with the queue.
                 std::thread::Builder::new().name(name.into()).spawn(move || shared.serve(kind, &make))?;
             }

@@ -44,7 +44,8 @@ fn layouts_agree_with_the_installed_headers() {
     if !include.join("linux/lustre/lustre_user.h").exists() {
         return skip("no Lustre headers are installed");
     }
-    let (mut c, mut ours) = (String::new(), String::new());
+    let mut c = String::new();
+    let mut ours = String::new();
     compare!(c, ours, lu_fid: f_seq, f_oid, f_ver);
     compare!(c, ours, hsm_extent: offset, length);
     compare!(c, ours, hsm_action_item: hai_len, hai_action, hai_fid, hai_dfid, hai_extent, hai_cookie, hai_gid);
@@ -68,7 +69,8 @@ fn layouts_agree_with_the_installed_headers() {
     );
     let dir = std::env::temp_dir().join(format!("lustre-layouts-{}", std::process::id()));
     std::fs::create_dir_all(&dir).expect("a temporary directory");
-    let (source, binary) = (dir.join("layouts.c"), dir.join("layouts"));
+    let source = dir.join("layouts.c");
+    let binary = dir.join("layouts");
     std::fs::write(&source, program).expect("the program is written");
     let built =
         Command::new("cc").arg("-w").arg("-I").arg(&include).arg("-o").arg(&binary).arg(&source).status();

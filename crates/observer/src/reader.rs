@@ -206,7 +206,8 @@ async fn read(source: Source, options: &Options, since: Instant) -> Result<Told,
     let mut output = Vec::new();
     let mut said = String::new();
     if let (Some(stdout), Some(stderr)) = (child.stdout.take(), child.stderr.take()) {
-        let (mut stdout, mut stderr) = (stdout.take(MAX_READING), stderr.take(4096));
+        let mut stdout = stdout.take(MAX_READING);
+        let mut stderr = stderr.take(4096);
         let both = async { tokio::join!(stdout.read_to_end(&mut output), stderr.read_to_string(&mut said)) };
         if tokio::time::timeout(deadline, both).await.is_err() {
             tracing::warn!(source = source.name(), "no answer for {} s", options.deadline);

@@ -45,7 +45,8 @@ pub async fn serve(listener: TcpListener, tls: Option<Endpoint>, readings: Readi
     let mut incoming = accept::Incoming::new(listener, "cannot accept a client").max_connections(MAX_CLIENTS);
     loop {
         let (stream, _, slot) = incoming.accept().await;
-        let (tls, readings) = (tls.clone(), readings.clone());
+        let tls = tls.clone();
+        let readings = readings.clone();
         tokio::spawn(async move {
             if let Err(error) = admit(stream, tls, &readings).await {
                 tracing::debug!("a client: {error}");

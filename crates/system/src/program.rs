@@ -120,7 +120,8 @@ pub struct Run {
 /// # Errors
 /// See [`RunError`]. It is killed then, as when the future is dropped.
 pub async fn run(command: &mut Command, input: &[u8], keep: Keep, limit: Duration) -> Result<Run, RunError> {
-    let (mut output, mut errors) = (Output::new(keep), Output::new(keep));
+    let mut output = Output::new(keep);
+    let mut errors = Output::new(keep);
     let status = Running::start(command, input)?.finish(&mut output, &mut errors, limit).await?;
     Ok(Run { status, output, errors })
 }
@@ -160,7 +161,8 @@ impl<'a> Running<'a> {
         output: &'s mut O,
         errors: &'s mut E,
     ) -> impl Future<Output = Result<(), RunError>> + use<'a, 's, O, E> {
-        let (stdin, input) = (self.child.stdin.take(), self.input);
+        let stdin = self.child.stdin.take();
+        let input = self.input;
         let write = async move {
             if let Some(mut stdin) = stdin {
                 // A program need not read what it is told.
@@ -168,8 +170,8 @@ impl<'a> Running<'a> {
             }
             Ok(())
         };
-        let (output, errors) =
-            (read(self.child.stdout.take(), output), read(self.child.stderr.take(), errors));
+        let output = read(self.child.stdout.take(), output);
+        let errors = read(self.child.stderr.take(), errors);
         async { tokio::try_join!(write, output, errors).map(drop) }
     }
 

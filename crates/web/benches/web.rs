@@ -85,7 +85,8 @@ async fn dashboard(page: &Page) {
     }
     page.shows("/", ">well<");
     let mut client = Client::of(page).await;
-    let (mut first, mut again) = (Vec::new(), Vec::new());
+    let mut first = Vec::new();
+    let mut again = Vec::new();
     for round in 0..40 {
         // Another span each time, so that no chart is there already.
         for times in [&mut first, &mut again] {
@@ -108,7 +109,9 @@ async fn open_pages(page: &Page) {
     let ticks = || {
         process("stat").split(' ').skip(13).take(2).map(|ticks| ticks.parse::<f64>().unwrap()).sum::<f64>()
     };
-    let (begun, before, mut tasks) = (Instant::now(), ticks(), tokio::task::JoinSet::new());
+    let begun = Instant::now();
+    let before = ticks();
+    let mut tasks = tokio::task::JoinSet::new();
     for number in 0..200 {
         let mut client = Client::of(page).await;
         let path = if number < 150 {
@@ -117,7 +120,8 @@ async fn open_pages(page: &Page) {
             format!("/target?name=scratch-OST{number:04x}")
         };
         tasks.spawn(async move {
-            let (mut shown, mut updates) = ("0".to_owned(), 0);
+            let mut shown = "0".to_owned();
+            let mut updates = 0;
             while begun.elapsed() < Duration::from_secs(60) {
                 let text =
                     std::io::read_to_string(flate2::read::GzDecoder::new(&*client.get(&path, &shown).await))
@@ -129,7 +133,8 @@ async fn open_pages(page: &Page) {
         });
     }
     let updates: u32 = tasks.join_all().await.into_iter().sum();
-    let (seconds, status) = (begun.elapsed().as_secs_f64(), process("status"));
+    let seconds = begun.elapsed().as_secs_f64();
+    let status = process("status");
     let memory = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap().trim();
     println!(
         "200 open pages, 2,000 OSTs: {:.1} % of a core, {memory}, {updates} updates in {seconds:.0} s",
@@ -153,7 +158,8 @@ fn tabs(site: &Site<'_>) {
                 tab
             });
     let round = |round: usize| {
-        let (begun, unmanaged) = (UNIX_EPOCH.elapsed().unwrap().as_millis(), round.is_multiple_of(2));
+        let begun = UNIX_EPOCH.elapsed().unwrap().as_millis();
+        let unmanaged = round.is_multiple_of(2);
         site.cluster
             .lock()
             .command(&format!("groups/{}/{}", GROUPS[0], if unmanaged { "unmanage" } else { "manage" }))

@@ -191,9 +191,11 @@ impl Rings {
 
     fn read(&self, columns: Range<usize>, grid: &Grid) -> io::Result<Vec<Vec<f32>>> {
         let ring = grid.ring;
-        let (first, each) = (grid.from / ring.seconds, (grid.step / ring.seconds) as usize);
+        let first = grid.from / ring.seconds;
+        let each = (grid.step / ring.seconds) as usize;
         let mut words = vec![[0; 4]; grid.points * each * self.words];
-        let (mut rest, mut place) = (&mut words[..], first % ring.slots);
+        let mut rest = &mut words[..];
+        let mut place = first % ring.slots;
         while !rest.is_empty() {
             let (part, wrapped) =
                 rest.split_at_mut(rest.len().min((ring.slots - place) as usize * self.words));

@@ -164,7 +164,8 @@ pub fn of_command(at: &str, status: &Status, command: &str) -> Option<(Address, 
 
 /// What a plugin of a host can do to a component, which is named `PLUGIN/ID`.
 fn actions<'a>(site: &'a Site, host: &str, part: &str) -> Option<&'a [String]> {
-    let ((server, _), (plugin, id)) = (site.server(host)?, part.split_once('/')?);
+    let (server, _) = site.server(host)?;
+    let (plugin, id) = part.split_once('/')?;
     let mut nodes = site.components().filter(|node| node.server == server && node.plugin() == Some(plugin));
     Some(&nodes.find(|node| node.component().id == id)?.component().actions)
 }
@@ -305,7 +306,8 @@ impl Order {
 
     /// Path and body. What is wrong with a value is for the API to say.
     fn request(&self, reason: &str) -> (String, Value) {
-        let (name, value) = (segment(&self.name), &self.value);
+        let name = segment(&self.name);
+        let value = &self.value;
         let place = match self.scope {
             Group => format!("ha/groups/{name}"),
             Host | Component => format!("ha/hosts/{name}"),

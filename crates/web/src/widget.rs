@@ -215,10 +215,12 @@ mod tests {
     #[test]
     fn groupings() {
         let directory = tempfile::tempdir().unwrap();
-        let (history, mut site) = (History::open(directory.path()).unwrap(), Site::default());
+        let history = History::open(directory.path()).unwrap();
+        let mut site = Site::default();
         hear(&mut site, "x", 1, 1, json!([{"name": "a-OST0000"}, {"name": "b-OST0000"}]));
         hear(&mut site, "y", 1, 1, json!([{"name": "a-OST0001"}]));
-        let (ost, server) = (Kind::Ost, Kind::Server);
+        let ost = Kind::Ost;
+        let server = Kind::Server;
         for (kind, name, value) in [
             (ost, "a-OST0000", 1.0),
             (ost, "a-OST0001", 2.0),

@@ -68,10 +68,12 @@ impl Manager {
         let directory = TempDir::new().unwrap();
         let listener = UnixListener::bind(directory.path().join("ha.sock")).unwrap();
         let asked: Arc<Mutex<Vec<Asked>>> = Arc::default();
-        let (known, script) = (asked.clone(), Arc::new(script));
+        let known = asked.clone();
+        let script = Arc::new(script);
         thread::spawn(move || {
             for stream in listener.incoming() {
-                let (known, script) = (known.clone(), script.clone());
+                let known = known.clone();
+                let script = script.clone();
                 thread::spawn(move || serve(stream.unwrap(), &known, &*script));
             }
         });

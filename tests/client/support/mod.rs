@@ -34,7 +34,8 @@ impl Server {
         let (sender, messages) = mpsc::channel();
         thread::spawn(move || {
             for stream in listener.incoming() {
-                let (script, sender) = (script.clone(), sender.clone());
+                let script = script.clone();
+                let sender = sender.clone();
                 thread::spawn(move || serve(stream.unwrap(), &script, &sender));
             }
         });

@@ -147,7 +147,8 @@ fn a_process_that_was_moved_out_of_its_cgroup_keeps_the_operation_unfinished() {
         for restarts in [false, true] {
             let mut agent = Agent::with("moved", options);
             let mut manager = agent.manager(1);
-            let (child, go) = (agent.file("child"), agent.file("go"));
+            let child = agent.file("child");
+            let go = agent.file("go");
             let say = format!(
                 "sleep 1000 & echo $$ $! > {child}; while [ ! -e {go} ]; do sleep 0.05; done; exit 1"
             );

@@ -18,7 +18,9 @@ fn exists(path: &str) {
 fn a_start_goes_on_while_the_agent_is_restarted_and_is_unfinished_until_it_ends() {
     for options in [&[][..], &["--no-cgroups"][..]] {
         let mut agent = Agent::with("restart", options);
-        let (begun, go, ended) = (agent.file("begun"), agent.file("go"), agent.file("ended"));
+        let begun = agent.file("begun");
+        let go = agent.file("go");
+        let ended = agent.file("ended");
         let mut manager = agent.manager(1);
         let say = format!(
             "touch {begun}; while [ ! -e {go} ]; do echo waiting >&2; sleep 0.05; done; touch {ended}; exit 0"
@@ -61,7 +63,8 @@ fn what_was_started_survives_the_agent() {
 #[test]
 fn a_result_that_nobody_heard_is_told_to_the_next_manager() {
     let agent = Agent::start("result");
-    let (begun, go) = (agent.file("begun"), agent.file("go"));
+    let begun = agent.file("begun");
+    let go = agent.file("go");
     let mut manager = agent.manager(1);
     let say = format!("touch {begun}; while [ ! -e {go} ]; do sleep 0.02; done; exit 0");
     let order = manager.order("a", Action::Start, &say);

@@ -125,7 +125,9 @@ fn who_knocks_all_the_time_is_refused_before_others_are() {
     let certificates = TestDirectory::new("knocks-tls");
     Authority::create(certificates.path(), "test").unwrap().issue(&Request::new("h0", Role::Agent)).unwrap();
     let file = |name: &str| certificates.path().join(name).display().to_string();
-    let (directory, certificate, key) = (file(""), file("h0.crt"), file("h0.key"));
+    let directory = file("");
+    let certificate = file("h0.crt");
+    let key = file("h0.key");
     let options = ["--tls-dir", &directory, "--listen", "127.0.0.1", "--cert", &certificate, "--key", &key];
     let agent = Agent::with("knocks", &options);
     let mut knocking: Vec<TcpStream> = (0..30).map(|_| agent.connect()).collect();

@@ -88,7 +88,9 @@ fn a_stop_always_fails() {
 /// it is there, nothing needs to be done. None is given up.
 #[test]
 fn exit_codes_of_monitor() {
-    let (broken, absent, well) = ([1, 2, 3, 4, 6, 9, 137, 0], [5, 7], [8, 190]);
+    let broken = [1, 2, 3, 4, 6, 9, 137, 0];
+    let absent = [5, 7];
+    let well = [8, 190];
     let codes: Vec<u32> = broken.iter().chain(&absent).chain(&well).copied().collect();
     let cluster = running(of_each(&codes));
     for code in &codes {
@@ -125,7 +127,9 @@ fn exit_codes_of_monitor() {
 /// configuration is tried nowhere else, until it is cleared.
 #[test]
 fn exit_codes_of_start() {
-    let (soft, hard, fatal) = ([1, 7, 8, 9, 137, 190, 0], [2, 3, 4, 5], [6]);
+    let soft = [1, 7, 8, 9, 137, 190, 0];
+    let hard = [2, 3, 4, 5];
+    let fatal = [6];
     let codes: Vec<u32> = soft.iter().chain(&hard).chain(&fatal).copied().collect();
     let mut cluster = Cluster::new(of_each(&codes));
     for code in &codes {

@@ -34,7 +34,8 @@ fn targets_stop_are_checked_and_start_in_order() {
 /// The servers get other NIDs, and a client finds all targets at them, also after a failover.
 fn renumber<const N: usize>(targets: [(&str, &[&str]); N], writeconf: bool) {
     let (mut cluster, disks) = created(patient(), targets);
-    let (site, file) = (cluster.site().clone(), cluster.directory().join("ha.d/fs.yaml"));
+    let site = cluster.site().clone();
+    let file = cluster.directory().join("ha.d/fs.yaml");
     std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("10.0.0.", "10.9.9.")).unwrap();
     let command = cluster.order("file-systems/fs/nids", &json!({"writeconf": writeconf})).unwrap();
     for (host, nid) in [("h0", "10.9.9.1@tcp"), ("h1", "10.9.9.2@tcp")] {
@@ -82,7 +83,8 @@ fn nids_are_not_changed_while_the_host_of_the_mgs_has_another_mount() {
 #[test]
 fn show_prints_the_nids_in_effect_after_a_cancelled_change() {
     let (mut cluster, _) = created(patient(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]);
-    let (site, file) = (cluster.site().clone(), cluster.directory().join("ha.d/fs.yaml"));
+    let site = cluster.site().clone();
+    let file = cluster.directory().join("ha.d/fs.yaml");
     std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("10.0.0.", "10.9.9.")).unwrap();
     let command = begin(&cluster, "file-systems/fs/nids");
     wait_job(&cluster, command, "h0", "give it the NIDs");

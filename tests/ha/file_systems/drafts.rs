@@ -31,7 +31,8 @@ fn free_disks_are_drafted_created_and_extended() {
     let [_, mdt, foreign] = [8, 1, 8].map(|size| cluster.add_disk(size, &["h0", "h1"]));
     cluster.site().sign(&foreign.serial, "xfs", "data");
     start(&mut cluster);
-    let (file, main) = (cluster.directory().join("ha.d/fs.yaml"), fs::read(cluster.configuration()).unwrap());
+    let file = cluster.directory().join("ha.d/fs.yaml");
+    let main = fs::read(cluster.configuration()).unwrap();
     says(&cluster, "discover --devices fs --print", 0, &["on h0, h1: it holds data (xfs)"]);
     says(&cluster, "discover --devices fs h7", 1, &["there is no host h7"]);
     assert!(!file.exists());
@@ -80,14 +81,16 @@ fn what_is_mounted_is_imported_untouched_and_fails_over() {
     for (host, role) in
         [("h0", "--mgs"), ("h0", &format!("--mdt {of_home}")), ("h1", &format!("--ost {of_home}"))]
     {
-        let (disk, site) = (cluster.add_disk(1, &["h0", "h1"]), cluster.site());
+        let disk = cluster.add_disk(1, &["h0", "h1"]);
+        let site = cluster.site();
         let point = format!("/mnt/{}", &role[2..5]);
         site.run(host, &format!("mkfs.lustre {role} {nodes} {}", disk.path));
         ["h0", "h1"].iter().for_each(|host| site.make_directory(host, &point));
         site.run(host, &format!("mount -t lustre {} {point}", disk.path));
     }
     start(&mut cluster);
-    let (file, ledger) = (cluster.directory().join("ha.d/home.yaml"), cluster.site().ledger());
+    let file = cluster.directory().join("ha.d/home.yaml");
+    let ledger = cluster.site().ledger();
     cluster.pause_agent("h2");
     says(&cluster, "fs list", 0, &["home no 1 1 3 running 10.0.0.1@tcp:/home", "what h2 has is not known"]);
     cluster.resume_agent("h2");
@@ -123,7 +126,8 @@ fn a_target_fails_over_only_to_its_service_nodes() {
             "/mnt/ost",
         ),
     ] {
-        let (disk, site) = (cluster.add_disk(1, &all), cluster.site());
+        let disk = cluster.add_disk(1, &all);
+        let site = cluster.site();
         site.run(host, &format!("mkfs.lustre {role} --fsname=home --index=0 {}", disk.path));
         all.iter().for_each(|host| site.make_directory(host, point));
         site.run(host, &format!("mount -t lustre {} {point}", disk.path));

@@ -61,7 +61,8 @@ fn a_live_ost_under_another_name_is_refused() {
         let said = refused(&cluster, "fs extend fs --yes");
         assert!(said.contains(words), "{said}");
     };
-    let (blank, other_name) = ("5000c50000000003", site.run("h0", &format!("realpath {}", live.path)));
+    let blank = "5000c50000000003";
+    let other_name = site.run("h0", &format!("realpath {}", live.path));
     attempt(&live.serial, other_name.trim(), "holds fs-OST0007");
     // A blank disk is meant, but the path leads to the live one.
     attempt(blank, other_name.trim(), blank);

@@ -142,8 +142,8 @@ fn failures_and_empty_results_match_a_real_lustre() {
 #[test]
 fn a_power_cut_leaves_what_was_written_so_far() {
     let (site, _directory) = real_site();
-    let (mkfs, mount) =
-        (format!("{OST} --reformat --index=7 {PARTNERS} /dev/sdy"), "mount -t lustre /dev/sdy /mnt/n");
+    let mkfs = format!("{OST} --reformat --index=7 {PARTNERS} /dev/sdy");
+    let mount = "mount -t lustre /dev/sdy /mnt/n";
     site.sign("spare", "xfs", "my data");
     for (program, point, then) in [
         (&*mkfs, "before-format", "b: blkid -p -o export /dev/sdy => LABEL=my\\ data TYPE=xfs"),

@@ -5,7 +5,8 @@ use super::support::*;
 #[test]
 fn a_hung_mkfs_fences_nobody_and_cancel_ends_it() {
     let (mut cluster, [mdt, old]) = created(watchful(), [("MDT0000", ON_H0), ("OST0000", ON_H1)]);
-    let (site, new) = (cluster.site().clone(), cluster.add_disk(1, ON_H1));
+    let site = cluster.site().clone();
+    let new = cluster.add_disk(1, ON_H1);
     cluster.write_file_system("fs", &[("MDT0000", &mdt), ("OST0000", &old), ("OST0001", &new)]);
     site.hold(&new.serial, "after-label");
     let command = begin(&cluster, "file-systems/fs/extend");

@@ -67,7 +67,8 @@ fn people_are_told_of_a_failover_in_three_ways_and_one_that_hangs_holds_up_nothi
     let directory = cluster.directory().to_owned();
     script(&directory.join("hangs"), "exec sleep 1000\n");
     let file = |name: &str| directory.join(name);
-    let (mails, pages) = (file("mails"), file("pages"));
+    let mails = file("mails");
+    let pages = file("pages");
     script(&file("sendmail"), &format!("echo \"ARGS $*\" >> {0}; exec cat >> {0}\n", mails.display()));
     script(&file("page"), &format!("echo \"$1\" >> {0}; exec cat >> {0}\n", pages.display()));
     fs::write(file("token"), "Bearer geheim\n").unwrap();

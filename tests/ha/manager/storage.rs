@@ -60,12 +60,14 @@ fn a_plugin_gets_its_secret_and_nobody_else_does() {
     let order = |action: &str, more: &str| {
         storage(&cluster, &format!("array {action} v1 size=3T --secret password={} {more}", file.display()))
     };
-    let (dry, unasked) = (order("erase", "--dry-run"), order("erase", "--reason=old"));
+    let dry = order("erase", "--dry-run");
+    let unasked = order("erase", "--reason=old");
     assert!(dry.0 == 0 && dry.1.contains("The volume is lost."), "{dry:?}");
     assert!(unasked.0 == 2 && unasked.1.contains("nobody can be asked"), "{unasked:?}");
     assert!(!folder.join("array.seen").exists());
 
-    let (done, failed) = (order("erase", "-y"), order("break", "-y"));
+    let done = order("erase", "-y");
+    let failed = order("break", "-y");
     assert_eq!(done.0, 0, "{done:?}");
     assert!(failed.0 == 1 && failed.1.contains(r#""password":"***""#), "{failed:?}");
     let outputs = files_with("\nlet in\n", &cluster.directory().join("state/h0/output"));

@@ -54,7 +54,8 @@ impl Site {
     }
 
     fn join(&mut self, manager: usize) {
-        let (api, host) = (self.api(manager), self.cluster.address().to_owned());
+        let api = self.api(manager);
+        let host = self.cluster.address().to_owned();
         let arguments = ["--advertise", &host, "--api-listen", &api];
         let given = if self.cluster.certificates().exists() { 4 } else { 2 };
         self.cluster.join_manager(MANAGERS[manager], &arguments[..given]);

@@ -17,8 +17,11 @@ type Trap = Arc<Mutex<Option<(Pid, &'static str)>>>;
 /// Passes connections on to etcd, so that the answer that confirms the lead waits in the socket of a stopped manager.
 fn relay(listener: TcpListener, etcd: String, trap: Trap) -> io::Result<()> {
     for manager in listener.incoming() {
-        let (mut manager, mut etcd, trap) = (manager?, TcpStream::connect(&etcd)?, trap.clone());
-        let (mut answers, mut back) = (etcd.try_clone()?, manager.try_clone()?);
+        let mut manager = manager?;
+        let mut etcd = TcpStream::connect(&etcd)?;
+        let trap = trap.clone();
+        let mut answers = etcd.try_clone()?;
+        let mut back = manager.try_clone()?;
         std::thread::spawn(move || io::copy(&mut answers, &mut back));
         std::thread::spawn(move || {
             let mut buffer = vec![0; 1 << 20];
@@ -75,9 +78,11 @@ fn start_with_watchdog(cluster: &mut Cluster) {
 fn stopped_during(command: &[&str], words: &'static str) -> Option<Site> {
     let mut site = Site::in_networks()?;
     site.etcd.start();
-    let (listener, trap) = (TcpListener::bind((site.cluster.address(), 0)).unwrap(), Trap::default());
+    let listener = TcpListener::bind((site.cluster.address(), 0)).unwrap();
+    let trap = Trap::default();
     site.cluster.use_etcd(&listener.local_addr().unwrap().to_string());
-    let (member, armed) = (site.etcd.urls().split(',').next()?.replace("http://", ""), trap.clone());
+    let member = site.etcd.urls().split(',').next()?.replace("http://", "");
+    let armed = trap.clone();
     std::thread::spawn(move || relay(listener, member, armed));
     start_with_watchdog(&mut site.cluster);
     site.join(0);
@@ -124,7 +129,8 @@ fn its_order_and_its_food_for_a_watchdog_have_no_effect() {
     said(cluster, &["start", "g1"]);
     let lapses = |cluster: &Cluster| read(cluster.agent_log("h4")).matches("is not fed any more").count();
     let fed = |cluster: &Cluster| read(cluster.directory().join("watchdog0")).len();
-    let (before, lapsed) = (acts(cluster), lapses(cluster));
+    let before = acts(cluster);
+    let lapsed = lapses(cluster);
 
     // Without etcd not even the successor feeds it.
     site.etcd.members.iter_mut().for_each(harness::Process::freeze);

@@ -20,7 +20,8 @@ fn the_leader_that_of_etcd_and_a_server_die_together() {
     site.etcd.tls = Some(tls);
     site.cluster.use_etcd(&site.etcd.urls());
     let mut site = site.start();
-    let (all, standby) = ([0, 1, 2].map(|manager| site.api(manager)).join(","), site.api(1));
+    let all = [0, 1, 2].map(|manager| site.api(manager)).join(",");
+    let standby = site.api(1);
     let Site { cluster, etcd } = &mut site;
     let alice = cluster.certificates().join("alice.crt");
     let remote = |cluster: &Cluster, server: &str, command| {
@@ -37,7 +38,8 @@ fn the_leader_that_of_etcd_and_a_server_die_together() {
     );
     assert!(cluster.ask("GET", "/metrics", "").body.contains("lustre_ha_leader 0"));
 
-    let (member, before) = (etcd.leader(), acts(cluster));
+    let member = etcd.leader();
+    let before = acts(cluster);
     let died = Instant::now();
     member.freeze();
     cluster.manager("m0").kill();

@@ -125,7 +125,8 @@ impl Lustre {
     /// A reader of a released file, which blocks until it is restored.
     pub fn read(&self, path: &Path) -> Reader {
         let (sender, receiver) = channel();
-        let (client, path) = (self.client.clone(), path.to_owned());
+        let client = self.client.clone();
+        let path = path.to_owned();
         // It ends with the embedded Lustre at the latest.
         std::thread::spawn(move || {
             let _ = sender.send(client.read(&path).map_err(|error| error.to_string()));

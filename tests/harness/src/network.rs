@@ -47,7 +47,8 @@ impl FarNetwork {
         // Addresses of 198.18.0.0/15, meant for tests.
         let number = add_link(holder.id())?;
         let first = u32::from(Ipv4Addr::new(198, 18, 0, 0)) + number * 4;
-        let (near, far) = (Ipv4Addr::from(first + 1), Ipv4Addr::from(first + 2));
+        let near = Ipv4Addr::from(first + 1);
+        let far = Ipv4Addr::from(first + 2);
         let network = Self { interface: format!("ct{number}"), near, far, holder };
         let peer = format!("{}p", network.interface);
         run("ip", &["address", "add", &format!("{near}/30"), "dev", &network.interface])?;

@@ -30,7 +30,8 @@ impl Typed {
         command.args(["-qec", &format!("stty cols 250 && exec {demo} {option}"), "/dev/null"]);
         command.env("SHELL", "/bin/bash").env("TERM", "dumb").env("TMPDIR", directory.path());
         let mut terminal = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let (keyboard, screen) = (terminal.stdin.take().unwrap(), terminal.stdout.take().unwrap());
+        let keyboard = terminal.stdin.take().unwrap();
+        let screen = terminal.stdout.take().unwrap();
         Self { terminal, keyboard, screen: BufReader::new(screen), directory }
     }
 

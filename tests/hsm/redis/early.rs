@@ -19,14 +19,16 @@ struct SlowRedis {
 impl SlowRedis {
     fn start(redis: &Redis<'_>) -> Self {
         let listener = TcpListener::bind((redis.host().as_str(), 0)).unwrap();
-        let (address, slow) = (listener.local_addr().unwrap(), Arc::new(AtomicBool::new(false)));
+        let address = listener.local_addr().unwrap();
+        let slow = Arc::new(AtomicBool::new(false));
         let server = SocketAddr::new(address.ip(), 6379);
         let is_slow = Arc::clone(&slow);
         std::thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let Ok(server) = TcpStream::connect(server) else { continue };
                 let scans = Arc::new(AtomicBool::new(false));
-                let (from, to) = (client.try_clone().unwrap(), server.try_clone().unwrap());
+                let from = client.try_clone().unwrap();
+                let to = server.try_clone().unwrap();
                 let seen = Arc::clone(&scans);
                 std::thread::spawn(move || {
                     copy(from, to, |bytes| {
@@ -44,7 +46,8 @@ impl SlowRedis {
     }
 
     fn arguments(&self) -> Vec<String> {
-        let (host, port) = (self.address.ip().to_string(), self.address.port().to_string());
+        let host = self.address.ip().to_string();
+        let port = self.address.port().to_string();
         ["--redis-host", &host, "--redis-port", &port, "--lustre", "none", "--fsname", "testfs0"]
             .map(str::to_owned)
             .into()

@@ -31,15 +31,18 @@ impl FaultyWay {
         let listener = TcpListener::bind((redis.host().as_str(), 0)).unwrap();
         let address = listener.local_addr().unwrap();
         let server = SocketAddr::new(address.ip(), 6379);
-        let (plan, open) = (Arc::new(Mutex::new(Plan::default())), Arc::new(AtomicUsize::new(0)));
+        let plan = Arc::new(Mutex::new(Plan::default()));
+        let open = Arc::new(AtomicUsize::new(0));
         let way = Self { address, plan: Arc::clone(&plan), open: Arc::clone(&open) };
         std::thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let Ok(server) = TcpStream::connect(server) else { continue };
-                let (asks, answers) = (client.try_clone().unwrap(), server.try_clone().unwrap());
+                let asks = client.try_clone().unwrap();
+                let answers = server.try_clone().unwrap();
                 for (from, to, asked) in [(asks, server, true), (answers, client, false)] {
                     from.set_nodelay(true).unwrap();
-                    let (plan, open) = (Arc::clone(&plan), Arc::clone(&open));
+                    let plan = Arc::clone(&plan);
+                    let open = Arc::clone(&open);
                     open.fetch_add(1, Ordering::SeqCst);
                     std::thread::spawn(move || {
                         copy(from, to, asked, &plan);

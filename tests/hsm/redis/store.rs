@@ -139,11 +139,13 @@ impl<'bed> Run<'bed> {
     /// Starts the store and checks that it knows what it must.
     fn start(&mut self) {
         let address = self.way.address();
-        let (host, port) = (address.ip().to_string(), address.port());
+        let host = address.ip().to_string();
+        let port = address.port();
         let found = poll(patience(), || {
             self.runs += 1;
             let server = Server { host: host.clone(), port, user: None, password: None };
-            let (namespace, fsname) = ("coordinatool".to_owned(), "lus".to_owned());
+            let namespace = "coordinatool".to_owned();
+            let fsname = "lus".to_owned();
             let options = Options { server, namespace, fsname, run: self.runs };
             let mut store = RedisStore::open(options, &self.spill).unwrap().ok()?;
             let mut found = Known::default();
@@ -423,7 +425,8 @@ fn a_transaction_that_comes_late_leaves_nothing() {
     run.die();
 
     let server = Server { host: redis.host(), port: 6379, user: None, password: None };
-    let (namespace, fsname) = ("coordinatool".to_owned(), "lus".to_owned());
+    let namespace = "coordinatool".to_owned();
+    let fsname = "lus".to_owned();
     let options = Options { server, namespace, fsname, run: 2 };
     let mut store = RedisStore::open(options, &run.spill).unwrap().unwrap();
     let mut known = Vec::new();
@@ -459,7 +462,8 @@ fn a_request_in_two_places_ends_in_both() {
             redis.set(hash, &place.field(key), text);
         }
         let server = Server { host: redis.host(), port: 6379, user: None, password: None };
-        let (namespace, fsname) = ("coordinatool".to_owned(), "lus".to_owned());
+        let namespace = "coordinatool".to_owned();
+        let fsname = "lus".to_owned();
         let options = Options { server, namespace, fsname, run: 2 };
         let mut store = RedisStore::open(options, &bed.directory().join("spill")).unwrap().unwrap();
         store.recover(&mut |_, _| ()).unwrap();

@@ -54,7 +54,8 @@ fn row_42_archive_id_from_active_requests() {
 
 fn archive_with_two_ids<'bed>(bed: &'bed Testbed, daemon: &Daemon<'_>) -> (FileSet<'bed>, FileSet<'bed>) {
     let files = FileSet::create(bed, 100..300);
-    let (ones, twos) = (files.part(100..200), files.part(200..300));
+    let ones = files.part(100..200);
+    let twos = files.part(200..300);
     twos.archive(&Request::archive(2));
     ones.archive(&Request::archive(1));
     daemon.wait_known(200);

@@ -140,7 +140,8 @@ fn row_50_a_full_slice_ends() {
     let mover = MoverSettings::new(&bed, "agent_1", 1).argument("--delay-ms").argument("150").start(&bed);
     daemon.wait_mover("agent_1");
     let files = FileSet::create(&bed, 0..41);
-    let (long, short) = (files.part(0..40), files.part(40..41));
+    let long = files.part(0..40);
+    let short = files.part(40..41);
     long.archive(&Request::data("tag=long"));
     bed.wait("the first tag has its slot", || !steps(&mover.journal(), "begun", "ARCHIVE").is_empty());
     short.archive(&Request::data("tag=short"));

@@ -94,7 +94,9 @@ fn row_11_restarts_with_pending_work() {
     let gate = Gate::closed_for_all(&bed, "all");
     let mut movers = start(&bed, &daemon, &[1, 2, 3], Some(&gate));
     let files = FileSet::create(&bed, 100..160);
-    let (held, moved, kept) = (files.part(100..120), files.part(120..140), files.part(140..160));
+    let held = files.part(100..120);
+    let moved = files.part(120..140);
+    let kept = files.part(140..160);
     held.archive(&Request::data("tag=n0"));
     moved.archive(&Request::data("ignored,tag=n1"));
     kept.archive(&Request::data("tag=n2,ignored"));

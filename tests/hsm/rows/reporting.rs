@@ -35,11 +35,13 @@ fn count(bed: &Testbed, name: &str, word: &str) -> usize {
 fn row_60_reporting() {
     let bed = Testbed::start("60");
     let daemon = Daemon::start(&bed, &settings());
-    let (gate_1, gate_2) = (Gate::closed_for_all(&bed, "1"), Gate::closed_for_all(&bed, "2"));
+    let gate_1 = Gate::closed_for_all(&bed, "1");
+    let gate_2 = Gate::closed_for_all(&bed, "2");
     let _first = MoverSettings::new(&bed, "agent_1", MOVER_1).behind(&gate_1).start(&bed);
     daemon.wait_mover("agent_1");
     let files = FileSet::create(&bed, 0..13);
-    let (early, late) = (files.part(0..5), files.part(10..13));
+    let early = files.part(0..5);
+    let late = files.part(10..13);
     early.archive(&Request::data("cr=report00"));
     bed.wait("three requests are sent to agent_1", || count(&bed, "report00", "agent_1") == 3);
     let _second = MoverSettings::new(&bed, "agent_2", MOVER_2).behind(&gate_2).start(&bed);

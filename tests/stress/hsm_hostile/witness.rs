@@ -25,14 +25,18 @@ pub struct Witness {
 impl Witness {
     /// They connect before the attack begins.
     pub fn start(daemon: &Daemon) -> Self {
-        let (rounds, stop) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
-        let (mut mover, mut client, mut onlooker) = (daemon.peer(), daemon.peer(), daemon.peer());
+        let rounds = Arc::new(AtomicU64::new(0));
+        let stop = Arc::new(AtomicBool::new(false));
+        let mut mover = daemon.peer();
+        let mut client = daemon.peer();
+        let mut onlooker = daemon.peer();
         let ehlo = format!(
             r#"{{"command": "ehlo", "fsname": "testfs0", "id": "witness", "archive_ids": [{ARCHIVE}]}}"#
         );
         assert_eq!(mover.ask_text(&ehlo), EHLO);
         let thread = {
-            let (rounds, stop) = (Arc::clone(&rounds), Arc::clone(&stop));
+            let rounds = Arc::clone(&rounds);
+            let stop = Arc::clone(&stop);
             std::thread::spawn(move || {
                 for oid in FIRST.. {
                     round(&mut mover, &mut client, &mut onlooker, oid);

@@ -78,7 +78,8 @@ fn a_full_disk_of_the_embedded_store_refuses_and_loses_nothing() {
     let settings = Store::Embedded.settings(&bed).line("request_timeout_sec 0");
     let mut run = Run::start_with(&bed, Store::Embedded, harness::seed("COORDINATOOL_KILL_SEED"), settings);
     run.go_on(SOME);
-    let (mut next, mut seen_full) = (1, 0);
+    let mut next = 1;
+    let mut seen_full = 0;
     for round in 0..5 {
         fill(&bed, &mut next);
         match round {
@@ -213,7 +214,8 @@ fn judge_after_restart(entries: &[Entry], marks: &Marks, _: &mut Tally) -> Vec<S
 fn clocks_that_jump_change_nothing() {
     const YEAR: i64 = 365 * 86_400;
     let mut bed = bed("kill-clock");
-    let (library, clock) = (bed.directory().join("clock.so"), bed.directory().join("clock"));
+    let library = bed.directory().join("clock.so");
+    let clock = bed.directory().join("clock");
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stress/hsm_kill/clock.c");
     let made = Command::new("cc").args(["-shared", "-fPIC", "-O1", "-o"]).arg(&library).arg(source).status();
     assert!(made.is_ok_and(|status| status.success()), "{source} can be compiled");

@@ -79,7 +79,9 @@ impl HandMover {
     /// Starts it.
     pub fn start(place: Place, seed: u64) -> Self {
         let state = Arc::new(Mutex::new(State { order: Order::Work, gone: false, works: Vec::new() }));
-        let (id, marker, shared) = (place.id.clone(), place.marker.clone(), Arc::clone(&state));
+        let id = place.id.clone();
+        let marker = place.marker.clone();
+        let shared = Arc::clone(&state);
         let thread = std::thread::spawn(move || Hand::new(place, seed, shared).run());
         Self { id, marker, state, thread: Some(thread) }
     }

@@ -108,7 +108,8 @@ impl Marks {
         self.lines += 1;
         self.by_copytools += usize::from(!mark["pid"].is_null());
         let text = |name: &str| mark[name].as_str().unwrap_or_default().to_owned();
-        let (step, mover) = (text("step"), text("mover"));
+        let step = text("step");
+        let mover = text("mover");
         if step == "killed" {
             let gone: Vec<_> = self.open.keys().filter(|(of, _)| *of == mover).cloned().collect();
             for run in gone {

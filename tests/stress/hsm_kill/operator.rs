@@ -36,7 +36,9 @@ impl Operator {
         let acknowledged = Arc::new(Mutex::new(BTreeSet::new()));
         let stop = Arc::new(AtomicBool::new(false));
         let hold = Arc::new(AtomicBool::new(false));
-        let (known, held, stopped) = (Arc::clone(&acknowledged), Arc::clone(&hold), Arc::clone(&stop));
+        let known = Arc::clone(&acknowledged);
+        let held = Arc::clone(&hold);
+        let stopped = Arc::clone(&stop);
         let thread = std::thread::spawn(move || {
             let mut random = Random::new(seed);
             while !stopped.load(Ordering::Relaxed) {

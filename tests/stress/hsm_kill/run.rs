@@ -145,7 +145,8 @@ impl<'bed> Run<'bed> {
         let hand = HandMover::start(place, random.below(u64::MAX));
         let operator = Operator::start(lustre_client(bed, 0), bed.address(), random.below(u64::MAX));
         let users = Users::start(bed, FILES, random.below(u64::MAX));
-        let (down, tally) = (Vec::new(), Tally::default());
+        let down = Vec::new();
+        let tally = Tally::default();
         Self {
             bed,
             store,
@@ -302,7 +303,8 @@ impl<'bed> Run<'bed> {
     /// Starts the daemon. Lustre may not have noticed yet that the one before is gone.
     fn start_daemon(&mut self) {
         self.daemon.start_unready();
-        let (bed, daemon) = (self.bed, &mut self.daemon);
+        let bed = self.bed;
+        let daemon = &mut self.daemon;
         bed.wait("the daemon is ready", || {
             assert!(daemon.is_running(), "the daemon ended: {}", daemon.log());
             bed.is_serving() && bed.lustre().agents() == bed.mdts()
@@ -435,7 +437,8 @@ impl<'bed> Run<'bed> {
         let open = self.bed.lustre().ledger().into_iter().filter(|entry| !entry.has_ended());
         let lines = open.map(|entry| {
             let key = key(&entry);
-            let (known, begun) = (acknowledged.contains(&key), self.marks.times_begun(&key));
+            let known = acknowledged.contains(&key);
+            let begun = self.marks.times_begun(&key);
             format!("acknowledged {known}, begun {begun} times: {entry:?}")
         });
         lines.collect::<Vec<_>>().join("\n")

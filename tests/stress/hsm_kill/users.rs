@@ -88,8 +88,10 @@ impl<'bed> Users<'bed> {
     pub fn step(&mut self, ledger: &[Entry]) {
         let paths: Vec<PathBuf> = self.files.iter().map(|file| file.path.clone()).collect();
         let states = self.bed.lustre().hsm_states(&paths);
-        let (mut restore, mut again) = (Vec::new(), Vec::new());
-        let (mut remove, mut gone) = (Vec::new(), Vec::new());
+        let mut restore = Vec::new();
+        let mut again = Vec::new();
+        let mut remove = Vec::new();
+        let mut gone = Vec::new();
         for (index, (file, state)) in self.files.iter_mut().zip(states).enumerate() {
             let has = |flag| state.flags & flag != 0;
             match file.wish {

@@ -215,7 +215,9 @@ impl<'a> Reader<'a> {
 fn range(text: &str) -> Result<Vec<Number>, String> {
     let (ends, step) = text.split_once('/').unwrap_or((text, "1"));
     let (from, to) = ends.split_once('-').unwrap_or((ends, ends));
-    let (from, to, step) = (Number::read(from)?, Number::read(to)?, Number::read(step)?.value);
+    let from = Number::read(from)?;
+    let to = Number::read(to)?;
+    let step = Number::read(step)?.value;
     let zeros = from.begins_with_zeros() || to.begins_with_zeros();
     if from.value > to.value || step == 0 || zeros && from.digits != to.digits {
         return Err(format!("{text:?} is no range"));

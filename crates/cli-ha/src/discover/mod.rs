@@ -74,7 +74,9 @@ pub async fn run(options: &DiscoverOptions, verbose: bool) -> Outcome {
     let tasks: Vec<_> = names
         .iter()
         .map(|host| {
-            let (slots, host, ssh) = (slots.clone(), host.clone(), options.ssh_command.clone());
+            let slots = slots.clone();
+            let host = host.clone();
+            let ssh = options.ssh_command.clone();
             let patience = Duration::from_secs(options.timeout);
             tokio::spawn(async move {
                 let _slot = slots.acquire().await;

@@ -176,7 +176,8 @@ fn is_label(label: &str) -> bool {
         return true;
     }
     let Some(at) = label.rfind(['-', ':', '=']) else { return false };
-    let (fsname, target) = (&label[..at], &label[at + 1..]);
+    let fsname = &label[..at];
+    let target = &label[at + 1..];
     let number = ["OST", "MDT", "MGS"].iter().find_map(|kind| target.strip_prefix(kind));
     !fsname.is_empty()
         && fsname.len() <= 8

@@ -147,7 +147,8 @@ impl HsmOptions {
             tell(acting, &format!("no HSM work is drained: {NONE}"));
         }
         for (coordinator, status) in &all {
-            let (name, running) = (&status.fsname, status.running.sum());
+            let name = &status.fsname;
+            let running = status.running.sum();
             let wait = span(self.hsm_wait);
             tell(
                 acting,

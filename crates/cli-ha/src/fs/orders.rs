@@ -196,7 +196,8 @@ async fn start(api: &Api, order: Order, name: Option<&str>, hsm: &HsmOptions, ac
 /// HSM work is drained only for an order that the operator wants. One that `restarts` the targets lets it go on.
 async fn stop(api: &Api, order: Order, name: Option<&str>, stopping: &Stopping, restarts: bool) -> Outcome {
     let Stopping { force, hsm, asking } = stopping;
-    let (order, acting) = (order.with("force", *force), &asking.acting);
+    let order = order.with("force", *force);
+    let acting = &asking.acting;
     let prepared = async {
         confirmation::agreed(api, &order, asking).await?;
         hsm.drain_for(api, &order, name, acting).await
@@ -250,7 +251,8 @@ async fn is_empty(ost: &str, mount: &Path) -> Result<(), String> {
     let mut find = program::command("lfs");
     find.arg("find").arg(&mount).args(["--ost", &format!("{ost}_UUID"), "-type", "f"]);
     // A few names are enough: more end the walk.
-    let (mut files, mut errors) = (Output::new(Keep::All(4096)), Output::new(Keep::First(4096)));
+    let mut files = Output::new(Keep::All(4096));
+    let mut errors = Output::new(Keep::First(4096));
     let walk = async { Running::start(&mut find, b"")?.finish(&mut files, &mut errors, Duration::MAX).await };
     let ended = walk.await;
     match (files.text().lines().next(), ended) {

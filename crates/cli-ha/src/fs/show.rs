@@ -36,7 +36,8 @@ fn systems(all: &[FileSystemStatus]) -> String {
     for system in all {
         let count = |role| system.targets.iter().filter(|target| target.role == role).count().to_string();
         let configured = if system.configured { "yes" } else { "no" }.to_owned();
-        let (name, source) = (system.name.clone(), cell(system.source.as_deref()));
+        let name = system.name.clone();
+        let source = cell(system.source.as_deref());
         table.row(vec![name, configured, count(Role::Mdt), count(Role::Ost), states(system), source]);
     }
     let mut out = String::new();
@@ -52,7 +53,9 @@ fn states(system: &FileSystemStatus) -> String {
 }
 
 fn targets(system: &FileSystemStatus) -> String {
-    let (name, mgs, source) = (&system.name, cell(system.mgs.as_deref()), cell(system.source.as_deref()));
+    let name = &system.name;
+    let mgs = cell(system.mgs.as_deref());
+    let source = cell(system.source.as_deref());
     let mut out = format!("{name}: {}\nMGS: {mgs}\nclients mount: {source}\n\n", states(system));
     let mut table = Table::new(&["TARGET", "STATE", "ON", "HOSTS", "DEVICE", "SERIAL"]);
     for target in &system.targets {

@@ -153,7 +153,8 @@ impl Agent {
     /// Runs it. Returns whether the host is on: `status` ends with 0 if it is, and with 2 if it is off.
     async fn call(&self, host: &str, action: PowerAction) -> Result<bool, Ended> {
         let program = AgentPath::from_environment().find(&self.program).map_err(badly)?;
-        let (mut command, input) = (program::command(program), self.input(host, action));
+        let mut command = program::command(program);
+        let input = self.input(host, action);
         command.stdout(Stdio::null());
         let run = program::run(&mut command, input.as_bytes(), Keep::First(MAX_OUTPUT), PATIENCE).await;
         let Run { status, errors, .. } = run.map_err(|error| match error {

@@ -95,7 +95,8 @@ fn is_duplicate(earlier: &[Group], group: &Group, report: &mut Report) -> bool {
         let Some(resource) = group.resources.iter().find(is_known) else { continue };
         let is_global =
             device(resource).is_some_and(|name| GLOBAL_NAMES.iter().any(|start| name.starts_with(start)));
-        let (root, first) = (&group.root, &known.root);
+        let root = &group.root;
+        let first = &known.root;
         if !is_global && !share_host(known, group) {
             if let Some(device) = device(resource) {
                 report.warn(format!(

@@ -68,7 +68,8 @@ pub async fn events(api: &Api, options: &EventsOptions) -> Run {
     add("mover", options.mover.clone());
     add("failed", options.failed.then(|| "true".to_owned()));
     let path = format!("/api/v1/hsm/events{}", query(&Select::default(), &more));
-    let (mut met, mut told) = (false, false);
+    let mut met = false;
+    let mut told = false;
     let mut left = options.count.map_or(u64::MAX, NonZeroU64::get);
     loop {
         let each = |data: &str| {

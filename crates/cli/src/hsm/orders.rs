@@ -184,7 +184,8 @@ pub async fn resume(api: &Api, options: ResumeOptions) -> Run {
 
 /// `limit`
 pub async fn limit(api: &Api, options: &LimitOptions) -> Run {
-    let (id, most) = (&options.mover.mover, options.most.0);
+    let id = &options.mover.mover;
+    let most = options.most.0;
     let path = format!("/api/v1/hsm/movers/{}/limit", segment(id));
     api.post_waiting::<Value>(&path, &json!({"max": most}), LONG).await?;
     if options.mover.plain.json {

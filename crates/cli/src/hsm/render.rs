@@ -13,7 +13,8 @@ fn table<const N: usize>(
     rows: impl Iterator<Item = [String; N]>,
     columns: usize,
 ) -> String {
-    let (mut table, mut out) = (Table::new(&header), String::new());
+    let mut table = Table::new(&header);
+    let mut out = String::new();
     rows.for_each(|row| table.row(row.into()));
     table.print(columns, &mut out);
     out

@@ -245,8 +245,10 @@ mod tests {
 
     #[test]
     fn an_operation_that_an_earlier_version_began_in_another_hierarchy_is_found() {
-        let (freezer, pids) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let (freezer, pids) = ((freezer.path().to_owned(), false), (pids.path().to_owned(), false));
+        let freezer = tempfile::tempdir().unwrap();
+        let pids = tempfile::tempdir().unwrap();
+        let freezer = (freezer.path().to_owned(), false);
+        let pids = (pids.path().to_owned(), false);
         let order: OrderId = "1-0000000000000001-1".parse().unwrap();
         let before = Cgroups::open_in("a", vec![pids.clone()]).unwrap();
         fs::write(before.create(order).unwrap(), "17\n").unwrap();

@@ -67,7 +67,9 @@ async fn supervise(process: &Process<'_>, mode: Mode, line: &str) -> io::Result<
         fs::write(process.file("started"), "")?;
         tokio::process::Command::from(process.command(line)?).process_group(0).spawn()
     };
-    let (clock, mut limit, mut child) = (Clock::new(), RespawnLimit::default(), spawn()?);
+    let clock = Clock::new();
+    let mut limit = RespawnLimit::default();
+    let mut child = spawn()?;
     writeln!(io::stdout())?;
     loop {
         let group =

@@ -29,7 +29,8 @@ pub(super) async fn examine(places: &Places, wanted: &Format) -> Condition {
 }
 
 async fn look(places: &Places, wanted: &Format) -> Result<(Content, Option<FormatIntent>), String> {
-    let (root, path) = (&places.root, &wanted.device.path);
+    let root = &places.root;
+    let path = &wanted.device.path;
     root.await_device(path, Duration::MAX);
     let devices = Devices::read(root)?;
     let block = devices.find(&wanted.device)?;
@@ -38,7 +39,8 @@ async fn look(places: &Places, wanted: &Format) -> Result<(Content, Option<Forma
     }
     PROGRAMS.iter().try_for_each(|name| root.program(name).map(drop))?;
     let intent = format_intents::load(&places.state, &wanted.device.serial)?;
-    let ((signature, is_empty), in_use) = (signature::look(root, path).await?, devices.in_use(block));
+    let (signature, is_empty) = signature::look(root, path).await?;
+    let in_use = devices.in_use(block);
     let has_unknown_data = signature.is_none() && !is_empty;
     let may_be_ours = signature.is_some() && intent.is_some() && in_use.is_none();
     let has_mountdata = may_be_ours && has_mountdata(root, path).await?;
@@ -83,7 +85,8 @@ pub(super) async fn format(step: &Step<'_>, wanted: &Format) -> Result<(), Failu
 
 /// Mounts a target that waits for it, so that it registers.
 pub(super) async fn first_mount(step: &Step<'_>, wanted: &Format) -> Result<(), Failure> {
-    let (path, mountpoint) = (wanted.device.path.as_str(), wanted.mountpoint.as_str());
+    let path = wanted.device.path.as_str();
+    let mountpoint = wanted.mountpoint.as_str();
     let (content, intent) = look(step.places, wanted).await?;
     let tried = match format::examine(wanted, &content, intent.as_ref()) {
         Condition::Formatted { tried } => tried,

@@ -69,7 +69,8 @@ mod tests {
     #[test]
     fn intents_of_earlier_versions_are_read_and_damaged_ones_are_errors() {
         let state = tempfile::tempdir().unwrap();
-        let (state, serial) = (state.path(), "5000c500a1b2c3d1");
+        let state = state.path();
+        let serial = "5000c500a1b2c3d1";
         assert_eq!(load(state, serial), Ok(None));
         let sample = include_bytes!("../../../../tests/data/formats/agent-format-intent-1");
         let file = state.join("formats/45e8cd2ce9aec4493bb43f5d4e92f746");

@@ -27,7 +27,8 @@ pub(super) async fn work(
     label: &str,
     work: &OfflineWork,
 ) -> Result<(), Failure> {
-    let (root, path) = (&step.places.root, device.path.as_str());
+    let root = &step.places.root;
+    let path = device.path.as_str();
     root.await_device(path, Duration::MAX);
     let devices = Devices::read(root)?;
     if let Some(how) = devices.in_use(devices.find(device)?) {

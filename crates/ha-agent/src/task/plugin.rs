@@ -37,7 +37,8 @@ pub fn parse_plan(answer: &str) -> Result<Vec<String>, String> {
 
 /// What a plugin would do.
 pub(super) async fn plan(folder: &Path, action: &PluginAction) -> Result<Vec<String>, String> {
-    let (mut command, request) = (command(folder, &action.plugin)?, format!("{}\n", request("plan", action)));
+    let mut command = command(folder, &action.plugin)?;
+    let request = format!("{}\n", request("plan", action));
     let sentences = match program::run(&mut command, request.as_bytes(), Keep::All(MAX_PLAN), PATIENCE).await
     {
         Ok(run) if run.status.success() => parse_plan(&run.output.text()),

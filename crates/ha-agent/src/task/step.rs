@@ -59,7 +59,8 @@ impl<'a> Step<'a> {
         let name = line.split(' ').next().unwrap_or(line);
         let failed = |error: RunError| format!("{name}: {error}");
         let mut running = Running::start(command, input).map_err(failed)?;
-        let (mut output, mut errors) = (self.stream(), self.stream());
+        let mut output = self.stream();
+        let mut errors = self.stream();
         let status = {
             let mut printing = std::pin::pin!(running.communicate(&mut output, &mut errors));
             tokio::select! {
@@ -70,7 +71,9 @@ impl<'a> Step<'a> {
                 }
             }
         };
-        let (output, errors, status) = (output.last_lines(), errors.last_lines(), status.map_err(failed)?);
+        let output = output.last_lines();
+        let errors = errors.last_lines();
+        let status = status.map_err(failed)?;
         if status.success() {
             return Ok(());
         }
@@ -143,7 +146,8 @@ impl Censor {
     /// What may be shown now.
     fn pass(&mut self, part: &[u8], is_last: bool) -> Vec<u8> {
         self.held.extend(part);
-        let (mut shown, mut rest) = (Vec::new(), &self.held[..]);
+        let mut shown = Vec::new();
+        let mut rest = &self.held[..];
         while let Some((first, after)) = rest.split_first() {
             if !is_last
                 && self.secrets.iter().any(|secret| secret.len() > rest.len() && secret.starts_with(rest))

@@ -34,7 +34,9 @@ pub(super) async fn survey(root: &Root, signatures: bool) -> Result<Survey, Stri
 async fn read_signatures(root: &Root, devices: &mut [Device]) -> Result<(), String> {
     let turns = Arc::new(Semaphore::new(AT_ONCE));
     let begin = |device: &Device| {
-        let (root, path, turns) = (root.clone(), device.path.clone(), Arc::clone(&turns));
+        let root = root.clone();
+        let path = device.path.clone();
+        let turns = Arc::clone(&turns);
         tokio::spawn(async move {
             let _turn = turns.acquire().await;
             signature::describe(&root, &path).await

@@ -160,7 +160,8 @@ impl Agent {
     ) {
         let Some(operation) = self.operations.get_mut(&id) else { return };
         let what = operation.what.clone();
-        let (action, resource) = (what.action, what.resource.id.clone());
+        let action = what.action;
+        let resource = what.resource.id.clone();
         // Of a start whose end nobody saw, others are left: they may be the resource. Who looks at it will know, and if it is
         // stopped they go.
         let lost = operation.is_found_start() && outcome == Outcome::Lost;

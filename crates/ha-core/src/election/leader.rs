@@ -240,7 +240,8 @@ impl Leader {
     fn failed(&mut self, now: Mono, error: &Error) -> Option<Output> {
         self.confirming.append(&mut self.heard);
         self.heard = std::mem::take(&mut self.confirming);
-        let (is_full, lapsed) = (*error == Error::Full, !self.lease.holds(now));
+        let is_full = *error == Error::Full;
+        let lapsed = !self.lease.holds(now);
         self.write_due = now + if is_full { self.lease.interval() } else { PAUSE };
         if lapsed && self.overtaken {
             return Some(Output::Deposed(
@@ -303,7 +304,8 @@ impl Write {
             if part + 1 < base.parts {
                 return;
             }
-            let (all, own) = (keys::below(BASE), keys::below(&keys::snapshot(position)));
+            let all = keys::below(BASE);
+            let own = keys::below(&keys::snapshot(position));
             changes.extend([keys::below(LOG), all.start..own.start, own.end..all.end].map(Change::Delete));
             changes.push(put(BASE, keys::encode(base)));
         } else {

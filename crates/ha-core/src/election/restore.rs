@@ -24,7 +24,8 @@ pub fn restore(stored: &[u8], copy: State, host: &str) -> Result<State, String> 
     }
     // A manager that has led without etcd brings its state along: nothing was lost then.
     let moves_in = copy.detached || (local == LocalCopy::Unshared && state.seen.is_empty());
-    let (ours, theirs) = (copy.lineage.highest(), state.lineage.highest());
+    let ours = copy.lineage.highest();
+    let theirs = state.lineage.highest();
     let mut state = if moves_in || ours > theirs { join(copy, state) } else { join(state, copy) };
     if !moves_in {
         let why =

@@ -136,7 +136,8 @@ impl Engine {
 
     pub(super) fn drop_candidate(&mut self, subject: SubjectId, host: &HostId) {
         let Some(entry) = self.resources.get(&subject) else { return };
-        let (identity, spec) = (entry.identity.clone(), entry.spec.clone());
+        let identity = entry.identity.clone();
+        let spec = entry.spec.clone();
         self.resources.remove_candidate(subject, host);
         self.timers.cancel(&Timer::Monitor(subject, host.clone()));
         let stored = self.state.candidates.get(&identity).and_then(|hosts| hosts.get(host));

@@ -71,7 +71,8 @@ impl CommitGate {
             return effects;
         }
         // With a slow disk, agents must not believe that they are cut off, nor the engine that hosts or operations hang.
-        let (mut at_once, mut later) = (Vec::new(), Vec::new());
+        let mut at_once = Vec::new();
+        let mut later = Vec::new();
         for effect in effects {
             let connects = match &effect {
                 Effect::Send { message: ToAgent::Seal(seal), .. } => !seal.takeover,
@@ -182,7 +183,8 @@ mod tests {
             delay: Duration::ZERO,
             attempts: 1,
         };
-        let (device, timeout) = (Arc::new(device), Duration::from_secs(timeout));
+        let device = Arc::new(device);
+        let timeout = Duration::from_secs(timeout);
         Effect::CallDevice {
             call: CallId(call),
             host: "h".into(),

@@ -61,7 +61,8 @@ impl Engine {
                 "{} calls it off although it lives: is it the right plug, or name? It is not used",
                 device.name
             );
-            let (device, comment) = (Some(device.name.clone()), Some(why.clone()));
+            let device = Some(device.name.clone());
+            let comment = Some(why.clone());
             self.state.record(Record::Distrusted { host: host.clone(), device, why: why.clone() });
             self.note(now, "fence_device", host.as_str(), None, comment);
             if self.view().levels(host).is_empty() {
@@ -88,7 +89,8 @@ impl Engine {
             for (number, device) in devices.devices.iter().enumerate() {
                 let call =
                     self.fencing.begin_call(caller(host.clone(), DeviceSlot { level, device: number }));
-                let (device, timeout) = (device.clone(), device.timeout);
+                let timeout = device.timeout;
+                let device = device.clone();
                 self.effect(Effect::CallDevice { call, host: host.clone(), device, action, timeout });
             }
         }

@@ -35,7 +35,8 @@ impl Fault {
 impl Engine {
     /// Records a failure, and delays the next start on that host.
     pub(super) fn failed(&mut self, now: Now, given: &Given, fault: Fault) {
-        let (subject, host) = (given.subject, &given.host);
+        let subject = given.subject;
+        let host = &given.host;
         let Fault { action, what, recovery } = fault;
         let Some(entry) = self.resources.get(&subject) else { return };
         let name = entry.spec.id.clone();

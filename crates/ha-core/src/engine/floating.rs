@@ -16,7 +16,8 @@ impl Engine {
             let others: Vec<HostId> =
                 subject.on.keys().filter(|host| Some(*host) != chosen).cloned().collect();
             if let Some((subject, host)) = self.resources.float_to(id, chosen).zip(chosen) {
-                let (spec, identity) = (subject.spec.clone(), subject.identity.clone());
+                let spec = subject.spec.clone();
+                let identity = subject.identity.clone();
                 self.add_candidate(&spec, &identity, host);
                 self.groups.add_host(&group.id, host);
                 self.look(now, id, host);

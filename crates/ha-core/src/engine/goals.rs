@@ -30,8 +30,10 @@ impl Engine {
             return;
         };
         if command.progress != progress {
-            let (what, by, reason, at) =
-                (command.what.clone(), command.by.clone(), command.reason.clone(), command.at);
+            let what = command.what.clone();
+            let by = command.by.clone();
+            let reason = command.reason.clone();
+            let at = command.at;
             self.state.record(Record::Command { id, what, by, reason, at, progress: progress.clone() });
         }
         if !matches!(progress, Progress::Running { .. }) {

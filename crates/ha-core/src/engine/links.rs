@@ -44,7 +44,8 @@ impl Engine {
     pub(super) fn dial(&mut self, now: Now, id: &HostId) {
         let detection = self.config.settings.detection_time;
         let Some((link, host)) = self.hosts.begin_dialling(id, now.mono) else { return };
-        let (address, port) = (host.address.clone(), host.port);
+        let address = host.address.clone();
+        let port = host.port;
         let timeout = CONNECT.min(detection);
         self.effect(Effect::Connect { link, host: id.clone(), address, port, timeout });
         self.judge_host(now, id);

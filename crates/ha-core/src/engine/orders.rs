@@ -57,7 +57,8 @@ impl Engine {
     /// `None`: the host is not connected.
     pub(super) fn send_order(&mut self, host: &HostId, operation: Operation) -> Option<OrderId> {
         let host = self.hosts.get(host).filter(|host| host.is_up())?;
-        let (link, agent) = (host.link()?, host.agent.as_ref()?);
+        let link = host.link()?;
+        let agent = host.agent.as_ref()?;
         let id = self.operations.allocate_id(self.state.epoch, self.leadership.run());
         let order =
             Order { id, boot: agent.boot.clone(), agent: agent.run, heartbeat: host.heartbeat, operation };
@@ -204,7 +205,8 @@ impl Engine {
         if !self.resources.count_doubt(given, limit.unwrap_or(self.config.settings.monitor_failures)) {
             return false;
         }
-        let (outcome, reason) = (&finished.outcome, &finished.reason);
+        let outcome = &finished.outcome;
+        let reason = &finished.reason;
         let reason = if reason.is_empty() { String::new() } else { format!(": {reason}") };
         let text = format!("its monitor says {outcome}{reason}; it is looked at again");
         self.resources.tolerate_doubt(given, state, &text, now.wall);

@@ -83,11 +83,15 @@ impl Engine {
     /// Starts what is missing where the group is: parents first, siblings at once.
     fn bring_up(&mut self, pass: &mut Pass<'_>, host: &HostId) -> Phase {
         let Pass { now, group, .. } = *pass;
-        let (mut complete, mut failed, mut held, mut doubt) = (true, false, false, false);
+        let mut complete = true;
+        let mut failed = false;
+        let mut held = false;
+        let mut doubt = false;
         for member in &group.members {
             let Some((_, entry)) = self.resources.subject_of(member) else { continue };
             let Some(known) = entry.on.get(host) else { continue };
-            let (running, broken) = (known.is_running(), entry.is_broken_on(host));
+            let running = known.is_running();
+            let broken = entry.is_broken_on(host);
             if known.is_changing() {
                 complete = false;
                 if self.view().has_failed_everywhere(now, group, member) {
@@ -376,7 +380,8 @@ impl Engine {
                 Missing::Active(host, subject) => {
                     let Some(entry) = self.resources.get(subject) else { continue };
                     let Some(known) = entry.on.get(host) else { continue };
-                    let (name, comment) = (&entry.spec.id, known.comment.as_deref().unwrap_or(""));
+                    let name = &entry.spec.id;
+                    let comment = known.comment.as_deref().unwrap_or("");
                     proofs = Proofs::InDoubt;
                     pass.waits.push(if known.is_running() {
                         format!("{name} is active on {host}")

@@ -208,7 +208,8 @@ pub async fn cluster(operator: Operator, Path(verb): Path<String>, bytes: Bytes)
 
 async fn load_again((context, ConnectInfo(caller)): &Operator, body: Body) -> Answer {
     let Body { reason, dry_run, .. } = body;
-    let (manager, file) = (&context.manager, &context.config_file);
+    let manager = &context.manager;
+    let file = &context.config_file;
     match reload::reload(manager, file, caller.to_string(), reason, dry_run).await {
         Ok(reloaded) => Ok(good(if dry_run { StatusCode::OK } else { StatusCode::ACCEPTED }, reloaded)),
         Err(errors) => Err(Problem { kind: ErrorKind::InvalidConfiguration, errors }),

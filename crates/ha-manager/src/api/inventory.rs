@@ -47,7 +47,8 @@ pub struct Wanted {
 
 /// `GET /api/v1/ha/file-systems`
 pub async fn list(State(context): State<Context>, asked: Result<Asked<Wanted>, QueryRejection>) -> Answer {
-    let (wanted, listing) = (parameters(asked)?, listing(&context).await?);
+    let wanted = parameters(asked)?;
+    let listing = listing(&context).await?;
     Ok(if wanted.warnings {
         good(StatusCode::OK, listing)
     } else {
@@ -111,7 +112,8 @@ pub async fn draft(
     Path(name): Path<String>,
     asked: Result<Asked<Drafting>, QueryRejection>,
 ) -> Answer {
-    let (Drafting { from, hosts }, manager) = (parameters(asked)?, &context.manager);
+    let Drafting { from, hosts } = parameters(asked)?;
+    let manager = &context.manager;
     check_fsname(&name).map_err(|rule| Problem::new(ErrorKind::InvalidRequest, rule))?;
     let in_force = manager.config().await?;
     let hosts: Vec<HostId> = hosts.split_terminator(',').map(HostId::from).collect();

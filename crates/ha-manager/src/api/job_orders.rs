@@ -106,8 +106,8 @@ impl<'a> Given<'a> {
 
     /// Every client is connected to MDT0000.
     async fn clients(&self, system: &FileSystem) -> Option<String> {
-        let (name, mdt) =
-            (&system.name, system.targets.iter().find(|mdt| mdt.role == Role::Mdt && mdt.index == 0)?);
+        let name = &system.name;
+        let mdt = system.targets.iter().find(|mdt| mdt.role == Role::Mdt && mdt.index == 0)?;
         let printed = match self.get_param(mdt, &[&format!("mdt.{}.exports.*.uuid", mdt.name)]).await? {
             Ok(printed) => printed,
             Err(why) => return Some(format!("the clients of {name} cannot be listed: {why}")),
@@ -188,7 +188,8 @@ impl<'a> Given<'a> {
         let printed = self.get_param(ost, &arguments).await?.ok()?;
         let numbers: Vec<u64> = printed.split_whitespace().map_while(|word| word.parse().ok()).collect();
         let [total, free, objects, unused] = numbers[..] else { return None };
-        let (mebibytes, objects) = (total.saturating_sub(free) >> 10, objects.saturating_sub(unused));
+        let mebibytes = total.saturating_sub(free) >> 10;
+        let objects = objects.saturating_sub(unused);
         Some(format!(
             "{} holds {mebibytes} MiB in {objects} objects, its own and those made in advance among them",
             ost.name

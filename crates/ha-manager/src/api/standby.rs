@@ -110,7 +110,8 @@ async fn forward((State(context), ConnectInfo(caller)): Operator<Context>, mut r
     if request.headers_mut().insert(grant::USER, user).is_some() {
         return context.unavailable(NO_LEADER);
     }
-    let (reads, mut leadership) = (request.method() == Method::GET, context.leadership.clone());
+    let reads = request.method() == Method::GET;
+    let mut leadership = context.leadership.clone();
     let answer = tokio::select! {
         answer = connection.send(request) => answer.map_err(io::Error::from),
         _ = leadership.wait_for(|seen| seen.leader.as_ref() != Some(&leader)) => Err(io::Error::other("it leads no more")),

@@ -69,7 +69,8 @@ fn secrets(given: Option<Value>) -> Result<Secrets, Problem> {
 /// `POST /api/v1/ha/hosts/{id}/storage`. What the plugin has no plan for is refused.
 pub async fn change(operator: Operator, Path(host): Path<HostId>, bytes: Bytes) -> Result<Response, Problem> {
     let Body { plugin, action, component, arguments, secrets: given, reason, dry_run } = Body::parse(&bytes)?;
-    let (action, secrets) = (PluginAction { plugin, action, component, arguments }, secrets(given)?);
+    let action = PluginAction { plugin, action, component, arguments };
+    let secrets = secrets(given)?;
     let plan =
         operator.0.manager.query(&host, Query::Plugin(action.clone())).await.map_err(refusals::problem)?;
     let command = Command::Jobs { order: Box::new(JobOrder::Plugin { host, action, secrets }), config: None };

@@ -37,7 +37,8 @@ impl EtcdStore {
         reports: UnboundedSender<Report>,
     ) -> Self {
         let (jobs, received) = unbounded_channel();
-        let (mut checker, health) = (client.another(), reports.clone());
+        let mut checker = client.another();
+        let health = reports.clone();
         tokio::task::spawn_local(async move {
             while health.send(Report::Warnings(checker.warnings().await)).is_ok() {
                 tokio::time::sleep(interval).await;

@@ -35,7 +35,8 @@ impl CopyFile {
 
     /// Does what an output says of the copy. Nothing is asked of etcd meanwhile, so a manager whose disk hangs loses its lease.
     async fn write(&mut self, output: Output) -> io::Result<()> {
-        let (path, file) = (self.path.clone(), self.file.take());
+        let path = self.path.clone();
+        let file = self.file.take();
         let written = tokio::task::spawn_blocking(move || match (output, file) {
             (Output::ReplaceCopy(lines), _) => RecordsFile::create(&path, &lines),
             (Output::ExtendCopy(lines), Some(mut file)) => file.append(&lines).map(|()| file),

@@ -56,7 +56,8 @@ pub async fn run(program: Program<'_>, limit: Duration) -> Result<Run, String> {
     let mut child = Running::start(&mut command, &input)
         .map_err(|error| format!("cannot run {}: {error}", path.display()))?;
     let mut family = Family { group: child.id(), call: Some(call) };
-    let (mut output, mut errors) = (Output::new(Keep::Last(kept)), Output::new(Keep::Last(kept)));
+    let mut output = Output::new(Keep::Last(kept));
+    let mut errors = Output::new(Keep::Last(kept));
     let status = {
         let pump = child.communicate(&mut output, &mut errors);
         tokio::pin!(pump);

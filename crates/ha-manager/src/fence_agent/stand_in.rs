@@ -62,7 +62,8 @@ pub fn prepare(path: &AgentPath, device: &FenceDevice, values: &Values) -> io::R
 /// Becomes ipmitool if this program was called in its place by a fence agent that we called; to be called first of all by
 /// the daemon. Gives an exit code if that failed, and `None` if this is an ordinary start.
 pub fn stand_in_for_ipmitool() -> Option<ExitCode> {
-    let (ipmitool, file) = (std::env::var_os(IPMITOOL)?, std::env::var_os(PASSWORD_FILE)?);
+    let ipmitool = std::env::var_os(IPMITOOL)?;
+    let file = std::env::var_os(PASSWORD_FILE)?;
     let arguments = arguments(std::env::args_os().skip(1), file);
     let error = Command::new(&ipmitool).args(arguments).exec();
     eprintln!("cannot run {}: {error}", Path::new(&ipmitool).display());

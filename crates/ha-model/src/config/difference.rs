@@ -56,7 +56,8 @@ fn parts<K: Ord + Display, V: PartialEq>(
 }
 
 fn change(changes: &mut Vec<String>, name: &str, old: impl Display, new: impl Display) {
-    let (old, new) = (old.to_string(), new.to_string());
+    let old = old.to_string();
+    let new = new.to_string();
     if old != new {
         let or_nothing = |text: String| if text.is_empty() { "(nothing)".to_owned() } else { text };
         changes.push(format!("{name} {} -> {}", or_nothing(old), or_nothing(new)));
@@ -180,12 +181,14 @@ fn values<V: PartialEq>(
     shown: impl Fn(&str, &V) -> String,
 ) {
     for name in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
-        let (old, new) = (old.get(name), new.get(name));
+        let old = old.get(name);
+        let new = new.get(name);
         if old == new {
             continue;
         }
         let text = |value: Option<&V>| value.map_or("(nothing)".to_owned(), |value| shown(name, value));
-        let (old, new) = (text(old), text(new));
+        let old = text(old);
+        let new = text(new);
         changes.push(match old == new {
             true => format!("{of} {name} changed"),
             false => format!("{of} {name} {old} -> {new}"),
@@ -242,7 +245,8 @@ fn group(old: &Group, new: &Group) -> Vec<String> {
     change(&mut all, "prefers", list(&old.prefers), list(&new.prefers));
     change(&mut all, "auto_failback", old.auto_failback, new.auto_failback);
     change(&mut all, "on any of its hosts", old.rules.floats, new.rules.floats);
-    let (old, new) = (&old.rules, &new.rules);
+    let old = &old.rules;
+    let new = &new.rules;
     change(&mut all, "apart_from", list(&old.apart_from), list(&new.apart_from));
     change(&mut all, "together_with", list(&old.together_with), list(&new.together_with));
     change(&mut all, "level", list(&old.level), list(&new.level));

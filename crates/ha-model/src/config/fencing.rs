@@ -145,7 +145,8 @@ pub(super) fn of_host(
     host: &Field<'_>,
     name: &str,
 ) -> (Vec<FenceLevel>, Option<String>) {
-    let (agent, parameters) = (host.get("fence_agent"), host.get("fence_parameters"));
+    let agent = host.get("fence_agent");
+    let parameters = host.get("fence_parameters");
     if agent.node.is_none() {
         if parameters.node.is_some() {
             reader.warn(&parameters.at, "these are for nobody: there is no fence_agent", None);
@@ -286,7 +287,8 @@ fn level(reader: &mut Reader, level: Field<'_>) -> Option<FenceLevel> {
 
 fn device(reader: &mut Reader, item: Field<'_>) -> Option<FenceDevice> {
     let fields = reader.fields(item, &keys::FENCE_DEVICE)?;
-    let (agent, plug) = (fields.get("agent"), fields.get("plug"));
+    let agent = fields.get("agent");
+    let plug = fields.get("plug");
     let agent = reader.name(&agent).and_then(|name| program(reader, name, &agent.at, &[]));
     let mut parameters = BTreeMap::new();
     for (name, (at, text)) in reader.texts(&fields.get("parameters")) {

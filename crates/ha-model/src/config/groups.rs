@@ -49,7 +49,8 @@ impl Owners<'_> {
         }
         self.places.insert(id.clone(), at.clone());
         if let Some(parent) = self.forest.parent[root] {
-            let (parent, line) = (&self.raw[parent].spec.id, reader.line(&self.raw[parent].at, at));
+            let line = reader.line(&self.raw[parent].at, at);
+            let parent = &self.raw[parent].spec.id;
             let message = format!("resource {id} cannot be a root: it is a dependent of {parent} in {line}");
             let hint = format!("a group takes a resource with its dependents: make {parent} the root");
             return reader.refuse(at, message, Some(&hint));
@@ -196,7 +197,8 @@ impl RawGroup {
     /// One that has nothing but its hosts, home first.
     pub fn plain(at: At, root: ResourceId, hosts: Vec<HostId>, auto_failback: bool) -> Self {
         let mut hosts = hosts.into_iter();
-        let (home, failover) = (hosts.next(), hosts.collect());
+        let home = hosts.next();
+        let failover = hosts.collect();
         let (after, prefers, rules) = Default::default();
         Self { at, root, home, failover, auto_failback, after, prefers, rules }
     }

@@ -83,7 +83,9 @@ pub fn import(text: &[u8], now: i64) -> Imported {
     }
     let fences = fenced.iter().filter_map(|(host, line)| Some((*host, (*line)?)));
     for (number, (host, line)) in (1..).zip(fences) {
-        let (id, host, at) = (FenceId(number), HostId::from(host), line.at);
+        let id = FenceId(number);
+        let host = HostId::from(host);
+        let at = line.at;
         let reason = format!("HALO fenced it: {}", line.comment);
         let reason = reason.trim_end_matches(": ").to_owned();
         imported.records.push(Record::FenceIntent {
@@ -201,13 +203,18 @@ fn is_cut(text: &str) -> bool {
 
 /// A time at the beginning of a text, in nanoseconds since the epoch, and what follows it.
 fn time(text: &str) -> Option<(i64, &str)> {
-    let (date, mut rest) = (text.get(..TIME.len())?, text.get(TIME.len()..)?);
+    let date = text.get(..TIME.len())?;
+    let mut rest = text.get(TIME.len()..)?;
     if !date.bytes().enumerate().all(fits_time) {
         return None;
     }
     let number = |from: usize, to: usize| date.get(from..to)?.parse::<i64>().ok();
-    let (year, month, day) = (number(0, 4)?, number(5, 7)?, number(8, 10)?);
-    let (hour, minute, second) = (number(11, 13)?, number(14, 16)?, number(17, 19)?);
+    let year = number(0, 4)?;
+    let month = number(5, 7)?;
+    let day = number(8, 10)?;
+    let hour = number(11, 13)?;
+    let minute = number(14, 16)?;
+    let second = number(17, 19)?;
     if !(1..=12).contains(&month) || !(1..=31).contains(&day) || hour > 23 || minute > 59 || second > 60 {
         return None;
     }

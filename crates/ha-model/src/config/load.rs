@@ -114,7 +114,8 @@ pub fn load_with(text: &str, file: &str, further: &[File]) -> Result<Loaded, Vec
     let elsewhere = places.resources.iter().filter(|(_, at)| at.place.file > 0);
     let resource_files = elsewhere.map(|(id, at)| (id.clone(), reader.file(at).to_owned())).collect();
     let secrets = reader.secrets.into_iter().map(|at| (at.place.line, at.path)).collect();
-    let (file, warnings) = (file.to_owned(), reader.warnings);
+    let file = file.to_owned();
+    let warnings = reader.warnings;
     Ok(Loaded { config, warnings, file, host_lines, resource_lines, resource_files, secrets })
 }
 

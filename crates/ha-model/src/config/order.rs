@@ -170,7 +170,8 @@ fn role_by(name: &str) -> Option<(String, Role)> {
     let name = name.to_ascii_lowercase();
     for (word, role) in [("mgs", Role::Mgs), ("mgt", Role::Mgs), ("mdt", Role::Mdt), ("ost", Role::Ost)] {
         for (at, _) in name.match_indices(word) {
-            let (before, rest) = (&name[..at], &name[at + word.len()..]);
+            let before = &name[..at];
+            let rest = &name[at + word.len()..];
             let index: &str = rest.split(|c: char| !c.is_ascii_hexdigit()).next().unwrap_or_default();
             let word_ends = role == Role::Mgs || !rest.starts_with(|c: char| c.is_ascii_alphabetic());
             if before.ends_with(|c: char| c.is_ascii_alphabetic()) || !word_ends {

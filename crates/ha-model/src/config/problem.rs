@@ -22,7 +22,8 @@ pub struct Problem {
 impl Problem {
     /// A problem of a file as a whole.
     pub fn of_file(file: &str, message: impl Into<String>) -> Self {
-        let (key, message) = (String::new(), message.into());
+        let key = String::new();
+        let message = message.into();
         Self { file: file.to_owned(), line: 0, column: None, key, message, hint: None }
     }
 

@@ -189,7 +189,8 @@ fn operations(reader: &mut Reader, fields: &Field<'_>, raw: &mut Raw) {
     let operation = |reader: &mut Reader, name, section| {
         let fields = reader.fields(fields.get(name), section)?;
         let mut time = |key| reader.duration(&fields.get(key), Duration::from_millis(10));
-        let (timeout, interval) = (time("timeout"), time("interval"));
+        let timeout = time("timeout");
+        let interval = time("interval");
         let depth = reader.whole(&fields.get("depth"), 0..=u8::MAX).unwrap_or(0);
         Some((timeout, interval, depth, monitor_failures(reader, &fields)))
     };

@@ -256,7 +256,8 @@ impl Builder {
             Event::Alias(anchor) => match self.anchors.get(&anchor) {
                 // It keeps the place where it was written out.
                 Some(node) => {
-                    let (size, height) = (node.size, height(node));
+                    let size = node.size;
+                    let height = height(node);
                     self.count(size, place);
                     if self.frames.len() + height > MAX_DEPTH + 1 {
                         self.give_up(place, format!("nested more than {MAX_DEPTH} deep"), None);
@@ -331,7 +332,8 @@ impl Builder {
                     return items.extend(next.take().map(|key| (key, node)));
                 }
                 let first = items.iter().find(|(other, _)| other.text == key.text);
-                let (place, line) = (key.place, first.map_or(0, |(other, _)| other.place.line));
+                let place = key.place;
+                let line = first.map_or(0, |(other, _)| other.place.line);
                 self.fault(place, format!("this key is there already, in line {line}"), None);
                 if let Some(frame) = self.frames.last_mut() {
                     frame.next = None;

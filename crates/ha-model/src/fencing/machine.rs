@@ -7,7 +7,8 @@
 /// (IPMI 2.0, 20.8). Firmware and tools disagree on which one to use, so every order is tried. That two machines whose
 /// UUIDs differ are taken for one is as unlikely as that two random UUIDs are equal.
 pub fn same_machine(one: &str, other: &str) -> Option<bool> {
-    let (one, other) = (bytes(one)?, bytes(other)?);
+    let one = bytes(one)?;
+    let other = bytes(other)?;
     let reversed = |uuid: [u8; 16]| u128::from_be_bytes(uuid).to_le_bytes();
     Some([one, swapped(one), reversed(one), swapped(reversed(one)), reversed(swapped(one))].contains(&other))
 }

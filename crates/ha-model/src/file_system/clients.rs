@@ -3,7 +3,8 @@
 /// The NIDs of clients in what `lctl get_param mdt.*.exports.*.uuid` prints: for each NID the UUIDs of its connections, one a
 /// line. Those of other targets end in `_UUID`, and the NID of a client that has unmounted stays there with none.
 pub fn nids(printed: &str) -> Vec<&str> {
-    let (mut found, mut present) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut present = None;
     for line in printed.lines() {
         let named = line.split_once(".exports.").and_then(|(_, rest)| rest.split_once(".uuid="));
         present = named.map(|(nid, _)| nid).or(present);

@@ -34,7 +34,8 @@ pub struct Format {
 impl Format {
     /// That of a target, if it is ours to format.
     pub fn of(system: &FileSystem, target: &Target) -> Option<Self> {
-        let (own, serial) = (target.format.as_ref()?, target.serial.clone()?);
+        let own = target.format.as_ref()?;
+        let serial = target.serial.clone()?;
         let mut arguments: Vec<String> = target.is_mgs.then(|| "--mgs".to_owned()).into_iter().collect();
         if target.role != Role::Mgt {
             let role = if target.role == Role::Mdt { "--mdt" } else { "--ost" };
@@ -208,7 +209,8 @@ mod tests {
 
     fn format(label: &str, argument: &str) -> Format {
         let device = DeviceName { serial: "s1".to_owned(), path: "/dev/a".to_owned() };
-        let (label, arguments) = (label.to_owned(), vec![argument.to_owned()]);
+        let label = label.to_owned();
+        let arguments = vec![argument.to_owned()];
         Format { device, label, arguments, mountpoint: "/mnt/a".to_owned(), mount_options: Vec::new() }
     }
 

@@ -76,7 +76,8 @@ impl<'a> Record<'a> {
         let is_setting =
             |event| matches!(event, "set_param" | "conf_param" | "set_timeout" | "set_ldlm_timeout");
         let text = self.parameter.filter(|_| self.field("event").is_some_and(is_setting))?;
-        let (index, device) = (self.field("index")?.parse().ok()?, self.field("device").unwrap_or_default());
+        let index = self.field("index")?.parse().ok()?;
+        let device = self.field("device").unwrap_or_default();
         // The form tells the method, not the event: 2.10 calls the records of `conf_param` `set_param`.
         if let Some((name, value)) = text.split_once(", value: ").filter(|(name, _)| !name.contains('=')) {
             return Some(Assignment { index, method: Method::SetParam, device, name, value });

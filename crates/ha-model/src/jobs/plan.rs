@@ -148,7 +148,8 @@ fn parameter(system: &FileSystem, order: &ParameterOrder) -> Planned {
     let mut jobs: Vec<Job> = on_mgs
         .map(|(stage, arguments)| job(stage, Place::Beside(system.mgs.resource.clone()), arguments))
         .collect();
-    let (recorded, stage) = (jobs.len().saturating_sub(1), jobs.last().map_or(0, |last| last.stage + 1));
+    let recorded = jobs.len().saturating_sub(1);
+    let stage = jobs.last().map_or(0, |last| last.stage + 1);
     jobs.extend(
         order.on_servers.iter().map(|(host, arguments)| job(stage, Place::Host(host.clone()), arguments)),
     );
@@ -274,7 +275,8 @@ impl<'a> Site<'a> {
             .in_use(system)
             .filter(|target| !stays(target))
             .map(|target| stopped(target, stop_stage(target)));
-        let (mgs, what) = (&system.mgs.name, if stays(&system.mgs) { "goes on" } else { "is stopped too" });
+        let mgs = &system.mgs.name;
+        let what = if stays(&system.mgs) { "goes on" } else { "is stopped too" };
         Planned::new("fs_stop", &system.name, jobs.collect())
             .note(user.map(|other| format!("{mgs} {what}: it is the MGS of {}", other.name)))
     }

@@ -145,7 +145,9 @@ impl State {
             }
             Record::Command { id, what, by, reason, at, progress } => {
                 self.last_command = self.last_command.max(*id);
-                let (what, by, reason) = (what.clone(), by.clone(), reason.clone());
+                let what = what.clone();
+                let by = by.clone();
+                let reason = reason.clone();
                 self.commands
                     .insert(*id, CommandRecord { what, by, reason, at: *at, progress: progress.clone() });
                 if !matches!(progress, Progress::Running { .. }) {

@@ -53,7 +53,8 @@ impl Coordinator {
             return reply(0, 0, -28, "No space left on device");
         }
         let mut bad = queue.bad_items;
-        let (mut enqueued, mut skipped) = (0, 0);
+        let mut enqueued = 0;
+        let mut skipped = 0;
         for mut item in items {
             // Cancels belong to the MDT; only a remove may lack its archive.
             if item.action == Action::Cancel || (item.archive_id == 0 && item.action != Action::Remove) {

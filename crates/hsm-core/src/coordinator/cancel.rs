@@ -33,7 +33,8 @@ impl Coordinator {
         }
         self.report(handle, Line::Cancel, effects);
         let request = self.cx.table.at(handle);
-        let (state, owner) = (request.state, request.owner);
+        let state = request.state;
+        let owner = request.owner;
         if state == State::Running {
             tracing::info!(%key, mover = %self.dispatch.movers.at(owner).id, "cancel goes to the mover");
             self.dispatch.cancel(&mut self.cx, handle, item, false);

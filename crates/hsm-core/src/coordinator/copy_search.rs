@@ -65,7 +65,8 @@ impl Coordinator {
     }
 
     fn restore_found_no_copy(&mut self, handle: Handle, mover: MoverId, done: Done, effects: &mut Effects) {
-        let (key, tried) = (self.cx.table.at(handle).key(), self.tried_movers(handle));
+        let key = self.cx.table.at(handle).key();
+        let tried = self.tried_movers(handle);
         self.dispatch.movers.said_done(&mut self.cx, handle, false);
         self.judge_mover(handle, done.status, Blame::No);
         let search = CopySearch { handle, tried: &tried, status: done.status };

@@ -47,7 +47,8 @@ impl Coordinator {
     /// The copy is gone and the MDT did not take the end: the request stays until the MDT knows. A cancel came too late.
     fn removed_unacknowledged(&mut self, handle: Handle, done: Done, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
-        let (key, mover) = (request.key(), request.owner);
+        let key = request.key();
+        let mover = request.owner;
         tracing::info!(
             %key, status = done.status, mover = %self.dispatch.movers.at(mover).id,
             "the copy is removed, and the MDT has not taken the end: it is told again"
@@ -65,7 +66,9 @@ impl Coordinator {
 
     fn finished(&mut self, handle: Handle, done: Done, unacknowledged: bool, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
-        let (key, kind, mover) = (request.key(), request.kind, request.owner);
+        let key = request.key();
+        let kind = request.kind;
+        let mover = request.owner;
         let cancelled = self.dispatch.movers.cancel_of(handle).map(|cancel| cancel.sent);
         if cancelled == Some(true) && done.status == ENOSYS {
             tracing::info!(%key, mover = %self.dispatch.movers.at(mover).id, "the mover cannot cancel: it goes on");
@@ -142,7 +145,9 @@ impl Coordinator {
     /// A mover has ended a request, and more is to be done about it.
     fn look_into_end(&mut self, handle: Handle, lost: LostRequest, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
-        let (fid, kind, mover) = (request.fid, request.kind, request.owner);
+        let fid = request.fid;
+        let kind = request.kind;
+        let mover = request.owner;
         self.cx.table.set(handle, REDELIVERED, false);
         self.stop(handle);
         self.dispatch.renew_class(&mut self.cx, handle);

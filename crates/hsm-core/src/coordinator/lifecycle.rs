@@ -35,7 +35,9 @@ impl Coordinator {
     /// A running request goes back to the end of its queue.
     pub(super) fn requeue(&mut self, handle: Handle, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
-        let (fid, lost_at_mdt, mover) = (request.fid, request.has(LOST_AT_MDT), request.owner);
+        let fid = request.fid;
+        let lost_at_mdt = request.has(LOST_AT_MDT);
+        let mover = request.owner;
         let mover = self.dispatch.movers.at(mover).id.clone();
         self.cx.table.set(handle, MOVED, true);
         self.stop(handle);
@@ -57,7 +59,9 @@ impl Coordinator {
         let let_go = self.cx.table.clear_released(handle);
         self.views.ended(&self.cx, &self.dispatch, self.mdt.view(), handle);
         let request = self.cx.table.at(handle);
-        let (key, kind, class) = (request.key(), request.kind, request.class);
+        let key = request.key();
+        let kind = request.kind;
+        let class = request.class;
         if request.has(STORED) {
             effects.store.push(StoreOp::Remove { key });
         }
@@ -74,7 +78,8 @@ impl Coordinator {
     /// Ends a running restore at its MDT and has it requested again.
     pub(super) fn unbind(&mut self, handle: Handle, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
-        let (key, fid) = (request.key(), request.fid);
+        let key = request.key();
+        let fid = request.fid;
         tracing::warn!(
             %key,
             mover = %self.dispatch.movers.at(request.owner).id,

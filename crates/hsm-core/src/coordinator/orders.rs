@@ -84,7 +84,8 @@ impl Coordinator {
 
     /// A lock lasts until somebody ends it, whatever happens to the daemon; one that ends the daemon has then done its work.
     fn set_lock_to(&mut self, lock: Lock, effects: &mut Effects) {
-        let (was, is) = (self.cx.lock == Lock::Locked, lock == Lock::Locked);
+        let was = self.cx.lock == Lock::Locked;
+        let is = lock == Lock::Locked;
         if was != is {
             effects.record(LOCKED.to_owned(), is.then(|| "1".to_owned()));
         }

@@ -32,7 +32,8 @@ impl Coordinator {
         limit: usize,
         out: &mut Vec<(ActionItem, Option<String>)>,
     ) -> Option<u32> {
-        let (mut cursor, mut left) = (Cursor(from), LOOK);
+        let mut cursor = Cursor(from);
+        let mut left = LOOK;
         let full = out.len().saturating_add(limit.max(1));
         while out.len() < full
             && let Some(handle) = cursor.next(&self.cx.table, &mut left)

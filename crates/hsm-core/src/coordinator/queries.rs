@@ -140,7 +140,8 @@ impl Coordinator {
 
     /// All requests that failed and may be asked for again, the oldest failure first. Costs their number.
     pub fn dead_letters(&self) -> Vec<FailedRequest> {
-        let (mut all, mut after) = (Vec::new(), Some(0));
+        let mut all = Vec::new();
+        let mut after = Some(0);
         while let Some(from) = after {
             let (part, next) = self.mdt.view().failed_part(&self.cx, from, &Select::default(), false);
             all.extend(part);

@@ -64,7 +64,8 @@ impl Coordinator {
 
     /// Adds what fits of one archive id and flags: the kind that is due first, then restores, removes, archives.
     fn draft_work(&mut self, mover: MoverId, max_bytes: u64, effects: &mut Effects) -> Vec<ActionItem> {
-        let (mut draft, mut items) = (Draft::new(mover, max_bytes), Vec::new());
+        let mut draft = Draft::new(mover, max_bytes);
+        let mut items = Vec::new();
         while items.is_empty() {
             let before = draft.progress();
             let Some((first, oversized)) =

@@ -38,7 +38,8 @@ impl Coordinator {
 
     /// Returns whether the mover may go on with this request.
     fn claim_one(&mut self, mover: MoverId, item: ActionItem, effects: &mut Effects) -> bool {
-        let (key, dfid) = (item.key(), item.dfid);
+        let key = item.key();
+        let dfid = item.dfid;
         let known =
             self.cx.table.find_any(key.cookie, key.fid).or_else(|| self.cx.table.find_any(key.cookie, dfid));
         if let Some(handle) = known {

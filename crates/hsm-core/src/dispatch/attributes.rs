@@ -87,7 +87,8 @@ impl Dispatch {
         attributes: Option<Attributes>,
     ) -> Option<(Handle, Rank)> {
         self.lookups.asked = self.lookups.asked.saturating_sub(1);
-        let (handle, attributes) = (cx.table.find(key)?, attributes?);
+        let handle = cx.table.find(key)?;
+        let attributes = attributes?;
         if cx.config.limits_want_files() {
             self.lookups.files.insert(handle, FileOf { user: attributes.uid, size: attributes.size });
         }
@@ -98,7 +99,8 @@ impl Dispatch {
             tracing::debug!(%key, "nobody is known to own this file");
             return None;
         };
-        let (request, class) = (cx.table.at(handle), *self.key_of(cx, handle));
+        let request = cx.table.at(handle);
+        let class = *self.key_of(cx, handle);
         if request.state == State::Running {
             // It had its turn already.
             self.charge_share(&ClassKey { share, ..class });

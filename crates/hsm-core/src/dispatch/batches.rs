@@ -172,7 +172,8 @@ impl Dispatch {
     /// Whether the tag waits for a slot, after something changed.
     fn update_waiting(&mut self, cx: &mut Context, tag: TagId) {
         let entry = self.tags.at(tag);
-        let (key, waiting) = (entry.key, entry.waiting);
+        let key = entry.key;
+        let waiting = entry.waiting;
         let wants = entry.wants_slot();
         if wants == waiting.is_some() {
             return;
@@ -366,7 +367,8 @@ impl Dispatch {
     /// Takes the slots of a mover away from tags that it cannot serve, all of them when it is gone for good; those tied to
     /// its host stay if `keep_own`.
     pub(super) fn give_up_slots(&mut self, cx: &mut Context, mover: MoverId, keep_own: bool) {
-        let (host, connected) = (self.movers.at(mover).host, self.movers.at(mover).is_connected());
+        let host = self.movers.at(mover).host;
+        let connected = self.movers.at(mover).is_connected();
         let mut homeless = Vec::new();
         for slot in 0..self.capacities.at(mover).slots.len() {
             let tag = self.capacities.at(mover).slots[slot].tag;

@@ -83,7 +83,9 @@ impl Dispatch {
 
     /// Puts an oversized request where movers find it, or takes it from there.
     fn list_oversized(&mut self, cx: &mut Context, handle: Handle, listed: bool) {
-        let (due, cost, key) = (cx.table.due(handle), cx.table.cost(handle), *self.key_of(cx, handle));
+        let due = cx.table.due(handle);
+        let cost = cx.table.cost(handle);
+        let key = *self.key_of(cx, handle);
         let Request { linked, class, .. } = *cx.table.at(handle);
         self.update_run_queues(&key, |run_queue| {
             let oversized = &mut run_queue.oversized[key.kind.at()];
@@ -99,7 +101,8 @@ impl Dispatch {
     pub(super) fn set_oversized(&mut self, cx: &mut Context, handle: Handle) {
         cx.table.enter(handle, State::Oversized);
         self.list_oversized(cx, handle, true);
-        let (key, cost) = (*self.key_of(cx, handle), cx.table.cost(handle));
+        let key = *self.key_of(cx, handle);
+        let cost = cx.table.cost(handle);
         cx.counts.oversized += 1;
         self.wake_for_oversized(cx, &key, cost);
         let key = cx.table.at(handle).key();

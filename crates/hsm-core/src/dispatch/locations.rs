@@ -182,7 +182,8 @@ impl Dispatch {
                     .then(|| self.movers.pin_located(host))?
             }
         });
-        let (mut tape, mut place) = (TapeId::NONE, host.map(Place::Host));
+        let mut tape = TapeId::NONE;
+        let mut place = host.map(Place::Host);
         if let Some(name) = location.tape.as_ref().filter(good) {
             // All of one tape is for the same movers.
             tape = self.tapes.intern(key.archive_id, name, place.unwrap_or(Place::Any));

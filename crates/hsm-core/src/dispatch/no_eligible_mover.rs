@@ -128,7 +128,8 @@ impl Dispatch {
 
     /// Begins to look at some classes.
     pub(super) fn scan_unserved(&mut self) -> Scan {
-        let (class, end) = (self.unserved.at.take().unwrap_or(ClassId::FIRST), self.classes.end());
+        let class = self.unserved.at.take().unwrap_or(ClassId::FIRST);
+        let end = self.classes.end();
         Scan { class, until: end.min(class.advanced(CLASSES_PER_STEP)), end, ended: 0, since: None }
     }
 
@@ -202,7 +203,8 @@ impl Dispatch {
             return None;
         }
         let list = self.classes.at(id).list;
-        let (timeout, most) = (cx.config.stranded_timeout, cx.config.stranded_max);
+        let timeout = cx.config.stranded_timeout;
+        let most = cx.config.stranded_max;
         if list.is_empty() {
             return None;
         }

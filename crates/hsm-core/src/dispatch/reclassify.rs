@@ -10,7 +10,8 @@ impl Dispatch {
     /// A loose request goes into the class where it belongs by the present configuration.
     pub fn renew_class(&mut self, cx: &mut Context, handle: Handle) {
         let request = cx.table.at(handle);
-        let (data, old) = (request.data, request.class);
+        let data = request.data;
+        let old = request.class;
         self.forget_location(handle);
         let key = self.classes.at(old).key;
         let rank = self.rank_again(cx, handle);
@@ -26,7 +27,8 @@ impl Dispatch {
 
     /// The next of these, and where it stands now.
     pub fn next_to_reclassify(&mut self, cx: &mut Context) -> Option<(Handle, Rank)> {
-        let (mut cursor, mut unlimited) = (self.reclassifying.take()?, usize::MAX);
+        let mut cursor = self.reclassifying.take()?;
+        let mut unlimited = usize::MAX;
         let handle = cursor.next(&cx.table, &mut unlimited)?;
         self.reclassifying = cursor.rest(&cx.table);
         Some((handle, self.rank_again(cx, handle)))

@@ -41,7 +41,8 @@ impl Dispatch {
     pub(super) fn release_class(&mut self, cx: &mut Context, class: ClassId) {
         let entry = self.classes.at_mut(class);
         entry.refs -= 1;
-        let (key, last) = (entry.key, entry.refs == 0);
+        let key = entry.key;
+        let last = entry.refs == 0;
         assert!(
             !last || (entry.list.is_empty() && entry.sort_key.is_none() && !entry.listed),
             "an unused class is in no run queue"
@@ -70,7 +71,9 @@ impl Dispatch {
     /// Puts a class in its run queues as its first request and its share stand now.
     pub fn refresh_class(&mut self, cx: &Context, id: ClassId) {
         let class = self.classes.at(id);
-        let (key, old, head) = (class.key, class.sort_key, class.list.head);
+        let key = class.key;
+        let old = class.sort_key;
+        let head = class.list.head;
         let new = if head.is_none() { None } else { self.sort_key(cx, &key, head) };
         if old != new {
             self.classes.at_mut(id).sort_key = new;

@@ -146,7 +146,9 @@ impl Dispatch {
         if let Some((_, class)) = draft.last.take() {
             self.refresh_unless_plain(cx, class);
         }
-        let (mover, (archive_id, flags), sources) = (draft.mover, draft.list_key, &mut draft.sources);
+        let mover = draft.mover;
+        let (archive_id, flags) = draft.list_key;
+        let sources = &mut draft.sources;
         // To a paused archive it may be one request that is let through.
         while draft.given[kind.at()] < MOST_PER_KIND
             && self.movers.at(mover).room(kind.at()) > 0

@@ -132,7 +132,8 @@ impl Tapes {
         running: &BTreeMap<TapeId, u32>,
         mounted: &BTreeMap<TapeId, MoverId>,
     ) {
-        let (mut ready, mut held) = (0, 0);
+        let mut ready = 0;
+        let mut held = 0;
         for id in self.entries.ids() {
             let tape = self.at(id);
             let waiting = queued.get(&id).copied().unwrap_or(0);
@@ -191,7 +192,8 @@ impl Dispatch {
         self.tapes.lingering.remove(&tape);
         let entry = self.tapes.at_mut(tape);
         entry.order.insert((key.list_key(), spot));
-        let (state, queued) = (entry.state, entry.order.len());
+        let state = entry.state;
+        let queued = entry.order.len();
         let rules = cx.config.tape_rules();
         let enough = queued >= rules.wait_most as usize;
         match state {
@@ -225,7 +227,8 @@ impl Dispatch {
     /// A loose request that no mover of its tape can take leaves the tape.
     pub(super) fn leave_tape(&mut self, cx: &mut Context, handle: Handle) {
         let request = cx.table.at(handle);
-        let (class, data) = (request.class, request.data);
+        let class = request.class;
+        let data = request.data;
         let key = self.classes.at(class).key;
         if key.tape.is_none() {
             return;
@@ -328,7 +331,8 @@ impl Dispatch {
         if !self.tapes.entries.in_use(tape) {
             return;
         }
-        let (queued, running) = (!entry.order.is_empty(), entry.running > 0);
+        let queued = !entry.order.is_empty();
+        let running = entry.running > 0;
         match entry.state {
             TapeState::Draining { mover } if !running => self.unmount(cx, tape, mover),
             TapeState::Mounted { mover, .. } if !running && !self.can_use(mover, entry.archive_id) => {

@@ -123,7 +123,9 @@ impl Mdt {
     /// Returns whether it is one.
     pub fn came_bound(&mut self, cx: &mut Context, handle: Handle) -> bool {
         let request = cx.table.at(handle);
-        let (key, kind, fid) = (request.key(), request.kind, request.fid);
+        let key = request.key();
+        let kind = request.kind;
+        let fid = request.fid;
         if !cx.config.ask_lustre || kind != Kind::Restore || cx.table.dfid(handle) == fid {
             return false;
         }

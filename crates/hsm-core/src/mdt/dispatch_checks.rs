@@ -112,7 +112,8 @@ impl Checks {
     }
 
     pub(super) fn check(&self, table: &Table) {
-        let (mut known, mut asking) = (0, 0);
+        let mut known = 0;
+        let mut asking = 0;
         for handle in table.handles() {
             let Some(check) = self.of.get(&handle) else { continue };
             assert!(
@@ -325,7 +326,8 @@ impl Mdt {
             _ => return None,
         }
         let check = self.checks.of.get(&handle).filter(|check| check.is_answered())?;
-        let (result, was_full) = (self.result(cx, handle, check), self.checks.is_full());
+        let result = self.result(cx, handle, check);
+        let was_full = self.checks.is_full();
         self.checks.again.clear(&handle);
         let decision = match result {
             CheckResult::Send => Decision::Send(handle),
@@ -363,7 +365,8 @@ impl Mdt {
     /// A request that was delivered again after its end is not the MDT's any more.
     pub(super) fn drop_late(&mut self, cx: &mut Context, handle: Handle) -> Decision {
         let request = cx.table.at(handle);
-        let (key, kind) = (request.key(), request.kind);
+        let key = request.key();
+        let kind = request.kind;
         tracing::info!(%key, action = %kind.action(), "delivered again after its end: dropped");
         cx.counts.late_deliveries += 1;
         Decision::Drop(handle)
@@ -400,7 +403,8 @@ impl Mdt {
 /// A request must not be done: it ends here and at the MDT.
 fn refuse(cx: &mut Context, handle: Handle, errno: i32) -> Decision {
     let request = cx.table.at(handle);
-    let (key, kind) = (request.key(), request.kind);
+    let key = request.key();
+    let kind = request.kind;
     match (kind, errno) {
         (_, ECANCELED) => tracing::info!(%key, "it was cancelled, or its MDT purged"),
         (Kind::Remove, _) => {

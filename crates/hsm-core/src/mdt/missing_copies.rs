@@ -158,7 +158,8 @@ impl Mdt {
             return;
         }
         self.record_no_copy(cx, search, Then::NoCopy, effects);
-        let (key, target) = (cx.table.at(handle).key(), cx.table.target(handle));
+        let key = cx.table.at(handle).key();
+        let target = cx.table.target(handle);
         if self.failed.all.contains_key(&target) {
             let number = self.failed.sought.ask(&mut cx.table, key, target);
             effects.ask(LustreCall::Released { key, number });
@@ -196,7 +197,8 @@ impl Mdt {
     ) {
         let can_resubmit = self.can_resubmit(cx);
         let Some(failure) = self.failed.all.get_mut(&target) else { return };
-        let (fid, tried) = (target.0, failure.without_copy.join(", "));
+        let fid = target.0;
+        let tried = failure.without_copy.join(", ");
         match untried(target, &failure.without_copy) {
             UntriedMover::Available if can_resubmit && !failure.truncated => {
                 tracing::info!(%fid, tried, "no copy found: submitting the restore again for another mover");

@@ -120,7 +120,8 @@ fn from_record(key: RequestKey, value: &str) -> Option<(ActionItem, i32)> {
     }
     let action = Action::from_hsma(words.next()?.parse().ok()?)?;
     let errno = words.next()?.parse().ok().filter(|errno| *errno > 0)?;
-    let (extent_offset, extent_length) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+    let extent_offset = words.next()?.parse().ok()?;
+    let extent_length = words.next()?.parse().ok()?;
     let item = ActionItem { extent_offset, extent_length, ..ActionItem::new(action, key.fid, key.cookie, 0) };
     words.next().is_none().then_some((item, errno))
 }

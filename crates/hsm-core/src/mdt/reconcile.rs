@@ -205,7 +205,8 @@ impl Mdt {
     /// A request has arrived, so it no longer waits at its MDT.
     pub(super) fn count_delivery(&mut self, cx: &Context, handle: Handle) {
         let request = cx.table.at(handle);
-        let (key, action) = (request.key(), request.kind.action());
+        let key = request.key();
+        let action = request.kind.action();
         self.waiting_at_mdts.delivered(key, action);
         if let Some(run) = &mut self.reconciling {
             run.waiting.delivered(key, action);

@@ -156,7 +156,9 @@ impl Mdt {
         effects: &mut Effects,
     ) -> Decision {
         let request = cx.table.at(handle);
-        let (key, kind, state) = (request.key(), request.kind, request.state);
+        let key = request.key();
+        let kind = request.kind;
+        let state = request.state;
         match state {
             State::Running => {
                 if !request.has(LOST_AT_MDT) {

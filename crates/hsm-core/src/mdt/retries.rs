@@ -157,7 +157,8 @@ impl Mdt {
             self.failed.add(target, Failure::new(item.clone(), truncated));
             self.drop_oldest_failed(cx, effects);
         }
-        let (limit, backoff) = (cx.config.retry_limit, cx.config.retry_backoff);
+        let limit = cx.config.retry_limit;
+        let backoff = cx.config.retry_backoff;
         let Some(failure) = self.failed.all.get_mut(&target) else {
             return;
         };

@@ -66,7 +66,8 @@ impl Mdt {
             return AfterEnd::Final;
         }
         let request = cx.table.at(handle);
-        let (kind, again) = (request.kind, request.has(REDELIVERED));
+        let kind = request.kind;
+        let again = request.has(REDELIVERED);
         let then = match blame {
             _ if again => Then::Again,
             Blame::No => Then::Retry,
@@ -101,7 +102,9 @@ impl Mdt {
         acknowledgement: Acknowledgement,
     ) -> Option<LostRequest> {
         let request = cx.table.at(handle);
-        let (key, kind, lost_at_mdt) = (request.key(), request.kind, request.has(LOST_AT_MDT));
+        let key = request.key();
+        let kind = request.kind;
+        let lost_at_mdt = request.has(LOST_AT_MDT);
         let refused = acknowledgement == Acknowledgement::Refused;
         let cut_off = CUT_OFF.contains(&status) && acknowledgement != Acknowledgement::NotRefused;
         // A copytool's own error never reaches an MDT that has forgotten the request.

@@ -283,7 +283,8 @@ mod tests {
         let load = Load { waiting: 3, ..Load::default() };
         let class = ClassLoad { action: "ARCHIVE".into(), archive_id: 1, load, ..ClassLoad::default() };
         let mut top = Top { classes: vec![class], ..Top::default() };
-        let (mut movers, mut counters) = (vec![mover], Counters::default());
+        let mut movers = vec![mover];
+        let mut counters = Counters::default();
         change(&mut movers, &mut top, &mut counters);
         let facts = Facts {
             lock: Lock::Unlocked,

@@ -44,7 +44,8 @@ fn parse(path: PathBuf) -> Option<RecordFile> {
     };
     let (fsname, begun) = front.rsplit_once('-')?;
     let begun = TimeZone::UTC.to_timestamp(DateTime::strptime(MOMENT, begun).ok()?).ok()?;
-    let (fsname, begun) = (fsname.to_owned(), i64::try_from(begun.as_nanosecond()).ok()?);
+    let fsname = fsname.to_owned();
+    let begun = i64::try_from(begun.as_nanosecond()).ok()?;
     Some(RecordFile { path, fsname, begun, packed })
 }
 

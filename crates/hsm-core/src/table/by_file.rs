@@ -45,7 +45,8 @@ impl ByFile {
 
     /// Removes a request that is there.
     pub(super) fn remove(&mut self, slab: &RequestSlab, handle: Handle) {
-        let (fid, cookie) = (slab.at(handle).fid, slab.at(handle).cookie);
+        let fid = slab.at(handle).fid;
+        let cookie = slab.at(handle).cookie;
         if !self.first.remove(fid.near(), handle.raw()) {
             self.others.remove(&(fid, cookie));
             return;

@@ -126,7 +126,8 @@ impl DataTable {
         if data.refs > 0 {
             return;
         }
-        let (sent, label) = (data.sent, data.label);
+        let sent = data.sent;
+        let label = data.label;
         let hash = hash_data(&data.bytes, data.truncated);
         self.index.remove(hash, id.raw());
         self.at_mut(id).bytes = SmallVec::new();

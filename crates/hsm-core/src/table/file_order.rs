@@ -69,7 +69,8 @@ impl Table {
             return false;
         }
         request.set(RELEASED, false);
-        let (fid, class) = (request.fid, request.class);
+        let fid = request.fid;
+        let class = request.class;
         self.released.remove(&(fid, class));
         true
     }

@@ -34,7 +34,9 @@ impl Table {
 
     /// Goes along a list and checks its links.
     pub fn walk(&self, list: List, mut see: impl FnMut(Handle)) {
-        let (mut at, mut before, mut len) = (list.head, Handle::NONE, 0);
+        let mut at = list.head;
+        let mut before = Handle::NONE;
+        let mut len = 0;
         while at.is_some() {
             assert_eq!(self.at(at).prev, before, "list is linked both ways");
             see(at);

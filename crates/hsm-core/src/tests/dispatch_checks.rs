@@ -260,7 +260,8 @@ fn a_limit_on_what_is_asked_about() {
 /// Answers all questions about these requests that are among the effects, and returns the cookies that were looked up in the
 /// log, and what else happened.
 fn answer_all(s: &mut Session, mut effects: Vec<Effect>, logged: bool) -> (Vec<u64>, Vec<Effect>) {
-    let (mut looked_up, mut others) = (Vec::new(), Vec::new());
+    let mut looked_up = Vec::new();
+    let mut others = Vec::new();
     while let Some(effect) = effects.pop() {
         let Effect::AskLustre(call) = effect else {
             others.push(effect);

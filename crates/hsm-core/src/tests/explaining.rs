@@ -150,7 +150,8 @@ fn places_in_queues_are_counted_near_the_ends_and_estimated_between() {
     s.core_only(Event::Lustre { items: (1..=many).map(|oid| archive(oid, "")).collect() });
     for oid in [1, 2, 4097, 4098, 10_000, 15_000, many - 4097, many - 4096, many] {
         let position = s.core.explain(&Find::Request(key(oid)))[0].position.unwrap();
-        let (ahead, of) = (u64::from(oid - 1), u64::from(many));
+        let ahead = u64::from(oid - 1);
+        let of = u64::from(many);
         let near = ahead <= 4096 || of - ahead - 1 <= 4096;
         assert_eq!((position.of, position.exact), (of, near), "{oid}");
         if near {

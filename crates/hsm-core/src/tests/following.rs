@@ -118,7 +118,8 @@ impl World {
                     for item in list.items {
                         if item.action == Action::Cancel {
                             if self.running[mover].remove(&item.key()).is_some() {
-                                let (cookie, dfid) = (item.cookie, item.dfid);
+                                let cookie = item.cookie;
+                                let dfid = item.dfid;
                                 let done = Message::Done(Done { cookie, dfid, status: 125 });
                                 self.play(|s| s.message(conn.0, done));
                             }

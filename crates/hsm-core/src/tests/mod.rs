@@ -178,7 +178,8 @@ impl Session {
 
     /// What is going on, and after how many steps that is known.
     pub(super) fn walk(&self, most: usize) -> (TopWalk, usize) {
-        let (mut walk, mut steps) = (TopWalk::new(most), 1);
+        let mut walk = TopWalk::new(most);
+        let mut steps = 1;
         while !self.core.top_step(&mut walk, self.now) {
             steps += 1;
         }

@@ -213,7 +213,8 @@ fn a_quarantine_ends_when_the_mover_is_needed_or_an_operator_says_so() {
 #[test]
 fn a_quarantine_lasts_over_a_restart() {
     let s = quarantined();
-    let (stored, began) = (records(&s), s.now);
+    let stored = records(&s);
+    let began = s.now;
     // Half of its time is over when the daemon comes back.
     let mut s = Session::new(strict(1));
     s.now = Now { mono: Mono(7 * SECOND), wall: began.wall_at(began.mono + Duration::from_secs(450)) };

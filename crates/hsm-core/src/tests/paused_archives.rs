@@ -198,7 +198,8 @@ fn an_operator_resumes_and_a_pause_outlasts_a_restart() {
     s.lustre(vec![archive(1, ""), archive(2, "")]);
     s.work(1, EACH);
     s.done(1, 1, 1, ENOSPC);
-    let (before, stored) = (paused(&s), notes(&s));
+    let before = paused(&s);
+    let stored = notes(&s);
     let mut next = Session::new(config());
     next.now = s.now;
     next.event(Event::RecoveredNotes(

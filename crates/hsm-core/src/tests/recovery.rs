@@ -167,8 +167,11 @@ fn what_the_store_should_hold_is_told_in_slices_while_things_change() {
     apply(&mut truth, &s.store);
     assert_eq!(truth.len(), 6000);
 
-    let (mut lost, mut seen) = (Held::new(), s.store.len());
-    let (mut from, mut parts, mut next) = (Some(0), 0, 1_u32);
+    let mut lost = Held::new();
+    let mut seen = s.store.len();
+    let mut from = Some(0);
+    let mut parts = 0;
+    let mut next = 1_u32;
     while let Some(at) = from {
         let mut part = Vec::new();
         from = s.core.stored_slice(at, 100, &mut part);

@@ -58,7 +58,8 @@ impl Inspector<'_> {
         let list = self.queues.classes.at(self.cx.table.at(handle).class).list;
         let of = u64::from(list.len);
         let steps = |next: &dyn Fn(Handle) -> Handle| {
-            let (mut at, mut steps) = (next(handle), 0);
+            let mut at = next(handle);
+            let mut steps = 0;
             while at.is_some() && steps < COUNTED {
                 at = next(at);
                 steps += 1;
@@ -73,7 +74,9 @@ impl Inspector<'_> {
         }
         // What is queued later has a larger number, but for the few that were put at the front.
         let number = |at: Handle| self.cx.table.at(at).linked;
-        let (first, last, own) = (number(list.head), number(list.tail), number(handle));
+        let first = number(list.head);
+        let last = number(list.tail);
+        let own = number(handle);
         let span = last.saturating_sub(first).max(1);
         let ahead = u128::from(of) * u128::from(own.saturating_sub(first).min(span)) / u128::from(span);
         let most = of.saturating_sub(COUNTED + 1);
@@ -86,7 +89,10 @@ impl Inspector<'_> {
 
     fn reasons(&self, handle: Handle, reasons: &mut Vec<Reason>) {
         let request = self.cx.table.at(handle);
-        let (state, fid, kind, class) = (request.state, request.fid, request.kind, request.class);
+        let state = request.state;
+        let fid = request.fid;
+        let kind = request.kind;
+        let class = request.class;
         if state == State::Running {
             return reasons.push(self.why_running(handle));
         }
@@ -149,7 +155,9 @@ impl Inspector<'_> {
             if request.kind == Kind::Restore && other.kind == Kind::Archive {
                 continue;
             }
-            let (key, action, mover) = (other.key(), other.kind.action(), self.name(other.owner));
+            let key = other.key();
+            let action = other.kind.action();
+            let mover = self.name(other.owner);
             reasons.push(Reason::FileBusy { key, action, mover });
         }
     }

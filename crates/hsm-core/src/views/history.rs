@@ -137,8 +137,11 @@ impl Views {
         let change = RequestChange::Ended { outcome: next_end.outcome, status: next_end.status };
         self.request_changed(cx, handle, mover, change);
         let request = cx.table.at(handle);
-        let (key, kind) = (request.key(), request.kind);
-        let (queued, waited_ms, data) = (Wall(request.timestamp), request.waited_ms, request.data);
+        let key = request.key();
+        let kind = request.kind;
+        let queued = Wall(request.timestamp);
+        let waited_ms = request.waited_ms;
+        let data = request.data;
         let archive_id = cx.table.archive_id(handle);
         self.count_ended(cx, handle, &next_end);
         self.count_owner(cx, dispatch, handle, &next_end);
@@ -205,7 +208,8 @@ impl Views {
         if share.is_none() || next_end.outcome != Outcome::Done {
             return;
         }
-        let (owners, owner) = (&mut self.history.owners, dispatch.view().owner(share));
+        let owners = &mut self.history.owners;
+        let owner = dispatch.view().owner(share);
         if !owners.contains_key(owner) {
             if owners.len() >= MOST_KINDS {
                 return;

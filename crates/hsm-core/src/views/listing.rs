@@ -30,7 +30,8 @@ const LOOK: usize = 8192;
 
 impl Inspector<'_> {
     pub fn count_by_sequence(&self, from: ListCursor, counts: &mut BySequence) -> Option<ListCursor> {
-        let (mut cursor, mut left) = (from.0, LOOK);
+        let mut cursor = from.0;
+        let mut left = LOOK;
         while let Some(handle) = cursor.next(&self.cx.table, &mut left) {
             let request = self.cx.table.at(handle);
             let of_sequence = counts.entry((request.fid.seq, request.kind.action())).or_default();
@@ -40,7 +41,8 @@ impl Inspector<'_> {
     }
 
     pub fn list_requests(&self, from: ListCursor, select: &Select, most: usize) -> ListPart {
-        let (mut cursor, mut left) = (from.0, LOOK);
+        let mut cursor = from.0;
+        let mut left = LOOK;
         let mut requests = Vec::new();
         while requests.len() < most
             && let Some(at) = cursor.next(&self.cx.table, &mut left)
@@ -62,7 +64,8 @@ mod tests {
 
     /// All parts of a walk, the first `change` times with something done in between.
     fn walk(session: &mut Session, select: &Select, mut between: impl FnMut(&mut Session)) -> Vec<u32> {
-        let (mut found, mut next) = (Vec::new(), Some(ListCursor::default()));
+        let mut found = Vec::new();
+        let mut next = Some(ListCursor::default());
         while let Some(from) = next {
             let part = session.core.list_requests(from, select, 7);
             found.extend(part.requests.iter().map(|request| request.key.fid.oid));
@@ -81,7 +84,8 @@ mod tests {
         found.sort_unstable();
         assert_eq!(found, (1..=100).collect::<Vec<_>>());
         // Some are cancelled and others come while the list is read.
-        let (mut victim, mut fresh) = (50, 200);
+        let mut victim = 50;
+        let mut fresh = 200;
         let mut found = walk(&mut session, &all, |session| {
             if victim < 60 {
                 let cancel = item(Action::Cancel, victim, u64::from(victim), "");
@@ -112,7 +116,8 @@ mod tests {
             1,
         )]);
         let running = session.work(1, crate::tests::limits(3, 0, 0)).len() as u64;
-        let (mut counts, mut next) = (BySequence::new(), Some(ListCursor::default()));
+        let mut counts = BySequence::new();
+        let mut next = Some(ListCursor::default());
         let mut parts = 0;
         while let Some(from) = next {
             next = session.core.count_by_sequence(from, &mut counts);

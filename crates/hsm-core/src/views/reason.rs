@@ -307,7 +307,8 @@ impl Text<'_> {
         let PausedArchive { archive_id, errno, since, until, movers, .. } = paused;
         let error = std::io::Error::from_raw_os_error(*errno).to_string();
         let error = error.split(" (os error").next().unwrap_or_default();
-        let (movers, time) = (movers.join(", "), self.ago(*since));
+        let movers = movers.join(", ");
+        let time = self.ago(*since);
         write!(f, "archive {archive_id} has taken nothing from {movers} for {time}: {error}")?;
         match until {
             Some(until) => write!(f, "; one request is tried again in {}", self.left(*until)),

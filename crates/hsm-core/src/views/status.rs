@@ -43,7 +43,8 @@ impl Part<'_> {
         let mut object = ObjectWriter::new(self.out, true);
         let mut fid = ObjectWriter::new(object.key("hai_fid"), true);
         // C packs them as signed numbers, the two small ones as `int`.
-        let (oid, ver) = (dfid.oid as i32, dfid.ver as i32);
+        let oid = dfid.oid as i32;
+        let ver = dfid.ver as i32;
         fid.int("f_seq", dfid.seq as i64).int("f_oid", oid.into()).int("f_ver", ver.into()).end();
         object.int("hai_cookie", cookie as i64).string("hai_data", until_nul(data)).end();
     }
@@ -65,7 +66,8 @@ impl Inspector<'_> {
     }
 
     fn status_step(&self, part: &mut Part<'_>, step: Step) {
-        let (table, queues) = (&self.cx.table, &self.queues);
+        let table = &self.cx.table;
+        let queues = &self.queues;
         // The record of a client that has left may be another's by now.
         let client = |mover, serial| Some(self.movers.at(mover)).filter(|entry| entry.serial == serial);
         let list = |head: Handle| head.is_some().then_some(Step::List(head));
@@ -279,7 +281,8 @@ impl Inspector<'_> {
             part.out.extend_from_slice(b", ");
         }
         let mut object = ObjectWriter::new(part.out, true);
-        let (capacity, same) = (self.queues.capacities.at(mover), self.movers.at(mover).serial == serial);
+        let capacity = self.queues.capacities.at(mover);
+        let same = self.movers.at(mover).serial == serial;
         let slot = capacity.slots.get(slot).filter(|slot| same && slot.tag.is_some());
         if let Some(slot) = slot {
             let label = self.label(slot.tag);

@@ -156,7 +156,8 @@ impl Inspector<'_> {
         let stop = end.min(from.advanced(LOOK));
         for id in from.until(stop).filter(|&id| self.queues.classes.in_use(id)) {
             let class = self.queues.classes.at(id);
-            let (key, age) = (class.key, self.age(class.list.head, now));
+            let key = class.key;
+            let age = self.age(class.list.head, now);
             let oldest = walk.oldest.entry((key.kind, key.archive_id)).or_default();
             *oldest = age.max(*oldest);
             if let Place::Host(host) = key.place {

@@ -35,7 +35,8 @@ impl Mdts {
 
 /// Counts all requests, in pieces small enough for the loop.
 async fn count(context: &Context) -> Result<BySequence, Stopping> {
-    let (mut counts, mut next) = (BySequence::new(), Some(ListCursor::default()));
+    let mut counts = BySequence::new();
+    let mut next = Some(ListCursor::default());
     while let Some(from) = next {
         let part = move |core: &Coordinator, _| {
             let next = core.count_by_sequence(from, &mut counts);

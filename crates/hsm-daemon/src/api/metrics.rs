@@ -30,7 +30,8 @@ struct Moment {
 }
 
 fn moment(shell: &Shell) -> Moment {
-    let (store, health) = (shell.store_state(), shell.store_health());
+    let store = shell.store_state();
+    let health = shell.store_health();
     shell.look(|core, now| Moment {
         counters: core.counters(),
         overview: core.overview(now),
@@ -94,7 +95,8 @@ fn state(page: &mut Page, moment: &Moment) {
     let help = "Archives to which movers cannot write: 1 when none can, 0 while others go on.";
     page.family("lustre_hsm_archive_paused", Kind::Gauge, help);
     for paused in &moment.paused {
-        let (archive, errno) = (paused.archive_id.to_string(), paused.errno.to_string());
+        let archive = paused.archive_id.to_string();
+        let errno = paused.errno.to_string();
         page.value(&[("archive", &archive), ("errno", &errno)], f64::from(paused.whole));
     }
     let help = "Requests that failed and may be asked for again.";
@@ -104,7 +106,8 @@ fn state(page: &mut Page, moment: &Moment) {
 fn requests(page: &mut Page, top: &Top) {
     page.family("lustre_hsm_requests", Kind::Gauge, "Requests, by action, archive and status.");
     for (action, archive, load) in &top.classes {
-        let (action, archive) = (action.name(), archive.to_string());
+        let action = action.name();
+        let archive = archive.to_string();
         for (status, count) in [("WAITING", load.waiting), ("STARTED", load.running)] {
             page.value(&[("action", action), ("archive", &archive), ("status", status)], count as f64);
         }

@@ -111,7 +111,9 @@ impl Api {
     /// # Errors
     /// When there can be no thread.
     pub fn serve(&mut self, shell: &Rc<Shell>, parts: Parts) -> io::Result<()> {
-        let (socket, metrics, groups) = (self.socket.take(), self.metrics.take(), self.groups);
+        let socket = self.socket.take();
+        let metrics = self.metrics.take();
+        let groups = self.groups;
         let remote = self.remote.take();
         if socket.is_none() && metrics.is_none() && remote.is_none() {
             return Ok(());

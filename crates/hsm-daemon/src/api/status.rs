@@ -38,10 +38,14 @@ struct Moment {
 }
 
 fn moment(shell: &Shell) -> Moment {
-    let (state, health) = (shell.store_state(), shell.store_health());
+    let state = shell.store_state();
+    let health = shell.store_health();
     shell.look(|core, now| {
-        let (counters, overview, paused) = (core.counters(), core.overview(now), core.paused_archives());
-        let ((given_up, dead_letters), (kept, most)) = (core.letter_counts(), core.history_kept());
+        let counters = core.counters();
+        let overview = core.overview(now);
+        let paused = core.paused_archives();
+        let (given_up, dead_letters) = core.letter_counts();
+        let (kept, most) = core.history_kept();
         let store = Store {
             kind: String::new(),
             full: overview.store_full,

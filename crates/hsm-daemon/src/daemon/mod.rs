@@ -250,7 +250,8 @@ impl Daemon<'_> {
         self.credentials = Some(credentials.clone());
         api.listen(&self.settings.security, &credentials).map_err(DaemonError::Api)?;
         let kept = listeners.listeners()?;
-        let (addresses, plain_rule) = (listeners.addresses(), listeners.plain_rule());
+        let addresses = listeners.addresses();
+        let plain_rule = listeners.plain_rule();
         let mut sole = None;
         if let Some(mount) = &mount {
             let archive_ids = &self.settings.hsm.archive_ids;

@@ -35,7 +35,8 @@ async fn ask(
 ) -> io::Result<(String, Option<ExitStatus>)> {
     let deadline = Instant::now() + timeout;
     let mut child = Running::start(command, input.as_bytes()).map_err(io::Error::other)?;
-    let (mut output, mut errors) = (Output::new(Keep::All(MAX_ANSWER)), Output::new(Keep::First(0)));
+    let mut output = Output::new(Keep::All(MAX_ANSWER));
+    let mut errors = Output::new(Keep::First(0));
     let answer = async {
         timeout_at(deadline, child.communicate(&mut output, &mut errors)).await?.map_err(io::Error::other)?;
         let text = String::from_utf8(output.bytes()).map_err(io::Error::other)?;

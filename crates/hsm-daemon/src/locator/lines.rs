@@ -53,7 +53,8 @@ pub fn read(text: &str) -> (Answers, Vec<String>) {
 }
 
 fn sort_out(all: impl Iterator<Item = Result<(Fid, Location), String>>) -> (Answers, Vec<String>) {
-    let (mut answers, mut bad) = (Answers::new(), Vec::new());
+    let mut answers = Answers::new();
+    let mut bad = Vec::new();
     for one in all {
         match one {
             Ok((fid, location)) => drop(answers.insert(fid, Located::At(location))),
@@ -68,7 +69,9 @@ fn read_line(line: &str) -> Result<(Fid, Location), String> {
     let fid = words.next().unwrap_or_default();
     let fid = Fid::from_str(fid).map_err(|_| "it does not begin with a FID".to_owned())?;
     let mut word = || words.next().filter(|&word| word != "-").map(str::to_owned);
-    let (tape, host, position) = (word(), word(), word());
+    let tape = word();
+    let host = word();
+    let position = word();
     let position = position
         .map(|text| text.parse().map_err(|_| format!("`{text}` is not a position, a number from 0 on")))
         .transpose()?;

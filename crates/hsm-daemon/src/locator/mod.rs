@@ -87,7 +87,8 @@ impl Oracle for Places {
 
     fn ask(&self, batch: &[Sought]) -> Answers {
         let questions: Vec<Question> = batch.iter().map(|sought| question(self, sought)).collect();
-        let (settings, timeout) = (&self.settings, self.settings.timeout);
+        let settings = &self.settings;
+        let timeout = self.settings.timeout;
         let run = |argv: &[String]| command::run(argv, lines::write(&questions), timeout);
         let read = |(text, _): (String, Option<i32>)| lines::read(&text);
         let answer: io::Result<(Answers, Vec<String>)> = match &settings.means {

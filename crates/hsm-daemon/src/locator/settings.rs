@@ -202,7 +202,8 @@ mod tests {
         ];
         for (value, means, phobos) in cases {
             let (hsm, settings, _, errors) = take(&[("locator", value)]);
-            let (settings, locating) = (settings.unwrap(), hsm.locating.unwrap());
+            let settings = settings.unwrap();
+            let locating = hsm.locating.unwrap();
             assert_eq!((settings.means, errors), (means, vec![]));
             assert_eq!(locating.host, if phobos { HostRule::Strict } else { HostRule::Soft });
             assert_eq!((locating.retry, settings.xattr.is_some()), (phobos, phobos));
@@ -228,7 +229,8 @@ mod tests {
             ("tapes_per_mover", "10"),
         ]);
         assert_eq!((warnings, errors), (vec![], vec![]));
-        let (settings, locating) = (settings.unwrap(), hsm.locating.unwrap());
+        let settings = settings.unwrap();
+        let locating = hsm.locating.unwrap();
         assert_eq!((settings.timeout.as_millis(), settings.cache.as_millis()), (1, 3));
         assert_eq!((settings.threads, settings.batch, settings.xattr.as_deref()), (5, 6, Some("user.oid")));
         assert_eq!((locating.wait.as_millis(), locating.host, locating.retry), (2, HostRule::Ignore, true));

@@ -28,7 +28,8 @@ impl HintIndex {
 
     pub(super) fn add(&self, file: Fid, value: &[u8]) -> io::Result<()> {
         // Users choose the value: any bytes.
-        let (file, set) = (file.to_string(), BASE64_STANDARD_NO_PAD.encode(value));
+        let file = file.to_string();
+        let set = BASE64_STANDARD_NO_PAD.encode(value);
         self.append(&file, &set).and_then(|()| self.append(&set, &file)).map_err(|error| self.failed(&error))
     }
 

@@ -79,7 +79,8 @@ struct Worker {
 
 impl Worker {
     fn run(mut self, mount: &CurrentMount, seen: &Receiver<Seen>) {
-        let (mut next_round, mut quiet_until) = (Instant::now(), Instant::now());
+        let mut next_round = Instant::now();
+        let mut quiet_until = Instant::now();
         loop {
             let left = next_round.checked_duration_since(Instant::now());
             let result = match left.map(|left| seen.recv_timeout(left)) {

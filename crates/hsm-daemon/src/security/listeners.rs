@@ -96,7 +96,8 @@ impl Listeners {
             tracing::warn!("TLS: {warning}");
         }
         let refused = |host: &str, port: &str, key, option, source| {
-            let (host, port) = (host.to_owned(), port.to_owned());
+            let host = host.to_owned();
+            let port = port.to_owned();
             ListenError::Listen { host, port, key, option, source }
         };
         let hosts = listener::hosts(&settings.host)

@@ -135,9 +135,12 @@ impl Handshakes {
             let most = self.most;
             self.flood.log(format_args!("TLS: more than {most} handshakes at a time: the oldest is ended"));
         }
-        let (credentials, patience) = (self.credentials.clone(), self.patience);
-        let (arrived, warnings) = (self.arrived.clone(), Rc::clone(&self.warnings));
-        let (under_way, looking) = (Rc::clone(&self.under_way), Rc::clone(&self.looking));
+        let credentials = self.credentials.clone();
+        let patience = self.patience;
+        let arrived = self.arrived.clone();
+        let warnings = Rc::clone(&self.warnings);
+        let under_way = Rc::clone(&self.under_way);
+        let looking = Rc::clone(&self.looking);
         let task = tokio::task::spawn_local(async move {
             let shaken =
                 tokio::time::timeout(patience, handshake(stream, address, &credentials, &looking)).await;
@@ -218,7 +221,8 @@ async fn look_at_files(credentials: &Credentials, looking: &Rc<Cell<bool>>) {
     if looking.replace(true) {
         return;
     }
-    let (files, looking) = (credentials.clone(), Rc::clone(looking));
+    let files = credentials.clone();
+    let looking = Rc::clone(looking);
     let look = tokio::task::spawn_local(async move {
         // An error is a panic there, which ends the daemon.
         let _ = tokio::task::spawn_blocking(move || files.refresh()).await;

@@ -107,7 +107,8 @@ async fn a_mover_that_waits_is_sent_its_work_before_the_queuer_its_answer() {
 async fn a_step_sends_to_few_and_leaves_the_others_to_their_tasks() {
     let shell = shell_with(None);
     let count = SENT_AT_ONCE as u32 + 4;
-    let (mut movers, mut peers) = (Vec::new(), Vec::new());
+    let mut movers = Vec::new();
+    let mut peers = Vec::new();
     for number in 1..=count {
         let (mover, peer) = connect(&shell, number.into()).await;
         let recv =

@@ -185,7 +185,9 @@ impl Shim {
             if (self.wanted || self.config.eager) && !self.asked && self.lists.is_empty() {
                 let limit = |max: Option<u32>| max.map_or(-1, |max| i32::try_from(max).unwrap_or(i32::MAX));
                 let ShimConfig { max_archive, max_restore, max_remove, max_bytes, .. } = self.config;
-                let (archive, restore, remove) = (limit(max_archive), limit(max_restore), limit(max_remove));
+                let archive = limit(max_archive);
+                let restore = limit(max_restore);
+                let remove = limit(max_remove);
                 client::write_recv(archive, restore, remove, max_bytes, &mut bytes);
                 self.asked = true;
             }

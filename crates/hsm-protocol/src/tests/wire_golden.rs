@@ -78,7 +78,8 @@ fn our_answers_are_the_c_servers_bytes() {
 
 #[test]
 fn what_the_c_server_and_its_movers_said_over_a_real_lustre() {
-    let (mut answered, mut asked) = (0, std::collections::BTreeMap::new());
+    let mut answered = 0;
+    let mut asked = std::collections::BTreeMap::new();
     for line in REAL.lines() {
         if let Some(answer) = line.strip_prefix("S> ") {
             if let Some(ours) = rewritten(answer) {
@@ -183,7 +184,8 @@ fn indentation_is_jansson_s() {
     let start = T1.find("{\n  \"command\": \"status\"").unwrap();
     let end = start + T1[start..].find("\n}Got status reply").unwrap() + 2;
     let shown = &T1[start..end];
-    let (mut wire, mut again) = (Vec::new(), Vec::new());
+    let mut wire = Vec::new();
+    let mut again = Vec::new();
     layout::compact(shown.as_bytes(), &mut wire);
     layout::indented(&wire, &mut again);
     assert_eq!(text(again), shown);

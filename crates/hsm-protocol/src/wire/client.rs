@@ -315,7 +315,8 @@ impl<'de> Member<'de> for ListFields {
             "hal_flags" => self.flags = next(map, Integer)?.wide().unwrap_or(0),
             "hal_fsname" => self.fsname = next(map, Text)?,
             "list" => {
-                let (mut good, mut bad) = (Vec::new(), None);
+                let mut good = Vec::new();
+                let mut bad = None;
                 let take = |item| match item {
                     Ok(item) => good.push(item),
                     Err(error) if bad.is_none() => bad = Some(ReplyError::Item { index: good.len(), error }),

@@ -177,7 +177,8 @@ impl Fields<'_> {
         member: &'static str,
         accept: Accept,
     ) -> Result<(Vec<ActionItem>, usize), A::Error> {
-        let (mut good, mut bad) = (Vec::new(), 0);
+        let mut good = Vec::new();
+        let mut bad = 0;
         let take = |item| match item {
             Ok(item) => good.push(item),
             Err(error) => {

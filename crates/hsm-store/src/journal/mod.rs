@@ -143,7 +143,8 @@ impl<S: Segments> Journal<S> {
     }
 
     fn io(&self, context: &str) -> impl FnOnce(io::Error) -> StoreError + use<S> {
-        let (store, context) = (self.describe(), context.to_owned());
+        let store = self.describe();
+        let context = context.to_owned();
         move |source| StoreError::of_system(store, context, source)
     }
 

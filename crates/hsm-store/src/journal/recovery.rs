@@ -222,7 +222,8 @@ impl<S: Segments> Journal<S> {
         recovery: &mut Recovery,
         found: &mut dyn FnMut(ActionItem, Option<String>),
     ) -> Result<(), StoreError> {
-        let (mut put_window, mut assign_window) = (Window::default(), Window::default());
+        let mut put_window = Window::default();
+        let mut assign_window = Window::default();
         for (_, location) in puts {
             let put = self.fetch(location, &mut put_window)?;
             let Some(key) = record::key_of(put) else { continue };

@@ -171,7 +171,8 @@ impl Batch {
 
     fn assign(&mut self, key: &RequestKey, mover: &str, places: &mut Places) {
         let place = places.of(key);
-        let (assigned, name) = (place.hashes().1, name_of(place, key));
+        let assigned = place.hashes().1;
+        let name = name_of(place, key);
         if assigned == Table::Assigned && !values::mover_is_readable(mover) {
             self.remove(assigned, name);
             self.set_text(Table::OwnAssigned, name_of(Place::Own, key), mover);

@@ -331,7 +331,8 @@ impl RedisStore {
             let exist = self.linked()?.send(&exist)?;
             for (hash, exists) in Hash::ALL.into_iter().zip(exist) {
                 let exists = bool::from_value(exists)?;
-                let (new, old) = (self.names.hash_in_the_making(hash), self.names.hash(hash));
+                let new = self.names.hash_in_the_making(hash);
+                let old = self.names.hash(hash);
                 if exists {
                     pipe.cmd("RENAME").arg(new).arg(old);
                 } else {

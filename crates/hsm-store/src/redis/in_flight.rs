@@ -181,7 +181,9 @@ impl RedisStore {
             link.read_what_is_there()?;
         }
         while let Some(sent) = in_flight.sent.front_mut() {
-            let (stamp, places, left) = (sent.stamp, sent.places, sent.answer.left());
+            let stamp = sent.stamp;
+            let places = sent.places;
+            let left = sent.answer.left();
             let results = link.next_of(&mut sent.answer)?;
             // Single bytes are no answer.
             if sent.answer.left() < left {
@@ -247,7 +249,8 @@ mod tests {
             let mut input = Reader::new(listener.accept().unwrap().0);
             let mut run = Vec::new();
             for (number, play) in script.into_iter().enumerate() {
-                let (mut commands, mut new) = (0, String::new());
+                let mut commands = 0;
+                let mut new = String::new();
                 loop {
                     let Ok(Value::Array(command)) = input.value() else { return (run, stamp) };
                     match (word(&command[0]).as_str(), command.last().map(word)) {
@@ -262,7 +265,8 @@ mod tests {
                 match play {
                     Run => {
                         run.push(number + 1);
-                        let (others, len) = (":1\r\n".repeat(commands - 1), stamp.len());
+                        let others = ":1\r\n".repeat(commands - 1);
+                        let len = stamp.len();
                         let text = format!("*{commands}\r\n${len}\r\n{stamp}\r\n{others}");
                         answer(&mut input, text.as_bytes());
                         stamp = new;
@@ -291,7 +295,8 @@ mod tests {
         let (mut store, _listener) = open(directory.path());
         // Redis was just looked at, which would come first otherwise.
         store.watched = Some(Instant::now() + Duration::from_secs(3600));
-        let (now, later) = (Instant::now(), Instant::now() + Duration::from_secs(3600));
+        let now = Instant::now();
+        let later = now + Duration::from_secs(3600);
         let earlier = now.checked_sub(Duration::from_secs(1)).unwrap();
         // How many are on their way, when redis answered, how many operations were begun last, how many there are; whether
         // they are sent, also if more is coming; how many more are awaited otherwise.

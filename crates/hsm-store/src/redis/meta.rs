@@ -241,7 +241,8 @@ mod tests {
     #[test]
     fn a_stamp_on_a_server_that_was_emptied_stands_for_nothing() {
         let stamp = Stamp { generation: 1, run: 2, sequence: 3 };
-        let (version, fsname) = (Some("1".to_owned()), Some("lus".to_owned()));
+        let version = Some("1".to_owned());
+        let fsname = Some("lus".to_owned());
         let meta = Meta { version, fsname, stamp: Some(stamp), ..Meta::default() };
         assert_eq!(meta.stamp_of_all(), Some(stamp));
         assert_eq!(Meta { version: None, ..meta.clone() }.stamp_of_all(), None);

@@ -239,7 +239,8 @@ impl RedisStore {
         let requests = self.read_all_requests(&mut from)?;
         let kept_apart = self.read_assigned(&mut from, Hash::OwnAssigned)?;
         for item in requests.in_order() {
-            let (key, place) = (item.key(), values::place_of(&item));
+            let key = item.key();
+            let place = values::place_of(&item);
             self.places.set(key, place);
             if !kept_apart.is_empty()
                 && place != Place::Own

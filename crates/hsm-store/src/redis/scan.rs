@@ -83,7 +83,8 @@ mod tests {
     }
 
     fn script(answers: &[u8], part: usize) -> Reader<Script> {
-        let (asked, read_then) = (Vec::new(), Vec::new());
+        let asked = Vec::new();
+        let read_then = Vec::new();
         Reader::new(Script { answers: answers.to_vec(), at: 0, part, asked, read_then })
     }
 

@@ -190,7 +190,8 @@ impl RedisStore {
             }
             self.attempted += 1;
             let stamp = self.confirmed.at(self.attempted);
-            let (mut before, mut after) = (Pipe::default(), Pipe::default());
+            let mut before = Pipe::default();
+            let mut after = Pipe::default();
             meta::read_stamp(&self.names, &mut before);
             meta::write_stamp(&self.names, stamp, &mut after);
             transaction.begin();
@@ -278,7 +279,8 @@ impl Store for RedisStore {
     fn append_shared(&mut self, ops: &Arc<Vec<StoreOp>>) -> Result<(), StoreError> {
         for op in ops.iter() {
             let StoreOp::Put(item) = op else { continue };
-            let (bytes, key) = (record::payload_len(op), item.key());
+            let bytes = record::payload_len(op);
+            let key = item.key();
             if bytes > record::MAX_PAYLOAD {
                 let reason = format!("its {bytes} bytes are too many");
                 return Err(StoreError::Unstorable { store: self.describe(), key, reason });

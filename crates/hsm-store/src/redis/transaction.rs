@@ -105,7 +105,8 @@ mod tests {
     fn words_whose_length_is_known_late_are_the_same() {
         for len in [0, 1, 9, 10, 99, 100, 101, 999, 1000, 12_345] {
             let text = vec![b'x'; len];
-            let (mut early, mut late) = (b"before".to_vec(), b"before".to_vec());
+            let mut early = b"before".to_vec();
+            let mut late = b"before".to_vec();
             push_word(&text, &mut early);
             push_word_with(&mut late, |out| out.extend_from_slice(&text));
             assert_eq!(String::from_utf8(late), String::from_utf8(early));

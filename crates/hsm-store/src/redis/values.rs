@@ -159,7 +159,8 @@ mod tests {
         ];
         for (item, place) in cases {
             assert_eq!(place_of(&item), place, "{item:?}");
-            let (field, text) = (place.field(&item.key()), item_text(&item));
+            let field = place.field(&item.key());
+            let text = item_text(&item);
             let back = read_item(place == Place::Own, field.as_bytes(), &text);
             assert_eq!(back.as_ref(), Ok(&item), "{}", String::from_utf8_lossy(&text));
         }

@@ -231,7 +231,8 @@ impl Lctl<'_> {
         let [operand] = options.operands.as_slice() else { return Err(usage("conf_param")) };
         let failed = |errno| Exit::errno(errno, "error: conf_param");
         let mgs = self.mgs_for("error: conf_param: No such device\n")?;
-        let (logs, delete) = (self.site.disk(&mgs)?.mgs, options.has("d"));
+        let logs = self.site.disk(&mgs)?.mgs;
+        let delete = options.has("d");
         let settings = conf_param::settings(&logs, operand, delete).map_err(failed)?;
         // Quota goes into all logs, and `mgs_write_log_direct_all` ignores those that do not have it.
         let is_missing =
@@ -266,7 +267,8 @@ impl Lctl<'_> {
             return Err(Exit::errno(Errno::NOENT, format_args!("{log}: OBD_IOC_LLOG_PRINT failed")));
         }
         let limit = |name, default| options.value(name).and_then(|text| text.parse().ok()).unwrap_or(default);
-        let (start, end) = (limit("start", 1), limit("end", usize::MAX));
+        let start = limit("start", 1);
+        let end = limit("end", usize::MAX);
         let records = if options.has("raw") { logs.print_raw(log) } else { logs.print(log) };
         // These versions take a batch without output for the end of the log (LU-16167).
         let stops_early = matches!(self.site.version_numbers(self.host), [2, 15, 0..=3]);
@@ -317,8 +319,11 @@ impl Lctl<'_> {
     fn del_ost(&self, options: &Options) -> Result {
         let ost =
             options.value("target").filter(|name| name.contains("-OST")).ok_or_else(|| usage("del_ost"))?;
-        let (mgs, is_dry) = (self.mgs()?, options.has("dryrun"));
-        let (mut logs, system, named) = (self.site.disk(&mgs)?.mgs, mgs::fsname(ost), format!(" {ost}"));
+        let mgs = self.mgs()?;
+        let is_dry = options.has("dryrun");
+        let mut logs = self.site.disk(&mgs)?.mgs;
+        let system = mgs::fsname(ost);
+        let named = format!(" {ost}");
         if is_dry {
             println!("del_ost: dry run for target {ost}");
         }

@@ -81,18 +81,21 @@ impl Client {
 
     fn df(&self) -> Result {
         let line = |name: &str, Usage { total, used }, place: &str| {
-            let (free, percent) = (total.saturating_sub(used), (used * 100).div_ceil(total.max(1)));
+            let free = total.saturating_sub(used);
+            let percent = (used * 100).div_ceil(total.max(1));
             println!("{name:<20} {total:>11} {used:>11} {free:>11} {percent:>3}%  {place} ");
         };
         println!("UUID                   1K-blocks        Used   Available Use%  Mounted on");
-        let (mut sum, mut result) = (Usage::default(), Ok(()));
+        let mut sum = Usage::default();
+        let mut result = Ok(());
         for Target { name, found } in &self.targets {
             let Some((_, serial)) = found else {
                 eprintln!("{name}_UUID: Input/output error");
                 result = Err(Exit::new(Errno::IO.raw_os_error(), ""));
                 continue;
             };
-            let (kind, space) = (if mgs::is_mdt(name) { "MDT" } else { "OST" }, self.site.usage(serial)?.0);
+            let kind = if mgs::is_mdt(name) { "MDT" } else { "OST" };
+            let space = self.site.usage(serial)?.0;
             line(&format!("{name}_UUID"), space, &format!("{}[{kind}:{}]", self.point, mgs::index(name)));
             if kind == "OST" {
                 sum = Usage { total: sum.total + space.total, used: sum.used + space.used };

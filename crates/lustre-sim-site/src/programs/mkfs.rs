@@ -317,7 +317,8 @@ impl<'a> Call<'a> {
 
 /// What is said of `mke2fs`, with the options of a small OST.
 fn mke2fs(data: &Mountdata, path: &str, size: u64) -> String {
-    let (label, mmp) = (data.label(), if data.nodes("failover.node").is_empty() { "" } else { "mmp," });
+    let label = data.label();
+    let mmp = if data.nodes("failover.node").is_empty() { "" } else { "mmp," };
     let options = format!(
         " -I 512 -q -O uninit_bg,extents,{mmp}dir_nlink,quota,project,huge_file,large_dir,^fast_commit,flex_bg -G 256 \
          -E resize=\"4290772992\",lazy_journal_init,lazy_itable_init=\"0\",packed_meta_blocks -F"

@@ -66,19 +66,22 @@ impl Call<'_> {
         let mut site = self.host.site()?;
         let mgs_nodes: Vec<String> = split_nodes(nodes).map(canonical_node).collect();
         let mgs = site.find_mgs(&mgs_nodes).ok_or_else(|| self.failed(Errno::IO))?;
-        let (logs, first) = (site.disk(&mgs)?.mgs, format!("{fsname}-MDT0000"));
+        let logs = site.disk(&mgs)?.mgs;
+        let first = format!("{fsname}-MDT0000");
         let root = logs.connections(&client_log(fsname)).find(|(target, _)| *target == first);
         let (_, nodes) = root.ok_or_else(|| self.failed(Errno::NOENT))?;
         // A real client waits for it first.
         site.find_target(&first, nodes).ok_or_else(|| self.failed(Errno::TIMEDOUT))?;
         // By this programs know the root of a Lustre.
         fs::create_dir_all(self.host.root.join(self.point.trim_start_matches('/')).join(".lustre"))?;
-        let (fsname, options) = (fsname.to_owned(), "checksum,flock,lazystatfs".to_owned());
+        let fsname = fsname.to_owned();
+        let options = "checksum,flock,lazystatfs".to_owned();
         self.add(&mut site, Mount { fsname, options, mgs_nodes, mgs, ..Mount::default() })
     }
 
     fn target(&self) -> Result {
-        let (host, site) = (self.host, self.host.site()?);
+        let host = self.host;
+        let site = self.host.site()?;
         let serial = host.serial(&site, &self.source);
         let data =
             serial.as_ref().map(|serial| site.disk(serial)).transpose()?.and_then(|disk| disk.target());
@@ -115,7 +118,8 @@ impl Call<'_> {
 
     /// The kernel's part.
     fn start(&self, serial: &str, data: &Mountdata) -> Result {
-        let (mut site, host) = (self.host.site()?, self.host.name.as_str());
+        let mut site = self.host.site()?;
+        let host = self.host.name.as_str();
         let is_mgs = data.has(MGS) && !self.options.contains(&"nomgs");
         let target = (data.has(MDT | OST) && !self.options.contains(&"nosvc")).then(|| data.name());
         let runs = |mount: &Mount| (is_mgs && mount.is_mgs) || (target.is_some() && mount.target == target);
@@ -143,7 +147,8 @@ impl Call<'_> {
         let flags: String = flags.flat_map(|flag| [",", flag]).collect();
         let place = if is_mgs { "mgs".to_owned() } else { format!("mgsnode={}", mgs_nodes.join(":")) };
         let options = format!("svname={}{flags},{place},osd=osd-ldiskfs,{}", data.name(), data.mount_options);
-        let (serial, fsname) = (Some(serial.to_owned()), data.fsname.clone());
+        let serial = Some(serial.to_owned());
+        let fsname = data.fsname.clone();
         self.add(
             &mut site,
             Mount { options, serial, target, is_mgs, fsname, mgs_nodes, mgs, ..Mount::default() },
@@ -151,7 +156,8 @@ impl Call<'_> {
     }
 
     fn register(&self, site: &Site, serial: &str, data: &Mountdata, mgs: &str) -> Result {
-        let (host, name) = (self.host.name.as_str(), data.name());
+        let host = self.host.name.as_str();
+        let name = data.name();
         let registered = site.change_disk(mgs, |disk| disk.mgs.register(data, site.nids(host)))?;
         if registered.map_err(|errno| self.failed(errno))? {
             site.note(host, "registered", serial, &name)?;

@@ -63,7 +63,8 @@ pub fn e2fsck(host: &Host, arguments: &[String]) -> Result {
     for (number, pass) in (1..).zip(passes).filter(|_| !options.has("p")) {
         println!("Pass {number}: Checking {pass}");
     }
-    let (used, blocks) = (space.used / 4, space.total / 4);
+    let used = space.used / 4;
+    let blocks = space.total / 4;
     println!("{label}: {}/{} files (0.0% non-contiguous), {used}/{blocks} blocks", files.used, files.total);
     Ok(host.site()?.note(&host.name, "checked", &serial, &label)?)
 }

@@ -382,7 +382,8 @@ fn run(arguments: Arguments) -> Result<ExitCode, Failure> {
             });
         }
         Verb::SetState { set, clear, archive, files } => {
-            let (set, clear) = (flags(&set)?, flags(&clear)?);
+            let set = flags(&set)?;
+            let clear = flags(&clear)?;
             return for_each(&files, |client, file| {
                 client.set_state(file, set.into(), clear.into(), archive)
             });

@@ -423,7 +423,8 @@ impl FileSystem {
                 chain.asked.push(index);
                 self.calls += 1;
                 let id = CallId(self.calls);
-                let (client, cred) = (chain.client, chain.cred.clone());
+                let client = chain.client;
+                let cred = chain.cred.clone();
                 self.chains.insert(id.0, chain);
                 self.feed(run, index, Event::Call { id, client, cred, call });
             }

@@ -152,7 +152,9 @@ impl Mdt {
     fn scan_started(&mut self, now: Time, at: LogIndex, effects: &mut Vec<Effect>) {
         let timeout = i64::from(self.params.active_request_timeout);
         let Some(record) = self.log.get(at) else { return };
-        let (action, fid, cookie) = (record.action, record.fid, record.cookie);
+        let action = record.action;
+        let fid = record.fid;
+        let cookie = record.cookie;
         // A cancel has its victim's cookie, and lives as long as that shows progress.
         let last = self.running.get(cookie).map_or(record.changed, |running| running.record.changed);
         if now.wall <= last.saturating_add(timeout) {
@@ -424,7 +426,8 @@ impl Mdt {
         };
         let result = match outcome {
             Outcome::AnswerLost => {
-                let (client, frame) = (sending.client, Arc::clone(&sending.frame));
+                let client = sending.client;
+                let frame = Arc::clone(&sending.frame);
                 for record in &sending.list.records {
                     if record.status != RecordStatus::Failed {
                         self.ledger.sent(record.entry, now, client);

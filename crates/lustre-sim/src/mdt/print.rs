@@ -101,7 +101,8 @@ pub fn lfs_hsm_state(path: &str, state: HsmState) -> String {
 /// A file's current action as `lfs hsm_action` prints it, without the newline.
 pub fn lfs_hsm_action(path: &str, current: CurrentAction) -> String {
     let Some(action) = current.action else { return format!("{path}: NOOP") };
-    let (name, location) = (action.name(), current.location);
+    let name = action.name();
+    let location = current.location;
     let end = location.offset.wrapping_add(location.length);
     let state = if current.running { "running" } else { "waiting" };
     if current.running && matches!(action, Action::Archive | Action::Restore) {

@@ -210,7 +210,9 @@ impl Mdt {
     ) {
         self.blocked.retain(|blocked| {
             if blocked.fid == fid {
-                let (id, client, result) = (blocked.id, blocked.client, result.clone());
+                let id = blocked.id;
+                let client = blocked.client;
+                let result = result.clone();
                 effects.push(Effect::Reply { id, client, result });
             }
             blocked.fid != fid

@@ -25,7 +25,8 @@ pub struct Broadcast {
 impl Broadcast {
     /// For so many receivers. `outcome` is what the MDT hears if one of them gets it.
     pub fn new(delivery: DeliveryId, outcome: Outcome, receivers: usize) -> Arc<Self> {
-        let (left, written) = (AtomicUsize::new(receivers), AtomicBool::new(false));
+        let left = AtomicUsize::new(receivers);
+        let written = AtomicBool::new(false);
         Arc::new(Self { delivery, outcome, left, written })
     }
 

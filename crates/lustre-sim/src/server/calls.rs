@@ -416,7 +416,9 @@ impl<'a> Server<'a> {
 
     fn request(&self, client: ClientId, request: &Request) -> Reply {
         let body = Argument(&request.body);
-        let (hua, count, data_len) = (body.u32(0)?, body.u32(16)? as usize, body.u32(20)? as usize);
+        let hua = body.u32(0)?;
+        let count = body.u32(16)? as usize;
+        let data_len = body.u32(20)? as usize;
         let total =
             count.checked_mul(32).and_then(|n| n.checked_add(data_len)).and_then(|n| n.checked_add(24));
         if total.is_none_or(|total| total >= MAX_HSM_REQUEST && hua != HUA_RELEASE) {
@@ -476,7 +478,9 @@ impl<'a> Server<'a> {
             return Err(Errno::INVAL);
         }
         let fid = self.file(fd)?;
-        let (archive_id, uid, gid) = (import.hui_archive_id, import.hui_uid, import.hui_gid);
+        let archive_id = import.hui_archive_id;
+        let uid = import.hui_uid;
+        let gid = import.hui_gid;
         self.call(client, Call::Import { fid, archive_id, uid, gid })?;
         self.shared.lock().tree.import(fid, &import).map_err(errno)?;
         Ok((0, Vec::new()))

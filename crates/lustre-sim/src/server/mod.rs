@@ -142,11 +142,13 @@ impl Server {
         let stopping = Arc::new(AtomicBool::new(false));
         let mut server = Self { shared, root, stopping, threads: Vec::new(), _mounts: mounted };
         server.spawn("accept", {
-            let (shared, stopping) = (Arc::clone(&server.shared), Arc::clone(&server.stopping));
+            let shared = Arc::clone(&server.shared);
+            let stopping = Arc::clone(&server.stopping);
             move || accept(&listener, &shared, &stopping)
         })?;
         server.spawn("clock", {
-            let (shared, stopping) = (Arc::clone(&server.shared), Arc::clone(&server.stopping));
+            let shared = Arc::clone(&server.shared);
+            let stopping = Arc::clone(&server.stopping);
             move || run_clock(&shared, &stopping)
         })?;
         Ok(server)
@@ -231,7 +233,8 @@ fn accept(listener: &UnixListener, shared: &Arc<Shared>, stopping: &Arc<AtomicBo
                 continue;
             }
         };
-        let (shared, stopping) = (Arc::clone(shared), Arc::clone(stopping));
+        let shared = Arc::clone(shared);
+        let stopping = Arc::clone(stopping);
         let started = std::thread::Builder::new().name("call".into()).spawn(move || {
             if let Err(error) = serve(&stream, &shared, &stopping) {
                 tracing::debug!(%error, "a connection ended early");

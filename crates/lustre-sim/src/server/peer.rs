@@ -14,7 +14,8 @@ pub fn credentials(socket: BorrowedFd<'_>) -> Cred {
     let Ok(peer) = rustix::net::sockopt::socket_peercred(socket) else {
         return Cred::user(u32::MAX, u32::MAX);
     };
-    let (uid, gid) = (peer.uid.as_raw(), peer.gid.as_raw());
+    let uid = peer.uid.as_raw();
+    let gid = peer.gid.as_raw();
     let status =
         std::fs::read_to_string(format!("/proc/{}/status", peer.pid.as_raw_nonzero())).unwrap_or_default();
     let field = |name: &str| status.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);

@@ -290,7 +290,8 @@ impl State {
         };
         let broadcast = Broadcast::new(delivery, outcome, pipes.len());
         for pipe in pipes {
-            let (broadcast, bytes) = (Some(Arc::clone(&broadcast)), Arc::clone(&frame));
+            let broadcast = Some(Arc::clone(&broadcast));
+            let bytes = Arc::clone(&frame);
             pipe.push(Frame { broadcast, bytes, delay, last: false });
         }
     }
@@ -471,7 +472,9 @@ impl State {
     /// Passes a `chown` or `chmod` of a file on to the model.
     fn refresh_permissions(&mut self, fid: Fid) {
         let (Some(file), Ok(stat)) = (self.fs.file(fid), self.tree.statx(fid)) else { return };
-        let (uid, gid, mode) = (stat.stx_uid, stat.stx_gid, u32::from(stat.stx_mode) & 0o777);
+        let uid = stat.stx_uid;
+        let gid = stat.stx_gid;
+        let mode = u32::from(stat.stx_mode) & 0o777;
         if (file.uid, file.gid, file.mode) != (uid, gid, mode) {
             self.own_call(ClientId(1), Call::SetPermissions { fid, uid, gid, mode });
         }
@@ -558,7 +561,8 @@ fn uuid(root: &std::path::Path, client: ClientId) -> String {
         (root, client.0, salt).hash(&mut hasher);
         hasher.finish()
     };
-    let (a, b) = (word(0), word(1));
+    let a = word(0);
+    let b = word(1);
     format!(
         "{:08x}-{:04x}-4{:03x}-{:04x}-{:012x}",
         a >> 32,

@@ -77,7 +77,8 @@ impl Params {
         if !found.is_empty() || self.files.iter().any(|file| directory(&pattern, &file.name()).is_some()) {
             return Ok(Ok(found));
         }
-        let (shown, text) = (pattern.replace('.', "/"), strerror(libc::ENOENT));
+        let shown = pattern.replace('.', "/");
+        let text = strerror(libc::ENOENT);
         writeln!(io.err, "error: {operation}: param_path '{shown}': {text}")?;
         if !pattern.starts_with("mdt.") {
             writeln!(io.err, "lctl: the embedded Lustre has only mdt.*.hsm.* and mdt.*.hsm_control")?;

@@ -22,7 +22,8 @@ fn type_in(lines: &[(&str, u8, &str)]) {
         let here = |text: &str| text.replace("{}", root.to_str().unwrap());
         let mut words = line.split(' ').map(|word| OsString::from(here(word)));
         let tool = Tool::called(&words.next().unwrap()).unwrap();
-        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut err = Vec::new();
         let mut io = Session { out: &mut out, err: &mut err, root: Some(root.clone()) };
         let result = tool.run(&words.collect::<Vec<_>>(), &mut io).unwrap();
         let printed = String::from_utf8([err, out].concat()).unwrap();

@@ -215,7 +215,8 @@ fn a_restore_belongs_to_the_first_volatile_file_that_reports() {
     let mut world = ready();
     let (fid, item) = restoring(&mut world);
     let reader = world.begin(CLIENT, &Cred::root(), Call::Access { fid });
-    let (first, second) = (world.volatile(), world.volatile());
+    let first = world.volatile();
+    let second = world.volatile();
     world.keepalive(fid, item.cookie).unwrap();
     let dfid = |world: &World| world.fs.mdts()[0].running().next().unwrap().record.dfid;
     assert_eq!(dfid(&world), fid, "progress under the file's own FID does not bind");
@@ -367,7 +368,8 @@ fn a_cancel_of_what_waits_is_sent_after_it() {
     for (behaviour, victim) in cases {
         let mut world = World::new(FsConfig { mdts: 1, behaviour, ..FsConfig::default() }, 0);
         world.register(&[1]);
-        let (fid, archive_id) = (world.create(), 2);
+        let fid = world.create();
+        let archive_id = 2;
         let request = lustre_sim::mdt::UserRequest::new(Action::Archive, [fid], b"");
         world.ok(Call::Request(lustre_sim::mdt::UserRequest { archive_id, ..request.clone() }));
         world.request(Action::Cancel, &[fid], b"").unwrap();

@@ -250,7 +250,8 @@ fn an_evicted_client_is_an_agent_again_and_a_dead_one_is_not() {
 fn a_purge_cancels_records_but_not_memory() {
     let mut world = ready();
     let released = world.released();
-    let (plain, waiting) = (world.create(), world.create());
+    let plain = world.create();
+    let waiting = world.create();
     let archive = sent(&mut world, Action::Archive, plain);
     let restore = sent(&mut world, Action::Restore, released);
     let reader = world.begin(CLIENT, &Cred::root(), Call::Access { fid: released });

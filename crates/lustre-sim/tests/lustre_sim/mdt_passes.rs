@@ -182,7 +182,8 @@ fn requests_are_checked_again_when_they_are_sent() {
     world.register(&[]);
     let released = world.released();
     world.ok(Call::Unregister { receiver: 1 });
-    let (gone, copied) = (world.create(), world.create());
+    let gone = world.create();
+    let copied = world.create();
     world.request(Action::Archive, &[gone, copied], b"").unwrap();
     world.request(Action::Archive, &[copied], b"").unwrap();
     world.request(Action::Restore, &[released], b"").unwrap();
@@ -262,7 +263,8 @@ fn the_coordinator_waits_for_each_agent() {
     world.set("hsm.max_requests", "100");
     world.register(&[1]);
     with_other(&mut world, &[2]);
-    let (a, b) = (world.create(), world.create());
+    let a = world.create();
+    let b = world.create();
     world.ok(archive_to(1, a, b""));
     world.ok(archive_to(2, b, b""));
     world.accepting = false;

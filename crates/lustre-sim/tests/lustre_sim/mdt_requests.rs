@@ -102,7 +102,8 @@ fn long_requests_are_refused_as_a_whole() {
 #[test]
 fn duplicates_are_dropped_within_a_request_only() {
     let mut world = World::single();
-    let (a, b) = (world.create(), world.create());
+    let a = world.create();
+    let b = world.create();
     world.request(Action::Archive, &[a, b, a, a], b"").unwrap();
     assert_eq!(world.statuses().len(), 2);
     // Since 2.14 another ARCHIVE of the same file is another record (LU-13651).
@@ -383,7 +384,9 @@ fn readers_do_not_block_under_non_blocking_restore() {
 fn the_last_unlink_asks_for_removal_if_wanted() {
     let mut world = World::single();
     world.register(&[1]);
-    let (kept, removed, open) = (world.archived(), world.archived(), world.archived());
+    let kept = world.archived();
+    let removed = world.archived();
+    let open = world.archived();
     world.ok(Call::Unlink { fid: kept });
     world.set("hsm.remove_archive_on_last_unlink", "1");
     world.ok(Call::Open { fid: open });

@@ -314,7 +314,8 @@ fn files_below_a_directory_of_another_mdt_are_that_mdts() {
     let _copytool = sim.copytool(&[]);
     sim.client.mkdir(&sim.path("d1"), 1).unwrap();
     std::fs::create_dir(sim.path("d1/sub")).unwrap();
-    let (a, b) = (sim.file("a", b"on 0"), sim.file("d1/sub/b", b"on 1"));
+    let a = sim.file("a", b"on 0");
+    let b = sim.file("d1/sub/b", b"on 1");
     assert_eq!(sim.client.fid(&a).unwrap().to_string(), "[0x200000402:0x1:0x0]");
     assert_eq!(sim.client.fid(&b).unwrap().to_string(), "[0x240000402:0x1:0x0]");
     // One request for both is split; both MDTs start with the same cookie.
@@ -332,7 +333,8 @@ fn files_below_a_directory_of_another_mdt_are_that_mdts() {
 fn a_restore_survives_a_restart_of_its_mdt_and_an_archive_is_forgotten() {
     let sim = Sim::start(&[]);
     let mut copytool = sim.copytool(&[]);
-    let (r, a) = (sim.file("r", b"restore me"), sim.file("a", b"archive me"));
+    let r = sim.file("r", b"restore me");
+    let a = sim.file("a", b"archive me");
     sim.archive(&r);
     sim.release(&r);
     copytool.kill();
@@ -360,7 +362,8 @@ fn calls_wait_for_an_mdt_that_is_down() {
     sim.client.fid(&file).unwrap();
     sim.client.command(&Command::StopMdt { index: 0 }, &[]).unwrap();
     let waiting = std::thread::spawn({
-        let (client, file) = (sim.client.clone(), file.clone());
+        let client = sim.client.clone();
+        let file = file.clone();
         move || client.request(HUA_ARCHIVE, 0, 0, &[&file], b"").map_err(|e| e.to_string())
     });
     while sim.client.status().unwrap().blocked_calls == 0 {

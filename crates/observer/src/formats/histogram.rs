@@ -71,7 +71,8 @@ mod tests {
             1M:\t\t         7   0   0   | 1  99 100\n";
         let found: Vec<_> =
             buckets(text).map(|bucket| (bucket.title, bucket.size, bucket.reads, bucket.writes)).collect();
-        let (pages, size) = ("pages per bulk r/w", "disk I/O size");
+        let pages = "pages per bulk r/w";
+        let size = "disk I/O size";
         assert_eq!(
             found,
             [(pages, 1, 3, 4), (pages, 2, 2, 0), (size, 4096, 0, 25000), (size, 1 << 20, 7, 1)]

@@ -10,7 +10,8 @@ pub fn components(text: &str, block_device: impl Fn(&str) -> Option<String>) -> 
     let mut ids = HashSet::new();
     // The pool, and the vdevs down to the last one: their indentation and their places in `found`.
     let mut above: Vec<(usize, usize)> = Vec::new();
-    let (mut in_tree, mut class) = (false, None);
+    let mut in_tree = false;
+    let mut class = None;
     for line in text.lines() {
         let words: Vec<&str> = line.split_whitespace().collect();
         let indentation = line.len() - line.trim_start().len();
@@ -139,7 +140,8 @@ errors: 2 data errors, use '-v' for a list
         let line = |one: &Component| {
             let name = |id: &String| id.rsplit('/').next().unwrap().to_owned();
             let parts: Vec<_> = one.depends_on.iter().map(name).collect();
-            let (state, problem) = (one.state.unwrap(), one.problem.as_deref().unwrap_or("-"));
+            let state = one.state.unwrap();
+            let problem = one.problem.as_deref().unwrap_or("-");
             format!("{}: {state:?}, {problem} [{}]", one.name.as_ref().unwrap(), parts.join(" "))
         };
         assert_eq!(

@@ -61,7 +61,8 @@ async fn run(path: &Path, deadline: Duration) -> Result<Vec<u8>, String> {
     let mut command = program::command(path);
     command.process_group(0).env_remove("NOTIFY_SOCKET");
     let mut running = Running::start(&mut command, request.as_bytes()).map_err(not_started)?;
-    let (mut answer, mut said) = (Output::new(Keep::All(MAX_ANSWER)), Output::new(Keep::Last(SAID)));
+    let mut answer = Output::new(Keep::All(MAX_ANSWER));
+    let mut said = Output::new(Keep::Last(SAID));
     let whole = async {
         running.communicate(&mut answer, &mut said).await?;
         running.wait().await

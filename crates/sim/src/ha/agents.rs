@@ -300,7 +300,9 @@ impl World {
             agent.seals.push((agent.stores, *epoch, *run, *manager));
         }
         agent.stored_at = agent.stored_at.max(now + delay);
-        let (life, count, wait) = (agent.life, agent.stores, agent.stored_at - now);
+        let life = agent.life;
+        let count = agent.stores;
+        let wait = agent.stored_at - now;
         let error = full.then(|| "no space left on device".to_owned());
         if full {
             self.report.disk_full += 1;

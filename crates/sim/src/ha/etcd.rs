@@ -120,7 +120,8 @@ impl World {
         let longest = if !answered && rng.one_in(3) { 20 * SECOND } else { self.scenario.sync_delay };
         let delay = rng.below(longest);
         if answered || (!is_cut && !rng.one_in(3)) {
-            let (life, run) = (answered.then_some(self.managers[manager].life), self.managers[manager].run);
+            let life = answered.then_some(self.managers[manager].life);
+            let run = self.managers[manager].run;
             self.after(delay, Task::AtEtcd { manager, life, run, request });
         }
         if !answered {
@@ -157,7 +158,8 @@ impl World {
     }
 
     pub(super) fn etcd_fault(&mut self, manager: usize) {
-        let (until, kind) = (self.now + self.some_time(), self.rng.etcd.below(7));
+        let until = self.now + self.some_time();
+        let kind = self.rng.etcd.below(7);
         self.tell(format_args!("etcd has fault {kind} until {} s (manager {manager})", until / SECOND));
         match kind {
             0 => {

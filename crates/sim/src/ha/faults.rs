@@ -88,7 +88,8 @@ impl World {
         }
         self.tell(format_args!("h{host} is being shut down"));
         self.report.shutdowns += 1;
-        let (time, boot) = (self.rng.faults.between(10, 90) * SECOND, self.hosts[host].boot);
+        let time = self.rng.faults.between(10, 90) * SECOND;
+        let boot = self.hosts[host].boot;
         self.tell_agent(host, Event::Leave);
         self.after(time, Task::GoDown { host, boot });
     }

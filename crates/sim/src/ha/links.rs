@@ -126,7 +126,8 @@ impl World {
     /// The next piece of a stream is due.
     pub(super) fn deliver(&mut self, key: u64, to: End) {
         let Some(link) = self.net.links.get_mut(&key) else { return };
-        let (from_node, to_node) = (link.ends.node(to.other()), link.ends.node(to));
+        let from_node = link.ends.node(to.other());
+        let to_node = link.ends.node(to);
         let now = self.now;
         if link.towards(to).due().is_none_or(|at| at > now) {
             return;
@@ -202,7 +203,8 @@ impl World {
         let mut due = Vec::new();
         for (key, link) in &mut self.net.links {
             for side in [AGENT, MANAGER] {
-                let (from, to) = (link.ends.node(side.other()), link.ends.node(side));
+                let from = link.ends.node(side.other());
+                let to = link.ends.node(side);
                 let waiting = link.towards(side).pieces.len();
                 if waiting > 0 && (concerns(from, to) || concerns(to, from)) {
                     due.push((*key, side, waiting));

@@ -138,7 +138,8 @@ impl World {
         (state, lost): (State, LostState),
         leader: Option<Leader>,
     ) {
-        let (now, manager) = (self.now, &mut self.managers[number]);
+        let now = self.now;
+        let manager = &mut self.managers[number];
         let start = Start {
             config,
             manage: manager.manage,
@@ -322,7 +323,8 @@ impl World {
 
     /// Has its store do what is due, and sets its timer.
     pub(super) fn drive_manager(&mut self, number: usize) {
-        let (now, manager) = (self.now, &mut self.managers[number]);
+        let now = self.now;
+        let manager = &mut self.managers[number];
         let Some(Process { leader, engine, .. }) = &mut manager.process else { return };
         match leader.as_mut().map(|leader| leader.request(manager.clock.mono(now), engine.state())) {
             Some(Some(request)) => self.ask_etcd(number, request),

@@ -115,7 +115,8 @@ fn change_parameter(config: &mut Config, group: &Group, rng: &mut Rng) -> Option
 /// The same device under another name. The root keeps its own, which is the group's.
 fn rename(config: &mut Config, group: &Group, rng: &mut Rng) -> Option<String> {
     let mut resource = some_member(config, group, rng)?;
-    let (old, new) = (resource.spec.id.clone(), ResourceId::from(format!("{}x", resource.spec.id)));
+    let old = resource.spec.id.clone();
+    let new = ResourceId::from(format!("{}x", resource.spec.id));
     let parent = resource.parent.clone()?;
     for child in &resource.children {
         if let Some(child) = config.resources.get_mut(child) {

@@ -129,7 +129,8 @@ impl Scenario {
         // Only the state tells where these are, and a rival has another.
         if !faults.rival && names.one_in(4) {
             for group in config.groups.values_mut().map(Arc::make_mut).filter(|group| !group.auto_failback) {
-                let (interval, timeout) = (Duration::from_secs(names.below(20)), Duration::from_secs(5));
+                let interval = Duration::from_secs(names.below(20));
+                let timeout = Duration::from_secs(5);
                 group.rules.test = names.one_in(2).then(|| Test {
                     checks: Vec::new(),
                     cleanup: Vec::new(),

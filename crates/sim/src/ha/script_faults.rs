@@ -42,7 +42,9 @@ impl World {
         self.report.script_faults[kind as usize] += 1;
         self.tell(format_args!("h{host}: the start of {thing} misbehaves: {kind}"));
         let rng = &mut self.rng.scripts;
-        let (mut others, mut stuck, mut acts) = (false, false, true);
+        let mut others = false;
+        let mut stuck = false;
+        let mut acts = true;
         let steps = match kind {
             // Too slow.
             0 => {
@@ -102,7 +104,9 @@ impl World {
         self.judge.hosts[host].stop_trouble = Some(self.now);
         self.tell(format_args!("h{host}: the stop of {thing} misbehaves: {kind}"));
         let rng = &mut self.rng.scripts;
-        let (mut others, mut stuck, mut acts) = (false, false, true);
+        let mut others = false;
+        let mut stuck = false;
+        let mut acts = true;
         let steps = match kind {
             0 => {
                 let time = rng.between(3, 40) * SECOND;

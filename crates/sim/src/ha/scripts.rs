@@ -189,7 +189,8 @@ impl World {
             ScriptStep::Unstick { acts, exit } => {
                 cgroup.stuck = false;
                 cgroup.acts = false;
-                let (alive, killed) = (cgroup.main, cgroup.killed);
+                let alive = cgroup.main;
+                let killed = cgroup.killed;
                 if acts {
                     self.report.acted_after_kill += u64::from(killed);
                     self.act(host, order);
@@ -351,9 +352,11 @@ impl World {
         if cgroup.stuck {
             return;
         }
-        let (main, others) = (cgroup.main, std::mem::replace(&mut cgroup.others, false));
+        let main = cgroup.main;
+        let others = std::mem::replace(&mut cgroup.others, false);
         cgroup.acts = false;
-        let (thing, start) = (cgroup.thing.clone(), cgroup.action == Action::Start);
+        let thing = cgroup.thing.clone();
+        let start = cgroup.action == Action::Start;
         if start && others {
             // Those were the resource itself.
             self.deactivate(host, &thing);

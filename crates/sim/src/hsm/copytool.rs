@@ -222,7 +222,8 @@ impl World {
         let now = self.clock().mono;
         let state = &self.movers[mover];
         let Some(attempt) = state.attempts.get(&number).cloned() else { return Ok(()) };
-        let (life, client) = (state.life, state.client);
+        let life = state.life;
+        let client = state.client;
         let may_go_on = state.may_go_on(now, &attempt);
         if !may_go_on {
             self.report.lease_lapsed += u64::from(!attempt.dead && !state.lease_holds(now));
@@ -256,7 +257,8 @@ impl World {
             return Ok(());
         }
         if attempt.steps > 1 {
-            let (progress, c) = (state.plan.progress, state.plan.c);
+            let progress = state.plan.progress;
+            let c = state.plan.c;
             self.movers[mover].attempts.entry(number).and_modify(|attempt| attempt.steps -= 1);
             if progress && item.action != Action::Remove {
                 // Ours reports a restore under the file's own FID, so that it is not bound to this mover.
@@ -323,7 +325,8 @@ impl World {
     pub(super) fn plan_step(&mut self, mover: usize, attempt: u64) {
         let hangs = self.hangs(mover);
         let state = &self.movers[mover];
-        let (life, longest) = (state.life, state.plan.step);
+        let life = state.life;
+        let longest = state.plan.step;
         let delay = 1 + self.rng.below(longest) + hangs;
         self.after(delay, Task::Step { mover, life, attempt });
     }
@@ -339,7 +342,8 @@ impl World {
 
     pub(super) fn volatile(&mut self, mover: usize, number: u64, fid: Option<Fid>) -> Result<(), String> {
         let state = &mut self.movers[mover];
-        let (life, client) = (state.life, state.client);
+        let life = state.life;
+        let client = state.client;
         let Some(attempt) = state.attempts.get_mut(&number) else { return Ok(()) };
         attempt.volatile = fid;
         if fid.is_none() {
@@ -368,7 +372,8 @@ impl World {
 
     pub(super) fn ended(&mut self, mover: usize, number: u64, errno: i32) -> Result<(), String> {
         let state = &mut self.movers[mover];
-        let (client, c) = (state.client, state.plan.c);
+        let client = state.client;
+        let c = state.plan.c;
         let Some(attempt) = state.attempts.remove(&number) else { return Ok(()) };
         if let Some(volatile) = attempt.volatile {
             self.call(client, Call::Close { fid: volatile }, Then::Nobody);
@@ -388,7 +393,8 @@ impl World {
         // The daemon draws no conclusion about the archive from a cancelled request, even if the copytool went on with it.
         let is_cancelled = attempt.cancel_acked || attempt.cannot_cancel;
         self.archive_ended(mover, &attempt.item, if is_cancelled { ECANCELED } else { status });
-        let (key, dfid) = (attempt.item.key(), attempt.item.dfid);
+        let key = attempt.item.key();
+        let dfid = attempt.item.dfid;
         if self.end_is_lost(mover) {
             return self.shim(mover, Event::Abandoned { key });
         }
@@ -446,7 +452,8 @@ impl World {
             attempt.cancel_acked = errno == ECANCELED;
             attempt.cannot_cancel = errno == ENOSYS;
         }
-        let (life, client) = (state.life, state.client);
+        let life = state.life;
+        let client = state.client;
         let end = end_of(&item, item.fid, errno, 0);
         self.call(client, Call::CopyEnd(end), Then::CancelEnded { mover, life, item: Box::new(item) });
         Ok(())

@@ -65,7 +65,8 @@ impl World {
         let notice = |rng: &mut crate::rng::Rng| {
             if !c && rng.one_in(3) { rng.below(120 * SECOND) } else { rng.below(SECOND) }
         };
-        let (peer, daemon) = (notice(&mut self.rng), notice(&mut self.rng));
+        let peer = notice(&mut self.rng);
+        let daemon = notice(&mut self.rng);
         self.note(format_args!("the connection {link:?} of mover{mover} is cut"));
         self.report.late_pieces += self.net.cut(self.now, link, peer, daemon);
     }
@@ -92,7 +93,8 @@ impl World {
                 continue;
             }
             let Some(state) = self.movers.get(mover) else { continue };
-            let (client, busy) = (state.client, !state.attempts.is_empty());
+            let client = state.client;
+            let busy = !state.attempts.is_empty();
             self.report.evicted_busy += u64::from(busy);
             self.note(format_args!("MDT{mdt} evicts mover{mover}"));
             self.mdt_event(FsEvent::Evict { client, mdt: Some(mdt) });

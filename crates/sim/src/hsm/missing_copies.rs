@@ -71,7 +71,9 @@ impl World {
         if let Some(volatile) = attempt.volatile {
             self.call(client, Call::Close { fid: volatile }, Then::Nobody);
         }
-        let (key, dfid, status) = (attempt.item.key(), attempt.item.dfid, attempt.error);
+        let key = attempt.item.key();
+        let dfid = attempt.item.dfid;
+        let status = attempt.error;
         self.report.errors_withheld += 1;
         self.note(format_args!("mover{mover}: withholds error {status} of {key}"));
         self.shim(mover, Event::Withheld(End { key, dfid, status, unheard: false, cancel: false }))
@@ -79,7 +81,8 @@ impl World {
 
     /// In a run without other faults, a copy that the first mover can restore is never reported as lost.
     pub(super) fn check_no_false_loss(&self, fid: Fid) -> Result<(), String> {
-        let (scenario, first) = (&self.scenario, &self.movers[0].plan);
+        let scenario = &self.scenario;
+        let first = &self.movers[0].plan;
         let is_quiet = scenario.fault_every == 0 && scenario.orders.every == 0;
         let is_strict =
             scenario.config.locating.as_ref().is_some_and(|locating| locating.host == HostRule::Strict);

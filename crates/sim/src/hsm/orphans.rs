@@ -43,7 +43,9 @@ impl World {
         let Some(state) = self.movers.get(mover).filter(|state| state.plan.forks) else { return false };
         let lease = state.shim.as_ref().and_then(|shim| shim.lease_until());
         let Some(Mono(until)) = lease.filter(|until| *until > now) else { return false };
-        let (client, step, progress) = (state.client, state.plan.step, state.plan.progress);
+        let client = state.client;
+        let step = state.plan.step;
+        let progress = state.plan.progress;
         let begun = state.attempts.values().filter(|a| a.begun && !a.dead && !a.cancel_acked);
         let begun: Vec<Attempt> = begun.cloned().collect();
         let any = !begun.is_empty();
@@ -69,7 +71,8 @@ impl World {
         let now = self.now;
         let Some(orphan) = self.orphans.get_mut(&number) else { return Ok(()) };
         let item = orphan.attempt.item.clone();
-        let (client, volatile) = (orphan.client, orphan.attempt.volatile);
+        let client = orphan.client;
+        let volatile = orphan.attempt.volatile;
         let restores_nowhere = item.action == Action::Restore && volatile.is_none();
         if now < orphan.until && !restores_nowhere && orphan.attempt.error == 0 && orphan.attempt.steps > 1 {
             orphan.attempt.steps -= 1;

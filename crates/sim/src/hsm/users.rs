@@ -39,8 +39,9 @@ impl World {
             return;
         }
         let Some(state) = self.fs.file(fid) else { return };
-        let (archived, dirty, released) =
-            (state.has(HS_ARCHIVED), state.has(HS_DIRTY), state.has(HS_RELEASED));
+        let archived = state.has(HS_ARCHIVED);
+        let dirty = state.has(HS_DIRTY);
+        let released = state.has(HS_RELEASED);
         let pending = self.fs.ledger().any(|e| e.fid == fid && !e.status.is_final());
         let archiving = self
             .fs

@@ -414,7 +414,8 @@ impl World {
                 continue;
             }
             if let Some(daemon) = &mut self.daemon {
-                let (given, ended) = (std::mem::take(&mut daemon.given), std::mem::take(&mut daemon.ended));
+                let given = std::mem::take(&mut daemon.given);
+                let ended = std::mem::take(&mut daemon.ended);
                 self.no_longer_promised(ended);
                 for item in given {
                     self.given(&item)?;

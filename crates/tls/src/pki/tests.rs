@@ -52,7 +52,8 @@ fn talk(agent: &Endpoint, manager: &Endpoint, expected: &[&str]) -> (io::Result<
 
 /// Both sides must refuse, each in its own words.
 fn assert_refused(talked: (io::Result<Peer>, io::Result<()>), agent_says: &str, manager_says: &str) {
-    let (at_agent, at_manager) = (talked.0.unwrap_err(), talked.1.unwrap_err());
+    let at_agent = talked.0.unwrap_err();
+    let at_manager = talked.1.unwrap_err();
     assert!(at_agent.to_string().contains(agent_says), "agent: {at_agent}");
     assert!(at_manager.to_string().contains(manager_says), "manager: {at_manager}");
     assert!(is_distrust(&at_agent) && is_distrust(&at_manager), "{at_agent:?} {at_manager:?}");
@@ -61,8 +62,8 @@ fn assert_refused(talked: (io::Result<Peer>, io::Result<()>), agent_says: &str, 
 #[test]
 fn a_manager_talks_to_the_agent_that_it_wants() {
     let site = site();
-    let (agent, manager) =
-        (endpoint(Role::Agent, site.path(), "oss1"), endpoint(Role::Manager, site.path(), "mgs"));
+    let agent = endpoint(Role::Agent, site.path(), "oss1");
+    let manager = endpoint(Role::Manager, site.path(), "mgs");
     for expected in [&["oss1"][..], &["OSS1"], &["192.0.2.1", "oss1"]] {
         let (peer, talked) = talk(&agent, &manager, expected);
         assert_eq!((peer.unwrap().to_string(), talked.unwrap()), ("mgs".to_owned(), ()), "{expected:?}");
@@ -88,8 +89,8 @@ fn more_names_and_addresses() {
     assert!(matches!(wildcard, Err(Error::Name(_))), "patterns are not issued");
     let other_names = vec!["oss2.example.org".to_owned()];
     issue(site.path(), Request { other_names, ..request });
-    let (agent, manager) =
-        (endpoint(Role::Agent, site.path(), "oss2"), endpoint(Role::Manager, site.path(), "mgs"));
+    let agent = endpoint(Role::Agent, site.path(), "oss2");
+    let manager = endpoint(Role::Manager, site.path(), "mgs");
     for expected in ["oss2", "oss2.example.org", "192.0.2.7", "2001:db8:0::7"] {
         talk(&agent, &manager, &[expected]).1.unwrap();
     }
@@ -160,9 +161,10 @@ fn what_is_no_tls_is_not_trusted_but_silence_is_no_lie() {
 
 #[test]
 fn another_authority_proves_nothing() {
-    let (ours, theirs) = (site(), site());
-    let (agent, manager) =
-        (endpoint(Role::Agent, ours.path(), "oss1"), endpoint(Role::Manager, theirs.path(), "mgs"));
+    let ours = site();
+    let theirs = site();
+    let agent = endpoint(Role::Agent, ours.path(), "oss1");
+    let manager = endpoint(Role::Manager, theirs.path(), "mgs");
     assert_refused(talk(&agent, &manager, &["oss1"]), "alert", "certificate");
     // Even if the stranger believes us.
     let mixed = Paths { authority: ours.path().join("ca.crt"), ..Paths::in_directory(theirs.path(), "mgs") };
@@ -301,8 +303,8 @@ mod foreign {
 #[test]
 fn files_are_read_again_when_they_change() {
     let site = site();
-    let (agent, manager) =
-        (endpoint(Role::Agent, site.path(), "oss1"), endpoint(Role::Manager, site.path(), "mgs"));
+    let agent = endpoint(Role::Agent, site.path(), "oss1");
+    let manager = endpoint(Role::Manager, site.path(), "mgs");
     let begin = agent.identity().expires();
     let renew = |name: &str, days: u32| {
         let request = Request { renew: true, valid: days * DAY, ..Request::new(name, Role::Agent) };

@@ -122,7 +122,8 @@ mod tests {
         let mut site = Site::default();
         hear(&mut site, "x", 100, 100, ost(0));
         for muted_until in [None, Some(500)] {
-            let (mut ledger, mut alerts) = (Ledger::default(), rules::find(&site));
+            let mut ledger = Ledger::default();
+            let mut alerts = rules::find(&site);
             assert_eq!(ledger.follow(&mut alerts, true, 100)[0].text, "95 % of its space is used");
             ledger.silence(
                 &alerts[0].key,

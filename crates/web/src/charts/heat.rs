@@ -120,7 +120,8 @@ impl Scale {
         let level = |number: u8| {
             let part = f32::from(number) / f32::from(LEVELS - 1);
             let at = part * (SCALE.len() - 1) as f32;
-            let (below, above) = (SCALE[at as usize], SCALE[at.ceil() as usize]);
+            let below = SCALE[at as usize];
+            let above = SCALE[at.ceil() as usize];
             let mix = |channel: usize| {
                 (f32::from(below[channel]) * (1.0 - at.fract()) + f32::from(above[channel]) * at.fract())
                     as u8
@@ -144,9 +145,11 @@ impl Scale {
 pub fn over_time(groups: &[Group], unit: Unit, grid: &Grid, page: &Address) -> Markup {
     let values: Vec<_> = groups.iter().map(Group::total).collect();
     let scale = Scale::of(&values, unit);
-    let (rows, levels) = (scale.rows(groups, &values), scale.levels());
+    let rows = scale.rows(groups, &values);
+    let levels = scale.levels();
     let map = Map { rows: &rows, columns: Columns::Times(grid), levels: &levels, link: (page, "name") };
-    let (mut enlarged, mut notes) = (Vec::new(), Vec::new());
+    let mut enlarged = Vec::new();
+    let mut notes = Vec::new();
     // What has just begun is lost in the mean of the whole time.
     for (first, when) in [(0, ""), (grid.points - grid.points.div_ceil(12), " lately")] {
         let mean = |values: &Vec<f32>| Combine::Mean.of(values[first..].iter().copied());
@@ -177,7 +180,8 @@ pub fn of_means(groups: &[Group], figures: &[Figure], page: &Address) -> Markup 
         |group: &Group| group.values.iter().map(|values| Combine::Mean.of(values.iter().copied())).collect();
     let values: Vec<Vec<f32>> = groups.iter().map(means).collect();
     let scale = Scale::of(&values, figures[0].unit);
-    let (rows, levels) = (scale.rows(groups, &values), scale.levels());
+    let rows = scale.rows(groups, &values);
+    let levels = scale.levels();
     let names: Vec<_> = figures.iter().map(|figure| figure.name).collect();
     html! {
         (scale.legend(&levels))

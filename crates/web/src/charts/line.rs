@@ -59,7 +59,8 @@ fn stack(all: &mut [Vec<f32>]) {
 
 /// Through all values, anew behind each gap. A single value is a dot.
 fn path(values: &[f32], top: f32, is_area: bool) -> String {
-    let (mut path, mut start) = (String::new(), 0);
+    let mut path = String::new();
+    let mut start = 0;
     for run in values.split(|value| value.is_nan()) {
         for (x, value) in (start..).zip(run) {
             // Writing into a text cannot fail.

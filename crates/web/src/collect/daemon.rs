@@ -17,7 +17,8 @@ use crate::time::seconds;
 const PAUSE: Duration = Duration::from_millis(700);
 
 pub async fn follow(at: String, mut connection: Connection, state: Arc<State>) {
-    let (mut known, mut revision) = (Daemon::default(), 0);
+    let mut known = Daemon::default();
+    let mut revision = 0;
     loop {
         let lost = |error: io::Error| Daemon { contact: Contact::Lost(error.to_string()), ..known.clone() };
         let next = ask(&mut connection, &known, &mut revision).await.unwrap_or_else(lost);

@@ -16,7 +16,8 @@ use crate::site::manager::Manager;
 const PAUSE: Duration = Duration::from_millis(200);
 
 pub async fn follow(at: String, mut connection: Connection, observers: Observers) {
-    let (mut known, mut revision) = (Manager::default(), 0);
+    let mut known = Manager::default();
+    let mut revision = 0;
     loop {
         let lost = |error: io::Error| Manager { contact: Contact::Lost(error.to_string()), ..known.clone() };
         let next = ask(&mut connection, &known, &mut revision).await.unwrap_or_else(lost);

@@ -64,8 +64,8 @@ pub fn start(config: &Config, state: &Arc<State>, history: &Arc<History>) -> io:
     let all = config.ha.iter().map(Vec::as_slice).chain(config.hsm.iter().map(std::slice::from_ref));
     for (addresses, tls) in all.zip(tls.iter().cycle()) {
         let Some((first, standbys)) = addresses.split_first() else { continue };
-        let (at, connection) =
-            (first.to_string(), Connection::new(first.clone(), Security::Api(tls.clone())).or(standbys));
+        let at = first.to_string();
+        let connection = Connection::new(first.clone(), Security::Api(tls.clone())).or(standbys);
         apis.0.insert(at.clone(), connection.another());
         if config.ha.contains(addresses) {
             state.change(|site| site.managers.insert(at.clone(), Default::default()));
@@ -77,7 +77,8 @@ pub fn start(config: &Config, state: &Arc<State>, history: &Arc<History>) -> io:
     }
     state.publish();
     tokio::spawn(state.clone().keep_publishing());
-    let (state, history) = (state.clone(), history.clone());
+    let state = state.clone();
+    let history = history.clone();
     std::thread::Builder::new()
         .name("history".into())
         .spawn(move || recorder::run(&state, &history, tls.as_ref()))?;

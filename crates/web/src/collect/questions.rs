@@ -206,7 +206,8 @@ mod tests {
 
     #[test]
     fn an_open_page_does_not_have_devices_opened() {
-        let (then, survey) = (status(), Question::Survey { signatures: true });
+        let then = status();
+        let survey = Question::Survey { signatures: true };
         // The age of its answer in seconds, whether the status has changed since, whether it is asked again.
         for (question, occasion, age, has_changed, again) in [
             (&survey, Refresh, 50, true, false),
@@ -219,7 +220,8 @@ mod tests {
             (&Question::Jobs(1), Refresh, 2, false, true),
             (&Question::Jobs(2), Refresh, 2, false, false),
         ] {
-            let (came, body) = (Instant::now() - Duration::from_secs(age), Ok(Bytes::new()));
+            let came = Instant::now() - Duration::from_secs(age);
+            let body = Ok(Bytes::new());
             let reply =
                 Reply { question: question.clone(), revision: 1, at: 0, body, came, status: then.clone() };
             let present = if has_changed { status() } else { then.clone() };

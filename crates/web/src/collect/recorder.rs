@@ -27,7 +27,8 @@ pub fn run(state: &State, history: &History, tls: Option<&Endpoint>) {
             state.change(|site| site.growth = growth);
         }
         std::thread::sleep(Duration::from_secs(SLOT - now().saturating_sub(DELAY) % SLOT));
-        let (snapshot, end) = (state.snapshot(), now() / SLOT * SLOT);
+        let snapshot = state.snapshot();
+        let end = now() / SLOT * SLOT;
         let result = record(&snapshot.site, &before.site, history, end.saturating_sub(SLOT));
         state.trouble("history", result.err().map(|error| format!("is not kept: {error}")));
         tls.inspect(|tls| tls.refresh());

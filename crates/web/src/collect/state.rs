@@ -121,7 +121,8 @@ impl State {
             self.trouble("events", saved.err().map(|error| format!("are not kept: {error}")));
         }
         let last = self.snapshot();
-        let (revision, hsm_revision) = (last.revision + u64::from(is_news), last.hsm_revision + 1);
+        let revision = last.revision + u64::from(is_news);
+        let hsm_revision = last.hsm_revision + 1;
         self.published.send_replace(
             Snapshot { site, alerts, events: records.log.events(), revision, hsm_revision }.into(),
         );

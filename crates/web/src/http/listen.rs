@@ -122,7 +122,8 @@ async fn serve_browsers(
                 .inspect_err(|error| tracing::warn!("the old certificate stays in use: {error}"))
                 .unwrap_or(tls);
         }
-        let (tls, router) = (tls.clone(), router.clone());
+        let tls = tls.clone();
+        let router = router.clone();
         tokio::spawn(async move {
             if let Err(error) = greet(stream, tls, Peer(Some(from.ip())), router).await {
                 tracing::debug!("{from}: {error}");
@@ -154,7 +155,8 @@ async fn converse(
     peer: Peer,
     router: Router,
 ) -> io::Result<()> {
-    let (stream, router) = (TokioIo::new(stream), TowerToHyperService::new(router));
+    let stream = TokioIo::new(stream);
+    let router = TowerToHyperService::new(router);
     let service = service_fn(move |mut request: hyper::Request<Incoming>| {
         request.extensions_mut().insert(peer);
         router.call(request)

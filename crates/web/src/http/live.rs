@@ -87,8 +87,8 @@ async fn changes(call: &mut Call, questions: &[Question], shown: u64, deadline: 
 /// Each is asked in a task of its own: side by side, and to the end if the browser goes away.
 async fn replies(call: &Call, questions: &[Question], occasion: Occasion) -> Vec<Reply> {
     let ask = |question: &Question| {
-        let (App { apis, replies, state, .. }, (at, _)) =
-            (&*call.app, call.snapshot.site.manager(&call.address)?);
+        let App { apis, replies, state, .. } = &*call.app;
+        let (at, _) = call.snapshot.site.manager(&call.address)?;
         let whom = (at.to_owned(), apis.connection(at).ok()?);
         Some(tokio::spawn(replies.clone().get(whom, state.subscribe(), question.clone(), occasion)))
     };

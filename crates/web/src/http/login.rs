@@ -26,7 +26,8 @@ pub async fn log_in(
     uri: Uri,
     body: Body,
 ) -> Answer {
-    let (address, form) = (guard::address(&uri), guard::form(body).await?);
+    let address = guard::address(&uri);
+    let form = guard::form(body).await?;
     let name = form.get("name").trim().to_owned();
     if !app.logins.lock().admit(from, &name, now()) {
         return Ok((

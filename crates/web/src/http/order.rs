@@ -69,7 +69,8 @@ pub async fn give(call: Call) -> Answer {
 }
 
 async fn check_and_give(call: &Call, order: &Order) -> Result<serde_json::Value, String> {
-    let (apis, person) = (&call.app.apis, &call.user.name);
+    let apis = &call.app.apis;
+    let person = &call.user.name;
     let [typed, reason, seen] = ["typed", "reason", "seen"].map(|field| call.form.get(field).trim());
     if let Some(name) = order.to_type().filter(|name| *name != typed) {
         return Err(format!("Nothing was done: this is confirmed by typing {name}."));

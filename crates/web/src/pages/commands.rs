@@ -140,7 +140,8 @@ fn job_row(job: &JobStatus) -> Markup {
 }
 
 fn step_row(view: &View<'_>, step: &Step) -> Markup {
-    let (began, end) = (seconds(step.began), step.end.as_ref());
+    let began = seconds(step.began);
+    let end = step.end.as_ref();
     html! {
         td.text.step { (step.what) }
         td {

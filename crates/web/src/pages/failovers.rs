@@ -24,7 +24,8 @@ pub fn table(view: &View<'_>) -> Markup {
 }
 
 fn row(failover: &Failover<'_>) -> Option<Markup> {
-    let (first, last) = (failover.steps.first()?, failover.steps.last()?);
+    let first = failover.steps.first()?;
+    let last = failover.steps.last()?;
     let whole = last.at.abs_diff(first.at).max(1) as f32;
     let took = |nanoseconds: f32| Unit::Microseconds.show(nanoseconds / 1000.0);
     let phases = failover.steps.windows(2).map(|steps| {

@@ -60,6 +60,7 @@ pub fn space(targets: &[&Target]) -> Markup {
 
 /// The emptiest and the fullest OST.
 fn imbalance(used: impl Iterator<Item = f64> + Clone) -> Option<String> {
-    let (least, most) = (used.clone().reduce(f64::min)? * 100.0, used.reduce(f64::max)? * 100.0);
+    let least = used.clone().reduce(f64::min)? * 100.0;
+    let most = used.reduce(f64::max)? * 100.0;
     Some(format!("OSTs from {least:.0} to {most:.0} %"))
 }

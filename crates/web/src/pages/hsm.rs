@@ -31,7 +31,8 @@ pub fn page(view: &View<'_>) -> Option<Page> {
             html! { (alerts) p.card { "No HSM daemon has answered. web.conf names each: " code { "hsm: HOST" } } },
         ));
     };
-    let (name, daemon) = (&status.fsname, &view.site.daemons[at]);
+    let name = &status.fsname;
+    let daemon = &view.site.daemons[at];
     let hsm = Hsm { view, at, status, requests: Address::of("/requests", name) };
     let content = html! {
         (alerts)

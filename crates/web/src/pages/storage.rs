@@ -41,14 +41,16 @@ fn worst_first(mut nodes: Vec<Node<'_>>) -> Vec<Node<'_>> {
 
 fn text(node: &Node<'_>) -> String {
     let one = node.component();
-    let (state, problem) = (state(one).map_or("", |(_, word)| word), one.problem.as_deref().unwrap_or(""));
+    let state = state(one).map_or("", |(_, word)| word);
+    let problem = one.problem.as_deref().unwrap_or("");
     let details = details(one).collect::<Vec<_>>().join(" ");
     [one.title(), &one.id, &one.kind, state, problem, node.server, node.plugin().unwrap_or(""), &details]
         .join(" ")
 }
 
 fn row(view: &View<'_>, node: Node<'_>) -> Markup {
-    let (one, targets) = (node.component(), view.site.concerned_by(node));
+    let one = node.component();
+    let targets = view.site.concerned_by(node);
     html! {
         th { (one.title()) }
         td { (one.kind) }
@@ -65,7 +67,8 @@ fn row(view: &View<'_>, node: Node<'_>) -> Markup {
 
 /// What its plugin can do to it, where a manager keeps its server.
 fn actions(view: &View<'_>, node: Node<'_>) -> Option<Markup> {
-    let (one, verb) = (node.component(), orders::verbs(Scope::Component, view.role).next()?);
+    let one = node.component();
+    let verb = orders::verbs(Scope::Component, view.role).next()?;
     let part = format!("{}/{}", node.plugin()?, one.id);
     let mut hosts = view
         .site

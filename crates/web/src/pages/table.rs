@@ -54,7 +54,8 @@ impl Table<'_> {
     ) -> Markup {
         let Self { view, title, id, columns, page_size } = self;
         let rows: Vec<T> = rows.into_iter().filter(|row| view.finds(&id, || text(row))).collect();
-        let (search, paging) = (view.address.get(&id), format!("{id}_page"));
+        let search = view.address.get(&id);
+        let paging = format!("{id}_page");
         let pages = rows.len().div_ceil(page_size).max(1);
         let page = view.address.number(&paging).unwrap_or(1).clamp(1, pages);
         let turn = |page: usize, title| {

@@ -91,7 +91,8 @@ pub fn volumes(view: &View<'_>, targets: &[&Target]) -> Markup {
     table.of(targets.iter().copied(), text, |target| {
         let path = target.facts.device.as_deref().unwrap_or("–");
         let storage = view.site.servers.get(&target.server).map(|server| server.storage.clone()).unwrap_or_default();
-        let (device, pool) = (storage.device(path), storage.pool(path));
+        let device = storage.device(path);
+        let pool = storage.pool(path);
         let parts = device.iter().flat_map(|device| &device.consists_of).map(|part| {
             let model = storage.device(&format!("/dev/{part}")).and_then(|part| part.model.as_ref());
             html! { (part) @if let Some(model) = model { " (" (model) ")" } }

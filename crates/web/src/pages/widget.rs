@@ -34,7 +34,8 @@ impl View<'_> {
             Ok(widget) => widget,
             Err(why) => return html! { p.card.critical { (why) } },
         };
-        let (grid, page) = (self.grid(&widget), Address::new(widget.page()).taking(RANGE, self.address));
+        let grid = self.grid(&widget);
+        let page = Address::new(widget.page()).taking(RANGE, self.address);
         // The chart of a year does not change in ten seconds. One that was drawn before all had answered lacks some.
         let state =
             self.site.recorded / if self.site.is_complete() { (grid.step / 10).clamp(SLOT, 600) } else { 1 };
@@ -71,7 +72,8 @@ impl View<'_> {
     /// All that dragging does can be done with these links too.
     pub(super) fn range_choice(&self) -> Markup {
         let range = time::range(self.address, self.site.recorded);
-        let (plain, half) = (self.address.taking(RANGE, &Address::default()), (range.end - range.start) / 2);
+        let plain = self.address.taking(RANGE, &Address::default());
+        let half = (range.end - range.start) / 2;
         let is_fixed = !self.address.get("to").is_empty();
         let between = |from: u64, to: u64| plain.with("from", from).with("to", to);
         html! {

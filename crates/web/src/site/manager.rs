@@ -144,8 +144,8 @@ mod tests {
     fn failovers(events: &str) -> Vec<String> {
         let event = |text: &str| {
             let words: Vec<&str> = text.split(' ').collect();
-            let (host, by) =
-                (words.get(2).map(|host| (*host).into()), words.get(3).unwrap_or(&"manager").to_string());
+            let host = words.get(2).map(|host| (*host).into());
+            let by = words.get(3).unwrap_or(&"manager").to_string();
             Event { at: 0, event: words[0].into(), object: words[1].into(), host, by, comment: None }
         };
         let manager = Manager { events: events.split(", ").map(event).collect(), ..Manager::default() };

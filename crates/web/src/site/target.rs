@@ -42,7 +42,8 @@ impl Target {
     /// Without a server and without figures. `None` for what is neither MDT nor OST.
     pub fn new(facts: report::Target) -> Option<Self> {
         let (kind, file_system) = split_name(&facts.name)?;
-        let (file_system, values) = (file_system.to_owned(), kind.values(|_| None));
+        let file_system = file_system.to_owned();
+        let values = kind.values(|_| None);
         Some(Self {
             kind,
             file_system,
@@ -116,7 +117,8 @@ impl Target {
 /// The used share of the targets' space, from 0 to 1. As in `lfs df`, it is used / (used + available), so reserved space
 /// counts as neither (`obd_statfs_ratio` in lustre/utils/lfs.c).
 pub fn space_used<'a>(targets: impl IntoIterator<Item = &'a Target>) -> Option<f64> {
-    let (mut used, mut usable) = (0.0, 0.0);
+    let mut used = 0.0;
+    let mut usable = 0.0;
     for target in targets {
         if let Some((own, available)) = target.used_kilobytes().zip(target.facts.available_kilobytes) {
             used += own;

@@ -54,7 +54,8 @@ pub fn find<'a>(surveys: &'a Surveys, systems: &'a [FileSystemStatus]) -> Vec<Vo
     let mut volumes: BTreeMap<_, Volume<'_>> = BTreeMap::new();
     for HostSurvey { host, survey, .. } in &surveys.hosts {
         for device in survey.iter().flat_map(|survey| &survey.devices) {
-            let (serial, path) = (device.serial.as_deref(), Identity::Path(host.as_str(), &device.path));
+            let serial = device.serial.as_deref();
+            let path = Identity::Path(host.as_str(), &device.path);
             let identity = serial.map_or(path, Identity::Serial);
             let volume = volumes.entry(identity).or_insert_with(|| Volume { serial, ..Volume::default() });
             volume.seen.push((host, device));

@@ -37,8 +37,10 @@ impl Pair {
         let settings =
             [("web", "administer"), ("detection_time", "6s"), ("fresh_time", "4s"), ("proof_age", "5s")];
         let shape = settings.into_iter().fold(Shape::hosts(2), |shape, (key, value)| shape.set(key, value));
-        let (page, mut cluster) = (Page::new(), Cluster::with_site(shape));
-        let (tls, at) = (page.directory.join("ca"), format!("{}:5126", cluster.address()));
+        let page = Page::new();
+        let mut cluster = Cluster::with_site(shape);
+        let tls = page.directory.join("ca");
+        let at = format!("{}:5126", cluster.address());
         let authority = Authority::create(&tls, "test").unwrap();
         let addresses = vec![cluster.address().parse().unwrap()];
         authority.issue(&Request::new("web", Role::Web)).unwrap();
@@ -118,7 +120,8 @@ fn from_empty_disks_to_a_file_system() {
     let foreign = pair.cluster.add_disk(2, &["h1"]);
     pair.cluster.site().sign(&foreign.serial, "xfs", "<b>home");
     pair.start_page("");
-    let (site, [mdt, ost, _]) = (pair.cluster.site(), &pair.disks);
+    let site = pair.cluster.site();
+    let [mdt, ost, _] = &pair.disks;
     let browser = Browser::start(&pair.page, Input::Mouse);
     let confirm = |name: &str| {
         browser.fill("typed", name);
@@ -142,7 +145,8 @@ fn from_empty_disks_to_a_file_system() {
     browser.press("Create fs");
     browser.sees("#consequences", "fs-OST0000: format");
     confirm("fs");
-    let (command, cluster) = (browser.address(), "lustre");
+    let command = browser.address();
+    let cluster = "lustre";
     let id = command.split_once("&id=").unwrap().1;
     browser.sees("#steps", &format!("{} running h0", mdt.path));
     browser.press(&format!("Cancel {id}"));
@@ -215,7 +219,8 @@ fn every_order_to_a_file_system_is_understood() {
     let mut pair = Pair::new();
     let (_observer, observer) = pair.page.observe_own_directory();
     pair.start_page(&format!("observe: h0={observer}"));
-    let (page, site) = (&pair.page, pair.cluster.site());
+    let page = &pair.page;
+    let site = pair.cluster.site();
     pair.write_draft(2);
     let create = "on=filesystem&name=fs&do=create";
     let operator = page.user("add other --token --role operator");
@@ -274,13 +279,16 @@ fn every_order_to_a_file_system_is_understood() {
 
 #[test]
 fn hsm_work_ends_before_a_stop_and_goes_on_after_the_start() {
-    let (mut pair, bed) = (Pair::new(), Testbed::start("web-stop"));
-    let (tls, hsm) = (pair.page.directory.join("ca"), format!("{}:5125", pair.cluster.address()));
+    let mut pair = Pair::new();
+    let bed = Testbed::start("web-stop");
+    let tls = pair.page.directory.join("ca");
+    let hsm = format!("{}:5125", pair.cluster.address());
     let tls = tls.display();
     let settings = Settings::three_at_a_time().line(format!(
         "api_listen {hsm}\nweb administer\ntls_ca {tls}/ca.crt\ntls_cert {tls}/api.crt\ntls_key {tls}/api.key"
     ));
-    let (mut daemon, gate) = (Daemon::start(&bed, &settings), Gate::closed_for_all(&bed, "all"));
+    let mut daemon = Daemon::start(&bed, &settings);
+    let gate = Gate::closed_for_all(&bed, "all");
     let mover = MoverSettings::new(&bed, "m1", 1).own_archive(&bed).behind(&gate).start(&bed);
     let files = FileSet::create(&bed, 1..6);
     files.archive(&harness::Request::default());
@@ -288,8 +296,11 @@ fn hsm_work_ends_before_a_stop_and_goes_on_after_the_start() {
     pair.cluster.write_file_system(FSNAME, &[("MDT0000", &pair.disks[0]), ("OST0000", &pair.disks[1])]);
     let to = |verb: &str| format!("on=filesystem&name={FSNAME}&do={verb}");
     pair.carry_out(&to("create"), FSNAME);
-    let (page, site, typed) = (&pair.page, pair.cluster.site(), format!("typed={FSNAME}"));
-    let (stop, is_locked) = (to("stop&force=yes"), || daemon.status()["locked"] == 1);
+    let page = &pair.page;
+    let site = pair.cluster.site();
+    let typed = format!("typed={FSNAME}");
+    let stop = to("stop&force=yes");
+    let is_locked = || daemon.status()["locked"] == 1;
 
     pair.cluster.mount_client(FSNAME);
     for order in [&stop, "on=site&do=shutdown&force=yes"] {
@@ -319,7 +330,8 @@ fn hsm_work_ends_before_a_stop_and_goes_on_after_the_start() {
 fn what_is_only_mounted_is_offered_for_import() {
     let mut pair = Pair::new();
     pair.start_page("");
-    let (site, disk) = (pair.cluster.site(), &pair.disks[0]);
+    let site = pair.cluster.site();
+    let disk = &pair.disks[0];
     site.run("h0", &format!("mkfs.lustre --mgs --mdt --fsname=old --index=0 {}", disk.path));
     site.make_directory("h0", "/mnt/mdt");
     site.run("h0", &format!("mount -t lustre {} /mnt/mdt", disk.path));

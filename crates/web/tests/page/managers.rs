@@ -8,8 +8,10 @@ use crate::support::page::Page;
 
 #[test]
 fn the_page_follows_the_manager_that_leads() {
-    let (mut page, mut cluster) = (Page::new(), Cluster::new(Shape::pair().set("web", "operate")));
-    let (tls, address) = (page.directory.join("ca"), cluster.address().to_owned());
+    let mut page = Page::new();
+    let mut cluster = Cluster::new(Shape::pair().set("web", "operate"));
+    let tls = page.directory.join("ca");
+    let address = cluster.address().to_owned();
     let authority = Authority::create(&tls, "test").unwrap();
     authority.issue(&Request::new("web", Role::Web)).unwrap();
     authority

@@ -153,8 +153,8 @@ impl Target {
         };
         write(service.join(if self.kind == Kind::Ost { "stats" } else { "md_stats" }), stats(1.0));
         if *since > 0 {
-            let (left, back) =
-                (RECOVERY.saturating_sub(now - since), (now - since) * CLIENTS as u64 / RECOVERY);
+            let left = RECOVERY.saturating_sub(now - since);
+            let back = (now - since) * CLIENTS as u64 / RECOVERY;
             let recovering =
                 format!("status: RECOVERING\ntime_remaining: {left}\nconnected_clients: {back}/{CLIENTS}");
             write(service.join("recovery_status"), if left > 0 { &recovering } else { "status: COMPLETE" });

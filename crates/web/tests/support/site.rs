@@ -71,7 +71,8 @@ impl Plan {
     /// Runs the site for as long as `visit` takes.
     pub fn run(self, visit: impl FnOnce(&Site<'_>)) {
         let mut page = Page::new();
-        let (mut cluster, bed) = (Cluster::new(shape()), TestbedSettings::new("web").mounts(3).start());
+        let mut cluster = Cluster::new(shape());
+        let bed = TestbedSettings::new("web").mounts(3).start();
         let tls = page.directory.join("ca");
         let authority = Authority::create(&tls, "demo").unwrap();
         authority.issue(&Issue::new("web", Role::Web)).unwrap();
@@ -81,8 +82,9 @@ impl Plan {
                 ..Issue::new("api", Role::Server)
             })
             .unwrap();
-        let (tls, manager, daemon) =
-            (tls.display(), format!("{}:5126", cluster.address()), format!("{}:5125", bed.address().ip()));
+        let tls = tls.display();
+        let manager = format!("{}:5126", cluster.address());
+        let daemon = format!("{}:5125", bed.address().ip());
 
         let mut servers = Servers::new(self, &page, &authority, cluster.address());
         servers.write_history(&History::open(&page.state()).unwrap());
@@ -115,7 +117,8 @@ impl Plan {
             .for_each(|server| writeln!(config, "observe: {}={}", server.name, server.address).unwrap());
         page.start(&config);
         std::thread::scope(|scope| {
-            let ((_running, ended), cluster) = (channel::<()>(), &cluster);
+            let (_running, ended) = channel::<()>();
+            let cluster = &cluster;
             scope.spawn(move || {
                 while ended.recv_timeout(Duration::from_millis(500 + self.osts as u64))
                     == Err(RecvTimeoutError::Timeout)
@@ -222,7 +225,8 @@ impl Servers {
                 if number < HOSTS.len() { number } else { HOSTS.len() + number % (all.len() - HOSTS.len()) };
             [home, home ^ 1].into_iter().for_each(|server| target.attach(&all[server].root, number));
             target.place(Some(all[home].root.clone()), now());
-            let (id, node) = (&target.name, &all[home].name);
+            let id = &target.name;
+            let node = &all[home].name;
             resources[home / 2] += &format!(
                 r#"<resource id="{id}" resource_agent="ocf:lustre:Lustre" role="Started" managed="true"><node name="{node}"/></resource>"#
             );

@@ -31,9 +31,11 @@ pub fn in_front_of(backend: String, key: &Path) -> String {
     let address = listener.local_addr().unwrap().to_string();
     std::thread::spawn(move || {
         for front in listener.incoming() {
-            let (front, back) = (front.unwrap(), TcpStream::connect(&backend).unwrap());
+            let front = front.unwrap();
+            let back = TcpStream::connect(&backend).unwrap();
             let session = Arc::new(Mutex::new(ServerConnection::new(Arc::clone(&config)).unwrap()));
-            let (front_in, back_out) = (front.try_clone().unwrap(), back.try_clone().unwrap());
+            let front_in = front.try_clone().unwrap();
+            let back_out = back.try_clone().unwrap();
             let decrypting = Arc::clone(&session);
             std::thread::spawn(move || {
                 decrypt(&decrypting, front_in, back_out);

@@ -133,7 +133,8 @@ fn every_habit_under_a_bad_network() {
     let most = if wrapper.is_some() { FILES / 4 } else { FILES };
     let all = FileSet::create(&bed, 0..most);
     let until = Instant::now() + Duration::from_secs(seconds);
-    let (mut lives, mut left_behind) = (0, 0);
+    let mut lives = 0;
+    let mut left_behind = 0;
     while Instant::now() < until || proxy.hits().iter().any(|(_, hits)| *hits == 0) {
         if count < most {
             all.part(count..count + 20).archive(&Request::default());

@@ -123,7 +123,8 @@ fn end(streams: [&TcpStream; 2]) {
 
 /// Copies until the end, or until a time, or until told.
 fn copy(from: &TcpStream, to: &TcpStream, mut each: impl FnMut(&TcpStream, &[u8]) -> bool) {
-    let (mut from, mut buffer) = (from, [0; 4096]);
+    let mut from = from;
+    let mut buffer = [0; 4096];
     let _ = from.set_read_timeout(Some(Duration::from_millis(50)));
     loop {
         match from.read(&mut buffer) {
@@ -156,9 +157,11 @@ impl Shared {
             return end([&mover, &mover]);
         }
         let Ok(daemon) = TcpStream::connect(self.target) else { return end([&mover, &mover]) };
-        let (up_from, up_to) = (mover.try_clone().unwrap(), daemon.try_clone().unwrap());
+        let up_from = mover.try_clone().unwrap();
+        let up_to = daemon.try_clone().unwrap();
         let deaf = Arc::new(AtomicBool::new(false));
-        let (me, is_deaf) = (Arc::clone(&self), Arc::clone(&deaf));
+        let me = Arc::clone(&self);
+        let is_deaf = Arc::clone(&deaf);
         let up = std::thread::spawn(move || {
             copy(&up_from, &up_to, |mut to, bytes| {
                 let swallow = is_deaf.load(Ordering::Acquire);

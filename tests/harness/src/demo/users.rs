@@ -24,8 +24,9 @@ impl Users {
         /// So many requests of theirs are under way.
         const WANTED: usize = 14;
         let stop = Arc::new(AtomicBool::new(false));
-        let (client, root, stopped) =
-            (bed.lustre().client().clone(), bed.mount(0).to_owned(), Arc::clone(&stop));
+        let client = bed.lustre().client().clone();
+        let root = bed.mount(0).to_owned();
+        let stopped = Arc::clone(&stop);
         std::thread::spawn(move || {
             let has_enough = || {
                 let requests = client.get_param("mdt.*.hsm.actions").unwrap_or_default();

@@ -25,7 +25,8 @@ impl Darkness {
     /// Begins, for these hosts.
     pub(super) fn over(directory: &Path, hosts: BTreeMap<String, SocketAddr>) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
-        let (stopped, directory) = (Arc::clone(&stop), directory.to_owned());
+        let stopped = Arc::clone(&stop);
+        let directory = directory.to_owned();
         let thread = std::thread::spawn(move || {
             let mut dark = BTreeMap::new();
             while !stopped.load(Ordering::Relaxed) {

@@ -65,8 +65,8 @@ impl Cluster {
         text += "targets:";
         let has_mgt = targets.iter().any(|(target, _)| *target == "MGT");
         for (target, Disk { serial, path, hosts }) in targets {
-            let (hosts, mgs) =
-                (hosts.join(", "), if *target == "MDT0000" && !has_mgt { ", mgs: true" } else { "" });
+            let hosts = hosts.join(", ");
+            let mgs = if *target == "MDT0000" && !has_mgt { ", mgs: true" } else { "" };
             text += &format!(
                 "\n- {{name: {target}, hosts: [{hosts}], device: {path}, serial: \"{serial}\", format: true{mgs}}}"
             );

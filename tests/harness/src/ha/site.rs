@@ -76,7 +76,8 @@ impl Site {
 
     /// One of the programs of a host, to be run there. The line is split at blanks.
     pub fn command(&self, host: &str, line: &str) -> Command {
-        let (bin, mut words) = (self.root(host).join("bin"), line.split_whitespace());
+        let bin = self.root(host).join("bin");
+        let mut words = line.split_whitespace();
         let mut command = Command::new(bin.join(words.next().expect("a program is named")));
         command.args(words).env("PATH", format!("{}:/usr/bin:/bin", bin.display())).stdin(Stdio::null());
         command
@@ -206,8 +207,8 @@ impl Site {
 
 /// What a program has printed, which must have succeeded.
 pub(super) fn succeeded(what: &str, output: &Output) -> String {
-    let (printed, errors) =
-        (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let printed = String::from_utf8_lossy(&output.stdout);
+    let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{what}: {}\n{printed}{errors}", output.status);
     printed.into_owned()
 }

@@ -134,7 +134,8 @@ impl Play {
         let resource =
             ResourceSpec { id: resource.into(), kind: "t/S".to_owned(), parameters: Default::default() };
         let operation = Operation { resource, action, timeout_ms: None };
-        let (boot, agent) = (BootId::from("boot 1"), self.agent.identity.run);
+        let boot = BootId::from("boot 1");
+        let agent = self.agent.identity.run;
         self.hear(link, ToAgent::Order(Order { id, boot, agent, heartbeat, operation }));
     }
 
@@ -322,7 +323,8 @@ fn nothing_is_executed_that_could_not_be_stored() {
 #[test]
 fn the_watchdog_is_fed_from_when_the_acknowledged_heartbeat_was_sent() {
     let mut play = Play::obeying();
-    let (sent, number) = (play.now.mono, play.agent.heartbeats.last);
+    let sent = play.now.mono;
+    let number = play.agent.heartbeats.last;
     play.wait(Duration::from_secs(5));
     play.take();
     play.hear(1, ToAgent::Acknowledge { number });

@@ -10,8 +10,9 @@ fn change(play: &mut Play, number: u64) -> OrderId {
     let id = OrderId { epoch: Epoch(1), run: ManagerRun(1), number };
     let secrets = Secrets::from([("password".to_owned(), Secret("hunter2".to_owned()))]);
     let operation = Change::PowerOff.operation(&format!("job {number}"), &secrets);
-    let (boot, agent, heartbeat) =
-        (BootId::from("boot 1"), play.agent.identity.run, play.agent.heartbeats.last);
+    let boot = BootId::from("boot 1");
+    let agent = play.agent.identity.run;
+    let heartbeat = play.agent.heartbeats.last;
     play.hear(1, ToAgent::Order(Order { id, boot, agent, heartbeat, operation }));
     id
 }
@@ -52,7 +53,8 @@ fn a_change_that_an_earlier_run_has_begun_can_be_cancelled() {
 #[test]
 fn an_older_manager_is_told_nothing_that_it_cannot_read() {
     let mut play = Play::obeying();
-    let (over, runs) = (change(&mut play, 1), change(&mut play, 2));
+    let over = change(&mut play, 1);
+    let runs = change(&mut play, 2);
     play.exit(over, Outcome::Exited(0), false);
     play.take();
     play.hello_as(2, 2, 1, 2);

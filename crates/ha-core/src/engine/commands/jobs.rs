@@ -135,7 +135,9 @@ impl View<'_> {
             return conflict("The logs of the MGS may have changed since: give that command again.");
         }
         self.check_conflicts(left(), Some(command))?;
-        let (what, by, reason) = (given.what.clone(), given.by.clone(), given.reason.clone());
+        let what = given.what.clone();
+        let by = given.by.clone();
+        let reason = given.reason.clone();
         let progress = Progress::Running { doing: "is tried again".to_owned() };
         Ok(Plan {
             consequences: left().map(|job| format!("{}: {}", job.object, job.goal)).collect(),

@@ -93,7 +93,8 @@ impl Engine {
         let id = FenceId(self.state.last_fence.0 + 1);
         // Each call says for itself how long it may live.
         let until = now.wall.0;
-        let (host, action) = (host.clone(), action.to_owned());
+        let host = host.clone();
+        let action = action.to_owned();
         self.state.record(Record::FenceIntent { id, host, action, until, automatic, reason, at: now.wall.0 });
         id
     }
@@ -210,7 +211,8 @@ impl Engine {
 
     fn end_attempt(&mut self, now: Now, host: &HostId, run: &PowerRun, success: bool, result: &str) {
         if let Some(id) = run.attempt().intent {
-            let (host, result) = (host.clone(), result.to_owned());
+            let host = host.clone();
+            let result = result.to_owned();
             self.state.record(Record::FenceResult { id, host, success, result, at: now.wall.0 });
         }
     }

@@ -65,7 +65,8 @@ impl Engine {
         let result = format!("the manager was restarted meanwhile; then its power was {said}");
         for (id, action) in open {
             let success = if action == "off" { off } else { on };
-            let (host, result) = (host.clone(), result.clone());
+            let host = host.clone();
+            let result = result.clone();
             if action == "off" && !off {
                 // It was lost for that run, and nothing says that it is not. That attempt has not been made use of.
                 self.hosts.resume_fencing(&host);

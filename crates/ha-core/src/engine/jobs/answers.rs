@@ -29,8 +29,8 @@ impl Engine {
         format: &Format,
         since: Mono,
     ) -> Result<Condition, Halt> {
-        let (topic, fresh) =
-            (Topic::Device(format.device.serial.clone()), Fresh { since, age: Duration::MAX });
+        let topic = Topic::Device(format.device.serial.clone());
+        let fresh = Fresh { since, age: Duration::MAX };
         match self.answer(now, host, topic, &Query::Examine(format.clone()), fresh)? {
             Some(Answer::Condition(condition)) => Ok(condition),
             _ => Err(Halt::Waits(format!("{host} looks at {}", format.device.path))),

@@ -230,7 +230,8 @@ impl Engine {
         if self.fencing.runs().get(id).is_some_and(|run| run.kind() != PowerKind::Look) {
             return Err(Halt::Waits("its power is being changed".to_owned()));
         }
-        let (boots, said) = (host.booting.is_some(), host.power.as_ref().map(|(said, _)| said.to_string()));
+        let boots = host.booting.is_some();
+        let said = host.power.as_ref().map(|(said, _)| said.to_string());
         let open = self.jobs.get(&look.command).and_then(|open| open.jobs.get(&look.index));
         if !open.is_some_and(|job| job.switched_on) {
             look.may_act()?;

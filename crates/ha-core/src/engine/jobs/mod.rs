@@ -156,7 +156,8 @@ impl Engine {
             (Some(why), _) => self.note(now, "job_failed", &object, None, Some(why.clone())),
             (None, Some(Fact::Retired)) => self.record_job(JobRecord::Retired { target: object }),
             (None, Some(Fact::Parameter(file_system, setting))) => {
-                let (by, reason) = (given.by.clone(), given.reason.clone());
+                let by = given.by.clone();
+                let reason = given.reason.clone();
                 let parameter = ParameterChange { setting, by, reason, at: now.wall.0 };
                 self.record_job(JobRecord::Parameter { file_system, parameter });
             }

@@ -77,7 +77,8 @@ impl Engine {
         if let Some(known) = &open.surveys {
             return known.clone();
         }
-        let (now, since) = (look.now, open.begun);
+        let now = look.now;
+        let since = open.begun;
         let mut halts = Vec::new();
         for (host, is_up) in
             self.hosts.iter().map(|(id, host)| (id.clone(), host.is_up())).collect::<Vec<_>>()

@@ -196,7 +196,8 @@ fn a_restarted_manager_changes_nothing_that_runs() {
     let mut play = Play::at_home(pair());
     play.crash("h1");
     play.runs_on("h0", "h0");
-    let (starts, state) = (play.log.len(), play.engine.state().clone());
+    let starts = play.log.len();
+    let state = play.engine.state().clone();
     play.restart(state, LostState::No);
     play.run(Duration::from_secs(60));
     play.runs_on("h0", "h0");

@@ -82,7 +82,9 @@ fn decide(hactl: &str, local: &str, remote: bool) -> (Vec<String>, bool) {
 #[test]
 fn decisions_are_those_of_the_original() {
     let vectors = include_str!("../../../../../tests/data/openmosix-vectors.txt");
-    let (mut same, mut conflicts, mut wrong) = (0, 0, Vec::new());
+    let mut same = 0;
+    let mut conflicts = 0;
+    let mut wrong = Vec::new();
     for line in vectors.lines().filter(|line| line.starts_with("hactl=")) {
         let field = |name| line.split_whitespace().find_map(|word| word.strip_prefix(name)).unwrap();
         let [hactl, local, remote, told] = ["hactl=", "local=", "remote=", "tell="].map(field);

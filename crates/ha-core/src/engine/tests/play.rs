@@ -163,7 +163,8 @@ impl Play {
 
     /// Both groups run on these hosts.
     pub(super) fn runs_on(&mut self, first: &str, second: &str) {
-        let (first, second) = (first.to_owned(), second.to_owned());
+        let first = first.to_owned();
+        let second = second.to_owned();
         self.until(&format!("pool0 on {first}, pool1 on {second}"), |play| {
             play.is_on("pool0", &first) && play.is_on("pool1", &second)
         });

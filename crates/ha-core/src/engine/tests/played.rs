@@ -151,7 +151,9 @@ impl Played {
         let Order { id: number, operation, .. } = order;
         let resource = operation.resource.id.clone();
         if self.hung.contains(&(action, resource.clone())) {
-            let (order, action, resource) = (number, operation.action, operation.resource);
+            let order = number;
+            let action = operation.action;
+            let resource = operation.resource;
             self.unfinished.push(Unfinished { order, resource, action, outcome: None });
             return None;
         }

@@ -240,7 +240,8 @@ fn a_lease_that_the_agent_was_never_told_of_proves_nothing() {
         config.hosts.insert("h1".into(), host.into());
         config
     };
-    let (short, long) = (Duration::from_secs(10), Duration::from_secs(600));
+    let short = Duration::from_secs(10);
+    let long = Duration::from_secs(600);
     for before in [None, Some(long)] {
         let mut play = Play::new(with(before));
         play.host("h1").watchdog_ms = Some(15_000);

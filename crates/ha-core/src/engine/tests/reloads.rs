@@ -58,7 +58,8 @@ fn moves_after_its_old_name_has_stopped(play: &mut Play) {
     play.ask(Command::Move { group: "pool1".into(), to: Some("h0".into()) }).unwrap();
     play.until("it runs on h0", |play| play.is_on("pool1", "h0"));
     let at = |what: &str| play.log.iter().position(|line| line == what);
-    let (old, new) = (at("stop ost1 h1"), at("start data1 h0"));
+    let old = at("stop ost1 h1");
+    let new = at("start data1 h0");
     assert!(old.is_some() && old < new, "the old name was still active: {:?}", play.log);
 }
 
@@ -89,7 +90,8 @@ fn what_an_earlier_version_stored_is_known_by_its_device() {
 #[test]
 fn the_same_again_changes_nothing() {
     let mut play = Play::at_home(pair());
-    let (log, seen) = (play.log.len(), play.engine.state().clone());
+    let log = play.log.len();
+    let seen = play.engine.state().clone();
     reload(&mut play, pair());
     play.run(Duration::from_secs(60));
     play.runs_on("h0", "h1");
@@ -132,7 +134,8 @@ fn a_group_that_is_removed_goes_on_and_its_host_stays_a_candidate() {
     // It comes back with another home: it stays where it is found.
     let mut config = pair();
     let group = config.groups["pool1"].clone();
-    let (home, failover) = ("h0".into(), vec!["h1".into()]);
+    let home = "h0".into();
+    let failover = vec!["h1".into()];
     config.groups.insert("pool1".into(), Group { home, failover, ..(*group).clone() }.into());
     reload(&mut play, config);
     play.runs_on("h0", "h1");
@@ -149,7 +152,8 @@ fn a_host_that_is_removed_is_left_and_then_forgotten() {
     let mut play = Play::at_home(config.clone());
     // h1 is no more: its group moves to h2, home is h0 now.
     config.hosts.remove("h1");
-    let (home, failover) = ("h2".into(), vec!["h0".into()]);
+    let home = "h2".into();
+    let failover = vec!["h0".into()];
     config.groups.insert("pool1".into(), Group { home, failover, ..(*group).clone() }.into());
     let group = config.groups["pool0"].clone();
     config.groups.insert("pool0".into(), Group { failover: vec!["h2".into()], ..(*group).clone() }.into());
@@ -167,7 +171,8 @@ fn a_removed_host_that_is_silent_needs_a_confirmation() {
     config.hosts.remove("h1");
     for number in ["pool0", "pool1"] {
         let group = config.groups[number].clone();
-        let (home, failover) = ("h0".into(), Vec::new());
+        let home = "h0".into();
+        let failover = Vec::new();
         config.groups.insert(number.into(), Group { home, failover, ..(*group).clone() }.into());
     }
     reload(&mut play, config);
@@ -189,7 +194,8 @@ fn a_group_leaves_a_host_that_is_not_one_of_its_own_any_more() {
     add_host(&mut config, 2);
     let mut play = Play::at_home(config.clone());
     let group = config.groups["pool1"].clone();
-    let (home, failover) = ("h2".into(), vec!["h0".into()]);
+    let home = "h2".into();
+    let failover = vec!["h0".into()];
     config.groups.insert("pool1".into(), Group { home, failover, ..(*group).clone() }.into());
     reload(&mut play, config);
     play.runs_on("h0", "h2");

@@ -167,7 +167,8 @@ impl View<'_> {
     pub fn alias_alerts(&self) -> impl Iterator<Item = Alert> {
         self.resources.iter().filter(|(_, subject)| subject.current).filter_map(|(id, subject)| {
             let mut aliases = subject.aliases.range(..id).filter_map(|alias| self.resources.get(alias));
-            let (kind, other) = (&subject.spec.kind, &aliases.find(|alias| alias.current)?.spec.id);
+            let kind = &subject.spec.kind;
+            let other = &aliases.find(|alias| alias.current)?.spec.id;
             let text = format!(
                 "it is the same as {other} by the parameters that {kind} calls unique, so only one is started: correct the configuration"
             );

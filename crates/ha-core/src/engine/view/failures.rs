@@ -57,7 +57,8 @@ impl View<'_> {
     /// more: since its configuration is wrong, or sets a `threshold`.
     pub fn given_up_until(&self, now: Now, resource: &ResourceId) -> Option<Mono> {
         let policy = self.config.resources.get(resource)?.failures;
-        let (mut total, mut oldest) = (0, None::<i64>);
+        let mut total = 0;
+        let mut oldest = None::<i64>;
         for failure in self.counting_failures(now, resource).filter(|failure| failure.action != "stop") {
             if failure.recovery == Recovery::Fatal {
                 return Some(Mono::MAX);

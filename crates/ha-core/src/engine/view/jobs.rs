@@ -25,7 +25,9 @@ impl View<'_> {
                 (None, Some(detail)) => (JobState::Running, detail),
                 (None, None) => (JobState::Pending, ""),
             };
-            let (object, what, steps) = (job.object.clone(), job.goal.to_string(), job.steps.clone());
+            let object = job.object.clone();
+            let what = job.goal.to_string();
+            let steps = job.steps.clone();
             JobStatus { object, what, stage: job.stage, state, detail: detail.to_owned(), steps }
         };
         Some(JobsStatus {

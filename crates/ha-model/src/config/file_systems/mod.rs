@@ -114,7 +114,8 @@ impl Systems {
 
     /// Looks at each as a whole, and at all together.
     pub fn resolve(mut self, reader: &mut Reader, config: &Config) -> BTreeMap<String, Arc<FileSystem>> {
-        let (mut serials, mut resources) = (BTreeMap::new(), BTreeMap::new());
+        let mut serials = BTreeMap::new();
+        let mut resources = BTreeMap::new();
         for raw in self.0.values_mut().flat_map(|system| &mut system.targets) {
             raw.complete(reader, config);
             let Target { serial, resource, .. } = &raw.target;
@@ -230,7 +231,8 @@ fn taken(reader: &Reader, places: &mut BTreeMap<String, At>, what: String, at: &
 }
 
 fn nids(reader: &mut Reader, field: &Field<'_>, hosts: &Hosts) -> BTreeMap<HostId, Vec<String>> {
-    let (mut all, mut places) = (BTreeMap::new(), BTreeMap::new());
+    let mut all = BTreeMap::new();
+    let mut places = BTreeMap::new();
     for (key, node) in reader.value(field, "a mapping", Node::entries).unwrap_or_default() {
         let field = Field::new(node, field.at.key(&shown(&key.text)).path);
         let written = if node.is_null() { Vec::new() } else { reader.one_or_more(&field) };

@@ -61,7 +61,8 @@ pub(super) fn read(reader: &mut Reader, item: Field<'_>, system: &str, hosts: &H
         serial: reader.optional_name(&fields.get("serial")).map(plain_serial),
         format: format(reader, &fields),
     };
-    let (serial_at, resource_at) = (fields.get("serial").at, resource.node.map(|_| resource.at));
+    let serial_at = fields.get("serial").at;
+    let resource_at = resource.node.map(|_| resource.at);
     Some(RawTarget { at: fields.at, serial_at, resource_at, target, derived })
 }
 
@@ -80,8 +81,8 @@ fn role(reader: &mut Reader, field: &Field<'_>, system: &str) -> Option<(Role, u
 }
 
 fn format(reader: &mut Reader, fields: &Field<'_>) -> Option<Vec<String>> {
-    let (field, options) =
-        (fields.get("format"), format_options::read(reader, &fields.get("format_options")));
+    let field = fields.get("format");
+    let options = format_options::read(reader, &fields.get("format_options"));
     if !reader.boolean(&field)? {
         return None;
     }

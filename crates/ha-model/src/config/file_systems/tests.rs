@@ -55,7 +55,8 @@ fn config(old: &str, new: &str) -> Config {
 fn targets_become_resources_and_groups() {
     let Loaded { config, warnings, .. } = changed("", "").unwrap();
     assert_eq!(warnings, []);
-    let (home, work) = (&config.file_systems["home"], &config.file_systems["work"]);
+    let home = &config.file_systems["home"];
+    let work = &config.file_systems["work"];
     let targets = home.targets.iter().chain(&work.targets);
     let told: Vec<_> = targets
         .map(|t| format!("{} {} {} {} {}", t.name, t.resource, t.hosts.join(","), t.device, t.mountpoint))

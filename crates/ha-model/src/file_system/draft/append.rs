@@ -21,7 +21,8 @@ pub fn append(file: &str, draft: &str) -> Result<String, String> {
             lines.push(format!("{key}{end}"));
         }
         let own = block(&lines, key).ok_or_else(|| format!("`{key}` does not stand alone on its line"))?;
-        let (usual, theirs) = (indent(&draft[added.clone()]).unwrap_or(0), indent(&lines[own.clone()]));
+        let usual = indent(&draft[added.clone()]).unwrap_or(0);
+        let theirs = indent(&lines[own.clone()]);
         let line = |line: &&str| {
             format!("{}{}{end}", " ".repeat(theirs.unwrap_or(usual)), line.get(usual..).unwrap_or(line))
         };

@@ -168,7 +168,8 @@ fn free_devices_become_a_file_system_that_loads() {
 
 #[test]
 fn what_is_mounted_becomes_a_file_system_that_loads() {
-    let (mdt, both) = ("ba 1 label=fs-MDT0000", "ab 1 label=fs-MDT0000 mgs");
+    let mdt = "ba 1 label=fs-MDT0000";
+    let both = "ab 1 label=fs-MDT0000 mgs";
     for (files, first, more, said) in [
         (&[][..], both, "cb 2 label=fs-OST000a", "fs-MDT0000: fs-MDT0000=1@ab fs-OST000a=2@cb."),
         (

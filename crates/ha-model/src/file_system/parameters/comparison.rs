@@ -101,7 +101,8 @@ fn removed_by_hand(
     later: &[ParameterChange],
     settings: &[Permanent],
 ) -> Option<Difference> {
-    let (name, value) = (&change.setting.name, change.setting.value.as_ref()?);
+    let name = &change.setting.name;
+    let value = change.setting.value.as_ref()?;
     let is_replaced = later.iter().any(|later| name::covers(&later.setting.name, name));
     (!is_replaced && !settings.iter().any(|setting| setting.belongs_to(name))).then(|| Difference {
         kind: DifferenceKind::RemovedByHand,

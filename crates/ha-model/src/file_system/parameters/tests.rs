@@ -12,7 +12,8 @@ const LISTED: &str = "config_log: fs-OST0001\nconfig_log: fs-MDT0000\nconfig_log
 fn site(version: logs::Version, facts: &[&str]) -> Parameters {
     let mut texts: Vec<_> =
         logs::wanted("fs", version, LISTED).into_iter().map(|log| (log, String::new())).collect();
-    let (mut changes, mut live) = (Vec::new(), Vec::new());
+    let mut changes = Vec::new();
+    let mut live = Vec::new();
     for (index, fact) in facts.iter().enumerate() {
         let mut write = |log: &str, record: String| {
             texts.iter_mut().find(|(name, _)| name == log).unwrap().1 +=
@@ -298,8 +299,8 @@ fn only_a_removal_may_find_nothing() {
 
 #[test]
 fn an_edit_does_not_begin_from_what_only_some_targets_have() {
-    let (one, own) =
-        ("P osp.fs-OST0000-*.max_create_count=0", "on a osp.fs-OST0000-osc-MDT0000.max_create_count=0");
+    let one = "P osp.fs-OST0000-*.max_create_count=0";
+    let own = "on a osp.fs-OST0000-osc-MDT0000.max_create_count=0";
     let other = "on a osp.fs-OST0001-osc-MDT0000.max_create_count=64";
     for (facts, expected) in [
         (&[][..], Some("20000")),

@@ -104,7 +104,8 @@ impl Dispatch {
         self.movers.timers.clear(&MoverTimer::Grace(mover));
         self.movers.forget_movable(mover, effects);
         let entry = self.movers.entries.at(mover);
-        let (id, host) = (entry.id.clone(), entry.host);
+        let id = entry.id.clone();
+        let host = entry.host;
         self.movers.disconnected.remove(&entry.order);
         self.movers.forget_policy(&id);
         self.movers.forget_suspect(&id);

@@ -55,7 +55,8 @@ impl Movers {
         {
             return;
         }
-        let (id, movable) = (entry.id.clone(), entry.features.lease);
+        let id = entry.id.clone();
+        let movable = entry.features.lease;
         let name = format!("{RECORD}/{id}");
         effects.record(name, movable.then(|| "1".to_owned()));
         if movable {

@@ -160,11 +160,13 @@ impl Movers {
         if request.kind != Kind::Archive || cx.config.archive_pause.is_zero() || (quiet && errno == 0) {
             return ArchiveHealth::Unchanged(Blame::No);
         }
-        let (archive_id, given, target) =
-            (cx.table.archive_id(handle), request.linked, cx.table.target(handle));
+        let archive_id = cx.table.archive_id(handle);
+        let given = request.linked;
+        let target = cx.table.target(handle);
         let name: Box<str> = (*self.entries.at(request.owner).id).into();
         let pause = self.pauses.of.get(&archive_id).filter(|pause| pause.movers.contains_key(&name));
-        let (listed, later) = (pause.is_some(), pause.is_some_and(|pause| given > pause.began));
+        let listed = pause.is_some();
+        let later = pause.is_some_and(|pause| given > pause.began);
         // Another mover may have failed since this one was let try.
         let tried = later || pause.is_some_and(|pause| pause.trial == handle);
         if errno == 0 {
@@ -208,7 +210,8 @@ impl Movers {
             archive_id, mover = %mover, errno,
             "the mover cannot write to this archive: it gets one request at a time, after a while"
         );
-        let (began, now) = (cx.table.sequence(), cx.now);
+        let began = cx.table.sequence();
+        let now = cx.now;
         let new = || Pause { since: now.wall, trial: Handle::NONE, ..Pause::default() };
         let pause = self.pauses.of.entry(archive_id).or_insert_with(new);
         pause.errno = errno;
@@ -290,7 +293,8 @@ impl Movers {
         }
         let archive_id = cx.table.archive_id(handle);
         let given = cx.table.at(handle).linked;
-        let (now, first) = (cx.now.mono, cx.config.archive_pause);
+        let now = cx.now.mono;
+        let first = cx.config.archive_pause;
         let Some(pause) = self.pauses.of.get_mut(&archive_id) else { return };
         let Some(failed) = pause.movers.get_mut(&*self.entries.at(mover).id) else { return };
         failed.tried = given;

@@ -71,7 +71,8 @@ impl Movers {
         let left = until.map_or(0, |until| u64::try_from(until.0.saturating_sub(cx.now.wall.0)).unwrap_or(0));
         // A clock that was wrong must not keep a mover out for longer than any quarantine lasts.
         let left = Duration::from_nanos(left).min(self.longest_quarantine(cx));
-        let (until, now) = (cx.now.mono + left, cx.now.mono);
+        let until = cx.now.mono + left;
+        let now = cx.now.mono;
         let policy = self.policies.get_mut(name);
         policy.times = times;
         policy.quarantine =

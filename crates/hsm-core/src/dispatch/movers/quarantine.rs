@@ -116,7 +116,8 @@ impl Dispatch {
         if blame == Blame::Yes || [ECANCELED, ENOENT, ENOSYS, EBUSY].contains(&errno) {
             return None;
         }
-        let (length, now) = (cx.config.quarantine.window, cx.now.mono);
+        let length = cx.config.quarantine.window;
+        let now = cx.now.mono;
         policy.window.add(length, now, errno == 0);
         if errno == 0 && policy.quarantine.is_none() {
             return None;

@@ -196,7 +196,9 @@ impl Movers {
     /// A mover that waits is about to be answered.
     pub fn stop_waiting(&mut self, cx: &mut Context, mover: MoverId) -> Option<Answer> {
         let entry = self.entries.at_mut(mover);
-        let (conn, max_bytes, since) = (entry.conn?, entry.recv?.max_bytes, entry.waiting.take()?);
+        let conn = entry.conn?;
+        let max_bytes = entry.recv?.max_bytes;
+        let since = entry.waiting.take()?;
         Some(Answer { conn, max_bytes, since, cancels: self.take_cancels(cx, mover, max_bytes) })
     }
 

@@ -33,7 +33,9 @@ proptest! {
     #[test]
     fn no_request_and_no_end_is_lost(steps in prop::collection::vec(step(), 1..200)) {
         let mut rig = Rig::ready(ShimConfig { eager: true, ..ShimConfig::default() }, Duration::ZERO);
-        let (mut handed, mut taken, mut running) = (0u32, Vec::new(), Vec::new());
+        let mut handed = 0u32;
+        let mut taken = Vec::new();
+        let mut running = Vec::new();
         // What the server believes to be running, and ends that it got and has not answered.
         let mut believed = std::collections::BTreeSet::new();
         let mut unanswered = 0;

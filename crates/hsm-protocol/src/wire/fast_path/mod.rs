@@ -169,7 +169,8 @@ mod tests {
 
     /// What a decoder finds in a stream that comes in two parts.
     fn found(stream: &[u8], cut: usize, limits: Limits, known: bool) -> (Vec<Message>, Option<DecodeError>) {
-        let (mut decoder, mut messages) = (Decoder::new(limits), Vec::new());
+        let mut decoder = Decoder::new(limits);
+        let mut messages = Vec::new();
         for part in [&stream[..cut], &stream[cut..]] {
             decoder.push(part);
             loop {

@@ -13,7 +13,9 @@ const LEAST_ITEM: usize = 256;
 /// Reads a `queue`, if it is written as usual.
 pub(super) fn message(object: &[u8]) -> Option<Message> {
     let mut text = Text::new(object);
-    let (mut command, mut fsname, mut items) = (false, None, None);
+    let mut command = false;
+    let mut fsname = None;
+    let mut items = None;
     text.literal("{")?;
     loop {
         // Of a member that comes twice the last counts: the other reader knows which that is.
@@ -124,7 +126,8 @@ mod tests {
     #[test]
     fn both_readers_say_the_same() {
         let usual = queue(Some("testfs0"), &[b"one", b"two"]);
-        let (mut quick, mut all) = (0, 0);
+        let mut quick = 0;
+        let mut all = 0;
         for (at, _) in usual.match_indices("\": ") {
             let value = at + 3;
             let len = usual[value..].find([',', '}']).unwrap();

@@ -42,7 +42,8 @@ impl<'a> Text<'a> {
         const MOST_DIGITS: usize = 19;
         let negative = self.0.first() == Some(&b'-');
         let digits = &self.0[usize::from(negative)..];
-        let (mut value, mut count) = (0_u64, 0);
+        let mut value = 0_u64;
+        let mut count = 0;
         while let Some(digit) = digits.get(count).filter(|byte| byte.is_ascii_digit()) {
             if count == MOST_DIGITS {
                 return None;

@@ -85,7 +85,8 @@ impl FileSystem {
 
 /// Whether a parameter's name matches a pattern, component by component.
 pub fn matches(pattern: &str, name: &str) -> bool {
-    let (mut patterns, mut names) = (pattern.split('.'), name.split('.'));
+    let mut patterns = pattern.split('.');
+    let mut names = name.split('.');
     loop {
         match (patterns.next(), names.next()) {
             (None, None) => return true,

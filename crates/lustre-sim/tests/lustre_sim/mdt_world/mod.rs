@@ -242,7 +242,9 @@ impl World {
 
     /// `HSM_COPY_START`; returns the data version.
     pub fn copy_start(&mut self, action: Action, item: &Item) -> Result<u64, Errno> {
-        let (fid, cookie, extent) = (item.fid, item.cookie, Extent::WHOLE);
+        let fid = item.fid;
+        let cookie = item.cookie;
+        let extent = Extent::WHOLE;
         match self.call(Call::CopyStart(CopyStart { action, fid, cookie, extent }))? {
             Answer::DataVersion(version) => Ok(version),
             other => panic!("{other:?}"),

@@ -163,7 +163,8 @@ fn judge_array(array: &mut Component, md: &Path, all: &mut BTreeMap<String, Comp
             member.set_state(Health::Failed, format!("faulty in {}", array.id));
         }
     }
-    let (level, missing) = (text(md, "level"), number(md, "degraded").unwrap_or(0));
+    let level = text(md, "level");
+    let missing = number(md, "degraded").unwrap_or(0);
     let dispensable = match level.as_deref() {
         Some("raid4" | "raid5") => 1,
         Some("raid6") => 2,

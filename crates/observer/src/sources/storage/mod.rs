@@ -98,7 +98,9 @@ fn device(block: &Path, name: String) -> Option<Device> {
 pub(super) fn lustre_mounts(mounts: &str) -> Vec<Mount> {
     let mount = |line: &str| {
         let mut words = line.split(' ');
-        let (source, path, kind) = (words.next()?, words.next()?, words.next()?);
+        let source = words.next()?;
+        let path = words.next()?;
+        let kind = words.next()?;
         let plain = |text: &str| text.replace("\\040", " ");
         kind.starts_with("lustre").then(|| Mount { source: plain(source), path: plain(path) })
     };

@@ -128,8 +128,10 @@ impl World {
         let Disk { serial, label: Some(label), mountdata: Some(_), .. } = &self.jobs.disks[disk] else {
             return Err(ENODEV);
         };
-        let (is_new, writeconf) = (label.contains(':'), writeconf || label.contains('='));
-        let (serial, name) = (serial.clone(), self.jobs.disks[disk].name().unwrap_or_default());
+        let is_new = label.contains(':');
+        let writeconf = writeconf || label.contains('=');
+        let serial = serial.clone();
+        let name = self.jobs.disks[disk].name().unwrap_or_default();
         if name == MGS {
             return Ok(());
         }
@@ -206,9 +208,10 @@ impl World {
             let node = nodes.next().unwrap_or("10.9.9.9@tcp");
             let (client, all, role) =
                 if name.contains("-MDT") { ("mdc", "clilmv", "mdt") } else { ("osc", "clilov", "ost") };
-            let (at, index) =
-                (20 * number + 14, u16::from_str_radix(&name[name.len() - 4..], 16).unwrap_or(0));
-            let (device, all) = (format!("{name}-{client}"), format!("{SYSTEM}-{all}"));
+            let at = 20 * number + 14;
+            let index = u16::from_str_radix(&name[name.len() - 4..], 16).unwrap_or(0);
+            let device = format!("{name}-{client}");
+            let all = format!("{SYSTEM}-{all}");
             let mut records = vec![
                 format!("add_uuid, nid: {node}(0x20000c0a84d01), node: {node}"),
                 format!("attach, device: {device}, type: {client}, UUID: {all}_UUID"),

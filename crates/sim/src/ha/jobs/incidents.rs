@@ -87,7 +87,8 @@ impl World {
                 let host = self.jobs.rng.below(self.hosts.len() as u64) as usize;
                 // The last window lasts until the manager has seen the new target mounted.
                 let late = if window == Window::Relabelled { 20 * SECOND } else { 0 };
-                let (delay, is_hung) = (late + self.jobs.rng.below(time), self.jobs.rng.one_in(2));
+                let delay = late + self.jobs.rng.below(time);
+                let is_hung = self.jobs.rng.one_in(2);
                 self.jobs.course = Course::Begun(self.now + delay);
                 self.after(delay, Task::Blow { host, blow: Blow::Outage { is_hung } });
                 Some((late + time, window == Window::Registered))
@@ -113,7 +114,8 @@ impl World {
             (Incident::Outage, Course::Begun(since)) => self.judge_outage(since),
             (Incident::TakenMeanwhile, Course::Begun(since)) => return self.take_disk(since),
             (Incident::TakenMeanwhile, Course::Lasts(_)) | (Incident::NotCabled, _) if is_refused => {
-                let (new, hosts) = (self.new_disk(), 0..self.hosts.len());
+                let new = self.new_disk();
+                let hosts = 0..self.hosts.len();
                 let disk = &mut self.jobs.disks[new];
                 (disk.held_by, disk.twin_on, disk.seen_by) = (None, None, hosts.collect());
                 self.end_incident(incident);
@@ -153,7 +155,8 @@ impl World {
         if self.now < since + 3 * SECOND || self.tasks().next().is_some() {
             return true;
         }
-        let (new, host) = (self.new_disk(), self.jobs.rng.below(self.hosts.len() as u64) as usize);
+        let new = self.new_disk();
+        let host = self.jobs.rng.below(self.hosts.len() as u64) as usize;
         let is_paused = self.running_command().is_some_and(|command| command.control == Control::Paused);
         let disk = &mut self.jobs.disks[new];
         if !is_paused || disk.is_made {
@@ -173,7 +176,8 @@ impl World {
             return true;
         }
         let Some(mut system) = self.jobs.story.last.take() else { return false };
-        let (new, target) = (self.new_disk(), with_next_index(&mut system));
+        let new = self.new_disk();
+        let target = with_next_index(&mut system);
         if self.jobs.disks[new].label.is_none() {
             target.hosts.reverse();
         }
@@ -193,7 +197,8 @@ impl World {
         target.format = Some(Vec::new());
         system.mgs = system.targets[0].clone();
         if let Some(format) = Format::of(&system, &system.targets[number]).filter(|_| number > 0) {
-            let (home, spare) = (self.number_of(&system.targets[number].hosts[0]), number + 1);
+            let home = self.number_of(&system.targets[number].hosts[0]);
+            let spare = number + 1;
             self.jobs.disks[spare].label = Some(format.label.replace('-', ":"));
             self.jobs.disks[spare].mountdata = Some(format.arguments.clone());
             self.jobs.intents.insert((home, spare), FormatIntent { format, stage: Stage::MountFailed });

@@ -75,7 +75,8 @@ pub fn run(seed: u64, trace: bool) -> Result<Report, String> {
     world.leave_stale_intent();
     world.after(4 * SECOND, Task::Errand);
     world.run()?;
-    let (all, own) = (world.report, world.jobs.report);
+    let all = world.report;
+    let own = world.jobs.report;
     Ok(Report {
         fingerprint: all.fingerprint,
         events: all.events,

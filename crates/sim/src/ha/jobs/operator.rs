@@ -240,7 +240,8 @@ impl World {
 
     /// Orders the present errand with what must run in the end, whatever goes on.
     pub(super) fn order_last_draft(&mut self) {
-        let (story, done) = (&mut self.jobs.story, self.jobs.operator.done);
+        let story = &mut self.jobs.story;
+        let done = self.jobs.operator.done;
         story.errands[done].system = story.last.clone();
         let errand = story.errands[done].clone();
         self.give(errand, done.to_string());

@@ -270,7 +270,8 @@ impl Author {
         let home = self.rng.below(self.hosts as u64) as usize;
         let hosts = [home, (home + 1) % self.hosts];
         let seen_by = (0..self.hosts).filter(|host| hosts.contains(host) || self.rng.one_in(2)).collect();
-        let (serial, device) = (format!("s{}", self.disks.len()), format!("/dev/d{}", self.disks.len()));
+        let serial = format!("s{}", self.disks.len());
+        let device = format!("/dev/d{}", self.disks.len());
         self.disks.push(Disk {
             serial: serial.clone(),
             paths: vec![device.clone()],

@@ -41,7 +41,8 @@ impl World {
     /// A device that its manager's regular checks have caught out is not believed. What operators ask is no such check.
     fn judge_distrust(&mut self, manager: usize, host: usize) {
         let Some(process) = &self.managers[manager].process else { return };
-        let (state, id) = (process.engine.state(), &self.hosts[host].id);
+        let state = process.engine.state();
+        let id = &self.hosts[host].id;
         let believed = !state.distrusted_devices.contains_key(id) && !state.distrusted.contains_key(id);
         if believed && self.scenario.faults.operator == 0 {
             self.fail(format!(

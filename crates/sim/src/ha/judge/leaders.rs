@@ -79,7 +79,8 @@ impl World {
 
     /// A leader takes something for stored: then its copy ends with a batch of its own that etcd has.
     pub fn judge_stored(&mut self, manager: usize) {
-        let (run, copy) = (self.managers[manager].run, &self.managers[manager].file.current);
+        let run = self.managers[manager].run;
+        let copy = &self.managers[manager].file.current;
         let own = self.judge.etcd.written.iter().rev().filter(|position| position.run == run);
         let mut ends = own
             .take(2)
@@ -162,7 +163,8 @@ impl World {
         if let Event::Request(request) = event {
             self.judge_order(request.token, &request.command, request.dry_run);
         }
-        let (facts, manager) = (&mut self.judge.etcd, &self.managers[manager]);
+        let facts = &mut self.judge.etcd;
+        let manager = &self.managers[manager];
         match event {
             Event::Request(Asked { command: Command::Takeover, .. }) => facts.is_confirmed = true,
             Event::Received { message: FromAgent::Welcome(welcome), .. } => {
@@ -194,7 +196,8 @@ impl World {
     /// A change of a host, or food for a watchdog, goes out that was decided then.
     pub(super) fn judge_lead(&mut self, manager: usize, effect: &Effect, decided: u64) {
         let Some(lease) = self.scenario.lease() else { return };
-        let (facts, run) = (&self.judge.etcd, self.managers[manager].run);
+        let facts = &self.judge.etcd;
+        let run = self.managers[manager].run;
         if facts.confirmed.get(&run).is_none_or(|at| *at < decided) {
             self.fail(format!("manager {manager} acts without a confirmation of its lead: {effect:?}"));
         } else if effect.changes_a_host()

@@ -27,7 +27,8 @@ pub fn questions(address: &Address) -> Vec<Question> {
 }
 
 pub fn page(view: &View<'_>) -> Option<Page> {
-    let (name, question) = (view.address.get("name"), question(view.address));
+    let name = view.address.get("name");
+    let question = question(view.address);
     let is_import = is_import(view.address);
     tabbed(view, &format!("{} {name}", if is_import { "Import" } else { "Draft of" }), |cluster| {
         let Draft { text, warnings, extends } = view.answer(&question)?;

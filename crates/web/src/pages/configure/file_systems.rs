@@ -220,7 +220,8 @@ fn facts(view: &View<'_>, target: &TargetStatus) -> Markup {
         TargetState::Retiring | TargetState::Unknown => "warning",
         TargetState::New | TargetState::Stopped | TargetState::Retired => "plain",
     };
-    let (home, server) = (target.hosts.first(), target.location.as_ref().or(target.hosts.first()));
+    let home = target.hosts.first();
+    let server = target.location.as_ref().or(target.hosts.first());
     html! {
         th { @if view.site.targets.contains_key(&target.name) { (link("/target", &target.name)) } @else { (target.name) } }
         td { (badge(tone, target.state.to_string())) }

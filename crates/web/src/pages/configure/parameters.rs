@@ -27,7 +27,8 @@ pub fn questions(address: &Address) -> Vec<Question> {
 
 /// Those that differ come first, then those that are set.
 pub fn all(view: &View<'_>) -> Option<Page> {
-    let (system, question) = (view.address.get("name"), question(view.address));
+    let system = view.address.get("name");
+    let question = question(view.address);
     tabbed(view, &format!("Parameters of {system}"), |cluster| {
         let ParametersStatus { mut parameters, warnings, method, .. } = view.answer(&question)?;
         parameters.sort_by_key(|parameter| (parameter.differences.is_empty(), parameter.settings.is_empty()));
@@ -90,8 +91,8 @@ fn row(
 
 /// The parameter `part`. It is edited here and not beside the button that confirms, which does only what its dry run has said.
 pub fn one(view: &View<'_>) -> Option<Page> {
-    let ([system, name], question) =
-        (["name", "part"].map(|key| view.address.get(key)), question(view.address));
+    let [system, name] = ["name", "part"].map(|key| view.address.get(key));
+    let question = question(view.address);
     tabbed(view, name, |cluster| {
         let ParametersStatus { parameters, warnings, method, .. } = view.answer(&question)?;
         let parameter = parameters.iter().find(|parameter| parameter.name == name);

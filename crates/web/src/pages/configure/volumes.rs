@@ -79,7 +79,8 @@ fn text(volume: &Volume<'_>) -> String {
 }
 
 fn row(cluster: &Cluster<'_>, volume: &Volume<'_>) -> Markup {
-    let (first, (tone, word)) = (volume.seen.first().map(|(_, device)| device), state(volume));
+    let first = volume.seen.first().map(|(_, device)| device);
+    let (tone, word) = state(volume);
     let mut paths: Vec<(&str, Vec<&str>)> = Vec::new();
     for (host, device) in &volume.seen {
         match paths.iter_mut().find(|(path, _)| *path == device.path) {

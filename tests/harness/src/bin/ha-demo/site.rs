@@ -61,7 +61,8 @@ pub fn open_with_disks() -> ExitCode {
 
 fn shell(mut cluster: Cluster, greeting: &str) -> ExitCode {
     let directory = cluster.directory().to_owned();
-    let (programs, crashes) = (directory.join("bin"), directory.join("crash"));
+    let programs = directory.join("bin");
+    let crashes = directory.join("crash");
     for directory in [&programs, &crashes] {
         std::fs::create_dir_all(directory).expect("a directory can be made");
     }
