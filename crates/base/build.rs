@@ -7,21 +7,24 @@ use std::process::Command;
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-env-changed=COORDINATOOL_COMMIT");
-    let commit = std::env::var("COORDINATOOL_COMMIT").ok().or_else(of_crate).or_else(of_git);
+    let commit = std::env::var("COORDINATOOL_COMMIT")
+        .ok()
+        .or_else(commit_of_packaged_crate)
+        .or_else(commit_of_git_clone);
     let commit = commit.filter(|commit| !commit.is_empty()).map(|commit| format!(" ({commit})"));
     println!("cargo::rustc-env=COORDINATOOL_COMMIT_SHOWN={}", commit.unwrap_or_default());
 }
 
-/// Of a crate from a registry: Cargo notes there what it packed.
-fn of_crate() -> Option<String> {
+/// Returns the commit of a crate that came from a registry. Cargo records it when it packages the crate.
+fn commit_of_packaged_crate() -> Option<String> {
     let info = std::fs::read_to_string(".cargo_vcs_info.json").ok()?;
     let (_, behind) = info.split_once("\"sha1\": \"")?;
     behind.get(..12).map(str::to_owned)
 }
 
-/// Of a clone.
-fn of_git() -> Option<String> {
-    // Each commit would have everything compiled again, which nobody wants who is changing it.
+/// Returns the commit that is checked out in a git clone.
+fn commit_of_git_clone() -> Option<String> {
+    // Debug builds omit the commit, because otherwise every new commit would recompile the whole workspace.
     if std::env::var("PROFILE").is_ok_and(|profile| profile == "debug") {
         return None;
     }
@@ -30,11 +33,11 @@ fn of_git() -> Option<String> {
             Command::new("git").args(arguments).output().ok().filter(|output| output.status.success())?;
         Some(String::from_utf8(output.stdout).ok()?.trim().to_owned())
     };
-    // Sources without git may lie in a repository of something else.
+    // An unpacked source archive may be inside an unrelated git repository.
     if git(&["rev-parse", "--show-prefix"])? != "crates/base/" {
         return None;
     }
-    // These change when HEAD moves. What is not there would have this run every time.
+    // These files change when HEAD moves. Skip missing ones: Cargo would rerun this script on every build.
     let branch = git(&["symbolic-ref", "--quiet", "HEAD"]);
     for name in ["HEAD", "logs/HEAD"].into_iter().chain(branch.as_deref()) {
         let path = git(&["rev-parse", "--git-path", name])?;

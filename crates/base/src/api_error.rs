@@ -2,7 +2,7 @@
 
 /// The `kind` member of an error response. Clients use it to tell errors apart, because messages can change.
 ///
-/// The names are part of the API and are listed in `docs/api.md`. Add kinds, but never rename one.
+/// The names are part of the API and are listed in `docs/reference/api.md`. Add kinds, but never rename one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorKind {
     /// This manager is a standby. The `Location` header names the leader.
@@ -63,7 +63,7 @@ impl ErrorKind {
         Self::TooManyStreams,
     ];
 
-    /// The name in JSON.
+    /// Returns the name that is used in JSON.
     pub fn name(self) -> &'static str {
         match self {
             Self::NotLeader => "not_leader",
@@ -91,7 +91,7 @@ impl ErrorKind {
         Self::ALL.into_iter().find(|kind| kind.name() == name)
     }
 
-    /// The HTTP status code of a response with this kind.
+    /// Returns the HTTP status code of a response with this kind.
     pub fn status(self) -> u16 {
         match self {
             Self::NotLeader => 307,

@@ -5,7 +5,8 @@
 
 use std::collections::VecDeque;
 
-/// Numbers commits from 1 on, and holds things back until their commit is durable. Commit 0 always is.
+/// Numbers commits, starting at 1, and holds items back until their commit is durable. Commit 0 is always
+/// durable.
 #[derive(Debug)]
 pub struct Gate<T> {
     last: u64,
@@ -13,9 +14,9 @@ pub struct Gate<T> {
     held: VecDeque<(u64, T)>,
 }
 
-/// An effect that does not always wait in the gate itself: it can wait in the outbox of one of the peers `P`.
+/// An effect that can be queued either in the gate or in the outbox of one of the peers `P`.
 pub trait Route<P>: Sized {
-    /// What is returned if the effect's peer has disconnected.
+    /// The value that is returned if the effect's peer has disconnected.
     type Undelivered;
 
     /// Implements [`Gate::route`].
@@ -35,33 +36,33 @@ impl<T> Default for Gate<T> {
 }
 
 impl<T> Gate<T> {
-    /// The number of a commit that goes to the store now.
+    /// Allocates the number of a commit that is about to be sent to the store.
     pub fn begin(&mut self) -> u64 {
         self.last += 1;
         self.last
     }
 
-    /// The store has dealt with every commit up to this one.
+    /// Records that the store has completed all commits up to and including `upto`.
     pub fn stored(&mut self, upto: u64) {
         self.durable = self.durable.max(upto);
     }
 
-    /// The last commit that was begun.
+    /// Returns the number of the most recently started commit.
     pub fn last(&self) -> u64 {
         self.last
     }
 
-    /// The last commit that the store has dealt with.
+    /// Returns the number of the last commit that the store has completed.
     pub fn durable(&self) -> u64 {
         self.durable
     }
 
-    /// Whether the store owes no answer.
+    /// Returns whether the store has completed every started commit.
     pub fn all_stored(&self) -> bool {
         self.durable == self.last
     }
 
-    /// Keeps something until `commit` is durable and all that was held before it is released.
+    /// Holds `item` until `commit` is durable and all earlier items have been released.
     pub fn hold(&mut self, commit: u64, item: T) {
         self.held.push_back((commit, item));
     }
@@ -76,12 +77,12 @@ impl<T> Gate<T> {
         effect.route(self, commit, fsname, peers)
     }
 
-    /// How many things are held.
+    /// Returns the number of held items.
     pub fn held(&self) -> usize {
         self.held.len()
     }
 
-    /// The next thing whose commit is durable, if the caller is `ready` for it.
+    /// Removes and returns the oldest item if its commit is durable and `ready` accepts it.
     pub fn release(&mut self, ready: impl FnOnce(&T) -> bool) -> Option<T> {
         self.held.front().filter(|(commit, item)| *commit <= self.durable && ready(item))?;
         self.held.pop_front().map(|(_, item)| item)
@@ -93,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_overtakes_what_waits() {
+    fn items_are_released_in_order() {
         let mut gate = Gate::default();
         let commit = gate.begin();
         gate.hold(commit, 'a');

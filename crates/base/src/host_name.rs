@@ -5,7 +5,8 @@ pub fn short_name(name: &str) -> &str {
     name.split_once('.').map_or(name, |(short, _)| short)
 }
 
-/// Whether two names are equal, or one is the other with more of its domain. Ignores case, as DNS does.
+/// Returns whether two names are equal, or one is the other with more of its domain. Ignores case, as DNS
+/// does.
 ///
 /// Do not use this for authorization: a short name matches the hosts of every domain.
 pub fn is_same_host(one: &str, other: &str) -> bool {

@@ -1,11 +1,12 @@
-//! Strings and integers as jansson writes them, which is what the C programs put on the wire.
+//! Writes JSON byte for byte like jansson, the JSON library that the C coordinatool uses.
 
 /// Appends `bytes` as a JSON string. Bytes that are not UTF-8 become U+FFFD.
 ///
-/// As jansson 2.14 does by default: `"`, `\` and what is below 0x20 are escaped, with short forms where JSON has them and
-/// upper-case hexadecimal digits elsewhere; everything else goes out as it is.
+/// Escaping follows the default of jansson 2.14: `"`, `\` and bytes below 0x20 are escaped, with short forms
+/// where JSON has them and upper-case hexadecimal digits otherwise. All other characters are written
+/// unchanged.
 pub fn push_string(out: &mut Vec<u8>, bytes: &[u8]) {
-    // Most have nothing that needs a closer look.
+    // Fast path: most strings are printable ASCII and need no escaping.
     if bytes.iter().all(|byte| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\')) {
         out.push(b'"');
         out.extend_from_slice(bytes);
@@ -49,7 +50,7 @@ pub fn push_int(out: &mut Vec<u8>, value: i64) {
     out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
 }
 
-/// Appends an array with the separators of the wire: `push` appends an element.
+/// Appends an array with the separator of the mover protocol (`", "`). `push` appends one element.
 pub fn push_array<T>(out: &mut Vec<u8>, elements: &[T], mut push: impl FnMut(&T, &mut Vec<u8>)) {
     out.push(b'[');
     for (i, element) in elements.iter().enumerate() {
@@ -61,7 +62,7 @@ pub fn push_array<T>(out: &mut Vec<u8>, elements: &[T], mut push: impl FnMut(&T,
     out.push(b']');
 }
 
-/// Appends members to an object, with C's separators or with none.
+/// Appends the members of a JSON object, with or without a space after each separator.
 #[derive(Debug)]
 pub struct ObjectWriter<'a> {
     out: &'a mut Vec<u8>,
@@ -70,31 +71,32 @@ pub struct ObjectWriter<'a> {
 }
 
 impl<'a> ObjectWriter<'a> {
-    /// Opens an object: `spaced` writes `", "` and `": "` as on the wire, otherwise `","` and `":"` as in stores.
+    /// Opens an object. With `spaced`, the separators are `", "` and `": "`, as in the mover protocol.
+    /// Otherwise they are `","` and `":"`, as in the stores.
     #[inline]
     pub fn new(out: &'a mut Vec<u8>, spaced: bool) -> Self {
         out.push(b'{');
         Self { out, spaced, empty: true }
     }
 
-    /// Goes on with an object that has members already.
+    /// Continues an open object that already has members.
     #[inline]
     pub fn inside(out: &'a mut Vec<u8>, spaced: bool) -> Self {
         Self { out, spaced, empty: false }
     }
 
-    /// Starts a member and returns where its value goes.
+    /// Writes the key of a member, and returns the buffer to which the caller appends the value.
     #[inline]
     pub fn key(&mut self, key: &str) -> &mut Vec<u8> {
         self.separate();
-        // All keys of ours need no escape.
+        // The keys that this project uses never need escaping.
         self.out.push(b'"');
         self.out.extend_from_slice(key.as_bytes());
         self.out.extend_from_slice(if self.spaced { b"\": " } else { b"\":" });
         self.out
     }
 
-    /// Appends a separator unless nothing was written yet.
+    /// Appends a comma, unless the object has no members yet.
     #[inline]
     pub fn separate(&mut self) -> &mut Vec<u8> {
         if !self.empty {
@@ -104,33 +106,33 @@ impl<'a> ObjectWriter<'a> {
         self.out
     }
 
-    /// A string member.
+    /// Appends a string member.
     #[inline]
     pub fn string(&mut self, key: &str, value: &[u8]) -> &mut Self {
         push_string(self.key(key), value);
         self
     }
 
-    /// An integer member.
+    /// Appends an integer member.
     #[inline]
     pub fn int(&mut self, key: &str, value: i64) -> &mut Self {
         push_int(self.key(key), value);
         self
     }
 
-    /// A u64 as C packs it: as a signed integer.
+    /// Appends a `u64` member reinterpreted as a signed integer, as the C coordinatool does.
     #[inline]
     pub fn wide(&mut self, key: &str, value: u64) -> &mut Self {
         self.int(key, value as i64)
     }
 
-    /// A string member that is left out when empty.
+    /// Appends a string member, unless the value is empty.
     #[inline]
     pub fn string_or_nothing(&mut self, key: &str, value: &[u8]) -> &mut Self {
         if value.is_empty() { self } else { self.string(key, value) }
     }
 
-    /// An integer member that is left out when zero.
+    /// Appends an integer member, unless the value is zero.
     #[inline]
     pub fn int_or_nothing(&mut self, key: &str, value: i64) -> &mut Self {
         if value == 0 { self } else { self.int(key, value) }

@@ -95,7 +95,6 @@ impl Page {
         let _ = writeln!(self.text, " {value}");
     }
 
-    /// Returns the text.
     pub fn finish(self) -> String {
         self.text
     }
@@ -108,10 +107,10 @@ mod tests {
     #[test]
     fn labels_are_escaped() {
         let mut page = Page::default();
-        page.family("a", Kind::Gauge, "What.");
+        page.family("a", Kind::Gauge, "Help.");
         page.value(&[("mover", "x\"y\\z\n"), ("b", "é")], 1.5);
         page.value(&[], 3.0);
-        let want = "# HELP a What.\n# TYPE a gauge\na{mover=\"x\\\"y\\\\z\\n\",b=\"é\"} 1.5\na 3\n";
+        let want = "# HELP a Help.\n# TYPE a gauge\na{mover=\"x\\\"y\\\\z\\n\",b=\"é\"} 1.5\na 3\n";
         assert_eq!(page.finish(), want);
     }
 

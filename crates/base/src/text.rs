@@ -1,4 +1,4 @@
-//! Untrusted text in output.
+//! Sanitizes untrusted text for output.
 
 /// Joins the lines of a text and replaces control characters, so that the result is safe to print on a terminal.
 pub fn one_line(text: &str) -> String {

@@ -1,28 +1,30 @@
-//! Time as the pure machines know it: an argument.
+//! Time types. The pure state machines receive the time as an argument and never read a clock.
 
 use std::ops::{Add, AddAssign, Sub};
 use std::time::Duration;
 
-/// Monotonic time in nanoseconds since an arbitrary start. Deadlines are kept in it, so that a clock set back or forward
-/// changes nothing.
+/// Monotonic time in nanoseconds since an arbitrary start. Deadlines use it, so that changing the system
+/// clock does not affect them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Mono(pub u64);
 
-/// Wall-clock time in nanoseconds since the epoch. Only shown and stored, never compared with a deadline.
+/// Wall-clock time in nanoseconds since the Unix epoch. It is only displayed and stored, never compared with
+/// a deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Wall(pub i64);
 
 /// Both clocks, read at the same moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Now {
-    /// For deadlines.
+    /// Used for deadlines.
     pub mono: Mono,
-    /// For display and records.
+    /// Used for display and in stored records.
     pub wall: Wall,
 }
 
 impl Now {
-    /// What the wall clock shows, or will show, at `at`, if nobody sets it.
+    /// Converts the monotonic time `at` to wall-clock time, assuming that the system clock is not changed in
+    /// between.
     pub fn wall_at(&self, at: Mono) -> Wall {
         let ahead = i128::from(at.0) - i128::from(self.mono.0);
         let wall = i128::from(self.wall.0) + ahead;
@@ -31,17 +33,17 @@ impl Now {
 }
 
 impl Mono {
-    /// The latest time there is: a deadline that never comes.
+    /// The largest time, used as a deadline that never expires.
     pub const MAX: Mono = Mono(u64::MAX);
 
-    /// Time since `earlier`, zero if that is later.
+    /// Returns the time since `earlier`, or zero if `earlier` is later than `self`.
     #[inline]
     pub fn since(self, earlier: Mono) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 }
 
-/// The earlier of two deadlines, each of which may be missing.
+/// Returns the earlier of two optional deadlines.
 #[inline]
 pub fn earlier(one: Option<Mono>, other: Option<Mono>) -> Option<Mono> {
     match (one, other) {
@@ -81,7 +83,7 @@ impl Sub<Duration> for Mono {
 }
 
 impl Wall {
-    /// Whole seconds since the epoch.
+    /// Returns the whole seconds since the Unix epoch.
     #[inline]
     pub fn seconds(self) -> i64 {
         self.0.div_euclid(1_000_000_000)

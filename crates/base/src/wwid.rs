@@ -1,15 +1,17 @@
 //! World wide identifiers (WWIDs) of disks.
 
-/// A world wide id as its hexadecimal digits, however it was written: by the kernel (`naa.600a…`, `eui.…`: `scsi_vpd_lun_id`,
-/// drivers/scsi/scsi_lib.c), by `scsi_id` and multipath (a 3 or 2 for its type in front), or by an array (`60:0A:…`).
-/// `None` for what is no such number.
+/// Normalizes a WWID to lower-case hexadecimal digits. Returns `None` if the text is not a WWID.
+///
+/// Accepts the notations of the kernel (`naa.600a…`, `eui.…`; see `scsi_vpd_lun_id` in
+/// drivers/scsi/scsi_lib.c), of `scsi_id` and multipath (with a leading type digit, 3 or 2), and of storage
+/// arrays (`60:0A:…`).
 pub fn plain_wwid(text: &str) -> Option<String> {
     let text = text.trim().to_ascii_lowercase();
     let prefixes = ["naa.", "eui.", "wwn-0x", "0x"];
     let digits = prefixes.iter().find_map(|prefix| text.strip_prefix(prefix)).unwrap_or(&text);
     let digits = digits.replace([':', '-', ' '], "");
     let digits = digits.strip_prefix(['2', '3']).filter(|_| digits.len() % 2 == 1).unwrap_or(&digits);
-    // Disks without an id have zeros.
+    // Disks without an id report all zeros.
     let is_number =
         digits.bytes().all(|byte| byte.is_ascii_hexdigit()) && digits.contains(|digit| digit != '0');
     (is_number && [16, 24, 32].contains(&digits.len())).then(|| digits.to_owned())

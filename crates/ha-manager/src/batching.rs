@@ -1,24 +1,28 @@
-//! To wake up costs a manager more than to take a heartbeat or the result of a monitor. So while a large cluster has nothing
-//! else to tell, its thread pauses before it waits for its sockets, and then takes all that has gathered.
+//! Batches the messages of a large, idle cluster to save CPU time.
+//!
+//! Waking up costs the manager more than processing a heartbeat or a monitor result. While only such messages
+//! arrive, its thread pauses briefly before it polls its sockets, and then processes all accumulated messages
+//! together.
 
 use std::cell::Cell;
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
 
-/// With fewer agents there is too little to gather.
-const MANY: usize = 100;
-/// The longest pause. It is also at most a fiftieth of the heartbeats' interval.
-const PAUSE: Duration = Duration::from_millis(20);
-/// For so long after a decision or a question there is no pause: more of them is likely to follow.
-const ATTENTION: Duration = Duration::from_millis(200);
+/// With fewer agents, too few messages accumulate for batching to help.
+const MIN_AGENTS: usize = 100;
+/// The longest pause. A pause is also limited to a fiftieth of the heartbeat interval.
+const MAX_PAUSE: Duration = Duration::from_millis(20);
+/// There are no pauses for this long after a commit or an API request, because more are likely to follow.
+const SUSPEND_DURATION: Duration = Duration::from_millis(200);
 
 thread_local! {
-    /// From the shell to its runtime, whose hook takes no arguments.
+    /// Passes the pause from the shell to the runtime's park hook, which takes no arguments.
     static NEXT_PAUSE: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
-/// For a runtime whose tasks all wait. Once only: if nothing has gathered, it waits for its sockets as always.
+/// The runtime's park hook, called when all tasks are idle. It sleeps only once per requested pause, so the
+/// runtime blocks on its sockets as usual if no message has arrived.
 pub(super) fn pause() {
     std::thread::sleep(NEXT_PAUSE.take());
 }
@@ -30,16 +34,16 @@ pub(super) struct Batching {
 }
 
 impl Batching {
-    /// The engine has taken an event.
+    /// Requests a pause if the cluster is large and idle. Call this after the engine has processed an event.
     pub fn stepped(&self, now: Mono, agents: usize, heartbeat_interval: Duration) {
-        if agents >= MANY && now >= self.not_before {
-            NEXT_PAUSE.set(PAUSE.min(heartbeat_interval / 50));
+        if agents >= MIN_AGENTS && now >= self.not_before {
+            NEXT_PAUSE.set(MAX_PAUSE.min(heartbeat_interval / 50));
         }
     }
 
-    /// Something was decided or asked.
+    /// Suspends batching after a commit or an API request.
     pub fn interrupt(&mut self, now: Mono) {
-        self.not_before = now + ATTENTION;
+        self.not_before = now + SUSPEND_DURATION;
         NEXT_PAUSE.set(Duration::ZERO);
     }
 }
@@ -49,9 +53,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_large_cluster_in_which_nothing_happens_is_heard_in_batches() {
+    fn only_a_large_idle_cluster_is_batched() {
         let ms = Duration::from_millis;
-        // Since the last decision, agents, heartbeats' interval; the pause.
+        // Columns: milliseconds since the last commit, number of agents, heartbeat interval, expected pause.
         for (since, agents, interval, pause) in [
             (200, 100, 1000, 20),
             (200, 100, 3000, 20),
@@ -60,7 +64,7 @@ mod tests {
             (200, 99, 1000, 0),
         ] {
             let mut batching = Batching::default();
-            batching.stepped(Mono(0), MANY, ms(1000));
+            batching.stepped(Mono(0), MIN_AGENTS, ms(1000));
             batching.interrupt(Mono(0));
             batching.stepped(Mono(0) + ms(since), agents, ms(interval));
             assert_eq!(NEXT_PAUSE.take(), ms(pause), "{since} {agents} {interval}");

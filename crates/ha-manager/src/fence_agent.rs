@@ -1,9 +1,10 @@
-//! Calls of fence agents (fence-agents API): parameters on standard input, never anywhere else; a time limit; bounded output.
+//! Runs fence agents (fence-agents API) with a timeout and bounded output. Parameters are passed only on
+//! standard input.
 
 mod identify;
 pub(super) mod input;
+mod ipmitool_wrapper;
 pub(super) mod process;
-mod stand_in;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -19,23 +20,25 @@ use coordinatool_system::program::{Output, Run};
 use input::Values;
 use process::Program;
 
-/// Words for people are cut here.
-const WORDS: usize = 200;
-/// How much of an agent's output is kept, from its end.
-const KEPT: usize = 4096;
-const METADATA_KEPT: usize = 1 << 20;
-/// Time to tell meta-data, which no agent needs its device for.
-const METADATA_TIME: Duration = Duration::from_secs(10);
+/// The maximum length of a fence agent's output line in an error message.
+const MAX_MESSAGE_CHARS: usize = 200;
+/// The number of bytes that are kept from the end of a fence agent's output.
+const MAX_OUTPUT_BYTES: usize = 4096;
+const MAX_METADATA_BYTES: usize = 1 << 20;
+/// The timeout of the `metadata` action, which never needs to contact the device.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub use stand_in::stand_in_for_ipmitool;
+pub use ipmitool_wrapper::stand_in_for_ipmitool;
 
-/// Calls a device for a host and gives its answer within `timeout`; then everything that the call has started is killed, and
-/// also when the future is dropped. Should this process be killed, the fence agent follows at most
-/// [`AFTERLIFE`](crate::ha::fencing::PowerChange::AFTERLIFE) after `timeout`.
+/// Runs a fence device's `action` for a host, and returns the result within `timeout`.
 ///
-/// Exit codes (fence-agents API): `status` 0 is on, 2 is off, anything else a failure; of other actions 0 is done. As 2 is also
-/// what wrong arguments (`EC_BAD_ARGS` in `fencing.py`), a missing file or an unreadable script give, the agent must say "off"
-/// as well. A failure is told with the last line that the agent wrote, without secrets.
+/// All processes of the call are killed when it returns or when the future is dropped. If the manager itself
+/// is killed, the fence agent is killed at most `PowerChange::AFTERLIFE` after `timeout`.
+///
+/// Exit codes (fence-agents API): for `status`, 0 means on, 2 means off, and any other code is a failure. For
+/// other actions, 0 means success. Invalid arguments (`EC_BAD_ARGS` in `fencing.py`), a missing file and an
+/// unreadable script also give 2, so the agent must print "off" as well. A failure is reported with the
+/// agent's last output line, with secrets removed.
 pub async fn call(
     path: &AgentPath,
     device: &FenceDevice,
@@ -46,9 +49,10 @@ pub async fn call(
     call_before(None, path, device, host, action, timeout).await
 }
 
-/// As [`call`], but nothing is switched from `latest` on: this process may stand still on its way there.
+/// Like [`call`], but refuses to switch the power at or after the deadline `deadline`. The deadline is checked
+/// just before the fence agent starts, because this process can be stalled until then.
 pub(super) async fn call_before(
-    latest: Option<Instant>,
+    deadline: Option<Instant>,
     path: &AgentPath,
     device: &FenceDevice,
     host: &HostId,
@@ -56,14 +60,14 @@ pub(super) async fn call_before(
     timeout: Duration,
 ) -> DeviceAnswer {
     let answer =
-        tokio::time::timeout(timeout, call_without_limit(latest, path, device, host, action, timeout));
+        tokio::time::timeout(timeout, call_without_limit(deadline, path, device, host, action, timeout));
     let answer = answer.await.unwrap_or(DeviceAnswer::TimedOut);
     tracing::debug!(device = device.name, %host, ?action, ?answer, "fence device called");
     answer
 }
 
 async fn call_without_limit(
-    latest: Option<Instant>,
+    deadline: Option<Instant>,
     path: &AgentPath,
     device: &FenceDevice,
     host: &HostId,
@@ -71,7 +75,7 @@ async fn call_without_limit(
     timeout: Duration,
 ) -> DeviceAnswer {
     let prepared = {
-        // Files may hang; the caller's thread must not.
+        // File access can hang, and must not block the caller's thread.
         let path = path.clone();
         let device = device.clone();
         tokio::task::spawn_blocking(move || {
@@ -80,27 +84,32 @@ async fn call_without_limit(
     };
     let (program, values) = match prepared.await {
         Ok(Ok(prepared)) => prepared,
-        // Nobody knows whether it would have to let the host in. If it would, what is started there fails by itself, which
-        // is better than to keep a host out because a power switch is not well.
+        // Without the fence agent's metadata, it is unknown whether the host needs unfencing. If it does,
+        // starting a resource there will fail anyway. That is better than excluding a host because its power
+        // switch is misconfigured.
         Ok(Err(_)) if action == DeviceAction::Unfence => return DeviceAnswer::Unsupported,
         Ok(Err(reason)) => return DeviceAnswer::Failed(reason),
         Err(error) => return DeviceAnswer::Failed(error.to_string()),
     };
-    let stand_in = match stand_in::prepare(path, device, &values) {
-        Ok(stand_in) => stand_in,
-        Err(error) => return DeviceAnswer::Failed(format!("the password cannot be handed over: {error}")),
+    let wrapper = match ipmitool_wrapper::prepare(path, device, &values) {
+        Ok(wrapper) => wrapper,
+        Err(error) => {
+            return DeviceAnswer::Failed(format!("cannot pass the password to the fence agent: {error}"));
+        }
     };
-    let agent = Agent { program, values, stand_in, host, timeout, latest };
+    let agent = Agent { program, values, wrapper, host, timeout, deadline };
     match action {
         DeviceAction::Status => match agent.run("status").await {
             Ok(run) if run.status.success() => DeviceAnswer::On,
-            Ok(run) if run.status.code() == Some(2) && (says_off(&run.output) || says_off(&run.errors)) => {
+            Ok(run)
+                if run.status.code() == Some(2) && (reports_off(&run.output) || reports_off(&run.errors)) =>
+            {
                 DeviceAnswer::Off
             }
-            Ok(run) if run.status.code() == Some(2) && is_mute(&run.output) && is_mute(&run.errors) => {
+            Ok(run) if run.status.code() == Some(2) && is_blank(&run.output) && is_blank(&run.errors) => {
                 DeviceAnswer::OffWithoutWord
             }
-            // `fence_kdump`, `fence_heuristics_ping` and `fence_rcd_serial` have no such action.
+            // `fence_kdump`, `fence_heuristics_ping` and `fence_rcd_serial` have no `status` action.
             run => match agent.metadata().await {
                 Some(metadata) if !metadata.supports("status") => DeviceAnswer::Unsupported,
                 _ => agent.failed(run),
@@ -118,35 +127,42 @@ async fn call_without_limit(
 struct Agent<'a> {
     program: PathBuf,
     values: Values,
-    stand_in: Option<stand_in::StandIn>,
+    wrapper: Option<ipmitool_wrapper::IpmitoolWrapper>,
     host: &'a HostId,
-    latest: Option<Instant>,
+    deadline: Option<Instant>,
     timeout: Duration,
 }
 
 impl Agent<'_> {
     async fn run(&self, action: &str) -> Result<Run, String> {
         let nothing = (BTreeMap::new(), Vec::new());
-        let (instead, environment) = self
-            .stand_in
+        let (overrides, environment) = self
+            .wrapper
             .as_ref()
-            .map_or((&nothing.0, &nothing.1), |stand_in| (&stand_in.instead, &stand_in.environment));
-        let input = self.values.lines(self.host, action, instead);
-        let acts = matches!(action, "off" | "on");
-        if acts && self.latest.is_some_and(|latest| Instant::now() >= latest) {
-            return Err("the lease of this manager has ended".to_owned());
+            .map_or((&nothing.0, &nothing.1), |wrapper| (&wrapper.overrides, &wrapper.environment));
+        let input = self.values.lines(self.host, action, overrides);
+        let changes_state = matches!(action, "off" | "on");
+        if changes_state && self.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+            return Err("this manager's leadership lease has expired".to_owned());
         }
-        self.process(input, KEPT, acts, environment).await
+        self.process(input, MAX_OUTPUT_BYTES, changes_state, environment).await
     }
 
     async fn process(
         &self,
         input: Vec<u8>,
-        kept: usize,
-        acts: bool,
+        max_output_bytes: usize,
+        changes_state: bool,
         environment: &[(&'static str, OsString)],
     ) -> Result<Run, String> {
-        let program = Program { path: &self.program, arguments: &[], environment, input, kept, acts };
+        let program = Program {
+            path: &self.program,
+            arguments: &[],
+            environment,
+            input,
+            max_output_bytes,
+            changes_state,
+        };
         process::run(program, self.timeout).await
     }
 
@@ -157,22 +173,24 @@ impl Agent<'_> {
         }
     }
 
-    /// What it says about itself, if it does.
+    /// Returns the fence agent's metadata, or `None` if it does not provide valid metadata in time.
     async fn metadata(&self) -> Option<Metadata> {
         let input = b"action=metadata\n".to_vec();
-        let asked = self.process(input, METADATA_KEPT, false, &[]);
-        match tokio::time::timeout(METADATA_TIME.min(self.timeout / 2), asked).await {
+        let asked = self.process(input, MAX_METADATA_BYTES, false, &[]);
+        match tokio::time::timeout(METADATA_TIMEOUT.min(self.timeout / 2), asked).await {
             Ok(Ok(run)) if run.status.success() => Metadata::parse(&run.output.text()).ok(),
             _ => None,
         }
     }
 
-    /// An agent that does not tell its meta-data asks for nothing.
+    /// Unfences the host if the metadata requires it. A fence agent without metadata is assumed not to need
+    /// unfencing.
     async fn unfence(&self) -> DeviceAnswer {
         match self.metadata().await.map(|metadata| metadata.unfencing()) {
             Some(Unfencing::Needed) => self.act("on").await,
             Some(Unfencing::NeededOnTarget) => DeviceAnswer::Failed(
-                "it must be called on the host itself to let it in, which is not supported".to_owned(),
+                "the fence agent must run on the host itself to unfence it, which is not supported"
+                    .to_owned(),
             ),
             Some(Unfencing::NotNeeded) | None => DeviceAnswer::Unsupported,
         }
@@ -186,25 +204,26 @@ impl Agent<'_> {
     }
 }
 
-/// Whether the last line of an output ends in the word "off": `Status: OFF`, `h1 is off`. Usage texts name it in between.
-fn says_off(output: &Output) -> bool {
+/// Returns whether the last line of the output ends in the word "off", as in `Status: OFF` or `h1 is off`.
+/// Usage texts contain the word only in the middle of a line.
+fn reports_off(output: &Output) -> bool {
     let text = output.text();
     let line = text.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default();
     let word = line.rsplit(|letter: char| !letter.is_ascii_alphanumeric()).find(|word| !word.is_empty());
     word.is_some_and(|word| word.eq_ignore_ascii_case("off"))
 }
 
-fn is_mute(output: &Output) -> bool {
+fn is_blank(output: &Output) -> bool {
     output.text().trim().is_empty()
 }
 
-/// What a failed run says, without secrets.
+/// Describes a failed run: its exit status and its last output line, with secrets removed.
 fn failure(run: &Run, values: &Values) -> String {
     let last = |output: &Output| {
         let text = values.without_secrets(output);
         let line = text.lines().map(str::trim).rfind(|line| !line.is_empty())?;
         let printable = |letter: char| if letter.is_control() { ' ' } else { letter };
-        Some(line.chars().map(printable).take(WORDS).collect::<String>())
+        Some(line.chars().map(printable).take(MAX_MESSAGE_CHARS).collect::<String>())
     };
     let ended = match run.status.code() {
         Some(code) => format!("exit code {code}"),

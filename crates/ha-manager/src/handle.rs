@@ -1,4 +1,4 @@
-//! How others talk to the running manager: the API, signals.
+//! The handle through which the API, the notifier and the signal handlers access the running manager.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -15,39 +15,41 @@ use coordinatool_ha_model::status::{CommandStatus, Status};
 use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// The manager does not answer any more: it is stopping.
+/// The error that all requests return once the manager is shutting down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the manager is stopping")]
 pub struct Stopping;
 
-/// What a standby knows.
+/// A standby's view of the leadership.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Leadership {
-    /// Who led when etcd answered last.
+    /// The leader according to the last response from etcd.
     pub leader: Option<Member>,
-    /// Why it could not take over now.
+    /// The reason why this standby could not take over at the moment.
     pub trouble: Option<String>,
 }
 
-/// Which events are wanted.
+/// Selects events from the history.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EventFilter {
-    /// Later than this (wall clock, nanoseconds). `None`: since the list was last cleared.
+    /// Only events after this wall-clock time, in nanoseconds. `None` selects those since the list was last
+    /// cleared.
     pub since: Option<i64>,
-    /// Of this object, or on this host.
+    /// Only events about this object, or on the host with this name.
     pub object: Option<String>,
-    /// Recorded after the loop had recorded so many. Clocks may be set back; this number only grows.
+    /// Only events recorded after the manager's event counter had this value. Unlike the clock, the counter
+    /// never goes back.
     pub after: Option<u64>,
-    /// The newest so many.
+    /// The maximum number of events. The newest are returned.
     pub limit: usize,
 }
 
-/// Everything at one moment, and the same as it goes to clients: made once for all who ask at that moment.
+/// The cluster status at one moment. It caches its serialized form, so that concurrent requests share the
+/// work.
 #[derive(Debug)]
 pub struct Snapshot {
-    /// Everything.
     pub status: Status,
-    /// How often each kind of event was recorded since the manager began.
+    /// The number of events of each kind since the manager started.
     pub happened: BTreeMap<String, u64>,
     written: OnceLock<Vec<u8>>,
     revision: OnceLock<u32>,
@@ -58,19 +60,21 @@ impl Snapshot {
         Self { status, happened, written: OnceLock::new(), revision: OnceLock::new() }
     }
 
-    /// The number that `of` gives it, which must be the same for all.
+    /// Returns the revision number, computing it with `of` on the first call. All callers must pass the same
+    /// function.
     pub fn revision(&self, of: impl FnOnce(&Status) -> u32) -> u32 {
         *self.revision.get_or_init(|| of(&self.status))
     }
 
-    /// What `write` makes of it, which must be the same for all.
+    /// Returns the serialized status, computing it with `write` on the first call. All callers must pass the
+    /// same function.
     pub fn written(&self, write: impl FnOnce(&Status) -> Vec<u8>) -> &[u8] {
         self.written.get_or_init(|| write(&self.status))
     }
 }
 
-/// A question to the loop.
-pub(super) enum Ask {
+/// A request to the manager's event loop.
+pub(super) enum LoopRequest {
     Status(oneshot::Sender<Arc<Snapshot>>),
     Events(EventFilter, oneshot::Sender<(Vec<Event>, u64)>),
     Read(Box<dyn FnOnce(&Engine) + Send>),
@@ -78,92 +82,82 @@ pub(super) enum Ask {
     Do(Order, oneshot::Sender<Result<Accepted, Denied>>),
 }
 
-/// What an operator wants done.
+/// A command from an operator, with the details that the history records.
 #[derive(Debug)]
 pub struct Order {
-    /// What.
     pub command: Command,
-    /// Who wants it.
+    /// The user who issued the command.
     pub by: String,
-    /// Why.
+    /// The reason that the user gave.
     pub reason: Option<String>,
-    /// Only say what would happen.
+    /// Only report the consequences, without executing the command.
     pub dry_run: bool,
 }
 
-/// A way to the running manager. Clones are the same way.
+/// A handle to the running manager. Clones refer to the same manager.
+///
+/// Methods that return [`Stopping`] fail only when the manager is shutting down.
 #[derive(Debug, Clone)]
 pub struct Manager {
-    asks: mpsc::Sender<Ask>,
+    requests: mpsc::Sender<LoopRequest>,
     changes: watch::Receiver<u64>,
 }
 
 impl Manager {
-    pub(super) fn new(asks: mpsc::Sender<Ask>, changes: watch::Receiver<u64>) -> Self {
-        Self { asks, changes }
+    pub(super) fn new(requests: mpsc::Sender<LoopRequest>, changes: watch::Receiver<u64>) -> Self {
+        Self { requests, changes }
     }
 
-    async fn ask<T>(&self, question: impl FnOnce(oneshot::Sender<T>) -> Ask) -> Result<T, Stopping> {
+    async fn ask<T>(&self, question: impl FnOnce(oneshot::Sender<T>) -> LoopRequest) -> Result<T, Stopping> {
         let (sender, answer) = oneshot::channel();
-        self.asks.send(question(sender)).await.map_err(|_| Stopping)?;
+        self.requests.send(question(sender)).await.map_err(|_| Stopping)?;
         answer.await.map_err(|_| Stopping)
     }
 
-    /// Everything at this moment.
-    ///
-    /// # Errors
-    /// When the manager is stopping; so for all of these.
+    /// Returns the current status of the cluster.
     pub async fn status(&self) -> Result<Arc<Snapshot>, Stopping> {
-        self.ask(Ask::Status).await
+        self.ask(LoopRequest::Status).await
     }
 
-    /// Events, oldest first, and how many the loop has recorded.
-    ///
-    /// # Errors
-    /// See [`Manager::status`].
+    /// Returns the matching events, oldest first, and the current value of the event counter.
     pub async fn events(&self, filter: EventFilter) -> Result<(Vec<Event>, u64), Stopping> {
-        self.ask(|answer| Ask::Events(filter, answer)).await
+        self.ask(|answer| LoopRequest::Events(filter, answer)).await
     }
 
-    /// How far a command is.
-    ///
-    /// # Errors
-    /// See [`Manager::status`].
+    /// Returns the progress of a command, or `None` if the id is unknown.
     pub async fn command(&self, id: CommandId) -> Result<Option<CommandStatus>, Stopping> {
         self.read(move |engine| engine.command_status(id)).await
     }
 
-    /// The configuration in force.
-    ///
-    /// # Errors
-    /// See [`Manager::status`].
+    /// Returns the active configuration.
     pub async fn config(&self) -> Result<Config, Stopping> {
         self.read(|engine| engine.config().clone()).await
     }
 
-    /// What `read` makes of the engine. It must be quick: the loop waits for it.
-    ///
-    /// # Errors
-    /// See [`Manager::status`].
+    /// Calls `read` with the engine and returns its result. `read` must be fast, because it blocks the event
+    /// loop.
     pub async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Engine) -> T + Send + 'static,
     ) -> Result<T, Stopping> {
-        self.ask(|answer| Ask::Read(Box::new(|engine| drop(answer.send(read(engine)))))).await
+        self.ask(|answer| LoopRequest::Read(Box::new(|engine| drop(answer.send(read(engine)))))).await
     }
 
-    /// Asks the agent of a host.
+    /// Sends a query to the agent on a host.
     ///
     /// # Errors
-    /// When there is no such host, it is not connected, its agent is too old, or the query fails. The message names the host.
+    /// Fails if the host is unknown or not connected, its agent is too old, or the query fails. The message
+    /// names the host.
     pub async fn query<T: DeserializeOwned>(&self, host: &HostId, query: Query) -> Result<T, Denied> {
         let denied = |message| Denied { kind: DeniedKind::Conflict, message };
-        let answer = self.ask(|answer| Ask::Query(host.clone(), Box::new(query), answer)).await;
+        let answer = self.ask(|answer| LoopRequest::Query(host.clone(), Box::new(query), answer)).await;
         let answer = answer.map_err(|stopping| denied(stopping.to_string()))??;
-        serde_json::from_str(&answer).map_err(|error| denied(format!("the answer of {host}: {error}")))
+        serde_json::from_str(&answer)
+            .map_err(|error| denied(format!("cannot parse the response of the agent on {host}: {error}")))
     }
 
-    /// Asks the agents of several hosts the same, side by side. The answers are in the order of the hosts.
+    /// Sends the same query to the agents on several hosts concurrently. The results are in the order of
+    /// `hosts`.
     pub async fn query_all<T: DeserializeOwned + Send + 'static>(
         &self,
         hosts: impl IntoIterator<Item = HostId>,
@@ -172,20 +166,20 @@ impl Manager {
         self.query_all_within(hosts, query, Duration::MAX).await
     }
 
-    /// The same for who cannot wait as long as a query may take.
+    /// Like [`Self::query_all`], with a timeout for callers that cannot wait as long as a query may take.
     pub async fn query_all_within<T: DeserializeOwned + Send + 'static>(
         &self,
         hosts: impl IntoIterator<Item = HostId>,
         query: &Query,
-        patience: Duration,
+        timeout: Duration,
     ) -> Vec<(HostId, Result<T, Denied>)> {
         let ask = |host: HostId| {
             let manager = self.clone();
             let query = query.clone();
             tokio::spawn(async move {
-                let answer = tokio::time::timeout(patience, manager.query(&host, query)).await;
+                let answer = tokio::time::timeout(timeout, manager.query(&host, query)).await;
                 let late = |_| {
-                    let message = format!("no answer within {} s", patience.as_secs());
+                    let message = format!("no response within {} s", timeout.as_secs());
                     Err(Denied { kind: DeniedKind::Conflict, message })
                 };
                 (host, answer.unwrap_or_else(late))
@@ -199,16 +193,13 @@ impl Manager {
         answers
     }
 
-    /// Has something done. The answer comes when what was decided is durable; the command goes on whether anybody waits
-    /// for it or not.
-    ///
-    /// # Errors
-    /// See [`Manager::status`].
+    /// Submits a command, and returns once the engine's decision is durable. The command continues even if
+    /// the caller stops waiting.
     pub async fn order(&self, order: Order) -> Result<Result<Accepted, Denied>, Stopping> {
-        self.ask(|answer| Ask::Do(order, answer)).await
+        self.ask(|answer| LoopRequest::Do(order, answer)).await
     }
 
-    /// Counts what happens, for those who wait for something.
+    /// Returns a counter that increases with every commit, so that callers can wait for changes.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.clone()
     }

@@ -1,4 +1,5 @@
-//! The state on disk: a thread appends what the engine records, so that a hung disk stops neither heartbeats nor status.
+//! The state file. A separate thread appends the engine's records, so that a hung disk blocks neither
+//! heartbeats nor status requests.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -13,45 +14,46 @@ use coordinatool_ha_model::state::{Record, State, log};
 use coordinatool_system::files::{lock_directory, read_up_to};
 use coordinatool_system::records_file::RecordsFile;
 
-/// The file is written anew when it has grown beyond this, in bytes, or to twice the size it had then.
-const COMPACT: u64 = 1 << 20;
-/// Larger files are not ours.
-const MAX_FILE: u64 = 1 << 30;
-/// Of the thread, in bytes: all of it stays in memory.
-const STACK: usize = 256 << 10;
-/// When what could not be written is tried again.
-const RETRY: Duration = Duration::from_millis(500);
+/// The file is compacted when it exceeds both this size and twice its size after the last compaction.
+const MIN_COMPACT_BYTES: u64 = 1 << 20;
+/// The manager never writes a state file this large, so no more than this is read.
+const MAX_FILE_BYTES: u64 = 1 << 30;
+/// The stack size of the journal thread. It is small because the manager's memory is locked.
+const STACK_BYTES: usize = 256 << 10;
+/// The delay before a failed write is retried.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Name of the file in the state directory.
 pub const FILE: &str = "state";
 
-/// What the thread is given.
+/// Work for the journal thread.
 #[derive(Debug)]
 pub enum Job {
-    /// A commit.
+    /// A commit number and its records.
     Append(u64, Vec<Record>),
-    /// A whole file with the sum of all commits before. It is made of the engine's state, which spares a second one in memory.
+    /// The new content of the file, which includes all earlier commits. It is serialized from the engine's
+    /// state, so that the journal thread needs no copy of the state.
     Compact(Vec<u8>),
 }
 
-/// What the thread says, or the tasks that stand for etcd.
+/// A message to the event loop from the journal thread or from the etcd tasks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Report {
-    /// All batches up to this one are durable.
+    /// All commits up to and including this one are durable.
     Durable(u64),
-    /// It is time for [`Job::Compact`].
-    Long,
-    /// Nothing can be stored now: why. It is tried again until it can.
+    /// The file has grown enough to need a [`Job::Compact`].
+    NeedsCompaction,
+    /// Records cannot be stored, for this reason. The write is retried until it succeeds.
     Failing(String),
-    /// What came of a request to etcd.
+    /// The result of a request to etcd.
     Answered(Result<etcd::Answer, etcd::Error>),
-    /// What is wrong with members of etcd.
+    /// The current warnings about etcd members.
     Warnings(Vec<String>),
-    /// This manager leads no more: why.
+    /// This manager has lost the leadership, for this reason.
     Deposed(String),
 }
 
-/// The state directory, locked.
+/// The open state file, and the lock on its directory.
 #[derive(Debug)]
 pub struct Journal {
     file: RecordsFile,
@@ -61,11 +63,12 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// Locks the directory, which is made if it is not there, and reads what is in it. A file that is damaged is kept aside.
-    /// Where there is none yet, it begins with the records that `earlier` gives.
+    /// Creates the directory if necessary, locks it, and reads the state file. A copy of a damaged file is
+    /// saved. If there is no file yet, the state starts with the records that `earlier` returns.
     ///
     /// # Errors
-    /// When another manager uses it, a newer version wrote it, it cannot be used, or `earlier` fails.
+    /// Fails if another manager uses the directory, a newer version wrote the file, an I/O error occurs, or
+    /// `earlier` fails.
     pub fn open(
         directory: &Path,
         earlier: impl FnOnce() -> io::Result<Vec<Record>>,
@@ -87,40 +90,41 @@ impl Journal {
         let file =
             log::file(&state).map_err(io::Error::from).and_then(|bytes| RecordsFile::create(&path, &bytes));
         let file = file.map_err(|error| at(&path, error))?;
-        let compact_at = COMPACT.max(2 * file.length());
+        let compact_at = MIN_COMPACT_BYTES.max(2 * file.length());
         let journal = Self { file, compact_at, _lock: lock };
         Ok((journal, state, lost))
     }
 
-    /// Returns once they are durable, however often that must be tried.
+    /// Appends the records, retrying until they are durable.
     fn append(&mut self, commit: u64, records: &[Record], report: impl Fn(Report)) {
         while let Err(error) =
             log::lines(records).map_err(io::Error::from).and_then(|lines| self.file.append(&lines))
         {
             report(Report::Failing(at(self.file.path(), error).to_string()));
-            std::thread::sleep(RETRY);
+            std::thread::sleep(RETRY_DELAY);
         }
         report(Report::Durable(commit));
         if self.file.length() > self.compact_at {
             self.compact_at = u64::MAX;
-            report(Report::Long);
+            report(Report::NeedsCompaction);
         }
     }
 
     fn compact(&mut self, whole: &[u8]) {
         if let Err(error) = self.file.replace(whole) {
-            tracing::warn!("{} is not written anew: {error}", self.file.path().display());
+            tracing::warn!("cannot compact the state file {}: {error}", self.file.path().display());
         }
-        self.compact_at = COMPACT.max(2 * self.file.length());
+        self.compact_at = MIN_COMPACT_BYTES.max(2 * self.file.length());
     }
 
-    /// Starts the thread. Batches are made durable in order, several at once where they wait.
+    /// Starts the journal thread. It makes commits durable in order, and combines queued commits into one
+    /// write.
     ///
     /// # Errors
-    /// When there can be no thread.
+    /// Fails if the thread cannot be created.
     pub fn start(mut self, report: impl Fn(Report) + Send + 'static) -> io::Result<mpsc::Sender<Job>> {
         let (sender, receiver) = mpsc::channel::<Job>();
-        std::thread::Builder::new().name("journal".to_owned()).stack_size(STACK).spawn(move || {
+        std::thread::Builder::new().name("journal".to_owned()).stack_size(STACK_BYTES).spawn(move || {
             let mut next = None;
             while let Some(job) = next.take().or_else(|| receiver.recv().ok()) {
                 match job {
@@ -152,26 +156,26 @@ pub(super) fn lock(directory: &Path) -> io::Result<File> {
         .map_err(|error| at(directory, error))
 }
 
-/// A file that is damaged is kept aside.
+/// Reads the state file. If it is damaged, saves a copy as `state.damaged.N`.
 pub(super) fn read(path: &Path) -> io::Result<log::Recovered> {
-    let read = File::open(path).and_then(|file| read_up_to(file, MAX_FILE)).and_then(|bytes| {
+    let read = File::open(path).and_then(|file| read_up_to(file, MAX_FILE_BYTES)).and_then(|bytes| {
         let found = log::recover(&bytes).map_err(io::Error::other)?;
         if found.damage.is_some() {
-            keep_aside(path, &bytes)?;
+            save_damaged_copy(path, &bytes)?;
         }
         Ok(found)
     });
     read.map_err(|error| at(path, error))
 }
 
-fn keep_aside(path: &Path, bytes: &[u8]) -> io::Result<()> {
+fn save_damaged_copy(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let aside =
         (0..1000).map(|number| path.with_extension(format!("damaged.{number}"))).find(|path| !path.exists());
     let Some(aside) = aside else { return Ok(()) };
     let mut file = OpenOptions::new().create_new(true).write(true).mode(0o600).open(&aside)?;
     file.write_all(bytes)?;
     file.sync_all()?;
-    tracing::error!("{} is damaged: it is kept as {}", path.display(), aside.display());
+    tracing::error!("the state file {} is damaged; a copy was saved as {}", path.display(), aside.display());
     Ok(())
 }
 
@@ -181,53 +185,55 @@ mod tests {
 
     use super::*;
 
-    fn nothing() -> io::Result<Vec<Record>> {
+    fn no_records() -> io::Result<Vec<Record>> {
         Ok(Vec::new())
     }
 
     #[test]
-    fn what_was_before_is_read_once_and_at_once_durable() {
+    fn imported_records_are_stored_and_imported_only_once() {
         let directory = tempfile::tempdir().unwrap();
         let failed = Journal::open(directory.path(), || Err(io::Error::other("unreadable"))).unwrap_err();
         assert_eq!(failed.to_string(), "unreadable");
-        let (_, first, lost) = Journal::open(directory.path(), || Ok(vec![reign(3)])).unwrap();
+        let (_, first, lost) = Journal::open(directory.path(), || Ok(vec![epoch_record(3)])).unwrap();
         assert_eq!((first.epoch, lost), (Epoch(3), LostState::Absent));
-        let (_, second, lost) = Journal::open(directory.path(), || Ok(vec![reign(9)])).unwrap();
+        let (_, second, lost) = Journal::open(directory.path(), || Ok(vec![epoch_record(9)])).unwrap();
         assert_eq!((second, lost), (first, LostState::No));
     }
 
-    fn reign(epoch: u64) -> Record {
+    fn epoch_record(epoch: u64) -> Record {
         Record::Reign { manager: ManagerId(7), epoch: Epoch(epoch) }
     }
 
     #[test]
     fn states_survive() {
         let directory = tempfile::tempdir().unwrap();
-        let (mut journal, state, lost) = Journal::open(directory.path(), nothing).unwrap();
+        let (mut journal, state, lost) = Journal::open(directory.path(), no_records).unwrap();
         assert_eq!((state, lost), (State::default(), LostState::Absent));
         for epoch in 1..20 {
-            journal.compact_at = if epoch % 3 == 0 { 1 } else { COMPACT };
+            journal.compact_at = if epoch % 3 == 0 { 1 } else { MIN_COMPACT_BYTES };
             let is_long = std::cell::Cell::new(false);
-            journal.append(epoch, &[reign(epoch)], |report| is_long.set(report == Report::Long));
+            journal.append(epoch, &[epoch_record(epoch)], |report| {
+                is_long.set(report == Report::NeedsCompaction)
+            });
             assert_eq!(is_long.get(), epoch % 3 == 0);
             if is_long.get() {
                 journal.compact(&log::file(&State { epoch: Epoch(epoch), ..State::default() }).unwrap());
             }
         }
         assert!(
-            Journal::open(directory.path(), nothing).unwrap_err().to_string().contains("another manager")
+            Journal::open(directory.path(), no_records).unwrap_err().to_string().contains("another manager")
         );
         drop(journal);
         let path = directory.path().join(FILE);
         let mut bytes = fs::read(&path).unwrap();
         bytes.extend(b"torn");
         fs::write(&path, &bytes).unwrap();
-        let (journal, state, lost) = Journal::open(directory.path(), nothing).unwrap();
+        let (journal, state, lost) = Journal::open(directory.path(), no_records).unwrap();
         assert_eq!((state.epoch, lost), (Epoch(19), LostState::No));
         drop(journal);
         bytes[20] ^= 1;
         fs::write(&path, &bytes).unwrap();
-        let (_, _, lost) = Journal::open(directory.path(), nothing).unwrap();
+        let (_, _, lost) = Journal::open(directory.path(), no_records).unwrap();
         assert!(matches!(lost, LostState::Damaged(_)));
         assert_eq!(fs::read(directory.path().join("state.damaged.0")).unwrap(), bytes);
     }
@@ -235,15 +241,17 @@ mod tests {
     #[test]
     fn batches_are_reported_in_order() {
         let directory = tempfile::tempdir().unwrap();
-        let (journal, ..) = Journal::open(directory.path(), nothing).unwrap();
+        let (journal, ..) = Journal::open(directory.path(), no_records).unwrap();
         let (reports, received) = mpsc::channel();
         let sender = journal.start(move |report| reports.send(report).unwrap()).unwrap();
         for number in 1..=50 {
-            sender.send(Job::Append(number, vec![reign(number)])).unwrap();
+            sender.send(Job::Append(number, vec![epoch_record(number)])).unwrap();
         }
         let mut last = 0;
         while last < 50 {
-            let Report::Durable(number) = received.recv().unwrap() else { panic!("it can be stored") };
+            let Report::Durable(number) = received.recv().unwrap() else {
+                panic!("storing the commit must succeed")
+            };
             assert!(number > last);
             last = number;
         }

@@ -1,17 +1,20 @@
-//! The HA role: a process of its own around [`coordinatool_ha_core::engine`].
+//! The HA manager process: the I/O shell around [`coordinatool_ha_core::engine`].
 //!
 //! ```text
-//! api ──asks──▶ shell ──▶ ha::engine::Engine ──records──▶ journal (a thread), or etcd
-//!                 ▲                                          │ durable
-//!                 │                        effects ◀─────────┘
-//!                 ├──── links ◀── Connect, Send, Close
-//!                 └──── fence_agent ◀── CallDevice
-//!
-//! api, notify ──ask──▶ handle::Manager
+//! api, notify ──▶ handle::Manager
+//!                       │ requests
+//!                       ▼
+//!      ┌────────────▶ shell ── events ──▶ coordinatool_ha_core::engine::Engine
+//!      │                                        │ records and effects
+//!      │                                        ▼
+//!      │                         journal (a thread) or etcd stores the records
+//!      │                                        │ effects, once the records are durable
+//!      ├── links ◀──── Connect, Send, Close ────┤
+//!      └── fence_agent ◀──── CallDevice ────────┘
 //! ```
 //!
-//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool` has the
-//! stable names.
+//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
+//! has the stable names.
 
 pub mod api;
 mod batching;

@@ -19,28 +19,28 @@ use tokio::time::Instant;
 
 use super::names;
 
-/// Messages that wait for a slow agent, before its connection is closed.
-const MAX_WAITING: usize = 4096;
+/// The maximum number of messages queued for a slow agent. If it is exceeded, the connection is closed.
+const MAX_QUEUED_FRAMES: usize = 4096;
 
-/// How long one address is tried alone, before the next of the same name is tried as well.
-const NEXT_ADDRESS: Duration = Duration::from_millis(250);
+/// The delay between connection attempts to the different addresses of one host. Earlier attempts continue in
+/// parallel.
+const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 
-/// Whom to call.
+/// The agent to connect to.
 #[derive(Debug, Clone)]
 pub struct Call {
-    /// How the engine calls the connection.
+    /// The engine's id for this connection.
     pub link: LinkId,
-    /// Whom to expect.
+    /// The host that the agent's certificate must name.
     pub host: HostId,
-    /// Name or address.
+    /// A host name or an IP address.
     pub address: String,
-    /// Port.
     pub port: u16,
-    /// How long it may take until it stands.
+    /// The timeout for name resolution, the TCP connection and the TLS handshake together.
     pub timeout: Duration,
 }
 
-/// Our end of a connection. Dropping it closes the connection after what was sent before.
+/// The manager's end of a connection. Dropping it sends the queued frames and then closes the connection.
 #[derive(Debug)]
 pub struct Link {
     frames: mpsc::Sender<Vec<u8>>,
@@ -48,10 +48,10 @@ pub struct Link {
 }
 
 impl Link {
-    /// Calls an agent, and tells what happens until the connection is gone. Without an endpoint only loopback addresses are
-    /// called, and nobody has to prove anything.
+    /// Connects to an agent, and reports the connection's events on `events` until it closes. Without a TLS
+    /// `endpoint`, only loopback addresses are allowed and neither side is authenticated.
     pub fn open(call: Call, endpoint: Option<Endpoint>, events: mpsc::Sender<Event>) -> Self {
-        let (frames, outgoing) = mpsc::channel(MAX_WAITING);
+        let (frames, outgoing) = mpsc::channel(MAX_QUEUED_FRAMES);
         let closed = Rc::new(Notify::new());
         let stop = Rc::clone(&closed);
         tokio::task::spawn_local(async move {
@@ -61,7 +61,7 @@ impl Link {
                 connected = connect(&call, endpoint) => match connected {
                     Ok(stream) => stream,
                     Err(error) => {
-                        tracing::debug!(host = %call.host, ?error, "no connection");
+                        tracing::debug!(host = %call.host, ?error, "cannot connect to the agent");
                         let _ = events.send(Event::ConnectFailed { link, error }).await;
                         return;
                     }
@@ -70,7 +70,7 @@ impl Link {
             if events.send(Event::Connected { link }).await.is_err() {
                 return;
             }
-            if let Some(error) = carry(stream, link, outgoing, &events, &stop).await {
+            if let Some(error) = transfer_messages(stream, link, outgoing, &events, &stop).await {
                 tracing::debug!(host = %call.host, ?error, "disconnected");
                 let _ = events.send(Event::Disconnected { link, error }).await;
             }
@@ -78,7 +78,8 @@ impl Link {
         Self { frames, closed }
     }
 
-    /// Sends a frame; false when the agent does not read.
+    /// Queues a frame. Returns false if the queue is full or closed, which means that the agent is not
+    /// reading.
     pub fn send(&self, frame: Vec<u8>) -> bool {
         self.frames.try_send(frame).is_ok()
     }
@@ -90,8 +91,9 @@ impl Drop for Link {
     }
 }
 
-/// Carries messages until the connection is gone; `None` when we ended it.
-async fn carry(
+/// Transfers messages until the connection ends, and returns the cause. Returns `None` if the manager closed
+/// it.
+async fn transfer_messages(
     stream: Box<dyn Stream>,
     link: LinkId,
     outgoing: mpsc::Receiver<Vec<u8>>,
@@ -113,7 +115,7 @@ async fn carry(
         }
     };
     Some(match ended {
-        Ok(()) => ConnectError::Refused("the agent hung up".to_owned()),
+        Ok(()) => ConnectError::Refused("the agent closed the connection".to_owned()),
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
             ConnectError::Untrusted(error.to_string())
         }
@@ -121,20 +123,23 @@ async fn carry(
     })
 }
 
-/// Calls all addresses, one a little after the other: one that does not answer must not hide the next.
+/// Tries all addresses of the host with staggered starts, so that an unresponsive address does not block the
+/// others.
 async fn connect(call: &Call, endpoint: Option<Endpoint>) -> Result<Box<dyn Stream>, ConnectError> {
     let until = Instant::now() + call.timeout;
     let found = tokio::time::timeout_at(until, names::addresses(&call.address, call.port)).await;
-    let addresses =
-        found.map_err(|_| ConnectError::Local(format!("{}: the name service hangs", call.address)))?;
-    let addresses = addresses.map_err(|error| ConnectError::Local(format!("{}: {error}", call.address)))?;
+    let addresses = found.map_err(|_| {
+        ConnectError::Local(format!("cannot resolve {}: the name lookup timed out", call.address))
+    })?;
+    let addresses = addresses
+        .map_err(|error| ConnectError::Local(format!("cannot resolve {}: {error}", call.address)))?;
     let mut failed = ConnectError::Local(format!("{} has no address", call.address));
     let mut attempts = JoinSet::new();
     for (place, address) in (0..).zip(addresses) {
         let call = call.clone();
         let endpoint = endpoint.clone();
         attempts.spawn_local(async move {
-            tokio::time::sleep(NEXT_ADDRESS * place).await;
+            tokio::time::sleep(NEXT_ADDRESS_DELAY * place).await;
             let attempt = connect_to(address, &call, endpoint);
             tokio::time::timeout_at(until, attempt).await.unwrap_or(Err(ConnectError::TimedOut))
         });
@@ -143,15 +148,18 @@ async fn connect(call: &Call, endpoint: Option<Endpoint>) -> Result<Box<dyn Stre
     while let Some(ended) = attempts.join_next().await {
         match ended.unwrap_or_else(|error| Err(ConnectError::Local(error.to_string()))) {
             Ok(stream) => return Ok(stream),
-            Err(error) if std::mem::take(&mut first) || tells(&error) > tells(&failed) => failed = error,
+            Err(error) if std::mem::take(&mut first) || error_rank(&error) > error_rank(&failed) => {
+                failed = error
+            }
             Err(_) => {}
         }
     }
     Err(failed)
 }
 
-/// How much an error tells about the host: of several addresses the one counts that tells most.
-fn tells(error: &ConnectError) -> u8 {
+/// Ranks an error by how much it reveals about the host. If all addresses fail, the error with the highest
+/// rank is reported.
+fn error_rank(error: &ConnectError) -> u8 {
     match error {
         ConnectError::Local(_) => 0,
         ConnectError::TimedOut => 1,
@@ -167,7 +175,7 @@ async fn connect_to(
     endpoint: Option<Endpoint>,
 ) -> Result<Box<dyn Stream>, ConnectError> {
     if endpoint.is_none() && !address.ip().is_loopback() {
-        let error = format!("{address} is not a loopback address (--insecure-loopback)");
+        let error = format!("{address} is not a loopback address, which --insecure-loopback requires");
         return Err(ConnectError::Local(error));
     }
     let stream = TcpStream::connect(address).await.map_err(|error| connect_error(&error))?;
@@ -179,7 +187,7 @@ async fn connect_to(
     }
 }
 
-/// What an error says about the other side: whether its kernel is alive is what matters.
+/// Classifies a connection error. The main distinction is whether the remote kernel is still alive.
 fn connect_error(error: &io::Error) -> ConnectError {
     use io::ErrorKind as Kind;
 

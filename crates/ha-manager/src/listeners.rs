@@ -1,4 +1,4 @@
-//! Where a manager's API is reached. The sockets stay open when a standby becomes the leader.
+//! The listening sockets of the manager's API. They stay open when a standby becomes the leader.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -13,7 +13,7 @@ use coordinatool_tls::pki::Paths;
 
 use super::options::HaOptions;
 
-/// All that are bound.
+/// The bound sockets: the Unix socket, and optionally the TLS port and the metrics port.
 #[derive(Debug)]
 pub(super) struct Listeners {
     local: UnixListener,
@@ -22,11 +22,11 @@ pub(super) struct Listeners {
 }
 
 impl Listeners {
-    /// Needs a runtime.
+    /// Binds the configured sockets. Must be called inside a Tokio runtime.
     pub fn bind(options: &HaOptions) -> Result<Self, Failure> {
         let metrics = |address| {
             coordinatool_http::serve::bind_tcp(address)
-                .map_err(|error| format!("{address}: {error} (--metrics-listen)"))
+                .map_err(|error| format!("cannot listen on {address}: {error} (--metrics-listen)"))
         };
         Ok(Self {
             metrics: options.metrics_listen.as_deref().map(metrics).transpose()?,
@@ -35,7 +35,7 @@ impl Listeners {
         })
     }
 
-    /// The same sockets, for tasks that serve them.
+    /// Duplicates the sockets for the tasks that serve them.
     pub fn sockets(&self) -> io::Result<crate::api::Sockets> {
         let metrics =
             self.metrics.as_ref().map(|socket| tokio::net::TcpListener::from_std(socket.try_clone()?));
@@ -46,7 +46,7 @@ impl Listeners {
         })
     }
 
-    /// How other managers find this one.
+    /// Returns this manager's election entry, with the address at which other managers reach its API.
     pub fn member(&self, run: ManagerRun, options: &HaOptions) -> Member {
         let host = options.advertise.clone().unwrap_or_else(coordinatool_system::hostname);
         let address = match self.remote.as_ref().and_then(coordinatool_http::remote::Listener::address) {
@@ -58,7 +58,9 @@ impl Listeners {
                 |ip| SocketAddr::new(ip, bound.port()).to_string(),
             )),
             None => {
-                tracing::warn!("without --api-listen, other managers cannot pass commands on to this one");
+                tracing::warn!(
+                    "--api-listen is not set, so standby managers cannot forward commands to this manager"
+                );
                 None
             }
         };
@@ -68,7 +70,7 @@ impl Listeners {
 
 fn local(socket: &Path) -> Result<UnixListener, Failure> {
     local_socket::bind(socket, None).and_then(tokio::net::UnixListener::into_std).map_err(|error| {
-        let text = format!("{}: {error} (--socket)", socket.display());
+        let text = format!("cannot listen on {}: {error} (--socket)", socket.display());
         match error.kind() {
             io::ErrorKind::AddrInUse => {
                 Failure::System(format!("{}: another manager listens on it (--socket)", socket.display()))
@@ -79,9 +81,15 @@ fn local(socket: &Path) -> Result<UnixListener, Failure> {
     })
 }
 
-/// The manager's own certificate is one for clients only.
+/// Binds the TLS port with the separate certificate `api`, because the manager's own certificate is valid
+/// only for TLS clients.
 fn remote(address: &str, options: &HaOptions) -> Result<coordinatool_http::remote::Listener, String> {
-    coordinatool_http::remote::Listener::bind(address, Paths::in_directory(&options.tls_dir, "api")).map_err(|error| {
-        format!("--api-listen {address}: {error} (its certificate: `coordinatool-client ca issue api --role server --also HOST`)")
-    })
+    coordinatool_http::remote::Listener::bind(address, Paths::in_directory(&options.tls_dir, "api")).map_err(
+        |error| {
+            format!(
+                "--api-listen {address}: {error} (to create the API's certificate, run `ctool cert issue \
+             api --role server --also HOST`)"
+            )
+        },
+    )
 }

@@ -1,16 +1,16 @@
-//! The command line of the HA role, with HALO's names and variables where HALO has them.
+//! The command line of the HA manager. Options and environment variables that HALO also has use HALO's names.
 
 use std::path::{Path, PathBuf};
 
 use clap::{ArgAction, Args, Parser};
 use coordinatool_base::sockets::HA_SOCKET;
 
-/// Where the configuration is, unless told.
+/// The default configuration file.
 pub const CONFIG: &str = "/etc/coordinatool/ha.yaml";
-/// Where HALO has its own.
+/// HALO's configuration file, which is used if [`CONFIG`] does not exist.
 pub const HALO_CONFIG: &str = "/etc/halo/halo.conf";
 
-/// Where the state is, unless told.
+/// The default state directory.
 pub const STATE_DIR: &str = "/var/lib/coordinatool/ha";
 /// HALO's state file, imported once.
 pub const HALO_STATE: &str = "/etc/halo/halo.state";
@@ -20,11 +20,12 @@ pub const HALO_STATE: &str = "/etc/halo/halo.state";
 #[command(
     name = "coordinatool ha-manager",
     args_override_self = true,
-    about = "Keeps resources running on exactly one server each, through the agents on the servers",
+    about = "Run the HA manager, which keeps each resource running on exactly one server, using the agents \
+         on the servers",
     version = coordinatool_base::VERSION
 )]
 pub struct Options {
-    /// What is the same however the role is started.
+    /// The options that also apply when the manager is started together with the HSM daemon.
     #[command(flatten)]
     pub ha: HaOptions,
     /// Log more (repeatable)
@@ -32,66 +33,74 @@ pub struct Options {
     pub verbose: u8,
 }
 
-/// Options of the HA role.
+/// Options of the HA manager.
 #[derive(Debug, Clone, Default, Args)]
 pub struct HaOptions {
-    /// Configuration (default: /etc/coordinatool/ha.yaml, else HALO's /etc/halo/halo.conf)
+    /// Configuration file (default: /etc/coordinatool/ha.yaml if it exists, otherwise HALO's
+    /// /etc/halo/halo.conf)
     #[arg(long, visible_alias = "ha-config", value_name = "FILE", env = "HALO_CONFIG")]
     pub config: Option<PathBuf>,
-    /// Socket of the API
+    /// Unix socket on which the manager serves its API
     #[arg(long, visible_alias = "ha-socket", value_name = "PATH", env = "HALO_SOCKET", default_value = HA_SOCKET)]
     pub socket: PathBuf,
-    /// Directory of what must survive a restart
+    /// Directory for the manager's persistent state
     #[arg(long, visible_alias = "ha-state-dir", value_name = "DIR", default_value = STATE_DIR)]
     pub state_dir: PathBuf,
-    /// HALO's state file, read once when there is no state yet
+    /// HALO state file to import on the first start, when the manager has no state of its own
     #[arg(long, value_name = "FILE", env = "HALO_STATEFILE", default_value = HALO_STATE)]
     pub statefile: PathBuf,
-    /// Start, stop, move and fence (default: only observe)
+    /// Start, stop and move resources, and fence hosts (default: only monitor them)
     #[arg(long)]
     pub manage_resources: bool,
-    /// Directory of ca.crt, NAME.crt and NAME.key
+    /// Directory that contains the TLS files ca.crt, NAME.crt and NAME.key (see --tls-name)
     #[arg(long, value_name = "DIR", default_value = "/etc/coordinatool/tls")]
     pub tls_dir: PathBuf,
-    /// NAME of the manager's certificate
+    /// Name of the manager's certificate and key files in --tls-dir, without the extension
     #[arg(long, value_name = "NAME", default_value = "manager")]
     pub tls_name: String,
-    /// The one name in the certificates of all agents, where a site has them so (HALO)
+    /// Name to accept in every agent's certificate, for sites whose agents share one certificate (as with
+    /// HALO)
     #[arg(long, value_name = "NAME", env = "HALO_SERVER_DOMAIN_NAME")]
     pub server_name: Option<String>,
-    /// Give metrics for Prometheus over TCP too: PORT of the loopback address, or ADDRESS:PORT
+    /// Also serve Prometheus metrics over TCP, on PORT of the loopback address or on ADDRESS:PORT
     #[arg(long, value_name = "PORT", value_parser = metrics_listen)]
     pub metrics_listen: Option<String>,
-    /// Give the API over TLS too, with api.crt and api.key of --tls-dir; clients expect port 5126
+    /// Also serve the API over TLS, using api.crt and api.key in --tls-dir (clients use port 5126 by default)
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = metrics_listen)]
     pub api_listen: Option<String>,
-    /// With etcd: the name by which others reach --api-listen (default: what `hostname` prints)
+    /// With etcd: host name at which other managers and clients reach --api-listen (default: the output of
+    /// `hostname`)
     #[arg(long, value_name = "HOST")]
     pub advertise: Option<String>,
-    /// Only for tests: no certificates, and only agents on loopback addresses
+    /// For tests only: use no certificates, and connect only to agents on loopback addresses
     #[arg(long)]
     pub insecure_loopback: bool,
-    /// Accepted for HALO's sake: certificates are always needed
+    /// Ignored; accepted for compatibility with HALO (certificates are always required)
     #[arg(long, hide = true)]
     pub mtls: bool,
 }
 
 fn metrics_listen(value: &str) -> Result<String, String> {
-    coordinatool_http::address::listen_address(value)?.ok_or_else(|| "leave it out for none".to_owned())
+    coordinatool_http::address::listen_address(value)?
+        .ok_or_else(|| "`none` is not accepted here; omit the option to disable this port".to_owned())
 }
 
 impl HaOptions {
-    /// The configuration file: as told, else ours, else HALO's.
+    /// Returns the path of the configuration file: the value of `--config`, or else the first of [`CONFIG`]
+    /// and [`HALO_CONFIG`] that exists.
     ///
     /// # Errors
-    /// When there is none of them.
+    /// Fails if `--config` is not given and neither file exists.
     pub fn config_file(&self) -> Result<PathBuf, String> {
-        if let Some(told) = &self.config {
-            return Ok(told.clone());
+        if let Some(explicit) = &self.config {
+            return Ok(explicit.clone());
         }
         let found = [CONFIG, HALO_CONFIG].into_iter().find(|path| Path::new(path).exists());
         found.map(PathBuf::from).ok_or_else(|| {
-            format!("there is no configuration: neither {CONFIG} nor {HALO_CONFIG} exists (--config FILE)")
+            format!(
+                "cannot find the configuration: neither {CONFIG} nor {HALO_CONFIG} exists; create one \
+                 or use --config FILE"
+            )
         })
     }
 }

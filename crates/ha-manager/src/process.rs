@@ -1,4 +1,4 @@
-//! The process of the HA role, from start to stop. Neither touches what runs on the servers.
+//! Startup and shutdown of the HA manager process. Neither affects the resources that run on the servers.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -30,18 +30,18 @@ use super::handle::{Manager, Order};
 use super::journal::{Journal, Report};
 use super::listeners::Listeners;
 use super::options::{HaOptions, Options};
-use super::restart::{EtcdSwitch, Outline};
+use super::restart::{EtcdSwitch, StandbySummary};
 use super::shell::Store;
 use crate::{batching, etcd, notify, reload, restart, shell};
 
-/// How long a manager that ends tries to tell etcd.
-const RESIGN: Duration = Duration::from_secs(2);
+/// The time that an exiting manager spends trying to give up its lease in etcd.
+const RESIGN_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn failed(error: io::Error) -> Failure {
     Failure::System(format!("cannot start: {error}"))
 }
 
-/// `coordinatool ha-manager ...`, the program's name first.
+/// The entry point of `coordinatool ha-manager`. The first argument is the program name.
 pub fn main(arguments: impl Iterator<Item = std::ffi::OsString>) -> ExitCode {
     service::main(
         "coordinatool",
@@ -51,10 +51,10 @@ pub fn main(arguments: impl Iterator<Item = std::ffi::OsString>) -> ExitCode {
     )
 }
 
-/// Runs until it is told to stop.
+/// Runs the manager until it receives SIGTERM or SIGINT.
 ///
 /// # Errors
-/// When it cannot start.
+/// Fails if the manager cannot start or cannot continue.
 pub fn run(options: &HaOptions) -> Result<(), Failure> {
     coordinatool_system::file_limit::raise_file_limit();
     coordinatool_system::keep_secrets();
@@ -68,21 +68,21 @@ pub fn run(options: &HaOptions) -> Result<(), Failure> {
     let runtime =
         coordinatool_system::runtime_builder().on_thread_park(batching::pause).build().map_err(failed)?;
     runtime.spawn(keep_alive());
-    let end = match Outline::inherited() {
-        Some(outline) => runtime.block_on(process.with_etcd(outline)),
+    let end = match StandbySummary::inherited() {
+        Some(summary) => runtime.block_on(process.with_etcd(summary)),
         None => runtime.block_on(process.begin()),
     };
     runtime.shutdown_background();
     match end? {
-        End::Signal(signal) => tracing::info!("got {signal}, exiting; what runs goes on"),
-        End::Restart(outline) => return Err(failed(restart::execute(outline.as_ref()))),
+        End::Signal(signal) => tracing::info!("got {signal}, exiting; resources keep running on the servers"),
+        End::Restart(summary) => return Err(failed(restart::execute(summary.as_ref()))),
     }
     supervisor::stopping();
     let _ = std::fs::remove_file(&options.socket);
     Ok(())
 }
 
-/// One run of a manager.
+/// The context of one run of the manager.
 struct Process<'a> {
     options: &'a HaOptions,
     file: PathBuf,
@@ -91,30 +91,35 @@ struct Process<'a> {
     clock: Clock,
 }
 
-/// How a run ends.
+/// The reason why a run ended.
 enum End {
     Signal(&'static str),
-    Restart(Option<Outline>),
+    Restart(Option<StandbySummary>),
 }
 
 impl Process<'_> {
-    /// Reads configuration and state, and leads by the file unless etcd is to be used.
+    /// Loads the configuration and the state. Then runs as the only manager, with the state in the local
+    /// file, or restarts as a standby if etcd is in use.
     async fn begin(&self) -> Result<End, Failure> {
         let Self { options, .. } = self;
         let config = self.load()?;
         let endpoint = endpoint(options)?;
         let opened = Journal::open(&options.state_dir, || import(&options.statefile));
-        // A disk that is full or a manager that is about to end: the next time it may be better.
+        // A full disk, or the lock of a manager that is still exiting, can be temporary. Report a system
+        // failure, so that systemd retries.
         let (journal, state, lost) = opened.map_err(|error| Failure::System(error.to_string()))?;
         if let LostState::Damaged(what) = &lost {
-            tracing::error!("the state was damaged ({what}): agents are asked for the highest epoch");
+            tracing::error!(
+                "the stored state was damaged ({what}); querying the agents for the highest epoch"
+            );
         }
         let config = match config.settings.etcd {
             None => config,
-            Some(_) if self.switch.is_detached() => self.in_force(&state, None)?,
+            Some(_) if self.switch.is_detached() => self.active_config(&state, None)?,
             Some(etcd) => {
-                let outline = Outline { cluster: config.settings.cluster, etcd, copy: LocalCopy::of(&state) };
-                return Ok(End::Restart(Some(outline)));
+                let summary =
+                    StandbySummary { cluster: config.settings.cluster, etcd, copy: LocalCopy::of(&state) };
+                return Ok(End::Restart(Some(summary)));
             }
         };
         let listeners = Listeners::bind(options)?;
@@ -129,8 +134,11 @@ impl Process<'_> {
         .await
     }
 
-    /// Stands by, then leads for as long as etcd says so.
-    async fn with_etcd(&self, Outline { cluster, etcd, copy }: Outline) -> Result<End, Failure> {
+    /// Runs as a standby until elected, and then as the leader until the leadership in etcd is lost.
+    async fn with_etcd(
+        &self,
+        StandbySummary { cluster, etcd, copy }: StandbySummary,
+    ) -> Result<End, Failure> {
         let mut client = Client::new(&cluster, &etcd)?;
         let mut file = CopyFile::open(&self.options.state_dir).map_err(failed)?;
         let endpoint = endpoint(self.options)?;
@@ -151,36 +159,41 @@ impl Process<'_> {
                     .await
                     .map_err(failed)?;
                 let state = election::restore(&stored, file.read().map_err(failed)?, &me.host);
-                let state = state.map_err(|why| format!("the state in etcd cannot be used: {why}"))?;
+                let state = state.map_err(|why| format!("cannot use the state stored in etcd: {why}"))?;
                 drop(stored);
                 let (reported, reports) = mpsc::unbounded_channel();
                 let store = EtcdStore::start(
                     standby.into_leader(&state),
-                    client.another(),
+                    client.with_new_connection(),
                     file,
                     etcd.lease * 4,
                     reported,
                 );
-                let start = self.start(self.in_force(&state, Some(etcd))?, state, LostState::No)?;
+                let start = self.start(self.active_config(&state, Some(etcd))?, state, LostState::No)?;
                 let why =
                     self.lead(start, (Store::Etcd(Box::new(store)), reports), endpoint, &listeners).await?;
-                tracing::warn!("this manager leads no more, and begins anew: {why}");
+                tracing::warn!("this manager lost the leadership and is restarting: {why}");
                 Ok(End::Restart(None))
             })
             .await;
-        let _ = tokio::time::timeout(RESIGN, client.another().resign(&election::resign(self.run))).await;
+        let _ = tokio::time::timeout(
+            RESIGN_TIMEOUT,
+            client.with_new_connection().resign(&election::resign(self.run)),
+        )
+        .await;
         if !matches!(end, Ok(End::Restart(_))) {
             return end;
         }
-        // Others have the first turn.
+        // Delay the restart, so that another manager can win the election first.
         self.until_stopped(async {
-            tokio::time::sleep((lease / 4).min(RESIGN)).await;
+            tokio::time::sleep((lease / 4).min(RESIGN_TIMEOUT)).await;
             end
         })
         .await
     }
 
-    /// All tasks of `work` have ended when this has, and with them all calls of fence agents.
+    /// Runs `work` until it finishes, a stop signal arrives, or etcd is attached or detached. On return, all
+    /// its tasks have been dropped, which also kills all running fence agents.
     async fn until_stopped(&self, work: impl Future<Output = Result<End, Failure>>) -> Result<End, Failure> {
         let stop = service::stop().map_err(failed)?;
         let tasks = LocalSet::new();
@@ -197,11 +210,11 @@ impl Process<'_> {
         Ok(loaded.config)
     }
 
-    /// The configuration that is stored with the state; the file's only while there is none.
-    fn in_force(&self, state: &State, etcd: Option<Etcd>) -> Result<Config, Failure> {
+    /// Returns the configuration that is stored with the state. Reads the file only if none is stored.
+    fn active_config(&self, state: &State, etcd: Option<Etcd>) -> Result<Config, Failure> {
         let mut config = match &state.configuration {
             Some(text) => {
-                tracing::info!(target: NOTICE, "the stored configuration holds; `reload` reads {}", self.file.display());
+                tracing::info!(target: NOTICE, "using the configuration stored with the state; run `ctool ha reload` to apply {}", self.file.display());
                 let loaded = config::load(text, "the stored configuration");
                 loaded
                     .map_err(|problems| Failure::User(problems.iter().map(ToString::to_string).collect()))?
@@ -218,7 +231,7 @@ impl Process<'_> {
         Ok(Start { config, manage: self.options.manage_resources, state, lost, new_manager, run: self.run })
     }
 
-    /// Runs the engine and its API; returns why that cannot go on.
+    /// Runs the engine and its API, and returns the reason why they had to stop.
     async fn lead(
         &self,
         start: Start,
@@ -248,7 +261,7 @@ impl Process<'_> {
             };
             tokio::task::spawn_local(async move { manager.order(order).await });
         }
-        tracing::info!(target: NOTICE, "the API is at {}", self.options.socket.display());
+        tracing::info!(target: NOTICE, "the API is listening on {}", self.options.socket.display());
         supervisor::ready("serving");
         Ok(run.await)
     }
@@ -262,8 +275,8 @@ fn endpoint(options: &HaOptions) -> Result<Option<Endpoint>, String> {
     let trust = Trust { server_name: options.server_name.clone(), ..Trust::default() };
     let endpoint = Endpoint::open(Role::Manager, paths, trust).map_err(|error| {
         format!(
-            "{error} (`coordinatool-client ha ca init` and `ca issue {} --role manager` make certificates; --tls-dir \
-             DIR says where they are)",
+            "{error} (create the certificates with `ctool cert init` and `ctool cert issue {} \
+                 --role manager`, or set their directory with --tls-dir DIR)",
             options.tls_name
         )
     })?;
@@ -271,14 +284,17 @@ fn endpoint(options: &HaOptions) -> Result<Option<Endpoint>, String> {
     Ok(Some(endpoint))
 }
 
-/// What HALO knew, at the first start only. A host that was taken out of use there must not be used because nobody could
-/// read that.
+/// Imports HALO's state file on the first start. An unreadable file is an error, because ignoring it could
+/// put a host back in service that was deactivated in HALO.
 fn import(file: &Path) -> io::Result<Vec<Record>> {
     let bytes = match std::fs::read(file) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(error) => {
-            return Err(io::Error::new(error.kind(), format!("{}: {error} (--statefile)", file.display())));
+            return Err(io::Error::new(
+                error.kind(),
+                format!("cannot read {}: {error} (--statefile)", file.display()),
+            ));
         }
     };
     let imported = config::halo_state::import(&bytes, Clock::new().now().wall.0);
@@ -293,7 +309,7 @@ async fn reload_on_hangup(mut hangup: Signal, manager: Manager, file: PathBuf) {
             Ok(answer) => answer.difference.iter().for_each(|line| tracing::info!(target: NOTICE, "{line}")),
             Err(problems) => {
                 problems.iter().for_each(|problem| tracing::error!("{problem}"));
-                tracing::error!("the configuration was not loaded again: the old one stays");
+                tracing::error!("cannot reload the configuration; the previous configuration stays active");
             }
         }
     }
@@ -302,7 +318,8 @@ async fn reload_on_hangup(mut hangup: Signal, manager: Manager, file: PathBuf) {
 async fn ignore_hangup(mut hangup: Signal) {
     while hangup.recv().await.is_some() {
         tracing::warn!(
-            "a standby reads no configuration: `coordinatool-client ha reload` has the leader read its own"
+            "ignoring SIGHUP because this manager is a standby; run `ctool ha reload` to make the \
+                 leader reload its configuration"
         );
     }
 }

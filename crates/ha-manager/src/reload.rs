@@ -1,4 +1,4 @@
-//! The configuration, read at the start and again.
+//! Loads the configuration at startup and on reload.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -14,37 +14,36 @@ use serde::{Deserialize, Serialize};
 
 use super::handle::{Manager, Order};
 
-/// Largest configuration that is read, in bytes.
-const MAX_CONFIG: u64 = 16 << 20;
+const MAX_CONFIG_BYTES: u64 = 16 << 20;
 
-/// What came of loading the configuration again.
+/// The result of a reload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reloaded {
-    /// What changes, a line each.
+    /// The changes, one per line.
     pub difference: Vec<String>,
-    /// What may be wrong.
+    /// Possible errors that do not prevent the reload.
     pub warnings: Vec<String>,
-    /// The command under which it goes on; `None` for a dry run.
+    /// The id of the command that applies the changes. `None` for a dry run.
     pub command: Option<CommandId>,
-    /// What follows from it.
+    /// The actions that result from the changes.
     pub consequences: Vec<String>,
 }
 
-/// Reads a configuration file, and `ha.d` beside it.
+/// Reads a configuration file and the `ha.d` directory next to it.
 ///
 /// # Errors
-/// All problems of it, one line each.
+/// Returns one line for each problem in the files.
 pub fn load(file: &Path) -> Result<Loaded, Vec<String>> {
     let shown = file.display().to_string();
     let read = File::open(file).and_then(|file| {
         let mode = file.metadata()?.permissions().mode();
         let mut bytes = Vec::new();
-        file.take(MAX_CONFIG).read_to_end(&mut bytes)?;
+        file.take(MAX_CONFIG_BYTES).read_to_end(&mut bytes)?;
         let text =
             String::from_utf8(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         Ok((text, mode))
     });
-    let (text, mode) = read.map_err(|error| vec![format!("{shown}: {error}")])?;
+    let (text, mode) = read.map_err(|error| vec![format!("cannot read {shown}: {error}")])?;
     let loaded = config_files::load(&text, file);
     let mut loaded =
         loaded.map_err(|problems| problems.iter().map(ToString::to_string).collect::<Vec<_>>())?;
@@ -52,19 +51,16 @@ pub fn load(file: &Path) -> Result<Loaded, Vec<String>> {
     Ok(loaded)
 }
 
-/// As [`load`], on a thread that may block.
-///
-/// # Errors
-/// See [`load`].
+/// Runs [`load`] on a thread that is allowed to block.
 pub async fn read(file: &Path) -> Result<Loaded, Vec<String>> {
     let path = file.to_owned();
     tokio::task::spawn_blocking(move || load(&path)).await.map_err(|error| vec![error.to_string()])?
 }
 
-/// Reads the configuration again and has the manager use it.
+/// Reads the configuration again and applies it to the running manager.
 ///
 /// # Errors
-/// All problems; nothing has changed then.
+/// Returns all problems. The active configuration is then unchanged.
 pub async fn reload(
     manager: &Manager,
     file: &Path,
@@ -78,11 +74,14 @@ pub async fn reload(
     let command = Command::Reload { config: Box::new(loaded.config) };
     let answer = manager.order(Order { command, by, reason, dry_run }).await;
     let accepted = answer.map_err(|error| vec![error.to_string()])?.map_err(|denied| vec![denied.message])?;
-    // The operator may sit at a standby, with another file.
-    let whose = old
-        .settings
-        .etcd
-        .map(|_| format!("this is {} of {}, which leads", file.display(), coordinatool_system::hostname()));
-    let warnings = loaded.warnings.iter().map(ToString::to_string).chain(whose).collect();
+    // Name the file that was read: the operator may be logged in on a standby, which has a different file.
+    let source_note = old.settings.etcd.map(|_| {
+        format!(
+            "the configuration was read from {} on the leader, {}",
+            file.display(),
+            coordinatool_system::hostname()
+        )
+    });
+    let warnings = loaded.warnings.iter().map(ToString::to_string).chain(source_note).collect();
     Ok(Reloaded { difference, warnings, command: accepted.command, consequences: accepted.consequences })
 }

@@ -1,4 +1,5 @@
-//! A manager that begins anew in the same process: when it has lost the lead, and to go on without etcd or with it again.
+//! Restarts the manager in the same process with `exec`: after it loses the leadership, and when etcd is
+//! detached or attached.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,43 +15,48 @@ use coordinatool_system::logging;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-const VARIABLE: &str = "COORDINATOOL_HA_STANDBY";
-/// In the state directory while the manager goes on without etcd.
-const MARKER: &str = "without-etcd";
-/// Time for the operator to get the answer.
-const ANSWER: Duration = Duration::from_millis(200);
+const SUMMARY_VARIABLE: &str = "COORDINATOOL_HA_STANDBY";
+/// This file exists in the state directory while the manager is detached from etcd.
+const DETACHED_MARKER_FILE: &str = "without-etcd";
+/// The delay before a restart, so that the operator receives the API response first.
+const RESTART_DELAY: Duration = Duration::from_millis(200);
 
-/// All that a standby needs of the configuration and of its copy. Reading those takes many times the memory that it needs
-/// afterwards, which the allocator would keep: so it begins anew with this alone.
+/// The few facts from the configuration and the local state copy that a standby needs.
+///
+/// Reading those files takes many times the memory that a standby needs afterwards, and the allocator would
+/// not release it. The process therefore restarts itself and passes on only this summary.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Outline {
+pub(super) struct StandbySummary {
     pub cluster: String,
     pub etcd: Etcd,
     pub copy: LocalCopy,
 }
 
-impl Outline {
-    /// What this process has left itself.
+impl StandbySummary {
+    /// Returns the summary that this process passed to itself across `exec`, if any.
     pub fn inherited() -> Option<Self> {
-        let (process, outline): (u32, _) = serde_json::from_str(&std::env::var(VARIABLE).ok()?).ok()?;
-        (process == std::process::id()).then_some(outline)?
+        let (process, summary): (u32, _) =
+            serde_json::from_str(&std::env::var(SUMMARY_VARIABLE).ok()?).ok()?;
+        (process == std::process::id()).then_some(summary)?
     }
 }
 
-/// Returns only if it fails.
-pub(super) fn execute(outline: Option<&Outline>) -> io::Error {
+/// Replaces this process with a new manager. Returns only on failure.
+pub(super) fn execute(summary: Option<&StandbySummary>) -> io::Error {
     drop(logging::Flush);
-    // By its path, so that the process keeps its name; unless an upgrade has replaced the file.
+    // Use the executable's path, so that the process keeps its name. Fall back to `/proc/self/exe` if an
+    // upgrade has replaced the file.
     let program = std::env::current_exe().ok().filter(|path| path.exists());
     let mut command = Command::new(program.unwrap_or_else(|| "/proc/self/exe".into()));
-    let inherited = serde_json::to_string(&(std::process::id(), outline)).unwrap_or_default();
-    // Its default, but fixed: else glibc raises it, and keeps the room of every snapshot that was fetched (mallopt(3)).
+    let inherited = serde_json::to_string(&(std::process::id(), summary)).unwrap_or_default();
+    // Pin the mmap threshold to its default. Otherwise glibc raises it, and then does not release the memory
+    // of fetched snapshots (mallopt(3)).
     command.env("MALLOC_MMAP_THRESHOLD_", "131072");
 
-    command.args(std::env::args_os().skip(1)).env(VARIABLE, inherited).exec()
+    command.args(std::env::args_os().skip(1)).env(SUMMARY_VARIABLE, inherited).exec()
 }
 
-/// Whether a manager uses the etcd of its configuration.
+/// The persistent switch that detaches a manager from its configured etcd, or attaches it again.
 #[derive(Debug, Clone)]
 pub(crate) struct EtcdSwitch {
     directory: PathBuf,
@@ -63,12 +69,12 @@ impl EtcdSwitch {
     }
 
     pub fn is_detached(&self) -> bool {
-        self.directory.join(MARKER).exists()
+        self.directory.join(DETACHED_MARKER_FILE).exists()
     }
 
-    /// Makes the choice durable, and has the process begin anew. Blocks.
+    /// Stores the setting durably and triggers a restart of the process. Blocks on disk I/O.
     pub fn set(&self, detached: bool) -> io::Result<()> {
-        let marker = self.directory.join(MARKER);
+        let marker = self.directory.join(DETACHED_MARKER_FILE);
         if detached { fs::write(marker, "") } else { fs::remove_file(marker) }?;
         File::open(&self.directory)?.sync_all()?;
         self.switched.notify_one();
@@ -77,6 +83,6 @@ impl EtcdSwitch {
 
     pub(super) async fn switched(&self) {
         self.switched.notified().await;
-        tokio::time::sleep(ANSWER).await;
+        tokio::time::sleep(RESTART_DELAY).await;
     }
 }

@@ -1,4 +1,5 @@
-//! The loop around [`coordinatool_ha_core::engine::Engine`]: events in; records to the journal, and once they are durable, effects out.
+//! The event loop around [`coordinatool_ha_core::engine::Engine`]. It feeds events to the engine, stores the
+//! resulting records, and executes the effects once the records are durable.
 
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
@@ -13,7 +14,7 @@ use coordinatool_ha_model::fencing::DeviceAction;
 use coordinatool_ha_model::ids::{CallId, LinkId, ReplyToken};
 use coordinatool_ha_model::protocol::{ToAgent, frame};
 use coordinatool_ha_model::state;
-use coordinatool_ha_model::state::{Event as Happened, Record};
+use coordinatool_ha_model::state::{Event as HistoryEvent, Record};
 use coordinatool_ha_model::status::{Alert, AlertKind, Status};
 use coordinatool_system::clock::Clock;
 use coordinatool_system::fence_path::AgentPath;
@@ -23,28 +24,31 @@ use tokio::task::AbortHandle;
 
 use super::batching::Batching;
 use super::etcd::leader::EtcdStore;
-use super::handle::{Ask, EventFilter, Manager, Order, Snapshot};
+use super::handle::{EventFilter, LoopRequest, Manager, Order, Snapshot};
 use super::journal::{Job, Report};
 use super::links::{Call, Link};
 use crate::fence_agent;
 
-/// How many fence devices are checked at the same time. Each is a process or more; what is needed now must not wait for them.
-const CHECKS_AT_ONCE: usize = 8;
-/// Questions that wait. They are answered together, so that many who ask cost little more than one.
-const ASKS: usize = 256;
-/// Longest reason that is kept, in letters.
-const WORDS: usize = 1000;
-/// Decisions that may wait for the disk. With more it is better to begin anew, with nothing but what is on the disk.
-const MOST_WAITING: usize = 200_000;
+/// The maximum number of concurrent fence device checks. Each check runs at least one process, and checks
+/// must not delay real fencing.
+const MAX_CONCURRENT_CHECKS: usize = 8;
+/// The capacity of the request queue. Queued requests are handled as a batch, so that many clients cost
+/// little more than one.
+const REQUEST_QUEUE_LEN: usize = 256;
+/// The length to which an operator's reason is truncated.
+const MAX_REASON_CHARS: usize = 1000;
+/// The maximum number of decisions that may wait for the store. Beyond it, the manager stops, and restarts
+/// from the durable state.
+const MAX_HELD_DECISIONS: usize = 200_000;
 
-/// Carries out what the engine says.
+/// Owns the engine and executes its effects.
 pub struct Shell {
     engine: Engine,
     clock: Clock,
     links: HashMap<LinkId, Link>,
     endpoint: Option<Endpoint>,
     agents: Rc<AgentPath>,
-    /// Turns of calls that only check whether a device works: at a start, every device is checked.
+    /// Limits the calls that only check whether a fence device works. All devices are checked at startup.
     checks: Rc<Semaphore>,
     /// Fence agents that are running. Aborting a task kills all its processes.
     calls: BTreeMap<CallId, AbortHandle>,
@@ -55,46 +59,47 @@ pub struct Shell {
     replies: BTreeMap<ReplyToken, oneshot::Sender<Result<Accepted, Denied>>>,
     answers: BTreeMap<ReplyToken, oneshot::Sender<Result<String, Denied>>>,
     last_token: u64,
-    /// Events that were recorded since this began.
+    /// The number of events recorded since the manager started.
     recorded: u64,
-    /// The same by kind.
+    /// The number of recorded events of each kind.
     happened: BTreeMap<String, u64>,
     changes: watch::Sender<u64>,
 }
 
-/// Where records become durable.
+/// The store that makes records durable.
 pub enum Store {
     File(threads::Sender<Job>),
     Etcd(Box<EtcdStore>),
 }
 
-/// What a shell needs.
+/// The inputs for starting a shell.
 pub struct Parts {
-    /// What the engine starts with.
+    /// The engine's initial configuration and state.
     pub start: Start,
-    /// How agents are called; without it, in plain text over loopback only.
+    /// The TLS endpoint for connections to agents. Without it, connections are unencrypted and limited to
+    /// loopback addresses.
     pub endpoint: Option<Endpoint>,
-    /// Where fence agents are.
+    /// The search path for fence agents.
     pub agents: AgentPath,
-    /// Makes records durable.
     pub store: Store,
-    /// The clock, also of the lease in etcd.
+    /// The clock of the engine, which also times the etcd lease.
     pub clock: Clock,
-    /// What the journal says.
+    /// Reports from the store.
     pub reports: mpsc::UnboundedReceiver<Report>,
 }
 
-/// Starts the engine and returns the loop, which ends with the reason why it cannot go on, and the way to it.
+/// Starts the engine. Returns the event loop and a handle to it. The loop resolves to the reason why it had
+/// to stop.
 pub fn start(parts: Parts) -> (impl Future<Output = String>, Manager) {
     let (events, received) = mpsc::channel(1024);
-    let (asks, asked) = mpsc::channel(ASKS);
+    let (requests, pending) = mpsc::channel(REQUEST_QUEUE_LEN);
     let (mut shell, effects, reports) = Shell::new(parts, events);
     let changed = shell.changes.subscribe();
     let run = async move {
-        shell.hand_out(effects);
-        shell.run(received, asked, reports).await
+        shell.commit_effects(effects);
+        shell.run(received, pending, reports).await
     };
-    (run, Manager::new(asks, changed))
+    (run, Manager::new(requests, changed))
 }
 
 impl Shell {
@@ -108,7 +113,7 @@ impl Shell {
             links: HashMap::new(),
             endpoint: parts.endpoint,
             agents: Rc::new(parts.agents),
-            checks: Rc::new(Semaphore::new(CHECKS_AT_ONCE)),
+            checks: Rc::new(Semaphore::new(MAX_CONCURRENT_CHECKS)),
             calls: BTreeMap::new(),
             events,
             store: parts.store,
@@ -127,34 +132,35 @@ impl Shell {
     async fn run(
         &mut self,
         mut events: mpsc::Receiver<Event>,
-        mut asks: mpsc::Receiver<Ask>,
+        mut requests: mpsc::Receiver<LoopRequest>,
         mut reports: mpsc::UnboundedReceiver<Report>,
     ) -> String {
-        let mut asked = Vec::new();
+        let mut pending = Vec::new();
         loop {
             let tick = if self.gate.holds_connections() { Mono::MAX } else { self.engine.next_deadline() };
             let wake = match &mut self.store {
                 Store::Etcd(etcd) => tick.min(etcd.drive(self.clock.now().mono, self.engine.state())),
                 Store::File(_) => tick,
             };
-            if self.gate.held() > MOST_WAITING {
-                return "the state could not be stored for too long".to_owned();
+            if self.gate.held() > MAX_HELD_DECISIONS {
+                return "cannot store the state, and too many decisions are waiting to be stored".to_owned();
             }
             tokio::select! {
                 biased;
                 Some(report) = reports.recv() => {
-                    if let Some(why) = self.reported(report) {
+                    if let Some(why) = self.handle_report(report) {
                         return why;
                     }
                 }
-                // What agents say comes before what time says: their messages may be older.
+                // Process agent messages before timers, because a queued message may have arrived before a
+                // timer expired.
                 Some(event) = events.recv() => self.handle(event),
                 () = self.clock.sleep_until(wake) => {
                     if wake == tick {
                         self.handle(Event::Tick);
                     }
                 }
-                1.. = asks.recv_many(&mut asked, ASKS) => self.answer_all(&mut asked),
+                1.. = requests.recv_many(&mut pending, REQUEST_QUEUE_LEN) => self.answer_all(&mut pending),
             }
         }
     }
@@ -171,10 +177,10 @@ impl Shell {
         }
         let mut effects = Effects::default();
         self.engine.handle(self.clock.now(), event, &mut effects);
-        self.hand_out(effects);
+        self.commit_effects(effects);
     }
 
-    fn hand_out(&mut self, effects: Effects) {
+    fn commit_effects(&mut self, effects: Effects) {
         let now = self.clock.now();
         let commit = self.gate.begin_step(now, &effects, matches!(self.store, Store::Etcd(_)));
         let Effects { records, effects } = effects;
@@ -189,7 +195,7 @@ impl Shell {
         if let Some(commit) = commit {
             self.batching.interrupt(now.mono);
             match &mut self.store {
-                // The thread only ends with the process.
+                // Sending cannot fail, because the journal thread runs until the process exits.
                 Store::File(journal) => drop(journal.send(Job::Append(commit, records))),
                 Store::Etcd(etcd) => etcd.leader.append(commit, &records),
             }
@@ -200,8 +206,8 @@ impl Shell {
         }
     }
 
-    /// Returns why this manager must end, if it must.
-    fn reported(&mut self, report: Report) -> Option<String> {
+    /// Handles a report from the store. Returns the reason if this manager must stop.
+    fn handle_report(&mut self, report: Report) -> Option<String> {
         let now = self.clock.now();
         match (report, &mut self.store) {
             (Report::Durable(commit), _) => self.gate.stored(now, commit),
@@ -210,18 +216,18 @@ impl Shell {
             (Report::Answered(Ok(_)), Store::Etcd(etcd))
                 if etcd.leader.has_standby() && self.engine.is_cut_off(now) =>
             {
-                return Some("it reaches no host".to_owned());
+                return Some("it cannot reach any host".to_owned());
             }
             (Report::Answered(answer), Store::Etcd(etcd)) => {
-                etcd.answered(now.mono, answer).into_iter().for_each(|effect| self.carry_out(effect))
+                etcd.answered(now.mono, answer).into_iter().for_each(|effect| self.execute(effect))
             }
             (Report::Warnings(warnings), Store::Etcd(etcd)) => etcd.warned(now, warnings),
-            (Report::Long, Store::File(journal)) => {
+            (Report::NeedsCompaction, Store::File(journal)) => {
                 if let Ok(whole) = state::log::file(self.engine.state()) {
                     let _ = journal.send(Job::Compact(whole));
                 }
             }
-            (Report::Answered(_) | Report::Warnings(_) | Report::Long, _) => {}
+            (Report::Answered(_) | Report::Warnings(_) | Report::NeedsCompaction, _) => {}
         }
         while let Some(step) = self.gate.release(self.clock.now()) {
             step.into_iter().for_each(|released| self.release(released));
@@ -235,27 +241,29 @@ impl Shell {
             (released, _) => Some(released),
         };
         match released {
-            Some(Released::InTime(effect)) => self.carry_out(effect),
-            Some(Released::TooLate(effect, instead)) => self.leave_undone(&effect, instead),
+            Some(Released::InTime(effect)) => self.execute(effect),
+            Some(Released::TooLate(effect, instead)) => self.drop_late_effect(&effect, instead),
             None => {}
         }
     }
 
-    fn leave_undone(&mut self, effect: &Effect, instead: Event) {
+    fn drop_late_effect(&mut self, effect: &Effect, instead: Event) {
         let undone = match effect {
-            Effect::CallDevice { host, device, .. } => format!("{} is not called for {host}", device.name),
-            _ => "an order is not given".to_owned(),
+            Effect::CallDevice { host, device, .. } => {
+                format!("not calling fence device {} for {host}", device.name)
+            }
+            _ => "not sending an operation to an agent".to_owned(),
         };
-        tracing::warn!("{undone}: the state was stored too late");
+        tracing::warn!("{undone}: the state was stored too late, so the decision may be outdated");
         if let Event::Disconnected { link, .. } = &instead
             && self.links.remove(link).is_none()
         {
             return;
         }
-        self.later(instead);
+        self.queue_event(instead);
     }
 
-    fn carry_out(&mut self, effect: Effect) {
+    fn execute(&mut self, effect: Effect) {
         match effect {
             Effect::Connect { link, host, address, port, timeout } => {
                 let call = Call { link, host, address, port, timeout };
@@ -292,7 +300,7 @@ impl Shell {
             }
             Effect::Reply { token, answer } => {
                 if let Some(reply) = self.replies.remove(&token) {
-                    // Whoever asked may have gone: what was decided stays.
+                    // The caller may have disconnected. The decision remains valid.
                     let _ = reply.send(answer);
                 }
             }
@@ -305,29 +313,29 @@ impl Shell {
         let sent = match frame::encode(message) {
             Ok(frame) => connection.send(frame),
             Err(error) => {
-                tracing::error!("a message cannot be sent: {error}");
+                tracing::error!("cannot encode a message to an agent: {error}");
                 false
             }
         };
         if !sent {
             self.links.remove(&link);
-            self.later(Event::Disconnected { link, error: ConnectError::TimedOut });
+            self.queue_event(Event::Disconnected { link, error: ConnectError::TimedOut });
         }
     }
 
-    /// Tells the engine when it has done what it does.
-    fn later(&self, event: Event) {
+    /// Queues an event for the engine, to be handled after the current step.
+    fn queue_event(&self, event: Event) {
         let events = self.events.clone();
         tokio::task::spawn_local(async move {
             let _ = events.send(event).await;
         });
     }
 
-    fn answer_all(&mut self, asked: &mut Vec<Ask>) {
-        // What they all see, until something is done.
+    fn answer_all(&mut self, pending: &mut Vec<LoopRequest>) {
+        // All status requests share one snapshot, until a command changes the state.
         let mut now: Option<Arc<Snapshot>> = None;
-        for ask in asked.drain(..) {
-            if matches!(ask, Ask::Do(..)) {
+        for ask in pending.drain(..) {
+            if matches!(ask, LoopRequest::Do(..)) {
                 now = None;
             }
             self.answer(ask, &mut now);
@@ -335,24 +343,24 @@ impl Shell {
         self.batching.interrupt(self.clock.now().mono);
     }
 
-    fn answer(&mut self, ask: Ask, now: &mut Option<Arc<Snapshot>>) {
+    fn answer(&mut self, ask: LoopRequest, now: &mut Option<Arc<Snapshot>>) {
         let make = || Arc::new(Snapshot::new(self.status(), self.happened.clone()));
         let mut snapshot = || Arc::clone(now.get_or_insert_with(make));
         match ask {
-            Ask::Status(reply) => {
+            LoopRequest::Status(reply) => {
                 let _ = reply.send(snapshot());
             }
-            Ask::Events(filter, reply) => {
+            LoopRequest::Events(filter, reply) => {
                 let _ = reply.send((self.select(&filter), self.recorded));
             }
-            Ask::Read(read) => read(&self.engine),
-            Ask::Query(host, query, reply) => {
+            LoopRequest::Read(read) => read(&self.engine),
+            LoopRequest::Query(host, query, reply) => {
                 self.last_token += 1;
                 let token = ReplyToken(self.last_token);
                 self.answers.insert(token, reply);
                 self.handle(Event::Query { token, host, query });
             }
-            Ask::Do(Order { command, by, reason, dry_run }, reply) => {
+            LoopRequest::Do(Order { command, by, reason, dry_run }, reply) => {
                 if let Some(Alert { text: message, .. }) = self.gate.alert(self.clock.now()) {
                     let _ = reply.send(Err(Denied { kind: DeniedKind::Conflict, message }));
                     return;
@@ -371,10 +379,8 @@ impl Shell {
         let mut stalled = self.gate.alert(self.clock.now());
         if let Store::Etcd(etcd) = &self.store {
             etcd.add_to(&mut status);
-            stalled = stalled.map(|alert| Alert {
-                command: Some("coordinatool-client ha etcd detach".to_owned()),
-                ..alert
-            });
+            stalled =
+                stalled.map(|alert| Alert { command: Some("ctool ha etcd detach".to_owned()), ..alert });
         }
         status.alerts.splice(..0, stalled);
         for warning in self.endpoint.iter().flat_map(Endpoint::warnings) {
@@ -384,7 +390,7 @@ impl Shell {
         status
     }
 
-    fn select(&self, filter: &EventFilter) -> Vec<Happened> {
+    fn select(&self, filter: &EventFilter) -> Vec<HistoryEvent> {
         let state = self.engine.state();
         let since = match (filter.since, filter.after) {
             (Some(since), _) => since,
@@ -394,26 +400,26 @@ impl Shell {
         let new = filter.after.map_or(usize::MAX, |after| {
             usize::try_from(self.recorded.saturating_sub(after)).unwrap_or(usize::MAX)
         });
-        let wanted = |event: &&Happened| {
+        let wanted = |event: &&HistoryEvent| {
             let about = |object: &String| {
                 event.object == *object || event.host.as_ref().is_some_and(|host| host.as_str() == object)
             };
             event.at > since && filter.object.as_ref().is_none_or(about)
         };
-        let mut found: Vec<Happened> =
+        let mut found: Vec<HistoryEvent> =
             state.events.iter().rev().take(new).filter(wanted).take(filter.limit).cloned().collect();
         found.reverse();
         found
     }
 }
 
-/// What somebody wrote, to be kept and shown: without what would break lines or change terminals, and not too long.
+/// Sanitizes a user's text for storage and display: replaces control characters, and truncates it.
 fn one_line(text: &str) -> String {
-    text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).take(WORDS).collect()
+    text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).take(MAX_REASON_CHARS).collect()
 }
 
-fn log(event: &Happened) {
-    let Happened { event, object, host, by, comment, .. } = event;
+fn log(event: &HistoryEvent) {
+    let HistoryEvent { event, object, host, by, comment, .. } = event;
     let host = host.as_ref().map(tracing::field::display);
     let comment = comment.as_deref().unwrap_or_default();
     tracing::info!(target: coordinatool_system::logging::NOTICE, event, object, host, by, "{comment}");

@@ -1,4 +1,4 @@
-//! Tests of the manager's loop.
+//! Tests of the manager's event loop.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,7 +48,7 @@ fn order(link: u64) -> Effect {
     Effect::Send { link: LinkId(link), message: ToAgent::Order(order) }
 }
 
-/// A shell whose disk never answers, and what it tells its engine.
+/// Returns a shell whose store never responds, and the receiver of the events that it sends to its engine.
 fn shell() -> (Shell, mpsc::Receiver<Event>) {
     let config = config::load(CONFIG, "test").unwrap().config;
     let state = State::default();
@@ -56,7 +56,7 @@ fn shell() -> (Shell, mpsc::Receiver<Event>) {
     let start = Start { config, manage: true, state, lost, new_manager: ManagerId(1), run: ManagerRun(1) };
     let (journal, received) = threads::channel();
     std::mem::forget(received);
-    let (events, told) = mpsc::channel(16);
+    let (events, engine_events) = mpsc::channel(16);
     let (_, reports) = mpsc::unbounded_channel();
     let agents = AgentPath::new("".as_ref(), "".as_ref());
     (
@@ -72,34 +72,34 @@ fn shell() -> (Shell, mpsc::Receiver<Event>) {
             events,
         )
         .0,
-        told,
+        engine_events,
     )
 }
 
 #[tokio::test(flavor = "current_thread")]
-async fn what_was_decided_long_ago_is_not_done() {
+async fn effects_delayed_by_a_slow_store_are_dropped() {
     let local = tokio::task::LocalSet::new();
     let work = async {
-        let (mut shell, mut told) = shell();
+        let (mut shell, mut engine_events) = shell();
         let connect = |link| {
             let host = "h".into();
             let address = "127.0.0.1".to_owned();
             Effect::Connect { link: LinkId(link), host, address, port: 1, timeout: Duration::from_secs(60) }
         };
-        // The first has waited for a minute, the second for no time.
+        // The effects of the first commit are one minute old, and those of the second are new.
         for number in [1, 2] {
             shell.clock = Clock::starting(Duration::from_secs(60 * (number - 1)));
             shell.gate.begin(shell.clock.now());
-            shell.hand_out(Effects {
+            shell.commit_effects(Effects {
                 records: Vec::new(),
                 effects: vec![connect(number), call(number, 60), order(number)],
             });
         }
         assert!(shell.status().alerts.iter().any(|alert| alert.text.contains("the disk has not answered")));
-        shell.reported(Report::Durable(2));
+        shell.handle_report(Report::Durable(2));
         let mut answers = BTreeMap::new();
         while answers.len() < 2 {
-            match told.recv().await.unwrap() {
+            match engine_events.recv().await.unwrap() {
                 Event::Fenced { call, answer } => drop(answers.insert(call.0, answer)),
                 Event::Disconnected { link, .. } => assert_eq!(link, LinkId(1)),
                 other => assert!(matches!(other, Event::ConnectFailed { .. }), "{other:?}"),

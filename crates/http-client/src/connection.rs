@@ -24,7 +24,7 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Stream for S {}
 
-/// Why a request failed.
+/// The reason why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The connection failed before the response headers arrived.
@@ -34,12 +34,13 @@ pub enum Error {
     #[error(transparent)]
     Body(BoxError),
     /// The response body is longer than the caller's limit.
-    #[error("length limit exceeded")]
+    #[error("the response body exceeds the size limit")]
     TooLong,
 }
 
 impl Error {
-    /// The transport's error, if there is one. With TLS 1.3, this is how the rejection of a client certificate arrives.
+    /// Returns the transport's error, if there is one. With TLS 1.3, the rejection of a client certificate
+    /// arrives this way.
     pub fn io_cause(&self) -> Option<&io::Error> {
         self.source()?.downcast_ref()
     }

@@ -1,12 +1,12 @@
-//! The clocks of this process, as the cores want them.
+//! Reads the system's clocks as the time types that the state machines use.
 
 use std::time::{Duration, Instant, SystemTime};
 
 use coordinatool_base::time::{Mono, Now, Wall};
 use rustix::time::{ClockId, clock_gettime};
 
-/// Both clocks, the monotonic one counted from when this was made. It goes on while the machine is suspended, so that what
-/// was seen before is as old as it is.
+/// The monotonic clock and the wall clock. Monotonic time starts when this value is created. It keeps
+/// counting while the machine is suspended, so that observations from before a suspend have their true age.
 #[derive(Debug, Clone, Copy)]
 pub struct Clock {
     start: Duration,
@@ -18,17 +18,17 @@ fn since_boot() -> Duration {
 }
 
 impl Clock {
-    /// A clock that begins now.
+    /// Creates a clock whose monotonic time starts now.
     pub fn new() -> Self {
         Self { start: since_boot() }
     }
 
-    /// A clock that began so long ago, for tests.
+    /// Creates a clock whose monotonic time started `ago` in the past, for tests.
     pub fn starting(ago: Duration) -> Self {
         Self { start: since_boot().saturating_sub(ago) }
     }
 
-    /// What both clocks show.
+    /// Reads both clocks.
     pub fn now(&self) -> Now {
         let passed = since_boot().saturating_sub(self.start);
         let mono = u64::try_from(passed.as_nanos()).unwrap_or(u64::MAX);
@@ -39,13 +39,13 @@ impl Clock {
         Now { mono: Mono(mono), wall: Wall(wall) }
     }
 
-    /// When `at` is, or `None` when that is further away than a clock can count.
+    /// Converts `at` to an [`Instant`]. Returns `None` if it is too far in the future to represent.
     pub fn instant(&self, at: Mono) -> Option<Instant> {
         let wait = (self.start + Duration::from_nanos(at.0)).saturating_sub(since_boot());
         Instant::now().checked_add(wait)
     }
 
-    /// Waits until `at`; for ever if that is [`Mono::MAX`].
+    /// Waits until `at`, or forever if `at` is [`Mono::MAX`].
     pub async fn sleep_until(self, at: Mono) {
         match self.instant(at).filter(|_| at != Mono::MAX) {
             Some(at) => tokio::time::sleep_until(at.into()).await,

@@ -1,15 +1,15 @@
-//! Where fence agents are.
+//! The search path for fence agents.
 
 use std::ffi::OsStr;
 use std::fmt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
-/// Names directories that are searched before the usual ones, separated by colons.
+/// The environment variable with colon-separated directories that are searched before the default ones.
 pub const PATH_VARIABLE: &str = "COORDINATOOL_FENCE_PATH";
-const USUAL: [&str; 3] = ["/usr/sbin", "/sbin", "/usr/local/sbin"];
+const DEFAULT_DIRECTORIES: [&str; 3] = ["/usr/sbin", "/sbin", "/usr/local/sbin"];
 
-/// Where fence agents are looked for.
+/// The directories that are searched for fence agents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AgentPath {
     directories: Vec<PathBuf>,
@@ -17,8 +17,8 @@ pub struct AgentPath {
 }
 
 impl AgentPath {
-    /// The directories of [`PATH_VARIABLE`], `/usr/sbin`, `/sbin`, `/usr/local/sbin`, and those of `PATH`. The daemon also
-    /// stands in for ipmitool.
+    /// Searches the directories in [`PATH_VARIABLE`], then `/usr/sbin`, `/sbin` and `/usr/local/sbin`, then
+    /// those in `PATH`. If the current program is the daemon, it also serves as the ipmitool wrapper.
     pub fn from_environment() -> Self {
         let variable = |name: &str| std::env::var_os(name).unwrap_or_default();
         let own = std::env::current_exe().ok();
@@ -29,21 +29,23 @@ impl AgentPath {
         Self { stand_in: own.filter(is_daemon), ..Self::new(&variable(PATH_VARIABLE), &variable("PATH")) }
     }
 
-    /// The same with a program whose `main` begins by standing in for ipmitool where it was called as that.
+    /// Sets the ipmitool wrapper. The `main` of `program` must first check whether it was called as the
+    /// wrapper.
     pub fn with_stand_in(self, program: PathBuf) -> Self {
         Self { stand_in: Some(program), ..self }
     }
 
-    /// The program that stands in for ipmitool, so that passwords are in no process list.
+    /// Returns the ipmitool wrapper, which keeps passwords out of the process list.
     pub fn stand_in(&self) -> Option<&PathBuf> {
         self.stand_in.as_ref()
     }
 
-    /// The same with these for the values of both variables.
+    /// Searches the colon-separated directories in `first`, then the default ones, then those in `last`.
+    /// Relative paths are ignored.
     pub fn new(first: &OsStr, last: &OsStr) -> Self {
         let mut directories: Vec<PathBuf> = Vec::new();
         let all = std::env::split_paths(first)
-            .chain(USUAL.iter().map(PathBuf::from))
+            .chain(DEFAULT_DIRECTORIES.iter().map(PathBuf::from))
             .chain(std::env::split_paths(last));
         for directory in all.filter(|directory| directory.is_absolute()) {
             if !directories.contains(&directory) {
@@ -53,7 +55,7 @@ impl AgentPath {
         Self { directories, stand_in: None }
     }
 
-    /// Finds a program by its name. The error says why there is none.
+    /// Finds an executable by name. Fails if the name is invalid or the program is not installed.
     pub fn find(&self, name: &str) -> Result<PathBuf, String> {
         let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.');
         if name.is_empty() || name.starts_with('.') || !name.bytes().all(allowed) {
@@ -63,7 +65,7 @@ impl AgentPath {
             path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
         };
         let found = self.directories.iter().map(|directory| directory.join(name)).find(is_program);
-        found.ok_or_else(|| format!("{name} is not installed: not in {self}"))
+        found.ok_or_else(|| format!("{name} is not installed: not found in {self}"))
     }
 }
 

@@ -1,9 +1,9 @@
-//! The limit of open files.
+//! The limit on open files (`RLIMIT_NOFILE`).
 
-/// Descriptors kept for files, Lustre and the store.
+/// The number of file descriptors that are reserved for files, Lustre and the store.
 const RESERVED_FILES: u64 = 64;
 
-/// Raises the limit of open files as far as it goes and returns how many connections it allows.
+/// Raises the limit on open files to the hard limit, and returns the number of connections that it allows.
 pub fn raise_file_limit() -> usize {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
@@ -13,6 +13,6 @@ pub fn raise_file_limit() -> usize {
         Err(_) => limit.current,
     };
     let files = files.unwrap_or(u64::MAX);
-    let room = if files > 4 * RESERVED_FILES { files - RESERVED_FILES } else { files };
-    usize::try_from(room).unwrap_or(usize::MAX)
+    let connections = if files > 4 * RESERVED_FILES { files - RESERVED_FILES } else { files };
+    usize::try_from(connections).unwrap_or(usize::MAX)
 }

@@ -1,5 +1,7 @@
-//! Logs on standard error: quiet by default, in levels with the C version's names. Who logs never waits for whoever reads
-//! that: a journal that hangs, as on a machine whose disk fails, must not look as if this process hung.
+//! Logging to standard error, quiet by default, with the level names of the C version.
+//!
+//! A separate thread writes the lines, so logging never blocks. If journald hangs, for example because its
+//! disk is failing, this process must not appear to hang too.
 
 use std::io::{self, IsTerminal, Write};
 use std::sync::OnceLock;
@@ -14,15 +16,16 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, fmt, reload};
 
-/// Target of what everybody should see once (level `normal`), which is logged as info.
+/// The log target for important one-time notices. They are logged at the info level, but are already shown at
+/// verbosity `normal`.
 pub const NOTICE: &str = "coordinatool::notice";
 
-/// Lines that may wait for whoever reads them. More are lost, which is told later.
-const WAITING: usize = 4096;
-/// How long the end of the process may be held up by what waits.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+/// The capacity of the queue of log lines. Further lines are dropped, and their number is logged later.
+const MAX_QUEUED_LINES: usize = 4096;
+/// The longest time for which queued log lines may delay the exit of the process.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Changes how much is logged.
+/// A handle that changes the log level at run time.
 #[derive(Debug, Clone)]
 pub struct Logging {
     filter: reload::Handle<Targets, Registry>,
@@ -41,14 +44,14 @@ fn targets(verbosity: Verbosity) -> Targets {
 }
 
 impl Logging {
-    /// Begins to log. The journal adds the time itself.
+    /// Starts logging. Timestamps are omitted under journald, which adds its own.
     pub fn start(verbosity: Verbosity) -> Self {
-        LINES.get_or_init(|| begin(io::stderr()));
+        LINES.get_or_init(|| spawn_writer(io::stderr()));
         let (filter, handle) = reload::Layer::new(targets(verbosity));
-        // no-color.org
+        // See no-color.org.
         let plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-        let colours = io::stderr().is_terminal() && !plain;
-        let layer = fmt::layer().with_writer(|| Lines).with_target(false).with_ansi(colours);
+        let colors = io::stderr().is_terminal() && !plain;
+        let layer = fmt::layer().with_writer(|| Lines).with_target(false).with_ansi(colors);
         let journal = std::env::var_os("JOURNAL_STREAM").is_some();
         let registry = tracing_subscriber::registry();
         let started = if journal {
@@ -62,53 +65,55 @@ impl Logging {
         Self { filter: handle }
     }
 
-    /// Logs this much from now on.
+    /// Sets the log level.
     pub fn set(&self, verbosity: Verbosity) {
         if let Err(error) = self.filter.reload(targets(verbosity)) {
-            eprintln!("coordinatool: cannot change how much is logged: {error}");
+            eprintln!("coordinatool: cannot change the log level: {error}");
         }
     }
 }
 
-/// What the thread that writes is given.
-enum Piece {
+/// A message to the writer thread.
+enum WriterMessage {
     Line(Vec<u8>),
-    /// Answered when all before it was written.
+    /// Acknowledged once all earlier lines have been written.
     Flush(Sender<()>),
 }
 
-/// The way to the thread that writes. Without it, which is when there could be no thread, lines are written at once.
-static LINES: OnceLock<Option<SyncSender<Piece>>> = OnceLock::new();
-static LOST: AtomicU64 = AtomicU64::new(0);
+/// The queue of the writer thread. If the thread could not be created, this is `None` and lines are written
+/// directly.
+static LINES: OnceLock<Option<SyncSender<WriterMessage>>> = OnceLock::new();
+static DROPPED_LINES: AtomicU64 = AtomicU64::new(0);
 
-fn begin(to: impl Write + Send + 'static) -> Option<SyncSender<Piece>> {
-    let (sender, pieces) = sync_channel(WAITING);
+fn spawn_writer(to: impl Write + Send + 'static) -> Option<SyncSender<WriterMessage>> {
+    let (sender, messages) = sync_channel(MAX_QUEUED_LINES);
     let thread = std::thread::Builder::new().name("log".to_owned()).stack_size(128 * 1024);
-    thread.spawn(move || write(&pieces, to)).ok().map(|_| sender)
+    thread.spawn(move || write(&messages, to)).ok().map(|_| sender)
 }
 
-fn write(pieces: &Receiver<Piece>, mut to: impl Write) {
-    while let Ok(piece) = pieces.recv() {
-        match piece {
-            // If nobody reads, there is nobody to tell.
-            Piece::Line(line) => drop(to.write_all(&line)),
-            Piece::Flush(done) => drop(done.send(())),
+fn write(messages: &Receiver<WriterMessage>, mut to: impl Write) {
+    while let Ok(message) = messages.recv() {
+        match message {
+            // A write error cannot be logged anywhere, so ignore it.
+            WriterMessage::Line(line) => drop(to.write_all(&line)),
+            WriterMessage::Flush(done) => drop(done.send(())),
         }
-        let lost = LOST.swap(0, Ordering::Relaxed);
+        let lost = DROPPED_LINES.swap(0, Ordering::Relaxed);
         if lost > 0 {
-            let _ = writeln!(to, "{lost} lines of the log are lost: nobody read them in time");
+            let _ =
+                writeln!(to, "{lost} log lines were dropped because standard error was not read fast enough");
         }
     }
 }
 
-/// One line for the thread that writes.
+/// A writer that queues each log line for the writer thread.
 #[derive(Debug)]
 struct Lines;
 
 impl Write for Lines {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match LINES.get() {
-            Some(Some(lines)) => give(lines, bytes),
+            Some(Some(lines)) => enqueue(lines, bytes),
             _ => io::stderr().write_all(bytes)?,
         }
         Ok(bytes.len())
@@ -119,32 +124,32 @@ impl Write for Lines {
     }
 }
 
-fn give(lines: &SyncSender<Piece>, bytes: &[u8]) {
-    if lines.try_send(Piece::Line(bytes.to_vec())).is_err() {
-        LOST.fetch_add(1, Ordering::Relaxed);
+fn enqueue(lines: &SyncSender<WriterMessage>, bytes: &[u8]) {
+    if lines.try_send(WriterMessage::Line(bytes.to_vec())).is_err() {
+        DROPPED_LINES.fetch_add(1, Ordering::Relaxed);
     }
 }
 
-/// Waits until what was logged is written, but not for long. False if it is not.
+/// Waits up to one second for the queued log lines to be written. Returns false on timeout.
 pub fn flush() -> bool {
     LINES.get().is_none_or(|lines| lines.as_ref().is_none_or(flushed))
 }
 
-fn flushed(lines: &SyncSender<Piece>) -> bool {
-    let until = Instant::now() + LAST_WORDS;
+fn flushed(lines: &SyncSender<WriterMessage>) -> bool {
+    let until = Instant::now() + FLUSH_TIMEOUT;
     let (sender, done) = channel();
-    let mut piece = Piece::Flush(sender);
-    while let Err(error) = lines.try_send(piece) {
+    let mut message = WriterMessage::Flush(sender);
+    while let Err(error) = lines.try_send(message) {
         match error {
-            TrySendError::Full(same) if Instant::now() < until => piece = same,
+            TrySendError::Full(same) if Instant::now() < until => message = same,
             _ => return false,
         }
-        std::thread::sleep(LAST_WORDS / 100);
+        std::thread::sleep(FLUSH_TIMEOUT / 100);
     }
     done.recv_timeout(until.saturating_duration_since(Instant::now())).is_ok()
 }
 
-/// Flushes what was logged when it is dropped, at the end of a program.
+/// A guard that flushes the log when it is dropped, at the end of a program.
 #[derive(Debug)]
 pub struct Flush;
 
@@ -154,8 +159,8 @@ impl Drop for Flush {
     }
 }
 
-/// Makes a panic in any thread end the process, after it was logged: a daemon that lost one of its parts would hold work
-/// that it can no longer hand out. The service manager starts it again.
+/// Makes a panic in any thread log its message and terminate the process, so that systemd restarts it. A
+/// daemon that continued without one of its threads would hold requests that it can no longer dispatch.
 pub fn exit_on_panic() {
     std::panic::set_hook(Box::new(|info| {
         let thread = std::thread::current();
@@ -163,7 +168,7 @@ pub fn exit_on_panic() {
         let trace = std::backtrace::Backtrace::force_capture();
         tracing::error!("FATAL: thread {name}: {info}\n{trace}");
         if flush() {
-            // Also when the logger is what is broken.
+            // Also print directly, in case the logger itself is broken.
             eprintln!("coordinatool: FATAL: thread {name}: {info}");
         }
         std::process::exit(EXIT_PANIC);
@@ -180,13 +185,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_waits_for_who_does_not_read() {
+    fn logging_does_not_block_when_the_reader_stalls() {
         let (mut reader, writer) = io::pipe().unwrap();
-        let lines = begin(writer).unwrap();
+        let lines = spawn_writer(writer).unwrap();
         let line = [b'x'; 1000];
-        // More than a pipe and the queue take together.
-        for _ in 0..WAITING + 200 {
-            give(&lines, &line);
+        // Write more than the pipe and the queue can hold together.
+        for _ in 0..MAX_QUEUED_LINES + 200 {
+            enqueue(&lines, &line);
         }
         assert!(!flushed(&lines));
         let reading = std::thread::spawn(move || {
@@ -195,10 +200,10 @@ mod tests {
             text
         });
         while !flushed(&lines) {}
-        give(&lines, b"the end\n");
+        enqueue(&lines, b"the end\n");
         drop(lines);
         let text = reading.join().unwrap();
-        assert!(text.contains("lines of the log are lost"), "{}", text.len());
+        assert!(text.contains("log lines were dropped"), "{}", text.len());
         assert!(text.ends_with("the end\n"));
     }
 }

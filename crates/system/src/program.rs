@@ -1,6 +1,7 @@
-//! Runs other programs, for a bounded time and with bounded output.
+//! Runs other programs, with a timeout and bounded output.
 //!
-//! Operations of resource agents outlive the agent that began them, so it runs those in a way of its own.
+//! The HA agent does not use this for resource agent operations, because those must survive a restart of the
+//! agent.
 
 use std::collections::VecDeque;
 use std::ffi::OsStr;
@@ -12,41 +13,41 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
 
-/// Why a program was not seen to its end.
+/// The reason why a program could not be run to completion.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    /// It cannot be started.
+    /// The program could not be started.
     #[error(transparent)]
     Start(io::Error),
-    /// It cannot be read, or waited for.
+    /// Reading its output or waiting for its exit failed.
     #[error(transparent)]
     Read(io::Error),
-    /// It took too long.
-    #[error("no answer")]
+    /// The program exceeded the timeout.
+    #[error("timed out")]
     Timeout,
-    /// It printed more than so many bytes.
-    #[error("it prints more than {0} bytes")]
+    /// The program printed more than this number of bytes.
+    #[error("the output is longer than {0} bytes")]
     TooMuch(u64),
 }
 
-/// Takes what a program prints.
+/// A consumer of a program's output.
 pub trait Sink {
-    /// The next part. An error ends the run.
+    /// Consumes the next chunk of output. An error aborts the run.
     fn take(&mut self, part: &[u8]) -> impl Future<Output = Result<(), RunError>>;
 }
 
-/// How many bytes of an output are kept, and which.
+/// The part of a program's output to keep, and its maximum size in bytes.
 #[derive(Debug, Clone, Copy)]
 pub enum Keep {
-    /// All of them: more is an error.
+    /// Keep all output. Exceeding the limit is an error.
     All(usize),
-    /// Its beginning.
+    /// Keep the beginning.
     First(usize),
-    /// Its end.
+    /// Keep the end.
     Last(usize),
 }
 
-/// What is kept of an output.
+/// A bounded buffer for a program's output.
 #[derive(Debug)]
 pub struct Output {
     bytes: VecDeque<u8>,
@@ -55,33 +56,33 @@ pub struct Output {
 }
 
 impl Output {
-    /// Nothing yet.
+    /// Creates an empty buffer.
     pub fn new(keep: Keep) -> Self {
         Self { bytes: VecDeque::new(), keep, cut: false }
     }
 
-    /// Adds what came next.
+    /// Appends a chunk, and discards the bytes that exceed the limit.
     pub fn add(&mut self, part: &[u8]) {
         self.bytes.extend(part);
         let all = self.bytes.len();
         match self.keep {
-            Keep::All(most) | Keep::First(most) => self.bytes.truncate(most),
-            Keep::Last(most) => drop(self.bytes.drain(..all.saturating_sub(most))),
+            Keep::All(max_bytes) | Keep::First(max_bytes) => self.bytes.truncate(max_bytes),
+            Keep::Last(max_bytes) => drop(self.bytes.drain(..all.saturating_sub(max_bytes))),
         }
         self.cut |= self.bytes.len() < all;
     }
 
-    /// Whether something is missing.
+    /// Returns whether any output was discarded.
     pub fn is_cut(&self) -> bool {
         self.cut
     }
 
-    /// As it came.
+    /// Returns the kept bytes unchanged.
     pub fn bytes(&self) -> Vec<u8> {
         self.bytes.clone().into()
     }
 
-    /// With what is not UTF-8 replaced.
+    /// Returns the kept output as text, with invalid UTF-8 replaced.
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.bytes()).into_owned()
     }
@@ -91,23 +92,23 @@ impl Sink for Output {
     async fn take(&mut self, part: &[u8]) -> Result<(), RunError> {
         self.add(part);
         match self.keep {
-            Keep::All(most) if self.cut => Err(RunError::TooMuch(most as u64)),
+            Keep::All(max_bytes) if self.cut => Err(RunError::TooMuch(max_bytes as u64)),
             _ => Ok(()),
         }
     }
 }
 
-/// A command without input whose outputs are both read. With `process_group(0)`, what it starts is killed with it.
+/// Creates a command with no standard input, and with standard output and standard error piped. If the caller
+/// sets `process_group(0)`, the program's children are killed with it.
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }
 
-/// How a program ended, and what it printed.
+/// The exit status and the output of a program.
 #[derive(Debug)]
 pub struct Run {
-    /// Its exit code or signal.
     pub status: ExitStatus,
     /// Standard output.
     pub output: Output,
@@ -115,10 +116,10 @@ pub struct Run {
     pub errors: Output,
 }
 
-/// Runs a [`command`] to its end.
+/// Runs a [`command`] to completion.
 ///
 /// # Errors
-/// See [`RunError`]. It is killed then, as when the future is dropped.
+/// See [`RunError`]. The program is killed after an error, and also when the future is dropped.
 pub async fn run(command: &mut Command, input: &[u8], keep: Keep, limit: Duration) -> Result<Run, RunError> {
     let mut output = Output::new(keep);
     let mut errors = Output::new(keep);
@@ -126,15 +127,15 @@ pub async fn run(command: &mut Command, input: &[u8], keep: Keep, limit: Duratio
     Ok(Run { status, output, errors })
 }
 
-/// What a [`command`] of the system prints, however it ends.
+/// Runs a [`command`] and returns the first 16 MiB of its standard output, regardless of its exit status.
 ///
 /// # Errors
-/// As [`run`].
+/// See [`run`].
 pub async fn output(command: &mut Command, limit: Duration) -> Result<String, RunError> {
     Ok(run(command, b"", Keep::First(16 << 20), limit).await?.output.text())
 }
 
-/// A program that is killed when this is dropped, with its process group if it leads one.
+/// A running program. Dropping this kills the program, and its process group if it is the group's leader.
 #[derive(Debug)]
 pub struct Running<'a> {
     child: Child,
@@ -142,7 +143,7 @@ pub struct Running<'a> {
 }
 
 impl<'a> Running<'a> {
-    /// Starts a [`command`] that is to get this on standard input.
+    /// Starts a [`command`]. [`Self::communicate`] later writes `input` to its standard input.
     pub fn start(command: &mut Command, input: &'a [u8]) -> Result<Self, RunError> {
         if !input.is_empty() {
             command.stdin(Stdio::piped());
@@ -150,12 +151,12 @@ impl<'a> Running<'a> {
         Ok(Self { child: command.kill_on_drop(true).spawn().map_err(RunError::Start)?, input })
     }
 
-    /// Its process id, until it was waited for: then that is free for others.
+    /// Returns the process id, or `None` once the process has been reaped and its id can be reused.
     pub fn id(&self) -> Option<Pid> {
         Pid::from_raw(self.child.id()?.try_into().ok()?)
     }
 
-    /// Writes its input, and reads both outputs until they are closed.
+    /// Writes the input, and reads standard output and standard error until both are closed.
     pub fn communicate<'s, O: Sink, E: Sink>(
         &mut self,
         output: &'s mut O,
@@ -165,7 +166,7 @@ impl<'a> Running<'a> {
         let input = self.input;
         let write = async move {
             if let Some(mut stdin) = stdin {
-                // A program need not read what it is told.
+                // It is not an error if the program does not read its input.
                 let _ = stdin.write_all(input).await;
             }
             Ok(())
@@ -175,12 +176,12 @@ impl<'a> Running<'a> {
         async { tokio::try_join!(write, output, errors).map(drop) }
     }
 
-    /// Waits for its end.
+    /// Waits for the program to exit.
     pub async fn wait(&mut self) -> Result<ExitStatus, RunError> {
         self.child.wait().await.map_err(RunError::Read)
     }
 
-    /// [`Self::communicate`], then [`Self::wait`], both within `limit`.
+    /// Runs [`Self::communicate`] and then [`Self::wait`], with `limit` as the timeout for both together.
     pub async fn finish(
         mut self,
         output: &mut impl Sink,
@@ -194,7 +195,7 @@ impl<'a> Running<'a> {
         tokio::time::timeout(limit, whole).await.map_err(|_| RunError::Timeout)?
     }
 
-    /// Kills the process group that it leads, if there is one.
+    /// Kills the program's process group, if the program is a group leader.
     pub fn kill_group(&self) {
         if let Some(id) = self.id() {
             let _ = kill_process_group(id, Signal::KILL);
@@ -222,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tail_is_what_came_last() {
+    fn keep_last_keeps_the_end_of_the_output() {
         for (parts, text, cut) in [
             (&[""][..], "", false),
             (&["abc"], "abc", false),

@@ -3,17 +3,17 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-/// How often the same warning is logged.
-const COMPLAIN_EVERY: Duration = Duration::from_secs(10);
+/// The length of the window to which the rate limit applies.
+const WINDOW: Duration = Duration::from_secs(10);
 
-/// Warns, but not each time.
+/// Logs warnings up to a rate limit, and counts the suppressed ones.
 #[derive(Debug)]
 pub struct RateLimitedLog {
-    /// Lines in each [`COMPLAIN_EVERY`].
-    most: u32,
-    said: Cell<u32>,
-    since: Cell<Option<Instant>>,
-    silent: Cell<u64>,
+    /// The maximum number of lines in each [`WINDOW`].
+    max_lines: u32,
+    logged: Cell<u32>,
+    window_start: Cell<Option<Instant>>,
+    suppressed: Cell<u64>,
 }
 
 impl Default for RateLimitedLog {
@@ -23,25 +23,25 @@ impl Default for RateLimitedLog {
 }
 
 impl RateLimitedLog {
-    /// At most so many lines in ten seconds.
-    pub fn up_to(most: u32) -> Self {
-        Self { most, said: Cell::new(0), since: Cell::new(None), silent: Cell::new(0) }
+    /// Creates a log that writes at most `max_lines` lines in ten seconds.
+    pub fn up_to(max_lines: u32) -> Self {
+        Self { max_lines, logged: Cell::new(0), window_start: Cell::new(None), suppressed: Cell::new(0) }
     }
 
-    /// Logs a line, or counts it.
+    /// Logs a warning, or only counts it if the rate limit is reached.
     pub fn log(&self, text: std::fmt::Arguments<'_>) {
-        if self.since.get().is_none_or(|since| since.elapsed() >= COMPLAIN_EVERY) {
-            self.since.set(Some(Instant::now()));
-            self.said.set(0);
+        if self.window_start.get().is_none_or(|window_start| window_start.elapsed() >= WINDOW) {
+            self.window_start.set(Some(Instant::now()));
+            self.logged.set(0);
         }
-        if self.said.get() >= self.most {
-            self.silent.set(self.silent.get() + 1);
+        if self.logged.get() >= self.max_lines {
+            self.suppressed.set(self.suppressed.get() + 1);
             return;
         }
-        self.said.set(self.said.get() + 1);
-        match self.silent.take() {
+        self.logged.set(self.logged.get() + 1);
+        match self.suppressed.take() {
             0 => tracing::warn!("{text}"),
-            silent => tracing::warn!("{text} ({silent} more since the last time)"),
+            suppressed => tracing::warn!("{text} ({suppressed} similar messages were suppressed)"),
         }
     }
 }

@@ -1,49 +1,51 @@
-//! A file that grows by whole records, and is written anew when it has grown too long. What was reported as stored is still
-//! there after a crash at any moment, and after any error.
+//! An append-only file of records that can be replaced atomically for compaction. Data that was reported as
+//! stored survives any later crash or I/O error.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// The open file.
+/// An open records file.
 #[derive(Debug)]
 pub struct RecordsFile {
     path: PathBuf,
-    /// For the names in it. Open all the time: there may be no descriptor left when one is needed.
+    /// The parent directory, for syncing renames. It stays open, because no file descriptor may be available
+    /// when it is needed.
     directory: File,
     file: File,
-    /// Length of what is stored, in bytes.
+    /// The length of the durable content, in bytes.
     good: u64,
-    /// The file has its name, but a crash may still give that back to the file before it.
-    unsettled: bool,
+    /// The file was renamed into place, but the directory is not synced yet, so a crash could bring back the
+    /// previous file.
+    rename_unsynced: bool,
 }
 
 impl RecordsFile {
-    /// Writes the file anew with these bytes, and keeps it open.
+    /// Atomically creates or replaces the file with this content, and keeps it open.
     ///
     /// # Errors
-    /// When it cannot be made durable.
+    /// Fails if the content cannot be made durable.
     pub fn create(path: &Path, bytes: &[u8]) -> io::Result<Self> {
         let directory =
             File::open(path.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new(".")))?;
-        let file = write_beside(path, bytes)?;
-        fs::rename(beside(path), path)?;
+        let file = write_temporary(path, bytes)?;
+        fs::rename(temporary_path(path), path)?;
         directory.sync_all()?;
-        Ok(Self { path: path.to_owned(), directory, file, good: bytes.len() as u64, unsettled: false })
+        Ok(Self { path: path.to_owned(), directory, file, good: bytes.len() as u64, rename_unsynced: false })
     }
 
-    /// Appends and syncs.
+    /// Appends `bytes` and syncs the file.
     ///
     /// # Errors
-    /// When that fails. Then nothing was appended, and it may be tried again.
+    /// After an error, nothing has been appended and the call can be retried.
     pub fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        if self.unsettled {
+        if self.rename_unsynced {
             self.directory.sync_all()?;
-            self.unsettled = false;
+            self.rename_unsynced = false;
         }
-        // What an earlier failure left behind. This also forgets pages that the kernel counts as written since it told of
-        // the failure, so that the next attempt writes them again.
+        // Truncate any partial data from an earlier failure. This also discards pages that the kernel marked
+        // clean after it reported the failure, so that this attempt writes them again.
         self.file.set_len(self.good)?;
         let written = self.file.write_all(bytes).and_then(|()| self.file.sync_data());
         if let Err(error) = written {
@@ -54,37 +56,36 @@ impl RecordsFile {
         Ok(())
     }
 
-    /// Replaces all of it: the old one or the new one is there, never half of one.
+    /// Replaces the whole content atomically: after a crash, the file has either the old or the new content.
     ///
     /// # Errors
-    /// When that fails. Appending goes on with whichever of both has the name.
+    /// After an error, later appends go to whichever of the two files is at the path.
     pub fn replace(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let file = write_beside(&self.path, bytes)?;
-        fs::rename(beside(&self.path), &self.path)?;
-        (self.file, self.good, self.unsettled) = (file, bytes.len() as u64, true);
+        let file = write_temporary(&self.path, bytes)?;
+        fs::rename(temporary_path(&self.path), &self.path)?;
+        (self.file, self.good, self.rename_unsynced) = (file, bytes.len() as u64, true);
         self.directory.sync_all()?;
-        self.unsettled = false;
+        self.rename_unsynced = false;
         Ok(())
     }
 
-    /// Its length, in bytes.
+    /// Returns the length of the durable content, in bytes.
     pub fn length(&self) -> u64 {
         self.good
     }
 
-    /// Where it is.
     pub fn path(&self) -> &Path {
         &self.path
     }
 }
 
-fn beside(path: &Path) -> PathBuf {
+fn temporary_path(path: &Path) -> PathBuf {
     path.with_extension("new")
 }
 
-fn write_beside(path: &Path, bytes: &[u8]) -> io::Result<File> {
-    let new = beside(path);
-    // One that a crash left.
+fn write_temporary(path: &Path, bytes: &[u8]) -> io::Result<File> {
+    let new = temporary_path(path);
+    // A crash may have left a temporary file.
     super::files::remove_if_there(&new)?;
     let mut file = OpenOptions::new().create_new(true).append(true).mode(0o600).open(&new)?;
     file.write_all(bytes)?;
@@ -96,7 +97,7 @@ fn write_beside(path: &Path, bytes: &[u8]) -> io::Result<File> {
 mod tests {
     use super::*;
 
-    /// Something that is open for writing and cannot be synced.
+    /// Returns a file that can be written but not synced.
     fn unsyncable() -> File {
         let (reader, writer) = std::io::pipe().unwrap();
         std::mem::forget(reader);
@@ -104,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn it_grows_and_is_replaced() {
+    fn append_and_replace_update_the_file() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
         let mut file = RecordsFile::create(&path, b"a").unwrap();
@@ -122,20 +123,20 @@ mod tests {
         let good = std::mem::replace(&mut file.file, unsyncable());
         assert!(file.append(b"lost").is_err());
         file.file = good;
-        // As a write would leave it that was cut short.
+        // Simulate the remains of an interrupted write.
         fs::write(&path, b"alo").unwrap();
         file.append(b"b").unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"ab");
     }
 
     #[test]
-    fn nothing_is_appended_to_a_file_that_lost_its_name() {
+    fn append_fails_until_the_rename_is_synced() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
         let mut file = RecordsFile::create(&path, b"old").unwrap();
         let good = std::mem::replace(&mut file.directory, unsyncable());
         assert!(file.replace(b"new").is_err());
-        assert!(file.append(b"!").is_err(), "a crash could bring the old file back, without it");
+        assert!(file.append(b"!").is_err(), "a crash could restore the old file and lose the appended data");
         file.directory = good;
         file.append(b"!").unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"new!");

@@ -1,4 +1,4 @@
-//! How the HA manager and the agent begin and end: options, logs, signals, exit codes.
+//! The `main` function that the HA manager and the agent share: options, logging, signals and exit codes.
 
 use std::process::ExitCode;
 
@@ -8,15 +8,15 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::logging::Logging;
 use crate::logging;
 
-/// `EX_USAGE`: what the user has to change. The service manager does not try again.
+/// `EX_USAGE`: an error that the user must fix. systemd does not restart the service after this exit code.
 pub const EXIT_USAGE: u8 = 64;
 
-/// Why it cannot run.
+/// The reason why a service cannot run.
 #[derive(Debug)]
 pub enum Failure {
-    /// Problems of the configuration, and other things that the user has to change.
+    /// Configuration errors and other problems that the user must fix.
     User(Vec<String>),
-    /// Anything else.
+    /// Any other failure. A restart may fix it.
     System(String),
 }
 
@@ -26,7 +26,8 @@ impl From<String> for Failure {
     }
 }
 
-/// Runs a program with its command line; `verbose` counts its `-v`.
+/// Sets up logging, calls `run` with the parsed options, and returns the exit code. `verbose` returns the
+/// number of `-v` options.
 pub fn main<O>(
     name: &str,
     parsed: Result<O, clap::Error>,
@@ -60,7 +61,7 @@ pub fn main<O>(
     }
 }
 
-/// Waits for a signal that means to stop, and names it.
+/// Returns a future that waits for SIGTERM or SIGINT, and resolves to the signal's name.
 pub fn stop() -> std::io::Result<impl Future<Output = &'static str>> {
     let mut term = signal(SignalKind::terminate())?;
     let mut int = signal(SignalKind::interrupt())?;

@@ -1,10 +1,10 @@
-//! What the service manager is told: ready, alive, stopping.
+//! Notifications to systemd (sd_notify): readiness, status, watchdog and shutdown.
 
 use std::time::Duration;
 
 use sd_notify::NotifyState;
 
-/// Says that the daemon serves.
+/// Reports that the daemon is ready to serve requests.
 pub fn ready(status: &str) {
     send(&[NotifyState::Ready, NotifyState::Status(status)]);
 }
@@ -14,19 +14,19 @@ pub fn status(text: &str) {
     send(&[NotifyState::Status(text)]);
 }
 
-/// Says that the daemon stops.
+/// Reports that the daemon is shutting down.
 pub fn stopping() {
     send(&[NotifyState::Stopping]);
 }
 
-/// Says that the daemon is alive.
+/// Resets systemd's watchdog timer.
 pub fn alive() {
     send(&[NotifyState::Watchdog]);
 }
 
-/// How often [`alive`] is to be called; `None` when nobody asks.
+/// Returns the interval at which [`alive`] must be called, or `None` if the watchdog is disabled.
 pub fn watchdog_interval() -> Option<Duration> {
-    // Half of the time allowed, as sd_watchdog_enabled(3) advises.
+    // Use half of the watchdog timeout, as sd_watchdog_enabled(3) recommends.
     sd_notify::watchdog_enabled().map(|allowed| allowed / 2).filter(|half| !half.is_zero())
 }
 

@@ -1,25 +1,31 @@
-//! Where the daemon is when nobody has said so.
+//! The address of the daemon when `host` is not configured.
 //!
-//! The C version listens on, and connects to, the name [`DEFAULT_HOST`]. Who has given it to a host keeps that. Where nobody
-//! knows the name it stands for this very host, and for nobody else's: daemon, client and movers find each other through
-//! [`THIS_HOST`] until `host` is set.
+//! The C version listens on, and connects to, the name [`DEFAULT_HOST`]. That still works at sites where the
+//! name resolves. Where it does not, it stands for the local host only: the daemon, the client and the movers
+//! use [`THIS_HOST`] until `host` is set.
 
 use super::DEFAULT_HOST;
 
-/// This host, which nobody can reach from another one.
+/// The loopback address, which other hosts cannot reach.
 pub const THIS_HOST: &str = "127.0.0.1";
 
-/// `EAI_NONAME` and `EAI_NODATA` of glibc's `netdb.h`: there is no such name, or it has no address. All other errors leave open
-/// what the name is: a name server that is away may know it.
-const UNKNOWN: [i32; 2] = [-2, -5];
+/// `EAI_NONAME` and `EAI_NODATA` from glibc's `netdb.h`: the name does not exist, or has no address. Other
+/// errors do not prove that, because the name server may only be unreachable.
+const NAME_NOT_FOUND_ERRORS: [i32; 2] = [EAI_NONAME, EAI_NODATA];
+const EAI_NONAME: i32 = -2;
+const EAI_NODATA: i32 = -5;
 
-/// What a name stands for that `getaddrinfo(3)` answered with this error; `None` when it stays an error.
+/// Returns the fallback address for a `name` that `getaddrinfo(3)` failed to resolve with `error`, or `None`
+/// if there is no fallback.
 pub fn instead_of(name: &str, error: i32) -> Option<&'static str> {
-    (name.eq_ignore_ascii_case(DEFAULT_HOST) && UNKNOWN.contains(&error)).then_some(THIS_HOST)
+    (name.eq_ignore_ascii_case(DEFAULT_HOST) && NAME_NOT_FOUND_ERRORS.contains(&error)).then_some(THIS_HOST)
 }
 
-/// Which user listens on a port of [`THIS_HOST`], by the content of `/proc/net/tcp` (`proc_net_tcp.rst` of the kernel's
-/// documentation: local address in hexadecimal, state `0A` is LISTEN, the eighth column is the user).
+/// Returns the uid of the process that listens on `port` of [`THIS_HOST`], given the content of
+/// `/proc/net/tcp`.
+///
+/// The format is described in the kernel's `proc_net_tcp.rst`: the local address is hexadecimal, state `0A`
+/// is LISTEN, and the eighth column is the uid.
 pub fn listener(tcp: &str, port: u16) -> Option<u32> {
     let this_host = u32::from_ne_bytes([127, 0, 0, 1]);
     let here = [format!("{this_host:08X}:{port:04X}"), format!("{:08X}:{port:04X}", 0)];
@@ -35,11 +41,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_default_name_stands_for_this_host_and_only_if_nobody_knows_it() {
+    fn only_an_unresolvable_default_name_falls_back_to_loopback() {
         for (name, error, want) in [
             ("coordinatool", -2, Some("127.0.0.1")),
             ("Coordinatool", -5, Some("127.0.0.1")),
-            // EAI_AGAIN: no name server answers. EAI_FAIL: one that cannot.
+            // EAI_AGAIN: no name server responds. EAI_FAIL: the name server failed permanently.
             ("coordinatool", -3, None),
             ("coordinatool", -4, None),
             // EAI_SERVICE: the port is wrong.
@@ -51,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_listens_is_found_in_the_kernels_list() {
+    fn the_listening_user_is_found_in_proc_net_tcp() {
         let line = |address: [u8; 4], port: &str, state: &str, user: u32| {
             let address = u32::from_ne_bytes(address);
             format!(

@@ -1,28 +1,27 @@
-//! Every key there is.
+//! The table of all keys of `coordinatool.conf`.
 
 pub use super::suggest::nearest as nearest_of;
 
-/// Who reads a key. The other side skips it without a word.
+/// The programs that read a key. The other programs ignore the key silently.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Owner {
     /// The daemon.
     Server,
     /// The client and the library for movers.
     Client,
-    /// Everybody.
+    /// The daemon, the client and the library.
     Both,
 }
 
 /// A key of the configuration file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Key {
-    /// Its name; case does not matter in the file.
+    /// Keys are case-insensitive in the file.
     pub name: &'static str,
-    /// Whose it is.
     pub owner: Owner,
-    /// The environment variable that says the same, if there is one.
+    /// The environment variable that sets the same value, if there is one.
     pub env: Option<&'static str>,
-    /// Whether the key may stand alone, with an empty value. C skips such lines with a warning.
+    /// Whether the key may appear without a value. The C version skips such lines with a warning.
     pub may_be_empty: bool,
 }
 
@@ -30,7 +29,7 @@ const fn key(name: &'static str, owner: Owner, env: Option<&'static str>) -> Key
     Key { name, owner, env, may_be_empty: false }
 }
 
-/// All keys: those of C 0.4 first, then ours.
+/// All keys: first those of the C coordinatool 0.4, then those that this version adds.
 pub const KEYS: &[Key] = &[
     key("host", Owner::Both, Some("COORDINATOOL_HOST")),
     key("port", Owner::Both, Some("COORDINATOOL_PORT")),
@@ -51,7 +50,7 @@ pub const KEYS: &[Key] = &[
     key("max_archive", Owner::Client, Some("COORDINATOOL_MAX_ARCHIVE")),
     key("max_remove", Owner::Client, Some("COORDINATOOL_MAX_REMOVE")),
     key("hal_size", Owner::Client, Some("COORDINATOOL_HAL_SIZE")),
-    // Ours.
+    // Keys that the C version does not have.
     key("lustre", Owner::Server, Some("COORDINATOOL_LUSTRE")),
     key("fsname", Owner::Server, Some("COORDINATOOL_FSNAME")),
     key("store", Owner::Server, Some("COORDINATOOL_STORE")),
@@ -148,12 +147,13 @@ pub const KEYS: &[Key] = &[
     key("local_group", Owner::Server, None),
 ];
 
-/// The key of this name, whatever its case.
+/// Looks up a key by name, ignoring case.
 pub fn find(name: &str) -> Option<&'static Key> {
     KEYS.iter().find(|key| key.name.eq_ignore_ascii_case(name))
 }
 
-/// The key that is nearest to a misspelt one and that `owner` reads, if any is near.
+/// Returns the key that `owner` reads and that is most similar to the misspelled `name`, if one is similar
+/// enough.
 pub fn nearest(name: &str, owner: Owner) -> Option<&'static str> {
     let mine = KEYS.iter().filter(|key| key.owner == owner || key.owner == Owner::Both);
     nearest_of(name, mine.map(|key| key.name))
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn misspelt_keys_get_a_suggestion_their_reader_knows() {
+    fn suggestions_are_limited_to_the_programs_own_keys() {
         let cases = [
             ("client_grace", Owner::Server, Some("client_grace_ms")),
             ("prot", Owner::Server, Some("port")),

@@ -1,8 +1,8 @@
-//! The configuration file that the daemon, the client and the `LD_PRELOAD` library share: how its lines are read, which
-//! keys there are, whose they are, and how their values are written.
+//! The configuration file that the daemon, the client and the `LD_PRELOAD` library share: its line syntax,
+//! its keys, the program that reads each key, and the value formats.
 //!
-//! Pure: callers read the file and the environment themselves. The order of precedence is the C version's: command line,
-//! then environment, then file, then default.
+//! This module is pure: callers read the file and the environment themselves. The order of precedence is the
+//! same as in the C version: command line, then environment, then file, then default.
 
 pub mod host;
 pub mod keys;
@@ -18,38 +18,39 @@ pub use permission::Permission;
 pub use reader::{Line, LineKind, decode, lines};
 pub use value::{Verbosity, parse_int, parse_limit, parse_port, parse_size, parse_switch};
 
-/// Where the file is when neither `-c` nor `COORDINATOOL_CONF` says otherwise. It may be missing then.
+/// The path that is used when neither `-c` nor `COORDINATOOL_CONF` is given. A missing file at this path is
+/// not an error.
 pub const DEFAULT_PATH: &str = "/etc/coordinatool.conf";
-/// Names the file; it must exist then.
+/// The environment variable that names the configuration file. A file named this way must exist.
 pub const CONF_ENV: &str = "COORDINATOOL_CONF";
-/// Where the server listens and clients connect to, unless told otherwise.
+/// The default host name on which the daemon listens and to which clients connect.
 pub const DEFAULT_HOST: &str = "coordinatool";
-/// The port, unless told otherwise.
+/// The default port of the mover protocol.
 pub const DEFAULT_PORT: &str = "5123";
 
-/// Something wrong in a configuration, with all that is needed to correct it.
+/// A configuration error and its location.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{place}: {message}")]
 pub struct Problem {
-    /// Where: `/etc/coordinatool.conf:12`, `COORDINATOOL_PORT`, `--client-grace`.
+    /// The location, such as `/etc/coordinatool.conf:12`, `COORDINATOOL_PORT` or `--client-grace`.
     pub place: String,
-    /// What, and what would be right.
+    /// Describes the error and the valid values.
     pub message: String,
 }
 
 impl Problem {
-    /// A problem at a line of a file.
+    /// Creates a problem located at a line of a file.
     pub fn at_line(path: &str, line: usize, message: impl Into<String>) -> Self {
         Self { place: format!("{path}:{line}"), message: message.into() }
     }
 
-    /// A problem at an option or a variable.
+    /// Creates a problem located at an option or an environment variable.
     pub fn at(place: impl Into<String>, message: impl Into<String>) -> Self {
         Self { place: place.into(), message: message.into() }
     }
 }
 
-/// The text for a key that nobody knows, with the nearest one that `owner` knows.
+/// Returns the warning for an unknown key. It suggests the most similar key that `owner` reads.
 pub fn unknown_key(key: &str, owner: Owner) -> String {
     match keys::nearest(key, owner) {
         Some(near) => format!("skipping unknown key `{key}`: did you mean `{near}`?"),

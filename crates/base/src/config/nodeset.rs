@@ -1,15 +1,15 @@
-//! Sets of hosts as clusters' tools write them: `oss[01-40],mds1`, as in ClusterShell
-//! (clustershell.readthedocs.io/en/latest/tools/nodeset.html), without its groups.
+//! Host sets in the notation of ClusterShell, such as `oss[01-40],mds1`. Node groups (`@name`) are not
+//! supported. See clustershell.readthedocs.io/en/latest/tools/nodeset.html.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// More hosts than this are a mistake.
+/// A larger set is assumed to be a typing error.
 const MAX_HOSTS: usize = 100_000;
-/// Parentheses in each other.
+/// The maximum nesting depth of parentheses.
 const MAX_DEPTH: usize = 32;
 
-/// A number in a name, as long as it is written: `1`, `01` and `001` are three.
+/// A number in a host name, with its width: `1`, `01` and `001` are different values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Number {
     digits: usize,
@@ -18,7 +18,7 @@ struct Number {
 
 impl Number {
     fn read(text: &str) -> Result<Self, String> {
-        let value = text.parse().map_err(|_| format!("{text:?} is no number, or too long a one"))?;
+        let value = text.parse().map_err(|_| format!("{text:?} is not a number, or is too large"))?;
         Ok(Self { digits: text.len(), value })
     }
 
@@ -33,7 +33,8 @@ impl fmt::Display for Number {
     }
 }
 
-/// What is between the numbers of a name. The numbers stand behind these texts, but for the last if the name ends with it.
+/// The text parts of a host name. A number follows each part, except the last part if `ends_with_text` is
+/// set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Pattern {
     texts: Vec<String>,
@@ -51,36 +52,34 @@ impl Pattern {
     }
 }
 
-/// Hosts, each once.
+/// A set of host names.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeSet(BTreeSet<(Pattern, Vec<Number>)>);
 
 impl NodeSet {
-    /// Their names: those that differ in numbers only are together, in the order of the numbers.
+    /// Returns the names. Names that differ only in their numbers are adjacent, in numeric order.
     pub fn names(&self) -> impl Iterator<Item = String> {
         self.0.iter().map(|(pattern, numbers)| pattern.fill(numbers))
     }
 
-    /// How many there are.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
 
-/// Reads `oss[1-4,7]`, `oss[01-40/2]`, `rack[1-2]n[1-8]`, and what they are joined with: `,` or a blank for one or the other,
-/// `!` or ` - ` for one without the other, `&` for both, `^` for one of them.
+/// Parses `oss[1-4,7]`, `oss[01-40/2]` and `rack[1-2]n[1-8]`, combined with these operators: `,` or a space
+/// (union), `!` or ` - ` (difference), `&` (intersection) and `^` (symmetric difference).
 impl std::str::FromStr for NodeSet {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
         let mut reader = Reader { rest: text };
         let set = reader.expression(0)?;
-        if reader.rest.is_empty() { Ok(set) } else { Err(format!("{:?} is not expected", reader.rest)) }
+        if reader.rest.is_empty() { Ok(set) } else { Err(format!("unexpected text {:?}", reader.rest)) }
     }
 }
 
@@ -96,8 +95,8 @@ impl<'a> Reader<'a> {
         taken
     }
 
-    fn take(&mut self, what: char) -> bool {
-        let rest = self.rest.strip_prefix(what);
+    fn take(&mut self, expected: char) -> bool {
+        let rest = self.rest.strip_prefix(expected);
         self.rest = rest.unwrap_or(self.rest);
         rest.is_some()
     }
@@ -107,11 +106,11 @@ impl<'a> Reader<'a> {
         let mut operator = Some(',');
         self.take_while(char::is_whitespace);
         while !self.rest.is_empty() && !self.rest.starts_with(')') {
-            let Some(join) = operator else { return Err(format!("{:?} is not expected", self.rest)) };
+            let Some(join) = operator else { return Err(format!("unexpected text {:?}", self.rest)) };
             let NodeSet(next) = if self.take('(') {
                 let inner = if depth < MAX_DEPTH { self.expression(depth + 1)? } else { NodeSet::default() };
                 if !self.take(')') {
-                    return Err("a parenthesis is not closed".to_owned());
+                    return Err("missing closing parenthesis".to_owned());
                 }
                 inner
             } else {
@@ -142,10 +141,10 @@ impl<'a> Reader<'a> {
         (!blanks.is_empty()).then_some(' ')
     }
 
-    /// Names without a blank between them.
+    /// Parses one host pattern, such as `rack[1-2]n[1-8]`.
     fn hosts(&mut self) -> Result<NodeSet, String> {
         let begin = self.rest;
-        // Numbers alone need no brackets.
+        // A range that is not part of a name, such as `1-3`, needs no brackets.
         let bare = self.take_while(|c| c.is_ascii_digit() || c == '-' || c == '/');
         let ends = self.rest.is_empty()
             || self.rest.starts_with([',', '&', '!', '^', '(', ')'])
@@ -172,7 +171,7 @@ impl<'a> Reader<'a> {
                 pattern.ends_with_text = !text.is_empty();
                 break;
             }
-            few(all.len().saturating_mul(numbers.len()))?;
+            check_host_count(all.len().saturating_mul(numbers.len()))?;
             let with = |before: &Vec<Number>, number: &Number| [&before[..], &[*number]].concat();
             all = all
                 .iter()
@@ -181,15 +180,16 @@ impl<'a> Reader<'a> {
         }
         if pattern.texts.is_empty() {
             return Err(if begin.starts_with('@') {
-                "groups are not known here".to_owned()
+                "node groups (@NAME) are not supported".to_owned()
             } else {
-                format!("{begin:?} is not expected")
+                format!("unexpected text {begin:?}")
             });
         }
         Ok(NodeSet(all.into_iter().map(|numbers| (pattern.clone(), numbers)).collect()))
     }
 
-    /// `12`, or `1[2-4]`, which is `[12-14]`; nothing if there are no digits here.
+    /// Parses a number (`12`) or bracketed ranges (`1[2-4]`, which equals `[12-14]`). Returns an empty list
+    /// if the input starts with neither.
     fn numbers(&mut self) -> Result<Vec<Number>, String> {
         let before = self.take_while(|c| c.is_ascii_digit());
         if !self.take('[') {
@@ -197,7 +197,7 @@ impl<'a> Reader<'a> {
         }
         let ranges = self.take_while(|c| c != ']');
         if !self.take(']') {
-            return Err("a bracket is not closed".to_owned());
+            return Err("missing closing bracket".to_owned());
         }
         let behind = self.take_while(|c| c.is_ascii_digit());
         let mut numbers = Vec::new();
@@ -205,13 +205,13 @@ impl<'a> Reader<'a> {
             for number in range(part)? {
                 numbers.push(Number::read(&format!("{before}{number}{behind}"))?);
             }
-            few(numbers.len())?;
+            check_host_count(numbers.len())?;
         }
         Ok(numbers)
     }
 }
 
-/// `7`, `1-4`, `01-40`, `1-9/2`.
+/// Expands a range such as `7`, `1-4`, `01-40` or `1-9/2`.
 fn range(text: &str) -> Result<Vec<Number>, String> {
     let (ends, step) = text.split_once('/').unwrap_or((text, "1"));
     let (from, to) = ends.split_once('-').unwrap_or((ends, ends));
@@ -220,18 +220,18 @@ fn range(text: &str) -> Result<Vec<Number>, String> {
     let step = Number::read(step)?.value;
     let zeros = from.begins_with_zeros() || to.begins_with_zeros();
     if from.value > to.value || step == 0 || zeros && from.digits != to.digits {
-        return Err(format!("{text:?} is no range"));
+        return Err(format!("{text:?} is not a valid range"));
     }
-    few(usize::try_from((to.value - from.value) / step).unwrap_or(usize::MAX))?;
+    check_host_count(usize::try_from((to.value - from.value) / step).unwrap_or(usize::MAX))?;
     let number = |value: u64| Number { digits: from.digits.max(value.to_string().len()), value };
     Ok((from.value..=to.value).step_by(step as usize).map(number).collect())
 }
 
-fn few(hosts: usize) -> Result<(), String> {
-    if hosts > MAX_HOSTS { Err(format!("it names more than {MAX_HOSTS} hosts")) } else { Ok(()) }
+fn check_host_count(hosts: usize) -> Result<(), String> {
+    if hosts > MAX_HOSTS { Err(format!("the host set has more than {MAX_HOSTS} hosts")) } else { Ok(()) }
 }
 
-/// Folded: `oss[1-4],mds1`.
+/// Formats the set with ranges: `oss[1-4],mds1`.
 impl fmt::Display for NodeSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut products: BTreeMap<&Pattern, Vec<Vec<BTreeSet<Number>>>> = BTreeMap::new();
@@ -241,9 +241,9 @@ impl fmt::Display for NodeSet {
         }
         let mut comma = "";
         for (pattern, mut products) in products {
-            // The last numbers first: `rack1n[1-4]` before `rack[1-4]n1`.
+            // Fold the last number first, to prefer `rack1n[1-4]` to `rack[1-4]n1`.
             for place in (0..products[0].len()).rev() {
-                products = joined(products, place);
+                products = merge_products(products, place);
             }
             products.sort();
             for product in products {
@@ -256,8 +256,8 @@ impl fmt::Display for NodeSet {
     }
 }
 
-/// Makes one of those that differ in this place only.
-fn joined(products: Vec<Vec<BTreeSet<Number>>>, place: usize) -> Vec<Vec<BTreeSet<Number>>> {
+/// Merges the products that differ only in the numbers at index `place`.
+fn merge_products(products: Vec<Vec<BTreeSet<Number>>>, place: usize) -> Vec<Vec<BTreeSet<Number>>> {
     let mut others: BTreeMap<Vec<BTreeSet<Number>>, BTreeSet<Number>> = BTreeMap::new();
     for mut product in products {
         let here = product.remove(place);
@@ -270,7 +270,7 @@ fn joined(products: Vec<Vec<BTreeSet<Number>>>, place: usize) -> Vec<Vec<BTreeSe
     others.into_iter().map(together).collect()
 }
 
-/// `7`, or `[1-4,7]`.
+/// Formats numbers as `7` or `[1-4,7]`.
 fn folded(numbers: &BTreeSet<Number>) -> String {
     let mut ranges: Vec<(Number, Number)> = Vec::new();
     for &number in numbers {
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_set_is_refused() {
+    fn invalid_sets_are_rejected() {
         for text in [
             "oss[1-",
             "oss[1-3",
@@ -373,7 +373,7 @@ mod tests {
     proptest::proptest! {
         #![proptest_config(proptest::prelude::ProptestConfig::with_cases(3000))]
 
-        /// What was folded is the same set.
+        /// Formatting a set and parsing the result gives the same set.
         #[test]
         fn folding_loses_nothing(names in proptest::collection::vec("[a-b]?0?[0-9]{1,2}(-0?[0-9])?c?", 0..12)) {
             let set: NodeSet = names.join(",").parse().unwrap();

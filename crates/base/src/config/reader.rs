@@ -1,44 +1,47 @@
-//! Lines of `key value`.
+//! Splits a configuration file into `key value` lines.
 //!
-//! Blank lines and lines that begin with `#` are skipped; keys may be indented and lines may end in CRLF (C 0.4 loses the
-//! value of an indented line). The value is the rest of the line without the white space around it. What the C version reads
-//! and never means anything there is read as people mean it: `key = value`, `key=value`, `key: value`, and a comment behind a
-//! value, which begins with a `#` that has white space before it and is not in quotes.
+//! Blank lines and lines that begin with `#` are skipped. Keys may be indented, and lines may end in CRLF
+//! (the C version 0.4 loses the value of an indented line). The value is the rest of the line, without
+//! surrounding white space.
+//!
+//! Some forms that have no useful meaning in the C version are also accepted: `key = value`, `key=value`,
+//! `key: value`, and a trailing comment. A trailing comment starts at a `#` that follows white space and is
+//! outside quotes.
 
 use std::borrow::Cow;
 
-/// One line that says something.
+/// A line that is neither blank nor a comment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Line<'a> {
-    /// Counted from 1.
+    /// The line number, starting at 1.
     pub number: usize,
-    /// What it says.
     pub kind: LineKind<'a>,
 }
 
-/// What a line says.
+/// The content of a line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LineKind<'a> {
     /// A key and its value, which is not empty.
     Pair {
-        /// As written; compare with [`super::keys::find`].
+        /// The key in its original case. Look it up with [`super::keys::find`].
         key: &'a str,
         /// The rest of the line.
         value: &'a str,
     },
-    /// A key alone.
+    /// A key without a value.
     Bare {
-        /// As written.
+        /// The key in its original case.
         key: &'a str,
     },
-    /// Bytes that are not UTF-8, or a NUL.
+    /// The line contains invalid UTF-8 or a NUL byte.
     NotText,
 }
 
-/// White space, and the blank that comes with what is copied from a web page.
+/// White space, including the no-break space that text copied from a web page can contain.
 const SPACES: &[char] = &[' ', '\t', '\n', '\r', '\x0b', '\x0c', '\u{a0}'];
 
-/// A file's content for [`lines`]: what some editors of Windows save as "Unicode" (UTF-16 with its mark) is made UTF-8.
+/// Prepares a file's content for [`lines`]. Converts UTF-16 with a byte order mark, which some Windows
+/// editors save as "Unicode", to UTF-8.
 pub fn decode(content: &[u8]) -> Cow<'_, [u8]> {
     let unit = match content {
         [0xff, 0xfe, ..] => u16::from_le_bytes,
@@ -50,9 +53,9 @@ pub fn decode(content: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(text.into_bytes())
 }
 
-/// The lines of a file that say something, in order.
+/// Returns the lines of a file in order, without blank lines and comments.
 pub fn lines(text: &[u8]) -> impl Iterator<Item = Line<'_>> {
-    // A mark that some editors put in front.
+    // Some editors write a UTF-8 byte order mark.
     let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text);
     let end = if text.contains(&b'\n') { b'\n' } else { b'\r' };
     text.split(move |byte| *byte == end).enumerate().filter_map(|(index, bytes)| {
@@ -72,7 +75,7 @@ pub fn lines(text: &[u8]) -> impl Iterator<Item = Line<'_>> {
     })
 }
 
-/// The key, and what follows it and the sign between them, if there is one.
+/// Splits a line into the key and the rest, dropping an `=` or `:` between them.
 fn split(line: &str) -> (&str, &str) {
     let end = line.find(|c| c == '=' || SPACES.contains(&c)).unwrap_or(line.len());
     let (key, rest) = line.split_at(end);
@@ -81,14 +84,14 @@ fn split(line: &str) -> (&str, &str) {
     }
     let rest = rest.trim_start_matches(SPACES);
     match rest.strip_prefix('=') {
-        // For C this is a tag that begins with the sign.
+        // The C version reads `archive_on_hosts =n0` as a tag that begins with `=`.
         Some(tag) if is_tagged(key) && !tag.is_empty() && !tag.starts_with(SPACES) => (key, rest),
         Some(value) => (key, value),
         None => (key.strip_suffix(':').unwrap_or(key), rest),
     }
 }
 
-/// Whether the value of a key begins with any text that may be in the data of a request.
+/// Returns whether the key's value starts with a tag, which can be any text from the data of a request.
 fn is_tagged(key: &str) -> bool {
     key.to_ascii_lowercase().starts_with("archive_on_hosts")
 }
@@ -101,9 +104,9 @@ fn without_comment(value: &str) -> &str {
         match quote {
             Some(begun) if begun == c => quote = None,
             Some(_) => {}
-            // One that is never closed is an apostrophe.
+            // A quote that is never closed is treated as an apostrophe.
             None if matches!(c, '"' | '\'') && rest.contains(c) => quote = Some(c),
-            // A value may begin with the sign itself, as the tag `#a` of `archive_on_hosts` does.
+            // A value may itself begin with `#`, like the tag in `archive_on_hosts #a`.
             None if c == '#' && (after_space || at == 0 && (rest.is_empty() || rest.starts_with(SPACES))) => {
                 return value[..at].trim_end_matches(SPACES);
             }
@@ -122,7 +125,7 @@ mod tests {
         Line { number, kind: LineKind::Pair { key, value } }
     }
 
-    /// C 0.4 fails on indented lines: their value is read from before the key.
+    /// The C version 0.4 fails on indented lines, because it reads their value from the wrong offset.
     #[test]
     fn indented_lines_crlf_and_a_missing_last_newline_are_read() {
         let text = b"\xef\xbb\xbfhost a\r\n\r\n  # no\n\t port\t 5124  \n\nArchive_On_Hosts tag=n0  m0 m1\nbare\n\xff x\n#\xff\nlast 1";
@@ -140,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_read_as_people_mean_them() {
+    fn separators_and_trailing_comments_are_accepted() {
         for (line, key, value) in [
             ("host = hsm1", "host", "hsm1"),
             ("host=hsm1", "host", "hsm1"),
@@ -152,7 +155,7 @@ mod tests {
             ("port 5123\t#the usual one", "port", "5123"),
             ("archive_on_hosts=tag=n0 m0", "archive_on_hosts", "tag=n0 m0"),
             ("archive_on_hosts = tag=n0 m0 # it's tape", "archive_on_hosts", "tag=n0 m0"),
-            // What the C version reads stays.
+            // Lines that are valid in the C version keep their meaning.
             ("archive_on_hosts tag=#1 m0", "archive_on_hosts", "tag=#1 m0"),
             ("archive_on_hosts #a m0", "archive_on_hosts", "#a m0"),
             ("archive_on_hosts =n0 m0", "archive_on_hosts", "=n0 m0"),
@@ -168,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn files_of_other_systems_are_read() {
+    fn utf16_and_other_line_endings_are_read() {
         let text = "\u{feff}host hsm\u{fc}\r\nport 1\r\n";
         let want = [pair(1, "host", "hsm\u{fc}"), pair(2, "port", "1")];
         let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -176,7 +179,7 @@ mod tests {
         for content in [text.as_bytes(), &little, &big, b"host hsm\xc3\xbc\rport 1\r"] {
             assert_eq!(lines(&decode(content)).collect::<Vec<_>>(), want);
         }
-        // Without the mark nobody knows.
+        // UTF-16 cannot be detected without a byte order mark.
         assert_eq!(lines(&decode(&little[2..])).next().map(|line| line.kind), Some(LineKind::NotText));
     }
 }

@@ -1,9 +1,9 @@
-//! What somebody may have meant.
+//! Suggestions for misspelled words.
 
-/// The candidate that is nearest to a misspelled word, if one is near enough: about one letter in three may be wrong.
+/// Returns the candidate that is most similar to `word`, if at most about one letter in three differs.
 pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    const LONGEST: usize = 128;
-    if word.len() > LONGEST {
+    const MAX_WORD_BYTES: usize = 128;
+    if word.len() > MAX_WORD_BYTES {
         return None;
     }
     let lower = word.to_lowercase();
@@ -12,7 +12,7 @@ pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) ->
     candidates
         .into_iter()
         .filter(|candidate| {
-            candidate.len() <= LONGEST && candidate.chars().count().abs_diff(letters) <= limit
+            candidate.len() <= MAX_WORD_BYTES && candidate.chars().count().abs_diff(letters) <= limit
         })
         .map(|candidate| (strsim::damerau_levenshtein(&lower, &candidate.to_lowercase()), candidate))
         .filter(|(distance, _)| *distance <= limit)
@@ -20,7 +20,7 @@ pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) ->
         .map(|(_, candidate)| candidate)
 }
 
-/// What ends a sentence about a wrong word: the nearest candidate as a question, or nothing.
+/// Returns a "did you mean" suffix for an error message, or an empty string if no candidate is similar.
 pub fn did_you_mean<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> String {
     nearest(word, candidates).map(|near| format!(", did you mean `{near}`?")).unwrap_or_default()
 }
@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_near() {
+    fn only_similar_words_are_suggested() {
         let keys = ["fence_agent", "fence_parameters", "hostname"];
         let table = [
             ("fence_agnt", Some("fence_agent")),

@@ -1,34 +1,34 @@
-//! Values: numbers, sizes, verbosity.
+//! Parsers for configuration values: numbers, sizes, ports, switches and log levels.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// How much is logged. Options `-v` and `-q` move it by one.
+/// The log level. Each `-v` raises it by one step, and each `-q` lowers it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum Verbosity {
-    /// Nothing.
+    /// No logging.
     Off,
-    /// What ends the program.
+    /// Errors that terminate the program.
     Fatal,
-    /// What went wrong.
+    /// All errors.
     Error,
-    /// What looks wrong.
+    /// Errors and warnings.
     Warn,
-    /// What everybody should see once.
+    /// Also important one-time notices.
     #[default]
     Normal,
-    /// What happens to requests.
+    /// Also the progress of requests.
     Info,
-    /// Everything.
+    /// All messages.
     Debug,
 }
 
 impl Verbosity {
-    /// All levels, from least to most.
+    /// All levels, from the least to the most verbose.
     pub const ALL: [Self; 7] =
         [Self::Off, Self::Fatal, Self::Error, Self::Warn, Self::Normal, Self::Info, Self::Debug];
 
-    /// The name in the configuration.
+    /// Returns the name that is used in the configuration.
     pub fn name(self) -> &'static str {
         match self {
             Self::Off => "off",
@@ -41,7 +41,7 @@ impl Verbosity {
         }
     }
 
-    /// Moved by so many levels, at most to the ends.
+    /// Returns the level that is `steps` more verbose (less if negative), clamped to the valid range.
     pub fn moved(self, steps: i32) -> Self {
         let last = Self::ALL.len() as i32 - 1;
         let index = (self as i32).saturating_add(steps).clamp(0, last);
@@ -62,13 +62,14 @@ impl FromStr for Verbosity {
         let found = Self::ALL.into_iter().find(|level| level.name().eq_ignore_ascii_case(text));
         found.ok_or_else(|| {
             let hint = super::suggest::did_you_mean(text, Self::ALL.map(Self::name));
-            format!("`{text}` is not a level: off, fatal, error, warn, normal, info or debug{hint}")
+            format!("`{text}` is not a log level: use off, fatal, error, warn, normal, info or debug{hint}")
         })
     }
 }
 
-/// Splits a number as `strtol` with base 0 reads it: blanks, sign, `0x` for hexadecimal, a leading `0` for octal. Returns
-/// the number and what follows; `None` when there is no digit or it is beyond 64 bits.
+/// Parses a number like `strtol` with base 0: optional white space and sign, `0x` for hexadecimal, a leading
+/// `0` for octal. Returns the number and the remaining text, or `None` if there is no digit or the number
+/// exceeds 64 bits.
 fn strtol(text: &str) -> Option<(i128, &str)> {
     let text = text.trim_start();
     let (negative, digits) = match text.as_bytes().first() {
@@ -88,36 +89,37 @@ fn strtol(text: &str) -> Option<(i128, &str)> {
     Some((if negative { -number } else { number }, &digits[end..]))
 }
 
-/// A whole number from `min` to `max`, in decimal, `0x` hexadecimal or octal as C reads it.
+/// Parses a whole number from `min` to `max`, in C notation: decimal, `0x` hexadecimal or octal.
 pub fn parse_int(text: &str, min: u64, max: u64) -> Result<u64, String> {
     let range = || format!("`{text}` is not a whole number from {min} to {max}");
     let (number, rest) = strtol(text).ok_or_else(range)?;
     if !rest.trim().is_empty() {
-        return Err(format!("{}: what does `{}` mean?", range(), rest.trim()));
+        return Err(format!("{}: unexpected `{}` after the number", range(), rest.trim()));
     }
     let number = u64::try_from(number).map_err(|_| range())?;
     if (min..=max).contains(&number) { Ok(number) } else { Err(range()) }
 }
 
-/// A port or the name of a service, which is looked up later. The C library cuts numbers beyond 16 bits to another port.
+/// Validates a port number or a service name, which is resolved later. Rejects numbers above 65535, because
+/// the C library would truncate them to a different port.
 pub fn parse_port(text: &str) -> Result<String, String> {
     let number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     if text.is_empty() {
-        Err("must not be empty".to_owned())
+        Err("the port must not be empty".to_owned())
     } else if number && text.parse::<u16>().is_err() || text.contains([' ', '\t', '=', '"', '\'', ',']) {
-        Err(format!("`{text}` is not a port: 1 to 65535, or the name of a service"))
+        Err(format!("`{text}` is not a port: use 1 to 65535, or the name of a service"))
     } else {
         Ok(text.to_owned())
     }
 }
 
-/// A size below 4 GiB: a number with K, M or G (of 1024) behind it, or none.
+/// Parses a size below 4 GiB: a number with an optional suffix K, M or G (powers of 1024).
 pub fn parse_size(text: &str) -> Result<u32, String> {
     let size = parse_scaled(text).and_then(|bytes| u32::try_from(bytes).ok());
-    size.ok_or_else(|| format!("`{text}` is not a size: a number with or without K, M or G, below 4G"))
+    size.ok_or_else(|| format!("`{text}` is not a size: use a number with an optional K, M or G, below 4G"))
 }
 
-/// `on` or `off`, in any of the words that people use for them.
+/// Parses `on` or `off`, or their synonyms `yes`/`no`, `true`/`false` and `1`/`0`.
 pub fn parse_switch(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "on" | "yes" | "true" | "1" => Ok(true),
@@ -126,11 +128,12 @@ pub fn parse_switch(text: &str) -> Result<bool, String> {
     }
 }
 
-/// A limit as `max_archive` has it: a number as [`parse_size`] reads it, or -1 for none.
+/// Parses a limit such as `max_archive`: a number in the format of [`parse_size`], or -1 for no limit.
 pub fn parse_limit(text: &str) -> Result<Option<u32>, String> {
-    let wrong = || format!("`{text}` is not a limit: a number with or without K, M or G, or -1 for no limit");
+    let wrong =
+        || format!("`{text}` is not a limit: use a number with an optional K, M or G, or -1 for no limit");
     match parse_scaled(text).ok_or_else(wrong)? {
-        // The second is C's way to say -1 in 32 bits.
+        // The C version represents -1 as an unsigned 32-bit number.
         -1 | 0xffff_ffff => Ok(None),
         number => u32::try_from(number).map(Some).map_err(|_| wrong()),
     }
@@ -176,7 +179,7 @@ mod tests {
         }
         assert_eq!(
             parse_int("600 000", 0, 10).unwrap_err(),
-            "`600 000` is not a whole number from 0 to 10: what does `000` mean?"
+            "`600 000` is not a whole number from 0 to 10: unexpected `000` after the number"
         );
     }
 
@@ -195,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_is_never_cut_to_another_one() {
+    fn invalid_ports_are_rejected() {
         for (text, good) in
             [("5123", true), ("65535", true), ("0", true), ("http", true), ("http2", true)].into_iter().chain(
                 [("65536", false), ("99999999", false), ("", false), ("= 5123", false), ("5123,5124", false)],
@@ -206,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn verbosity_has_names_and_moves_between_its_ends() {
+    fn verbosity_is_parsed_and_clamped() {
         assert_eq!("INFO".parse(), Ok(Verbosity::Info));
         assert_eq!(Verbosity::Normal.moved(2), Verbosity::Debug);
         assert_eq!(Verbosity::Normal.moved(9), Verbosity::Debug);

@@ -1,4 +1,4 @@
-//! `/api/v1/ha`: status, commands and how far they are.
+//! `/api/v1/ha`: the status, operator commands and their progress.
 
 use std::time::Duration;
 
@@ -20,35 +20,34 @@ use crate::reload;
 
 type Answer = Result<Response, Problem>;
 
-/// What may be said with a command. All of it is optional.
+/// The request body of a command. All members are optional.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Body {
-    /// Why, for the history.
+    /// The operator's reason, which is recorded in the history.
     pub reason: Option<String>,
-    /// Only say what would happen.
+    /// Only report the consequences, without executing the command.
     pub dry_run: bool,
-    /// Although something speaks against it (`deactivate`, `fence`).
+    /// Override the checks that would refuse the command (`deactivate`, `fence`).
     pub force: bool,
-    /// Where to (`move`).
+    /// The destination host (`move`).
     pub to: Option<String>,
-    /// For how long; 0 ends it (`maintenance`).
+    /// The duration of the maintenance; 0 ends it (`maintenance`).
     pub seconds: Option<u64>,
-    /// What to do with the power (`power`).
+    /// The power action (`power`).
     pub action: Option<PowerCommand>,
     /// A group or resource (`start`, `stop`, `clear`), or a host (`clear`).
     pub target: Option<String>,
 }
 
-/// Longest reason that is kept, in bytes.
-const MAX_REASON: usize = 1000;
-/// Longest maintenance: a year.
-const MAX_MAINTENANCE: u64 = 366 * 24 * 3600;
+const MAX_REASON_BYTES: usize = 1000;
+/// The longest maintenance period: one year.
+const MAX_MAINTENANCE_SECONDS: u64 = 366 * 24 * 3600;
 
-/// Refuses a reason that is too long to be kept.
+/// Rejects a reason that is too long to store.
 pub(super) fn check_reason(reason: Option<&str>) -> Result<(), Problem> {
-    if reason.is_some_and(|reason| reason.len() > MAX_REASON) {
-        let error = format!("the body: reason: more than {MAX_REASON} bytes");
+    if reason.is_some_and(|reason| reason.len() > MAX_REASON_BYTES) {
+        let error = format!("the body: reason: more than {MAX_REASON_BYTES} bytes");
         return Err(Problem::new(ErrorKind::InvalidBody, error));
     }
     Ok(())
@@ -59,24 +58,34 @@ impl Body {
         let wrong = |error: String| Problem::new(ErrorKind::InvalidBody, format!("the body: {error}"));
         let body: Self = coordinatool_http::body::parse(bytes)?;
         check_reason(body.reason.as_deref())?;
-        if body.seconds.is_some_and(|seconds| seconds > MAX_MAINTENANCE) {
-            return Err(wrong(format!("seconds: more than {MAX_MAINTENANCE}")));
+        if body.seconds.is_some_and(|seconds| seconds > MAX_MAINTENANCE_SECONDS) {
+            return Err(wrong(format!("seconds: more than {MAX_MAINTENANCE_SECONDS}")));
         }
         Ok(body)
     }
 
     fn time(&self) -> Result<Duration, Problem> {
-        let missing = || Problem::new(ErrorKind::InvalidRequest, "seconds: for how long? (0 ends it)");
+        let missing = || {
+            Problem::new(
+                ErrorKind::InvalidRequest,
+                "`seconds` is missing: give the duration of the maintenance, or 0 to end it",
+            )
+        };
         self.seconds.map(Duration::from_secs).ok_or_else(missing)
     }
 
     fn target(&self, verb: &str) -> Result<String, Problem> {
-        let missing = || Problem::new(ErrorKind::InvalidRequest, format!("target: {verb} what?"));
+        let missing = || {
+            Problem::new(
+                ErrorKind::InvalidRequest,
+                format!("`target` is missing: name the group or resource to {verb}"),
+            )
+        };
         self.target.clone().ok_or_else(missing)
     }
 }
 
-/// What a route has to say before and after the engine's consequences.
+/// Lines that a handler adds before and after the consequences that the engine reports.
 #[derive(Debug, Default)]
 pub(super) struct Notes {
     pub before: Vec<String>,
@@ -110,13 +119,14 @@ pub async fn status(State(context): State<Context>, asked: revision::Asked) -> A
     Ok(written(snapshot.written(|status| envelope(Revised { status, revision }))))
 }
 
-/// How long to wait for a change.
+/// The query parameter `wait`: the number of seconds to wait for a change.
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
 pub struct Waiting {
     wait: Option<u64>,
 }
 
-/// `GET /api/v1/ha/commands/{id}`: with `wait`, as soon as it has changed or ended, at the latest after that many seconds.
+/// `GET /api/v1/ha/commands/{id}`. With `wait`, responds when the command's progress changes, or after that
+/// many seconds (at most 60).
 pub async fn command(
     State(context): State<Context>,
     Path(id): Path<u64>,
@@ -130,7 +140,7 @@ pub async fn command(
     let first = context.manager.command(id).await?.ok_or_else(missing)?;
     let mut present = first.clone();
     while matches!(present.progress, Progress::Running { .. }) && present.progress == first.progress {
-        // What a command waits for may change without any record of it.
+        // Also poll, because the condition that a command waits for can change without a commit.
         let look = (tokio::time::Instant::now() + Duration::from_millis(250)).min(deadline);
         match tokio::time::timeout_at(look, changes.changed()).await {
             Ok(Err(_)) => break,
@@ -171,8 +181,12 @@ pub async fn host(operator: Operator, Path((id, verb)): Path<(String, String)>, 
         "fence" => Command::Fence { host, force: body.force },
         "reset" => Command::Reset { host },
         "power" => {
-            let missing =
-                || Problem::new(ErrorKind::InvalidRequest, "action: \"on\", \"off\" or \"status\"?");
+            let missing = || {
+                Problem::new(
+                    ErrorKind::InvalidRequest,
+                    "`action` is missing: use \"on\", \"off\" or \"status\"",
+                )
+            };
             Command::Power { host, action: body.action.ok_or_else(missing)? }
         }
         "confirm_off" => Command::ConfirmOff { host },
@@ -197,7 +211,7 @@ pub async fn cluster(operator: Operator, Path(verb): Path<String>, bytes: Bytes)
         "maintenance" => Command::Maintenance { target: body.target.clone(), time: body.time()? },
         "takeover" => Command::Takeover,
         "clear_events" => Command::ClearEvents,
-        "reload" => return load_again(&operator, body).await,
+        "reload" => return reload_config(&operator, body).await,
         other => {
             let known = "start, stop, clear, maintenance, takeover, clear_events, reload";
             return Err(no_such_verb(other, known));
@@ -206,7 +220,7 @@ pub async fn cluster(operator: Operator, Path(verb): Path<String>, bytes: Bytes)
     order(&operator, body, command).await
 }
 
-async fn load_again((context, ConnectInfo(caller)): &Operator, body: Body) -> Answer {
+async fn reload_config((context, ConnectInfo(caller)): &Operator, body: Body) -> Answer {
     let Body { reason, dry_run, .. } = body;
     let manager = &context.manager;
     let file = &context.config_file;

@@ -1,4 +1,5 @@
-//! `POST /api/v1/ha/etcd/{verb}`: for the manager whose socket is asked, whether it leads or not.
+//! `POST /api/v1/ha/etcd/{verb}`: detaches or attaches the manager that receives the request, whether it is
+//! the leader or a standby.
 
 use axum::Router;
 use axum::body::Bytes;
@@ -15,11 +16,13 @@ use super::commands::Body;
 use crate::restart::EtcdSwitch;
 
 const DETACH: &[&str] = &[
-    "this manager goes on alone with its copy of the state, and agents obey no other",
-    "what a leader has decided since this manager last reached etcd is not in that copy",
-    "with self_protection, no other manager may be running",
+    "this manager continues alone with its local copy of the state, and the agents reject all \
+         other managers",
+    "that copy lacks any decisions that a leader made since this manager last reached etcd",
+    "if any host uses self_protection, make sure that no other manager is running",
 ];
-const ATTACH: &[&str] = &["this manager brings its state into etcd; nothing is managed until etcd answers"];
+const ATTACH: &[&str] =
+    &["this manager writes its state to etcd; resources are not managed until etcd responds"];
 
 pub(super) fn router(switch: Option<EtcdSwitch>) -> Router {
     Router::new().route("/api/v1/ha/etcd/{verb}", post(set)).with_state(switch)
@@ -41,7 +44,7 @@ async fn set(
         switch.ok_or_else(|| conflict("this manager was started without `cluster.etcd`".to_owned()))?;
     let set = tokio::task::spawn_blocking(move || {
         if switch.is_detached() == detached {
-            return Err(format!("this manager is {verb}ed already"));
+            return Err(format!("this manager is already {verb}ed"));
         }
         if dry_run {
             return Ok(StatusCode::OK);
@@ -50,7 +53,7 @@ async fn set(
         switch
             .set(detached)
             .map(|()| StatusCode::ACCEPTED)
-            .map_err(|error| format!("this cannot be stored: {error}"))
+            .map_err(|error| format!("cannot store the etcd setting in the state directory: {error}"))
     });
     let code = set.await.unwrap_or_else(|error| Err(error.to_string())).map_err(conflict)?;
     Ok(good(

@@ -1,4 +1,4 @@
-//! `/api/v1/ha/events`: what happened, as a list and as a stream.
+//! `/api/v1/ha/events`: the event history, as a list and as a stream.
 
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
@@ -10,7 +10,7 @@ use serde::Deserialize;
 use super::Context;
 use crate::handle::EventFilter;
 
-/// Which events are wanted.
+/// The query parameters that filter events.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Wanted {
@@ -35,7 +35,8 @@ pub async fn list(State(context): State<Context>, Query(wanted): Query<Wanted>) 
     Ok(good(StatusCode::OK, context.manager.events(wanted.filter()).await?.0))
 }
 
-/// `GET /api/v1/ha/events/stream`: the same as server-sent events, and all later ones as they happen.
+/// `GET /api/v1/ha/events/stream`: sends the matching events as server-sent events, followed by new events as
+/// they occur.
 pub async fn stream(State(context): State<Context>, Query(wanted): Query<Wanted>) -> Response {
     let mut filter = wanted.filter();
     let manager = context.manager;
@@ -45,7 +46,7 @@ pub async fn stream(State(context): State<Context>, Query(wanted): Query<Wanted>
             let Ok((events, recorded)) = manager.events(filter.clone()).await else { return };
             (filter.after, filter.since, filter.limit) = (Some(recorded), None, usize::MAX);
             for event in &events {
-                // Whoever listened is gone.
+                // Stop when the client has disconnected.
                 if !follower.tell(event).await {
                     return;
                 }

@@ -1,4 +1,5 @@
-//! HALO's own paths, with its JSON, its texts and its codes, for scripts that were written for it (HALO a0fa0b9).
+//! HALO's HTTP paths, with HALO's JSON, messages and status codes, for scripts that were written for HALO
+//! (commit a0fa0b9).
 
 use std::time::Duration;
 
@@ -16,15 +17,15 @@ use super::refusals::error_kind;
 use super::{Context, Operator};
 use crate::handle::{EventFilter, Order};
 
-/// HALO's texts.
+/// These messages are HALO's and must not change.
 const NO_GROUP: &str = "Resource group not found.";
-const OBSERVES: &str = "The specified command can only be used when running in managed mode.";
+const NOT_MANAGED: &str = "The specified command can only be used when running in managed mode.";
 const NO_COMMAND: &str = "Unsupported command.";
 
-/// What HALO answers: a code and a text, or nothing.
+/// A response in HALO's format: empty on success, or else a status code and a message.
 type Answer = Result<(), (StatusCode, String)>;
 
-/// `GET /status` as HALO has it.
+/// The response to `GET /status` in HALO's format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct HaloStatus {
     resources: Vec<serde_json::Value>,
@@ -34,14 +35,14 @@ pub struct HaloStatus {
 
 /// `GET /status`
 pub async fn status(State(context): State<Context>) -> Result<Json<HaloStatus>, (StatusCode, String)> {
-    // HALO gives all events, and leaves it to the reader to begin after the last `clear`.
+    // HALO returns all events. The client skips those before the last `clear`.
     let filter = EventFilter { since: Some(i64::MIN), limit: usize::MAX, ..EventFilter::default() };
     let snapshot = context.manager.status().await.map_err(internal)?;
     let (events, _) = context.manager.events(filter).await.map_err(internal)?;
     Ok(Json(project(&snapshot.status, &events)))
 }
 
-/// Our status in HALO's words.
+/// Converts the status and the events to HALO's format.
 pub fn project(status: &Status, events: &[Event]) -> HaloStatus {
     let resources =
         status.groups.iter().flat_map(|group| group.resources.iter().map(|one| projected(group, one)));
@@ -79,7 +80,7 @@ fn projected(group: &GroupStatus, resource: &ResourceStatus) -> serde_json::Valu
     })
 }
 
-/// `2026-11-20 23:20:45.494048554`, in local time.
+/// Formats a time as `2026-11-20 23:20:45.494048554`, in the local time zone.
 fn timestamp(nanos: i64) -> String {
     timestamp_in(nanos, jiff::tz::TimeZone::system())
 }
@@ -108,7 +109,7 @@ pub async fn resource(operator: Operator, Path(root): Path<String>, Json(body): 
         return Err((StatusCode::NOT_FOUND, text.to_owned()));
     }
     if !status.managed {
-        return Err((StatusCode::CONFLICT, OBSERVES.to_owned()));
+        return Err((StatusCode::CONFLICT, NOT_MANAGED.to_owned()));
     }
     let group = root.as_str().into();
     let command = if body.managed { Command::Manage { group } } else { Command::Unmanage { group } };
@@ -135,7 +136,7 @@ pub async fn host(operator: Operator, Path(id): Path<String>, Json(body): Json<H
     let force = body.force.unwrap_or(false);
     let (command, wait) = match body.command.as_str() {
         "failback" => (Command::Failback { host }, false),
-        // HALO answers when the host is off.
+        // HALO responds only after the host is powered off.
         "fence" => (Command::Fence { host, force }, true),
         "activate" => (Command::Activate { host }, false),
         "deactivate" => (Command::Deactivate { host, force }, false),
@@ -143,7 +144,7 @@ pub async fn host(operator: Operator, Path(id): Path<String>, Json(body): Json<H
         _ => return Err((StatusCode::BAD_REQUEST, NO_COMMAND.to_owned())),
     };
     if !status.managed {
-        return Err((StatusCode::CONFLICT, OBSERVES.to_owned()));
+        return Err((StatusCode::CONFLICT, NOT_MANAGED.to_owned()));
     }
     order(&operator, command, body.comment, wait).await
 }

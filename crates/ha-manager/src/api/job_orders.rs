@@ -1,4 +1,5 @@
-//! Orders to file systems, targets and the site. What an operator should know first is asked of the servers here.
+//! Commands for file systems, targets and the whole site. The handlers first query the servers for facts that
+//! the operator should see, such as connected clients.
 
 use axum::body::Bytes;
 use axum::extract::Path;
@@ -26,12 +27,13 @@ use crate::reload;
 
 type Answer = Result<Response, Problem>;
 
-/// So many clients are named.
-const NAMED: usize = 50;
-/// The first version with `lctl del_ost`: `lustre/utils/lctl.c` of 2.15 has none, whatever lctl-del_ost(8) says.
-const DEL_OST: Version = (2, 16);
+/// The maximum number of clients that a message lists.
+const MAX_LISTED_CLIENTS: usize = 50;
+/// The first Lustre version with `lctl del_ost`. `lustre/utils/lctl.c` of 2.15 lacks it, contrary to
+/// lctl-del_ost(8).
+const FIRST_VERSION_WITH_DEL_OST: Version = (2, 16);
 
-/// What may be said with an order. All of it is optional.
+/// The request body of a command. All members are optional.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Body {
@@ -44,17 +46,17 @@ struct Body {
     except: Vec<HostId>,
 }
 
-/// An order on its way to the engine.
-struct Given<'a> {
+/// A command that is being prepared for the engine.
+struct PendingCommand<'a> {
     operator: &'a Operator,
     manager: &'a Manager,
     body: Body,
-    /// The configuration that it rests on, and whether that is not in force yet.
+    /// The configuration that the command is based on, and whether it differs from the active one.
     config: (Config, bool),
     notes: Notes,
 }
 
-impl<'a> Given<'a> {
+impl<'a> PendingCommand<'a> {
     async fn new(operator: &'a Operator, bytes: &Bytes) -> Result<Self, Problem> {
         let manager = &operator.0.manager;
         let body: Body = coordinatool_http::body::parse(bytes)?;
@@ -63,7 +65,7 @@ impl<'a> Given<'a> {
         Ok(Self { operator, manager, body, config, notes: Notes::default() })
     }
 
-    /// Reads the files again.
+    /// Reads the configuration files again, and adds their changes to the notes.
     async fn reload(&mut self) -> Result<(), Problem> {
         let loaded = reload::read(&self.operator.0.config_file).await;
         let loaded = loaded.map_err(|errors| Problem { kind: ErrorKind::InvalidConfiguration, errors })?;
@@ -76,7 +78,7 @@ impl<'a> Given<'a> {
         Ok(())
     }
 
-    /// What `lctl get_param` prints where a target runs. `None`: it does not.
+    /// Runs `lctl get_param` on the host where `target` is mounted. Returns `None` if it is not mounted.
     async fn get_param(&self, target: &Target, arguments: &[&str]) -> Option<Result<String, String>> {
         let host = self.location(target).await?;
         let arguments = ["get_param"].iter().chain(arguments).map(ToString::to_string).collect();
@@ -88,34 +90,40 @@ impl<'a> Given<'a> {
         self.manager.read(move |engine| engine.target_location(&target).cloned()).await.ok()?
     }
 
-    /// Names the clients of file systems that are about to be stopped, and refuses for their sake unless forced.
-    async fn mind_clients(&mut self, name: Option<&str>) -> Result<(), Problem> {
-        let mut told = Vec::new();
+    /// Lists the clients of the file systems that are about to be stopped. If there are any, refuses the
+    /// command unless it is forced.
+    async fn check_clients(&mut self, name: Option<&str>) -> Result<(), Problem> {
+        let mut lines = Vec::new();
         for system in
             self.config.0.file_systems.values().filter(|system| name.is_none_or(|name| name == system.name))
         {
-            told.extend(self.clients(system).await);
+            lines.extend(self.clients(system).await);
         }
-        if !told.is_empty() && !self.body.force {
-            told.push("Unmount them first. With --force they wait until the file system is back.".to_owned());
-            return Err(Problem { kind: ErrorKind::Conflict, errors: told });
+        if !lines.is_empty() && !self.body.force {
+            lines.push(
+                "Unmount the clients first, or use --force; their I/O then blocks until the file \
+                 system is started again."
+                    .to_owned(),
+            );
+            return Err(Problem { kind: ErrorKind::Conflict, errors: lines });
         }
-        self.notes.before.append(&mut told);
+        self.notes.before.append(&mut lines);
         Ok(())
     }
 
-    /// Every client is connected to MDT0000.
+    /// Describes the clients of a file system, if it has any. Only MDT0000 is queried, because every client
+    /// connects to it.
     async fn clients(&self, system: &FileSystem) -> Option<String> {
         let name = &system.name;
         let mdt = system.targets.iter().find(|mdt| mdt.role == Role::Mdt && mdt.index == 0)?;
         let printed = match self.get_param(mdt, &[&format!("mdt.{}.exports.*.uuid", mdt.name)]).await? {
             Ok(printed) => printed,
-            Err(why) => return Some(format!("the clients of {name} cannot be listed: {why}")),
+            Err(why) => return Some(format!("cannot list the clients of {name}: {why}")),
         };
         let mut nids = clients::nids(&printed);
         let count = nids.len();
-        if count > NAMED {
-            nids.splice(NAMED.., ["..."]);
+        if count > MAX_LISTED_CLIENTS {
+            nids.splice(MAX_LISTED_CLIENTS.., ["..."]);
         }
         let hosts = if count == 1 { "1 client".to_owned() } else { format!("{count} clients") };
         (count > 0).then(|| format!("{name} is mounted by {hosts}: {}", nids.join(", ")))
@@ -152,7 +160,7 @@ impl<'a> Given<'a> {
         Ok(())
     }
 
-    /// How far an OST is retired; says what is left on it.
+    /// Determines the retirement stage for an OST, and adds notes on the data that remains on it.
     async fn retirement(&mut self, name: &str) -> Retirement {
         let mut systems = self.config.0.file_systems.values().cloned();
         let found = systems
@@ -162,9 +170,9 @@ impl<'a> Given<'a> {
         if !self.body.remove {
             let (line, old) = migration(name);
             self.notes.after.extend([
-                format!("on a client, this moves its files: {line}"),
-                format!("before Lustre 2.17, end that line with: {old}"),
-                format!("then: coordinatool-client fs retire-ost {name} --remove --mount MOUNT"),
+                format!("to migrate its files, run this on a client: {line}"),
+                format!("with Lustre older than 2.17, end that command with: {old}"),
+                format!("then run: ctool fs retire-ost {name} --remove --mount MOUNT"),
             ]);
             return Retirement::NoNewObjects;
         }
@@ -175,10 +183,11 @@ impl<'a> Given<'a> {
         let version = survey.and_then(|survey| logs::version(&survey.version?));
         if version.is_none() {
             self.notes.after.push(format!(
-                "warning: the MGS does not tell its version of Lustre, so it keeps {name} in its logs; repeat this when it answers"
+                "warning: cannot read the Lustre version of the MGS, so {name} stays in its \
+                     configuration logs; repeat this command when the MGS responds"
             ));
         }
-        if version >= Some(DEL_OST) { Retirement::Delete } else { Retirement::Deactivate }
+        if version >= Some(FIRST_VERSION_WITH_DEL_OST) { Retirement::Delete } else { Retirement::Deactivate }
     }
 
     async fn usage(&self, ost: &Target) -> Option<String> {
@@ -191,12 +200,13 @@ impl<'a> Given<'a> {
         let mebibytes = total.saturating_sub(free) >> 10;
         let objects = objects.saturating_sub(unused);
         Some(format!(
-            "{} holds {mebibytes} MiB in {objects} objects, its own and those made in advance among them",
+            "{} holds {mebibytes} MiB in {objects} objects, including internal and precreated objects",
             ost.name
         ))
     }
 
-    /// The manager's own host stays on: nobody would tell how it has ended.
+    /// Returns the hosts that a site shutdown leaves on: those in `except`, and the manager's own host, which
+    /// has to report the result.
     fn spared_hosts(&self) -> Vec<HostId> {
         let own = coordinatool_system::hostname();
         let is_own = |host: &HostId| short_name(host.as_str()).eq_ignore_ascii_case(short_name(&own));
@@ -205,7 +215,7 @@ impl<'a> Given<'a> {
         self.body.except.iter().chain(own).cloned().collect()
     }
 
-    async fn give(self, order: JobOrder) -> Answer {
+    async fn submit(self, order: JobOrder) -> Answer {
         let (config, is_new) = self.config;
         let command = Command::Jobs { order: Box::new(order), config: is_new.then(|| Box::new(config)) };
         order_with_notes(self.operator, command, self.body.reason, self.body.dry_run, self.notes).await
@@ -218,25 +228,25 @@ pub async fn file_system(
     Path((name, verb)): Path<(String, String)>,
     bytes: Bytes,
 ) -> Answer {
-    let mut given = Given::new(&operator, &bytes).await?;
+    let mut pending = PendingCommand::new(&operator, &bytes).await?;
     let order = match verb.as_str() {
         "create" => JobOrder::Create(name.clone()),
         "extend" => JobOrder::Extend(name.clone()),
         "start" => JobOrder::Start(name.clone()),
         "stop" => JobOrder::Stop(name.clone()),
-        "nids" => JobOrder::Nids { file_system: name.clone(), writeconf: given.body.writeconf },
+        "nids" => JobOrder::Nids { file_system: name.clone(), writeconf: pending.body.writeconf },
         other => return Err(no_such_verb(other, "create, extend, start, stop, nids")),
     };
     if matches!(order, JobOrder::Create(_) | JobOrder::Extend(_) | JobOrder::Nids { .. }) {
-        given.reload().await?;
+        pending.reload().await?;
     }
     if matches!(order, JobOrder::Stop(_) | JobOrder::Nids { .. }) {
-        given.mind_clients(Some(&name)).await?;
+        pending.check_clients(Some(&name)).await?;
     }
     if matches!(order, JobOrder::Nids { writeconf: false, .. }) {
-        given.check_mgs_is_alone(&name).await?;
+        pending.check_mgs_is_alone(&name).await?;
     }
-    given.give(order).await
+    pending.submit(order).await
 }
 
 /// `POST /api/v1/ha/targets/{name}/{verb}`
@@ -245,25 +255,25 @@ pub async fn target(
     Path((target, verb)): Path<(String, String)>,
     bytes: Bytes,
 ) -> Answer {
-    let mut given = Given::new(&operator, &bytes).await?;
+    let mut pending = PendingCommand::new(&operator, &bytes).await?;
     let order = match verb.as_str() {
-        "retire" => JobOrder::Retire { how: given.retirement(&target).await, target },
-        "check" => JobOrder::Check { target, repair: given.body.repair },
+        "retire" => JobOrder::Retire { how: pending.retirement(&target).await, target },
+        "check" => JobOrder::Check { target, repair: pending.body.repair },
         other => return Err(no_such_verb(other, "retire, check")),
     };
-    given.give(order).await
+    pending.submit(order).await
 }
 
 /// `POST /api/v1/ha/site/{verb}`
 pub async fn site(operator: Operator, Path(verb): Path<String>, bytes: Bytes) -> Answer {
-    let mut given = Given::new(&operator, &bytes).await?;
+    let mut pending = PendingCommand::new(&operator, &bytes).await?;
     let order = match verb.as_str() {
         "shutdown" => {
-            given.mind_clients(None).await?;
-            JobOrder::ShutDownSite { except: given.spared_hosts() }
+            pending.check_clients(None).await?;
+            JobOrder::ShutDownSite { except: pending.spared_hosts() }
         }
-        "start" => JobOrder::StartSite { except: given.body.except.clone() },
+        "start" => JobOrder::StartSite { except: pending.body.except.clone() },
         other => return Err(no_such_verb(other, "shutdown, start")),
     };
-    given.give(order).await
+    pending.submit(order).await
 }

@@ -1,4 +1,4 @@
-//! The jobs of a command: how far they are, what their steps have printed, and steering them.
+//! The jobs of a command: their progress, the output of their steps, and pause, resume, cancel and retry.
 
 use axum::body::Bytes;
 use axum::extract::{Path, State};
@@ -30,7 +30,8 @@ pub async fn list(State(context): State<Context>, Path(id): Path<u64>) -> Answer
     Ok(good(StatusCode::OK, find(&context, id).await?))
 }
 
-/// `GET /api/v1/ha/commands/{id}/steps/{number}/output`: from the server that has run it.
+/// `GET /api/v1/ha/commands/{id}/steps/{number}/output`. Fetches the output from the server that ran the
+/// step.
 pub async fn output(State(context): State<Context>, Path((id, number)): Path<(u64, u32)>) -> Answer {
     let jobs = find(&context, id).await?.jobs;
     let step = jobs.into_iter().flat_map(|job| job.steps).find(|step| step.number == number);

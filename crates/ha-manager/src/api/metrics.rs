@@ -1,4 +1,4 @@
-//! `GET /metrics` of the HA role.
+//! The Prometheus metrics of the HA manager.
 
 use axum::extract::State;
 use axum::http::header;
@@ -16,7 +16,7 @@ pub async fn metrics(State(context): State<Context>) -> Result<Response, Problem
     Ok(([(header::CONTENT_TYPE, prometheus::CONTENT_TYPE)], render(&snapshot)).into_response())
 }
 
-/// `GET /metrics` of a standby: the leader's would be counted twice.
+/// `GET /metrics` on a standby. It omits the cluster's metrics, which would duplicate the leader's.
 pub async fn of_standby() -> Response {
     let mut page = Page::default();
     leads(&mut page, false);
@@ -27,7 +27,7 @@ fn leads(page: &mut Page, leads: bool) {
     page.single(
         "lustre_ha_leader",
         Kind::Gauge,
-        "Whether this manager leads: 0 for a standby.",
+        "1 if this manager is the leader, 0 if it is a standby.",
         f64::from(leads),
     );
 }
@@ -35,21 +35,34 @@ fn leads(page: &mut Page, leads: bool) {
 fn render(snapshot: &Snapshot) -> String {
     let status = &snapshot.status;
     let mut page = Page::default();
-    page.family("lustre_ha_manager_info", Kind::Gauge, "The manager and its cluster.");
+    page.family(
+        "lustre_ha_manager_info",
+        Kind::Gauge,
+        "Always 1. The labels give the cluster name and the manager's version.",
+    );
     page.value(&[("cluster", &status.cluster), ("version", env!("CARGO_PKG_VERSION"))], 1.0);
-    let help = "Whether anything is started, stopped or fenced: 0 if it only observes.";
+    let help = "1 if the manager starts and stops resources and fences hosts, 0 if it only monitors them.";
     page.single("lustre_ha_managed", Kind::Gauge, help, f64::from(status.managed && !status.superseded));
-    page.family("lustre_ha_alerts", Kind::Gauge, "What needs an operator.");
+    page.family("lustre_ha_alerts", Kind::Gauge, "Number of active alerts, by severity.");
     for (name, severity) in [("critical", Severity::Critical), ("warning", Severity::Warning)] {
         let count = status.alerts.iter().filter(|alert| alert.severity == severity).count();
         page.value(&[("severity", name)], count as f64);
     }
     leads(&mut page, true);
     let standbys = status.managers.iter().filter(|manager| !manager.leads).count();
-    page.single("lustre_ha_standbys", Kind::Gauge, "Other managers that could take over.", standbys as f64);
+    page.single(
+        "lustre_ha_standbys",
+        Kind::Gauge,
+        "Number of standby managers that can take over.",
+        standbys as f64,
+    );
     hosts(&mut page, status);
     groups(&mut page, status);
-    page.family("lustre_ha_events_total", Kind::Counter, "What happened since the manager began, by kind.");
+    page.family(
+        "lustre_ha_events_total",
+        Kind::Counter,
+        "Events recorded since the manager started, by kind.",
+    );
     for (event, count) in &snapshot.happened {
         page.value(&[("event", event)], *count as f64);
     }
@@ -57,18 +70,26 @@ fn render(snapshot: &Snapshot) -> String {
 }
 
 fn hosts(page: &mut Page, status: &Status) {
-    type What = fn(&coordinatool_ha_model::status::HostStatus) -> bool;
-    let families: [(&'static str, &str, What); 3] = [
-        ("lustre_ha_host_connected", "Whether the agent of a host is heard.", |host| {
-            host.state == HostState::Connected
+    type HostPredicate = fn(&coordinatool_ha_model::status::HostStatus) -> bool;
+    let families: [(&'static str, &str, HostPredicate); 3] = [
+        (
+            "lustre_ha_host_connected",
+            "1 if the manager is connected to the host's agent and receives its heartbeats.",
+            |host| host.state == HostState::Connected,
+        ),
+        (
+            "lustre_ha_host_active",
+            "1 if the host is allowed to run resource groups, 0 if it is deactivated.",
+            |host| host.active,
+        ),
+        ("lustre_ha_host_fenced", "1 if the host was fenced and has not been reset since.", |host| {
+            host.fenced
         }),
-        ("lustre_ha_host_active", "Whether a host may run groups.", |host| host.active),
-        ("lustre_ha_host_fenced", "Whether a host was fenced and not reset since.", |host| host.fenced),
     ];
-    for (name, help, what) in families {
+    for (name, help, predicate) in families {
         page.family(name, Kind::Gauge, help);
         for host in &status.hosts {
-            page.value(&[("host", host.id.as_str())], f64::from(what(host)));
+            page.value(&[("host", host.id.as_str())], f64::from(predicate(host)));
         }
     }
 }
@@ -77,21 +98,29 @@ fn groups(page: &mut Page, status: &Status) {
     page.family(
         "lustre_ha_group_running",
         Kind::Gauge,
-        "Whether all of a group runs; the host is where it does.",
+        "1 if all resources of the group are running. The host label gives the group's location.",
     );
     for group in &status.groups {
         let host = group.location.as_ref().map(|host| host.as_str()).unwrap_or_default();
         page.value(&[("group", group.id.as_str()), ("host", host)], f64::from(group.phase == Phase::Running));
     }
-    page.family("lustre_ha_group_at_home", Kind::Gauge, "Whether a group is on its home host.");
+    page.family("lustre_ha_group_at_home", Kind::Gauge, "1 if the resource group is on its home host.");
     for group in &status.groups {
         page.value(&[("group", group.id.as_str())], f64::from(group.location.as_ref() == Some(&group.home)));
     }
-    page.family("lustre_ha_group_managed", Kind::Gauge, "Whether a group is managed.");
+    page.family(
+        "lustre_ha_group_managed",
+        Kind::Gauge,
+        "1 if the resource group is managed, 0 if it is unmanaged.",
+    );
     for group in &status.groups {
         page.value(&[("group", group.id.as_str())], f64::from(group.managed));
     }
-    page.family("lustre_ha_resource_failures", Kind::Gauge, "Failures of a resource that still count.");
+    page.family(
+        "lustre_ha_resource_failures",
+        Kind::Gauge,
+        "Recent failures of the resource that count towards its failure limits.",
+    );
     for resource in status.groups.iter().flat_map(|group| &group.resources) {
         page.value(&[("resource", resource.id.as_str())], resource.failures.len() as f64);
     }

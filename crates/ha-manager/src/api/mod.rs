@@ -1,4 +1,5 @@
-//! The HTTP API of the HA role. Ours is below `/api/v1`; HALO's own paths are answered as HALO answers them (`halo`).
+//! The HTTP API of the HA manager. The native API is under `/api/v1`. The module `halo` serves HALO's paths
+//! with HALO's responses.
 
 mod commands;
 mod etcd;
@@ -27,18 +28,16 @@ use tokio::task::spawn_local;
 use crate::handle::Manager;
 use crate::restart::EtcdSwitch;
 
-/// What every request may need.
+/// The state that all request handlers share.
 #[derive(Debug, Clone)]
 pub struct Context {
-    /// The way to the manager.
     pub manager: Manager,
-    /// Which file `reload` reads.
+    /// The file that `reload` reads.
     pub config_file: PathBuf,
     followers: stream::Followers,
 }
 
 impl Context {
-    /// For the clients of this manager.
     pub fn new(manager: Manager, config_file: PathBuf) -> Self {
         Self { manager, config_file, followers: stream::Followers::default() }
     }
@@ -46,7 +45,7 @@ impl Context {
 
 type Operator = caller::Operator<Context>;
 
-/// All paths.
+/// Returns the router with all routes of the API.
 pub fn router(context: Context) -> Router {
     let ours = Router::new()
         .route("/ha/status", get(commands::status))
@@ -81,22 +80,22 @@ pub fn router(context: Context) -> Router {
         .with_state(context)
 }
 
-/// Answers requests for as long as the manager runs.
+/// Serves the API on a Unix socket for as long as the manager runs.
 pub async fn serve(socket: UnixListener, context: Context) {
-    // Its socket is its owner's alone.
+    // No groups are configured, because only the socket's owner can connect.
     serve::serve(socket, with_whole_bodies(router(context)), caller::Groups::default()).await;
 }
 
-/// Where a manager answers.
+/// The sockets on which a manager serves requests.
 pub(crate) struct Sockets {
     pub local: UnixListener,
-    /// Over TLS, as far as each caller's certificate allows.
+    /// The TLS port. Each caller's certificate determines its permissions.
     pub remote: Option<remote::Listener>,
     pub metrics: Option<TcpListener>,
 }
 
 impl Sockets {
-    /// Starts the tasks that answer for the engine. `switch` is there if the configuration names etcd.
+    /// Starts the tasks that serve the leader's API. `switch` is set if the configuration uses etcd.
     pub(crate) fn serve_leader(self, context: Context, switch: Option<EtcdSwitch>) {
         let rules = context.manager.clone();
         let all = router(context.clone());
@@ -118,7 +117,7 @@ impl Sockets {
     }
 }
 
-/// Answers over TCP, where there is nothing but metrics, and nobody is asked who he is.
+/// Serves only the metrics over TCP, without authentication.
 pub async fn serve_metrics(socket: TcpListener, context: Context) {
     serve::metrics(socket, get(metrics::metrics).with_state(context)).await;
 }

@@ -1,11 +1,11 @@
-//! The OpenAPI document of the HA role.
+//! The OpenAPI document of the HA manager.
 
 use axum::Json;
 use coordinatool_ha_model::status::AlertKind;
 use coordinatool_http::document::{Members, Operation, act, document as build, read};
 use serde_json::{Value, json};
 
-/// What may be said with a command. All of it is optional.
+/// The members of a command's request body. All are optional.
 const COMMAND: Members = &[
     ("reason", "string"),
     ("to", "string"),
@@ -20,7 +20,7 @@ const fn command(path: &'static str, summary: &'static str) -> Operation {
     act(path, summary, COMMAND).accepted()
 }
 
-/// The same for an order that takes jobs.
+/// The members of the request body of a command that runs as jobs.
 const JOBS: Members = &[
     ("reason", "string"),
     ("dry_run", "boolean"),
@@ -36,81 +36,119 @@ const fn jobs(path: &'static str, summary: &'static str) -> Operation {
 }
 
 const OPERATIONS: &[Operation] = &[
-    read("/api/v1/ha/status", "Everything at this moment", &[("revision", "integer"), ("wait", "integer")]),
+    read(
+        "/api/v1/ha/status",
+        "Get the current status of the cluster",
+        &[("revision", "integer"), ("wait", "integer")],
+    ),
     read(
         "/api/v1/ha/events",
-        "What happened, oldest first",
+        "List events, oldest first",
         &[("object", "string"), ("since", "integer"), ("limit", "integer")],
     ),
     read(
         "/api/v1/ha/events/stream",
-        "The same as server-sent events, and later ones as they happen",
+        "Stream past and new events as server-sent events",
         &[("object", "string"), ("since", "integer")],
     ),
     read(
         "/api/v1/ha/commands/{id}",
-        "How far a command is; `wait`: answer when that changes, or after so many seconds",
+        "Get the progress of a command; with `wait`, respond when it changes or after that many \
+             seconds",
         &[("wait", "integer")],
     ),
-    read("/api/v1/ha/commands/{id}/jobs", "A command with its jobs and their steps", &[]),
-    read("/api/v1/ha/commands/{id}/steps/{number}/output", "What a step has printed, from its server", &[]),
-    command("/api/v1/ha/commands/{id}/pause", "No new step of a command begins"),
-    command("/api/v1/ha/commands/{id}/resume", "Its steps begin again"),
-    command("/api/v1/ha/commands/{id}/cancel", "Its steps are killed, and it ends"),
-    command("/api/v1/ha/commands/{id}/retry", "What has failed of it, or was cancelled, is tried again"),
-    jobs("/api/v1/ha/file-systems/{name}/create", "Read the configuration again, and make a file system"),
-    jobs("/api/v1/ha/file-systems/{name}/extend", "The same for its new targets"),
-    jobs("/api/v1/ha/file-systems/{name}/start", "Start its targets, in order"),
-    jobs("/api/v1/ha/file-systems/{name}/stop", "Stop them; with `force` although it has clients"),
-    jobs("/api/v1/ha/file-systems/{name}/nids", "Read the configuration again, and give it those NIDs"),
-    jobs("/api/v1/ha/targets/{name}/retire", "An OST gets no new objects; with `remove` it is taken away"),
+    read("/api/v1/ha/commands/{id}/jobs", "Get a command with its jobs and their steps", &[]),
+    read(
+        "/api/v1/ha/commands/{id}/steps/{number}/output",
+        "Get the output of a step from the server that ran it",
+        &[],
+    ),
+    command("/api/v1/ha/commands/{id}/pause", "Pause a command, so that it starts no new steps"),
+    command("/api/v1/ha/commands/{id}/resume", "Resume a paused command"),
+    command("/api/v1/ha/commands/{id}/cancel", "Cancel a command and kill its running steps"),
+    command("/api/v1/ha/commands/{id}/retry", "Retry the failed or cancelled jobs of a command"),
+    jobs("/api/v1/ha/file-systems/{name}/create", "Reload the configuration and create a file system"),
+    jobs(
+        "/api/v1/ha/file-systems/{name}/extend",
+        "Reload the configuration and add the new targets of a file system",
+    ),
+    jobs("/api/v1/ha/file-systems/{name}/start", "Start the targets of a file system in start order"),
+    jobs(
+        "/api/v1/ha/file-systems/{name}/stop",
+        "Stop the targets of a file system; with `force`, even if clients have it mounted",
+    ),
+    jobs(
+        "/api/v1/ha/file-systems/{name}/nids",
+        "Reload the configuration and apply the configured NIDs to a file system",
+    ),
+    jobs(
+        "/api/v1/ha/targets/{name}/retire",
+        "Stop creating new objects on an OST; with `remove`, remove the OST from its file system",
+    ),
     jobs("/api/v1/ha/targets/{name}/check", "Run e2fsck on a stopped target"),
-    jobs("/api/v1/ha/site/shutdown", "Stop everything, and shut the servers down, `except` some"),
-    jobs("/api/v1/ha/site/start", "Power the servers on, `except` some, and start what was stopped"),
+    jobs(
+        "/api/v1/ha/site/shutdown",
+        "Stop all resources and shut down the servers, apart from those in `except`",
+    ),
+    jobs(
+        "/api/v1/ha/site/start",
+        "Power on the servers, apart from those in `except`, and start the resources that were stopped",
+    ),
     read(
         "/api/v1/ha/service-nodes",
-        "The NIDs at which clients look for each target, and the NIDs of each host",
+        "List the NIDs that clients try for each target, and the NIDs of each host",
         &[],
     ),
     read(
         "/api/v1/ha/devices",
-        "The block devices of each host, with what is written on them",
+        "List the block devices of each host, with their on-disk signatures",
         &[("signatures", "boolean")],
     ),
     read(
         "/api/v1/ha/file-systems",
-        "File systems: configured, drafted, or only found mounted; `warnings`: with the hosts that did not answer",
+        "List configured, drafted and unconfigured but mounted file systems; with `warnings`, also \
+             the hosts that did not respond",
         &[("warnings", "boolean")],
     ),
-    read("/api/v1/ha/file-systems/{name}", "One of them", &[]),
+    read("/api/v1/ha/file-systems/{name}", "Get one file system", &[]),
     read(
         "/api/v1/ha/file-systems/{name}/draft",
-        "A text for its file, `from` the free devices of some `hosts` or from what is mounted",
+        "Generate a draft configuration for a file system, `from` the free devices of `hosts` or \
+             from the mounted targets",
         &[("from", "devices mounted"), ("hosts", "string")],
     ),
-    command("/api/v1/ha/groups/{id}/manage", "Look at a group anew, then keep it running"),
-    command("/api/v1/ha/groups/{id}/unmanage", "Leave a group alone"),
-    command("/api/v1/ha/groups/{id}/move", "Move a group `to` a host, or to the best other one"),
+    command("/api/v1/ha/groups/{id}/manage", "Probe a group again and resume managing it"),
+    command("/api/v1/ha/groups/{id}/unmanage", "Stop managing a group, without stopping its resources"),
+    command("/api/v1/ha/groups/{id}/move", "Move a group to the host in `to`, or to the best other host"),
     command("/api/v1/ha/groups/{id}/start", "Start a group"),
     command("/api/v1/ha/groups/{id}/stop", "Stop a group and keep it stopped"),
-    command("/api/v1/ha/groups/{id}/clear", "Forget the failures of a group and try again"),
-    command("/api/v1/ha/groups/{id}/maintenance", "Leave a group alone for so many `seconds`"),
-    command("/api/v1/ha/hosts/{id}/activate", "A host may run groups again"),
-    command("/api/v1/ha/hosts/{id}/deactivate", "Move everything off a host and keep it free"),
-    command("/api/v1/ha/hosts/{id}/leave", "Stop everything on a host, and let others take it"),
-    command("/api/v1/ha/hosts/{id}/failback", "Bring the groups whose home a host is back to it"),
+    command("/api/v1/ha/groups/{id}/clear", "Clear the failures of a group and try to start it again"),
+    command(
+        "/api/v1/ha/groups/{id}/maintenance",
+        "Suspend the management of a group for the given number of `seconds`",
+    ),
+    command("/api/v1/ha/hosts/{id}/activate", "Allow a host to run groups again"),
+    command("/api/v1/ha/hosts/{id}/deactivate", "Move all groups off a host and place no groups on it"),
+    command("/api/v1/ha/hosts/{id}/leave", "Stop all resources on a host so that other hosts take them over"),
+    command("/api/v1/ha/hosts/{id}/failback", "Move the groups that have this home host back to it"),
     command("/api/v1/ha/hosts/{id}/fence", "Power a host off and start its groups elsewhere"),
-    command("/api/v1/ha/hosts/{id}/reset", "A host may be fenced automatically again"),
-    command("/api/v1/ha/hosts/{id}/power", "Power a host `on` or `off`, or ask its devices (`status`)"),
+    command("/api/v1/ha/hosts/{id}/reset", "Allow automatic fencing of a host again"),
+    command(
+        "/api/v1/ha/hosts/{id}/power",
+        "Power a host `on` or `off`, or query its fence devices for the power `status`",
+    ),
     command(
         "/api/v1/ha/hosts/{id}/confirm_off",
-        "An operator has seen that a host is off, and answers for it",
+        "Declare that a host is powered off; the operator is responsible for having verified this",
     ),
-    command("/api/v1/ha/hosts/{id}/clear", "Forget failures on a host"),
-    command("/api/v1/ha/hosts/{id}/maintenance", "Leave the groups of a host alone for so many `seconds`"),
+    command("/api/v1/ha/hosts/{id}/clear", "Clear the failures recorded on a host"),
+    command(
+        "/api/v1/ha/hosts/{id}/maintenance",
+        "Suspend the management of a host's groups for the given number of `seconds`",
+    ),
     act(
         "/api/v1/ha/hosts/{id}/storage",
-        "Have a storage plugin of a host change a component; `secrets` are neither stored nor shown",
+        "Run a storage plugin's action on a component; `secrets` are neither stored nor shown",
         &[
             ("plugin", "string"),
             ("action", "string"),
@@ -122,26 +160,36 @@ const OPERATIONS: &[Operation] = &[
         ],
     )
     .accepted(),
-    command("/api/v1/ha/start", "Start a resource with what it depends on, or a group"),
-    command("/api/v1/ha/stop", "Stop a resource with what depends on it, or a group"),
-    command("/api/v1/ha/clear", "Forget all failures, or those of a `target`"),
-    command("/api/v1/ha/maintenance", "Leave everything, or a `target`, alone for so many `seconds`"),
-    command("/api/v1/ha/takeover", "This manager replaces whichever the agents obeyed until now"),
-    command("/api/v1/ha/clear_events", "Begin the list of events anew"),
-    command("/api/v1/ha/reload", "Read the configuration again"),
+    command("/api/v1/ha/start", "Start a group, or a resource and its dependencies"),
+    command("/api/v1/ha/stop", "Stop a group, or a resource and its dependents"),
+    command("/api/v1/ha/clear", "Clear all recorded failures, or only those of `target`"),
+    command(
+        "/api/v1/ha/maintenance",
+        "Suspend the management of the cluster, or of `target`, for the given number of `seconds`",
+    ),
+    command(
+        "/api/v1/ha/takeover",
+        "Make this manager replace the manager that currently controls the agents",
+    ),
+    command("/api/v1/ha/clear_events", "Clear the list of events"),
+    command("/api/v1/ha/reload", "Reload the configuration"),
     command(
         "/api/v1/ha/etcd/detach",
-        "This manager goes on alone with its copy of the state; on its socket only",
+        "Continue without etcd, using this manager's local copy of the state (Unix socket only)",
     ),
-    command("/api/v1/ha/etcd/attach", "It brings its state back into etcd; on its socket only"),
+    command(
+        "/api/v1/ha/etcd/attach",
+        "Write this manager's state back to etcd and use etcd again (Unix socket only)",
+    ),
     read(
         "/api/v1/ha/file-systems/{name}/parameters",
-        "Lustre's parameters, or the one of this `name`: on the MGS, on the servers, and where these differ",
+        "List Lustre parameters (all, or only `name`) with their values on the MGS and on the \
+             servers, and any differences",
         &[("name", "string")],
     ),
     act(
         "/api/v1/ha/file-systems/{name}/parameters",
-        "Set the parameter `name` to a `value`; with null, unset it",
+        "Set the parameter `name` to `value`, or unset it if `value` is null",
         &[
             ("name", "string"),
             ("value", "string"),
@@ -151,21 +199,25 @@ const OPERATIONS: &[Operation] = &[
         ],
     )
     .accepted(),
-    read("/api/v1/openapi.json", "This document", &[]),
-    read("/status", "HALO's status", &[]),
-    act("/resources/{root}", "HALO's manage and unmanage", &[("managed", "boolean"), ("comment", "string")])
-        .with_method("patch"),
+    read("/api/v1/openapi.json", "Get this OpenAPI document", &[]),
+    read("/status", "Get the status (HALO-compatible)", &[]),
+    act(
+        "/resources/{root}",
+        "Manage or unmanage a group (HALO-compatible)",
+        &[("managed", "boolean"), ("comment", "string")],
+    )
+    .with_method("patch"),
     act(
         "/hosts/{id}",
-        "HALO's commands for hosts",
+        "Run a host command (HALO-compatible)",
         &[
             ("command", "failback fence activate deactivate reset"),
             ("force", "boolean"),
             ("comment", "string"),
         ],
     ),
-    act("/clear_events", "HALO's events clear", &[]),
-    read("/metrics", "Metrics for Prometheus, as text", &[]),
+    act("/clear_events", "Clear the list of events (HALO-compatible)", &[]),
+    read("/metrics", "Get metrics in the Prometheus text format", &[]),
 ];
 
 /// `GET /api/v1/openapi.json`
@@ -189,7 +241,7 @@ fn alert_schema() -> Value {
             },
             "severity": {"type": "string", "enum": ["critical", "warning"]},
             "object": {"type": "string"},
-            "text": {"type": "string", "description": "For people; it can change in any version"},
+            "text": {"type": "string", "description": "A human-readable description; it can change in any version"},
             "command": {"type": ["string", "null"]},
             "since": {"type": "integer", "description": "Nanoseconds since the Unix epoch"},
         },
@@ -210,7 +262,7 @@ mod tests {
         }
     }
 
-    /// Also that nothing is described twice.
+    /// Building the document also asserts that no operation is described twice.
     #[tokio::test]
     async fn there_is_a_document() {
         let paths = super::document().await.0["paths"].take();

@@ -1,4 +1,5 @@
-//! `/api/v1/ha/file-systems/{name}/parameters`: asks the MGS and the servers, and has parameters set.
+//! `/api/v1/ha/file-systems/{name}/parameters`: reads Lustre parameters from the MGS and the servers, and
+//! sets them.
 
 use std::collections::BTreeSet;
 
@@ -26,18 +27,18 @@ use super::commands::{Notes, check_reason, order_with_notes};
 use super::{Context, Operator, refusals};
 use crate::handle::Manager;
 
-/// So many logs are read at one time.
-const AT_ONCE: usize = 8;
-/// The exit code of `lctl` where a log or a parameter does not exist.
-const ENOENT: i32 = 2;
+/// The maximum number of configuration logs that are read from the MGS concurrently.
+const MAX_CONCURRENT_LOG_READS: usize = 8;
+/// The exit code of `lctl` if a log or a parameter does not exist.
+const ENOENT: i32 = rustix::io::Errno::NOENT.raw_os_error();
 
-/// Which parameter is wanted; all without it.
+/// The query that selects one parameter by name. Without a name, all parameters are listed.
 #[derive(Debug, Deserialize)]
 pub struct Selection {
     name: Option<String>,
 }
 
-/// `GET`
+/// `GET /api/v1/ha/file-systems/{name}/parameters`
 pub async fn list(
     State(context): State<Context>,
     Path(system): Path<String>,
@@ -56,7 +57,8 @@ pub async fn list(
 #[serde(deny_unknown_fields)]
 struct Body {
     name: String,
-    /// It must be there, so that nothing is unset by an oversight.
+    /// The member is required, with an explicit null to unset, so that omitting it cannot unset a parameter
+    /// by accident.
     #[serde(deserialize_with = "Option::deserialize")]
     value: Option<String>,
     #[serde(default)]
@@ -66,7 +68,7 @@ struct Body {
     dry_run: bool,
 }
 
-/// `POST`
+/// `POST /api/v1/ha/file-systems/{name}/parameters`
 pub async fn change(
     operator: Operator,
     Path(system): Path<String>,
@@ -79,37 +81,39 @@ pub async fn change(
     let name = site.resolve(&name)?;
     let (parameters, _) = site.read(manager, Some(&name)).await;
     let Plan { order, notes } = match value {
-        Some(value) => parameters.set(&name, &value, force, &site.neighbours).map_err(refusals::problem)?,
-        None => parameters.unset(&name, &site.neighbours).map_err(refusals::problem)?,
+        Some(value) => parameters.set(&name, &value, force, &site.neighbors).map_err(refusals::problem)?,
+        None => parameters.unset(&name, &site.neighbors).map_err(refusals::problem)?,
     };
     let command = Command::Jobs { order: Box::new(JobOrder::Parameter(order)), config: None };
     order_with_notes(&operator, command, reason, dry_run, Notes { after: notes, ..Notes::default() }).await
 }
 
-/// What the engine knows of a file system.
+/// The engine's data about a file system that is needed to read or change its parameters.
 struct Site {
     system: String,
-    /// The other file systems of its MGS.
-    neighbours: Vec<String>,
+    /// The other file systems that share its MGS.
+    neighbors: Vec<String>,
     mgs: Option<HostId>,
-    /// Where its MDTs and OSTs are mounted.
+    /// The hosts on which its MDTs and OSTs are mounted.
     servers: BTreeSet<HostId>,
-    /// The other hosts of these targets, except those that follow another MGS.
+    /// The other hosts that can run these targets, except hosts that run a target of a different MGS.
     standbys: BTreeSet<HostId>,
     unmounted: Vec<String>,
-    /// The hosts of those: one that does not answer may have them.
-    doubtful: BTreeSet<HostId>,
+    /// The possible hosts of the `unmounted` targets. If such a host does not respond, it may have a target
+    /// mounted.
+    hosts_of_unmounted: BTreeSet<HostId>,
     retired: Vec<String>,
-    /// Those of the neighbours too, oldest first: what has no device in its name holds for all.
+    /// The parameter changes, oldest first. They include those of `neighbors`, because a parameter without a
+    /// device in its name applies to all file systems of the MGS.
     changes: Vec<ParameterChange>,
 }
 
 impl Site {
     async fn of(manager: &Manager, system: String) -> Result<Self, Problem> {
-        manager.read(|engine| Self::look(engine, system)).await?
+        manager.read(|engine| Self::from_engine(engine, system)).await?
     }
 
-    fn look(engine: &Engine, system: String) -> Result<Self, Problem> {
+    fn from_engine(engine: &Engine, system: String) -> Result<Self, Problem> {
         let all = &engine.config().file_systems;
         let Some(own) = all.get(&system) else {
             let hint = did_you_mean(&system, all.keys().map(String::as_str));
@@ -128,7 +132,7 @@ impl Site {
         });
         let unmounted = || targets.iter().filter(|target| target.location.is_none());
         let servers: BTreeSet<HostId> = targets.iter().filter_map(|target| target.location.clone()).collect();
-        // A host that runs a target of another MGS has its node-wide values from there.
+        // A host that runs a target of another MGS gets its node-wide values from that MGS.
         let foreign =
             all.values().filter(|other| other.mgs.name != own.mgs.name).flat_map(|other| &other.targets);
         let foreign_servers: BTreeSet<&HostId> =
@@ -137,11 +141,11 @@ impl Site {
         let standbys = hosts.filter(|host| !servers.contains(*host) && !foreign_servers.contains(host));
         Ok(Self {
             standbys: standbys.cloned().collect(),
-            neighbours: sharing().filter(|name| **name != system).cloned().collect(),
+            neighbors: sharing().filter(|name| **name != system).cloned().collect(),
             mgs: engine.target_location(&own.mgs).cloned(),
             servers,
             unmounted: unmounted().map(|target| target.name.clone()).collect(),
-            doubtful: unmounted().flat_map(|target| target.hosts.clone()).collect(),
+            hosts_of_unmounted: unmounted().flat_map(|target| target.hosts.clone()).collect(),
             retired: engine.state().retired.iter().cloned().collect(),
             changes,
             system,
@@ -152,21 +156,24 @@ impl Site {
         resolve(name, &self.system).map_err(|why| Problem::new(ErrorKind::InvalidRequest, why))
     }
 
-    /// Asks for one parameter or for all, and says which these are. Who does not answer is named in the warnings.
+    /// Reads the parameter `only`, or all parameters, and returns the values and the names that were queried.
+    /// Hosts that do not respond are listed in the warnings.
     async fn read(&self, manager: &Manager, only: Option<&str>) -> (Parameters, Vec<String>) {
         let mut warnings = Vec::new();
         let logs = self.read_logs(manager, &mut warnings).await;
-        let logs = logs.map_err(|why| warnings.push(format!("the MGS cannot be asked: {why}"))).ok();
+        let logs = logs.map_err(|why| warnings.push(format!("cannot query the MGS: {why}"))).ok();
         if !self.unmounted.is_empty() {
-            warnings.push(format!("not known to be mounted: {}", self.unmounted.join(", ")));
+            warnings
+                .push(format!("these targets are not known to be mounted: {}", self.unmounted.join(", ")));
         }
         let mut parameters = Parameters::new(&self.system, logs, self.changes.clone());
         parameters.set_standbys(self.standbys.clone());
         let compared = &self.servers | &self.standbys;
         let names = only.map_or_else(|| parameters.names(), |name| vec![name.to_owned()]);
         if let Some(question) = Parameters::question(&names) {
-            for (host, answer) in
-                manager.query_all::<Printed>(&compared | &self.doubtful, &task::Query::Lctl(question)).await
+            for (host, answer) in manager
+                .query_all::<Printed>(&compared | &self.hosts_of_unmounted, &task::Query::Lctl(question))
+                .await
             {
                 if answer.is_ok() && !compared.contains(&host) {
                     continue;
@@ -187,15 +194,15 @@ impl Site {
         let (version, listed) =
             tokio::try_join!(ask(vec!["get_param".to_owned(), "version".to_owned()]), ask(llog::list()))?;
         let version =
-            logs::version(&version).ok_or_else(|| format!("{host} does not tell its version of Lustre"))?;
+            logs::version(&version).ok_or_else(|| format!("cannot read the Lustre version of {host}"))?;
         let mut texts = Vec::new();
-        for some in logs::wanted(&self.system, version, &listed).chunks(AT_ONCE) {
+        for some in logs::wanted(&self.system, version, &listed).chunks(MAX_CONCURRENT_LOG_READS) {
             let asked: Vec<_> = some.iter().map(|log| (log, tokio::spawn(ask(llog::print(log))))).collect();
             for (log, answer) in asked {
                 match answer.await.map_err(|error| error.to_string())? {
                     Ok(text) => texts.push((log.clone(), text)),
                     Err(why) if log == llog::PARAMS => return Err(why),
-                    Err(why) => warnings.push(format!("the log {log} was not read: {why}")),
+                    Err(why) => warnings.push(format!("cannot read the configuration log {log}: {why}")),
                 }
             }
         }
@@ -206,7 +213,7 @@ impl Site {
 }
 
 async fn lctl(manager: Manager, host: HostId, arguments: Vec<String>) -> Result<String, String> {
-    // `params` is not listed among the logs, and may not be there.
+    // The `params` log does not appear in the list of logs, and may not exist.
     let may_be_missing = arguments == llog::print(llog::PARAMS);
     let printed: Printed =
         manager.query(&host, task::Query::Lctl(arguments)).await.map_err(|denied| denied.message)?;
@@ -217,7 +224,8 @@ async fn lctl(manager: Manager, host: HostId, arguments: Vec<String>) -> Result<
     }
 }
 
-/// What `lctl get_param` has found. No server has all parameters, and one that cannot be read does not spoil the others.
+/// Returns the output of `lctl get_param`. Partial output counts as success, because no server has all
+/// parameters and one unreadable parameter does not invalidate the others.
 pub(super) fn values(host: &HostId, answer: Result<Printed, Denied>) -> Result<String, String> {
     match answer.map_err(|denied| denied.message)? {
         printed if [0, ENOENT].contains(&printed.code) || !printed.output.is_empty() => Ok(printed.output),
@@ -226,5 +234,5 @@ pub(super) fn values(host: &HostId, answer: Result<Printed, Denied>) -> Result<S
 }
 
 fn failure(host: &HostId, Printed { code, errors, .. }: &Printed) -> String {
-    format!("{host}: lctl has ended with {code}: {}", errors.lines().next_back().unwrap_or_default())
+    format!("{host}: lctl failed with exit code {code}: {}", errors.lines().next_back().unwrap_or_default())
 }

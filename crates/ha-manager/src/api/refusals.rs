@@ -1,4 +1,4 @@
-//! What the manager refuses, as HTTP has it.
+//! Converts the manager's refusals to HTTP errors.
 
 use coordinatool_base::api_error::ErrorKind;
 use coordinatool_ha_model::command::{Denied, DeniedKind};
@@ -12,7 +12,7 @@ impl From<Stopping> for Problem {
     }
 }
 
-/// The kind of API error for a command that the engine has denied.
+/// Returns the kind of API error for a command that the engine has denied.
 pub fn error_kind(kind: DeniedKind) -> ErrorKind {
     match kind {
         DeniedKind::NotFound => ErrorKind::NotFound,
@@ -21,7 +21,7 @@ pub fn error_kind(kind: DeniedKind) -> ErrorKind {
     }
 }
 
-/// The HTTP error for a command that the engine has denied.
+/// Returns the HTTP error for a command that the engine has denied.
 pub fn problem(denied: Denied) -> Problem {
     Problem::new(error_kind(denied.kind), denied.message)
 }

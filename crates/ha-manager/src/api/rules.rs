@@ -1,4 +1,4 @@
-//! What the holder of a certificate may do at the HA manager's API.
+//! Maps client certificates to permissions on the HA manager's API.
 
 use coordinatool_base::config::Permission;
 use coordinatool_ha_model::config::Settings;
@@ -29,11 +29,12 @@ impl Rules for StandbyRules {
 
 fn grant(peer: &Peer, settings: &Settings) -> Result<Grant, String> {
     if let Some(name) = settings.barred.iter().find(|name| peer.names.contains(*name)) {
-        return Err(format!("{name} is barred"));
+        return Err(format!("{name} is barred (listed in `cluster.barred`)"));
     }
     let permission = match peer.role {
         Some(Role::Admin) => Permission::Administer,
-        // A standby forwards the commands of its own administrator. It could command the agents itself.
+        // A standby forwards the commands of its local administrator. This grants no new power, because its
+        // certificate could also control the agents directly.
         Some(Role::Manager) if settings.etcd.is_some() => Permission::Administer,
         Some(Role::ReadOnly) => Permission::Read,
         Some(Role::Web) => settings.web,

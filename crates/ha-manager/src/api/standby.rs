@@ -1,5 +1,6 @@
-//! The API of a standby. What its own administrator asks is passed on to the leader. Callers over TLS are sent there, since only
-//! the leader knows what their certificates are good for.
+//! The API of a standby manager. Requests on the Unix socket are forwarded to the leader. Callers over TLS
+//! are redirected to the leader, because only the leader has the configuration that defines their
+//! permissions.
 
 use std::io;
 
@@ -25,8 +26,8 @@ use crate::api::{etcd, metrics};
 use crate::handle::Leadership;
 use crate::restart::EtcdSwitch;
 
-/// Time to connect to the leader.
-const CONNECT: std::time::Duration = std::time::Duration::from_secs(3);
+/// The timeout for connecting to the leader.
+const CONNECT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
 
 #[derive(Clone)]
 struct Context {
@@ -36,7 +37,7 @@ struct Context {
 }
 
 impl Sockets {
-    /// Starts the tasks that answer while another manager leads.
+    /// Starts the tasks that serve the API while this manager is a standby.
     pub(crate) fn serve_standby(
         self,
         leadership: watch::Receiver<Leadership>,
@@ -57,9 +58,10 @@ impl Context {
         self.leadership.borrow().leader.clone()
     }
 
-    /// Nothing was done. `Retry-After` says that this may be over in a moment.
+    /// Returns the error for a request that had no effect because no leader is available. `Retry-After` marks
+    /// the condition as temporary.
     fn unavailable(&self, why: &str) -> Response {
-        let advice = "if that lasts, this manager goes on alone after `coordinatool-client ha etcd detach`";
+        let advice = "if this persists, run `ctool ha etcd detach` to let this manager continue without etcd";
         let trouble = self.leadership.borrow().trouble.clone();
         let text =
             trouble.map_or_else(|| why.to_owned(), |trouble| format!("{why}, and {trouble}; {advice}"));
@@ -77,35 +79,41 @@ impl Context {
 }
 
 fn unreachable(leader: &Member, why: impl std::fmt::Display) -> Response {
-    Problem::new(ErrorKind::LeaderUnreachable, format!("the manager on {} leads, but {why}", leader.host))
-        .into_response()
+    Problem::new(
+        ErrorKind::LeaderUnreachable,
+        format!("the manager on {} is the leader, but {why}", leader.host),
+    )
+    .into_response()
 }
 
-const NO_ADDRESS: &str = "has no --api-listen: ask it there";
-const NO_LEADER: &str = "no manager leads";
+const NO_ADDRESS: &str = "it was started without --api-listen; run the command on that host";
+const NO_LEADER: &str = "no manager is the leader";
 
 async fn redirect(State(context): State<Context>, uri: Uri) -> Response {
     let Some(leader) = context.leader() else { return context.unavailable(NO_LEADER) };
     let Some(address) = &leader.address else { return unreachable(&leader, NO_ADDRESS) };
     let location = format!("https://{address}{}", uri.path_and_query().map_or("/", |path| path.as_str()));
-    let text = format!("this is a standby; the manager at {address} leads");
+    let text = format!("this manager is a standby; the leader is at {address}");
     ([(header::LOCATION, location)], Problem::new(ErrorKind::NotLeader, text)).into_response()
 }
 
 async fn forward((State(context), ConnectInfo(caller)): Operator<Context>, mut request: Request) -> Response {
     let Some(leader) = context.leader() else { return context.unavailable(NO_LEADER) };
     let Some(address) = &leader.address else { return unreachable(&leader, NO_ADDRESS) };
-    let silent =
-        |error: io::Error| context.unavailable(&format!("the leader at {address} does not answer ({error})"));
-    let connection = match tokio::time::timeout(CONNECT, context.connect(address))
+    let unresponsive = |error: io::Error| {
+        context.unavailable(&format!("the leader at {address} does not respond ({error})"))
+    };
+    let connection = match tokio::time::timeout(CONNECT_TIMEOUT, context.connect(address))
         .await
         .unwrap_or_else(|late| Err(late.into()))
     {
         Ok(connection) => connection,
-        Err(error) if is_distrust(&error) => return unreachable(&leader, format!("is not trusted: {error}")),
-        Err(error) => return silent(error),
+        Err(error) if is_distrust(&error) => {
+            return unreachable(&leader, format!("TLS authentication with it failed: {error}"));
+        }
+        Err(error) => return unresponsive(error),
     };
-    // Two standbys may each take the other for the leader.
+    // Never forward a request twice: two standbys may each consider the other to be the leader.
     let user = HeaderValue::try_from(caller.to_string()).unwrap_or(HeaderValue::from_static("unknown"));
     if request.headers_mut().insert(grant::USER, user).is_some() {
         return context.unavailable(NO_LEADER);
@@ -114,14 +122,18 @@ async fn forward((State(context), ConnectInfo(caller)): Operator<Context>, mut r
     let mut leadership = context.leadership.clone();
     let answer = tokio::select! {
         answer = connection.send(request) => answer.map_err(io::Error::from),
-        _ = leadership.wait_for(|seen| seen.leader.as_ref() != Some(&leader)) => Err(io::Error::other("it leads no more")),
+        _ = leadership.wait_for(|seen| seen.leader.as_ref() != Some(&leader)) => Err(io::Error::other("it lost the leadership")),
     };
     match answer {
         Ok(answer) if answer.status() == StatusCode::TEMPORARY_REDIRECT => context.unavailable(NO_LEADER),
         Ok(answer) => answer.map(Body::new),
-        Err(error) if reads => silent(error),
-        Err(error) => {
-            unreachable(&leader, format!("did not answer ({error}): `status -v` tells whether it got this"))
-        }
+        Err(error) if reads => unresponsive(error),
+        Err(error) => unreachable(
+            &leader,
+            format!(
+                "it did not respond ({error}); run `ctool ha status -v` to see whether it received the \
+                 command"
+            ),
+        ),
     }
 }

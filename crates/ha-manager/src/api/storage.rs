@@ -1,4 +1,4 @@
-//! `/api/v1/ha/hosts/{id}/storage`: a storage plugin changes something.
+//! `/api/v1/ha/hosts/{id}/storage`: runs an action of a storage plugin.
 
 use std::collections::BTreeMap;
 
@@ -19,10 +19,11 @@ use serde_json::Value;
 use super::commands::{Notes, check_reason, order_with_notes};
 use super::{Operator, refusals};
 
-/// No body is longer, in bytes: it must fit into an order.
-const MAX_BODY: usize = 64 << 10;
-/// Bytes of the name of a plugin, an action, a component or an argument, as in the answers of plugins.
-const MAX_NAME: usize = 200;
+/// The size limit of the request body, which must fit into one operation sent to the agent.
+const MAX_BODY_BYTES: usize = 64 << 10;
+/// The length limit of the name of a plugin, action, component or argument. The same limit applies to plugin
+/// output.
+const MAX_NAME_BYTES: usize = 200;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -32,28 +33,30 @@ struct Body {
     component: String,
     #[serde(default)]
     arguments: BTreeMap<String, String>,
-    /// Of any type here: serde would quote what has the wrong one.
+    /// Accepts any JSON value, because serde's error for a wrong type would quote the secret.
     secrets: Option<Value>,
     reason: Option<String>,
     #[serde(default)]
     dry_run: bool,
 }
 
-fn wrong(what: &str) -> Problem {
-    Problem::new(ErrorKind::InvalidBody, format!("the body: {what}"))
+fn invalid_body(message: &str) -> Problem {
+    Problem::new(ErrorKind::InvalidBody, format!("the body: {message}"))
 }
 
 impl Body {
     fn parse(bytes: &Bytes) -> Result<Self, Problem> {
-        if bytes.len() > MAX_BODY {
-            return Err(wrong(&format!("more than {MAX_BODY} bytes")));
+        if bytes.len() > MAX_BODY_BYTES {
+            return Err(invalid_body(&format!("more than {MAX_BODY_BYTES} bytes")));
         }
         let body: Self = body::parse(bytes)?;
         check_reason(body.reason.as_deref())?;
         let names = [("plugin", &body.plugin), ("action", &body.action), ("component", &body.component)];
         for (member, name) in names.into_iter().chain(body.arguments.keys().map(|name| ("arguments", name))) {
-            if name.is_empty() || name.len() > MAX_NAME || name.contains(char::is_control) {
-                return Err(wrong(&format!("{member}: a name is one line of 1 to {MAX_NAME} bytes")));
+            if name.is_empty() || name.len() > MAX_NAME_BYTES || name.contains(char::is_control) {
+                return Err(invalid_body(&format!(
+                    "{member}: a name must be one line of 1 to {MAX_NAME_BYTES} bytes"
+                )));
             }
         }
         Ok(body)
@@ -62,11 +65,11 @@ impl Body {
 
 fn secrets(given: Option<Value>) -> Result<Secrets, Problem> {
     let texts = given.map_or(Ok(BTreeMap::new()), serde_json::from_value);
-    let texts = texts.map_err(|_| wrong("secrets: names with texts are expected"))?;
+    let texts = texts.map_err(|_| invalid_body("secrets: expected an object with string values"))?;
     Ok(texts.into_iter().map(|(name, text)| (name, Secret(text))).collect())
 }
 
-/// `POST /api/v1/ha/hosts/{id}/storage`. What the plugin has no plan for is refused.
+/// `POST /api/v1/ha/hosts/{id}/storage`. The action is refused unless the plugin returns a plan for it.
 pub async fn change(operator: Operator, Path(host): Path<HostId>, bytes: Bytes) -> Result<Response, Problem> {
     let Body { plugin, action, component, arguments, secrets: given, reason, dry_run } = Body::parse(&bytes)?;
     let action = PluginAction { plugin, action, component, arguments };

@@ -1,4 +1,4 @@
-//! One connection to one member of etcd, and to the next when that fails.
+//! The etcd client. It uses one member at a time, and switches to the next member after a failure.
 
 use std::io;
 use std::path::Path;
@@ -14,15 +14,14 @@ use hyper::http::request::Builder;
 
 use crate::names;
 
-/// No answer is longer, in bytes: the whole log is the longest.
-const MAX_ANSWER: usize = 16 << 20;
-/// From this share of its quota on, a member is warned of.
-const FILLING: f64 = 0.5;
+/// The size limit of a response. The largest response contains the whole state log.
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
+/// A warning is raised when a member uses at least this fraction of its storage quota.
+const QUOTA_WARNING_FRACTION: f64 = 0.5;
 
-/// A way to etcd.
 #[derive(Debug)]
 pub struct Client {
-    /// The one that is asked is the first.
+    /// Host and port of each member. Requests go to the first one.
     members: Vec<(String, u16)>,
     prefix: String,
     patience: Duration,
@@ -31,7 +30,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Reads the certificate; the error says what is wrong with it.
+    /// Creates a client without connecting. Fails if the configured certificate cannot be loaded.
     pub fn new(cluster: &str, etcd: &Etcd) -> Result<Self, String> {
         let open =
             |file: &String| Endpoint::open(Role::Manager, Paths::beside(Path::new(file)), Trust::default());
@@ -49,8 +48,8 @@ impl Client {
         })
     }
 
-    /// The same, with a connection of its own.
-    pub fn another(&self) -> Self {
+    /// Returns a client with the same settings and a separate connection.
+    pub fn with_new_connection(&self) -> Self {
         Self {
             members: self.members.clone(),
             prefix: self.prefix.clone(),
@@ -70,7 +69,7 @@ impl Client {
         }
     }
 
-    /// Ends a lease, by whichever member answers.
+    /// Sends the request that revokes the lease, trying each member until one responds.
     pub async fn resign(&mut self, request: &Request) {
         for _ in 0..self.members.len() {
             if self.ask(request).await.is_ok() {
@@ -79,7 +78,8 @@ impl Client {
         }
     }
 
-    /// What will hurt later: members that are away or fill up, and certificates that end.
+    /// Returns warnings about unreachable members, members that are filling their quota, and expiring
+    /// certificates.
     pub async fn warnings(&mut self) -> Vec<String> {
         let certificates = self.tls.iter().flat_map(Endpoint::warnings);
         let mut warnings: Vec<String> =
@@ -88,18 +88,19 @@ impl Client {
             let metrics = self.exchange(hyper::Request::get("/metrics"), Bytes::new()).await;
             let member = self.next_member();
             match metrics.map(|text| gateway::quota_used(&String::from_utf8_lossy(&text))) {
-                Ok(Some(used)) if used >= FILLING => warnings.push(format!(
-                    "etcd at {member} uses {:.0} % of its quota, and nothing fails over once it is full: compact and defragment it",
+                Ok(Some(used)) if used >= QUOTA_WARNING_FRACTION => warnings.push(format!(
+                    "etcd at {member} uses {:.0} % of its quota, and failover stops working when \
+                         it is full; compact and defragment it",
                     used * 100.0
                 )),
                 Ok(_) => {}
-                Err(error) => warnings.push(format!("etcd at {member} does not answer: {error}")),
+                Err(error) => warnings.push(format!("etcd at {member} does not respond: {error}")),
             }
         }
         warnings
     }
 
-    /// Names the one that it leaves.
+    /// Switches to the next member, and returns the name of the previous one.
     fn next_member(&mut self) -> String {
         let Some((host, port)) = self.members.first().cloned() else { return String::new() };
         self.connection = None;
@@ -116,7 +117,7 @@ impl Client {
             };
             let request = request.header("host", host).body(body).map_err(io::Error::other)?;
             // etcd's gateway reports errors in the body, so the status is not needed.
-            let (_, bytes) = connection.fetch(request, MAX_ANSWER).await?;
+            let (_, bytes) = connection.fetch(request, MAX_RESPONSE_BYTES).await?;
             self.connection = Some(connection);
             Ok(bytes)
         };

@@ -1,4 +1,4 @@
-//! etcd in the place of the journal: [`Leader`], and the tasks that do what it says.
+//! The leader's store in etcd, which replaces the journal: [`Leader`], and the tasks that perform its I/O.
 
 use std::time::Duration;
 
@@ -13,22 +13,22 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use super::{Client, CopyFile};
 use crate::journal::Report;
 
-/// Done one after the other.
+/// Work for the etcd task, which executes it in order.
 enum Job {
     Ask(Request),
     Deliver(Output),
 }
 
-/// The store of a manager that leads.
+/// The store of the leader when etcd is used.
 pub struct EtcdStore {
     pub leader: Leader,
     jobs: UnboundedSender<Job>,
-    /// With the time since when there are any.
+    /// The current warnings, and the wall-clock time in nanoseconds at which the first one appeared.
     warnings: (Vec<String>, i64),
 }
 
 impl EtcdStore {
-    /// Starts its tasks. The members' health is looked at every `interval`.
+    /// Starts the store's tasks. The health of the etcd members is checked every `interval`.
     pub fn start(
         leader: Leader,
         client: Client,
@@ -37,7 +37,7 @@ impl EtcdStore {
         reports: UnboundedSender<Report>,
     ) -> Self {
         let (jobs, received) = unbounded_channel();
-        let mut checker = client.another();
+        let mut checker = client.with_new_connection();
         let health = reports.clone();
         tokio::task::spawn_local(async move {
             while health.send(Report::Warnings(checker.warnings().await)).is_ok() {
@@ -48,16 +48,16 @@ impl EtcdStore {
         Self { leader, jobs, warnings: Default::default() }
     }
 
-    /// Asks what is due; returns when to be called again.
+    /// Sends the next request to etcd if one is due. Returns the time at which to call this again.
     pub fn drive(&mut self, now: Mono, state: &State) -> Mono {
         if let Some(request) = self.leader.request(now, state) {
-            // The task ends after the shell.
+            // Sending cannot fail, because the task outlives the shell.
             let _ = self.jobs.send(Job::Ask(request));
         }
         self.leader.next_deadline()
     }
 
-    /// Takes [`Report::Answered`]; returns what has waited for it.
+    /// Handles [`Report::Answered`]. Returns the effects that were waiting for this confirmation from etcd.
     pub fn answered(&mut self, now: Mono, answer: Result<Answer, Error>) -> Vec<Effect> {
         let mut confirmed = Vec::new();
         for output in self.leader.answered(now, answer) {
@@ -69,18 +69,18 @@ impl EtcdStore {
         confirmed
     }
 
-    /// Takes [`Report::Warnings`].
+    /// Handles [`Report::Warnings`].
     pub fn warned(&mut self, now: Now, warnings: Vec<String>) {
-        let was_well = self.warnings.0.is_empty() && !self.is_alone();
+        let was_healthy = self.warnings.0.is_empty() && !self.is_alone();
         self.warnings =
-            (warnings, if was_well || self.warnings.1 == 0 { now.wall.0 } else { self.warnings.1 });
+            (warnings, if was_healthy || self.warnings.1 == 0 { now.wall.0 } else { self.warnings.1 });
     }
 
     fn is_alone(&self) -> bool {
         self.leader.managers().len() == 1
     }
 
-    /// Adds the managers, and what is wrong with them or etcd.
+    /// Adds the list of managers to `status`, and the alerts about etcd and about a missing standby.
     pub fn add_to(&self, status: &mut Status) {
         status.managers = self.leader.managers();
         let (warnings, since) = self.warnings.clone();
@@ -91,7 +91,7 @@ impl EtcdStore {
             status.alerts.push(Alert::new(
                 AlertKind::NoStandby,
                 "cluster",
-                "no other manager stands by",
+                "no standby manager is available to take over",
                 since,
             ));
         }

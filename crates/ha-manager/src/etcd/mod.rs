@@ -1,4 +1,5 @@
-//! The shell around [`coordinatool_ha_core::election`]: HTTP to etcd, and the local copy.
+//! The I/O shell around [`coordinatool_ha_core::election`]: HTTP requests to etcd, and the local copy of the
+//! state.
 
 mod client;
 pub(super) mod leader;
@@ -15,11 +16,12 @@ use coordinatool_system::records_file::RecordsFile;
 
 use crate::journal;
 
-/// The file that a single manager would have, written with what etcd has stored.
+/// The local copy of the state that is stored in etcd. It has the same path and format as the state file of a
+/// single manager.
 #[derive(Debug)]
 pub(super) struct CopyFile {
     path: PathBuf,
-    /// `None` until it is written anew.
+    /// `None` until the first snapshot is written.
     file: Option<RecordsFile>,
     _lock: File,
 }
@@ -33,14 +35,15 @@ impl CopyFile {
         journal::read(&self.path).map(|found| found.state)
     }
 
-    /// Does what an output says of the copy. Nothing is asked of etcd meanwhile, so a manager whose disk hangs loses its lease.
+    /// Replaces or extends the copy, as `output` specifies. No request is sent to etcd meanwhile, so a
+    /// manager whose disk hangs loses its lease.
     async fn write(&mut self, output: Output) -> io::Result<()> {
         let path = self.path.clone();
         let file = self.file.take();
         let written = tokio::task::spawn_blocking(move || match (output, file) {
             (Output::ReplaceCopy(lines), _) => RecordsFile::create(&path, &lines),
             (Output::ExtendCopy(lines), Some(mut file)) => file.append(&lines).map(|()| file),
-            _ => Err(io::Error::other("a copy begins with a snapshot")),
+            _ => Err(io::Error::other("cannot append to the local state copy before a snapshot is written")),
         });
         self.file = Some(written.await?.map_err(|error| journal::at(&self.path, error))?);
         Ok(())

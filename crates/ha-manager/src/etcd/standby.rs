@@ -1,4 +1,4 @@
-//! The loop around [`Standby`].
+//! The event loop of a [`Standby`].
 
 use std::io;
 
@@ -10,7 +10,8 @@ use tokio::sync::watch;
 use super::{Client, CopyFile};
 use crate::handle::Leadership;
 
-/// Until this manager leads: then what etcd holds. Fails when the copy cannot be written.
+/// Runs as a standby until this manager is elected, and then returns the state stored in etcd. Fails if the
+/// local copy cannot be written.
 pub async fn wait(
     standby: &mut Standby,
     clock: Clock,
@@ -31,7 +32,7 @@ pub async fn wait(
             Leadership { leader: standby.leader().cloned(), trouble: standby.trouble().map(str::to_owned) };
         let before = seen.send_replace(now.clone());
         if let Some(leader) = now.leader.as_ref().filter(|_| now.leader != before.leader) {
-            tracing::info!(target: NOTICE, "standing by: the manager on {} leads", leader.host);
+            tracing::info!(target: NOTICE, "standing by: the leader is the manager on {}", leader.host);
         }
         match (before.trouble, now.trouble) {
             (None, Some(why)) => tracing::warn!("this manager cannot take over: {why}"),

@@ -1,4 +1,4 @@
-//! Which machine is behind a BMC.
+//! Identifies the machine that a BMC controls, by its UUID.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -10,11 +10,12 @@ use coordinatool_system::fence_path::AgentPath;
 
 use super::input::Values;
 use super::process::Program;
-use super::{KEPT, failure};
+use super::{MAX_OUTPUT_BYTES, failure};
 use crate::fence_agent::process;
 
-/// Fence agents that are `fence_ipmilan` under another name, and whether `lanplus` is their default (fence-agents 4.12).
-pub const IPMI: [(&str, bool); 7] = [
+/// The fence agents that are variants of `fence_ipmilan`, and whether each defaults to `lanplus`
+/// (fence-agents 4.12).
+pub const IPMI_AGENTS: [(&str, bool); 7] = [
     ("fence_ipmilan", false),
     ("fence_ipmilanplus", true),
     ("fence_idrac", false),
@@ -24,15 +25,15 @@ pub const IPMI: [(&str, bool); 7] = [
     ("fence_ilo5", true),
 ];
 
-/// Asks a BMC for its machine's UUID. Devices without one, and BMCs that are asked in a way that would show a secret, answer
-/// [`DeviceAnswer::Unsupported`].
+/// Queries a BMC for the UUID of its machine. Returns [`DeviceAnswer::Unsupported`] if the device has no
+/// UUID, or if the query would expose a secret.
 pub async fn identify(
     path: &AgentPath,
     device: &FenceDevice,
     values: &Values,
     limit: Duration,
 ) -> DeviceAnswer {
-    let Some((_, lanplus)) = IPMI.iter().find(|(name, _)| *name == device.agent) else {
+    let Some((_, lanplus)) = IPMI_AGENTS.iter().find(|(name, _)| *name == device.agent) else {
         return DeviceAnswer::Unsupported;
     };
     let ipmitool = match values.get(&["ipmitool_path"]) {
@@ -44,8 +45,14 @@ pub async fn identify(
     };
     let Some((arguments, password)) = arguments(values, *lanplus) else { return DeviceAnswer::Unsupported };
     let input = format!("{password}\n").into_bytes();
-    let program =
-        Program { path: &ipmitool, arguments: &arguments, environment: &[], input, kept: KEPT, acts: false };
+    let program = Program {
+        path: &ipmitool,
+        arguments: &arguments,
+        environment: &[],
+        input,
+        max_output_bytes: MAX_OUTPUT_BYTES,
+        changes_state: false,
+    };
     match process::run(program, limit).await {
         Ok(run) if run.status.success() => {
             guid_of_ipmitool(&run.output.text()).map_or(DeviceAnswer::Unsupported, DeviceAnswer::Uuid)
@@ -55,8 +62,8 @@ pub async fn identify(
     }
 }
 
-/// The arguments of ipmitool and the password that it is given on standard input. `None` if what is configured cannot be
-/// passed on without showing it.
+/// Returns the arguments for ipmitool and the password for its standard input. Returns `None` if the
+/// configured parameters cannot be passed safely, for example without exposing a secret.
 fn arguments(values: &Values, lanplus: bool) -> Option<(Vec<OsString>, String)> {
     let lanplus =
         values.get(&["lanplus"]).map_or(lanplus, |(text, _)| matches!(text, "1" | "yes" | "on" | "true"));
@@ -74,9 +81,10 @@ fn arguments(values: &Values, lanplus: bool) -> Option<(Vec<OsString>, String)> 
             arguments.extend([option, value]);
         }
     }
-    let strange = values.get(&["password_script", "passwd_script", "hexadecimal_kg"]).is_some();
-    let dangerous = arguments.iter().skip(1).step_by(2).any(|value| value.starts_with('-'));
-    if strange || dangerous {
+    let has_unsupported_secret =
+        values.get(&["password_script", "passwd_script", "hexadecimal_kg"]).is_some();
+    let looks_like_option = arguments.iter().skip(1).step_by(2).any(|value| value.starts_with('-'));
+    if has_unsupported_secret || looks_like_option {
         return None;
     }
     arguments.extend(["-f", "/dev/stdin", "mc", "guid"]);
@@ -84,7 +92,8 @@ fn arguments(values: &Values, lanplus: bool) -> Option<(Vec<OsString>, String)> 
     Some((arguments.into_iter().map(OsString::from).collect(), password.to_owned()))
 }
 
-/// A parameter that is no secret. `None` if it is one.
+/// Looks up an optional parameter for use on a command line. The outer `None` means that the parameter is a
+/// secret.
 fn plain<'a>(values: &'a Values, names: &[&str]) -> Option<Option<&'a str>> {
     match values.get(names) {
         Some((_, true)) => None,

@@ -1,4 +1,4 @@
-//! What a fence agent is told, and what of it must not be told further.
+//! Builds the input of a fence agent, and keeps its secrets out of messages.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -10,10 +10,10 @@ use coordinatool_ha_model::config::{FenceDevice, Parameter};
 use coordinatool_ha_model::ids::HostId;
 use coordinatool_system::program::Output;
 
-/// A secret may be this long.
-const LONGEST_SECRET: usize = 4096;
+const MAX_SECRET_BYTES: usize = 4096;
 
-/// The parameters of a device, with its secrets read. It has no `Debug`, so that it cannot be logged.
+/// The parameters of a fence device, including the secrets from files. It does not implement `Debug`, so that
+/// it cannot be logged.
 pub struct Values(BTreeMap<String, Value>);
 
 struct Value {
@@ -22,7 +22,8 @@ struct Value {
 }
 
 impl Values {
-    /// Reads the secrets of a device from their files. The error says what is wrong, without the secret.
+    /// Collects the parameters of a device, and reads its secrets from their files. Error messages never
+    /// contain a secret.
     pub fn read(device: &FenceDevice) -> Result<Self, String> {
         let mut values = BTreeMap::new();
         for (name, parameter) in &device.parameters {
@@ -36,23 +37,24 @@ impl Values {
                 }
             };
             if name.is_empty() || name.contains(['=', '\n', '\r', '\0']) {
-                return Err(format!("{name:?} is not the name of a parameter"));
+                return Err(format!("{name:?} is not a valid parameter name"));
             }
             if text.contains(['\n', '\r', '\0']) {
-                return Err(format!("the value of {name} holds a line break or a null byte"));
+                return Err(format!("the value of {name} contains a line break or a null byte"));
             }
             values.insert(name.clone(), Value { text, secret });
         }
         Ok(Self(values))
     }
 
-    /// What an agent reads. Of equal keys the last one counts, so what is ours comes last. `instead` are values that replace
-    /// or add to what is configured.
-    pub fn lines(&self, host: &HostId, action: &str, instead: &BTreeMap<String, String>) -> Vec<u8> {
+    /// Returns the standard input for the fence agent. `overrides` replaces or adds to the configured values.
+    ///
+    /// `nodename` and `action` come last, because a fence agent uses the last value of a repeated key.
+    pub fn lines(&self, host: &HostId, action: &str, overrides: &BTreeMap<String, String>) -> Vec<u8> {
         let mut lines = String::new();
         let mut all: BTreeMap<&str, &str> =
             self.0.iter().map(|(name, value)| (&**name, &*value.text)).collect();
-        all.extend(instead.iter().map(|(name, text)| (&**name, &**text)));
+        all.extend(overrides.iter().map(|(name, text)| (&**name, &**text)));
         for (name, text) in all {
             // The library of fence-agents strips white space around a line, then one pair of quotes around the value.
             let quote = text.trim() != text || text.len() > 1 && text.starts_with('"') && text.ends_with('"');
@@ -63,7 +65,8 @@ impl Values {
         lines.into_bytes()
     }
 
-    /// The value of the first of these parameters that is given, and whether it is a secret. `-` and `_` are the same.
+    /// Returns the value of the first of `names` that is set, and whether it is a secret. `-` and `_` are
+    /// equivalent in names.
     pub fn get(&self, names: &[&str]) -> Option<(&str, bool)> {
         let same = |name: &str, other: &str| name.replace('-', "_") == other;
         names.iter().find_map(|wanted| {
@@ -72,22 +75,23 @@ impl Values {
         })
     }
 
-    /// The names under which these parameters are given.
+    /// Returns the configured spellings of those `names` that are set.
     pub fn names<'a>(&'a self, names: &'a [&str]) -> impl Iterator<Item = &'a str> {
         let wanted = move |name: &&str| names.contains(&name.replace('-', "_").as_str());
         self.0.keys().map(String::as_str).filter(wanted)
     }
 
-    /// An agent's output with each secret replaced by `***`.
+    /// Returns a fence agent's output with each secret replaced by `***`.
     pub fn without_secrets(&self, output: &Output) -> String {
         let mut secrets: Vec<&str> =
             self.0.values().filter(|value| value.secret).map(|value| &*value.text).collect();
         secrets.retain(|secret| !secret.is_empty());
-        // A secret may be part of another one.
+        // Replace longer secrets first, because one secret may contain another.
         secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
         let mut text = output.text();
         if output.is_cut() {
-            // What is left of a secret that was cut in two is not recognised below.
+            // Truncation may have split a secret, and the remainder would not be matched below. Drop enough
+            // text to remove it.
             let longest = secrets.first().map_or(0, |secret| secret.len());
             text = text
                 .char_indices()
@@ -101,22 +105,23 @@ impl Values {
     }
 }
 
-/// The first line of a file that nobody but its owner, root or ourselves, may read.
+/// Reads the first line of a secret file. The file must belong to root or to the current user, and be
+/// accessible only to its owner.
 pub fn read_secret(path: &Path) -> Result<String, String> {
-    // A pipe must not be waited for.
+    // Opening a FIFO must not block.
     let nonblocking = i32::try_from(rustix::fs::OFlags::NONBLOCK.bits()).unwrap_or_default();
     let file = OpenOptions::new().read(true).custom_flags(nonblocking).open(path);
     let file = file.map_err(|error| error.to_string())?;
     let found = file.metadata().map_err(|error| error.to_string())?;
     if !found.is_file() {
-        return Err("is not a regular file".to_owned());
+        return Err("not a regular file".to_owned());
     }
     if found.uid() != 0 && found.uid() != rustix::process::geteuid().as_raw() {
-        return Err(format!("belongs to user {}; root must own it", found.uid()));
+        return Err(format!("the file belongs to user {}; root must own it", found.uid()));
     }
     if found.mode() & 0o077 != 0 {
         return Err(format!(
-            "others may use it (mode {:04o}); chmod 600 {}",
+            "other users can access the file (mode {:04o}); run chmod 600 {}",
             found.mode() & 0o7777,
             path.display()
         ));
@@ -125,18 +130,18 @@ pub fn read_secret(path: &Path) -> Result<String, String> {
 }
 
 fn first_line(file: File) -> Result<String, String> {
-    let limit = u64::try_from(LONGEST_SECRET + 2).unwrap_or(u64::MAX);
+    let limit = u64::try_from(MAX_SECRET_BYTES + 2).unwrap_or(u64::MAX);
     let mut bytes = Vec::new();
     file.take(limit).read_to_end(&mut bytes).map_err(|error| error.to_string())?;
     let line = bytes.split(|&byte| byte == b'\n').next().unwrap_or_default();
     let line = line.strip_suffix(b"\r").unwrap_or(line);
     if line.is_empty() {
-        return Err("its first line is empty".to_owned());
+        return Err("the first line of the file is empty".to_owned());
     }
-    if line.len() > LONGEST_SECRET {
-        return Err(format!("its first line is longer than {LONGEST_SECRET} bytes"));
+    if line.len() > MAX_SECRET_BYTES {
+        return Err(format!("the first line of the file is longer than {MAX_SECRET_BYTES} bytes"));
     }
-    String::from_utf8(line.to_vec()).map_err(|_| "its first line is not UTF-8".to_owned())
+    String::from_utf8(line.to_vec()).map_err(|_| "the first line of the file is not UTF-8".to_owned())
 }
 
 #[cfg(test)]
@@ -170,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_what_the_library_reads() {
+    fn input_has_the_format_of_the_fence_agents_library() {
         let values = Values::read(&device(&[
             ("action", plain("reboot")),
             ("ip", plain("bmc1")),
@@ -187,9 +192,9 @@ mod tests {
             String::from_utf8(values.lines(&"h1".into(), "off", &BTreeMap::new())).unwrap(),
             "a=\naction=reboot\nb=\" x \"\nc=\"\"x\"\"\nd=\"\ne=a=b\nip=bmc1\npassword=p w\nnodename=h1\naction=off\n"
         );
-        let instead =
+        let overrides =
             BTreeMap::from([("password".to_owned(), "x".to_owned()), ("z".to_owned(), "y".to_owned())]);
-        let lines = String::from_utf8(values.lines(&"h1".into(), "off", &instead)).unwrap();
+        let lines = String::from_utf8(values.lines(&"h1".into(), "off", &overrides)).unwrap();
         assert!(lines.ends_with("ip=bmc1\npassword=x\nz=y\nnodename=h1\naction=off\n"), "{lines}");
         assert_eq!(values.names(&["passwd", "password", "e"]).collect::<Vec<_>>(), ["e", "password"]);
         assert_eq!(values.get(&["ipaddr", "ip"]), Some(("bmc1", false)));
@@ -198,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_cannot_be_smuggled_in() {
+    fn parameters_cannot_inject_lines() {
         for (name, value) in [
             ("ip", "x\naction=status"),
             ("ip", "x\raction=status"),
@@ -212,18 +217,18 @@ mod tests {
     }
 
     #[test]
-    fn secrets_are_taken_out_of_what_is_shown() {
+    fn secrets_are_redacted_from_output() {
         let values = Values::read(&device(&[
-            ("password", secret("geheim")),
-            ("snmp", secret("geheimnis")),
+            ("password", secret("hunter")),
+            ("snmp", secret("hunter123")),
             ("none", secret("")),
             ("ip", plain("bmc1")),
         ]))
         .ok()
         .unwrap();
         for (output, shown) in [
-            ("login geheim at bmc1 failed", "login *** at bmc1 failed"),
-            ("geheimnis, geheim", "***, ***"),
+            ("login hunter at bmc1 failed", "login *** at bmc1 failed"),
+            ("hunter123, hunter", "***, ***"),
             ("", ""),
         ] {
             let mut tail = Output::new(Keep::Last(100));
@@ -231,26 +236,30 @@ mod tests {
             assert_eq!(values.without_secrets(&tail), shown);
         }
         let mut tail = Output::new(Keep::Last(20));
-        tail.add("0123456789geheimnis 23456789012345".as_bytes());
-        assert_eq!(values.without_secrets(&tail), "56789012345", "half a secret");
+        tail.add("0123456789hunter123 23456789012345".as_bytes());
+        assert_eq!(
+            values.without_secrets(&tail),
+            "56789012345",
+            "the remainder of a truncated secret is removed"
+        );
     }
 
     #[test]
     fn secrets_come_from_files_that_only_root_may_read() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("secret");
-        let long = "x".repeat(LONGEST_SECRET);
-        let longer = "x".repeat(LONGEST_SECRET + 1);
+        let long = "x".repeat(MAX_SECRET_BYTES);
+        let longer = "x".repeat(MAX_SECRET_BYTES + 1);
         for (content, mode, expected) in [
-            ("geheim\n", 0o600, Ok("geheim")),
-            ("geheim", 0o400, Ok("geheim")),
-            ("geheim\r\nmore\n", 0o600, Ok("geheim")),
+            ("hunter\n", 0o600, Ok("hunter")),
+            ("hunter", 0o400, Ok("hunter")),
+            ("hunter\r\nmore\n", 0o600, Ok("hunter")),
             (&*long, 0o600, Ok(&*long)),
             (&*longer, 0o600, Err("longer than")),
-            ("geheim\n", 0o640, Err("(mode 0640); chmod 600 /")),
-            ("geheim\n", 0o604, Err("others may use it")),
+            ("hunter\n", 0o640, Err("(mode 0640); run chmod 600 /")),
+            ("hunter\n", 0o604, Err("other users can access the file")),
             ("", 0o600, Err("empty")),
-            ("\ngeheim", 0o600, Err("empty")),
+            ("\nhunter", 0o600, Err("empty")),
         ] {
             let _ = fs::remove_file(&path);
             fs::write(&path, content).unwrap();
@@ -260,7 +269,7 @@ mod tests {
                 (Ok(values), Ok(secret)) => assert_eq!(values.get(&["password"]), Some((secret, true))),
                 (Err(reason), Err(part)) => {
                     assert!(reason.contains(part) && reason.starts_with("password: /"), "{reason}");
-                    assert!(!reason.contains("geheim"), "{reason}");
+                    assert!(!reason.contains("hunter"), "{reason}");
                 }
                 (read, _) => panic!("{content:?} {mode:o}: {:?}", read.err()),
             }

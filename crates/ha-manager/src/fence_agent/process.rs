@@ -1,4 +1,5 @@
-//! One run of a program of which nothing may be left: not children that leave its process group, nor when we are killed.
+//! Runs a program so that none of its processes survive, even if a child leaves the process group or the
+//! manager is killed.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -10,33 +11,37 @@ use coordinatool_system::program::{Keep, Output, Run, Running};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tokio::process::Command;
 
-/// In the environment of every program that is run here and of its children: finds those that left their process group.
+/// This environment variable marks the program and its descendants, so that those that left the process group
+/// can be found.
 const CALL_VARIABLE: &str = "COORDINATOOL_FENCE_CALL";
-/// What is left in the pipes is read for this long once the program has ended; a child that escaped may hold them open.
-const DRAIN: Duration = Duration::from_millis(200);
-/// Kills the program should we be killed first. It is part of coreutils.
-const BACKSTOP: [&str; 2] = ["/usr/bin/timeout", "/bin/timeout"];
+/// The time for which the pipes are still read after the program exits. An escaped child process may keep
+/// them open.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
+/// The paths of coreutils' `timeout`, which kills the program if the manager is killed first.
+const TIMEOUT_PROGRAMS: [&str; 2] = ["/usr/bin/timeout", "/bin/timeout"];
 
-/// What to run.
+/// The program to run, with its inputs.
 pub struct Program<'a> {
     pub path: &'a Path,
     pub arguments: &'a [OsString],
-    /// Added to our own environment.
+    /// Variables that are added to the manager's environment.
     pub environment: &'a [(&'static str, OsString)],
-    /// Given on standard input.
+    /// The data for standard input.
     pub input: Vec<u8>,
-    /// How many bytes of each output are kept.
-    pub kept: usize,
-    /// It changes something, so that nothing of it may be left: children that left its process group are looked for even
-    /// if there is no sign of any.
-    pub acts: bool,
+    /// The number of bytes that are kept from the end of standard output, and of standard error.
+    pub max_output_bytes: usize,
+    /// Whether the program changes state, such as a host's power. If so, `/proc` is always searched for
+    /// children that left the process group, even without any sign of them.
+    pub changes_state: bool,
 }
 
-/// Runs a program to its end, and kills what it leaves behind. Dropping the future kills everything at once. `limit` is for
-/// the case that this process is killed: the program follows at most two seconds after it. The error says why it cannot be
-/// run.
+/// Runs a program to completion, and then kills its remaining processes. Dropping the future kills all of
+/// them immediately.
+///
+/// `limit` matters only if the manager is killed: the program is then killed at most two seconds after the
+/// limit. Fails if the program cannot be run.
 pub async fn run(program: Program<'_>, limit: Duration) -> Result<Run, String> {
-    let Program { path, arguments, environment, input, kept, acts } = program;
+    let Program { path, arguments, environment, input, max_output_bytes, changes_state } = program;
     let call = next_call();
     let mut command = command(path, limit);
     command
@@ -47,7 +52,7 @@ pub async fn run(program: Program<'_>, limit: Duration) -> Result<Run, String> {
         .env("LC_ALL", "C")
         .env(CALL_VARIABLE, &call)
         .process_group(0);
-    // These are between us and the service manager.
+    // These variables from systemd are meant for the manager only.
     for ours in
         ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC", "LISTEN_PID", "LISTEN_FDS", "LISTEN_FDNAMES"]
     {
@@ -55,22 +60,22 @@ pub async fn run(program: Program<'_>, limit: Duration) -> Result<Run, String> {
     }
     let mut child = Running::start(&mut command, &input)
         .map_err(|error| format!("cannot run {}: {error}", path.display()))?;
-    let mut family = Family { group: child.id(), call: Some(call) };
-    let mut output = Output::new(Keep::Last(kept));
-    let mut errors = Output::new(Keep::Last(kept));
+    let mut tree = ProcessTree { group: child.id(), call: Some(call) };
+    let mut output = Output::new(Keep::Last(max_output_bytes));
+    let mut errors = Output::new(Keep::Last(max_output_bytes));
     let status = {
         let pump = child.communicate(&mut output, &mut errors);
         tokio::pin!(pump);
         let (status, closed) = tokio::select! {
             status = child.wait() => {
-                family.kill_group();
-                (status, tokio::time::timeout(DRAIN, &mut pump).await.is_ok())
+                tree.kill_group();
+                (status, tokio::time::timeout(DRAIN_TIMEOUT, &mut pump).await.is_ok())
             }
             _ = &mut pump => (child.wait().await, true),
         };
-        if closed && !acts {
-            // Nobody is left who holds the pipes.
-            family.call = None;
+        if closed && !changes_state {
+            // No process holds the pipes open, so skip the search for escaped children.
+            tree.call = None;
         }
         status.map_err(|error| format!("cannot wait for {}: {error}", path.display()))?
     };
@@ -78,7 +83,7 @@ pub async fn run(program: Program<'_>, limit: Duration) -> Result<Run, String> {
 }
 
 fn command(path: &Path, limit: Duration) -> Command {
-    match BACKSTOP.into_iter().find(|backstop| Path::new(backstop).exists()) {
+    match TIMEOUT_PROGRAMS.into_iter().find(|backstop| Path::new(backstop).exists()) {
         Some(backstop) => {
             let mut command = program::command(backstop);
             let seconds = (limit.as_secs() + 1 + u64::from(limit.subsec_nanos() > 0)).to_string();
@@ -95,26 +100,27 @@ fn next_call() -> String {
 }
 
 /// A process with all its descendants, killed when this is dropped.
-struct Family {
+struct ProcessTree {
     group: Option<Pid>,
-    /// To look for members that left the group.
+    /// The value of `CALL_VARIABLE`, to find descendants that left the process group. `None` skips that
+    /// search.
     call: Option<String>,
 }
 
-impl Family {
+impl ProcessTree {
     fn kill_group(&self) {
         if let Some(group) = self.group {
-            // Mostly nobody is left.
+            // This usually fails because the group is already empty.
             let _ = kill_process_group(group, Signal::KILL);
         }
     }
 }
 
-impl Drop for Family {
+impl Drop for ProcessTree {
     fn drop(&mut self) {
         self.kill_group();
         if let Some(call) = self.call.take() {
-            // On a machine with many processes this takes a while.
+            // Use a thread, because scanning `/proc` is slow on a machine with many processes.
             let marked = call.clone();
             let thread = std::thread::Builder::new().name("fence-kill".to_owned());
             if thread.spawn(move || kill_marked(&marked)).is_err() {
@@ -124,7 +130,7 @@ impl Drop for Family {
     }
 }
 
-/// Kills every process that has this call in its environment.
+/// Kills every process whose environment contains this call id.
 fn kill_marked(call: &str) {
     let mark = format!("{CALL_VARIABLE}={call}");
     for process in std::fs::read_dir("/proc").into_iter().flatten().flatten() {

@@ -1,5 +1,5 @@
-//! Tells people what happens (`notify` in the configuration). It asks the manager like any client, and delivers through
-//! programs that may hang or fail: nothing waits for it.
+//! Sends notifications (`notify` in the configuration). The notifier polls the manager like any client, and
+//! runs the delivery programs in the background, so that a hung or failing program blocks nothing.
 
 mod text;
 
@@ -19,83 +19,83 @@ use super::fence_agent::process::Program;
 use super::handle::{EventFilter, Manager, Stopping};
 use crate::fence_agent::process;
 
-/// The manager is asked no more often.
-const LOOK: Duration = Duration::from_secs(1);
-/// Alerts may come and go without any record.
-const SELDOM: Duration = Duration::from_secs(5);
-/// One delivery.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// How much of a program's errors is kept.
-const KEPT: usize = 4096;
+/// The minimum time between two polls of the manager.
+const MIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The maximum time between two polls. Alerts can appear and clear without a commit.
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(5);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The number of bytes that are kept from the end of a delivery program's output.
+const MAX_OUTPUT_BYTES: usize = 4096;
 
 struct Receiver {
     notices: Notices,
     delivery: Option<JoinHandle<Result<(), String>>>,
-    /// It was said that it cannot be reached.
-    complained: bool,
+    /// Whether the current delivery failure has been logged.
+    failure_logged: bool,
 }
 
-/// Runs for as long as the manager does.
+/// Sends notifications for as long as the manager runs.
 pub async fn run(manager: Manager) {
-    // The only end there is.
-    let Err(Stopping) = tell(manager).await;
+    // The loop ends only when the manager stops.
+    let Err(Stopping) = notify_until_stopped(manager).await;
 }
 
-async fn tell(manager: Manager) -> Result<std::convert::Infallible, Stopping> {
+async fn notify_until_stopped(manager: Manager) -> Result<std::convert::Infallible, Stopping> {
     let clock = Clock::new();
     let mut changes = manager.changes();
-    let (_, mut after) = manager.events(newest(0)).await?;
+    let (_, mut after) = manager.events(events_after(0)).await?;
     let mut receivers = receivers(&manager, Vec::new()).await?;
     loop {
-        let (events, recorded) = manager.events(newest(after)).await?;
+        let (events, recorded) = manager.events(events_after(after)).await?;
         after = recorded;
         if events.iter().any(|event| event.event == "reload") {
             receivers = self::receivers(&manager, receivers).await?;
         }
         if receivers.is_empty() {
             changes.changed().await.map_err(|_| Stopping)?;
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(MIN_POLL_INTERVAL).await;
             continue;
         }
         let snapshot = manager.status().await?;
         for receiver in &mut receivers {
-            receiver.see_to_delivery(&clock).await;
+            receiver.collect_delivery_result(&clock).await;
             if let Some(message) = receiver.notices.look(clock.now(), &snapshot.status, &events) {
                 let way = receiver.notices.wants().way.clone();
                 receiver.delivery = Some(tokio::task::spawn_local(deliver(way, message)));
             }
         }
-        tokio::time::sleep(LOOK).await;
-        // Whatever is said, a change or the time, it is to be looked at.
-        let _ = tokio::time::timeout(SELDOM - LOOK, changes.changed()).await;
+        tokio::time::sleep(MIN_POLL_INTERVAL).await;
+        // Poll again after a change or after the timeout, whichever comes first.
+        let _ = tokio::time::timeout(MAX_POLL_INTERVAL - MIN_POLL_INTERVAL, changes.changed()).await;
     }
 }
 
-fn newest(after: u64) -> EventFilter {
+fn events_after(after: u64) -> EventFilter {
     EventFilter { after: Some(after), limit: usize::MAX, ..EventFilter::default() }
 }
 
-/// Those of the configuration in force; who was there already knows what it was told.
+/// Returns the receivers of the active configuration. Unchanged receivers keep their record of the
+/// notifications already sent.
 async fn receivers(manager: &Manager, mut old: Vec<Receiver>) -> Result<Vec<Receiver>, Stopping> {
     let config = manager.config().await?;
     let one = |wants: &Arc<Notify>| match old.iter().position(|receiver| receiver.notices.wants() == wants) {
         Some(place) => old.swap_remove(place),
-        None => Receiver { notices: Notices::new(wants.clone()), delivery: None, complained: false },
+        None => Receiver { notices: Notices::new(wants.clone()), delivery: None, failure_logged: false },
     };
     Ok(config.notify.iter().map(one).collect())
 }
 
 impl Receiver {
-    async fn see_to_delivery(&mut self, clock: &Clock) {
+    async fn collect_delivery_result(&mut self, clock: &Clock) {
         let Some(delivery) = self.delivery.take_if(|delivery| delivery.is_finished()) else { return };
         let result = delivery.await.unwrap_or_else(|error| Err(error.to_string()));
         if let Err(error) = &result
-            && !std::mem::replace(&mut self.complained, true)
+            && !std::mem::replace(&mut self.failure_logged, true)
         {
-            tracing::error!("nobody is told what happens: {error}; it is tried again");
+            tracing::error!("cannot deliver a notification: {error}; retrying");
         }
-        if result.is_ok() && std::mem::take(&mut self.complained) {
-            tracing::warn!("people are told again what happens");
+        if result.is_ok() && std::mem::take(&mut self.failure_logged) {
+            tracing::warn!("notifications are being delivered again");
         }
         self.notices.delivered(clock.now(), result.is_ok());
     }
@@ -111,12 +111,12 @@ async fn deliver(way: NotifyWay, message: Message) -> Result<(), String> {
             let read = move || -> Result<_, String> {
                 Ok((secret(&url)?, authorization.as_ref().map(secret).transpose()?))
             };
-            // Files may hang; the manager's thread must not.
+            // File access can hang, and must not block the manager's thread.
             let read = tokio::task::spawn_blocking(read).await.map_err(|error| error.to_string())?;
             let (url, authorization) = read?;
-            // Where to and with which password stands in no process list.
+            // Pass the URL and the credentials on standard input, to keep them out of the process list.
             let request =
-                text::request(&url, authorization.as_deref(), &text::webhook(&message), PATIENCE / 2);
+                text::request(&url, authorization.as_deref(), &text::webhook(&message), DELIVERY_TIMEOUT / 2);
             ("/usr/bin/curl".to_owned(), vec!["-q".to_owned(), "-K".to_owned(), "-".to_owned()], request)
         }
         NotifyWay::Program { words } => {
@@ -130,17 +130,17 @@ async fn deliver(way: NotifyWay, message: Message) -> Result<(), String> {
         arguments: &arguments,
         environment: &[],
         input: input.into_bytes(),
-        kept: KEPT,
-        acts: false,
+        max_output_bytes: MAX_OUTPUT_BYTES,
+        changes_state: false,
     };
-    let run = tokio::time::timeout(PATIENCE, process::run(program, PATIENCE)).await;
-    let run = run.map_err(|_| format!("{path} did not end within {} s", PATIENCE.as_secs()))??;
+    let run = tokio::time::timeout(DELIVERY_TIMEOUT, process::run(program, DELIVERY_TIMEOUT)).await;
+    let run = run.map_err(|_| format!("{path} timed out after {} s", DELIVERY_TIMEOUT.as_secs()))??;
     let errors = run.errors.text();
-    let said = errors.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("it said nothing");
+    let last_error_line = errors.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("no error output");
     match (run.status.code(), run.status.signal().unwrap_or_default()) {
         (Some(0), _) => Ok(()),
-        (Some(code), _) => Err(format!("{path} failed (exit code {code}): {said}")),
-        (None, signal) => Err(format!("{path} was killed (signal {signal}): {said}")),
+        (Some(code), _) => Err(format!("{path} failed (exit code {code}): {last_error_line}")),
+        (None, signal) => Err(format!("{path} was killed (signal {signal}): {last_error_line}")),
     }
 }
 

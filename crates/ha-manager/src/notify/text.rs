@@ -1,4 +1,4 @@
-//! A message as a mail, and as what Alertmanager sends to its webhook receivers.
+//! Formats a notification as an email, or as an Alertmanager webhook payload.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -12,33 +12,34 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 
-fn word(severity: Severity) -> &'static str {
+fn severity_name(severity: Severity) -> &'static str {
     match severity {
         Severity::Critical => "critical",
         Severity::Warning => "warning",
     }
 }
 
-/// What is most urgent in a line.
+/// Returns a one-line summary: the most urgent item, and the number of other items.
 fn subject(message: &Message) -> String {
     let count = message.alerts.len() + message.happened.len() + message.more;
-    let (what, left) = match (message.alerts.first(), message.happened.first(), message.over.first()) {
+    let (summary, left) = match (message.alerts.first(), message.happened.first(), message.over.first()) {
         (Some(alert), ..) => {
-            (format!("{}: {}: {}", word(alert.severity), alert.object, alert.text), count - 1)
+            (format!("{}: {}: {}", severity_name(alert.severity), alert.object, alert.text), count - 1)
         }
         (None, Some(happening), _) => (format!("{} {}", happening.object, happening.text), count - 1),
         (None, None, Some(alert)) => {
-            (format!("over: {}: {}", alert.object, alert.text), message.over.len() - 1)
+            (format!("resolved: {}: {}", alert.object, alert.text), message.over.len() - 1)
         }
         (None, None, None) => (String::new(), 0),
     };
-    const LONGEST: usize = 120;
-    let short: String = what.chars().map(|c| if c.is_control() { ' ' } else { c }).take(LONGEST).collect();
+    const MAX_SUBJECT_CHARS: usize = 120;
+    let short: String =
+        summary.chars().map(|c| if c.is_control() { ' ' } else { c }).take(MAX_SUBJECT_CHARS).collect();
     let more = if left > 0 { format!(" (+{left})") } else { String::new() };
     format!("[{}] {short}{more}", message.cluster)
 }
 
-fn moment(at: i64) -> String {
+fn local_time(at: i64) -> String {
     let time = Timestamp::from_nanosecond(at.into()).unwrap_or_default();
     time.to_zoned_datetime(TimeZone::system()).strftime("%Y-%m-%d %H:%M:%S").to_string()
 }
@@ -49,28 +50,29 @@ fn body(message: &Message) -> String {
     let mut line = |text: String| {
         let _ = writeln!(out, "{}", text.replace(|c: char| c.is_control(), " "));
     };
-    let alert = |alert: &Alert| format!("{} {}: {}", word(alert.severity), alert.object, alert.text);
+    let alert = |alert: &Alert| format!("{} {}: {}", severity_name(alert.severity), alert.object, alert.text);
     for new in &message.alerts {
-        line(format!("{}  {}", moment(new.since), alert(new)));
+        line(format!("{}  {}", local_time(new.since), alert(new)));
         if let Some(command) = &new.command {
-            line(format!("    what helps: {command}"));
+            line(format!("    suggested command: {command}"));
         }
     }
     for happening in &message.happened {
-        line(format!("{}  {} {}", moment(happening.at), happening.object, happening.text));
+        line(format!("{}  {} {}", local_time(happening.at), happening.object, happening.text));
     }
     if message.more > 0 {
-        line(format!("and {} more: coordinatool-client ha events", message.more));
+        line(format!("and {} more; to list them, run: ctool ha events", message.more));
     }
     for over in &message.over {
-        line(format!("over: {}", alert(over)));
+        line(format!("resolved: {}", alert(over)));
     }
     line(String::new());
-    line("coordinatool-client ha status".to_owned());
+    line("For the current status, run: ctool ha status".to_owned());
     out
 }
 
-/// A header's text; what is not ASCII is encoded (RFC 2047), in parts that are short enough.
+/// Encodes a header value. Text that is not ASCII becomes RFC 2047 encoded words that are short enough for
+/// one line each.
 fn header(text: &str) -> String {
     if text.is_ascii() {
         return text.to_owned();
@@ -80,11 +82,12 @@ fn header(text: &str) -> String {
     letters.chunks(10).map(part).collect::<Vec<_>>().join("\n ")
 }
 
-/// A mail for `sendmail -t`. Lines that no mail may have, and letters beyond ASCII, are encoded.
+/// Formats an email for `sendmail -t`. The body is base64-encoded if it has overlong lines or non-ASCII
+/// characters.
 pub fn mail(message: &Message, to: &[String], from: Option<&str>) -> String {
-    const LONGEST_LINE: usize = 900;
+    const MAX_LINE_BYTES: usize = 900;
     let body = body(message);
-    let plain = body.is_ascii() && body.lines().all(|line| line.len() <= LONGEST_LINE);
+    let plain = body.is_ascii() && body.lines().all(|line| line.len() <= MAX_LINE_BYTES);
     let (encoding, body) = if plain {
         ("7bit", body)
     } else {
@@ -101,8 +104,8 @@ pub fn mail(message: &Message, to: &[String], from: Option<&str>) -> String {
     )
 }
 
-/// What Alertmanager posts to webhook receivers, version 4 (its `webhook_config`). What happened and is over began and ended
-/// at one moment.
+/// Formats the JSON that Alertmanager posts to webhook receivers (version 4; see its `webhook_config`).
+/// One-time events, such as a failover, have the same start and end time.
 pub fn webhook(message: &Message) -> String {
     let time = |at: i64| Timestamp::from_nanosecond(at.into()).unwrap_or_default().to_string();
     const NEVER: &str = "0001-01-01T00:00:00Z";
@@ -126,8 +129,13 @@ pub fn webhook(message: &Message) -> String {
         value
     };
     let alert = |alert: &Alert, status: &str, to: String| {
-        let value =
-            one("HighAvailability", word(alert.severity), &alert.object, &alert.text, alert.command.as_ref());
+        let value = one(
+            "HighAvailability",
+            severity_name(alert.severity),
+            &alert.object,
+            &alert.text,
+            alert.command.as_ref(),
+        );
         dated(value, status, time(alert.since), to)
     };
     let now = Timestamp::now().to_string();
@@ -156,15 +164,15 @@ pub fn webhook(message: &Message) -> String {
     .to_string()
 }
 
-/// What curl reads as its configuration (`-K`): a POST of JSON.
-pub fn request(url: &str, authorization: Option<&str>, json: &str, patience: Duration) -> String {
+/// Returns a curl configuration (`-K`) that posts `json` to `url`.
+pub fn request(url: &str, authorization: Option<&str>, json: &str, timeout: Duration) -> String {
     let quoted = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
     let mut lines = format!(
         "url = {}\nheader = \"Content-Type: application/json\"\ndata-raw = {}\nmax-time = {}\n\
          fail\nsilent\nshow-error\ngloboff\noutput = \"/dev/null\"\n",
         quoted(url),
         quoted(json),
-        patience.as_secs()
+        timeout.as_secs()
     );
     if let Some(authorization) = authorization {
         lines += &format!("header = {}\n", quoted(&format!("Authorization: {authorization}")));
@@ -184,7 +192,7 @@ mod tests {
             severity: Severity::Critical,
             object: object.to_owned(),
             text: text.to_owned(),
-            command: Some("coordinatool-client ha reset oss1".to_owned()),
+            command: Some("ctool ha reset oss1".to_owned()),
             since: 1_000_000_000,
             kind: AlertKind::FenceDeviceDistrusted,
         };
@@ -204,19 +212,19 @@ mod tests {
     }
 
     #[test]
-    fn a_mail_has_its_urgency_in_the_subject() {
+    fn the_subject_shows_the_most_urgent_alert() {
         let mail = mail(&message("it is lost"), &["a@x".to_owned(), "root".to_owned()], Some("ha@x"));
         assert!(
             mail.starts_with("From: ha@x\nTo: a@x, root\nSubject: [lab] critical: oss1: it is lost (+1)\n"),
             "{mail}"
         );
-        assert!(mail.contains("\n    what helps: coordinatool-client ha reset oss1\n"), "{mail}");
-        assert!(mail.contains("\nover: critical oss2: it is lost\n"), "{mail}");
+        assert!(mail.contains("\n    suggested command: ctool ha reset oss1\n"), "{mail}");
+        assert!(mail.contains("\nresolved: critical oss2: it is lost\n"), "{mail}");
     }
 
-    /// Texts come from agents: they never end a header or a line.
+    /// Alert texts can come from agents, so they must not be able to inject headers or lines.
     #[test]
-    fn no_text_becomes_a_header() {
+    fn alert_text_cannot_inject_headers() {
         let mail = mail(&message("x\nBcc: all@x\r\n\r\né"), &["root".to_owned()], None);
         let (head, body) = mail.split_once("\n\n").expect("body");
         assert!(!head.contains("\nBcc") && head.is_ascii(), "{head}");
@@ -225,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_webhook_gets_what_alertmanager_sends() {
+    fn the_webhook_payload_has_alertmanagers_format() {
         let value: Value = serde_json::from_str(&webhook(&message("it is \"lost\""))).expect("JSON");
         assert_eq!((&value["version"], &value["status"]), (&json!("4"), &json!("firing")));
         let first = &value["alerts"][0];
@@ -237,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_one_value_a_line() {
+    fn the_curl_configuration_is_escaped() {
         let request = request("http://x/{a}", Some("Bearer \"s"), "{\"a\":\"\\n\"}", Duration::from_secs(30));
         assert!(request.contains("\ndata-raw = \"{\\\"a\\\":\\\"\\\\n\\\"}\"\n"), "{request}");
         assert!(request.ends_with("\nheader = \"Authorization: Bearer \\\"s\"\n"), "{request}");

@@ -1,8 +1,9 @@
-//! Keeps BMC passwords out of the process list.
+//! An ipmitool wrapper that keeps BMC passwords out of the process list.
 //!
-//! `fence_ipmilan` gives ipmitool the password as an argument (fence-agents 4.12), where everybody sees it until ipmitool has
-//! overwritten it. So the agent is told no password, and our own program in place of ipmitool; that one becomes ipmitool with
-//! the password's file, which exists in our memory only, in place of the password.
+//! `fence_ipmilan` passes the password to ipmitool as an argument (fence-agents 4.12), where every user can
+//! see it until ipmitool overwrites it. The fence agent therefore gets a dummy password, and this program as
+//! its `ipmitool_path`. When called that way, this program executes the real ipmitool with a password file
+//! that exists only in the manager's memory.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -18,59 +19,68 @@ use coordinatool_ha_model::config::FenceDevice;
 use coordinatool_system::fence_path::AgentPath;
 use rustix::fs::{MemfdFlags, memfd_create};
 
-use super::identify::IPMI;
+use super::identify::IPMI_AGENTS;
 use super::input::Values;
 
-/// The real ipmitool.
-const IPMITOOL: &str = "COORDINATOOL_IPMITOOL";
-/// The file with the password.
-const PASSWORD_FILE: &str = "COORDINATOOL_IPMITOOL_PASSWORD";
-/// Options of ipmitool 1.8 that have a value.
-const WITH_VALUE: &[u8] = b"IoHdPfUpCLAtTmzSlbBekyORND";
+/// The environment variable with the path of the real ipmitool.
+const IPMITOOL_VARIABLE: &str = "COORDINATOOL_IPMITOOL";
+/// The environment variable with the path of the password file.
+const PASSWORD_FILE_VARIABLE: &str = "COORDINATOOL_IPMITOOL_PASSWORD";
+/// The options of ipmitool 1.8 that take a value.
+const OPTIONS_WITH_VALUE: &[u8] = b"IoHdPfUpCLAtTmzSlbBekyORND";
 
-/// What an agent is told and given instead of the password, while this lives.
-pub struct StandIn {
-    pub instead: BTreeMap<String, String>,
+/// The parameters and environment variables that a fence agent gets instead of the password. The password
+/// file exists until this is dropped.
+pub struct IpmitoolWrapper {
+    pub overrides: BTreeMap<String, String>,
     pub environment: Vec<(&'static str, OsString)>,
     _password: File,
 }
 
-/// Prepares it for a device that needs it, if this program can stand in.
-pub fn prepare(path: &AgentPath, device: &FenceDevice, values: &Values) -> io::Result<Option<StandIn>> {
-    let is_ipmi = IPMI.iter().any(|(name, _)| *name == device.agent);
-    // A site that has its own way there keeps it.
+/// Sets up the wrapper. Returns `None` if the device does not need it, or if this program cannot act as the
+/// wrapper.
+pub fn prepare(
+    path: &AgentPath,
+    device: &FenceDevice,
+    values: &Values,
+) -> io::Result<Option<IpmitoolWrapper>> {
+    let is_ipmi = IPMI_AGENTS.iter().any(|(name, _)| *name == device.agent);
+    // Do not override a site's own way of running ipmitool or supplying the password.
     let own_way = values.get(&["ipmitool_path", "password_script", "passwd_script", "use_sudo", "sudo"]);
     let (Some(program), Some((password, _))) = (path.stand_in(), values.get(&["password", "passwd"])) else {
         return Ok(None);
     };
     let (Some(program), Ok(ipmitool)) = (program.to_str(), path.find("ipmitool")) else { return Ok(None) };
-    // The agent splits the line as a shell does.
+    // The fence agent splits the command line like a shell, so the path must not contain special characters.
     let is_plain = program.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._-+".contains(&byte));
     if !is_ipmi || own_way.is_some() || !is_plain {
         return Ok(None);
     }
     let mut file = File::from(memfd_create("password", MemfdFlags::CLOEXEC)?);
     writeln!(file, "{password}")?;
-    let mut instead: BTreeMap<String, String> =
+    let mut overrides: BTreeMap<String, String> =
         values.names(&["password", "passwd"]).map(|name| (name.to_owned(), "-".to_owned())).collect();
-    instead.insert("ipmitool_path".to_owned(), program.to_owned());
+    overrides.insert("ipmitool_path".to_owned(), program.to_owned());
     let file_name = format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd());
-    let environment = vec![(IPMITOOL, ipmitool.into_os_string()), (PASSWORD_FILE, file_name.into())];
-    Ok(Some(StandIn { instead, environment, _password: file }))
+    let environment =
+        vec![(IPMITOOL_VARIABLE, ipmitool.into_os_string()), (PASSWORD_FILE_VARIABLE, file_name.into())];
+    Ok(Some(IpmitoolWrapper { overrides, environment, _password: file }))
 }
 
-/// Becomes ipmitool if this program was called in its place by a fence agent that we called; to be called first of all by
-/// the daemon. Gives an exit code if that failed, and `None` if this is an ordinary start.
+/// Executes the real ipmitool if a fence agent called this program as the wrapper. Call this first in the
+/// daemon's `main`.
+///
+/// Returns `None` on a normal start, and an exit code if ipmitool cannot be executed.
 pub fn stand_in_for_ipmitool() -> Option<ExitCode> {
-    let ipmitool = std::env::var_os(IPMITOOL)?;
-    let file = std::env::var_os(PASSWORD_FILE)?;
+    let ipmitool = std::env::var_os(IPMITOOL_VARIABLE)?;
+    let file = std::env::var_os(PASSWORD_FILE_VARIABLE)?;
     let arguments = arguments(std::env::args_os().skip(1), file);
     let error = Command::new(&ipmitool).args(arguments).exec();
     eprintln!("cannot run {}: {error}", Path::new(&ipmitool).display());
     Some(ExitCode::FAILURE)
 }
 
-/// The arguments for ipmitool: the password is read from a file.
+/// Rewrites the arguments of ipmitool so that it reads the password from `file`.
 fn arguments(given: impl IntoIterator<Item = OsString>, file: OsString) -> Vec<OsString> {
     let mut arguments = vec!["-f".into(), file];
     let mut given = given.into_iter();
@@ -80,7 +90,7 @@ fn arguments(given: impl IntoIterator<Item = OsString>, file: OsString) -> Vec<O
             b"-P" | b"-f" => {
                 given.next();
             }
-            [b'-', option] if WITH_VALUE.contains(option) => {
+            [b'-', option] if OPTIONS_WITH_VALUE.contains(option) => {
                 arguments.push(argument);
                 arguments.extend(given.next());
             }
