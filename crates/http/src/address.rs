@@ -1,6 +1,7 @@
 //! The address on which an HTTP server listens, as written in options and configuration files.
 
-/// `PORT` is that port of the loopback address; anybody else's must be told. `None` for `none`.
+/// Parses `PORT`, `ADDRESS:PORT` or `none`. A port alone means the loopback address, so other addresses must
+/// be explicit. Returns `None` for `none`.
 pub fn listen_address(value: &str) -> Result<Option<String>, String> {
     let wrong = || format!("`{value}` is not `none`, PORT or ADDRESS:PORT ([ADDRESS]:PORT for IPv6)");
     if value.eq_ignore_ascii_case("none") {

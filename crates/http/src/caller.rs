@@ -1,4 +1,4 @@
-//! Who calls, and what that lets them do.
+//! Identifies the caller on a Unix socket, and checks its permissions.
 
 use std::fmt;
 use std::time::Duration;
@@ -15,34 +15,36 @@ use super::envelope::Problem;
 use crate::access::Access;
 use crate::local_socket;
 
-/// Time to find the name and the groups of a user, which may be asked of a server.
-const NAME: Duration = Duration::from_secs(1);
+/// The timeout for looking up a user's name and groups, which may query a directory server. It also limits
+/// the time spent reading the body of a refused request.
+const USER_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What is read of a body that nobody looks at, in bytes.
-const MAX_IGNORED: usize = 64 * 1024;
+/// The maximum number of bytes that are read and discarded from the body of a refused request.
+const MAX_DISCARDED_BYTES: usize = 64 * 1024;
 
-/// Whose a socket is, besides root's and the daemon's own user's.
+/// The groups that may use a socket, in addition to root and the daemon's own user.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Groups {
-    /// Its members may do everything.
+    /// Members have the role `admin`.
     pub admin: Option<Gid>,
-    /// Its members may look.
+    /// Members have the role `viewer`.
     pub read_only: Option<Gid>,
 }
 
-/// What a handler that acts is given: its API's context, and who calls.
+/// The extractors of a handler that changes state: the API's context and the caller.
 pub type Operator<C> = (axum::extract::State<C>, ConnectInfo<Caller>);
 
 /// The user at the other end of a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Caller {
     name: String,
-    /// `None`: nothing.
+    /// `None` denies all access.
     access: Option<Access>,
 }
 
 impl Caller {
-    /// The kernel's word, not the caller's.
+    /// Identifies the caller from the peer credentials that the kernel reports, which the caller cannot
+    /// forge.
     pub async fn of(stream: &UnixStream, groups: Groups) -> Self {
         let Ok(peer) = stream.peer_cred() else {
             return Self { name: "unknown".to_owned(), access: None };
@@ -53,7 +55,7 @@ impl Caller {
         }
         let primary = Gid::from_raw(peer.gid());
         let found = tokio::task::spawn_blocking(move || local_socket::user(uid));
-        let (name, mut member_of) = match tokio::time::timeout(NAME, found).await {
+        let (name, mut member_of) = match tokio::time::timeout(USER_LOOKUP_TIMEOUT, found).await {
             Ok(Ok(Some((name, groups)))) => (format!("{name} (uid {uid})"), groups),
             _ => (format!("uid {uid}"), Vec::new()),
         };
@@ -62,16 +64,16 @@ impl Caller {
         Self { name, access: access(owns, &member_of, groups) }
     }
 
-    /// Somebody whose request has been admitted already.
+    /// Creates a caller for a request that has already been authorized. Only its name is used.
     pub(super) fn named(name: String) -> Self {
         Self { name, access: None }
     }
 }
 
-/// What a member of these groups may do.
+/// Returns the role of a user who is in the groups `member_of`. `owns` is true for the daemon's own user.
 fn access(owns: bool, member_of: &[Gid], groups: Groups) -> Option<Access> {
     if groups.read_only.is_none() {
-        // The socket is its owner's and its group's: the kernel let in nobody else.
+        // Without a viewer group, the socket's file mode lets only its owner and the admin group connect.
         return Some(Access::Admin);
     }
     let is_in = |group: Option<Gid>| group.is_some_and(|group| member_of.contains(&group));
@@ -88,25 +90,25 @@ impl fmt::Display for Caller {
     }
 }
 
-/// Lets through what the caller may do: whoever may only look gets what is read.
+/// Middleware that enforces the caller's role. Viewers may use only GET and HEAD.
 pub async fn guard(ConnectInfo(caller): ConnectInfo<Caller>, request: Request, next: Next) -> Response {
     let reads = matches!(*request.method(), Method::GET | Method::HEAD);
     let why = match caller.access {
         Some(access) if reads || access == Access::Admin => return next.run(request).await,
-        Some(_) => "may only look",
-        None => "is in no group that may use this socket",
+        Some(_) => "has the role viewer and may only read",
+        None => "is not in a group that may use this socket",
     };
     let method = request.method();
     let path = request.uri().path();
-    tracing::warn!(%caller, %method, path, "refused: the caller {why}");
+    tracing::warn!(%caller, %method, path, "request refused: the caller {why}");
     refuse(request, format!("{caller} {why}")).await
 }
 
-/// Answers 403.
+/// Responds with 403 Forbidden.
 pub(super) async fn refuse(request: Request, why: String) -> Response {
-    // Read, so that a client that is still writing gets the answer instead of a broken pipe.
-    let body = axum::body::to_bytes(request.into_body(), MAX_IGNORED);
-    let _ = tokio::time::timeout(NAME, body).await;
+    // Drain the body, so that a client that is still writing gets the response instead of a broken pipe.
+    let body = axum::body::to_bytes(request.into_body(), MAX_DISCARDED_BYTES);
+    let _ = tokio::time::timeout(USER_LOOKUP_TIMEOUT, body).await;
     Problem::new(ErrorKind::Forbidden, why).into_response()
 }
 
@@ -121,12 +123,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_say_what_their_members_may() {
+    fn group_membership_determines_the_role() {
         let admin = Gid::from_raw(10);
         let reader = Gid::from_raw(11);
         let other = Gid::from_raw(12);
         let groups = Groups { admin: Some(admin), read_only: Some(reader) };
-        assert_eq!(access(true, &[other], groups), Some(Access::Admin), "whoever runs the daemon");
+        assert_eq!(
+            access(true, &[other], groups),
+            Some(Access::Admin),
+            "the daemon's own user is an administrator"
+        );
         assert_eq!(access(false, &[other, admin, reader], groups), Some(Access::Admin));
         assert_eq!(access(false, &[other, reader], groups), Some(Access::ReadOnly));
         assert_eq!(access(false, &[other], groups), None);
@@ -135,7 +141,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_may_look_reads_and_nothing_else() {
+    async fn viewers_can_only_read() {
         for (access, reads, acts) in
             [(Some(Access::Admin), 200, 200), (Some(Access::ReadOnly), 200, 403), (None, 403, 403)]
         {
@@ -146,7 +152,8 @@ mod tests {
             for (method, want) in [(Method::GET, reads), (Method::POST, acts), (Method::PATCH, acts)] {
                 let request = Request::builder().method(method.clone()).uri("/").body(Body::empty()).unwrap();
                 let code = service.call(request).await.unwrap().status().as_u16();
-                // Nobody has a PATCH here; it is refused before that is found out.
+                // The router has no PATCH route, so an administrator gets 405. Other callers are refused
+                // before routing.
                 let want = if method == Method::PATCH && want == 200 { 405 } else { want };
                 assert_eq!(code, want, "{access:?} {method}");
             }

@@ -1,4 +1,4 @@
-//! OpenAPI documents, made of a table of what there is: one for each role.
+//! Builds the OpenAPI document of an API from a table of its operations.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,8 @@ use axum::Json;
 use coordinatool_base::api_error::ErrorKind;
 use serde_json::{Map, Value, json};
 
-/// Names of members or parameters with their types in the schema. A type of several words is one of them, as text.
+/// Names of body members or query parameters, with their schema types. A type of several words, such as `"on
+/// off"`, is a string enum of those words.
 pub type Members = &'static [(&'static str, &'static str)];
 
 /// An operation of an API.
@@ -17,32 +18,33 @@ pub struct Operation {
     summary: &'static str,
     query: Members,
     body: Members,
-    /// It takes time: it is accepted, and followed by its number.
+    /// Whether the operation runs in the background: it responds with 202 and a command id that can be
+    /// polled.
     accepted: bool,
 }
 
-/// What changes nothing.
+/// Describes a GET operation, which changes nothing.
 pub const fn read(path: &'static str, summary: &'static str, query: Members) -> Operation {
     Operation { method: "get", path, summary, query, body: &[], accepted: false }
 }
 
-/// What acts.
+/// Describes a POST operation.
 pub const fn act(path: &'static str, summary: &'static str, body: Members) -> Operation {
     Operation { method: "post", path, summary, query: &[], body, accepted: false }
 }
 
 impl Operation {
-    /// With this method.
+    /// Sets the HTTP method.
     pub const fn with_method(self, method: &'static str) -> Self {
         Self { method, ..self }
     }
 
-    /// With these parameters in the query.
+    /// Sets the query parameters.
     pub const fn with_query(self, query: Members) -> Self {
         Self { query, ..self }
     }
 
-    /// It is only accepted at first.
+    /// Marks the operation as running in the background (202 Accepted).
     pub const fn accepted(self) -> Self {
         Self { accepted: true, ..self }
     }
@@ -61,9 +63,11 @@ impl Operation {
             "summary": self.summary,
             "parameters": parameters,
             "responses": {
-                "200": {"description": "Done, or what was asked for, or what would be done (dry run)"},
-                "default": {"description": "400 invalid, 403 not allowed, 404 no such thing, 409 not now or not without \
-                    force, 422 not understood, 503 stopping"},
+                "200": {"description": "Success: the requested data, the result of the action, or the planned \
+                     consequences of a dry run"},
+                "default": {"description": "400 invalid request, 403 forbidden, 404 not found, 409 not possible in the \
+                     current state or without `force`, 422 invalid body or configuration, 503 \
+                     unavailable or stopping"},
             },
         });
         // HALO's routes return their errors as plain text.
@@ -79,8 +83,7 @@ impl Operation {
             }}}});
         }
         if self.accepted {
-            described["responses"]["202"] =
-                json!({"description": "Accepted: `command` is its number, `consequences` what follows"});
+            described["responses"]["202"] = json!({"description": "Accepted: `command` is the id of the command, and `consequences` lists its effects"});
         }
         described
     }
@@ -97,7 +100,7 @@ fn error_schema() -> Value {
         "type": "object",
         "required": ["errors", "kind", "response", "success"],
         "properties": {
-            "errors": {"type": "array", "items": {"type": "string"}, "description": "Messages for people. They can change."},
+            "errors": {"type": "array", "items": {"type": "string"}, "description": "Human-readable messages. They can change in any version."},
             "kind": {"type": "string", "enum": kinds, "description": "Stable. Later versions can add kinds."},
             "response": {"type": "null"},
             "success": {"const": false},
@@ -105,7 +108,7 @@ fn error_schema() -> Value {
     })
 }
 
-/// The document of these operations.
+/// Builds the OpenAPI document for these operations.
 pub fn document(title: &str, operations: &[Operation]) -> Json<Value> {
     let mut paths: Map<String, Value> = Map::new();
     let mut seen = BTreeSet::new();
@@ -119,8 +122,9 @@ pub fn document(title: &str, operations: &[Operation]) -> Json<Value> {
         "info": {
             "title": title,
             "version": env!("CARGO_PKG_VERSION"),
-            "description": "On a unix socket for the local administrator. All answers below /api/v1 are {\"errors\": [], \
-                \"response\": ..., \"success\": true}.",
+            "description": "Served on a Unix socket for local administrators, and optionally over TLS. All \
+                 responses under /api/v1 have the form \
+                 {\"errors\": [], \"response\": ..., \"success\": true}.",
         },
         "paths": paths,
         "components": {"schemas": {"Error": error_schema()}},
@@ -141,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn operations_say_what_they_take() {
+    fn operations_describe_their_parameters_and_bodies() {
         let put = act("/a/{id}", "Changes a", &[("why", "string"), ("to", "on off")]);
         let operations = [
             read("/a/{id}", "An a", &[("limit", "integer")]),

@@ -1,4 +1,5 @@
-//! The form of all our answers: `{"errors": [], "response": ..., "success": true}`. An error also has a `kind`.
+//! The envelope of all API responses: `{"errors": [], "response": ..., "success": true}`. An error also has a
+//! `kind`.
 
 use axum::Json;
 use axum::http::{Method, StatusCode, Uri, header};
@@ -6,12 +7,12 @@ use axum::response::{IntoResponse, Response};
 use coordinatool_base::api_error::ErrorKind;
 use serde::Serialize;
 
-/// An answer that is not what was asked for.
+/// An error response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
     /// The kind of error, which also determines the HTTP status.
     pub kind: ErrorKind,
-    /// What is wrong.
+    /// The messages for the user.
     pub errors: Vec<String>,
 }
 
@@ -24,32 +25,32 @@ struct Envelope<T> {
     success: bool,
 }
 
-/// A good answer.
+/// Returns a success response with this status code.
 pub fn good<T: Serialize>(code: StatusCode, response: T) -> Response {
     (code, Json(Envelope { errors: Vec::new(), kind: None, response: Some(response), success: true }))
         .into_response()
 }
 
-/// A good answer as it is written.
+/// Serializes a success response, so that it can be cached.
 pub fn envelope<T: Serialize>(response: T) -> Vec<u8> {
-    // What is asked for has no maps with keys that are no text, which is all that could fail.
+    // Serialization fails only for maps with non-string keys, and responses contain none.
     serde_json::to_vec(&Envelope { errors: Vec::new(), kind: None, response: Some(response), success: true })
         .unwrap_or_default()
 }
 
-/// The same once it is written.
+/// Returns a response from the bytes that [`envelope`] produced.
 pub fn written(envelope: &[u8]) -> Response {
     ([(header::CONTENT_TYPE, "application/json")], envelope.to_vec()).into_response()
 }
 
 impl Problem {
-    /// With one error.
+    /// Creates an error response with one message.
     pub fn new(kind: ErrorKind, error: impl ToString) -> Self {
         Self { kind, errors: vec![error.to_string()] }
     }
 }
 
-/// The HTTP status of a kind of error.
+/// Returns the HTTP status for a kind of error.
 pub fn status(kind: ErrorKind) -> StatusCode {
     StatusCode::from_u16(kind.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
 }
@@ -62,24 +63,27 @@ impl IntoResponse for Problem {
     }
 }
 
-/// For methods that a path does not know.
+/// The fallback handler for an HTTP method that the path does not support.
 pub async fn no_such_method(method: Method, uri: Uri) -> Problem {
-    let error =
-        format!("{} does not take {method} (GET reads, POST acts; see GET /api/v1/openapi.json)", uri.path());
+    let error = format!(
+        "{} does not accept {method} (use GET to read and POST to act; see GET /api/v1/openapi.json)",
+        uri.path()
+    );
     Problem::new(ErrorKind::MethodNotAllowed, error)
 }
 
-/// For paths that are nobody's.
+/// The fallback handler for unknown paths. Released clients match the prefix "there is no /", so it must not
+/// change.
 pub async fn no_such_path(uri: Uri) -> Problem {
     Problem::new(
         ErrorKind::UnknownPath,
-        format!("there is no {} (GET /api/v1/openapi.json lists what there is)", uri.path()),
+        format!("there is no {} in this API (GET /api/v1/openapi.json lists all paths)", uri.path()),
     )
 }
 
-/// For a verb that a path does not know.
+/// Returns the error for an unknown action. `known` lists the valid actions.
 pub fn no_such_verb(verb: &str, known: &str) -> Problem {
-    Problem::new(ErrorKind::UnknownVerb, format!("there is no {verb:?} here, but {known}"))
+    Problem::new(ErrorKind::UnknownVerb, format!("unknown action {verb:?}; the valid actions are {known}"))
 }
 
 #[cfg(test)]

@@ -1,36 +1,36 @@
-//! What the holder of a certificate may ask of an API. Pure: a request in, a name for the history or a refusal out.
+//! Authorizes the API requests of a certificate holder. Pure: it maps a request to the caller's name for the
+//! history, or to a refusal.
 
 use axum::http::{HeaderMap, Method};
 use coordinatool_base::config::Permission;
 use coordinatool_tls::pki::{Peer, Role};
 
-/// The header in which a page or a standby names the person for whom it acts.
+/// The header in which the web UI or a standby manager names the user on whose behalf it acts.
 pub const USER: &str = "Coordinatool-User";
-/// The header with the name that this person has typed, to confirm what needs `administer`.
+/// The header with the object name that the user typed to confirm an action that requires the role `admin`.
 const CONFIRM: &str = "Coordinatool-Confirm";
-/// The longest name of a person, in bytes.
-const MAX_USER: usize = 128;
+const MAX_USER_BYTES: usize = 128;
 
-/// What a certificate is good for.
+/// The permission that a certificate has on one API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grant {
     permission: Permission,
-    /// What this API is of: the cluster, or the file system.
+    /// The name of the cluster or file system that this API serves.
     subject: String,
 }
 
 impl Grant {
-    /// A grant at the API of `subject`, which is the name of the cluster or of the file system.
+    /// Creates a grant for the API of `subject`, which is the name of the cluster or of the file system.
     pub fn new(permission: Permission, subject: &str) -> Self {
         Self { permission, subject: subject.to_owned() }
     }
 
-    /// The highest permission that the certificate holder has.
+    /// Returns the highest permission that the certificate holder has.
     pub fn permission(&self) -> Permission {
         self.permission
     }
 
-    /// Who makes this request, for the history. The error says why it is refused.
+    /// Authorizes a request. Returns the caller's name for the history, or the reason for the refusal.
     pub(super) fn admit(
         &self,
         peer: &Peer,
@@ -43,7 +43,8 @@ impl Grant {
             if matches!(*method, Method::GET | Method::HEAD) { Permission::Read } else { needed(&parts) };
         if needed > self.permission {
             return Err(format!(
-                "this needs `{needed}`, and the certificate of {peer} may only {}",
+                "this action requires the role {needed}, but the certificate of {peer} is limited \
+                     to the role {}",
                 self.permission
             ));
         }
@@ -51,31 +52,35 @@ impl Grant {
             return Ok(format!("{peer} (certificate)"));
         }
         let header = |name| headers.get(name).and_then(|value| std::str::from_utf8(value.as_bytes()).ok());
-        let is_name = |name: &&str| (1..=MAX_USER).contains(&name.len()) && !name.contains(char::is_control);
-        let user = header(USER)
-            .filter(is_name)
-            .ok_or_else(|| format!("the header {USER} must say for whom the page acts"))?;
+        let is_name =
+            |name: &&str| (1..=MAX_USER_BYTES).contains(&name.len()) && !name.contains(char::is_control);
+        let user = header(USER).filter(is_name).ok_or_else(|| {
+            format!("the header {USER} must name the user on whose behalf the request is made")
+        })?;
         if peer.role == Some(Role::Manager) {
             return Ok(format!("{user} (through a standby)"));
         }
         let object = match *parts {
             ["ha", "hosts" | "file-systems" | "targets", name, _, ..] => name,
             ["ha" | "hsm", ..] => &self.subject,
-            _ => return Err("a page acts below /api/v1 only".to_owned()),
+            _ => return Err("the web UI may only perform actions under /api/v1".to_owned()),
         };
         if needed == Permission::Administer && header(CONFIRM) != Some(object) {
-            return Err(format!("this is confirmed by typing {object:?}, for the header {CONFIRM}"));
+            return Err(format!(
+                "this action must be confirmed by typing {object:?} (sent in the header {CONFIRM})"
+            ));
         }
         Ok(format!("{user} (through {peer})"))
     }
 }
 
-/// The reason for refusing a certificate that has no role for an API.
+/// Returns the reason for refusing a certificate whose role gives no access to an API.
 pub fn no_role(peer: &Peer) -> String {
-    format!("the certificate of {peer} has none of the roles admin, read_only and web")
+    format!("the certificate of {peer} has none of the roles admin, viewer and web")
 }
 
-/// What it takes to act on a path below `/api/v1`. Whatever is not listed, or is spelt in another way, takes the most.
+/// Returns the permission that an action under `/api/v1` requires. Paths that are not listed, or are spelled
+/// differently, require the highest permission.
 fn needed(path: &[&str]) -> Permission {
     match path {
         ["ha", "groups", _, "manage" | "unmanage" | "move" | "start" | "stop" | "clear" | "maintenance"]
@@ -101,8 +106,18 @@ mod tests {
     }
 
     #[test]
-    fn a_page_stays_below_its_ceiling() {
-        // ceiling, path, user, what was typed, whether it may
+    fn a_refusal_names_the_required_role_and_the_granted_role() {
+        let grant = Grant::new(Read, "lustre");
+        let refusal = grant.admit(&peer(Role::ReadOnly), &Method::POST, "/api/v1/ha/stop", &HeaderMap::new());
+        assert_eq!(
+            refusal.unwrap_err(),
+            "this action requires the role operator, but the certificate of p is limited to the role viewer"
+        );
+    }
+
+    #[test]
+    fn the_web_ui_is_limited_to_its_configured_permission() {
+        // Columns: permission of the web UI, path, user, typed confirmation, whether the request is allowed.
         for (web, path, user, typed, may) in [
             (Read, "/api/v1/ha/groups/g/move", "anna", "", false),
             (Operate, "/api/v1/ha/groups/g/move", "Änne", "", true),
@@ -132,11 +147,11 @@ mod tests {
             (Administer, "/api/v1/ha/targets/fs-OST0001/retire", "anna", "fs-OST0001", true),
             (Administer, "/api/v1/ha/targets/fs-OST0001/retire", "anna", "fs", false),
         ] {
-            let page = peer(Role::Web);
+            let web_ui = peer(Role::Web);
             let grant = Grant::new(web, "lustre");
             let headers = [(USER, user), (CONFIRM, typed)]
                 .map(|(name, value)| (name.parse().unwrap(), value.as_bytes().try_into().unwrap()));
-            let admitted = grant.admit(&page, &Method::POST, path, &headers.into_iter().collect());
+            let admitted = grant.admit(&web_ui, &Method::POST, path, &headers.into_iter().collect());
             assert_eq!(admitted.ok(), may.then(|| format!("{user} (through p)")), "{web} {path} {typed}");
         }
     }

@@ -9,17 +9,18 @@ use coordinatool_base::sockets::{DIRECTORY, HSM_PREFIX};
 use nix::unistd::{Gid, Uid, User, getgrouplist};
 use tokio::net::UnixListener;
 
-/// The longest path of a unix socket, in bytes (`sun_path`, its NUL left out).
-const MAX_PATH: usize = 107;
+/// The length limit of a Unix socket's path (`sun_path` without its NUL).
+const MAX_PATH_BYTES: usize = 107;
 
-/// A socket for its owner, and for `group` if there is one. A socket that nobody listens on any more is replaced.
+/// Binds a socket that only its owner, and `group` if given, can use. A stale socket without a listener is
+/// replaced.
 ///
 /// # Errors
-/// `AddrInUse` when somebody listens there, `AlreadyExists` when something else than a socket is there, and what the system
-/// says.
+/// Returns `AddrInUse` if another process listens on the path, `AlreadyExists` if the path is not a socket,
+/// or the error of a system call.
 pub fn bind(path: &Path, group: Option<Gid>) -> io::Result<UnixListener> {
-    if path.as_os_str().len() > MAX_PATH {
-        let text = format!("the path of a socket has {MAX_PATH} bytes at most");
+    if path.as_os_str().len() > MAX_PATH_BYTES {
+        let text = format!("the path of a socket must not exceed {MAX_PATH_BYTES} bytes");
         return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
     }
     if let Some(directory) = path.parent() {
@@ -30,10 +31,12 @@ pub fn bind(path: &Path, group: Option<Gid>) -> io::Result<UnixListener> {
             Ok(owner) => return Err(io::Error::new(io::ErrorKind::AddrInUse, taken_by(owner))),
             Err(_) => std::fs::remove_file(path)?,
         },
-        Ok(_) => return Err(io::Error::new(io::ErrorKind::AlreadyExists, "this is there, and is no socket")),
+        Ok(_) => {
+            return Err(io::Error::new(io::ErrorKind::AlreadyExists, "the path exists and is not a socket"));
+        }
         Err(_) => {}
     }
-    // Nobody else may connect between bind and chmod.
+    // Restrict the umask, so that no other user can connect between bind and chmod.
     let mask = rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o177));
     let bound = UnixListener::bind(path);
     rustix::process::umask(mask);
@@ -49,11 +52,12 @@ pub fn bind(path: &Path, group: Option<Gid>) -> io::Result<UnixListener> {
     Ok(bound)
 }
 
-/// Says whose a socket is: a peer's credentials are those of whoever began to listen (`SO_PEERCRED` in unix(7)).
+/// Describes the process that listens on a socket. The peer credentials are those of the process that called
+/// `listen` (`SO_PEERCRED` in unix(7)).
 fn taken_by(owner: UnixStream) -> String {
     let peer =
         owner.set_nonblocking(true).and_then(|()| tokio::net::UnixStream::from_std(owner)?.peer_cred());
-    // 0 is a process of another container.
+    // The pid is 0 for a process in another PID namespace.
     let Some(pid) = peer.ok().and_then(|peer| peer.pid()).filter(|pid| *pid > 0) else {
         return "another process listens on it".to_owned();
     };
@@ -61,35 +65,36 @@ fn taken_by(owner: UnixStream) -> String {
     format!("process {pid} ({}) listens on it", name.trim_end())
 }
 
-/// What to do when the usual socket of a file system is another daemon's.
+/// Returns advice for a failure to bind the default socket of a file system. `key` is the configuration key
+/// of the socket, and `none` is the value that disables it.
 pub fn advice(error: &io::Error, fsname: &str, key: &str, none: &str) -> String {
     if error.kind() != io::ErrorKind::AddrInUse {
-        return format!("`{key} PATH` puts it elsewhere, `{key} {none}` does without");
+        return format!("set `{key} PATH` to use another path, or `{key} {none}` to disable the socket");
     }
     format!(
-        "that is another daemon for {fsname} on this host, and the one that coordinatool-client asks; stop one of the two, or \
-         give this one a socket of its own with `{key} PATH` and ask it there"
+        "another daemon for {fsname} runs on this host, and ctool connects to that one; stop one \
+             of the two, or give this daemon its own socket with `{key} PATH` and point ctool to it"
     )
 }
 
-/// Where the API is to be.
+/// The configured location of the API socket.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Place {
-    /// `hsm-FSNAME.sock` in [`DIRECTORY`]; done without when that cannot be.
+    /// `hsm-FSNAME.sock` in [`DIRECTORY`]. If it cannot be bound, the daemon runs without the socket.
     #[default]
     Usual,
-    /// There.
+    /// An explicitly configured path.
     Path(PathBuf),
-    /// Nowhere.
+    /// The socket is disabled.
     Off,
 }
 
-/// The usual socket of a file system.
+/// Returns the default path of the API socket for a file system.
 pub fn usual_socket(fsname: &str) -> PathBuf {
     Path::new(DIRECTORY).join(format!("{HSM_PREFIX}{fsname}.sock"))
 }
 
-/// The number of a group that `key` names.
+/// Resolves a group name or number. `key` is the configuration key, for the error message.
 pub fn group(key: &str, name: &str) -> io::Result<Gid> {
     let unknown = || io::Error::new(io::ErrorKind::NotFound, format!("{key}: there is no group {name:?}"));
     if let Ok(number) = name.parse() {
@@ -98,7 +103,7 @@ pub fn group(key: &str, name: &str) -> io::Result<Gid> {
     nix::unistd::Group::from_name(name)?.map(|group| group.gid).ok_or_else(unknown)
 }
 
-/// Name and groups of a user.
+/// Returns the name and the groups of a user.
 pub fn user(uid: Uid) -> Option<(String, Vec<Gid>)> {
     let user = User::from_uid(uid).ok().flatten()?;
     let name = std::ffi::CString::new(user.name.clone()).ok()?;
@@ -110,7 +115,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_socket_is_its_owners_and_replaces_what_nobody_listens_on() {
+    async fn a_socket_is_private_and_replaces_only_a_stale_socket() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("below/hsm.sock");
         let first = bind(&path, None).unwrap();
@@ -126,7 +131,7 @@ mod tests {
         std::fs::write(&path, "kept").unwrap();
         assert_eq!(bind(&path, None).unwrap_err().kind(), io::ErrorKind::AlreadyExists);
         assert_eq!(std::fs::read(&path).unwrap(), b"kept");
-        let long = dir.path().join("x".repeat(MAX_PATH));
+        let long = dir.path().join("x".repeat(MAX_PATH_BYTES));
         assert!(bind(&long, None).unwrap_err().to_string().contains("107 bytes"));
     }
 }

@@ -15,21 +15,21 @@ use tokio::net::TcpListener;
 use super::caller::{Caller, refuse};
 use super::envelope::Problem;
 use super::grant::Grant;
-use super::serve::{answer, bind_tcp, clients};
+use super::serve::{bind_tcp, clients, serve_stream};
 
-/// Time for a handshake.
-const HANDSHAKE: Duration = Duration::from_secs(5);
-/// Between two connections: handshakes of strangers must leave the manager time for heartbeats.
-const PAUSE: Duration = Duration::from_millis(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The delay after each accepted connection. It keeps TLS handshakes of unauthenticated peers from starving
+/// the manager's heartbeats.
+const ACCEPT_DELAY: Duration = Duration::from_millis(5);
 
 /// Decides what the holder of a certificate may do. It is called for each request, so that a reload also applies to open
 /// connections.
 pub trait Rules: Clone + Send + Sync + 'static {
-    /// The decision for one request of `peer`.
+    /// Returns the decision for one request of `peer`.
     fn decide(&self, peer: &Peer) -> impl Future<Output = Decision> + Send;
 }
 
-/// What [`Rules`] decide about a certificate.
+/// The decision of [`Rules`] about a certificate.
 #[derive(Debug)]
 pub enum Decision {
     /// The request is checked against this grant.
@@ -48,7 +48,7 @@ impl From<Result<Grant, String>> for Decision {
     }
 }
 
-/// A port, and the certificate that is shown there.
+/// A TCP port, and the server certificate that is presented on it.
 #[derive(Debug)]
 pub struct Listener {
     socket: std::net::TcpListener,
@@ -56,28 +56,28 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Reads the certificate, which must be a server's, and binds the address.
+    /// Loads the certificate, which must have the role `server`, and binds the address.
     pub fn bind(address: &str, paths: Paths) -> io::Result<Self> {
         let endpoint = Endpoint::open(Role::Server, paths, Trust::default()).map_err(io::Error::other)?;
         endpoint.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         Ok(Self { socket: bind_tcp(address)?, endpoint })
     }
 
-    /// A second handle to the same port.
+    /// Returns a second handle to the same port.
     pub fn try_clone(&self) -> io::Result<Self> {
         Ok(Self { socket: self.socket.try_clone()?, endpoint: self.endpoint.clone() })
     }
 
-    /// The address that the port is bound to.
+    /// Returns the bound address.
     pub fn address(&self) -> Option<std::net::SocketAddr> {
         self.socket.local_addr().ok()
     }
 
-    /// Answers requests for as long as the process runs.
+    /// Serves requests for as long as the process runs.
     pub async fn serve<R: Rules>(self, router: Router, rules: R) {
         let socket = match TcpListener::from_std(self.socket) {
             Ok(socket) => socket,
-            Err(error) => return tracing::error!("the API cannot be served over TLS: {error}"),
+            Err(error) => return tracing::error!("cannot serve the API over TLS: {error}"),
         };
         let warnings = Rc::new(RateLimitedLog::default());
         let mut clients = clients(socket);
@@ -89,20 +89,23 @@ impl Listener {
             let warnings = warnings.clone();
             tokio::task::spawn_local(async move {
                 let _ = stream.set_nodelay(true);
-                let shaken = tokio::time::timeout(HANDSHAKE, endpoint.accept_any_role(stream)).await;
-                match shaken.unwrap_or_else(|late| Err(late.into())) {
+                let handshake =
+                    tokio::time::timeout(HANDSHAKE_TIMEOUT, endpoint.accept_any_role(stream)).await;
+                match handshake.unwrap_or_else(|late| Err(late.into())) {
                     Ok((stream, peer)) => {
-                        answer(
+                        serve_stream(
                             stream,
                             router.layer(middleware::from_fn_with_state((rules, peer), guard::<R>)),
                         )
                         .await
                     }
-                    Err(error) => warnings.log(format_args!("the API refuses {from}: {error}")),
+                    Err(error) => {
+                        warnings.log(format_args!("the API refused a TLS connection from {from}: {error}"))
+                    }
                 }
                 drop(slot);
             });
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(ACCEPT_DELAY).await;
         }
     }
 }
@@ -126,7 +129,7 @@ async fn guard<R: Rules>(
             next.run(request).await
         }
         Err(why) => {
-            tracing::warn!(caller = %peer, method = %request.method(), path = request.uri().path(), "refused: {why}");
+            tracing::warn!(caller = %peer, method = %request.method(), path = request.uri().path(), "request refused: {why}");
             refuse(request, why).await
         }
     }

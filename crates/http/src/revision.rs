@@ -1,4 +1,5 @@
-//! A number in each status that can be waited for. It is a checksum of what the status shows, so no change can be forgotten.
+//! Long polling for status changes. Each status has a revision number, which is a checksum of its content, so
+//! no code has to remember to increment it.
 
 use std::time::Duration;
 
@@ -10,12 +11,11 @@ use tokio::time::Instant;
 
 use super::envelope::Problem;
 
-/// How often a status that is waited for is looked at.
-const LOOK: Duration = Duration::from_millis(500);
-/// The longest wait, in seconds.
-const MAX_WAIT: u64 = 60;
+/// The interval at which the status is checked during a long poll.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const MAX_WAIT_SECONDS: u64 = 60;
 
-/// A status with its number.
+/// A status with its revision number.
 #[derive(Serialize)]
 pub struct Revised<T> {
     /// The status document.
@@ -25,9 +25,9 @@ pub struct Revised<T> {
     pub revision: u32,
 }
 
-/// The number of what is shown.
+/// Computes the revision number of a status.
 pub fn of(shown: &impl Serialize) -> u32 {
-    // A status has no maps with keys that are no text, which is all that could fail.
+    // Serialization fails only for maps with non-string keys, and a status contains none.
     crc32fast::hash(&serde_json::to_vec(shown).unwrap_or_default())
 }
 
@@ -38,21 +38,23 @@ pub struct Known {
     wait: Option<u64>,
 }
 
-/// What a request says of that.
+/// The extractor for the long-polling query parameters.
 pub type Asked = Result<Query<Known>, QueryRejection>;
 
-/// The first status whose number is not the known one, or the last one when the time is over.
-pub async fn next<T, Look>(asked: Asked, look: impl Fn() -> Look) -> Result<Revised<T>, Problem>
+/// Polls the status until its revision differs from the one that the client sent, or until the wait expires.
+/// Returns the latest status.
+pub async fn next<T, Fetch>(asked: Asked, fetch: impl Fn() -> Fetch) -> Result<Revised<T>, Problem>
 where
-    Look: Future<Output = Result<Revised<T>, Problem>>,
+    Fetch: Future<Output = Result<Revised<T>, Problem>>,
 {
     let Query(known) = asked.map_err(|wrong| Problem::new(ErrorKind::InvalidRequest, wrong.body_text()))?;
-    let deadline = Instant::now() + Duration::from_secs(known.wait.unwrap_or(MAX_WAIT).min(MAX_WAIT));
+    let deadline =
+        Instant::now() + Duration::from_secs(known.wait.unwrap_or(MAX_WAIT_SECONDS).min(MAX_WAIT_SECONDS));
     loop {
-        let present = look().await?;
+        let present = fetch().await?;
         if known.revision != Some(present.revision) || Instant::now() >= deadline {
             return Ok(present);
         }
-        tokio::time::sleep_until(deadline.min(Instant::now() + LOOK)).await;
+        tokio::time::sleep_until(deadline.min(Instant::now() + POLL_INTERVAL)).await;
     }
 }

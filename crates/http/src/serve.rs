@@ -1,4 +1,4 @@
-//! Connections of clients: so many at once, and none of them for ever without saying anything.
+//! Serves HTTP connections, with a limit on their number and timeouts for idle clients.
 
 use std::io;
 use std::time::Duration;
@@ -18,28 +18,26 @@ use tokio::net::{TcpListener, UnixListener};
 
 use super::caller::{self, Caller, Groups};
 use super::envelope::{Problem, no_such_path};
-use super::stall::Stalling;
+use super::stall::WriteTimeout;
 
-/// Clients at once. Others wait until one of these is gone.
+/// The maximum number of concurrent clients. Further clients wait until one disconnects.
 const MAX_CLIENTS: usize = 256;
-/// Time for the head of a request, and between requests.
-const HEAD: Duration = Duration::from_secs(10);
-/// Time for a body.
-const BODY: Duration = Duration::from_secs(10);
-/// Largest body of a request, in bytes.
-const MAX_BODY: usize = 64 * 1024;
+/// The timeout for the headers of a request, which includes the idle time between requests.
+const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_BODY_BYTES: usize = 64 * 1024;
 
-/// Has the bodies of requests read, and found to be short, before anything else happens.
+/// Adds middleware that reads the whole request body, and enforces its size limit, before the handler runs.
 pub fn with_whole_bodies<S: Clone + Send + Sync + 'static>(router: Router<S>) -> Router<S> {
     router.layer(middleware::from_fn(with_whole_body))
 }
 
-/// The connections of one API socket. Each socket has its own limit.
+/// Returns the incoming connections of one API socket. Each socket has its own limit.
 pub(super) fn clients<L: Listener>(socket: L) -> Incoming<L> {
     Incoming::new(socket, "the API cannot accept a client").max_connections(MAX_CLIENTS)
 }
 
-/// Answers requests for as long as the process runs, those that the caller may make.
+/// Serves requests on a Unix socket for as long as the process runs, checking each caller's role.
 pub async fn serve(socket: UnixListener, router: Router, groups: Groups) {
     let router = router.layer(middleware::from_fn(caller::guard));
     let mut clients = clients(socket);
@@ -48,20 +46,21 @@ pub async fn serve(socket: UnixListener, router: Router, groups: Groups) {
         let router = router.clone();
         tokio::task::spawn_local(async move {
             let caller = Caller::of(&stream, groups).await;
-            answer(stream, router.layer(Extension(ConnectInfo(caller)))).await;
+            serve_stream(stream, router.layer(Extension(ConnectInfo(caller)))).await;
             drop(slot);
         });
     }
 }
 
-/// Binds a port for a runtime that may not be there yet.
+/// Binds a non-blocking TCP port. This works before a Tokio runtime exists.
 pub fn bind_tcp(address: &str) -> io::Result<std::net::TcpListener> {
     let socket = std::net::TcpListener::bind(address)?;
     socket.set_nonblocking(true)?;
     Ok(socket)
 }
 
-/// Answers over TCP, without a caller: nothing that could change anything, or tells what files are called.
+/// Serves only `/metrics` over TCP, without authentication. That route changes nothing and reveals no file
+/// names.
 pub async fn metrics(socket: TcpListener, page: axum::routing::MethodRouter) {
     let router = with_whole_bodies(Router::new().route("/metrics", page).fallback(no_such_path));
     let mut clients = clients(socket);
@@ -69,32 +68,37 @@ pub async fn metrics(socket: TcpListener, page: axum::routing::MethodRouter) {
         let (stream, _, slot) = clients.accept().await;
         let router = router.clone();
         tokio::task::spawn_local(async move {
-            answer(stream, router).await;
+            serve_stream(stream, router).await;
             drop(slot);
         });
     }
 }
 
-pub(super) async fn answer<S>(stream: S, router: Router)
+pub(super) async fn serve_stream<S>(stream: S, router: Router)
 where
     S: AsyncRead + AsyncWrite + Unpin + 'static,
 {
     let mut server = http1::Builder::new();
-    server.timer(TokioTimer::new()).header_read_timeout(HEAD);
+    server.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
     let connection =
-        server.serve_connection(TokioIo::new(Stalling::new(stream)), TowerToHyperService::new(router));
+        server.serve_connection(TokioIo::new(WriteTimeout::new(stream)), TowerToHyperService::new(router));
     if let Err(error) = connection.await {
-        tracing::debug!("a client of the API: {error}");
+        tracing::debug!("an API connection failed: {error}");
     }
 }
 
-/// Reads the body before anything else happens.
+/// Reads the whole request body before the handler runs.
 async fn with_whole_body(request: Request, next: Next) -> Result<Response, Problem> {
     let (head, body) = request.into_parts();
-    let read = tokio::time::timeout(BODY, axum::body::to_bytes(body, MAX_BODY)).await;
-    let late = |_| Problem::new(ErrorKind::RequestTimeout, format!("the body did not come within {BODY:?}"));
+    let read = tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, MAX_BODY_BYTES)).await;
+    let late = |_| {
+        Problem::new(
+            ErrorKind::RequestTimeout,
+            format!("the request body did not arrive within {BODY_TIMEOUT:?}"),
+        )
+    };
     let bytes = read.map_err(late)?.map_err(|_| {
-        let error = format!("the body is longer than {MAX_BODY} bytes, or broken off");
+        let error = format!("the request body is longer than {MAX_BODY_BYTES} bytes, or is incomplete");
         Problem::new(ErrorKind::BodyTooLarge, error)
     })?;
     Ok(next.run(Request::from_parts(head, Body::from(bytes))).await)

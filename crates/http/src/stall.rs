@@ -1,4 +1,4 @@
-//! A connection whose peer has to go on reading.
+//! A stream wrapper that disconnects peers that stop reading.
 
 use std::io;
 use std::pin::Pin;
@@ -8,22 +8,23 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
-/// How long a peer may read nothing of what waits for it.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The time for which a write may stay blocked.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Fails when what is written is not read for too long: slots for clients are few.
+/// A stream whose writes fail if they are blocked for too long. This frees the client's slot, of which there
+/// are few.
 #[derive(Debug)]
-pub struct Stalling<S> {
+pub struct WriteTimeout<S> {
     inner: S,
-    patience: Duration,
-    /// Runs while something waits to be written.
+    timeout: Duration,
+    /// The timer that runs while a write is blocked.
     waiting: Option<Pin<Box<Sleep>>>,
 }
 
-impl<S> Stalling<S> {
-    /// With the usual patience.
+impl<S> WriteTimeout<S> {
+    /// Wraps a stream with the default timeout.
     pub fn new(inner: S) -> Self {
-        Self { inner, patience: PATIENCE, waiting: None }
+        Self { inner, timeout: WRITE_TIMEOUT, waiting: None }
     }
 
     fn limit<T>(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
@@ -31,11 +32,11 @@ impl<S> Stalling<S> {
             self.waiting = None;
             return written;
         }
-        let patience = self.patience;
-        let waiting = self.waiting.get_or_insert_with(|| Box::pin(tokio::time::sleep(patience)));
+        let timeout = self.timeout;
+        let waiting = self.waiting.get_or_insert_with(|| Box::pin(tokio::time::sleep(timeout)));
         match waiting.as_mut().poll(cx) {
             Poll::Ready(()) => {
-                let text = format!("the client has read nothing for {} s", patience.as_secs());
+                let text = format!("the client has read nothing for {} s", timeout.as_secs());
                 Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, text)))
             }
             Poll::Pending => Poll::Pending,
@@ -43,7 +44,7 @@ impl<S> Stalling<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Stalling<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for WriteTimeout<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -53,7 +54,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Stalling<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Stalling<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.inner).poll_write(cx, bytes);
         self.limit(cx, written)
@@ -77,9 +78,9 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_does_not_read_is_cut_off_and_who_reads_is_not() {
+    async fn only_a_peer_that_stops_reading_times_out() {
         let (near, mut far) = tokio::io::duplex(16);
-        let mut near = Stalling::new(near);
+        let mut near = WriteTimeout::new(near);
         near.write_all(&[1; 16]).await.unwrap();
         let reader = tokio::spawn(async move {
             far.read_exact(&mut [0; 24]).await.unwrap();
@@ -87,7 +88,7 @@ mod tests {
         });
         near.write_all(&[1; 16]).await.unwrap();
         let far = reader.await.unwrap();
-        near.patience = Duration::from_millis(1);
+        near.timeout = Duration::from_millis(1);
         assert_eq!(near.write_all(&[1; 16]).await.unwrap_err().kind(), io::ErrorKind::TimedOut);
         drop(far);
     }

@@ -1,4 +1,5 @@
-//! Server-sent events of both roles: a bounded number of followers, a bounded number of events for each.
+//! Server-sent event streams for both APIs. The number of followers (subscribed clients) and the queue of
+//! each follower are bounded.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -12,55 +13,56 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::envelope::Problem;
 
-/// Followers at once. They must not take all places of clients that only ask.
-const MOST: usize = 64;
-/// Events on their way to one follower.
-const QUEUE: usize = 64;
+/// The maximum number of concurrent streams. It leaves connection slots free for ordinary requests.
+const MAX_FOLLOWERS: usize = 64;
+/// The maximum number of events queued for one follower.
+const EVENT_QUEUE_LEN: usize = 64;
 
-/// Places for followers.
+/// Limits the number of open event streams.
 #[derive(Debug, Clone)]
 pub struct Followers(Arc<Semaphore>);
 
 impl Default for Followers {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(MOST)))
+        Self(Arc::new(Semaphore::new(MAX_FOLLOWERS)))
     }
 }
 
-/// The way to one follower.
+/// The sending side of one client's event stream.
 #[derive(Debug)]
 pub struct Follower(mpsc::Sender<Result<Event, Infallible>>);
 
 impl Follower {
-    /// Tells it something, at its pace. Returns whether it still listens.
+    /// Sends an event, waiting while the client's queue is full. Returns false if the client has
+    /// disconnected.
     pub async fn tell(&self, data: &impl Serialize) -> bool {
-        // What cannot be written is nobody's to wait for; our events always can.
+        // Skip an event that cannot be serialized. This does not happen with this project's event types.
         let Ok(event) = Event::default().json_data(data) else { return true };
         self.0.send(Ok(event)).await.is_ok()
     }
 
-    /// It listens no more.
+    /// Waits until the client disconnects.
     pub async fn gone(&self) {
         self.0.closed().await;
     }
 }
 
 impl Followers {
-    /// Answers with what `tell` says, until it returns or the follower goes. A follower that reads nothing is cut off as any
-    /// other client is.
-    pub fn answer<F>(&self, tell: impl FnOnce(Follower) -> F) -> Response
+    /// Responds with an event stream, which the task `produce` feeds until it returns or the client
+    /// disconnects. A client that stops reading is disconnected like any other client.
+    pub fn answer<F>(&self, produce: impl FnOnce(Follower) -> F) -> Response
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let Ok(place) = Arc::clone(&self.0).try_acquire_owned() else {
-            let error = format!("{MOST} others follow already");
+        let Ok(permit) = Arc::clone(&self.0).try_acquire_owned() else {
+            let error = format!("too many event streams: {MAX_FOLLOWERS} are already open");
             return Problem::new(ErrorKind::TooManyStreams, error).into_response();
         };
-        let (sender, receiver) = mpsc::channel(QUEUE);
-        let telling = tell(Follower(sender));
+        let (sender, receiver) = mpsc::channel(EVENT_QUEUE_LEN);
+        let producer = produce(Follower(sender));
         tokio::spawn(async move {
-            telling.await;
-            drop(place);
+            producer.await;
+            drop(permit);
         });
         Sse::new(ReceiverStream::new(receiver)).keep_alive(KeepAlive::default()).into_response()
     }
@@ -73,10 +75,10 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn places_are_few_and_are_given_back() {
+    async fn stream_slots_are_limited_and_released() {
         let followers = Followers::default();
         let follow = || followers.answer(|follower| async move { follower.gone().await });
-        let mut answers: Vec<Response> = (0..MOST).map(|_| follow()).collect();
+        let mut answers: Vec<Response> = (0..MAX_FOLLOWERS).map(|_| follow()).collect();
         assert!(answers.iter().all(|answer| answer.status() == StatusCode::OK));
         assert_eq!(follow().status(), StatusCode::SERVICE_UNAVAILABLE);
         answers.pop();

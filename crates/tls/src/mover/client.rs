@@ -1,4 +1,4 @@
-//! How movers and clients connect: what they show, and whom they believe.
+//! The TLS configuration of movers and clients: their credentials, and how they verify the daemon.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,16 +15,16 @@ use super::files::{self, FileError};
 use super::handshake::{OnlyThisKey, SignedServers, refused};
 use super::{ALPN_CERTIFICATE, OUR_URIS, Psk, SERVER_URI};
 
-/// What to prove who we are with.
+/// The files with which a mover or client authenticates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Credentials {
     /// A certificate.
     Certificate {
-        /// Certificates of the authorities that the daemon's may come from (PEM).
+        /// The certificates of the authorities that may sign the daemon's certificate (PEM).
         authority: PathBuf,
-        /// Our own, followed by intermediate ones if there are any (PEM).
+        /// The client's certificate, followed by any intermediate certificates (PEM).
         certificate: PathBuf,
-        /// Its key (PEM).
+        /// The private key of the certificate (PEM).
         key: PathBuf,
     },
     /// A pre-shared key.
@@ -32,7 +32,7 @@ pub enum Credentials {
 }
 
 impl Credentials {
-    /// The files.
+    /// Returns the paths of all credential files.
     pub fn files(&self) -> Vec<&Path> {
         match self {
             Self::Certificate { authority, certificate, key } => vec![authority, certificate, key],
@@ -40,10 +40,10 @@ impl Credentials {
         }
     }
 
-    /// Reads the files.
+    /// Reads the files and builds the TLS configuration.
     ///
     /// # Errors
-    /// Names the file.
+    /// The error names the file that is unreadable or invalid.
     pub fn load(&self) -> Result<ClientConfig, FileError> {
         match self {
             Self::Certificate { authority, certificate, key } => {
@@ -57,24 +57,25 @@ impl Credentials {
     }
 }
 
-/// The name in the daemon's certificate, for a host as configured.
+/// Converts a configured host to the name that is expected in the daemon's certificate.
 ///
 /// # Errors
-/// Says that it is no name.
+/// Fails if `host` is neither a DNS name nor an IP address.
 pub fn server_name(host: &str) -> Result<ServerName<'static>, String> {
     let host = host.trim_end_matches('.').to_owned();
     let shown = host.clone();
-    ServerName::try_from(host).map_err(|_| format!("`{shown}` is neither a name nor an address"))
+    ServerName::try_from(host).map_err(|_| format!("`{shown}` is neither a host name nor an IP address"))
 }
 
-/// What an error of TLS means to whoever configured this end.
+/// Explains a TLS error to the administrator who configured this client.
 pub fn explain(error: &rustls::Error) -> String {
     match error {
         rustls::Error::InvalidMessage(_) => {
-            format!("what answers does not speak TLS (is this the plain port?): {error}")
+            format!("the server did not respond with TLS (is this the plain port?): {error}")
         }
         rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol) => {
-            "the server does not know our pre-shared key, or takes no certificates".to_owned()
+            "the server does not have this client's pre-shared key, or does not accept certificates"
+                .to_owned()
         }
         rustls::Error::AlertReceived(
             alert @ (AlertDescription::AccessDenied
@@ -85,12 +86,19 @@ pub fn explain(error: &rustls::Error) -> String {
             | AlertDescription::DecryptError
             | AlertDescription::UnknownCA
             | AlertDescription::UnsupportedCertificate),
-        ) => format!("the server does not accept our certificate or key ({alert:?}); its log says why"),
-        rustls::Error::AlertReceived(alert) => format!("the server ended TLS: {alert:?}"),
-        rustls::Error::InvalidCertificate(CertificateError::Other(reason)) => {
-            format!("the server's certificate: {}", reason.0)
+        ) => format!(
+            "the server rejected this client's certificate or key ({alert:?}); see the server's log \
+             for the reason"
+        ),
+        rustls::Error::AlertReceived(alert) => {
+            format!("the server closed the TLS connection with the alert {alert:?}")
         }
-        rustls::Error::InvalidCertificate(reason) => format!("the server's certificate: {reason}"),
+        rustls::Error::InvalidCertificate(CertificateError::Other(reason)) => {
+            format!("the server's certificate is not valid: {}", reason.0)
+        }
+        rustls::Error::InvalidCertificate(reason) => {
+            format!("the server's certificate is not valid: {reason}")
+        }
         error => error.to_string(),
     }
 }
@@ -119,10 +127,10 @@ fn certificate_config(authority: &Path, certificate: &Path, key: &Path) -> Resul
     let chain = files::certificates(certificate)?;
     let text = files::read_key(key)?;
     let private = PrivateKeyDer::from_pem_slice(text.as_bytes())
-        .map_err(|error| FileError::new(key, format!("is not a private key: {error}")))?;
+        .map_err(|error| FileError::new(key, format!("not a private key: {error}")))?;
     let own = CertifiedKey::from_der(chain, private, &provider).map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => {
-            FileError::new(key, format!("is not the key of {}", certificate.display()))
+            FileError::new(key, format!("the key does not match the certificate {}", certificate.display()))
         }
         error => FileError::new(key, error),
     })?;
@@ -144,15 +152,15 @@ fn psk_config(psk: &Psk) -> Result<ClientConfig, rustls::Error> {
     Ok(finish(config, psk.alpn()))
 }
 
-/// The name is the one that was dialled. Our authority says what a certificate is for: an agent of high availability is no
-/// daemon for movers.
-fn is_daemon(certificate: &CertificateDer<'_>, dialled: &ServerName<'_>) -> Result<(), rustls::Error> {
-    verify_server_name(&ParsedCertificate::try_from(certificate)?, dialled)?;
+/// Checks that the certificate is for the host that the client connected to. If the certificate has a role,
+/// it must be `server`, so that an HA agent cannot pose as the daemon.
+fn is_daemon(certificate: &CertificateDer<'_>, expected_name: &ServerName<'_>) -> Result<(), rustls::Error> {
+    verify_server_name(&ParsedCertificate::try_from(certificate)?, expected_name)?;
     let entity = webpki::EndEntityCert::try_from(certificate)
         .map_err(|_| rustls::Error::InvalidCertificate(CertificateError::BadEncoding))?;
     let mut ours = entity.valid_uri_names().filter(|uri| uri.starts_with(OUR_URIS)).peekable();
     if ours.peek().is_some() && !ours.any(|uri| uri == SERVER_URI) {
-        return Err(refused("it is not for the role server"));
+        return Err(refused("it does not have the role server"));
     }
     Ok(())
 }

@@ -1,5 +1,6 @@
-//! Whom to believe in a handshake: a certificate of our authority that passes a check of its own, or one raw key.
-//! All connections of the project speak TLS 1.3 only and go through here.
+//! Peer verification in the TLS handshake: either a certificate from a trusted authority that passes an extra
+//! check, or one specific raw public key. All connections between coordinatool's programs use these
+//! verifiers, and TLS 1.3 only.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, OtherError, RootCertStore, SignatureScheme,
 };
 
-/// Says in the terms of rustls why a peer is not believed.
+/// Wraps the reason for rejecting a peer in a rustls error.
 pub(crate) fn refused(reason: impl Into<String>) -> rustls::Error {
     #[derive(Debug, thiserror::Error)]
     #[error("{0}")]
@@ -22,7 +23,7 @@ pub(crate) fn refused(reason: impl Into<String>) -> rustls::Error {
     CertificateError::Other(OtherError(Arc::new(Refused(reason.into())))).into()
 }
 
-/// The method of a verifier that is asked about a signature of TLS 1.2.
+/// Implements `verify_tls12_signature` for a verifier that rejects TLS 1.2.
 macro_rules! no_tls12 {
     () => {
         fn verify_tls12_signature(
@@ -31,15 +32,17 @@ macro_rules! no_tls12 {
             _certificate: &CertificateDer<'_>,
             _signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, rustls::Error> {
-            Err(rustls::Error::General("TLS 1.2 is not spoken here".to_owned()))
+            Err(rustls::Error::General("TLS 1.2 is not supported".to_owned()))
         }
     };
 }
 #[cfg(feature = "runtime")]
 pub(crate) use no_tls12;
 
-/// Believes servers that have a certificate of our authority, if `check` finds nothing against it. The check is told the
-/// name that was dialled, and it alone compares names.
+/// Accepts servers whose certificate is signed by a trusted authority and passes `check`.
+///
+/// This verifier does not compare host names. That is left to `check`, which receives the name that the
+/// client connected to.
 pub(crate) struct SignedServers<C> {
     roots: Arc<RootCertStore>,
     provider: Arc<CryptoProvider>,
@@ -50,7 +53,7 @@ impl<C> SignedServers<C>
 where
     C: Fn(&CertificateDer<'_>, &ServerName<'_>) -> Result<(), rustls::Error> + Send + Sync,
 {
-    /// Servers of these authorities.
+    /// Creates a verifier that trusts the authorities in `roots`.
     pub fn new(roots: Arc<RootCertStore>, provider: Arc<CryptoProvider>, check: C) -> Self {
         Self { roots, provider, check }
     }
@@ -98,7 +101,8 @@ where
     }
 }
 
-/// Believes whoever holds the private half of one key, on either end. This is what a pre-shared key comes down to.
+/// Accepts only the peer that holds the private key for one public key. Both ends use this to authenticate
+/// with a pre-shared key.
 #[derive(Debug)]
 pub struct OnlyThisKey {
     public: SubjectPublicKeyInfoDer<'static>,
@@ -106,7 +110,6 @@ pub struct OnlyThisKey {
 }
 
 impl OnlyThisKey {
-    /// The holder of this key.
     pub fn new(public: SubjectPublicKeyInfoDer<'static>, provider: Arc<CryptoProvider>) -> Self {
         Self { public, provider }
     }
@@ -115,11 +118,11 @@ impl OnlyThisKey {
         if key.as_ref() == self.public.as_ref() {
             return Ok(());
         }
-        Err(refused("it shows another key than that of the pre-shared key"))
+        Err(refused("the peer's key was not derived from the configured pre-shared key"))
     }
 }
 
-/// The methods that are the same on both ends, for which rustls has two traits.
+/// Implements the methods that the client and server verifier traits of rustls have in common.
 macro_rules! raw_key_signatures {
     () => {
         no_tls12!();

@@ -1,4 +1,4 @@
-//! Credentials that are read again when their files change.
+//! Credentials that are reloaded when their files change.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use rustls::ClientConfig;
 use super::client::Credentials;
 use super::files::{self, FileError, Stamp};
 
-/// Credentials, and what their files held when they were last good.
+/// The credential files, and the TLS configuration from their last valid content.
 #[derive(Debug)]
 pub struct Keys {
     credentials: Credentials,
@@ -16,18 +16,20 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// Nothing is read yet.
+    /// Creates an empty cache. The files are read on first use.
     pub fn new(credentials: Credentials) -> Self {
         Self { credentials, stamps: Vec::new(), current: None }
     }
 
-    /// What to connect with now. The files are read when they have changed; where they are no good, for instance in the
-    /// middle of a renewal, what they held before stays in use, and the error is handed to `complain`.
+    /// Returns the current TLS configuration, reloading the files if they have changed.
+    ///
+    /// If the changed files are invalid, for example in the middle of a renewal, the previous configuration
+    /// stays in use and the error is passed to `on_error`.
     ///
     /// # Errors
-    /// Names the file, when it was never any good.
-    pub fn fresh(&mut self, complain: impl FnOnce(&FileError)) -> Result<Arc<ClientConfig>, FileError> {
-        // Before the files are read: a change in between is seen the next time.
+    /// Fails if the files have never been loaded successfully.
+    pub fn fresh(&mut self, on_error: impl FnOnce(&FileError)) -> Result<Arc<ClientConfig>, FileError> {
+        // Take the stamps before reading the files, so that a change in between is detected on the next call.
         let stamps: Vec<Stamp> = self.credentials.files().into_iter().map(files::stamp).collect();
         if let Some(current) = &self.current
             && stamps == self.stamps
@@ -42,7 +44,7 @@ impl Keys {
                 Ok(config)
             }
             (Err(error), Some(current)) => {
-                complain(&error);
+                on_error(&error);
                 self.stamps = stamps;
                 Ok(Arc::clone(current))
             }

@@ -1,13 +1,18 @@
-//! TLS between movers or clients and the daemon: the parts that both ends need, without a runtime, since the `LD_PRELOAD`
-//! library carries them too.
+//! TLS between the daemon and its movers or clients. This module needs no async runtime, because the
+//! `LD_PRELOAD` library includes it.
 //!
-//! Both ends prove who they are, in one of two ways. With **certificates** each shows one that the other's authority signed
-//! ([`crate::pki`] makes them); what the daemon allows depends on the names and the role in it. With a **pre-shared key**
-//! ([`psk`]) both show that they hold the same key file. The client says in its hello which of the two it wants (the ALPN
-//! name), and with which key. TLS 1.3 only, no resumption, no early data: every connection proves everything anew.
+//! Both ends authenticate, in one of two ways:
+//!
+//! - With **certificates**, each end presents one that is signed by an authority that the other end trusts
+//!   (the module `pki` issues them). The names and the role in the certificate determine the peer's
+//!   permissions.
+//! - With a **pre-shared key** ([`psk`]), both ends prove that they hold the same key file.
+//!
+//! The client selects the method and the key with the ALPN name in its hello. Only TLS 1.3 is supported,
+//! without session resumption or early data, so every connection is fully authenticated.
 //!
 //! ```text
-//! files ──▶ Keys (read again when they change) ──▶ ClientConfig ──▶ Session ──▶ bytes to and from the socket
+//! files ──▶ Keys (reloaded when they change) ──▶ ClientConfig ──▶ Session ──▶ bytes to and from the socket
 //! ```
 
 mod client;
@@ -30,22 +35,23 @@ use rustls::crypto::CryptoProvider;
 pub use session::Session;
 pub use settings::{Asking, ClientSettings};
 
-/// Where the daemon listens for TLS, unless told otherwise.
+/// The default TLS port of the mover protocol.
 pub const DEFAULT_TLS_PORT: &str = "5124";
 
 /// The ALPN name of the mover protocol with certificates.
 pub const ALPN_CERTIFICATE: &[u8] = b"coordinatool/1";
-/// The beginning of the ALPN name with a pre-shared key; the key's [`Psk::id`] follows.
+/// The prefix of the ALPN name for a pre-shared key. The key's [`Psk::id`] follows it.
 pub const ALPN_PSK: &str = "coordinatool-psk/1:";
 
-/// The URI among the alternative names of the daemon's certificate. The authority gives it to certificates of the role
-/// `server`; a site's own authority may leave it out.
+/// The URI in the subject alternative names of the daemon's certificate. The built-in authority adds it to
+/// certificates with the role `server`; a site's own authority may omit it.
 pub const SERVER_URI: &str = "urn:coordinatool:server";
-/// URIs that begin like this are ours. A certificate with another one of them belongs to no daemon.
+/// The prefix of all role URIs. A certificate that has such a URI, but not [`SERVER_URI`], is not accepted as
+/// a daemon's.
 pub const OUR_URIS: &str = "urn:coordinatool:";
 
-/// The cryptography of TLS.
-// The other provider, aws-lc, has key exchanges that withstand quantum computers, takes minutes to build, and needs CMake.
+/// Returns the cryptography provider for TLS, which is ring.
+// The alternative, aws-lc, has post-quantum key exchange, but takes minutes to build and needs CMake.
 #[allow(deprecated)]
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())

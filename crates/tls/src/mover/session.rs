@@ -1,4 +1,4 @@
-//! One TLS connection without its socket: bytes in, bytes out.
+//! A TLS connection without I/O: the caller moves the bytes to and from the socket.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -6,37 +6,37 @@ use std::sync::Arc;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
 
-/// A client's end of a TLS connection. Never blocks, knows no descriptors.
+/// The client side of a TLS connection. It never blocks and owns no file descriptor.
 ///
-/// It must not be used in two processes: after a fork both would go on with the same keys and counters.
+/// Do not use a session in two processes: after a fork, both would encrypt with the same keys and counters.
 #[derive(Debug)]
 pub struct Session {
     tls: Box<ClientConnection>,
 }
 
 impl Session {
-    /// Begins; the first bytes to send are there at once. The name is that in the daemon's certificate; with a pre-shared
-    /// key it does not matter.
+    /// Starts a session. The first handshake bytes are immediately available from [`Session::outgoing`].
+    /// `name` is the name expected in the daemon's certificate; it is ignored with a pre-shared key.
     ///
     /// # Errors
-    /// Fails when there is no memory or no randomness.
+    /// Fails if memory or random numbers are unavailable.
     pub fn new(config: Arc<ClientConfig>, name: ServerName<'static>) -> Result<Self, rustls::Error> {
         let mut tls = ClientConnection::new(config, name)?;
-        // What is handed in is what a caller holds anyway.
+        // No buffer limit is needed, because the caller already holds the data in memory.
         tls.set_buffer_limit(None);
         Ok(Self { tls: Box::new(tls) })
     }
 
-    /// Whether the other end is not known yet.
+    /// Returns whether the handshake is still in progress, so that the server is not authenticated yet.
     pub fn is_handshaking(&self) -> bool {
         self.tls.is_handshaking()
     }
 
-    /// Takes bytes of the socket and appends to `plain` what they say. After an error [`Session::outgoing`] may still have
-    /// an alert for the other end.
+    /// Processes bytes received from the socket, and appends the decrypted data to `plain`.
     ///
     /// # Errors
-    /// The connection is of no use any more; see [`super::explain`].
+    /// After an error the connection is unusable, but [`Session::outgoing`] may still return an alert for the
+    /// peer. See [`super::explain`].
     pub fn received(&mut self, mut bytes: &[u8], plain: &mut Vec<u8>) -> Result<(), rustls::Error> {
         while !bytes.is_empty() {
             let before = bytes.len();
@@ -52,22 +52,22 @@ impl Session {
                 Err(error) => return Err(rustls::Error::General(error.to_string())),
             }
             if bytes.len() == before {
-                // Nothing is read after the other end has said goodbye.
+                // rustls consumes no more input after the peer's close_notify.
                 return Ok(());
             }
         }
         Ok(())
     }
 
-    /// Encrypts what is to be sent.
+    /// Encrypts `plain` and queues it for [`Session::outgoing`].
     ///
     /// # Errors
-    /// None that is known: there is no limit.
+    /// No error is expected, because the buffer has no limit.
     pub fn send(&mut self, plain: &[u8]) -> io::Result<()> {
         self.tls.writer().write_all(plain)
     }
 
-    /// Appends what is to go out on the socket.
+    /// Appends the bytes that must be written to the socket to `out`.
     pub fn outgoing(&mut self, out: &mut Vec<u8>) {
         while self.tls.wants_write() {
             // Writing to memory does not fail.
@@ -77,7 +77,7 @@ impl Session {
         }
     }
 
-    /// Says goodbye: the other end knows that nothing was cut off.
+    /// Queues a close_notify alert, so that the peer can tell a clean close from a truncated stream.
     pub fn close(&mut self) {
         self.tls.send_close_notify();
     }

@@ -1,4 +1,4 @@
-//! What movers and clients are configured with.
+//! The TLS settings of movers and clients.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -6,14 +6,14 @@ use std::path::PathBuf;
 use super::client::Credentials;
 use super::{DEFAULT_TLS_PORT, server_name};
 
-/// Keys of the configuration that movers and clients read.
+/// The values of the TLS configuration keys that movers and clients read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClientSettings {
     /// Whether to use TLS.
     pub tls: bool,
-    /// The daemon's port for it.
+    /// The daemon's TLS port.
     pub port: String,
-    /// The name in the daemon's certificate, if it is not the host's.
+    /// The name in the daemon's certificate, if it differs from the configured host.
     pub server_name: Option<String>,
     authority: Option<PathBuf>,
     certificate: Option<PathBuf>,
@@ -39,17 +39,17 @@ impl Default for ClientSettings {
     }
 }
 
-/// Whose keys to use.
+/// Selects which pre-shared key to use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Asking {
-    /// A mover's.
+    /// Use the movers' key, `psk_file`.
     Mover,
-    /// The one that allows most of those that can be read.
+    /// Use the most privileged key whose file is readable.
     Anybody,
 }
 
 impl ClientSettings {
-    /// Takes a key's value; `None` for a key that is not about security.
+    /// Applies the value of a configuration key. Returns `None` if the key is not a TLS setting.
     pub fn set(&mut self, key: &str, value: &str) -> Option<Result<(), String>> {
         let place = match key {
             "tls" => {
@@ -61,7 +61,7 @@ impl ClientSettings {
                 self.tls = on;
                 return Some(Ok(()));
             }
-            "tls_port" if value.is_empty() => return Some(Err("must not be empty".to_owned())),
+            "tls_port" if value.is_empty() => return Some(Err("the port must not be empty".to_owned())),
             "tls_port" => {
                 value.clone_into(&mut self.port);
                 return Some(Ok(()));
@@ -83,15 +83,16 @@ impl ClientSettings {
         if !value.is_empty() && !value.starts_with('/') {
             return Some(Err(format!("`{value}` is not an absolute path")));
         }
-        // Empty takes back what the file says.
+        // An empty value unsets a path from the configuration file.
         *place = Some(PathBuf::from(value)).filter(|_| !value.is_empty());
         Some(Ok(()))
     }
 
-    /// What to show; `None` without TLS. A certificate comes before keys.
+    /// Returns the credentials to use, or `None` if TLS is off. A certificate takes precedence over
+    /// pre-shared keys.
     ///
     /// # Errors
-    /// Says which keys of the configuration are missing.
+    /// The message lists the missing configuration keys.
     pub fn credentials(&self, asking: Asking) -> Result<Option<Credentials>, String> {
         if !self.tls {
             return Ok(None);
@@ -105,7 +106,7 @@ impl ClientSettings {
             Asking::Anybody => {
                 let all = [&self.psk_admin, &self.psk, &self.psk_read_only].into_iter().flatten();
                 let readable = all.clone().find(|path| File::open(path).is_ok());
-                // What cannot be read is complained about when it is used.
+                // If no file is readable, return the first one, so that loading it reports the error.
                 readable.or_else(|| all.clone().next()).cloned()
             }
         };

@@ -20,22 +20,23 @@ fn keys_are_32_random_bytes_or_more() {
     assert_ne!(psk.id(), Psk::parse(&key(random(33))).unwrap().id());
     assert_eq!(psk.alpn(), format!("coordinatool-psk/1:{}", psk.id()).into_bytes());
     for (text, expected) in [
-        (String::new(), "holds no key; `coordinatool-client psk new FILE` makes one"),
-        ("# only this".to_owned(), "holds no key"),
-        (key(random(31)), "holds 31 bytes; a key has 32 to 1024"),
+        (String::new(), "contains no key; create one with `ctool psk new FILE`"),
+        ("# only this".to_owned(), "contains no key"),
+        (key(random(31)), "the key has 31 bytes, but must have 32 to 1024"),
         (key([7; 64]), "is not random"),
         (key(b"aaaabbbbccccddddeeeeffffgggghhhh"), "is not random"),
         ("correct horse battery staple".to_owned(), "is not one line of base64"),
-        (format!("{good}\n{good}"), "holds more than one key"),
+        (format!("{good}\n{good}"), "contains more than one key"),
     ] {
         let error = Psk::parse(&text).unwrap_err();
         assert!(error.contains(expected), "{text:?}: {error}");
     }
 }
 
-/// The keys belong to the protocol: a version that derives others cannot talk to this one.
+/// The derived keys are part of the protocol: a version that derives different keys cannot connect to this
+/// one.
 #[test]
-fn what_is_derived_never_changes() {
+fn derived_keys_never_change() {
     let psk = Psk::parse(&key(random(32))).unwrap();
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     assert_eq!(psk.id(), ID);
@@ -43,10 +44,11 @@ fn what_is_derived_never_changes() {
     // The last 32 bytes of an Ed25519 SPKI are the key itself.
     assert_eq!(hex(&public.as_ref()[12..]), CLIENT);
     assert_eq!(hex(&psk.server_public().unwrap().as_ref()[12..]), SERVER);
-    assert!(!format!("{psk:?}").contains(&key(random(32))), "no secret in logs");
+    assert!(!format!("{psk:?}").contains(&key(random(32))), "the Debug output must not contain the secret");
 }
 
-// Computed with another HKDF and another Ed25519 (Python's hmac, openssl pkey).
+// These values were computed with independent implementations of HKDF and Ed25519 (Python's hmac, openssl
+// pkey).
 const ID: &str = "33d6e7e22dc6ad67";
 const CLIENT: &str = "a506d92a28de57b8ad1da47f2e83b3e1aafe154806b756376d3198ffed427a01";
 const SERVER: &str = "6d22109c6c62a584adfb6679add5ce90664df530f6751c4bf82ab1bd39fe38ef";
@@ -63,20 +65,20 @@ fn a_new_key_is_for_its_owner_only_and_overwrites_nothing() {
         fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
         let error = Psk::read(&path).unwrap_err().to_string();
         assert!(
-            error.contains(&format!("others may use this key (mode {mode:04o}); chmod 600 /")),
+            error.contains(&format!("other users can access this key (mode {mode:04o}); run chmod 600 /")),
             "{error}"
         );
     }
-    // Nothing secret in errors.
+    // Error messages must not contain the secret.
     let text = fs::read_to_string(&path).unwrap();
     fs::write(&path, format!("{text}{text}")).unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
     let error = Psk::read(&path).unwrap_err().to_string();
-    assert!(error.ends_with("holds more than one key"), "{error}");
+    assert!(error.ends_with("contains more than one key"), "{error}");
 }
 
 #[test]
-fn names_of_servers() {
+fn server_names_are_validated() {
     for (host, good) in [
         ("mgmt1", true),
         ("mgmt1.example.org", true),
@@ -91,7 +93,7 @@ fn names_of_servers() {
 }
 
 #[test]
-fn clients_settings_are_complete_or_wrong() {
+fn incomplete_client_settings_are_rejected() {
     let read = |lines: &[(&str, &str)], asking| {
         let mut settings = ClientSettings::default();
         for (key, value) in lines {
@@ -113,18 +115,22 @@ fn clients_settings_are_complete_or_wrong() {
     let admin = directory.path().join("admin").display().to_string();
     let keys = [on, ("psk_file", "/psk"), ("psk_admin_file", admin.as_str())];
     assert_eq!(read(&keys, Asking::Mover), Ok(Some(key("/psk"))));
-    assert_eq!(read(&keys, Asking::Anybody), Ok(Some(key(&admin))), "to be complained about");
+    assert_eq!(
+        read(&keys, Asking::Anybody),
+        Ok(Some(key(&admin))),
+        "the first key is returned if none is readable"
+    );
     let there = directory.path().join("psk").display().to_string();
     fs::write(&there, "").unwrap();
     let keys = [on, ("psk_file", there.as_str()), ("psk_admin_file", admin.as_str())];
-    assert_eq!(read(&keys, Asking::Anybody), Ok(Some(key(&there))), "the other cannot be read");
+    assert_eq!(read(&keys, Asking::Anybody), Ok(Some(key(&there))), "the unreadable admin key is skipped");
     for (lines, want) in [
         (&[on][..], "`tls on` needs tls_ca, tls_cert and tls_key, or psk_file"),
         (&[on, ("psk_admin_file", "/a")], "`tls on` needs tls_ca"),
         (&[on, ("tls_ca", "/a"), ("psk_file", "/p")], "missing: tls_cert, tls_key"),
         (&[("tls", "1")], "`1` is neither `on` nor `off`"),
         (&[("tls_ca", "a")], "`a` is not an absolute path"),
-        (&[("tls_server_name", "a b")], "`a b` is neither a name nor an address"),
+        (&[("tls_server_name", "a b")], "`a b` is neither a host name nor an IP address"),
     ] {
         let error = read(lines, Asking::Mover).unwrap_err();
         assert!(error.contains(want), "{lines:?}: {error}");

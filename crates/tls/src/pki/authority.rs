@@ -1,4 +1,5 @@
-//! A small certificate authority, for a site without one: a directory with a certificate and a key.
+//! A minimal certificate authority for sites that have none. It consists of a directory with a certificate
+//! and a key.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{ErrorKind, Write};
@@ -15,11 +16,11 @@ use rcgen::{
 use super::{Error, Identity, Paths, Role};
 use crate::mover::files;
 
-/// Certificates begin this long before they are issued, for clocks that are behind.
-const SLOW_CLOCKS: Duration = Duration::from_secs(3600);
+/// Certificates are backdated by this much, to tolerate clocks that are behind.
+const CLOCK_SKEW_ALLOWANCE: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// A certificate authority that lives in a directory: `ca.crt` and `ca.key`.
+/// A certificate authority that is stored in a directory as `ca.crt` and `ca.key`.
 pub struct Authority {
     directory: PathBuf,
     issuer: Issuer<'static, KeyPair>,
@@ -31,34 +32,34 @@ impl std::fmt::Debug for Authority {
     }
 }
 
-/// A certificate to be issued.
+/// The parameters of a certificate to issue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Request {
-    /// The host's name as in the configuration, without a port; or an address.
+    /// The host name as in the configuration, without a port, or an IP address.
     pub name: String,
-    /// More names.
+    /// Additional names.
     pub other_names: Vec<String>,
-    /// Addresses.
+    /// Additional IP addresses.
     pub addresses: Vec<IpAddr>,
-    /// What it may be used for.
     pub role: Role,
-    /// From when on it is valid.
+    /// The start of the validity period.
     pub from: SystemTime,
-    /// For how long.
+    /// The length of the validity period.
     pub valid: Duration,
-    /// Replace what is there: the files change one after the other, and who reads them meanwhile keeps what it had.
+    /// Replace an existing certificate. The key and the certificate are replaced one after the other; a
+    /// program that reloads them in between keeps its previous pair.
     pub renew: bool,
 }
 
 impl Request {
-    /// For this name only, from an hour ago for two years.
+    /// Creates a request for one name, valid for two years starting one hour ago.
     pub fn new(name: &str, role: Role) -> Self {
         Self {
             name: name.to_owned(),
             other_names: Vec::new(),
             addresses: Vec::new(),
             role,
-            from: SystemTime::now() - SLOW_CLOCKS,
+            from: SystemTime::now() - CLOCK_SKEW_ALLOWANCE,
             valid: 2 * 365 * DAY,
             renew: false,
         }
@@ -66,12 +67,12 @@ impl Request {
 }
 
 impl Authority {
-    /// Makes an authority for a cluster, valid for ten years, in a directory that is made if it is not there. Fails if there
-    /// is one already.
+    /// Creates an authority for a cluster, valid for ten years. Creates the directory if necessary, and fails
+    /// if it already contains an authority.
     pub fn create(directory: &Path, cluster: &str) -> Result<Self, Error> {
         let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(directory);
         made.map_err(|error| Error::file(directory, error))?;
-        let from = SystemTime::now() - SLOW_CLOCKS;
+        let from = SystemTime::now() - CLOCK_SKEW_ALLOWANCE;
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, format!("{cluster} coordinatool CA"));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -97,13 +98,15 @@ impl Authority {
         let certificate = files::read(&paths.certificate)?;
         let issuer = Issuer::from_ca_cert_pem(&certificate, key)
             .map_err(|error| Error::file(&paths.certificate, error))?;
-        // The certificate and the key must belong together.
+        // Verify that the key matches the certificate.
         Identity::load(&paths)?;
         Ok(Self { directory: directory.to_owned(), issuer })
     }
 
-    /// Issues a certificate: `NAME.crt` and `NAME.key` beside the authority's. The files of a host, with `ca.crt`, are then
-    /// copied to it. Fails if they are there already; with [`Request::renew`] if neither is.
+    /// Issues a certificate as `NAME.crt` and `NAME.key` in the authority's directory. The administrator then
+    /// copies both, with `ca.crt`, to the host.
+    ///
+    /// Fails if either file exists. With [`Request::renew`], fails if neither exists.
     pub fn issue(&self, request: &Request) -> Result<Paths, Error> {
         let name = &request.name;
         let as_file = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_' | b':');
@@ -138,7 +141,8 @@ impl Authority {
         {
             return Err(Error::Exists(there.clone()));
         }
-        // A name that was mistyped must not become a certificate of its own. In the middle of a renewal one of the two is there.
+        // A mistyped name must not create a new certificate. One existing file is enough, so that an
+        // incomplete pair can be renewed.
         if request.renew && !paths.certificate.exists() && !paths.key.exists() {
             return Err(Error::NothingToRenew(paths.certificate));
         }
@@ -147,7 +151,7 @@ impl Authority {
         Ok(paths)
     }
 
-    /// The files of the authority's own certificate.
+    /// Returns the paths of the authority's own certificate and key.
     pub fn paths(directory: &Path) -> Paths {
         Paths::in_directory(directory, "ca")
     }
@@ -163,7 +167,7 @@ fn alternative_name(name: &str) -> Result<SanType, Error> {
     if is_name { Ok(SanType::DnsName(dns)) } else { Err(wrong()) }
 }
 
-/// Writes a file so that there is either nothing, what was there before, or all of it.
+/// Writes a file atomically. Unless `replace` is set, fails if the file exists.
 fn write(path: &Path, text: &str, mode: u32, replace: bool) -> Result<(), Error> {
     let failed = |error| Error::file(path, error);
     let mut name = path.as_os_str().to_owned();

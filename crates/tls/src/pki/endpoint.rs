@@ -1,4 +1,4 @@
-//! One end of connections, whose certificates are read again when their files change.
+//! A TLS endpoint that reloads its certificates when their files change.
 
 use std::io;
 use std::sync::Arc;
@@ -12,14 +12,14 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 use super::peer::Facts;
 use super::{Error, Identity, Paths, Peer, Role, Trust};
 
-/// How long a connection waits for a look at the files.
-const FILES: Duration = Duration::from_secs(1);
+/// The longest time that a new connection waits for the certificate files to be checked.
+const FILE_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// One end of connections, shared by all of them: clones are the same end.
+/// The local side of TLS connections. Clones share the same state.
 ///
-/// Before each connection it looks whether the files have changed. If they have and are good, this and all later
-/// connections use what they hold now; if they are not, for instance in the middle of a renewal, what was read before stays
-/// in use and [`Endpoint::warnings`] says so.
+/// Before each connection, the endpoint checks whether its files have changed. Valid new files are used for
+/// this and all later connections. If they are invalid, for example in the middle of a renewal, the previous
+/// certificate stays in use and [`Endpoint::warnings`] reports the problem.
 #[derive(Debug, Clone)]
 pub struct Endpoint(Arc<Shared>);
 
@@ -34,26 +34,27 @@ struct Shared {
 #[derive(Debug)]
 struct Current {
     identity: Identity,
-    /// What the files looked like when they were read last, whether they were good or not.
+    /// The stamp of the files at the last attempt to load them, whether or not it succeeded.
     stamp: Stamp,
-    /// Why what the files hold now is not in use.
+    /// The error that prevented loading the current files.
     failed: Option<String>,
 }
 
-/// Modification time and inode of each file; `None` for one that is not there.
+/// The modification time and inode of each file; `None` for a missing file.
 type Stamp = [Option<(SystemTime, u64)>; 3];
 
 impl Endpoint {
-    /// Reads the files for the first time. A certificate of the other role is an error; without a role it is for others to
-    /// judge.
+    /// Loads the files. Fails if the certificate has a role other than `role`. A certificate without a role
+    /// is accepted here; the peer decides whether to trust it.
     pub fn open(role: Role, paths: Paths, trust: Trust) -> Result<Self, Error> {
-        // Before the files are read: a change in between is seen the next time.
+        // Take the stamp before reading the files, so that a change in between is detected on the next check.
         let stamp = stamp(&paths);
         let current = Current { identity: load(role, &paths)?, stamp, failed: None };
         Ok(Self(Arc::new(Shared { role, paths, trust, current: Mutex::new(current) })))
     }
 
-    /// An agent's side: the handshake with whoever connected. Only a manager gets through. There is no time limit.
+    /// Performs an agent's side of the handshake, which accepts only managers. The caller must apply a
+    /// timeout.
     pub async fn accept<S>(&self, stream: S) -> io::Result<(server::TlsStream<S>, Peer)>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -62,7 +63,8 @@ impl Endpoint {
         accept(config, stream).await
     }
 
-    /// An API's side: whoever has a certificate of the authority gets through, to be judged by the caller.
+    /// Performs an API server's side of the handshake, which accepts any certificate from a trusted
+    /// authority. The caller must check the peer's role.
     pub async fn accept_any_role<S>(&self, stream: S) -> io::Result<(server::TlsStream<S>, Peer)>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -71,8 +73,11 @@ impl Endpoint {
         accept(config, stream).await
     }
 
-    /// A manager's side: the handshake with the agent that has one of these names, the host's and the address that is
-    /// configured for it. There is no time limit. See [`super::is_distrust`] for errors, also of the first read.
+    /// Performs a manager's side of the handshake. The agent's certificate must contain one of the `expected`
+    /// names: the host's name or its configured address.
+    ///
+    /// The caller must apply a timeout. [`super::is_distrust`] classifies the errors of this call and of the
+    /// first read.
     pub async fn connect<S>(&self, expected: &[&str], stream: S) -> io::Result<client::TlsStream<S>>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -81,7 +86,7 @@ impl Endpoint {
         connect(config, stream).await
     }
 
-    /// The same with the API of a host.
+    /// Performs a client's side of the handshake with the API server on `host`.
     pub async fn connect_to_api<S>(&self, host: &str, stream: S) -> io::Result<client::TlsStream<S>>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -89,25 +94,31 @@ impl Endpoint {
         connect(self.fresh().await?.api_client_config(host).map_err(io::Error::other)?, stream).await
     }
 
-    /// How to connect to a server that is not ours, whose name is checked as browsers do.
+    /// Returns the configuration for connecting to a third-party server, such as etcd, with standard host
+    /// name verification.
     pub async fn foreign_client_config(&self) -> io::Result<rustls::ClientConfig> {
         self.fresh().await?.foreign_client_config().map_err(io::Error::other)
     }
 
-    /// Who we are.
+    /// Returns the certificate and key that are in use.
     pub fn identity(&self) -> Identity {
         self.current().identity.clone()
     }
 
-    /// What an operator should know: certificates that end within 30 days, files that changed and are no good.
+    /// Returns warnings about certificates that expire within 30 days, and about changed files that cannot be
+    /// loaded.
     pub fn warnings(&self) -> Vec<String> {
         let current = self.current();
         let mut warnings = current.identity.warnings(SystemTime::now());
-        warnings.extend(current.failed.as_ref().map(|why| format!("changed, but not in use: {why}")));
+        warnings.extend(current.failed.as_ref().map(|why| {
+            format!(
+                "the certificate files changed but cannot be loaded, so the previous ones stay in use: {why}"
+            )
+        }));
         warnings
     }
 
-    /// Reads the files again if they have changed. Blocks.
+    /// Reloads the files if they have changed. Blocks on disk I/O.
     pub fn refresh(&self) {
         let now = stamp(&self.0.paths);
         if now == self.current().stamp {
@@ -120,10 +131,13 @@ impl Endpoint {
             Ok(identity) => {
                 current.identity = identity;
                 current.failed = None;
-                tracing::info!(certificate = %self.0.paths.certificate.display(), "certificate read again");
+                tracing::info!(certificate = %self.0.paths.certificate.display(), "reloaded the certificate");
             }
             Err(error) => {
-                tracing::warn!("the certificate has changed, but is not in use: {error}");
+                tracing::warn!(
+                    "the certificate files changed but cannot be loaded, so the previous ones stay in \
+                     use: {error}"
+                );
                 current.failed = Some(error.to_string());
             }
         }
@@ -131,20 +145,19 @@ impl Endpoint {
 
     async fn fresh(&self) -> io::Result<Identity> {
         let endpoint = self.clone();
-        // Files may hang; the caller's thread must not.
+        // File access can hang, and must not block the caller's thread.
         let refreshed = tokio::task::spawn_blocking(move || {
             endpoint.refresh();
             endpoint.identity()
         });
-        match tokio::time::timeout(FILES, refreshed).await {
+        match tokio::time::timeout(FILE_CHECK_TIMEOUT, refreshed).await {
             Ok(identity) => identity.map_err(io::Error::other),
-            // What was read before is as good as it was.
+            // On timeout, keep using the certificate that was loaded earlier.
             Err(_) => Ok(self.identity()),
         }
     }
 
     fn current(&self) -> MutexGuard<'_, Current> {
-        // Nothing is ever left half done in it.
         self.0.current.lock()
     }
 }
@@ -162,17 +175,22 @@ async fn connect<S>(config: rustls::ClientConfig, stream: S) -> io::Result<clien
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    // Neither sent nor checked: what is expected is checked by our own rule.
-    let nobody = ServerName::try_from("agent.invalid").map_err(io::Error::other)?;
-    TlsConnector::from(Arc::new(config)).connect(nobody, stream).await
+    // This placeholder is neither sent nor verified. The custom verifier in `config` checks the peer's name.
+    let placeholder = ServerName::try_from("agent.invalid").map_err(io::Error::other)?;
+    TlsConnector::from(Arc::new(config)).connect(placeholder, stream).await
 }
 
 fn load(role: Role, paths: &Paths) -> Result<Identity, Error> {
     let identity = Identity::load(paths)?;
     match identity.peer().role {
-        Some(other) if other != role => {
-            Err(Error::file(&paths.certificate, format!("is for the role {other}, not for {role}")))
-        }
+        Some(other) if other != role => Err(Error::file(
+            &paths.certificate,
+            format!(
+                "the certificate has the role {}, but the role {} is required",
+                other.label(),
+                role.label()
+            ),
+        )),
         _ => Ok(identity),
     }
 }
@@ -188,6 +206,6 @@ fn stamp(paths: &Paths) -> Stamp {
 
 fn peer(certificates: Option<&[rustls::pki_types::CertificateDer<'_>]>) -> io::Result<Peer> {
     let certificate = certificates.and_then(|all| all.first());
-    let certificate = certificate.ok_or_else(|| io::Error::other("no certificate"))?;
+    let certificate = certificate.ok_or_else(|| io::Error::other("the peer presented no certificate"))?;
     Ok(Facts::of(certificate).map_err(io::Error::other)?.peer)
 }

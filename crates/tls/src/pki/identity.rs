@@ -18,10 +18,10 @@ use super::{Error, Paths};
 use crate::mover::files::{certificates, read_key};
 use crate::mover::handshake::{SignedServers, refused};
 
-/// From when on the end of a certificate is warned about.
-const WARN: Duration = Duration::from_secs(30 * 86_400);
+/// A warning is raised when a certificate expires within this time.
+const EXPIRY_WARNING_PERIOD: Duration = Duration::from_secs(30 * 86_400);
 
-/// Every connection proves everything anew.
+/// Disables session resumption and early data, so that every connection is fully authenticated.
 pub fn no_resumption(mut config: ServerConfig) -> ServerConfig {
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
@@ -29,15 +29,15 @@ pub fn no_resumption(mut config: ServerConfig) -> ServerConfig {
     config
 }
 
-/// Who we are: a certificate with its key, and whom we believe.
+/// A certificate with its private key, and the trusted authorities.
 #[derive(Clone)]
 pub struct Identity {
     key: Arc<CertifiedKey>,
     roots: Arc<RootCertStore>,
     provider: Arc<CryptoProvider>,
     peer: Peer,
-    /// File and end of each certificate.
-    ends: Vec<(String, SystemTime, String)>,
+    /// The file name, expiry time and expiry date of each certificate.
+    expiries: Vec<(String, SystemTime, String)>,
 }
 
 impl fmt::Debug for Identity {
@@ -47,49 +47,50 @@ impl fmt::Debug for Identity {
 }
 
 impl Identity {
-    /// Reads the files. Errors name the file. A certificate that has expired is read all the same, since it may be renewed
-    /// while we run; [`Identity::warnings`] tells.
+    /// Loads the files. Errors name the file. An expired certificate is accepted, because it may be renewed
+    /// while the program runs; [`Identity::warnings`] reports it.
     pub fn load(paths: &Paths) -> Result<Self, Error> {
         let provider = crate::mover::provider();
         let authorities = certificates(&paths.authority)?;
         let chain = certificates(&paths.certificate)?;
         let key = read_key(&paths.key)?;
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
-            .map_err(|error| Error::file(&paths.key, format!("is not a private key: {error}")))?;
+            .map_err(|error| Error::file(&paths.key, format!("not a private key: {error}")))?;
         let mut roots = RootCertStore::empty();
-        let mut ends = Vec::new();
+        let mut expiries = Vec::new();
         for authority in &authorities {
             roots.add(authority.clone()).map_err(|error| Error::file(&paths.authority, error))?;
             let facts = Facts::of(authority).map_err(|error| Error::file(&paths.authority, error))?;
-            ends.push((paths.authority.display().to_string(), facts.until, facts.until_text));
+            expiries.push((paths.authority.display().to_string(), facts.until, facts.until_text));
         }
         let [own, ..] = chain.as_slice() else {
-            return Err(Error::file(&paths.certificate, "holds no certificate"));
+            return Err(Error::file(&paths.certificate, "the file contains no certificate"));
         };
         let facts = Facts::of(own).map_err(|error| Error::file(&paths.certificate, error))?;
-        ends.push((paths.certificate.display().to_string(), facts.until, facts.until_text));
+        expiries.push((paths.certificate.display().to_string(), facts.until, facts.until_text));
         let key = CertifiedKey::from_der(chain, key, &provider).map_err(|error| match error {
-            rustls::Error::InconsistentKeys(_) => {
-                Error::file(&paths.key, format!("is not the key of {}", paths.certificate.display()))
-            }
+            rustls::Error::InconsistentKeys(_) => Error::file(
+                &paths.key,
+                format!("the key does not match the certificate {}", paths.certificate.display()),
+            ),
             error => Error::file(&paths.key, error),
         })?;
-        ends.dedup();
-        Ok(Self { key: Arc::new(key), roots: Arc::new(roots), provider, peer: facts.peer, ends })
+        expiries.dedup();
+        Ok(Self { key: Arc::new(key), roots: Arc::new(roots), provider, peer: facts.peer, expiries })
     }
 
-    /// As which the other side sees us.
+    /// Returns the names and the role in this certificate, as a peer sees them.
     pub fn peer(&self) -> &Peer {
         &self.peer
     }
 
-    /// What ends within 30 days, or has ended, or is wrong in another way that others will not accept.
+    /// Returns a warning for each certificate that has expired or expires within 30 days.
     pub fn warnings(&self, now: SystemTime) -> Vec<String> {
         let mut warnings = Vec::new();
-        for (file, until, date) in &self.ends {
+        for (file, until, date) in &self.expiries {
             match until.duration_since(now) {
                 Err(_) => warnings.push(format!("{file} expired on {date}")),
-                Ok(left) if left < WARN => {
+                Ok(left) if left < EXPIRY_WARNING_PERIOD => {
                     warnings.push(format!("{file} expires on {date}, in {} days", left.as_secs() / 86_400));
                 }
                 Ok(_) => {}
@@ -98,18 +99,18 @@ impl Identity {
         warnings
     }
 
-    /// When the first of our certificates ends.
+    /// Returns the earliest expiry time of this certificate and the authorities' certificates.
     pub fn expires(&self) -> Option<SystemTime> {
-        self.ends.iter().map(|(_, until, _)| *until).min()
+        self.expiries.iter().map(|(_, until, _)| *until).min()
     }
 
-    /// How an agent listens: only managers get through.
+    /// Returns the server configuration of an agent, which accepts only managers.
     pub fn server_config(&self, trust: &Trust) -> Result<ServerConfig, Error> {
         let trust = trust.clone();
-        self.server_config_for(move |peer| peer.may_command(&trust))
+        self.server_config_for(move |peer| peer.check_is_manager(&trust))
     }
 
-    /// How to listen for those in whom `admits` finds nothing wrong.
+    /// Returns a server configuration that accepts the clients for which `admits` succeeds.
     pub fn server_config_for(
         &self,
         admits: impl Fn(&Peer) -> Result<(), String> + Send + Sync + 'static,
@@ -127,22 +128,23 @@ impl Identity {
         Ok(no_resumption(config))
     }
 
-    /// How a manager connects: only the agent with one of these names gets through (the host's name, and the address it is
-    /// configured with).
+    /// Returns the client configuration of a manager. It accepts only an agent with one of the `expected`
+    /// names: the host's name or its configured address.
     pub fn client_config(&self, expected: &[&str], trust: &Trust) -> Result<ClientConfig, Error> {
         let expected: Vec<String> = expected.iter().map(|name| (*name).to_owned()).collect();
         let trust = trust.clone();
-        // The name that was dialled does not matter: an address may have moved to another host.
-        self.client_config_for(move |peer| peer.may_obey(&expected, &trust))
+        // Ignore the name that was used to connect, because an address may have moved to another host.
+        self.client_config_for(move |peer| peer.check_is_agent(&expected, &trust))
     }
 
-    /// How a client of an API connects: only the server of this name or address gets through.
+    /// Returns the configuration of an API client, which accepts only the server with this name or address.
     pub fn api_client_config(&self, host: &str) -> Result<ClientConfig, Error> {
         let host = host.to_owned();
-        self.client_config_for(move |peer| peer.may_serve(&host))
+        self.client_config_for(move |peer| peer.check_is_server(&host))
     }
 
-    /// With TLS 1.2 as well, which is the most that etcd 3.4.23 speaks.
+    /// Returns a configuration for third-party servers. It also allows TLS 1.2, the highest version that etcd
+    /// 3.4.23 supports.
     pub(super) fn foreign_client_config(&self) -> Result<ClientConfig, rustls::Error> {
         let config = ClientConfig::builder_with_provider(self.provider.clone())
             .with_safe_default_protocol_versions()?;

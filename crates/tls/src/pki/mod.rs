@@ -1,12 +1,14 @@
-//! Certificates, and TLS between managers and agents. TLS between movers and the daemon is in [`crate::mover`]; its
-//! certificates are made here as well.
+//! Certificates, and TLS between managers and agents. TLS between movers and the daemon is in
+//! [`crate::mover`], but its certificates are also issued here.
 //!
-//! Both sides show a certificate of the same authority, and what a certificate may be used for is written in it: a URI among
-//! its alternative names says whether it belongs to a manager or to an agent ([`Role`]). An agent talks to managers only, so
-//! that a stolen agent's key commands nobody; a manager talks to the agent whose name is the one it wants, whatever address
-//! it dialled. TLS 1.3 only, no resumption, every connection proves everything anew.
+//! Both sides present a certificate from the same authority. A URI in its subject alternative names gives the
+//! certificate's [`Role`], such as manager or agent. An agent accepts only managers, so a stolen agent key
+//! cannot control other agents. A manager accepts only the agent with the expected name, regardless of the
+//! address that it connected to. Only TLS 1.3 is supported, without session resumption, so every connection
+//! is fully authenticated.
 //!
-//! A site's own authority issues certificates without our URIs. They are accepted where [`Trust`] names them.
+//! Certificates from a site's own authority have no role URI. They are accepted if [`Trust`] lists their
+//! names.
 //!
 //! ```text
 //! Authority ──issues──▶ NAME.crt, NAME.key ◀──reads── Endpoint ──accept──▶ agent's side
@@ -34,31 +36,35 @@ pub use peer::{Peer, Trust};
 
 use crate::mover::{FileError, SERVER_URI};
 
-/// What a certificate may be used for.
+/// The role of a certificate, which determines what its holder may do.
+///
+/// There is no operator role, because earlier releases would not accept such a certificate. `Display` gives
+/// the stable name that JSON output uses; use [`Role::label`] in messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    /// To obey, as the agent of the host that it names.
+    /// The HA agent on the host that the certificate names.
     Agent,
-    /// To command.
+    /// An HA manager, which controls agents.
     Manager,
-    /// To be the HSM daemon, or an API, on the host that it names.
+    /// The HSM daemon, or an API server, on the host that the certificate names.
     Server,
-    /// To do everything at the HSM daemon, and at the APIs.
+    /// An administrator, with full access to the HSM daemon and the APIs.
     Admin,
-    /// To take work from the HSM daemon, as the mover that it names.
+    /// The mover that the certificate names, which receives requests from the HSM daemon.
     Mover,
-    /// To look at the HSM daemon's status.
+    /// A viewer, with read-only access to the HSM daemon and the APIs.
     ReadOnly,
-    /// To use the APIs for people, as far as `web` in their configurations allows.
+    /// The web UI, which calls the APIs on behalf of its users. The key `web` in each server's configuration
+    /// limits its permissions.
     Web,
 }
 
 impl Role {
-    /// All of them.
     pub const ALL: [Role; 7] =
         [Role::Agent, Role::Manager, Role::Server, Role::Admin, Role::Mover, Role::ReadOnly, Role::Web];
 
-    /// The URI among the alternative names of a certificate that gives it this role.
+    /// Returns the subject alternative name URI that gives a certificate this role. The URIs must never
+    /// change, because issued certificates and other releases depend on them.
     pub fn uri(self) -> &'static str {
         match self {
             Role::Agent => "urn:coordinatool:agent",
@@ -70,11 +76,17 @@ impl Role {
             Role::Web => "urn:coordinatool:web",
         }
     }
-}
 
-impl std::fmt::Display for Role {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
+    /// Returns the name of the role for messages and tables.
+    pub fn label(self) -> &'static str {
+        match self {
+            Role::ReadOnly => "viewer",
+            other => other.stable_name(),
+        }
+    }
+
+    fn stable_name(self) -> &'static str {
+        match self {
             Role::Agent => "agent",
             Role::Manager => "manager",
             Role::Server => "server",
@@ -82,7 +94,13 @@ impl std::fmt::Display for Role {
             Role::Mover => "mover",
             Role::ReadOnly => "read_only",
             Role::Web => "web",
-        })
+        }
+    }
+}
+
+impl std::fmt::Display for Role {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.stable_name())
     }
 }
 
@@ -90,29 +108,26 @@ impl std::str::FromStr for Role {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let role = Self::ALL.into_iter().find(|role| role.to_string() == text);
+        let role = Self::ALL.into_iter().find(|role| text == role.label() || text == role.stable_name());
         role.ok_or_else(|| {
-            format!(
-                "{text:?} is not a role; there are: {}",
-                Self::ALL.map(|role| role.to_string()).join(", ")
-            )
+            format!("{text:?} is not a role; the roles are {}", Self::ALL.map(Self::label).join(", "))
         })
     }
 }
 
-/// Where a certificate, its key and the authority's certificate are.
+/// The paths of a certificate, its key and the authority's certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Paths {
-    /// Certificates of the authorities that the other side's certificate may come from (PEM).
+    /// The certificates of the authorities that may sign the peer's certificate (PEM).
     pub authority: PathBuf,
-    /// Our own certificate, followed by intermediate ones if there are any (PEM).
+    /// This side's certificate, followed by any intermediate certificates (PEM).
     pub certificate: PathBuf,
-    /// Its key (PEM). Nobody but its owner and its group may read it.
+    /// The private key (PEM). Only its owner and its group may have read access.
     pub key: PathBuf,
 }
 
 impl Paths {
-    /// `NAME.crt`, with `NAME.key` and `ca.crt` beside it.
+    /// Returns the paths for `NAME.crt`, with `NAME.key` and `ca.crt` in the same directory.
     pub fn beside(certificate: &Path) -> Self {
         Self {
             authority: certificate.with_file_name("ca.crt"),
@@ -121,7 +136,7 @@ impl Paths {
         }
     }
 
-    /// `ca.crt`, `NAME.crt` and `NAME.key` in a directory, as [`Authority`] writes them.
+    /// Returns the paths of `ca.crt`, `NAME.crt` and `NAME.key` in a directory, as [`Authority`] writes them.
     pub fn in_directory(directory: &Path, name: &str) -> Self {
         Self {
             authority: directory.join("ca.crt"),
@@ -131,27 +146,26 @@ impl Paths {
     }
 }
 
-/// What is wrong with a certificate, a key, or a file of them.
+/// An error in loading or issuing a certificate or key.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A file.
+    /// A file is inaccessible or invalid.
     #[error("{}: {what}", path.display())]
     File {
-        /// Which.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the problem.
         what: String,
     },
-    /// A file is there that would have been overwritten.
-    #[error("{} is there already; it is not overwritten", .0.display())]
+    /// The operation would overwrite an existing file.
+    #[error("{} already exists; refusing to overwrite it", .0.display())]
     Exists(PathBuf),
-    /// There is no certificate of that name.
-    #[error("{} is not there: nothing to renew", .0.display())]
+    /// The certificate that should be renewed does not exist.
+    #[error("cannot renew {}: the certificate does not exist", .0.display())]
     NothingToRenew(PathBuf),
-    /// A name that no certificate can be issued for.
-    #[error("{0:?} is not a host's name")]
+    /// The name is not valid in a certificate.
+    #[error("{0:?} is not a valid host name for a certificate")]
     Name(String),
-    /// Anything else.
+    /// Any other error.
     #[error("{0}")]
     Other(String),
 }
@@ -172,10 +186,11 @@ impl From<FileError> for Error {
     }
 }
 
-/// Whether an I/O error means that the other side cannot be trusted, or does not trust us: certificates, or no TLS at all.
+/// Returns whether an I/O error comes from TLS: one side rejected the other's certificate, or the peer does
+/// not use TLS.
 ///
-/// A side that connects learns that its certificate was refused only when it first reads, since TLS 1.3 does not wait for
-/// that.
+/// A client sees the rejection of its certificate only on its first read, because the TLS 1.3 handshake does
+/// not wait for the server to verify it.
 pub fn is_distrust(error: &std::io::Error) -> bool {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     inner.is_some()

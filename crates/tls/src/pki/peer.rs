@@ -1,4 +1,4 @@
-//! What a certificate says, and who may be talked to.
+//! The identity in a peer's certificate, and the rules for accepting a peer.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -10,36 +10,37 @@ use super::Role;
 /// The subject of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Peer {
-    /// Its DNS names and its common name, in lower case.
+    /// The DNS names and the common name, in lower case.
     pub names: BTreeSet<String>,
-    /// Its DNS names only.
+    /// The DNS names, without the common name.
     pub dns_names: BTreeSet<String>,
-    /// Its addresses.
     pub addresses: BTreeSet<IpAddr>,
-    /// What it may be used for, if it says so.
+    /// The role, if the certificate has exactly one known role URI.
     pub role: Option<Role>,
-    /// It has a URI of ours, whether that is a role or not.
+    /// Whether the certificate has any `urn:coordinatool:` URI, even one that is not a known role.
     pub is_ours: bool,
 }
 
-/// Whom to talk to besides the holders of certificates with our roles.
+/// The certificates that are accepted even though they have no role.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Trust {
-    /// Names in certificates without any of our URIs that are accepted all the same: of managers at an agent, of agents at a
-    /// manager (which must still be the one that is wanted). Exact names, in lower case, no patterns.
+    /// Names that are accepted in certificates without a coordinatool URI. An agent lists managers here. A
+    /// manager lists agents, which must also have the expected host name. Names are exact and in lower case;
+    /// patterns are not supported.
     pub allowed_names: BTreeSet<String>,
-    /// At a manager: all agents share a certificate for this name, as HALO's do (`HALO_SERVER_DOMAIN_NAME`). It is
-    /// accepted without a role, in place of the host's own name.
+    /// For a manager: the name in a certificate that all agents share, as with HALO
+    /// (`HALO_SERVER_DOMAIN_NAME`). Such a certificate is accepted without a role, and without the host's own
+    /// name.
     pub server_name: Option<String>,
 }
 
-/// What is read from a certificate.
+/// The data that is parsed from a certificate.
 pub struct Facts {
     /// The names and the role of its holder.
     pub peer: Peer,
-    /// When it expires.
+    /// The expiry time.
     pub until: SystemTime,
-    /// The day of `until`.
+    /// The expiry date, formatted for messages.
     pub until_text: String,
 }
 
@@ -47,52 +48,54 @@ pub struct Facts {
 impl Facts {
     /// Always fails: this build cannot parse certificates.
     pub fn of(_certificate: &[u8]) -> Result<Self, String> {
-        Err("this is the demo's build, which reads no certificates: take that of `cargo build`".to_owned())
+        Err("this demo build cannot read certificates; use the programs from `cargo build`".to_owned())
     }
 }
 
 impl Peer {
-    /// What a certificate (DER) says of its holder. Nothing is verified.
+    /// Parses the holder's names and role from a DER certificate, without verifying it.
     ///
     /// # Errors
-    /// Says what cannot be read.
+    /// Fails if the certificate cannot be parsed.
     pub fn of(certificate: &[u8]) -> Result<Self, String> {
         Facts::of(certificate).map(|facts| facts.peer)
     }
 
-    /// Whether an agent may obey this. The error says why not.
-    pub(super) fn may_command(&self, trust: &Trust) -> Result<(), String> {
+    /// Checks that an agent may accept this peer as its manager.
+    pub(super) fn check_is_manager(&self, trust: &Trust) -> Result<(), String> {
         match self.role {
             Some(Role::Manager) => Ok(()),
-            Some(Role::Agent) => Err(format!("the certificate of {self} is an agent's, not a manager's")),
-            Some(role) => Err(format!("the certificate of {self} is for the role {role}, not a manager's")),
+            Some(Role::Agent) => Err(format!("the certificate of {self} has the role agent, not manager")),
+            Some(role) => {
+                Err(format!("the certificate of {self} has the role {}, not manager", role.label()))
+            }
             None if !self.is_ours && self.names.iter().any(|name| trust.allowed_names.contains(name)) => {
                 Ok(())
             }
-            None => Err(format!("the certificate of {self} does not say that it is a manager's")),
+            None => Err(format!("the certificate of {self} does not have the role manager")),
         }
     }
 
-    /// Whether this is the agent with one of the expected names. The error says why not.
-    pub(super) fn may_obey(&self, expected: &[String], trust: &Trust) -> Result<(), String> {
-        let is_expected = expected.iter().any(|name| self.is_called(name));
+    /// Checks that this peer is an agent with one of the `expected` names.
+    pub(super) fn check_is_agent(&self, expected: &[String], trust: &Trust) -> Result<(), String> {
+        let is_expected = expected.iter().any(|name| self.has_name(name));
         match self.role {
             Some(Role::Manager) => {
-                return Err(format!("the certificate of {self} is a manager's, not an agent's"));
+                return Err(format!("the certificate of {self} has the role manager, not agent"));
             }
             Some(Role::Agent) => {}
             Some(role) => {
-                return Err(format!("the certificate of {self} is for the role {role}, not an agent's"));
+                return Err(format!("the certificate of {self} has the role {}, not agent", role.label()));
             }
             None => {
                 if self.is_ours {
-                    return Err(format!("the certificate of {self} gives no role"));
+                    return Err(format!("the certificate of {self} has no valid role"));
                 }
-                if trust.server_name.as_ref().is_some_and(|shared| self.is_called(shared)) {
+                if trust.server_name.as_ref().is_some_and(|shared| self.has_name(shared)) {
                     return Ok(());
                 }
                 if !self.dns_names.iter().any(|name| trust.allowed_names.contains(name)) {
-                    return Err(format!("the certificate of {self} does not say that it is an agent's"));
+                    return Err(format!("the certificate of {self} does not have the role agent"));
                 }
             }
         }
@@ -102,20 +105,21 @@ impl Peer {
         Err(format!("the certificate is for {self}, not for {}", expected.join(" or ")))
     }
 
-    /// Whether this is the server of that name. The error says why not.
-    pub(super) fn may_serve(&self, host: &str) -> Result<(), String> {
+    /// Checks that this peer is the server named `host`.
+    pub(super) fn check_is_server(&self, host: &str) -> Result<(), String> {
         if self.is_ours && self.role != Some(Role::Server) {
-            return Err(format!("the certificate of {self} is not a server's"));
+            return Err(format!("the certificate of {self} does not have the role server"));
         }
-        if self.is_called(host) {
+        if self.has_name(host) {
             Ok(())
         } else {
             Err(format!("the certificate is for {self}, not for {host}"))
         }
     }
 
-    /// Exactly, without patterns, and not by its common name.
-    fn is_called(&self, name: &str) -> bool {
+    /// Returns whether `name` is exactly one of the certificate's DNS names or addresses. Wildcards and the
+    /// common name do not match.
+    fn has_name(&self, name: &str) -> bool {
         match name.parse::<IpAddr>() {
             Ok(address) => self.addresses.contains(&address),
             Err(_) => self.dns_names.contains(&name.to_ascii_lowercase()),
@@ -123,28 +127,35 @@ impl Peer {
     }
 }
 
-/// Names that are shown of one certificate: a stranger's may have thousands.
-const SHOWN: usize = 8;
-/// Characters that are shown of one name.
-const SHOWN_CHARACTERS: usize = 64;
+/// The maximum number of a certificate's names to display. An untrusted certificate may have thousands.
+const MAX_DISPLAYED_NAMES: usize = 8;
+/// The maximum number of characters to display of each name.
+const MAX_DISPLAYED_NAME_CHARS: usize = 64;
 
 impl fmt::Display for Peer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let addresses = self.addresses.iter().map(ToString::to_string);
         let count = self.names.len() + self.addresses.len();
-        let shown: Vec<String> =
-            self.names.iter().map(|name| printable(name)).chain(addresses).take(SHOWN).collect();
+        let shown: Vec<String> = self
+            .names
+            .iter()
+            .map(|name| printable(name))
+            .chain(addresses)
+            .take(MAX_DISPLAYED_NAMES)
+            .collect();
         match count {
-            0 => f.write_str("nobody"),
-            _ if count > SHOWN => write!(f, "{} and {} more", shown.join(", "), count - SHOWN),
+            0 => f.write_str("(no name)"),
+            _ if count > MAX_DISPLAYED_NAMES => {
+                write!(f, "{} and {} more", shown.join(", "), count - MAX_DISPLAYED_NAMES)
+            }
             _ => f.write_str(&shown.join(", ")),
         }
     }
 }
 
-/// A name as it can stand in a line of a log.
+/// Truncates a name and replaces its control characters, so that it is safe to log.
 fn printable(name: &str) -> String {
-    name.chars().take(SHOWN_CHARACTERS).map(|c| if c.is_control() { '?' } else { c }).collect()
+    name.chars().take(MAX_DISPLAYED_NAME_CHARS).map(|c| if c.is_control() { '?' } else { c }).collect()
 }
 
 #[cfg(test)]
@@ -152,9 +163,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_stranger_calls_himself_fits_into_a_line() {
+    fn untrusted_names_are_sanitized_for_logs() {
         let names = |names: Vec<String>| Peer { names: names.into_iter().collect(), ..Peer::default() };
-        assert_eq!(names(vec![]).to_string(), "nobody");
+        assert_eq!(names(vec![]).to_string(), "(no name)");
         assert_eq!(names(vec!["a\nERROR b\x1b[0m".into()]).to_string(), "a?ERROR b?[0m");
         assert_eq!(names(vec!["x".repeat(70_000)]).to_string(), "x".repeat(64));
         let many = names((0..2000).map(|number| format!("n{number:04}")).collect()).to_string();

@@ -11,7 +11,7 @@ use crate::mover::OUR_URIS;
 
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// A directory with an authority and certificates for agent oss1 and manager mgs.
+/// Creates a directory with an authority, and certificates for the agent oss1 and the manager mgs.
 fn site() -> tempfile::TempDir {
     let directory = tempfile::tempdir().unwrap();
     let authority = Authority::create(directory.path(), "lustre").unwrap();
@@ -32,7 +32,8 @@ fn run<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(future)
 }
 
-/// Lets a manager connect to an agent and each send the other a byte. Gives what the agent and the manager say.
+/// Connects a manager to an agent, and exchanges one byte in each direction. Returns the agent's and the
+/// manager's results.
 fn talk(agent: &Endpoint, manager: &Endpoint, expected: &[&str]) -> (io::Result<Peer>, io::Result<()>) {
     let (near, far) = tokio::io::duplex(1 << 16);
     let listen = async {
@@ -50,17 +51,17 @@ fn talk(agent: &Endpoint, manager: &Endpoint, expected: &[&str]) -> (io::Result<
     run(async { tokio::join!(listen, dial) })
 }
 
-/// Both sides must refuse, each in its own words.
-fn assert_refused(talked: (io::Result<Peer>, io::Result<()>), agent_says: &str, manager_says: &str) {
+/// Asserts that both sides fail with a TLS error that contains the expected text.
+fn assert_refused(talked: (io::Result<Peer>, io::Result<()>), agent_error: &str, manager_error: &str) {
     let at_agent = talked.0.unwrap_err();
     let at_manager = talked.1.unwrap_err();
-    assert!(at_agent.to_string().contains(agent_says), "agent: {at_agent}");
-    assert!(at_manager.to_string().contains(manager_says), "manager: {at_manager}");
+    assert!(at_agent.to_string().contains(agent_error), "agent: {at_agent}");
+    assert!(at_manager.to_string().contains(manager_error), "manager: {at_manager}");
     assert!(is_distrust(&at_agent) && is_distrust(&at_manager), "{at_agent:?} {at_manager:?}");
 }
 
 #[test]
-fn a_manager_talks_to_the_agent_that_it_wants() {
+fn a_manager_accepts_only_the_expected_agent() {
     let site = site();
     let agent = endpoint(Role::Agent, site.path(), "oss1");
     let manager = endpoint(Role::Manager, site.path(), "mgs");
@@ -86,7 +87,7 @@ fn more_names_and_addresses() {
         ..Request::new("oss2", Role::Agent)
     };
     let wildcard = Authority::open(site.path()).unwrap().issue(&request);
-    assert!(matches!(wildcard, Err(Error::Name(_))), "patterns are not issued");
+    assert!(matches!(wildcard, Err(Error::Name(_))), "wildcard names must be rejected");
     let other_names = vec!["oss2.example.org".to_owned()];
     issue(site.path(), Request { other_names, ..request });
     let agent = endpoint(Role::Agent, site.path(), "oss2");
@@ -99,25 +100,29 @@ fn more_names_and_addresses() {
 }
 
 #[test]
-fn nobody_commands_with_an_agents_certificate() {
+fn agent_and_manager_certificates_are_not_interchangeable() {
     let site = site();
     issue(site.path(), Request::new("oss2", Role::Agent));
     let agent = endpoint(Role::Agent, site.path(), "oss1");
-    // The shell would not even begin, so take the certificate as it is.
+    // An endpoint cannot be opened with the wrong role, so the test below opens the certificate with its real
+    // role.
     let open = |role, name| Endpoint::open(role, Paths::in_directory(site.path(), name), Trust::default());
     let error = open(Role::Manager, "oss2").unwrap_err().to_string();
-    assert!(error.ends_with("oss2.crt: is for the role agent, not for manager"), "{error}");
+    assert!(
+        error.ends_with("oss2.crt: the certificate has the role agent, but the role manager is required"),
+        "{error}"
+    );
     assert!(open(Role::Agent, "mgs").is_err());
     let thief = open(Role::Agent, "oss2").unwrap();
     assert_refused(talk(&agent, &thief, &["oss1"]), "extended key usage", "alert");
-    // Nor does anybody pose as an agent with a manager's.
+    // A manager's certificate cannot be used as an agent's either.
     let poser = open(Role::Manager, "mgs").unwrap();
     let manager = open(Role::Manager, "mgs").unwrap();
     assert_refused(talk(&poser, &manager, &["mgs"]), "alert", "extended key usage");
 }
 
 #[test]
-fn nobody_gets_in_without_a_certificate() {
+fn a_client_without_a_certificate_is_rejected() {
     let site = site();
     let agent = endpoint(Role::Agent, site.path(), "oss1");
     let paths = Paths::in_directory(site.path(), "mgs");
@@ -145,7 +150,7 @@ fn nobody_gets_in_without_a_certificate() {
 }
 
 #[test]
-fn what_is_no_tls_is_not_trusted_but_silence_is_no_lie() {
+fn non_tls_data_is_distrusted_but_a_closed_connection_is_not() {
     let site = site();
     let manager = endpoint(Role::Manager, site.path(), "mgs");
     for (says, distrust) in [(&b"HTTP/1.1 400 Bad Request\r\n\r\n"[..], true), (b"", false)] {
@@ -160,20 +165,20 @@ fn what_is_no_tls_is_not_trusted_but_silence_is_no_lie() {
 }
 
 #[test]
-fn another_authority_proves_nothing() {
+fn certificates_from_another_authority_are_rejected() {
     let ours = site();
     let theirs = site();
     let agent = endpoint(Role::Agent, ours.path(), "oss1");
     let manager = endpoint(Role::Manager, theirs.path(), "mgs");
     assert_refused(talk(&agent, &manager, &["oss1"]), "alert", "certificate");
-    // Even if the stranger believes us.
+    // The agent also rejects the foreign manager if that manager trusts the agent's authority.
     let mixed = Paths { authority: ours.path().join("ca.crt"), ..Paths::in_directory(theirs.path(), "mgs") };
     let manager = Endpoint::open(Role::Manager, mixed, Trust::default()).unwrap();
     assert_refused(talk(&agent, &manager, &["oss1"]), "certificate", "alert");
 }
 
 #[test]
-fn certificates_end() {
+fn validity_periods_are_enforced_and_reported() {
     let site = site();
     let past = |name: &str, role, ago: u32, valid: u32| {
         let request =
@@ -205,7 +210,7 @@ fn certificates_end() {
     assert!(warnings.contains("ca.crt expires") && warnings.contains("oss1.crt expired"), "{warnings}");
 }
 
-/// Certificates as an authority that knows nothing of us issues them.
+/// Tests with certificates from a site's own authority.
 mod foreign {
     use rcgen::{CertificateParams, DnType, Issuer, KeyPair};
 
@@ -244,17 +249,13 @@ mod foreign {
         issue_foreign(site.path(), "strange", "mgs7", &["mgs7.example.org"], Some("urn:coordinatool:other"));
         let agent = |names: &[&str]| trusting(Role::Agent, site.path(), "oss1", names, None);
         let manager = trusting(Role::Manager, site.path(), "fmanager", &[], None);
-        assert_refused(
-            talk(&agent(&[]), &manager, &["oss1"]),
-            "does not say that it is a manager's",
-            "alert",
-        );
-        assert_refused(talk(&agent(&["mgs8"]), &manager, &["oss1"]), "does not say", "alert");
+        assert_refused(talk(&agent(&[]), &manager, &["oss1"]), "does not have the role manager", "alert");
+        assert_refused(talk(&agent(&["mgs8"]), &manager, &["oss1"]), "does not have the role", "alert");
         talk(&agent(&["mgs7"]), &manager, &["oss1"]).1.unwrap();
         talk(&agent(&["mgs7.example.org"]), &manager, &["oss1"]).1.unwrap();
         let strange = trusting(Role::Manager, site.path(), "strange", &[], None);
-        assert_refused(talk(&agent(&["mgs7"]), &strange, &["oss1"]), "does not say", "alert");
-        // An agent's certificate does not become a manager's because its name is on the list.
+        assert_refused(talk(&agent(&["mgs7"]), &strange, &["oss1"]), "does not have the role", "alert");
+        // Listing an agent's name as allowed does not make its certificate valid for a manager.
         issue(site.path(), Request::new("oss2", Role::Agent));
         let thief = endpoint(Role::Agent, site.path(), "oss2");
         assert_refused(talk(&agent(&["oss2"]), &thief, &["oss1"]), "extended key usage", "alert");
@@ -262,10 +263,10 @@ mod foreign {
         let agent = trusting(Role::Agent, site.path(), "fagent", &["mgs"], None);
         let manager = |names: &[&str]| trusting(Role::Manager, site.path(), "mgs", names, None);
         let name = "oss7.example.org";
-        assert_refused(talk(&agent, &manager(&[]), &[name]), "alert", "does not say that it is an agent's");
+        assert_refused(talk(&agent, &manager(&[]), &[name]), "alert", "does not have the role agent");
         talk(&agent, &manager(&[name]), &[name]).1.unwrap();
         assert_refused(talk(&agent, &manager(&[name]), &["oss1"]), "alert", "not for oss1");
-        assert_refused(talk(&agent, &manager(&["x"]), &["x"]), "alert", "does not say");
+        assert_refused(talk(&agent, &manager(&["x"]), &["x"]), "alert", "does not have the role");
     }
 
     #[test]
@@ -276,10 +277,10 @@ mod foreign {
         let all = &["oss7", "mgs7"];
         let thief = trusting(Role::Agent, site.path(), "fagent", all, None);
         let agent = trusting(Role::Agent, site.path(), "oss1", all, None);
-        assert_refused(talk(&agent, &thief, &["oss1"]), "is an agent's, not a manager's", "alert");
+        assert_refused(talk(&agent, &thief, &["oss1"]), "has the role agent, not manager", "alert");
         let manager = trusting(Role::Manager, site.path(), "fmanager", all, Some("mgs7"));
         let poser = trusting(Role::Manager, site.path(), "fmanager", all, None);
-        assert_refused(talk(&poser, &manager, &["mgs7"]), "alert", "is a manager's, not an agent's");
+        assert_refused(talk(&poser, &manager, &["mgs7"]), "alert", "has the role manager, not agent");
         talk(&thief, &manager, &["oss7"]).1.unwrap();
     }
 
@@ -291,9 +292,9 @@ mod foreign {
         let agent = trusting(Role::Agent, site.path(), "server", &["halo-manager"], None);
         let manager = |server| trusting(Role::Manager, site.path(), "client", &[], server);
         talk(&agent, &manager(Some("halo.example.org")), &["oss1"]).1.unwrap();
-        assert_refused(talk(&agent, &manager(Some("other")), &["oss1"]), "alert", "does not say");
-        assert_refused(talk(&agent, &manager(None), &["oss1"]), "alert", "does not say");
-        // Certificates of ours go on being held to their names.
+        assert_refused(talk(&agent, &manager(Some("other")), &["oss1"]), "alert", "does not have the role");
+        assert_refused(talk(&agent, &manager(None), &["oss1"]), "alert", "does not have the role");
+        // A certificate with a role must still match the expected host name.
         let ours = endpoint(Role::Agent, site.path(), "oss1");
         let manager = trusting(Role::Manager, site.path(), "mgs", &[], Some("oss1"));
         assert_refused(talk(&ours, &manager, &["oss2"]), "alert", "not for oss2");
@@ -312,10 +313,10 @@ fn files_are_read_again_when_they_change() {
     };
     renew("oss1", 300);
     talk(&agent, &manager, &["oss1"]).1.unwrap();
-    assert!(agent.identity().expires() < begin, "the new one is in use");
+    assert!(agent.identity().expires() < begin, "the renewed certificate is in use");
     assert_eq!(agent.warnings(), Vec::<String>::new());
 
-    // In the middle of a renewal: the new key is there, the certificate is not.
+    // Simulate the middle of a renewal: the key has been replaced, but the certificate has not.
     let paths = Paths::in_directory(site.path(), "oss1");
     issue(site.path(), Request::new("oss2", Role::Agent));
     let other = Paths::in_directory(site.path(), "oss2");
@@ -323,7 +324,7 @@ fn files_are_read_again_when_they_change() {
     fs::copy(&other.key, &paths.key).unwrap();
     talk(&agent, &manager, &["oss1"]).1.unwrap();
     let warnings = agent.warnings().join("; ");
-    assert!(warnings.contains("oss1.key: is not the key of"), "{warnings}");
+    assert!(warnings.contains("oss1.key: the key does not match the certificate"), "{warnings}");
     fs::remove_file(&paths.certificate).unwrap();
     talk(&agent, &manager, &["oss1"]).1.unwrap();
     assert!(agent.warnings().join("; ").contains("oss1.crt: No such file"), "{:?}", agent.warnings());
@@ -331,7 +332,7 @@ fn files_are_read_again_when_they_change() {
     assert_refused(talk(&agent, &manager, &["oss1"]), "alert", "the certificate is for oss2, not for oss1");
     assert_eq!(agent.warnings(), Vec::<String>::new());
 
-    // Our own authority is replaced at one side only.
+    // Replace the trusted authority with one that signed neither certificate.
     fs::write(&paths.key, good).unwrap();
     renew("oss1", 300);
     talk(&agent, &manager, &["oss1"]).1.unwrap();
@@ -342,7 +343,7 @@ fn files_are_read_again_when_they_change() {
 }
 
 #[test]
-fn files_that_are_no_good_are_named() {
+fn errors_name_the_invalid_file() {
     let site = site();
     let paths = Paths::in_directory(site.path(), "oss1");
     let error = |paths: &Paths| Identity::load(paths).unwrap_err().to_string();
@@ -355,15 +356,27 @@ fn files_that_are_no_good_are_named() {
     let key = fs::read_to_string(&paths.key).unwrap();
     for (paths, expected) in [
         (Paths::in_directory(site.path(), "none"), "none.crt: No such file"),
-        (Paths { key: file("e", "", 0o600), ..paths.clone() }, "e: is not a private key"),
+        (Paths { key: file("e", "", 0o600), ..paths.clone() }, "e: not a private key"),
         (
             Paths { key: file("k", &key, 0o644), ..paths.clone() },
-            "k: others may use this key (mode 0644); chmod 600 /",
+            "k: other users can access this key (mode 0644); run chmod 600 /",
         ),
-        (Paths { key: file("w", &key, 0o660), ..paths.clone() }, "w: others may use this key (mode 0660)"),
-        (Paths { key: site.path().join("mgs.key"), ..paths.clone() }, "mgs.key: is not the key of /"),
-        (Paths { certificate: file("c", "x", 0o644), ..paths.clone() }, "c: holds no certificate"),
-        (Paths { certificate: paths.key.clone(), ..paths.clone() }, "oss1.key: holds no certificate"),
+        (
+            Paths { key: file("w", &key, 0o660), ..paths.clone() },
+            "w: other users can access this key (mode 0660)",
+        ),
+        (
+            Paths { key: site.path().join("mgs.key"), ..paths.clone() },
+            "mgs.key: the key does not match the certificate /",
+        ),
+        (
+            Paths { certificate: file("c", "x", 0o644), ..paths.clone() },
+            "c: the file contains no certificate",
+        ),
+        (
+            Paths { certificate: paths.key.clone(), ..paths.clone() },
+            "oss1.key: the file contains no certificate",
+        ),
         (Paths { authority: site.path().to_owned(), ..paths.clone() }, "directory"),
         (
             Paths {
@@ -372,13 +385,16 @@ fn files_that_are_no_good_are_named() {
             },
             "b: ",
         ),
-        (Paths { authority: file("l", &"x".repeat(2 << 20), 0o644), ..paths.clone() }, "l: is longer than"),
+        (
+            Paths { authority: file("l", &"x".repeat(2 << 20), 0o644), ..paths.clone() },
+            "l: the file is longer than",
+        ),
     ] {
         let error = error(&paths);
         assert!(error.contains(expected), "{error}");
         assert!(!error.contains(key.lines().nth(1).unwrap()), "{error}");
     }
-    // A group may read a key.
+    // A key may be readable by its group.
     Identity::load(&Paths { key: file("g", &key, 0o640), ..paths }).unwrap();
 }
 
@@ -400,14 +416,37 @@ fn an_authority_overwrites_nothing() {
         assert!(matches!(authority.issue(&Request::new(name, Role::Agent)), Err(Error::Name(_))), "{name:?}");
     }
     fs::copy(site.path().join("oss1.key"), site.path().join("ca.key")).unwrap();
-    assert!(Authority::open(site.path()).unwrap_err().to_string().contains("is not the key of"));
+    assert!(Authority::open(site.path()).unwrap_err().to_string().contains("does not match the certificate"));
 }
 
 #[test]
 fn roles_have_names() {
     for role in Role::ALL {
         assert_eq!(role.to_string().parse(), Ok(role));
+        assert_eq!(role.label().parse(), Ok(role));
         assert!(role.uri().starts_with(OUR_URIS));
     }
-    assert!("root".parse::<Role>().is_err());
+    for unknown in ["root", "operator", ""] {
+        assert!(unknown.parse::<Role>().is_err(), "{unknown}");
+    }
+}
+
+/// Earlier releases recognize a viewer only by this URI, and scripts read `read_only` from JSON output.
+#[test]
+fn a_viewer_certificate_is_the_read_only_certificate_of_earlier_releases() {
+    let site = site();
+    for name in ["viewer", "read_only"] {
+        issue(site.path(), Request::new("monitor", name.parse().unwrap()));
+        let paths = Paths::in_directory(site.path(), "monitor");
+        let certificate = crate::mover::files::certificates(&paths.certificate).unwrap().remove(0);
+        let uri = b"urn:coordinatool:read-only";
+        assert!(certificate.windows(uri.len()).any(|bytes| bytes == uri), "{name}");
+
+        let role = Peer::of(&certificate).unwrap().role.unwrap();
+        assert_eq!(role, Role::ReadOnly);
+        assert_eq!(role.label(), "viewer");
+        assert_eq!(role.to_string(), "read_only");
+        fs::remove_file(&paths.certificate).unwrap();
+        fs::remove_file(&paths.key).unwrap();
+    }
 }

@@ -1,4 +1,5 @@
-//! Clients that are let in: signed by our authority, valid now, and what more the caller asks for.
+//! Verifies client certificates: signed by a trusted authority, currently valid, and passing the caller's own
+//! check.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use rustls::{DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureS
 
 use crate::mover::handshake::no_tls12;
 
-/// Lets clients in that have a certificate of our authority, if `check` finds nothing against it.
+/// Accepts clients whose certificate is signed by a trusted authority and passes `check`.
 pub(crate) struct SignedClients<C> {
     signed: Arc<dyn ClientCertVerifier>,
     check: C,
@@ -22,10 +23,7 @@ impl<C> SignedClients<C>
 where
     C: Fn(&CertificateDer<'_>) -> Result<(), rustls::Error> + Send + Sync,
 {
-    /// Clients of these authorities.
-    ///
-    /// # Errors
-    /// There is no authority.
+    /// Creates a verifier that trusts the authorities in `roots`. Fails if `roots` is empty.
     pub fn new(
         roots: Arc<RootCertStore>,
         provider: Arc<CryptoProvider>,

@@ -1,4 +1,4 @@
-//! Reads a certificate's names, role and end.
+//! Parses the names, role and expiry time of a certificate.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -14,13 +14,13 @@ impl Facts {
     /// Parses a certificate in DER.
     pub fn of(certificate: &[u8]) -> Result<Self, String> {
         let (_, parsed) = X509Certificate::from_der(certificate)
-            .map_err(|error| format!("unreadable certificate: {error}"))?;
+            .map_err(|error| format!("cannot parse the certificate: {error}"))?;
         let mut peer = Peer::default();
         let common = parsed.subject().iter_common_name().filter_map(|name| name.as_str().ok());
         peer.names.extend(common.map(str::to_ascii_lowercase));
         let alternative = parsed
             .subject_alternative_name()
-            .map_err(|error| format!("unreadable alternative names: {error}"))?;
+            .map_err(|error| format!("cannot parse the certificate's subject alternative names: {error}"))?;
         let mut roles = BTreeSet::new();
         for name in alternative.iter().flat_map(|names| &names.value.general_names) {
             match name {
@@ -36,7 +36,7 @@ impl Facts {
             }
         }
         peer.names.extend(peer.dns_names.iter().cloned());
-        // Several roles in one certificate would undo the separation.
+        // A certificate with several roles gets none, because it would defeat the separation of roles.
         peer.role = if roles.len() == 1 { roles.first().copied() } else { None };
         let until = parsed.validity().not_after;
         Ok(Self {
