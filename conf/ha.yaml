@@ -1,68 +1,70 @@
-# High availability of a small Lustre file system: two metadata and two object
-# storage servers. A sample in which every key is there once; see
-# coordinatool-ha.yaml(5). Check a file with
-#     coordinatool-client ha validate FILE
+# High availability for a small Lustre file system with two metadata servers
+# and two object storage servers. This sample shows every key; see
+# coordinatool-ha.yaml(5). To check a file, run:
+#     ctool ha validate FILE
 #
-# Durations: 500ms, 30s, 2m, 1h30m, 1d; a plain number counts seconds. A file of
-# HALO (/etc/halo/halo.conf) is one of these as well, without the optional keys.
+# Durations are written as 500ms, 30s, 2m, 1h30m or 1d; a plain number means
+# seconds. A HALO configuration (/etc/halo/halo.conf) is also valid: it has the
+# same format, without the optional keys.
 
-# What holds for the cluster. All of it is optional; except where it says so,
-# these are the defaults.
+# Cluster-wide settings. All are optional. The values shown are the defaults,
+# unless a comment names another default.
 cluster:
-  name: lustre                  # agents of a cluster of another name refuse
-  manage: false                 # only observe (default: as the command line says)
+  name: lustre                  # agents reject a manager with another cluster name
+  manage: false                 # false: only monitor (default: set by --manage-resources)
   heartbeat_interval: 1s
-  detection_time: 8s            # a host that is silent for so long is lost
-  fresh_time: 4s                # a start refers to a heartbeat no older than this
-  agent_grace: 30s              # agent gone, but the kernel still answers
+  detection_time: 8s            # a host without a heartbeat for this long is lost
+  fresh_time: 4s                # a start requires a heartbeat at most this old
+  agent_grace: 30s              # grace period if the agent is down but the kernel responds
   startup_fencing: false        # fence hosts that this manager has never seen
-  fence_attempts:               # not the default, which is HALO's: once
+  fence_attempts:               # default: one attempt, as in HALO
     count: 3
     window: 1h
   power_on_after_fence: false
-  fence_monitor_interval: 5m    # do the fence devices work? 0: do not ask
+  fence_monitor_interval: 5m    # interval of fence device checks; 0 disables them
   monitor_interval: 5s
-  monitor: {failures: 2}        # looks in a row that fail before anything is stopped
-  lustre_order: true            # MGS, MDT0000, other MDTs, OSTs
-  check_service_nodes: true     # no failover to a host on which clients do not look
-  shutdown_wait: 0s             # groups of a rebooted server wait so long for it
-  failback_after: 10m           # auto_failback only to a host that stays well
-  leave_after: 30s              # a preferred clone is down so long: groups leave
-  unfinished_limit: 1m          # an operation that does not end: fence the host
+  monitor: {failures: 2}        # consecutive failed monitors before a resource is stopped
+  lustre_order: true            # start order: MGS, MDT0000, other MDTs, OSTs
+  check_service_nodes: true     # fail over only to hosts whose NIDs the clients try
+  shutdown_wait: 0s             # how long groups wait for their rebooting server
+  failback_after: 10m           # auto_failback waits until the host is healthy this long
+  leave_after: 30s              # groups move once a preferred clone is down this long
+  unfinished_limit: 1m          # fence a host whose operation overruns its timeout this long
   proof_age: 5s
-  blast_radius: 25              # per cent of the hosts lost at once: no fencing
-  web: read                     # what a page may at the API: or operate, administer
-  barred: []                    # names of certificates that the API refuses
-  # Several managers share the state in etcd.
+  blast_radius: 25              # no fencing if a larger percentage of hosts is lost together
+  web: read                     # highest role of the web UI: viewer, operator or admin
+                                # (aliases: read, operate, administer)
+  barred: []                    # certificate names that the API rejects
+  # For several managers, which share their state in etcd:
   #etcd: [https://mgmt1:2379, https://mgmt2:2379, https://mgmt3:2379]
   #etcd_certificate: /etc/coordinatool/etcd/manager.crt
   #etcd_lease: 5s
 
 hosts:
-# HALO's way: powerman, redfish, fence_test, or the name of any fence agent.
+# HALO's syntax: powerman, redfish, fence_test, or the name of any fence agent.
 - hostname: mds1
   fence_agent: powerman
-- hostname: mds2:8000           # HALO's place for the port
+- hostname: mds2:8000           # HALO's syntax for the agent's port
   fence_agent: fence_ipmilan
   fence_parameters:
     ip: mds2-bmc
     username: fence
     password_script: /etc/coordinatool/bmc-password
 
-# Several devices, best first: its BMC, then both of its outlets together.
-# fence_kdump may come before them: it gives a server that crashed its timeout
-# to write a dump.
+# Several fencing levels, tried in order: first the BMC, then both power
+# outlets together. fence_kdump can be listed before them, to give a crashed
+# server time (the device's timeout) to write a crash dump.
 - hostname: oss1
-  address: 10.1.0.11            # where its agent listens; default: the name
+  address: 10.1.0.11            # the agent's address; default: the host name
   port: 8000
   fencing:
   - agent: fence_ipmilan
     parameters: {ip: oss1-bmc, username: fence, lanplus: true}
-    secrets:                    # files that only root may read
+    secrets:                    # files that only root can read
       password: /etc/coordinatool/secrets/bmc
-    timeout: 60s                # of one call
-    delay: 0s                   # before the first off
-    attempts: 2                 # before the next level
+    timeout: 60s                # for each call of the fence agent
+    delay: 0s                   # before the first power-off
+    attempts: 2                 # before the next level is tried
   - - {agent: fence_apc_snmp, plug: 11, parameters: {ip: pdu1}, secrets: {community: /etc/coordinatool/secrets/pdu}}
     - {agent: fence_apc_snmp, plug: 11, parameters: {ip: pdu2}, secrets: {community: /etc/coordinatool/secrets/pdu}}
 - hostname: oss2
@@ -70,16 +72,17 @@ hosts:
   - agent: fence_ipmilan
     parameters: {ip: oss2-bmc, username: fence, lanplus: true}
     secrets: {password: /etc/coordinatool/secrets/bmc}
-  # A hardware watchdog resets it when it is cut off for so long. Needs one;
-  # the default is never.
+  # A hardware watchdog resets the host if it is cut off from the manager for
+  # this long. This requires a watchdog device. Default: disabled.
   self_protection: 20s
 
 resources:
 - name: mgs
-  kind: lustre/Lustre           # provider/type below resource.d
-  # As the kernel calls it: no link below /dev/disk, not /dev/VG/LV.
+  kind: lustre/Lustre           # provider/type under the OCF resource.d directory
+  # Use the kernel's name of the device, not a link under /dev/disk or
+  # /dev/VG/LV.
   parameters: {target: /dev/mapper/mgs, mountpoint: /mnt/mgs}
-  dependents: [mdt0]            # started after this one, stopped before it
+  dependents: [mdt0]            # started after this resource, stopped before it
 - name: mdt0
   kind: lustre/Lustre
   parameters: {target: /dev/mapper/mdt0, mountpoint: /mnt/mdt0}
@@ -92,34 +95,35 @@ resources:
   kind: lustre/Lustre
   parameters: {target: pool1/ost0, mountpoint: /mnt/ost0}
   dependents: []
-  # Where these are missing, the resource agent's meta-data say.
+  # Values that are omitted here come from the resource agent's metadata.
   operations:
-    start: {timeout: 10m}       # a first mount after a crash may take long
+    start: {timeout: 10m}       # the first mount after a crash can be slow
     stop: {timeout: 5m}
     monitor: {timeout: 1m, interval: 20s, depth: 0, failures: 3}
   failures:
-    retries: 3                  # restarts in place, then another host
-    threshold: 20               # then it stays stopped until it is cleared; the default is never
+    retries: 3                  # restarts on the same host before a failover
+    threshold: 20               # failures until it stays stopped (default: no limit);
+                                # `ctool ha clear` starts it again
     window: 1h
 - name: ost1
   kind: lustre/Lustre
   parameters: {target: pool1/ost1, mountpoint: /mnt/ost1}
   dependents: []
 - name: lnet
-  kind: lnet                    # runs while LNet works; also exec, systemd:UNIT
+  kind: lnet                    # checks LNet; other built-in kinds: exec, systemd:UNIT
   parameters: {peers: 10.2.0.1@o2ib 10.2.0.2@o2ib}
 
 resource_groups:
-- root: mgs                     # it and all below it; the group has its name
+- root: mgs                     # this resource and its dependents; also the group name
   home_host: mds1
-  failover_hosts: [mds2]        # any number, best first
+  failover_hosts: [mds2]        # any number of hosts, in order of preference
 - root: pool1
   home_host: oss1
   failover_hosts: [oss2]
-  auto_failback: false          # true: goes home by itself
-  after: [mgs]                  # starts when that group runs, wherever
-  prefers: [lnet]               # hosts where this clone runs
-# Processes, on whichever host passes the test.
+  auto_failback: false          # true: return to the home host automatically
+  after: [mgs]                  # start only once that group runs, on any host
+  prefers: [lnet]               # prefer hosts on which this clone is running
+# A group of processes, which runs on any host that passes the test:
 #- name: policy
 #  hosts: any
 #  apart_from: [mgs]            # or together_with: mgs
@@ -130,25 +134,26 @@ resource_groups:
 #  processes:
 #  - {name: engine, mode: respawn, levels: [start], command: exec policy-engine}
 
-# What runs on several hosts at once: never storage.
+# Clones are resources that run on several hosts at the same time. Never use
+# them for storage.
 clones:
 - root: lnet
-  hosts: ['oss[1-2]']           # default: all
+  hosts: ['oss[1-2]']           # default: all hosts
 
-# Lustre file systems as wholes. Mostly each has a file of its own, ha.d/NAME.yaml
-# beside this one: see scratch.yaml.sample.
+# Complete Lustre file systems. Usually each has its own file, ha.d/NAME.yaml,
+# next to this file; see scratch.yaml.sample.
 file_systems: []
 
-# Who is told of alerts, groups that run elsewhere than before, and fencing. The
-# default is nobody.
+# The recipients of notifications about alerts, failovers and fencing. Default:
+# no notifications.
 notify:
-- mail: [root@localhost]        # through sendmail; several things share a mail
+- mail: [root@localhost]        # sent with sendmail; one mail can report several events
   from: coordinatool@localhost
   sendmail: /usr/sbin/sendmail
   about: [alerts, failovers, fencing]
-  severity: warning             # critical: only what is down or in doubt
+  severity: warning             # lowest severity to report: warning or critical
   per_hour: 20
-- webhook: http://localhost:9095/ha   # what Alertmanager sends to its webhooks
-  secrets:                      # the header; `webhook` may be in a file as well
+- webhook: http://localhost:9095/ha   # posts JSON in Alertmanager's webhook format
+  secrets:                      # the Authorization header; `webhook` can also be a secret
     authorization: /etc/coordinatool/secrets/webhook
-- program: [/usr/local/sbin/page, storage]  # reads the same
+- program: [/usr/local/sbin/page, storage]  # gets the same JSON on standard input
